@@ -1,4 +1,5 @@
-/* The node as a whole: its parts, in the order in which they start; questions of other nodes. */
+/* The node as a whole: starts, ticks and closes its parts, and dispatches requests of other nodes.
+ */
 #include "agent/node/uv_node.h"
 
 #include <errno.h>
@@ -13,8 +14,8 @@
 
 enum { TICK_MS = 250 };
 
-/* A part sees those above it in this list, and tells those below it through its struct node_part.
- */
+/* The parts, in the order in which they start. A part may call the earlier parts directly, and
+ * notifies the later parts through the hooks of their struct node_part. */
 static const struct node_part *const parts[] = {
     &base_part,    &cluster_part,  &roster_part,           &cluster_keyring_part,
     &supply_part,  &executor_part, &executor_workers_part, &runs_part,
@@ -26,7 +27,7 @@ static const struct node_part *const parts[] = {
 struct whole {
     struct node node;
     struct scope_timer tick;
-    size_t closing; /* the parts that are still to be closed */
+    size_t closing; /* the number of parts that are still to be closed */
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
@@ -67,7 +68,7 @@ int node_start(const struct node_options *opt, struct node **ret, struct err *e)
     for (size_t i = 0; rc == 0 && parts[i] != NULL; i++) {
         rc = parts[i]->start != NULL ? parts[i]->start(n, e) : 0;
     }
-    if (rc == 0) { /* else the process ends: what was opened goes with it */
+    if (rc == 0) { /* no cleanup on failure, because the process then exits */
         scope_timer_start(&n->scope, &w->tick, TICK_MS, TICK_MS, on_look, n);
         *ret = n;
     }
@@ -97,7 +98,7 @@ static void owner_closed(struct loop_owner *o)
     fn(arg);
 }
 
-/* The last part first: each tells when the last of its answers has come. */
+/* Closes the parts in reverse order. Each part calls back when it has nothing pending. */
 static void close_next(struct node *n)
 {
     struct whole *w = CONTAINER_OF(n, struct whole, node);
@@ -126,11 +127,13 @@ void node_close(struct node *n, void (*on_closed)(void *arg), void *arg)
     close_next(n);
 }
 
-/* ---- questions of other nodes ---- */
+/* ---- requests of other nodes ---- */
 
 static const struct {
     void (*fn)(struct node *n, struct query *q, struct str from, struct str body);
-    bool early; /* nodes that start all at once need each other's word before they are ready */
+    /* served before the node is ready: nodes that start together need these responses from each
+     * other to become ready */
+    bool early;
 } asks[] = {
     [NODE_ASK_OFFER] = { executor_offered, false },
     [NODE_ASK_CANCEL] = { executor_cancelled, false },

@@ -1,6 +1,4 @@
-/*
- * uv_node - starting and stopping a node's shell; the calls that answer the API are in node.h.
- */
+/* uv_node - starts and stops a node. The functions that serve the API are in node.h. */
 #ifndef AGENT_NODE_UV_NODE_H
 #define AGENT_NODE_UV_NODE_H
 
@@ -11,23 +9,25 @@ struct tls_context; /* common/loop/tls.h */
 struct node_options {
     struct loop *loop;
     const struct settings *settings; /* copied */
-    int launcher_fd;                 /* taken over */
-    struct tls_context *tls; /* for calls to other nodes: what to show and trust. Outlives the node;
-                                NULL: plain HTTP */
-    /* Ready: earlier runs are taken up, new ones are accepted. */
+    int launcher_fd;                 /* ownership passes to the node */
+    /* This node's certificate and the trusted authorities, for requests to other nodes. It must
+     * outlive the node. NULL: plain HTTP. */
+    struct tls_context *tls;
+    /* Called when the runs from before the restart are recovered and new runs are accepted. */
     void (*on_ready)(void *arg);
-    /* The launcher is gone or the node cannot go on: leave the process; what runs goes on and is
-     * taken up by the next one. */
+    /* Called when the launcher is gone or the node cannot continue. The process should exit:
+     * running attempts continue, and the next agent process adopts them. */
     void (*on_broken)(void *arg, const char *why);
     void *arg;
 };
 
-/* Opens store and images, probes the hardware, connects to the launcher. Blocks some milliseconds.
- */
+/* Opens the store and the images, probes the hardware, and connects to the launcher. Blocks for
+ * some milliseconds. */
 int node_start(const struct node_options *opt, struct node **ret, struct err *e);
-/* Closes everything at once; what runs goes on. on_closed fires last, the node is gone. */
+/* Closes all parts at once; running attempts continue. on_closed is called last, after the node has
+ * been freed. */
 void node_close(struct node *n, void (*on_closed)(void *arg), void *arg);
-/* Takes over what may change in a running node. */
+/* Applies those settings that can change while the node runs. */
 void node_reload(struct node *n, const struct settings *next);
 
 #endif

@@ -26,10 +26,12 @@ struct restoring {
 
 struct node_backup_kind {
     const char *name;
-    unsigned table;                                   /* 0: images, whose names say everything */
-    bool (*wanted)(const struct table_row_view *row); /* NULL: every row is */
+    unsigned table; /* the row type; 0 for images, whose records have only a name */
+    /* selects the rows to back up; NULL: all rows */
+    bool (*wanted)(const struct table_row_view *row);
     int (*write)(struct json_w *w, const struct table_row_view *row);
-    /* 0: the query will be answered. NULL: restored by other routes. */
+    /* Returns 0 if the query gets its response from this function, now or later. NULL for kinds
+     * that other routes restore. */
     int (*restore)(const struct restoring *x, struct err *e);
 };
 
@@ -53,7 +55,8 @@ static int text_of(const struct json *value, struct buf *out, struct err *e)
 
 /* ---- pauses: of a job's queue, of all its triggers, or of one ---- */
 
-/* Batches are not in a backup, and their keys begin with a slash. */
+/* Selects the rows that say "paused". Pauses of batches, whose keys begin with a slash, are left
+ * out because a backup has no batches. */
 static bool pause_wanted(const struct table_row_view *row)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -105,7 +108,7 @@ static int job_write(struct json_w *w, const struct table_row_view *row)
     return rc;
 }
 
-/* Lists the schedules that the document itself does not pause, and pauses them. */
+/* Pauses the schedules that the document itself does not pause, and lists them in the response. */
 static int pause_schedules(const struct restoring *x, const struct job *job, struct err *e)
 {
     struct query *q = x->query;
@@ -260,7 +263,7 @@ static int token_write(struct json_w *w, const struct table_row_view *row)
     return 0;
 }
 
-/* ---- all kinds ---- */
+/* ---- all kinds of records ---- */
 
 static const struct node_backup_kind kinds[] = {
     { "jobs", TABLE_JOB, NULL, job_write, job_restore },
@@ -281,7 +284,7 @@ const struct node_backup_kind *node_backup_kind(struct str name)
     return NULL;
 }
 
-/* The names of the records behind a cursor, each ended by a NUL. */
+/* The names of the records that sort after the cursor `after`, each terminated by a NUL. */
 struct names {
     struct buf text;
     size_t len;
@@ -301,7 +304,8 @@ static void names_add(struct names *names, struct str name)
     names->len++;
 }
 
-/* An image that a job names by digest may be an upstream's that no node has pulled. */
+/* Skips an image that a job names by digest if no node has it: it may exist only in an upstream
+ * registry. */
 static void image_add(struct node *n, const struct image_ref *ref, void *arg)
 {
     char text[IMAGE_REF_CAP];
@@ -389,7 +393,8 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
         query_refuse(q, ANSWER_STARTING, "this node is starting");
         return;
     }
-    if (roster_doubt(n) >= ROSTER_NOT_JOINED) { /* its backup would look whole, and be empty */
+    /* this node's backup would look complete, but be empty */
+    if (roster_doubt(n) >= ROSTER_NOT_JOINED) {
         query_refuse(q, ANSWER_STARTING, "ask another node: %s",
                      roster_doubt_text(roster_doubt(n)));
         return;

@@ -13,7 +13,7 @@
 
 enum { PAGE_JOBS = 256, AGAIN_MS = 2000 };
 
-/* ---- telling the parts ---- */
+/* ---- notifying the node's parts ---- */
 
 void node_job_in_force(struct node *n, const struct job *job, bool here, bool changed)
 {
@@ -51,7 +51,7 @@ void node_follow_again(struct node *n, int status)
     scope_timer_start(&n->scope, &n->jobs->again, AGAIN_MS, 0, follow_all, n);
 }
 
-/* The table closes before the store has given its last answers. */
+/* n->table may be NULL here: the table closes before the store has made its last call-backs. */
 static void applied(const struct node *n)
 {
     if (n->table != NULL) {
@@ -166,12 +166,12 @@ static void follow_all(void *arg)
     struct node *n = arg;
 
     n->jobs->again_due = false;
-    if (n->jobs->import == NULL) { /* else the end of the import does it */
+    if (n->jobs->import == NULL) { /* otherwise the import calls this function when it ends */
         base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), PAGE_JOBS, on_page, n));
     }
 }
 
-/* ---- the part ---- */
+/* ---- the hooks of this node_part ---- */
 
 static int start(struct node *n, struct err *e)
 {

@@ -21,12 +21,12 @@ struct grant {
     uint32_t member;
     uint64_t ticket;
     bool holds;
-    struct query *query; /* NULL: answered */
+    struct query *query; /* NULL once the response was sent */
     struct scope_hook unlink;
     struct scope_timer lapse;
 };
 
-/* member 0: anybody's. */
+/* Returns the member's request for the job's lock. With member 0 it returns the oldest request. */
 static struct grant *find(const struct node *n, const char *job, uint32_t member)
 {
     LIST_EACH (pos, &n->jobs->grants) {
@@ -134,7 +134,8 @@ void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, s
         return;
     }
     if (n->jobs->grants_len == GRANTS_MAX) {
-        /* Pool: a refused change goes on with the grant of the other node, or without one. */
+        /* Pool: lock requests. A refused writer continues with another coordinator's grant, or
+         * without any. */
         query_refuse(q, ANSWER_QUEUE_FULL, "too many jobs are being changed at once");
         return;
     }

@@ -1,10 +1,10 @@
 /*
- * Moves job documents from the store into the shared table, once for each table.db: one that
- * release 0.3.0 or an earlier one wrote, or a new one in the place of a lost one.
+ * Copies job documents from the store into the shared table. This happens once for each table.db
+ * that release 0.3.0 or earlier wrote, or that was created to replace a lost file.
  *
- * Those releases wrote the store first, so it can have a document that the table lacks. As a rule
- * a first pass finds none. Otherwise a second pass writes them, when the node knows what the
- * cluster did while it was away: else it would bring back what is deleted or replaced.
+ * Those releases wrote the store first, so the store can have a document that the table lacks.
+ * Usually a first pass finds none. Otherwise a second pass writes them, but only after this node's
+ * table has caught up with the cluster, so that no deleted or replaced document comes back.
  */
 #include <errno.h>
 
@@ -16,7 +16,7 @@ struct import {
     struct node *node;
     void (*done)(void *node);
     struct scope_timer timer;
-    bool writes;  /* the second pass */
+    bool writes;  /* true in the second pass */
     bool refused; /* the table did not take a document, so the next start tries again */
 };
 
@@ -96,7 +96,8 @@ static void wait_for_cluster(void *arg)
         return;
     }
     x->writes = true;
-    /* The answer comes when the store has dropped the documents that the table gave up. */
+    /* This request is only a barrier: when it completes, the store has dropped the documents that
+     * were deleted from the table. */
     base_asked(job_store_last_revision(x->node->store, scope_of(x), STR(""), pass_begin, x));
 }
 

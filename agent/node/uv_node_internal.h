@@ -1,4 +1,4 @@
-/* uv_node_internal - the parts that are the node's own. */
+/* uv_node_internal - what the files of node/ share. */
 #ifndef AGENT_NODE_UV_NODE_INTERNAL_H
 #define AGENT_NODE_UV_NODE_INTERNAL_H
 
@@ -12,48 +12,55 @@ extern const struct node_part node_success_part; /* uv_node_success.c */
 struct status;
 
 struct jobs {
-    bool writing; /* this node is changing a job's row, and tells the store itself */
+    /* this node is changing a job's row and updates the store itself, so the table's notification
+     * is ignored */
+    bool writing;
     bool again_due;
-    struct scope_timer again; /* after the store has failed */
-    struct import *import;    /* NULL: none is under way */
+    struct scope_timer again; /* retries the update of the store after a failure */
+    struct import *import;    /* NULL: no import is under way */
     struct list locks;        /* struct job_lock: this node's changes, the oldest first */
-    struct list grants;       /* struct grant: what this node coordinates, the oldest first */
+    /* struct grant: lock requests that this node coordinates, the oldest first */
+    struct list grants;
     size_t grants_len;
     uint64_t last_ticket;
 };
 
 /* -- uv_node_jobs.c -- */
-/* As table_write(). The store is not told. */
+/* Writes the job's row like table_write(). It does not update the store. */
 int node_job_write_row(struct node *n, const struct job *job, table_done_fn *done, void *arg,
                        struct err *e);
 
 /* -- uv_node_lock.c: one change of a job at a time, in the whole cluster -- */
 
 enum {
-    NODE_LOCK_POLL_MS = 1000,  /* a coordinator answers within this time, granting or not */
+    /* a coordinator responds within this time, whether it grants the lock or not */
+    NODE_LOCK_POLL_MS = 1000,
     NODE_LOCK_HOLD_MS = 10000, /* a lock that is not released lapses after this time */
 };
 
 struct node_locked {
-    uint32_t last_revision; /* the highest that a coordinator knows, also of a deleted job */
-    bool is_behind;         /* a coordinator has a newer row, which has not come here in time */
+    /* the job's highest revision that a coordinator knows, even if the job is deleted */
+    uint32_t last_revision;
+    bool is_behind; /* a coordinator has a newer row, which has not reached this node in time */
 };
 typedef void node_locked_fn(void *arg, const struct node_locked *locked);
-/* fn comes once, from the loop, unless the scope ends first. The lock is held until the scope ends.
- * Coordinators that do not answer are passed over, so it never fails. */
+/* Acquires the job's lock, which is held until the scope ends. fn is called once, from the loop,
+ * unless the scope ends first. Coordinators that do not respond are skipped, so this never fails.
+ */
 void node_job_lock(struct node *n, struct scope *scope, const char *job, node_locked_fn *fn,
                    void *arg);
 
 /* -- uv_node_grant.c: the coordinator's side of those locks -- */
 void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, struct str body);
-/* That member has gone: its locks are free. */
+/* Releases all locks of a member that has gone. */
 void node_grants_forget(struct node *n, uint32_t member);
 
 /* -- uv_node_follow.c -- */
-/* Tell the parts and the feed, when the store has the change. */
+/* These notify the node's parts and the event feed. Call them once the store has the change. */
 void node_job_in_force(struct node *n, const struct job *job, bool here, bool changed);
 void node_job_deleted(struct node *n, const char *name, uint32_t revision);
-/* The store has refused a change with this status: it is brought up to date later. */
+/* Call this when the store has refused a change with `status`. It schedules a later update of the
+ * store from the table. */
 void node_follow_again(struct node *n, int status);
 
 /* -- uv_node_import.c -- */
@@ -65,15 +72,16 @@ void node_success_metrics(const struct node *n, struct buf *out);
 /* -- uv_node_status.c -- */
 unsigned node_warnings(const struct node *n); /* enum row_warning bits */
 
-/* -- uv_node_publish.c: what this node tells of its runs -- */
+/* -- uv_node_publish.c: the rows that this node publishes about its runs -- */
 struct status *node_published_new(struct node *n);
-void node_published_tick(struct node *n); /* has it changed? */
+void node_published_tick(struct node *n); /* publishes the rows if they may have changed */
 void node_published_set_store(struct row_published *t, const struct job_store_stats *stats);
 void node_published_set_images(struct row_published *t, struct node *n);
 
 /* -- uv_node_risks.c -- */
 
-/* Into a Status' object "cluster". wanted: a tenant's jobs, as run_filter_has_job() takes them. */
+/* Writes the risks into the open object "cluster" of a Status. `wanted` selects a tenant's jobs, in
+ * the form that run_filter_has_job() takes. */
 void node_risks_json(struct node *n, struct str wanted, struct json_w *w);
 /* Call it before n->metrics are written: it sets agent_members there. */
 void node_risks_metrics(struct node *n, struct buf *out);

@@ -1,10 +1,11 @@
 /*
- * Job documents: applied, read, deleted.
+ * Applies, reads and deletes job documents.
  *
- * The shared table says which documents exist. The store has a copy of them, with the earlier
- * revisions that runs and the API refer to (uv_node_follow.c). So a change goes to the table first,
- * and is answered when the table has confirmed it and this node's store has followed. All
- * that time it holds the job's lock (uv_node_lock.c), so it is judged against the latest document.
+ * The shared table decides which documents exist. The store has a copy of them, with the earlier
+ * revisions that runs and the API refer to (uv_node_follow.c). So a change is written to the table
+ * first, and the response is sent when the table has confirmed it and this node's store has it too.
+ * The change holds the job's lock (uv_node_lock.c) all that time, so it is checked against the
+ * latest document.
  */
 #include <errno.h>
 
@@ -49,13 +50,13 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
 struct change {
     struct query *query;
     struct job *job;
-    char name[RUN_JOB_CAP]; /* of a job that is to be deleted */
+    char name[RUN_JOB_CAP]; /* the job's name, for a deletion */
     struct node_locked locked;
     struct caller caller;
     uint32_t if_match;
     bool created, changed;
-    unsigned waits; /* for the table and the store */
-    int status;     /* the first failure of these */
+    unsigned waits; /* pending writes: to the table and to the store */
+    int status;     /* the first error of those writes */
 };
 
 static void change_release(void *p)
@@ -63,7 +64,7 @@ static void change_release(void *p)
     job_free(((struct change *)p)->job);
 }
 
-/* Takes the job over, which may be NULL. */
+/* Ownership of `job`, which may be NULL, passes to the change. */
 static struct change *change_new(struct query *q, struct job *job)
 {
     struct change *x = base_alloc(scope_of(q), sizeof *x, change_release);
@@ -105,8 +106,8 @@ static bool same_document(const struct job *a, const struct job *b)
            str_eq(buf_str(&first), buf_str(&second));
 }
 
-/* Gives x->job its revision and times. Revisions of a name only grow, also across a deletion, so
- * that an old If-Match fits no new job. -EAGAIN: If-Match does not fit. */
+/* Gives x->job its revision and times. A name's revisions only grow, even across a deletion, so
+ * that an old If-Match cannot match a new job. Returns -EAGAIN if If-Match does not match. */
 static int revision_choose(struct change *x, const struct job *now, uint32_t last_stored)
 {
     const uint32_t current = now != NULL ? now->revision : 0;
@@ -126,7 +127,7 @@ static int revision_choose(struct change *x, const struct job *now, uint32_t las
     return x->job->revision <= INT32_MAX ? 0 : -ERANGE;
 }
 
-/* Answers with q->error. */
+/* Responds with q->error, and frees the query. */
 static void refuse(struct query *q)
 {
     if (!q->forgotten) {
@@ -207,7 +208,8 @@ static void on_locked_to_put(void *arg, const struct node_locked *locked)
                                        on_last_revision, x));
 }
 
-/* What became of a document's text: the job, or q->error. From the loop, as all answers come. */
+/* Responds with the parsed job, or with q->error if there is none. It is deferred, because all
+ * responses come from the loop. */
 static void answer_parsed(void *arg)
 {
     const struct change *x = arg;
@@ -219,7 +221,8 @@ static void answer_parsed(void *arg)
     query_free(q);
 }
 
-/* NULL: the question has its answer. */
+/* Parses and checks a document. If that fails, or if `answer` is set, it schedules the response and
+ * returns NULL. */
 static struct job *parse(struct query *q, const struct caller *caller, struct str name,
                          struct str document, answer_job_fn *fn, bool answer)
 {
@@ -297,7 +300,8 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
     n->jobs->writing = true;
     status = table_remove(n->table, TABLE_JOB, str_of(job->name), change_step_done, x, NULL);
     n->jobs->writing = false;
-    if (status != 0 && status != -ENOENT) { /* no row: its import is still to come */
+    /* -ENOENT: the job is still to be imported into the table */
+    if (status != 0 && status != -ENOENT) {
         on_job(q, status, NULL, false, false);
         return;
     }

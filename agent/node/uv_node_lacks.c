@@ -1,5 +1,5 @@
-/* What a registered job lacks now, or hardly means: told to who applies it, before a run fails for
- * want of it. */
+/* Finds what a registered job lacks now (secrets, other jobs, nodes, its image), and schedules that
+ * are probably mistakes. The user who applies the job is warned before a run fails. */
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -129,7 +129,7 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
 {
     struct looked *x = arg;
 
-    /* One for other processors is an image all the same. */
+    /* An image for another processor architecture still counts as present. */
     if (status != 0 && image == NULL) {
         lack(x->query, "image '%s': %s", x->image, err_text(e));
     }
@@ -147,7 +147,8 @@ static void on_refreshed(void *arg, const char *warning)
     answer(x->query);
 }
 
-/* Here, at another member, or to be had from a registry: then a run finds it. */
+/* A run will find the image if this node or another member has it, or if a registry can supply it.
+ */
 static void check_image(struct query *q, const struct job *job)
 {
     struct node *n = q->node;

@@ -3,11 +3,11 @@
  *
  *   wait for this node's earlier changes of the job
  *   -> get the lock from the job's coordinator, then from the next node in the roster's order
- *   -> wait until this node has the newest row that those two know
- *   -> the caller judges and writes; the end of its scope releases the lock
+ *   -> wait until this node has the newest row that those two nodes know
+ *   -> the caller checks and writes its change; the end of its scope releases the lock
  *
- * A node that does not answer is passed over. Two writers that disagree about one node still meet
- * at the other, and all writers ask in the same order, so none waits for another in a circle.
+ * A node that does not respond is skipped. Two writers that disagree about one coordinator still
+ * share the other one. All writers lock in the same order, so they cannot deadlock.
  */
 #include <string.h>
 
@@ -28,12 +28,12 @@ struct job_lock {
     struct list link;
     struct node *node;
     char job[RUN_JOB_CAP];
-    uint64_t ticket; /* tells this request from the node's others */
+    uint64_t ticket; /* distinguishes this request from the node's other requests */
     uint32_t candidates[CANDIDATES_MAX];
     size_t candidates_len;
-    size_t asked;   /* so many of the candidates have got the request */
-    size_t granted; /* by so many of those */
-    uint64_t clock; /* of the newest row that they know */
+    size_t asked;   /* how many candidates were sent the request */
+    size_t granted; /* how many of them have granted the lock */
+    uint64_t clock; /* table clock of the job's newest row that they know */
     uint64_t catch_up_until_ms;
     struct node_locked locked;
     struct scope_hook release;
@@ -48,7 +48,7 @@ static uint64_t clock_here(const struct job_lock *x)
     return table_clock_of(table_core(x->node->table), TABLE_JOB, str_of(x->job));
 }
 
-/* ---- asking ---- */
+/* ---- requesting the lock ---- */
 
 static void ask_next(struct job_lock *x);
 static void ask(struct job_lock *x);
@@ -73,7 +73,8 @@ static void on_answer(void *arg, const struct answer_error *error, struct str te
         revision > x->locked.last_revision) {
         x->locked.last_revision = (uint32_t)revision;
     }
-    /* Tombstones expire at different moments, so an old one is waited for only over a live row. */
+    /* Wait for the coordinator's newer row. If that is a tombstone, wait only when this node still
+     * has a live row, because tombstones expire at different times on different nodes. */
     if (clock > x->clock &&
         (json_flag(root, "exists") ||
          table_get(table_core(x->node->table), TABLE_JOB, STR(""), str_of(x->job), NULL))) {
@@ -187,7 +188,7 @@ static void release(void *arg)
     const bool was_first = first_of(n, x->job) == x;
 
     list_remove(&x->link);
-    if (n->closing || !was_first) { /* the coordinators free the locks of a node that goes */
+    if (n->closing || !was_first) { /* the coordinators release the locks of a node that stops */
         return;
     }
     query_forget(n, x);

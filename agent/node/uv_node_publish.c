@@ -1,9 +1,9 @@
 /*
- * What this node tells of its runs in the shared table, and what it knows from there of others: so
- * that GET /v1/status says the same on every node without asking anybody.
+ * Publishes figures about this node's runs in the shared table, and reads those of other members.
+ * So GET /v1/status gives the same result on every node without any request to another node.
  *
- *   store ─ commits ─> counts, failures ─> rows of this node          four looks a second
- *   rows of a member ─> its part of a Status                          at a question
+ *   store ─ commits ─> counts, failures ─> rows of this node          checked four times a second
+ *   rows of a member ─> its part of a Status                          for each status request
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,16 +15,16 @@
 #include "common/sys/sys.h"
 
 enum {
-    REPORT_MS = 250, /* between two looks into the store, at least */
+    REPORT_MS = 250, /* minimum time between two reads of the store's statistics */
     JOBS_MAX = 200,
     JOB_ROW_MAX = 512,
     JOB_KEY_CAP = sizeof(ROW_JOB) + RUN_JOB_CAP,
-    STALE_ROWS_MAX = 64, /* rows that are taken back at a time */
-    LOAD_STEP_CENTI =
-        50, /* the load average is told again when it moved so far, and by a quarter */
+    STALE_ROWS_MAX = 64, /* obsolete rows that are removed at a time */
+    /* The load average is published again when it has changed by this much and by a quarter. */
+    LOAD_STEP_CENTI = 50,
 };
 
-/* What was told last. */
+/* The state at the time of the last publication. */
 struct status {
     bool asking;
     uint64_t next_ms;
@@ -38,7 +38,7 @@ struct status *node_published_new(struct node *n)
     struct status *s = base_new(sizeof(*s), "what is told of runs");
 
     s->started_us = sys_wall_us() - (int64_t)(loop_now_ms(n->loop) - n->started_ms) * 1000;
-    s->failures = UINT64_MAX; /* those of before the start are told, too */
+    s->failures = UINT64_MAX; /* so that failures from before this start are published too */
     return s;
 }
 
@@ -97,7 +97,7 @@ static void report_failures(struct node *n, const struct job_store_stats *stats)
     }
 }
 
-/* Own rows of jobs that are not among these any more. */
+/* Removes this node's "job:" rows for jobs that are not in `jobs`. */
 static void jobs_forget(struct node *n, const struct job_store_job_stats *jobs, size_t len)
 {
     struct table_walk walk = { .type = TABLE_RUNS, .owner = str_of(n->settings.node.name) };
@@ -129,7 +129,7 @@ static void job_row(const struct job_store_job_stats *job, char key[JOB_KEY_CAP]
     row_job_published_write(value, &t);
 }
 
-/* The jobs that ran last, as many as find room. How many did. */
+/* Publishes the rows of the jobs that ran last, as many as fit. Returns how many it published. */
 static size_t report_jobs(struct node *n, const struct job_store_job_stats *jobs, size_t len)
 {
     AUTO_BUF struct buf value = BUF_INIT(JOB_ROW_MAX);
@@ -144,7 +144,7 @@ static size_t report_jobs(struct node *n, const struct job_store_job_stats *jobs
         }
         capacity -= strlen(key) + value.len;
     }
-    jobs_forget(n, jobs, reported); /* room is made before it is taken */
+    jobs_forget(n, jobs, reported); /* remove old rows first, to free their space */
     for (size_t i = 0; i < reported; i++) {
         job_row(&jobs[i], key, &value);
         cluster_write(n, TABLE_RUNS, str_of(key), buf_str(&value));
@@ -222,11 +222,11 @@ void node_published_tick(struct node *n)
 /* ---- a member's part of a Status ---- */
 
 struct member_rows {
-    struct row_capability *is; /* NULL: not known */
+    struct row_capability *is; /* the member's capability row; NULL: unknown */
     struct row_load load;
     struct row_published reported;
     bool has_load, has_reported;
-    int64_t newest_ms; /* Unix time of the last thing that it said */
+    int64_t newest_ms; /* Unix time at which the member wrote its newest row */
 };
 
 static bool row_of(struct node *n, unsigned type, struct str owner, struct str key,
@@ -263,8 +263,8 @@ static void rows_release(struct member_rows *m)
     m->is = mem_free(m->is);
 }
 
-/* How old what is known of it may be: since it was written, but no older than the last time that
- * this node and another one knew the same of everybody. */
+/* Returns how many seconds the member's rows may be out of date: the time since they were written.
+ * For a live member it is at most the time since this node's table last matched another node's. */
 static uint64_t age_of(struct node *n, const struct member *p, const struct member_rows *m)
 {
     struct table_sizes sizes;
@@ -370,7 +370,7 @@ const char *node_member_address(const struct member *m, char dst[NODE_ADDRESS_CA
     return dst;
 }
 
-/* Into an object that is open. */
+/* Writes the member's fields into an open JSON object. */
 static void show(struct node *n, struct json_w *w, const struct member *p, const char *state,
                  const struct member_rows *m)
 {

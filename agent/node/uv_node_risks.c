@@ -4,7 +4,7 @@
 
 #include "agent/node/uv_node_internal.h"
 
-enum { REFUSED_MAX = 100 }; /* schedules that are named; the count has them all */
+enum { REFUSED_MAX = 100 }; /* limit for the listed schedules; the count includes all */
 
 static const char *const kinds[ROSTER_ITEMS] = {
     [ROSTER_RUNS] = "runs", [ROSTER_IMAGES] = "images"

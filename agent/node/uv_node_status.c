@@ -1,4 +1,4 @@
-/* What the node says of itself: Node, Status, metrics. */
+/* This node's reports about itself: the API's Node and Status objects, and the metrics. */
 #include <errno.h>
 #include <math.h>
 #include <stdio.h>
@@ -18,7 +18,7 @@ enum {
     STATUS_JOBS_MAX = 200,
     STATUS_FAILURES_MAX = 10,
     CERTIFICATE_SOON_S = 14 * 86400,
-    JOIN_WAIT_LIMIT_MS = 10 * 1000, /* a new node may take so long to join without a warning */
+    JOIN_WAIT_LIMIT_MS = 10 * 1000, /* a new node may take this long to join without a warning */
 };
 
 /* ---- Node ---- */
@@ -205,14 +205,15 @@ int node_caches(struct node *n, struct str job, struct str name, bool forget, st
 
 /* ---- Status ---- */
 
-/* What a Status needs from one step to the next. */
+/* The state that a Status request keeps between its reads of the store. */
 struct counts {
-    char wanted[RUN_JOB_CAP]; /* a tenant's jobs, as run_filter_has_job() wants it; "": all */
+    char wanted[RUN_JOB_CAP]; /* selects a tenant's jobs for run_filter_has_job(); "": all jobs */
     size_t n;
     struct job_store_job_stats v[STATUS_JOBS_MAX];
 };
 
-/* The cluster's tags. This node's store has a tag a moment before the table does. */
+/* Counts the cluster's image tags. It takes the larger count, because this node's image store has a
+ * new tag a moment before the table does. */
 static uint64_t images_count(struct node *n)
 {
     const uint64_t tags = member_count(n) != 0 ? supply_tag_count(n) : 0;
@@ -254,8 +255,8 @@ static void on_failures(void *arg, int status, struct job_store_found *found)
     finish(q);
 }
 
-/* A row per registered job, with its counts if it has run; then what ran without being registered
- * now: one-offs and deleted jobs. */
+/* Writes one entry of "jobs". Each registered job gets an entry, with its counts if it has run.
+ * After those come one-offs and deleted jobs, for which `job` is NULL. */
 static void job_write(struct json_w *w, const char *name, const struct job *job,
                       const struct job_store_job_stats *stats)
 {
@@ -296,7 +297,7 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
     base_asked(job_store_find(q->node->store, scope_of(q), &filter, NULL, on_failures, q));
 }
 
-/* A tenant is not told what the store holds as a whole. */
+/* Writes the run counts of a tenant's jobs. A tenant must not see the totals of the store. */
 static void tenant_runs_write(struct json_w *w, const struct job_store_job_stats *jobs, size_t n)
 {
     json_kv_obj(w, "runs");
@@ -388,7 +389,7 @@ static void on_run_ended(struct node *n, const struct run *run)
     uint64_t us;
 
     if (run_is_batch(run)) {
-        return; /* its runs count */
+        return; /* the batch's runs are counted individually */
     }
     telemetry_count(n->metrics, TELEMETRY_RUNS_TOTAL,
                     TELEMETRY_LABELS(job, run_state_name((enum run_state)run->state),
@@ -422,7 +423,7 @@ static void counter(struct buf *out, const char *name, const char *help, uint64_
     telemetry_prom_u64(out, name, NULL, 0, v);
 }
 
-/* The agent process by the names that every exporter has. */
+/* Writes the metrics of the agent process, under Prometheus' standard process_* names. */
 static void process_metrics(const struct node *n, struct buf *out)
 {
     static const char start[] = "process_start_time_seconds";
@@ -518,7 +519,7 @@ void node_metrics(struct node *n, struct buf *out)
             images.downloads_bytes_total);
 }
 
-/* ---- the part ---- */
+/* ---- the hooks of this node_part ---- */
 
 static int start(struct node *n, struct err *e)
 {

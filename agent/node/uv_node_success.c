@@ -1,8 +1,6 @@
-/*
- * When each registered job last succeeded, for /metrics. A node knows that of the runs that it
- * owns, so the cluster's answer is the largest of all nodes'. A new process reads the times back
- * from the records in its store.
- */
+/* The time at which each registered job last succeeded, for /metrics. A node knows this only for
+ * the runs that it owns, so the cluster's value is the maximum over all nodes. After a restart the
+ * times are read back from the records in the store. */
 #include "agent/node/uv_node_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -10,21 +8,21 @@
 enum {
     JOBS_MAX = 2000, /* further jobs have no series */
     JOBS_PER_PAGE = 50,
-    RUNS_READ = 8, /* of each job: its newest run is not always the one that ended last */
+    RUNS_READ = 8, /* runs read per job: the newest run is not always the one that ended last */
 };
 
 struct success {
-    int64_t ended_us;      /* 0: this node knows of none */
+    int64_t ended_us;      /* 0: this node knows of no success */
     char job[RUN_JOB_CAP]; /* the map's key */
 };
 
 struct successes {
     struct map by_job;       /* struct success */
-    size_t searches;         /* that the store has not answered yet */
-    char after[RUN_JOB_CAP]; /* the next page of jobs begins after this one; "": there is none */
+    size_t searches;         /* store searches in flight */
+    char after[RUN_JOB_CAP]; /* the next page of jobs begins after this name; "": no next page */
 };
 
-/* False: there is no room for the job. */
+/* Returns false if the map is full. */
 static bool job_add(struct node *n, const char *job)
 {
     if (map_get(&n->successes->by_job, str_of(job)) != NULL) {
@@ -75,7 +73,7 @@ void node_success_metrics(const struct node *n, struct buf *out)
     }
 }
 
-/* ---- what earlier processes have stored, one page of jobs at a time ---- */
+/* ---- reading successes from before the restart, one page of jobs at a time ---- */
 
 static void page_read(struct node *n);
 
@@ -117,7 +115,7 @@ static void page_read(struct node *n)
                                    on_page, n));
 }
 
-/* ---- the part ---- */
+/* ---- the hooks of this node_part ---- */
 
 static int start(struct node *n, struct err *e)
 {
