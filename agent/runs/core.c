@@ -10,7 +10,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 
-/* A run that found no room here is tried again within this. */
+/* A run that found no capacity here is tried again within this time. */
 enum { WANTED_MS = 2 * JOB_NO_ROOM_MS };
 
 int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret)
@@ -47,7 +47,7 @@ struct runs_core *runs_core_free(struct runs_core *c)
     return mem_free(c);
 }
 
-/* A run on a peer is over: the room there is free again, as far as we know. */
+/* Handles the end of an attempt on a peer: its capacity there is assumed to be free again. */
 static void elsewhere_over(struct runs_core *c, const struct job_event *ev, struct runs_effects *fx)
 {
     struct runs_core_peer *p = runs_core_peer_find(c, str_of(ev->node));
@@ -56,7 +56,7 @@ static void elsewhere_over(struct runs_core *c, const struct job_event *ev, stru
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
         runs_core_peer_give(p, capacity_reserve_of(&run.limits), capacity_cores_of(&run.limits));
         runs_core_heard(c, &run, p, ev->result);
-        p->blocked_ms = 0; /* whatever it refused, there is a slot now */
+        p->blocked_ms = 0; /* the peer has a free slot now, even if it refused earlier */
         p->inventory_stale =
             p->inventory_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
         if (!ulid_is_zero(ev->result->usage.worker.id) && ev->result->reason == RUN_REASON_EXIT &&
@@ -67,8 +67,9 @@ static void elsewhere_over(struct runs_core *c, const struct job_event *ev, stru
     }
 }
 
-/* Killed for memory, and nobody asked for just that limit: again at once with more, if this node
- * has more to give, or else a larger one. */
+/* Returns the memory for an immediate retry of a run that was killed for exceeding a learned memory
+ * limit, or 0 for no such retry. The new limit fits this node if possible, and otherwise the
+ * largest node. */
 static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev)
 {
     struct run run;
@@ -77,8 +78,8 @@ static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev
         !job_core_run(c->jobs, ev->id, &run) || !run.limits.memory_learned) {
         return 0;
     }
-    /* An executor of release 0.3.0 does not tell what the run used: it had reached its limit, or
-     * the higher limit of its worker. */
+    /* An executor of release 0.3.0 does not report the memory that the run had. Assume that the run
+     * reached its limit, or the higher limit of its worker. */
     const struct job_result *r = ev->result;
     const uint64_t limit =
         !ulid_is_zero(r->usage.worker.id) && r->usage.memory_peak_bytes > run.limits.memory_bytes
@@ -115,7 +116,7 @@ static void job_event(struct runs_core *c, const struct job_event *ev, struct ru
     job_step(c->jobs, &grown, &fx->jobs);
 }
 
-/* run: whose placement it is; NULL: none in particular. */
+/* Computes a placement decision. `run` is NULL for a decision that is about no particular run. */
 static void decide(struct runs_core *c, const struct run *run, const struct route_request *request,
                    const struct runs_image *image, struct route_decision *ret, size_t *ret_len)
 {
@@ -140,7 +141,7 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     for (size_t i = 1; i < *ret_len; i++) {
         struct route_candidate *peer = &c->candidates[i];
         peer->forward_us = route_forward_us(run != NULL ? run->payload_bytes : 0);
-        /* A peer tells the wait for a whole processor, which a lighter run may not need. */
+        /* A peer publishes the wait for a whole processor, which a lighter run may not need. */
         if (peer->slots_free != 0 && route_lacks_cpu(peer, 1000) &&
             !route_lacks_cpu(peer, route_cores_of(&req))) {
             peer->wait_us = 0;
@@ -159,7 +160,7 @@ void runs_core_what_if(struct runs_core *c, const struct run *run, struct route_
     struct rng before = c->rng;
 
     decide(c, run, request, image, &ret->decision, &ret->candidates_len);
-    c->rng = before; /* the question changes no decision to come */
+    c->rng = before; /* a what-if must not change later decisions */
     request->policy = c->policy;
     ret->decided = true;
     ret->candidates = c->candidates;
@@ -176,9 +177,11 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
     size_t len;
 
     decide(c, run, &req, &place->image, &d, &len);
-    c->rng = before; /* the same draws decide */
+    c->rng = before; /* the real decision has to use the same random draws */
     if (req.has_worker && d.hold > 0 && !c->candidates[d.hold].probed && max != 0) {
-        ret[0] = c->peers[d.hold - 1]->name; /* short runs have ended long before its next row */
+        /* Probe the peer whose worker is awaited: short runs end long before its next row arrives.
+         */
+        ret[0] = c->peers[d.hold - 1]->name;
         return 1;
     }
     if (c->policy != ROUTE_LEARNED || d.chosen <= 0 || c->candidates[d.chosen].probed) {
@@ -203,7 +206,7 @@ bool runs_core_possible(struct runs_core *c, const struct route_request *request
     decide(c, NULL, request, &anywhere, &decision, &n);
     *verdict = c->verdicts[0];
     if (verdict->kind == ROUTE_DRAINING) {
-        return true; /* it is not asked what it has */
+        return true; /* a draining node's resources are not checked, so it might fit */
     }
     for (size_t i = 0; i < n && decision.possible; i++) {
         const enum route_verdict_kind kind = c->verdicts[i].kind;
@@ -278,7 +281,7 @@ void runs_core_why_not(const struct route_verdict *v, const struct route_request
     (void)snprintf(dst, ERR_TEXT_MAX, "%s", why_not(v, req, &e));
 }
 
-/* May a node that is draining take it later? */
+/* Is any candidate draining? Such a node might take the run later. */
 static bool somebody_drains(const struct runs_core *c, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
@@ -289,7 +292,8 @@ static bool somebody_drains(const struct runs_core *c, size_t n)
     return false;
 }
 
-/* A run that was cancelled meanwhile does not use its room: it has ended or is queued again. */
+/* Returns false if the run was cancelled meanwhile: it has then ended or is queued again, and does
+ * not need its reservation. */
 static bool still_placed(const struct runs_core *c, const struct job_event *ev)
 {
     struct run run;
@@ -317,7 +321,7 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
     fx->candidates = c->candidates;
     fx->verdicts = c->verdicts;
     if (fx->decision.chosen > 0 && ev->tries >= RUNS_TRIES_MAX) {
-        fx->decision.chosen = -1; /* all say that they have room, and have none */
+        fx->decision.chosen = -1; /* too many peers have refused although they seemed free */
     }
     if (known && fx->decision.chosen >= 0) {
         runs_core_chosen(c, &run, (size_t)fx->decision.chosen, fx->candidates_len);
@@ -375,8 +379,9 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
     if (p == NULL) {
         return;
     }
-    /* What it had free just now may be free again before its next word, which only comes when that
-     * is something else: so the figures stay, and it is left alone for a while. */
+    /* Undo the reservation, and send the peer no offers for a while. Do not mark it as full: it
+     * publishes its load only on a change, so capacity that is free again soon would go unnoticed.
+     */
     runs_core_peer_give(p, ev->request.memory_bytes, route_cores_of(&ev->request));
     if (ev->offered == RUNS_OFFER_REFUSED) {
         uint64_t wait_ms = ev->peer.wait_us / 1000;
@@ -419,11 +424,12 @@ static void handle(struct runs_core *c, const struct runs_event *ev, struct runs
         runs_core_claim_answered(c, ev->job.id, ev->peer.name, ev->ready);
         return;
     }
-    INSIST(false); /* the types above are all there are */
+    INSIST(false); /* the switch handles every type */
 }
 
-/* Who asks for room here has to know whether runs of this queue want it. One that only another
- * node can take does not count: nodes whose runs wait for each other would wait for ever. */
+/* Tells the capacity module whether queued runs want this node's capacity, which matters for offers
+ * from peers. Runs that only another node can take do not count, or two nodes could wait for each
+ * other for ever. */
 static void report_room(const struct runs_core *c)
 {
     struct job_counts counts;

@@ -1,11 +1,12 @@
 /*
- * Claims of this node's runs: a run that smaller runs keep passing claims room on one node.
+ * Capacity claims of this node's runs. A run that smaller runs keep overtaking claims capacity on
+ * one node, so that it does not starve.
  *
- *   no room for RUNS_CLAIM_MS ─> claim here, or at a peer ─> renewed ─> ready ─> asked for first
- *                                  └─ ends when the run does not wait for room any more
+ *   no capacity for RUNS_CLAIM_MS ─> claim here, or at a peer ─> renewed ─> ready ─> placed first
+ *                                      └─ ends when the run no longer waits for capacity
  *
- * The node's side is agent/executor/capacity_claims.h. Meanwhile the run still takes room wherever
- * it finds some.
+ * The claimed node's side is agent/executor/capacity_claims.h. While the claim exists, the run
+ * still takes free capacity on any node.
  */
 #include <string.h>
 
@@ -14,20 +15,22 @@
 #include "common/mem.h"
 
 enum {
-    /* A run that found no room gives its rate's or quota's grant back, and asks for it again. When
-     * it has not been placed again after this time, the limit is what holds it. */
+    /* A run that found no capacity returns its permit (of a rate or quota) and requests it again.
+     * If placement has not seen the run again after this time, the limit is holding it back, and
+     * its claim ends. */
     GRANT_MS = 2 * JOB_NO_ROOM_MS + 500,
-    PRIORITY_MAX = 100, /* of a run_policy */
+    PRIORITY_MAX = 100, /* the highest run_policy.priority */
     MOVES_MAX = 16,     /* times that RUNS_CLAIM_MOVE_MS is doubled */
-    PEER_MARGIN = 100,  /* thousandths by which a peer has to be nearer to it than this node */
+    /* a peer's distance() must be smaller than this node's by this many thousandths */
+    PEER_MARGIN = 100,
 };
 
 struct runs_capacity_claim {
     struct peer_capacity capacity;
-    char peer[RUN_NODE_CAP]; /* "": this node */
-    bool ready;              /* by the peer's last answer */
+    char peer[RUN_NODE_CAP]; /* the claimed node; "": this node */
+    bool ready;              /* the peer's last response said that the capacity is free */
     unsigned moves;
-    uint64_t missed_ms; /* the run's last try */
+    uint64_t missed_ms; /* when the run last failed to find capacity */
     uint64_t renew_ms, move_ms;
 };
 
@@ -41,7 +44,7 @@ static struct runs_capacity_claim *claim_of(const struct runs_core *c, struct ul
     return NULL;
 }
 
-/* Gives up the claim's node. True: room of this node is free for others again. */
+/* Withdraws the claim from its node. Returns true if that has freed capacity on this node. */
 static bool leave_node(struct runs_core *c, struct runs_capacity_claim *claim)
 {
     claim->ready = false;
@@ -70,7 +73,8 @@ static bool claim_end(struct runs_core *c, struct runs_capacity_claim *claim)
     return freed;
 }
 
-/* Keeps c->claims in order of age. NULL: all others are older, or there is no memory. */
+/* Adds a claim, keeping c->claims sorted by age. Returns NULL if the list is full of older claims,
+ * or memory is short. */
 static struct runs_capacity_claim *claim_add(struct runs_core *c, struct ulid run, int64_t since_us,
                                              struct runs_effects *fx)
 {
@@ -96,15 +100,15 @@ static struct runs_capacity_claim *claim_add(struct runs_core *c, struct ulid ru
     return claim;
 }
 
-/* ---- where ---- */
+/* ---- choosing the node ---- */
 
 static bool is_at(const struct runs_core *c, const struct runs_capacity_claim *claim, size_t i)
 {
     return i == 0 ? claim->peer[0] == '\0' : strcmp(c->peers[i - 1]->name, claim->peer) == 0;
 }
 
-/* Could the candidate take the run once others have ended? A member of release 0.3.0, which tells
- * nothing of its processors, knows no claims. */
+/* Could the candidate take the run once other runs have ended? Members of release 0.3.0, which do
+ * not report their processors, do not support claims. */
 static bool may_claim(const struct runs_core *c, size_t i)
 {
     const enum route_verdict_kind kind = c->verdicts[i].kind;
@@ -114,7 +118,7 @@ static bool may_claim(const struct runs_core *c, size_t i)
            (i == 0 || c->peers[i - 1]->p.cpu.reported);
 }
 
-/* Thousandths of what is held of `all` that have to become free for `wanted`. */
+/* Returns which share of a resource's used part has to become free for `wanted`, in thousandths. */
 static uint64_t lack_of(uint64_t wanted, uint64_t free, uint64_t all)
 {
     if (wanted <= free) {
@@ -123,7 +127,8 @@ static uint64_t lack_of(uint64_t wanted, uint64_t free, uint64_t all)
     return wanted >= all ? 1000 : (uint64_t)(1000 * (double)(wanted - free) / (double)(all - free));
 }
 
-/* Nobody knows when runs will end: the node where the smallest share has to end is the soonest. */
+/* Estimates how far a candidate is from fitting the run. It is unknown when runs will end, so the
+ * node where the smallest share of the load has to end counts as the soonest. */
 static uint64_t distance(const struct runs_core *c, const struct route_request *req, size_t i)
 {
     const struct route_candidate *n = &c->candidates[i];
@@ -146,7 +151,7 @@ static uint64_t distance(const struct runs_core *c, const struct route_request *
     return most + (i == 0 ? 0 : PEER_MARGIN);
 }
 
-/* The best candidate other than `except`; len: there is none. */
+/* Returns the best candidate other than `except`, or `len` if there is none. */
 static size_t soonest(const struct runs_core *c, const struct route_request *req, size_t len,
                       size_t except)
 {
@@ -176,7 +181,8 @@ static void claim_fill(struct peer_capacity *capacity, const struct route_reques
     }
 }
 
-/* Where the claim is to be from now on. It stays where it is for a while: there the room drains. */
+/* Returns the candidate that should have the claim from now on. A claim stays on its node until
+ * move_ms, because the capacity there is gradually becoming free. */
 static size_t choose(struct runs_core *c, struct runs_capacity_claim *claim,
                      const struct route_request *req, size_t len)
 {
@@ -214,7 +220,7 @@ void runs_core_claim_missed(struct runs_core *c, const struct run *run,
     if (waited_ms < due_ms || job_core_waits(c->jobs, run->id) == JOB_WAITS_NOT) {
         return;
     }
-    /* A run that lets free room go by, for a better node, claims that node. */
+    /* If placement passed over free capacity to wait for a better node, claim that node. */
     const ptrdiff_t hold = fx->decision.hold;
     const size_t at = hold >= 0 ? (may_claim(c, (size_t)hold) ? (size_t)hold : len)
                       : is_new  ? soonest(c, req, len, len)
@@ -237,7 +243,7 @@ void runs_core_claim_missed(struct runs_core *c, const struct run *run,
     }
 }
 
-/* ---- while it stands ---- */
+/* ---- while a claim exists ---- */
 
 void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len)
 {
@@ -291,7 +297,7 @@ bool runs_core_claims_tick(struct runs_core *c)
             again = claim_end(c, claim) || again;
         } else if (claim->peer[0] == '\0' && c->now_ms >= claim->renew_ms) {
             (void)capacity_claim(c->capacity, &claim->capacity, true,
-                                 c->now_ms); /* else with the next renewal */
+                                 c->now_ms); /* retried at the next renewal */
             claim->renew_ms = c->now_ms + RUNS_CLAIM_RENEW_MS;
         }
     }

@@ -1,4 +1,4 @@
-/* What the core knows of classes of nodes and of learned times and failures. */
+/* Connects placement to what was learned: node classes, run times and failures. */
 #include "agent/executor/learn.h"
 #include "agent/routing/failures.h"
 #include "agent/runs/core_internal.h"
@@ -18,7 +18,7 @@ void runs_core_set_workers(struct runs_core *c, const struct route_workers *work
     c->workers = *workers;
 }
 
-/* What a run of this job reads and writes, in the mean. */
+/* Returns the mean number of bytes that a run of this job reads and writes. */
 static uint64_t io_bytes_of(const struct runs_core *c, const struct route_query *q)
 {
     static const double most = 1e15;
@@ -31,7 +31,7 @@ static uint64_t io_bytes_of(const struct runs_core *c, const struct route_query 
     return bytes < most ? (uint64_t)bytes : (uint64_t)most;
 }
 
-/* What is known of the nodes' classes, and with a job what it would cost there. */
+/* Fills in the candidates' node classes and, if there is a run, its predicted cost on each. */
 void runs_core_learned(struct runs_core *c, const struct run *run, struct route_request *req,
                        size_t len)
 {
@@ -86,7 +86,8 @@ void runs_core_heard(struct runs_core *c, const struct run *run, const struct ru
     char name[ROUTE_JOB_CAP];
 
     learn_observation_of(run, result, NULL, &o);
-    /* A member of release 0.3.0 publishes the end under another key, where it would count again. */
+    /* Skip members of release 0.3.0: they publish the end under another key, so it would count
+     * twice. */
     if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT || !peer->p.cpu.reported) {
         return;
     }

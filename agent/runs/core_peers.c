@@ -1,4 +1,4 @@
-/* What the core knows of other nodes. */
+/* The core's view of the other nodes. */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,7 +11,7 @@
 
 enum { PEERS_FIRST = 16 };
 
-/* Where the name is, or would be. */
+/* Returns the index of the peer with this name, or the index at which to insert it. */
 static size_t peer_at(const struct runs_core *c, struct str name, bool *ret_found)
 {
     size_t from = 0;
@@ -126,7 +126,8 @@ static struct runs_core_peer *peer_add(struct runs_core *c, struct str name, siz
     return p;
 }
 
-/* Takes copies, or keeps what was known when there is no memory: the next word brings it again. */
+/* Copies the peer's facts. If memory is short the old facts stay, until the next event brings them
+ * again. */
 static void facts_take(struct runs_core_peer *to, const struct runs_peer *from)
 {
     size_t n = from->facts_len < FACTS_MAX ? from->facts_len : FACTS_MAX;
@@ -212,7 +213,7 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
 
     if (p->state == RUNS_PEER_GONE) {
         if (found) {
-            /* It may only be starting again: what needs it waits for that, as after our start. */
+            /* The peer may only be restarting, so runs that need it wait for settle_ms again. */
             c->settled_ms = c->settled_ms != 0 ? c->now_ms + c->settle_ms : 0;
             c->peers_len--;
             memmove(&c->peers[at], &c->peers[at + 1],
@@ -222,13 +223,13 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
         return false;
     }
     if (peer == NULL && (peer = peer_add(c, str_of(p->name), at)) == NULL) {
-        return false; /* as if it were not there; it is told again */
+        return false; /* the peer stays unknown until its next event */
     }
     bool more = peer->p.state != RUNS_PEER_ALIVE && p->state == RUNS_PEER_ALIVE;
     peer->p.state = p->state;
     if ((p->has & RUNS_PEER_HAS_FACTS) != 0) {
         facts_take(peer, p);
-        more = true; /* a volume or a device, perhaps */
+        more = true; /* the peer may have gained a volume or a device */
     }
     if ((p->has & RUNS_PEER_HAS_IMAGES) != 0) {
         images_take(peer, p);
@@ -251,7 +252,7 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
         peer->seen_ms = c->now_ms > p->age_ms ? c->now_ms - p->age_ms : 0;
         peer->blocked_ms = 0;
         if (peer->seen_ms >= peer->probed_ms) {
-            peer->probed_ms = 0; /* this is newer */
+            peer->probed_ms = 0; /* the row is newer than the probe */
         }
     }
     return more && p->state == RUNS_PEER_ALIVE;
@@ -303,7 +304,7 @@ void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes, uint32
 void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
 {
     p->p.cpu.held_milli -= p->p.cpu.held_milli > cores_milli ? cores_milli : p->p.cpu.held_milli;
-    p->probed_ms = 0; /* what it said is not so any more */
+    p->probed_ms = 0; /* the probe's result is out of date now */
     if (p->p.slots_free < p->p.size.slots) {
         p->p.slots_free++;
     }
@@ -371,7 +372,7 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
     return c->peers_len + 1;
 }
 
-/* ---- looking in ---- */
+/* ---- read access ---- */
 
 static void peer_read(const struct runs_core *c, const struct runs_core_peer *p,
                       struct runs_peer *ret)

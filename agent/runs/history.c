@@ -8,7 +8,7 @@
 
 enum { ROW_VERSION = 1, DAY_TEXT_LEN = 10 };
 #define QUARTER_US ((int64_t)HISTORY_QUARTER_S * 1000000)
-#define FIGURE_MAX (UINT64_C(1) << 40) /* no sum of them overflows */
+#define FIGURE_MAX (UINT64_C(1) << 40) /* keeps sums of figures from overflowing */
 
 static uint64_t larger(uint64_t a, uint64_t b)
 {
@@ -22,7 +22,7 @@ void history_join(struct history_quarter *to, const struct history_quarter *more
     }
 }
 
-/* ---- rows: version, class, brand, thin; for each step a bit for each figure that follows ---- */
+/* ---- rows: version, class, brand, thin; then per step a bitmap and the non-zero figures ---- */
 
 void history_day_write(const struct history_day *d, struct buf *out)
 {
@@ -98,7 +98,7 @@ int history_key_day(struct str key, int64_t *ret)
     return 0;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 struct use {
     uint64_t busy_ms, slots;
@@ -110,7 +110,8 @@ struct class_sum {
     struct use quarters[];
 };
 
-/* Nodes are added up quarter by quarter; only then a bucket takes the maximum of its quarters. */
+/* The nodes are summed quarter by quarter first. Only then does a bucket take the maximum of its
+ * quarters. */
 struct history_sum {
     int64_t first;
     size_t len, step; /* in quarters */

@@ -1,9 +1,5 @@
-/*
- * quota - what all jobs whose names begin with a prefix may have together, in the whole cluster.
- * Its runs, memory and disk are kept by permits (agent/lease).
- *
- * Pure.
- */
+/* quota - cluster-wide limits that all jobs whose names begin with a prefix share. The limits on
+ * runs, memory and disk are enforced with permits (agent/lease). Pure. */
 #ifndef AGENT_RUNS_QUOTA_H
 #define AGENT_RUNS_QUOTA_H
 
@@ -15,7 +11,7 @@
 
 enum {
     QUOTA_PREFIX_MAX = RUN_JOB_CAP - 2,
-    QUOTA_TEXT_MAX = 512, /* of a row */
+    QUOTA_TEXT_MAX = 512, /* size limit of a quota's row */
 };
 
 /* The limits of a quota, or how much of them is used. */
@@ -24,15 +20,17 @@ struct quota {
     uint64_t queued;
 };
 
-/* {"runs": 10, "queued": 1000, "memory": "8GiB", "disk": "100GiB"}, with one member at least.
- * -EINVAL: e names the member. -ENOMEM. */
+/* Parses {"runs": 10, "queued": 1000, "memory": "8GiB", "disk": "100GiB"}; at least one field is
+ * required. Returns 0, -EINVAL (e names the field) or -ENOMEM. */
 int quota_parse(struct str text, struct quota *ret, struct err *e);
-/* The members "runs", "queued", "memory_bytes" and "disk_bytes"; null where there is no limit. */
+/* Writes the fields "runs", "queued", "memory_bytes" and "disk_bytes"; null where there is no
+ * limit. */
 void quota_members_write(struct json_w *w, const struct quota *q);
-/* The same as one object, for the shared table. What is not there is read as `absent`. */
+/* The same fields as one JSON object, for the shared table. A missing field is read as `absent`. */
 void quota_row_write(struct buf *out, const struct quota *q);
 int quota_row_parse(struct str text, uint64_t absent, struct quota *ret);
-/* Writes which limit `want` would pass beside `used`: "2 of 2 runs". False: none. */
+/* Returns true if adding `want` to `used` would exceed a limit, and describes that limit in dst: "2
+ * of 2 runs are at work". */
 bool quota_lack(const struct quota *q, struct job_amount used, struct job_amount want, char *dst,
                 size_t cap);
 

@@ -1,5 +1,5 @@
-/* A new run with the payload and the document of an earlier run, whatever became of that: the same
- * once more, or a debug run. */
+/* Submits a new run with the payload and the document of an earlier run in any state: either a
+ * plain repetition or a debug run. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -22,7 +22,7 @@ struct again {
     enum run_debug debug;
     struct json_doc *command; /* NULL: a shell */
     struct str term;          /* in the scope's memory */
-    struct run run; /* the earlier one */
+    struct run run;           /* the earlier run */
     struct answer_error error;
 };
 
@@ -39,8 +39,9 @@ static void refuse(struct again *x, enum answer_code code, const char *fmt, ...)
     x->error.code = code;
 }
 
-/* A row's bytes go into *row. A file gets a second name: nobody writes into it, and it stays until
- * both runs are forgotten. */
+/* Shares the earlier run's payload with the new run. A payload in the database is read into *row. A
+ * payload file gets a hard link, `name`: the file never changes, and stays until both runs are
+ * deleted. */
 static int payload_share(struct node *n, struct ulid from, struct body *row, char name[64])
 {
     char old[ULID_TEXT_CAP];
@@ -54,7 +55,8 @@ static int payload_share(struct node *n, struct ulid from, struct body *row, cha
     return linkat(n->dirs.spool, base_id_text(from, old), n->dirs.spool, name, 0) == 0 ? 0 : -errno;
 }
 
-/* A shell shows all that the document gives, so the caller has to be able to apply it. */
+/* Turns the document into that of a debug run. A shell exposes everything that the document gives
+ * access to, so the caller must be allowed to apply the document. */
 static void make_debug(struct again *x, struct job *job)
 {
     const struct job_level needed = { .level = PROTOCOL_0_4, .field = "debug" };
@@ -80,7 +82,8 @@ static void make_debug(struct again *x, struct job *job)
     }
 }
 
-/* Takes job over, which is NULL with an error. Ends the query. */
+/* Submits the new run, or responds with x->error, and frees the query. Ownership of `job`, which is
+ * NULL after an error, passes to this function. */
 static void submit(struct again *x, struct job *job)
 {
     struct query *q = x->query;
@@ -176,8 +179,7 @@ static struct json_doc *command_copy(const struct json *command)
 
     json_w_begin(&w, &text);
     json_w_value(&w, command);
-    json_w_end(&w);
-    if (buf_err(&text) != 0 || json_parse(text.data, text.len, NULL, &copy, NULL) != 0) {
+    if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &copy, NULL) != 0) {
         base_out_of_memory("the command of a debug run");
     }
     return copy;

@@ -1,7 +1,7 @@
 /*
- * All runs of a job are cancelled with one request. Those of the moment when it came are meant; the
- * queue gets them a piece at a time, so the store writes many with one transaction and other work
- * has its turn in between. The replicas here of runs whose owner is absent come first.
+ * Cancels all runs of a job that exist when the request arrives. The queue gets the cancels in
+ * chunks, so that the store writes many in one transaction and other work can run in between.
+ * Runs of absent owners that have a replica on this node are cancelled first.
  */
 #include <stdlib.h>
 
@@ -9,8 +9,8 @@
 
 enum { CHUNK = 512, LOOKS_MAX = 8 * CHUNK, REPLICAS_PAGE = 128 };
 
-/* Batches go first, or they would make new runs. What is at work goes last, or what waits would
- * take its place. */
+/* The order of cancelling. Batches go first, or they would create new runs. Active runs go last, or
+ * waiting runs would start in their place. */
 enum round { ROUND_BATCHES, ROUND_WAITING, ROUND_AT_WORK, ROUND_OVER };
 
 struct cancelling {
@@ -19,16 +19,16 @@ struct cancelling {
     char job[RUN_JOB_CAP];
     bool only_queued;
     enum round round;
-    size_t at;   /* the next id of this round */
-    size_t len;  /* ids of this round */
-    size_t left; /* ids that are kept for the next round, at the front */
-    size_t out;  /* answers that are still to come */
+    size_t at;   /* index of the next id of this round */
+    size_t len;  /* number of ids in this round */
+    size_t left; /* number of ids kept for the next round, at the front of `ids` */
+    size_t out;  /* cancels in flight */
     uint64_t runs, batches;
-    bool unconfirmed; /* replicas have not answered in time, and are not waited for again */
+    bool unconfirmed; /* replica nodes have not confirmed in time, and are not waited for again */
     size_t chunk_len;
-    struct ulid piece[CHUNK]; /* cancelled, and perhaps not at a replica yet */
-    struct ulid replica;      /* the last one that was looked at, */
-    uint32_t replica_owner;   /* and its owner */
+    struct ulid piece[CHUNK]; /* runs that are cancelled here, but perhaps not yet at a replica */
+    struct ulid replica;      /* cursor of the scan of replicas: the last run's id */
+    uint32_t replica_owner;   /* cursor of the scan of replicas: the last run's owner */
     bool more_replicas;
     bool took_over;
     struct ulid *ids;
@@ -63,7 +63,7 @@ static void on_confirmed(void *arg, bool in_time)
     scope_defer_post(scope_of(x), &x->go, go, x);
 }
 
-/* A conflict is a run that has ended meanwhile, or that somebody else is cancelling. */
+/* A conflict is no error here: the run has ended meanwhile, or another request is cancelling it. */
 static void on_cancelled(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
 {
@@ -80,7 +80,8 @@ static void on_cancelled(void *arg, const struct answer_error *error, const stru
     }
 }
 
-/* ROUND_OVER: it is not meant. A batch that is at work cancels its runs by itself. */
+/* Returns the round in which to cancel the run, or ROUND_OVER to leave it alone. An active batch
+ * cancels its own runs. */
 static enum round round_of(const struct cancelling *x, struct ulid id)
 {
     const struct job_core *queue = queue_of(x->query->node);
@@ -144,7 +145,7 @@ static void go(void *arg)
     }
 }
 
-/* The oldest would start first, and neighbours share the store's pages. */
+/* Sorts the oldest run first: it would start first, and neighbouring ids share database pages. */
 static int by_age(const void *a, const void *b)
 {
     return ulid_cmp(*(const struct ulid *)a, *(const struct ulid *)b);
@@ -236,7 +237,8 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
         return;
     }
     if (n->runs->requests.by_token.len > RUNS_REQUESTS_MAX) {
-        /* Pool: there are more places than the API has requests, which are shared. */
+        /* Pool: this limit is above the API's own limit on requests, which is shared between
+         * tenants. */
         query_refuse(q, ANSWER_QUEUE_FULL, "%d requests wait for their answer already",
                      RUNS_REQUESTS_MAX);
         return;

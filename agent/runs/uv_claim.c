@@ -1,17 +1,17 @@
 /*
- * Keys that are claimed for the whole cluster: idempotency keys, event ids, webhook deliveries,
- * firings of schedules.
+ * Claims keys that may be used only once in the whole cluster: idempotency keys, event ids, webhook
+ * deliveries, firings of schedules.
  *
- *   ask one arbiter ─ granted ─> ask the others ─ a quorum has granted it ─> ours
- *          └──────────────────────────┴─ another run has it ─ its record ─> replayed
- *                                                └─ nowhere (its node died before it was durable):
+ *   ask one arbiter ─ granted ─> ask the others ─ a quorum has granted it ─> the key is ours
+ *          └──────────────────────────┴─ another run has the key ─ its record is found ─> replayed
+ *                                                └─ not found (its node died before storing it):
  *                                                   after a while the key is ours
  *
- * A key's arbiters are the first three of the roster. Of two requests at the same moment the second
- * loses at the first arbiter, and writes nothing. Missing arbiters are not waited for: the next
- * live nodes stand in, and hand the claim on later. Nodes that have not moved their claims since
- * the roster changed (uv_claim_move.c) are looked at, too. Each side of a split has its own
- * arbiters.
+ * A key's arbiters are the first three nodes in the roster's order for the key. Of two simultaneous
+ * requests the second loses at the first arbiter, and writes nothing. Missing arbiters are not
+ * waited for: the next live nodes stand in, and pass the claim on later. Nodes that have not moved
+ * their claims since the roster changed (uv_claim_move.c) get a read-only request (a "look") too.
+ * Each side of a network split has its own arbiters.
  */
 #include "agent/runs/uv_claim.h"
 
@@ -27,14 +27,16 @@
 #include "common/sys/sys.h"
 
 enum {
-    GRACE_MS = 20,            /* for the last arbiter, when a quorum has answered */
-    WAIT_MS = 100,            /* for a run that is just being accepted elsewhere */
-    WAITS_MS = 3000,          /* then the client is told so */
-    STRANDED_MS = 10000,      /* a claim this old without a run is given to the next who asks */
-    STRANDED_WAITS_MS = 1000, /* but not at once: its age is by two clocks */
-    STARTING_MS = 3000,       /* after its start a node waits so long to hear of its members */
+    GRACE_MS = 20,       /* wait for the last arbiter, once a quorum has granted */
+    WAIT_MS = 100,       /* poll interval while the key's run is being accepted elsewhere */
+    WAITS_MS = 3000,     /* after polling this long, the client gets ANSWER_KEY_IN_FLIGHT */
+    STRANDED_MS = 10000, /* a claim of this age without a run goes to the next request */
+    /* but only after this wait, because the age is computed from two nodes' clocks */
+    STRANDED_WAITS_MS = 1000,
+    STARTING_MS = 3000, /* after its start a node waits this long to learn its members */
     ROUNDS_MAX = 3,
-    LOOKS_MAX = 64, /* nodes beside the arbiters; those that are first for the key */
+    /* limit for the nodes that get a look; the first in the key's order are chosen */
+    LOOKS_MAX = 64,
 };
 
 enum reply { REPLY_NOT_ASKED, REPLY_PENDING, REPLY_GRANTED, REPLY_OTHER };
@@ -42,7 +44,8 @@ enum reply { REPLY_NOT_ASKED, REPLY_PENDING, REPLY_GRANTED, REPLY_OTHER };
 struct question {
     struct claiming *claiming;
     uint32_t node;
-    bool is_needed; /* its node may have the only copy of an earlier claim */
+    /* the response is required: the node may have the only record of an earlier claim */
+    bool is_needed;
     enum reply reply;
     uint64_t asked_ms;
 };
@@ -54,10 +57,11 @@ struct claiming {
     runs_claim_fn *fn;
     void *arg;
     struct scope *round;
-    /* The first `voters` are asked for the key, in this order; the others are only looked at. */
+    /* The first `voters` nodes are asked to grant the key, in this order. The others only get a
+     * read-only request. */
     struct question questions[RUNS_ARBITERS + LOOKS_MAX];
     size_t len, voters;
-    struct job_claim theirs; /* of the run that has the key */
+    struct job_claim theirs; /* the claim of the other run that has the key */
     unsigned waits, rounds;
     struct scope_timer again;
     uint64_t waits_since_ms;
@@ -110,7 +114,7 @@ int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err 
     return rc;
 }
 
-/* The store's result as an answer has it: run, hash and time are those of the earlier claim. */
+/* Converts the store's result into a response, whose run, hash and time are the earlier claim's. */
 static struct job_claim as_answer(const struct job_claim *result)
 {
     struct job_claim c = *result;
@@ -173,7 +177,7 @@ void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct
     }
 }
 
-/* ---- which nodes ---- */
+/* ---- choosing the nodes ---- */
 
 size_t runs_claim_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
 {
@@ -185,7 +189,7 @@ static bool answers(const struct node *n, uint32_t id)
     return id == n->id32 || member_by_id(n, id) != NULL;
 }
 
-/* The live arbiters. When they are too few for a quorum, the next live nodes stand in. */
+/* Gets the live arbiters. If they are too few for a quorum, the next live nodes stand in. */
 static size_t voters_of(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
 {
     uint32_t order[ROSTER_NODES_MAX];
@@ -213,7 +217,8 @@ static bool is_alone(const struct node *n)
     return list_empty(member_list(n)) && roster_size(n) <= 1;
 }
 
-/* A node that has just started may have an old roster, and not have heard of the live members. */
+/* Should the claim wait? A node that has just started may have an old roster, and may not know the
+ * live members yet. */
 static bool awaits_members(struct node *n, struct str key)
 {
     uint32_t arbiters[RUNS_ARBITERS];
@@ -270,7 +275,8 @@ static void add_looks(struct claiming *x)
     }
 }
 
-/* A node without members only looks whether it has kept a claim from the time when it had some. */
+/* A node without members has no voters. It only checks its own store for a claim from the time when
+ * it had members. */
 static void choose_nodes(struct claiming *x)
 {
     uint32_t voters[RUNS_ARBITERS];
@@ -288,7 +294,7 @@ static void choose_nodes(struct claiming *x)
     add_looks(x);
 }
 
-/* ---- telling without waiting ---- */
+/* ---- messages whose response is not awaited ---- */
 
 static void reported_self(void *arg, int status, const struct job_claim *claim)
 {
@@ -316,7 +322,7 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run)
     }
 }
 
-/* ---- the key is another run's ---- */
+/* ---- another run has the key ---- */
 
 static void begin_round(void *arg);
 static void find_their_run(void *arg);
@@ -361,7 +367,7 @@ static void find_their_run(void *arg)
     }
 }
 
-/* ---- a round of questions ---- */
+/* ---- a round of requests ---- */
 
 static void end_round(struct claiming *x)
 {
@@ -379,7 +385,8 @@ static size_t votes(const struct claiming *x, enum reply reply)
     return count;
 }
 
-/* Ending the round may cancel a question before it was sent, so that arbiter is told again. */
+/* Ending the round may cancel a request before it was sent, so pending arbiters get the claim
+ * again. */
 static void win(void *arg)
 {
     struct claiming *x = arg;
@@ -425,8 +432,9 @@ static bool has_quorum(const struct claiming *x)
     return x->voters == 0 || granted >= RUNS_QUORUM || granted == len;
 }
 
-/* No answer so far knows another run. The voters are asked only when all looks have ended: a claim
- * that is moving to an arbiter must not find a new one there. */
+/* Continues a round in which no response has named another run so far. The voters are asked only
+ * after all looks have ended, so that an old claim that is moving to an arbiter does not meet a new
+ * claim there. */
 static void go_on(struct claiming *x)
 {
     const size_t granted = votes(x, REPLY_GRANTED);
@@ -460,7 +468,7 @@ static void go_on(struct claiming *x)
     }
 }
 
-/* answer NULL: none came. */
+/* Handles a node's response. `answer` is NULL if the request failed. */
 static void heard(struct question *q, const struct job_claim *answer)
 {
     struct claiming *x = q->claiming;
@@ -527,7 +535,7 @@ static void begin_round(void *arg)
     for (size_t i = x->voters; i < x->len; i++) {
         ask(&x->questions[i], JOB_CLAIM_LOOK);
     }
-    if (x->len == 0) { /* nobody can be asked; the answer must not come inside the call */
+    if (x->len == 0) { /* no node can be asked; fn must not be called from inside runs_claim() */
         scope_timer_start(scope_of(x), &x->again, 0, 0, on_round_begun, x);
     } else {
         go_on(x);

@@ -6,38 +6,38 @@
 #include "agent/runs/uv_runs_internal.h"
 
 enum {
-    RUNS_ARBITERS = 3, /* of a key */
-    RUNS_QUORUM = 2,   /* of them have to agree */
+    RUNS_ARBITERS = 3, /* nodes that record the claim of a key */
+    RUNS_QUORUM = 2,   /* arbiters that have to grant a claim */
     RUNS_CLAIM_ANSWER_MS = 2000,
 };
 
 struct runs_claims {
-    uint64_t short_of_quorum; /* claims that went on with too few answers */
+    uint64_t short_of_quorum; /* claims that succeeded although too few arbiters responded */
     bool may_have_claims;     /* false: the store's table of claims is empty */
-    uint64_t version;         /* of the roster, when `fingerprint` was made */
+    uint64_t version;         /* the roster's version when `fingerprint` was computed */
     uint64_t fingerprint;     /* equal on nodes that name the same arbiters for every key */
-    bool is_due;              /* the claims have to be walked (again) */
+    bool is_due;              /* another walk over the stored claims is needed */
     bool has_skipped;         /* the last walk did not reach every arbiter */
     bool are_placed;          /* the last walk found a quorum for every claim */
     uint64_t next_ms;
-    struct runs_claims_walk *walk; /* NULL: none is under way */
+    struct runs_claims_walk *walk; /* NULL: no walk is under way */
 };
 
 /* -- uv_claim.c -- */
 
-/* The first of the roster for this key, whether they answer or not. */
+/* Gets the key's arbiters: the first nodes in the roster's order for the key, reachable or not. */
 size_t runs_claim_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS]);
-/* A claim as a JSON object, and back: -EINVAL. */
+/* These convert a claim to and from a JSON object. Reading returns 0 or -EINVAL. */
 void runs_claim_write(struct json_w *w, const char *key, const struct job_claim *c);
 int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err *e);
 
 /* -- uv_claim_move.c -- */
 
-/* A claim of this key was written here. */
+/* Call when a claim of this key is written to this node's store. */
 void runs_claims_stored(struct node *n, struct str key);
-/* May that live member, or this node, have claims that their arbiters lack? */
+/* Might this node or live member have claims that it has not yet sent to their current arbiters? */
 bool runs_claims_may_lag(struct node *n, const char *name);
-/* Stores an array of claims that another node moves here, and answers the query. */
+/* Stores an array of claims that another node moves here, and responds to the query. */
 void runs_claims_take(struct node *n, struct query *q, const struct json *claims);
 
 #endif

@@ -1,10 +1,10 @@
 /*
- * Claims follow their arbiters. Whenever the roster changes, each node walks the keys that it knows
- * and sends them to their present arbiters, a page at a time and at cluster.repair_bytes_per_s. A
- * start counts as a change, since the node may have crashed in a walk. When a quorum has every key,
- * the node writes the roster's fingerprint into its row "claims" of the shared table. Until that
- * row agrees, each new claim looks at this node, too. Claims that have moved stay here until they
- * expire.
+ * Moves claims of keys to their current arbiters. Whenever the roster changes, each node walks the
+ * keys that it knows and sends them, a page at a time and at cluster.repair_bytes_per_s. A start
+ * counts as a change, since the node may have crashed during a walk. When a quorum has every key,
+ * the node publishes the roster's fingerprint in its row "claims" of the shared table. Until that
+ * row matches the roster, each new claim also checks this node. Claims that have moved stay here
+ * until they expire.
  */
 #include <stdio.h>
 #include <string.h>
@@ -20,9 +20,9 @@ enum { AGAIN_MS = 2000, SEND_MS = 10000, PAGE_BYTES = JOB_STORE_KEYS_PAGE * 2048
 struct runs_claims_walk {
     struct node *node;
     enum job_store_keys which;
-    bool has_failed; /* a claim has no quorum */
-    size_t pending;  /* arbiters that have not answered for this page */
-    uint64_t bytes;  /* that were sent for this page */
+    bool has_failed; /* some claim has not reached a quorum */
+    size_t pending;  /* arbiters that have not responded for this page */
+    uint64_t bytes;  /* bytes sent for this page */
     struct scope_timer pause;
     size_t len;
     struct job_store_key page[JOB_STORE_KEYS_PAGE];
@@ -32,7 +32,7 @@ struct runs_claims_walk {
     } of[JOB_STORE_KEYS_PAGE];
 };
 
-/* ---- what the members know ---- */
+/* ---- which nodes have moved their claims ---- */
 
 static void roster_check(struct node *n)
 {
@@ -138,7 +138,8 @@ void runs_claims_take(struct node *n, struct query *q, const struct json *claims
         (void)runs_claim_read(v, &k, NULL);
         runs_claims_stored(n, str_of(k.key));
         const size_t len = runs_claim_arbiters(n, str_of(k.key), arbiters);
-        /* The sender may be leaving: this node completes the quorum when an arbiter is back. */
+        /* The sender may be leaving, so this node has to complete the quorum when an arbiter is
+         * back. */
         n->runs->claims->is_due |=
             len >= RUNS_QUORUM && count_alive(n, arbiters, len) < RUNS_QUORUM;
         base_asked(job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_taken, q));
@@ -173,7 +174,7 @@ static void next_page(void *arg)
     read_page(w, str_of(w->page[w->len - 1].key));
 }
 
-/* A node that leaves hands over as fast as it can. */
+/* Returns the pause before the next page. A leaving node sends as fast as it can. */
 static uint64_t pause_ms(const struct runs_claims_walk *w)
 {
     const uint64_t per_s = w->node->settings.cluster.repair_bytes_per_s;
@@ -181,7 +182,8 @@ static uint64_t pause_ms(const struct runs_claims_walk *w)
     return runs_is_leaving(w->node) ? 0 : w->bytes * 1000 / per_s;
 }
 
-/* A node that leaves cannot wait for missing arbiters: the live one is enough. */
+/* Have enough arbiters stored this claim? A leaving node cannot wait for missing arbiters, so for
+ * it the live ones are enough. */
 static bool is_placed(const struct runs_claims_walk *w, size_t at)
 {
     const size_t placed = w->of[at].placed;
@@ -238,8 +240,8 @@ static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
     AUTO_BUF struct buf body = BUF_INIT(PAGE_BYTES);
     struct json_w json;
 
-    /* A member of release 0.3.0 gets the claims when it has been upgraded. Until then every new
-     * claim looks at it. */
+    /* A member of release 0.3.0 gets the claims only after its upgrade. Until then every new claim
+     * checks that member anyway. */
     if (arbiter == n->id32 || (m != NULL && m->level < PROTOCOL_0_4)) {
         mark_placed(w, arbiter);
     }
@@ -300,7 +302,7 @@ static void read_page(struct runs_claims_walk *w, struct str after)
         job_store_keys(w->node->store, scope_of(w), w->which, after, sys_wall_us(), on_page, w));
 }
 
-/* ---- the part's hooks ---- */
+/* ---- hooks that uv_runs.c calls ---- */
 
 void runs_claims_tick(struct node *n)
 {

@@ -1,4 +1,5 @@
-/* Files of runs that go from node to node: payloads out, outputs and copies in. */
+/* Files of runs that are transferred between nodes: payloads that executors download, and outputs
+ * and replicas' files that other nodes upload. */
 #include <errno.h>
 #include <stdio.h>
 #include <unistd.h>
@@ -26,7 +27,7 @@ int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t att
     return -ENOENT;
 }
 
-/* The run that a peer has of ours, whichever attempt is the present one. */
+/* Returns the run's entry if its current attempt is on the peer `from`, and otherwise NULL. */
 static struct runs_remote *taken_by(struct node *n, struct str from, struct ulid id)
 {
     struct runs_remote *r = runs_remote_find(n, id);

@@ -1,8 +1,6 @@
-/*
- * This node's part of the cluster's history. It counts the ends of the runs that it owns and the
- * time that its slots are busy, and adds both to its row for the day. The row belongs to the
- * cluster, so it outlives the node.
- */
+/* This node's share of the cluster's history. The node counts the ends of the runs that it owns and
+ * the time that its slots are busy, and adds both to its row for the day. The row is cluster-owned,
+ * so it outlives the node. */
 #include <errno.h>
 
 #include "agent/runs/history.h"
@@ -12,18 +10,18 @@
 #include "common/sys/sys.h"
 
 enum {
-    /* Between two writes: a second for each member, within these. */
+    /* The time between two writes is one second per member, within these bounds. */
     WRITE_MIN_MS = 5000,
     WRITE_MAX_MS = 60000,
     TIDY_MS = 60000,
-    TIDY_MAX = 64, /* rows at a time */
+    TIDY_MAX = 64, /* rows that are thinned out or deleted at a time */
 };
 
 struct history {
     int64_t quarter;
-    struct history_quarter unwritten; /* of that quarter */
-    uint64_t busy_ms;                 /* the executor's total, as far as it is counted */
-    uint64_t write_ms, tidy_ms;       /* when each is due */
+    struct history_quarter unwritten; /* figures of that quarter that are not in the row yet */
+    uint64_t busy_ms;                 /* the executor's total busy time at the last count */
+    uint64_t write_ms, tidy_ms;       /* when the next write and the next tidy() are due */
 };
 
 static int64_t quarter_of(int64_t us)
@@ -49,7 +47,7 @@ static int day_put(struct node *n, struct str key, const struct history_day *d)
                : table_write(n->table, TABLE_HISTORY, key, buf_str(&row), NULL, NULL, NULL);
 }
 
-/* This node's row with what is not written yet. Returns its key. */
+/* Gets this node's row for the day, including the unwritten figures. Returns the row's key. */
 static struct str own_day(const struct node *n, char key[HISTORY_KEY_CAP], struct history_day *ret)
 {
     const struct history *h = n->history;
@@ -81,7 +79,8 @@ static bool forget_oldest(struct node *n)
     return table_remove(n->table, TABLE_HISTORY, str_of(key), NULL, NULL, NULL) == 0;
 }
 
-/* The first member in rendezvous order thins old days out and forgets the oldest, for all. */
+/* Thins out old days and deletes expired days, for all nodes. Only the first member in rendezvous
+ * order does this. */
 static void tidy(struct node *n)
 {
     const int64_t today = n->history->quarter / HISTORY_QUARTERS;
@@ -139,7 +138,7 @@ static void count(struct node *n)
     history_join(&h->unwritten, &now);
 }
 
-/* The table passes over a row that has not changed. */
+/* Writes this node's row. The table ignores the write if the row has not changed. */
 static void write_own(struct node *n)
 {
     char text[HISTORY_KEY_CAP];
@@ -202,7 +201,7 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
     if (first > last || last - first > KEPT + 1) {
         return err_say(e, -EINVAL, "since: the history has the last %d days", HISTORY_DAYS);
     }
-    if (step_ms == 0) { /* a quarter for each day that is asked for */
+    if (step_ms == 0) { /* default: one quarter per requested day, which gives about 96 steps */
         step_ms = (uint64_t)(1 + (last - first - 2) / HISTORY_QUARTERS) * QUARTER_MS;
     }
     if (step_ms % QUARTER_MS != 0 || step_ms / QUARTER_MS > KEPT) {
@@ -235,7 +234,8 @@ static int start(struct node *n, struct err *e)
 {
     n->history = base_new(sizeof *n->history, "the history");
     n->history->quarter = quarter_of(sys_wall_us());
-    /* A node with a new disk hears of its row before it adds to it. */
+    /* Delay the first write, so that a node with a new disk receives its old row before adding to
+     * it. */
     n->history->write_ms = n->history->tidy_ms = loop_now_ms(n->loop) + WRITE_MIN_MS;
     return 0;
 }

@@ -1,7 +1,7 @@
 /*
- * Jobs whose queue is paused: their runs are taken in and wait, on every node and over restarts. A
- * row of the shared table says so, with the key "JOB/queue"; those of paused triggers lie beside it
- * (agent/triggers/uv_pause.c). A paused batch has the key "/BATCH" until it is resumed or ends.
+ * Paused queues. A paused job's runs are accepted but wait, on every node and across restarts. The
+ * pause is a row of the shared table with the key "JOB/queue"; paused triggers have rows of the
+ * same type (agent/triggers). A paused batch has the key "/BATCH" until it is resumed or ends.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -110,7 +110,7 @@ void runs_pause_drop(struct node *n, const char *job)
 
 /* ---- for the API ---- */
 
-/* Runs of the job that wait, here and by what the other members have told last. */
+/* Counts the job's waiting runs: those on this node, plus the members' last published counts. */
 static uint64_t queued(const struct node *n, const char *job)
 {
     struct job_job_counts here;
@@ -135,7 +135,7 @@ static uint64_t queued(const struct node *n, const char *job)
     return sum;
 }
 
-/* The query's text is the job's name until then. */
+/* Builds the response. Until now q->text has held the job's name. */
 static void on_written(void *arg, int status)
 {
     struct query *q = arg;
@@ -200,7 +200,7 @@ static void on_batch_written(void *arg, int status)
     query_free(q);
 }
 
-/* Tells a batch that nobody knows from one that has ended, or that is not this node's. */
+/* Chooses the error: the id is unknown, or the batch has ended or belongs to another node. */
 static void on_idle_batch(void *arg, const struct answer_error *error, const struct run *run,
                           bool replayed)
 {
@@ -227,7 +227,8 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
         runs_get(n, id, on_idle_batch, q);
         return;
     }
-    /* The key does not say whose batch it is, so all prefixes have one share for these rows. */
+    /* The key does not say which tenant owns the batch, so all tenants have one common share of
+     * these rows. */
     const char *share = paused && caller->prefix[0] != '\0' ? "/" : "";
     const struct str value = STR("{\"paused\":true}");
     int rc = base_rows_admit(n, share, TABLE_PAUSE, batch_key(key, id), value.n, NULL);

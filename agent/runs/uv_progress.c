@@ -1,4 +1,4 @@
-/* Progress that a client reports for a run while no attempt can take it: it goes into the record.
+/* Writes progress that a client reports into the run's record, for when no attempt can receive it.
  */
 #include <errno.h>
 
@@ -34,8 +34,8 @@ static void on_stored(void *arg, int status)
     query_text(q);
 }
 
-/* A run that is on its way between the queue and the store gets the progress when it has arrived.
- */
+/* Writes the progress to the queue or the store. For a run that is just moving between the two, it
+ * tries again shortly. */
 static void report(void *arg)
 {
     struct reporting *x = arg;

@@ -1,4 +1,4 @@
-/* Runs as they are asked for; documents as they are read. */
+/* Reads and searches runs for the API, and parses job documents. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -16,11 +16,11 @@ struct doc *runs_doc(struct node *n, struct ulid id)
 
 /* ---- runs ---- */
 
-/* Adds what no record has: what a run waits for, and how far it is. */
+/* Adds what the stored record lacks: what the run waits for, and its current progress. */
 static void say_more(const struct node *n, struct run *run)
 {
     const struct runs_remote *remote = runs_remote_find(n, run->id);
-    const struct run_progress recorded = run->progress; /* by runs_set_progress() */
+    const struct run_progress recorded = run->progress; /* set by runs_set_progress() */
 
     executor_say_progress(n, run);
     if (remote != NULL && remote->attempt == run->attempt) {
@@ -44,19 +44,19 @@ static void answer_run(struct query *q, int status, const struct run *run)
             e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
         } else if (job_core_run(queue_of(q->node), q->id, &now) && !run_is_ended(run)) {
             if (run_is_ended(&now)) {
-                run_before_end(&now); /* what is not durable is not told */
+                run_before_end(&now); /* an end is not shown until it is durable */
             }
             now.merged = run->merged;
             say_more(q->node, &now);
-            run = &now; /* the store may be behind by a lazy write */
+            run = &now; /* the store may lag behind the queue by a lazy write */
         }
         q->fn.run(q->arg, status != 0 ? &e : NULL, status != 0 ? NULL : run, false);
     }
     query_free(q);
 }
 
-/* A guest knows more of its attempt than a copy does, until the copy has the run's end: an owner
- * that dies after it has stored that never tells the guest. */
+/* A remote attempt on this node is more current than a replica, unless the replica has the run's
+ * end. An owner that dies after storing the end never confirms it to the executor. */
 static void on_run(void *arg, int status, const struct run *run, bool own)
 {
     struct query *q = arg;
@@ -69,7 +69,7 @@ static void on_run(void *arg, int status, const struct run *run, bool own)
         return;
     }
     if (run_is_ended(&here)) {
-        run_before_end(&here); /* only its owner can say whether that attempt was the last */
+        run_before_end(&here); /* only the owner knows whether that attempt was the run's last */
     }
     answer_run(q, 0, &here);
 }
@@ -139,7 +139,7 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
     base_asked(job_store_find(n->store, scope_of(q), filter, &members, on_found, q));
 }
 
-/* ---- where they are ---- */
+/* ---- where runs are ---- */
 
 bool runs_entry_node(struct node *n, struct ulid id, char dst[RUN_NODE_CAP])
 {
@@ -157,7 +157,8 @@ bool runs_is_mine(struct node *n, struct ulid id)
 
 /* ---- documents ---- */
 
-/* base: what a stored document says was right when it came. */
+/* Normalizes the document's image name. An image that is unchanged from `base` was already checked
+ * when `base` was applied. */
 static int name_image(const struct node *n, struct job *job, const struct job *base,
                       struct job_problems *problems, struct err *e)
 {
@@ -174,7 +175,7 @@ static int name_image(const struct node *n, struct job *job, const struct job *b
     return job_problems_say(problems, e);
 }
 
-/* What the parts have to say. */
+/* Lets each part of the node check the document. */
 static int check(struct node *n, struct job *job, struct job_problems *problems, struct err *e)
 {
     int rc = 0;

@@ -1,10 +1,10 @@
 /*
- * Runs of ours that peers have: offers, what comes back, what becomes of them when a peer goes.
+ * This node's runs that have an attempt on a peer: offers, the peer's reports, and lost peers.
  *
- *   offered ─ taken ─────────> held ─ started, ended ─> its end is durable: the peer may forget it
- *      │                         ├─ the peer is gone, or does not know it: lost
- *      ├─ refused ─> the next    └─ cancelled: told until it ends
- *      └─ no answer ─> lost; whoever took it after all is told so when it reports
+ *   offered ─ taken ─────────> held ─ started, ended ─> the end is durable: the peer may forget it
+ *      │                         ├─ the peer is gone, or does not know the attempt: lost
+ *      ├─ refused ─> next peer   └─ cancelled: the cancel is repeated until the attempt ends
+ *      └─ no response ─> lost; a peer that took the attempt after all gets "stale" when it reports
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -20,11 +20,11 @@
 #include "common/sys/sys.h"
 
 enum {
-    OFFER_MS = 3000, /* for the answer to an offer */
+    OFFER_MS = 3000, /* timeout of an offer */
     CANCEL_MS = 3000,
     CHECK_ANSWER_MS = 3000,
-    CHECK_MS = 5000,    /* between two looks at what peers have of ours */
-    MISSING_MS = 30000, /* a peer that nobody knows of: its attempts are lost */
+    CHECK_MS = 5000,    /* interval for asking peers whether they still have their attempts */
+    MISSING_MS = 30000, /* attempts on a peer that is not a live member for this long are lost */
 };
 
 struct runs_remote *runs_remote_find(const struct node *n, struct ulid id)
@@ -104,7 +104,7 @@ static void on_cancelled(void *arg, const struct peer_call_end *end)
     (void)scope_end(scope_of(arg));
     if (end->rc != 0 || peer_answer_parse(end->text, &a, NULL) != 0 ||
         a.says != PEER_SAYS_UNKNOWN) {
-        return; /* its end comes, or it is told again */
+        return; /* the peer will report the end, or the cancel is repeated */
     }
     struct runs_remote *r =
         match(c.node, str_of(c.peer), c.about.id, c.about.epoch, c.about.attempt);
@@ -142,7 +142,7 @@ bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt)
 
 /* ---- ends ---- */
 
-/* Takes r. */
+/* Reports the attempt's end to the queue, and frees r. */
 static void remote_over(struct runs_remote *r, const struct job_result *result)
 {
     struct node *n = r->node;
@@ -175,7 +175,7 @@ static void remote_lost(struct runs_remote *r, bool uncharged, const char *why)
     remote_over(r, &lost);
 }
 
-/* The peer has not said what became of the attempt, which may be running there. */
+/* Gives up an attempt whose peer has not reported on it. The attempt may still be running there. */
 static void remote_silent(struct runs_remote *r, const char *why)
 {
     struct run run;
@@ -229,7 +229,8 @@ static void refused(struct runs_remote *r, const struct peer_answer *a)
     runs_place_again(p);
 }
 
-/* The peer may have taken it: this attempt is over in any case, and the next one is another. */
+/* Handles an offer that got no response. The peer may have accepted it, so this attempt is given
+ * up, and the next offer has a new attempt number. */
 static void unanswered(struct runs_remote *r, const char *why)
 {
     struct node *n = r->node;
@@ -244,7 +245,7 @@ static void unanswered(struct runs_remote *r, const char *why)
     (void)str_copy(peer, sizeof(peer), str_of(r->peer));
     recall(n, peer, r->id, r->epoch, r->attempt);
     remote_taken(r);
-    (void)runs_step(n, &slow); /* others are asked first, for a while */
+    (void)runs_step(n, &slow); /* prefer other peers for a while */
     r = runs_remote_find(n, id);
     if (r != NULL) {
         remote_silent(r, why);
@@ -278,11 +279,11 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
     struct runs_remote *old = runs_remote_find(n, run->id);
 
     if (old != NULL) {
-        INSIST(old->placing == NULL); /* of an attempt that is over */
+        INSIST(old->placing == NULL); /* the entry is left over from an earlier attempt */
         remote_free(old);
     }
     _Static_assert((int)JOB_BODY_MAX <= PEER_MSG_PAYLOAD_MAX, "a row fits into an offer");
-    peer_offer_write(&body, run, job, payload); /* the peer fetches a file */
+    peer_offer_write(&body, run, job, payload); /* the peer downloads a large payload itself */
     struct runs_remote *r = remote_new(n, run, peer);
     r->placing = p;
     r->state = REMOTE_OFFERED;
@@ -291,11 +292,12 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
 
 /* ---- what executors report ---- */
 
-/* An executor that hears "stale" gives its attempt up, perhaps before the next owner has asked for
- * it. */
+/* The error that a leaving node sends instead of "stale". On "stale" the executor would abandon its
+ * attempt, perhaps before the next owner has asked for it. */
 static const char handed_over[] = "this node is handing its runs over";
 
-/* Word of an attempt from a peer: the one that is just offered to it was taken. */
+/* Finds the entry for a peer's report. A report on an attempt whose offer is still open means that
+ * the peer has accepted it. */
 static struct runs_remote *heard_of(struct node *n, struct str from, const struct run *run)
 {
     struct runs_remote *r = match(n, from, run->id, run->epoch, run->attempt);
@@ -346,8 +348,8 @@ void runs_said_started(struct node *n, struct query *q, struct str from, struct 
     peer_report_release(&report);
 }
 
-/* What came with an end is staged in the store, or a pool thread writes it; then the queue hears of
- * the end. */
+/* Storing an end report: its output is staged in the store or written by a pool thread, and then
+ * the queue is notified of the end. */
 struct end_job {
     struct node_dirs dirs;
     struct peer_report report;
@@ -372,11 +374,13 @@ static void end_work(void *p)
 
     x->rc = files_output_write(x->dirs.outputs, x->dir, x->report.files);
     if (x->rc == 0 && x->report.run.files_bytes != 0) {
-        x->rc = files_output_settle(x->dirs.outputs, x->dir); /* they came before the end */
+        /* the results were uploaded before the end */
+        x->rc = files_output_settle(x->dirs.outputs, x->dir);
     }
 }
 
-/* False: the output is to be files. So it is when some came ahead of the end. */
+/* Stages a small output in the store. Returns false if the output has to be written as files, for
+ * example because some files were uploaded ahead of the end. */
 static bool end_stage(struct node *n, const struct end_job *x)
 {
     AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
@@ -408,19 +412,20 @@ static void on_barrier(void *arg, int status)
     }
 }
 
-/* The executor hears that its end is taken when it is durable. */
+/* Responds "kept" to the executor once the attempt's end is durable. */
 static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
 {
     struct run now;
 
     if (!job_core_run(queue_of(n), id, &now)) {
-        executor_say(q, PEER_SAYS_KEPT); /* it has ended before, durably */
+        executor_say(q, PEER_SAYS_KEPT); /* the run has already ended durably */
     } else if (run_is_ended(&now)) {
         q->id = id;
         list_remove(&q->link);
         list_push_back(&n->runs->remotes.end_waits, &q->link);
     } else {
-        /* Queued again: that was written before this. */
+        /* The run is queued again. That change was written earlier, so it is durable when this
+         * write is. */
         base_asked(job_store_put_run(n->store, scope_of(q), &now, NULL, on_barrier, q));
     }
 }
@@ -472,8 +477,8 @@ static void end_done(void *arg)
         }
         peer_report_result(&x->job->report, &result);
         if (result.reason == RUN_REASON_CANCELLED && !r->stop) {
-            /* An earlier owner had heard nothing of its offer, took the attempt for lost and called
-             * it off. Nobody has asked for the end of the run. */
+            /* An earlier owner got no response to its offer, took the attempt for lost and
+             * cancelled it. No user has cancelled the run, so the attempt counts as lost. */
             result.reason = RUN_REASON_NODE_LOST;
             result.uncharged = true;
         }
@@ -505,7 +510,7 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
             query_refuse(q, ANSWER_STARTING, "this end is being stored");
         } else if (job_core_run(queue_of(n), run->id, &now) && run_is_ended(&now) &&
                    now.epoch == run->epoch && now.attempt == run->attempt) {
-            answer_when_durable(n, q, run->id); /* it comes again while the disk is full */
+            answer_when_durable(n, q, run->id); /* a repeated report, while the disk is full */
         } else {
             executor_say(q, PEER_SAYS_STALE);
         }
@@ -558,7 +563,7 @@ void runs_remote_drop(struct node *n, struct ulid id)
 {
     struct runs_remote *r = runs_remote_find(n, id);
 
-    end_waits_answer(n, id, false); /* its executor tells the new owner, once that asks for it */
+    end_waits_answer(n, id, false); /* the executor reports to the new owner once that asks */
     if (r != NULL) {
         remote_free(r);
     }
@@ -597,7 +602,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     (void)scope_end(scope_of(arg));
     if (v == NULL || end->rc != 0 ||
         peer_about_parse(end->text, v, PEER_MSG_CHECK_MAX, &len, NULL) != 0) {
-        len = 0; /* it is asked again */
+        len = 0; /* the next check asks again */
     }
     for (size_t i = 0; i < len; i++) {
         struct runs_remote *r = match(n, str_of(c.peer), v[i].id, v[i].epoch, v[i].attempt);
@@ -612,7 +617,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     mem_free(v);
 }
 
-/* Asks one peer about those of its runs that it has not spoken of for a while. */
+/* Asks one peer about those of its attempts that it has not mentioned for CHECK_MS. */
 static void check(struct node *n, const char *peer)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
@@ -628,7 +633,7 @@ static void check(struct node *n, const char *peer)
         if (len < PEER_MSG_CHECK_MAX && r->state == REMOTE_TAKEN && !r->ending &&
             strcmp(r->peer, peer) == 0 && now - r->heard_ms >= CHECK_MS) {
             v[len++] = (struct peer_about){ r->id, r->epoch, r->attempt, false };
-            r->heard_ms = now; /* one question at a time */
+            r->heard_ms = now; /* so that only one check is in flight */
         }
     }
     if (len != 0) {

@@ -1,4 +1,4 @@
-/* Requests about runs: their answers, their admission, and cancel. */
+/* Requests that change runs: their responses, admission control, and cancel. */
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -58,7 +58,8 @@ static void request_end(struct request *r)
     if (r->claimed) {
         runs_claim_drop(r->node, str_of(r->key), r->id);
     }
-    payload_remove(r); /* now: a refused line of a batch comes again under the same id */
+    /* remove it now: a refused line of a batch is submitted again under the same id */
+    payload_remove(r);
     (void)scope_end(scope_of(r));
 }
 
@@ -120,7 +121,7 @@ void request_fail_store(struct request *r, int status)
         request_fail(r, ANSWER_DISK_FULL, 0, NULL, "the disk of this node is full");
         return;
     case -ENOBUFS:
-        /* Pool: the queue, of which request_may_wait() gives a tenant its share. */
+        /* Pool: the queue. request_may_wait() limits each tenant to its share. */
         request_fail(r, ANSWER_QUEUE_FULL, RETRY_AFTER_S, NULL,
                      "this node's queue is full (store.max_queued is %llu)", most);
         return;
@@ -149,7 +150,7 @@ void request_fail_store(struct request *r, int status)
     }
 }
 
-/* Refusals are answered from the loop as everything else is. */
+/* A refusal is deferred, because every response has to come from the loop. */
 struct refusal {
     struct request *request;
     struct answer_error error;
@@ -176,9 +177,10 @@ void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn
     request_refuse(request_new(n, REQUEST_SUBMIT, fn, arg), error);
 }
 
-/* ---- may there be another one? ---- */
+/* ---- admission of new runs ---- */
 
-/* The tenant's prefix if it has its share of store.max_queued, or NULL. */
+/* Returns the prefix of the job's tenant if that tenant has used up its share of store.max_queued,
+ * and otherwise NULL. */
 static const char *tenant_at_its_share(const struct node *n, const char *job)
 {
     const uint64_t most = n->settings.store.max_queued;
@@ -199,7 +201,7 @@ bool request_may_wait(struct request *r, const char *job)
     const char *tenant = tenant_at_its_share(r->node, job);
     char why[RUN_DETAIL_CAP];
 
-    if (tenant != NULL) { /* Pool: shared by prefix. */
+    if (tenant != NULL) { /* Pool: the queue is shared between tenants by prefix. */
         request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL,
                      "'%s' has its share of this node's queue (store.max_queued)", tenant);
         return false;
@@ -231,7 +233,8 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is draining");
     } else if (n->runs->requests.by_token.len > RUNS_REQUESTS_MAX) {
-        /* Pool: requests and the queue as a whole; the API and request_may_wait() share them. */
+        /* Pool: all requests, and the whole queue. The API and request_may_wait() enforce the
+         * tenants' shares. */
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "%d requests wait for their answer already",
@@ -258,7 +261,7 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
     return e.code;
 }
 
-/* ---- answers of the queue ---- */
+/* ---- results from the queue ---- */
 
 static void answer_submit(struct request *r, const struct job_effect *fx)
 {
@@ -267,7 +270,7 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
     ulid_format(r->id, id);
     if (fx->status == 0) {
         struct run reported = *fx->run;
-        r->claimed = false; /* the key is the run's now */
+        r->claimed = false; /* the run keeps the key, so request_end() must not drop the claim */
         runs_pause_say(r->node, &reported);
         runs_batch_say(r->node, &reported);
         request_succeed(r, &reported);
@@ -328,7 +331,7 @@ void runs_fx_answer(struct node *n, const struct job_effect *fx)
     }
 }
 
-/* ---- cancel: look at the record first ---- */
+/* ---- cancel, which reads the run's record first ---- */
 
 static void on_orphan_record(void *arg, int status, const struct run *run, bool own)
 {
@@ -356,7 +359,8 @@ static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled cou
     }
 }
 
-/* A replica is cancelled when its owner is absent. The run may also have been adopted just now. */
+/* The store had no run of this node with that id. Cancel its replica if the owner is absent. This
+ * node may also have adopted the run just now. */
 static void on_replica_to_cancel(void *arg, int status, const struct run *run, bool own)
 {
     struct request *r = arg;
@@ -398,12 +402,13 @@ void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 
 void runs_requests_init(struct node *n)
 {
-    enum { JOBS_MAX = 1024 }; /* newest revisions remembered */
+    enum { JOBS_MAX = 1024 }; /* size of the cache of job documents */
     struct runs *r = n->runs;
     uint64_t k0 = sys_random_u64();
     uint64_t k1 = sys_random_u64();
 
-    /* runs_admits() keeps to RUNS_REQUESTS_MAX; those that it refuses are there for a moment. */
+    /* runs_admits() enforces RUNS_REQUESTS_MAX, but refused requests are in the map for a moment
+     * too. */
     map_init(&r->requests.by_token, RUNS_MAX, k0, k1);
     map_init(&r->requests.submits, RUNS_REQUESTS_MAX, k0, k1);
     map_init(&r->requests.job_asks, RUNS_REQUESTS_MAX, k0, k1);

@@ -1,7 +1,5 @@
-/*
- * uv_request - calls of the API that change runs, until they are answered (uv_submit.c,
- * uv_retry.c, uv_request.c).
- */
+/* uv_request - API requests that change runs, from their arrival to their response (uv_submit.c,
+ * uv_retry.c, uv_request.c). */
 #ifndef AGENT_RUNS_UV_REQUEST_H
 #define AGENT_RUNS_UV_REQUEST_H
 
@@ -9,8 +7,8 @@
 
 enum { RETRY_AFTER_S = 1, RETRY_AFTER_DRAIN_S = 10 };
 
-/* A call of the API that waits for the core's answer. Its scope is a child of the node's, so it
- * goes on when its caller has gone. */
+/* An API request that waits for the core's result. Its scope is a child of the node's scope, so the
+ * request continues even if its client has gone. */
 enum request_op { REQUEST_SUBMIT, REQUEST_CANCEL, REQUEST_RETRY };
 
 struct request {
@@ -18,9 +16,9 @@ struct request {
     struct scope_hook unlink;
     struct node *node;
     enum request_op op;
-    struct caller caller; /* of a retry */
-    uint64_t token;       /* the map's key */
-    answer_run_fn *fn;    /* NULL: the caller forgot it */
+    struct caller caller; /* only for a retry */
+    uint64_t token;       /* the key in requests.by_token */
+    answer_run_fn *fn;    /* NULL: the caller no longer wants the response */
     void *arg;
     struct ulid id;
     struct run run;
@@ -29,19 +27,20 @@ struct request {
     struct list gossip_wait;          /* link in requests.gossip_waits */
     void (*again)(struct request *r); /* the step that is retried after the wait */
     unsigned tries;
-    struct supply_wait programs; /* its fn is set while what its image needs is being found out */
+    /* programs.fn is set while the request waits for the inspection of its image */
+    struct supply_wait programs;
     uint64_t programs_until_ms;
     bool replayed;
     bool key_reused;
-    bool confirm; /* a cancel that is answered when a replica has it */
-    bool claimed; /* the key is this run's in the whole cluster */
+    bool confirm; /* a cancel whose response waits until a replica has it */
+    bool claimed; /* the idempotency key is claimed for this run in the whole cluster */
     char key[JOB_STORE_KEY_MAX + 1];
-    char spool_name[64]; /* "" when there is nothing (any more) to remove */
+    char spool_name[64]; /* the payload's file in spool/; "": there is no file to remove */
     char *inline_payload;
     size_t inline_payload_len;
-    char profile[RUN_PROFILE_CAP]; /* of a header; "": none */
-    char cause[RUN_CAUSE_CAP];     /* of the run */
-    char *callback_url;            /* beside the document's; NULL: none */
+    char profile[RUN_PROFILE_CAP]; /* the profile value from a request header; "": none */
+    char cause[RUN_CAUSE_CAP];     /* becomes run.cause */
+    char *callback_url;            /* a call-back in addition to the document's; NULL: none */
     char callback_secret[RUN_JOB_CAP];
     struct payload_job *keeping;
     struct scope_defer later;
@@ -53,34 +52,37 @@ struct request {
 };
 
 struct request *request_new(struct node *n, enum request_op op, answer_run_fn *fn, void *arg);
-struct request *request_find(const struct node *n, uint64_t token); /* NULL: it is answered */
-/* These answer, and free it. */
+/* NULL once it has had its response */
+struct request *request_find(const struct node *n, uint64_t token);
+/* These send the response and free the request. */
 void request_succeed(struct request *r, const struct run *run);
 void request_fail(struct request *r, enum answer_code code, unsigned retry_after_s,
                   const struct job_problems *problems, const char *fmt, ...)
     __attribute__((format(printf, 5, 6)));
 void request_fail_reused(struct request *r);
-void request_fail_store(struct request *r, int status); /* what the store, or the queue, said */
-/* The same from the loop, for what is known at once. */
+void request_fail_store(struct request *r, int status); /* status: the store's or the queue's */
+/* Like request_fail(), but responds later from the loop. Use it for errors that are known at once.
+ */
 void request_refuse(struct request *r, const struct answer_error *error);
-/* Do the job's quota and its tenant's share of the queue let one more run wait? False: answered,
- * and freed. */
+/* Do the job's quota and its tenant's share of the queue allow one more waiting run? Returns false
+ * after it has sent an error response and freed the request. */
 bool request_may_wait(struct request *r, const char *job);
 
 /* Resolves the image of r->run, sizes the run, and checks that a node could take it. A submit then
- * goes on to its key, a retry to runs_retry_placeable(). */
+ * claims its key, and a retry continues with runs_retry_placeable(). */
 void request_find_image(struct request *r);
 void runs_retry_placeable(struct request *r);
-/* The retry of a batch's run, with the revision and the image that the batch has. */
+/* Retries run number `index` of a batch, with the batch's revision and image. */
 void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index, answer_run_fn *fn,
                         void *arg);
 
-/* A new run after `earlier`, with this document, which is taken over. The submit's own document and
- * key are not looked at. */
+/* Submits a new run that repeats `earlier`, with the document `job`, whose ownership passes to this
+ * function. The document and the key in *s are ignored. */
 void runs_submit_document(struct node *n, struct job *job, const struct run *earlier,
                           const struct runs_submit_args *s, answer_run_fn *fn, void *arg);
-/* A run of a batch, whose job, image and place in the cluster are known. doc: the run's; differs:
- * from the job's. fn may be called at once. */
+/* Submits run number `index` of a batch; the image and the replica nodes are the batch's. `doc` is
+ * the run's document, and `differs` says whether it differs from the job's. fn may be called at
+ * once. */
 void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
                          struct doc *doc, bool differs, answer_run_fn *fn, void *arg);
 
@@ -89,10 +91,10 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
 struct runs_revise_args {
     const struct caller *caller;
     const struct run *run;
-    const struct job *document; /* the run's */
-    uint32_t revision;          /* 0: the current one */
+    const struct job *document; /* the run's current document */
+    uint32_t revision;          /* the target revision; 0: the job's current one */
 };
-/* Makes the document that the run would have had at that revision; the callee owns it. A one-off
+/* Builds the document that the run would have had at that revision; fn owns the result. A one-off
  * keeps its document. *args is copied, and fn is called from the loop. */
 typedef void runs_revised_fn(void *arg, const struct answer_error *error, struct job *document);
 void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_args *args,
@@ -100,22 +102,21 @@ void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_a
 
 /* -- uv_rights.c -- */
 
-/* May the caller run this earlier document of the job `name` once more? False: *ret says why not.
- */
+/* May the caller run this earlier document of the job `name` again? If not, *ret says why. */
 bool runs_may_repeat(const struct node *n, const struct caller *caller, const char *name,
                      const struct job *old, struct answer_error *ret);
 
 /* -- uv_cancel_replicas.c -- */
 
-/* Waits until a replica of each of these cancelled runs has its record, for a second at most. fn
- * may be called at once. */
+/* Waits, for a second at most, until each of these cancelled runs has a replica that knows of the
+ * cancel. fn may be called at once. */
 typedef void runs_confirmed_fn(void *arg, bool in_time);
 void runs_cancel_confirm(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
                          runs_confirmed_fn *fn, void *arg);
-/* Is it the replica of an unfinished run whose owner is absent? */
+/* Is this the replica of an unfinished run whose owner is absent (an orphan)? */
 bool runs_cancel_is_orphan(const struct node *n, const struct run *replica);
-/* Cancels such runs, at least one. This node takes over and counts those whose first live replica
- * it has, or with any_replica all. The runs of batches are not counted. */
+/* Cancels one or more orphans. This node takes over and counts the runs for which it is the first
+ * live replica node, or all of them with any_replica. The runs of batches are not counted. */
 struct runs_cancelled {
     uint64_t runs, batches;
 };

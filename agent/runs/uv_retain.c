@@ -1,4 +1,4 @@
-/* Ended runs beyond retention are forgotten, with all that they left. */
+/* Retention: deletes ended runs that are too old or too many, with all their files. */
 #include <errno.h>
 #include <fcntl.h>
 #include <string.h>
@@ -9,29 +9,31 @@
 #include "common/sys/sys.h"
 
 enum {
-    FIRST_MS = 2000, /* after the start */
+    FIRST_MS = 2000, /* delay of the first check after the start */
     EVERY_MS = 1000,
     MINUTE_MS = 60000,
-    SWEEP_ROUNDS = 60, /* layers: once in so many minutes */
-    USES_MS = 1200000, /* what runs need that wait; the store lets nothing go within an hour */
+    SWEEP_ROUNDS = 60, /* minutes between two sweeps of unused image layers */
+    /* interval for marking the images of waiting runs as used; the image store keeps a used image
+     * for an hour */
+    USES_MS = 1200000,
     USES_KNOWN = 64,
 };
 
 struct runs_retention {
     struct node *node;
     struct scope_timer timer;
-    bool asking;        /* the store */
-    bool more;          /* it has more to forget */
-    uint64_t commits;   /* the store's, after the last look */
-    uint64_t busy_ms;   /* when there were more than that */
-    uint64_t minute_ms; /* the last look at what is not about single runs */
+    bool asking;        /* a retention request to the store is in flight */
+    bool more;          /* the store has more runs to delete */
+    uint64_t commits;   /* the store's commit count after the last retention pass */
+    uint64_t busy_ms;   /* when the store was last seen with more commits than that */
+    uint64_t minute_ms; /* when the once-a-minute work was last done */
     unsigned rounds;
-    uint64_t uses_ms; /* when the images of waiting runs were looked at */
+    uint64_t uses_ms; /* when the images of waiting runs were last marked as used */
 };
 
-/* What peers handed over of forgotten runs; it may be large. */
+/* A pool job that removes the outputs which peers uploaded for deleted runs. They may be large. */
 struct outputs_gone {
-    int dir; /* the node's */
+    int dir; /* the node's dirs.outputs */
     size_t n;
     struct job_store_gone v[];
 };
@@ -44,7 +46,7 @@ static void outputs_work(void *p)
     for (size_t i = 0; i < x->n; i++) {
         for (uint32_t a = 1; a <= x->v[i].attempts; a++) {
             sandbox_dir_name(x->v[i].id, a, name);
-            (void)sys_remove_tree(x->dir, name, NULL); /* most have none */
+            (void)sys_remove_tree(x->dir, name, NULL); /* most attempts have no directory here */
         }
     }
 }
@@ -55,7 +57,7 @@ static void outputs_remove(struct node *n, const struct job_store_gone *gone, si
         len != 0 ? scope_open(&n->scope, sizeof(*x) + len * sizeof(x->v[0]), NULL) : NULL;
 
     if (x == NULL) {
-        return; /* nothing, or they stay: nobody finds them */
+        return; /* nothing to do, or out of memory: then the files stay, unreferenced */
     }
     x->dir = n->dirs.outputs;
     x->n = len;
@@ -63,14 +65,15 @@ static void outputs_remove(struct node *n, const struct job_store_gone *gone, si
     scope_work_last(x, outputs_work);
 }
 
-/* The launcher would start a process for one that is not there: most runs that never started. */
+/* Removes an attempt's directory if it exists. The check saves the launcher a process for each
+ * missing directory, and most runs that never started have none. */
 static void directory_remove(struct node *n, struct ulid run, uint32_t attempt)
 {
     char name[SANDBOX_DIR_CAP];
     struct run remote_attempt;
 
-    /* The executor removes its guest's directory. Without one, a guest that is just being taken up
-     * after a restart would begin anew. */
+    /* The executor removes a remote attempt's directory itself. If it were removed here, an attempt
+     * that is just being recovered after a restart would start again. */
     if (executor_remote_attempt(n, run, &remote_attempt) && remote_attempt.attempt == attempt) {
         return;
     }
@@ -131,8 +134,8 @@ static void retain_ask(struct node *n)
     base_asked(job_store_retain(n->store, &n->scope, sys_wall_us(), buf_str(&tenants), on_gone, n));
 }
 
-/* What was forgotten before is removed first: the list does not grow, and other work has its turn.
- */
+/* Deletes the next runs only after the files of the previous ones are removed. So the list of
+ * removals stays short, and other work gets its turn. */
 void runs_retention_go_on(struct node *n)
 {
     if (n->runs->retention->more && !n->runs->retention->asking && !executor_is_removing(n)) {
@@ -142,12 +145,12 @@ void runs_retention_go_on(struct node *n)
 
 /* ---- images of runs that wait ---- */
 
-/* They are pinned from their start on. One that waits for longer than an hour, as its image's tag
- * has moved on, needs that image still. */
+/* An image is pinned only once its run starts. A run that waits for over an hour still needs its
+ * image, even if the tag names another image by then. */
 struct image_uses {
     struct node *node;
     size_t len;
-    struct digest known[USES_KNOWN]; /* the last ones */
+    struct digest known[USES_KNOWN]; /* ring of the images that were marked last */
 };
 
 static bool is_known(const struct image_uses *u, const struct digest *d)
@@ -196,8 +199,8 @@ static void images_use(struct node *n)
     base_asked(job_store_load_unfinished(n->store, scope_of(u), on_waiting, on_all_waiting, u));
 }
 
-/* Once a second: does anything go? When the store has written nothing for a minute, once a minute:
- * only age can tell. */
+/* Runs retention once a second. If the store has written nothing for a minute, runs can only expire
+ * by age, and once a minute is enough. */
 static void on_timer(void *arg)
 {
     struct runs_retention *x = arg;

@@ -1,8 +1,8 @@
 /*
- * Another attempt of a run that has ended.
+ * Retries a run that has ended, with a new attempt.
  *
- *   its record ─┬─ as it was ───────────────────────────────────────────────────────┬─> the queue
- *               └─ another revision ─> its image, as for a submit ─> its record again ┘
+ *   read record ─┬─ same document ───────────────────────────────────────────────────┬─> the queue
+ *                └─ another revision ─> resolve image, as a submit ─> re-read record ┘
  *
  * The record is read again because a pull may take minutes, in which others may retry the run.
  */
@@ -14,7 +14,7 @@
 
 static void begin(struct request *r);
 
-/* former: the ended attempt, when `run` has another document. */
+/* `former` is the record of the ended attempt if `run` has a new document, and otherwise NULL. */
 static void enqueue(struct request *r, const struct run *run, const struct run *former)
 {
     struct job_event ev = {
@@ -24,7 +24,7 @@ static void enqueue(struct request *r, const struct run *run, const struct run *
     runs_step_job(r->node, &ev);
 }
 
-/* What a record has from its document and its image. */
+/* Copies those fields of a record that come from the run's document and its image. */
 static void take_document(struct run *to, const struct run *from)
 {
     const struct run_policy of_batch = { .concurrency = to->policy.concurrency,
@@ -100,7 +100,8 @@ static void on_revised(void *arg, const struct answer_error *error, struct job *
     }
 }
 
-/* A replica of an earlier release would keep the run's old document. */
+/* Moves the run to another revision. That needs PROTOCOL_0_4 on all members, because a replica node
+ * of an earlier release would keep the old document. */
 static void revise(struct request *r, const struct run *run, const struct job *spec)
 {
     const struct job_level needed = { .level = PROTOCOL_0_4, .field = "retry --current" };
@@ -127,7 +128,7 @@ static void on_replica(void *arg, int status, const struct run *run, const struc
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", id);
     } else if (!run_is_ended(run)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
-    } else if (run_is_of_batch(run)) { /* its batch makes it anew when it hears this */
+    } else if (run_is_of_batch(run)) { /* on this error the batch creates the run again */
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL,
                      "the node that owned run %s is not there: retry its batch", id);
     } else {
@@ -140,8 +141,8 @@ static void on_replica(void *arg, int status, const struct run *run, const struc
     }
 }
 
-/* A run that the queue will refuse is left as it is. A run of a batch follows its batch, unless the
- * run was moved to a later revision by itself. */
+/* Should the retry change the run's document? Not if the queue will refuse the retry anyway. A run
+ * of a batch follows its batch, unless the run itself was moved to a later revision. */
 static bool wants_other_document(const struct request *r, const struct run *run)
 {
     if (!run_is_ended(run) || run->state == RUN_SUCCEEDED) {

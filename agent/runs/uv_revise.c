@@ -1,10 +1,10 @@
 /*
- * The document of an earlier run, moved to another revision of its job.
+ * Rebuilds the document of an earlier run on another revision of its job.
  *
- *   the run's document − (old revision + its trigger's options) = the options of the call
- *   new revision + its trigger's options + the options of the call = the new document
+ *   the run's document − (old revision + its trigger's options) = the caller's options
+ *   new revision + its trigger's options + the caller's options = the new document
  *
- * The new document is checked as that of a new submit is.
+ * The new document is checked like that of a new submit.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -20,7 +20,7 @@ struct revising {
     struct caller caller;
     struct run run;
     uint32_t revision;
-    struct job *document; /* the run's */
+    struct job *document; /* the run's document */
     struct job *old;      /* the job at the run's revision */
     struct job_problems problems;
     struct answer_error error;
@@ -46,7 +46,7 @@ static struct job *copy_of(const struct job *job)
     return copy;
 }
 
-/* NULL: x->error says why. */
+/* Returns `base` with the options applied, or NULL with the reason in x->error. */
 static struct job *with_options(struct revising *x, const struct job *base,
                                 const struct buf *options)
 {

@@ -1,4 +1,5 @@
-/* Whether a caller may run an earlier document once more: rights can be taken back. */
+/* Checks whether a caller may run an earlier document again. Rights that the document used may have
+ * been withdrawn since. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -20,7 +21,8 @@ bool runs_may_repeat(const struct node *n, const struct caller *caller, const ch
     struct job *now = NULL;
     struct err what = { .code = 0 };
 
-    /* No prefix reaches a one-off, and whoever may repeat one could submit it. */
+    /* A token with a prefix cannot access one-offs, and any other caller could submit the one-off
+     * anew. */
     if (name[0] == '\0' || base_caller_could_apply(n, caller, old)) {
         return true;
     }

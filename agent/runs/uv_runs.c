@@ -1,4 +1,5 @@
-/* The start and the end of what owns runs; what members, documents and executors tell it. */
+/* Starts and stops the runs part, and handles events from members, job documents and the executor.
+ */
 #include "agent/runs/uv_runs.h"
 #include "agent/runs/replicas/uv_replicas.h"
 
@@ -12,7 +13,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { SETTLE_MS = 15000 }; /* after the start: peers come to be known */
+enum { SETTLE_MS = 15000 }; /* time after the start in which the peers become known */
 
 struct job_core *runs_queue(const struct node *n)
 {
@@ -24,7 +25,7 @@ void runs_set_above(struct node *n, const struct runs_above *above)
     n->runs->above = above;
 }
 
-/* ---- taking up an earlier life ---- */
+/* ---- recovering the stored runs after a restart ---- */
 
 static void on_unconfirmed(void *arg, int status)
 {
@@ -33,9 +34,9 @@ static void on_unconfirmed(void *arg, int status)
     }
 }
 
-/* A record without its payload, of a run that never got anywhere: nobody was told that it is
- * accepted. Release 0.1.0 leaves such records when it is stopped while it accepts runs. A client's
- * retry with the same key finds the key free again. */
+/* Deletes a never-started run whose payload is missing, and returns true if it does. No client was
+ * told that such a run is accepted: release 0.1.0 leaves these records when it is stopped during a
+ * submit. A client that retries with the same key finds the key free again. */
 static bool forget_unconfirmed(struct node *n, const struct run *run)
 {
     char id[ULID_TEXT_CAP];
@@ -84,9 +85,10 @@ static void on_loaded(void *arg, int status)
     }
 }
 
-/* ---- what the executor of this node says ---- */
+/* ---- call-backs of this node's executor ---- */
 
-/* The stored runs of a clone are its twin's, so nothing is resumed before the roster agrees. */
+/* Loads the stored runs once the roster allows it. On a cloned data directory they would be the
+ * original node's runs. */
 static void resume(void *arg)
 {
     enum { AGAIN_MS = 100 };
@@ -200,7 +202,7 @@ void runs_set_draining(struct node *n, bool draining)
                             .forward = true };
 
     if (n->runs->leave != NULL) {
-        return; /* only a start ends a leave */
+        return; /* only a restart cancels a leave */
     }
     n->draining = draining;
     n->runs->drained = false;
@@ -212,7 +214,7 @@ void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *
     struct job_event ev = { .type = JOB_EV_DRAIN, .drain_ms = grace_ms };
 
     n->draining = n->runs->stopping = true;
-    n->runs->drained = false; /* an earlier drain's word: runs may have come since */
+    n->runs->drained = false; /* runs may have started since an earlier drain finished */
     n->runs->on_drained = fn;
     n->runs->drained_arg = arg;
     executor_drain(n, grace_ms);

@@ -1,8 +1,8 @@
 /*
  * uv_runs_internal - what the files of runs/ share.
  *
- * The core is stepped from one place, runs_step(), and never from inside a step: what an effect
- * asks for is answered later, from the loop.
+ * Only runs_step() steps the core, and never from inside another step: the result of an effect is
+ * fed back to the core later, from the loop.
  */
 #ifndef AGENT_RUNS_UV_RUNS_INTERNAL_H
 #define AGENT_RUNS_UV_RUNS_INTERNAL_H
@@ -17,11 +17,12 @@
 #include "common/map.h"
 
 enum {
-    /* Runs of ours in memory, and what others have to know of them: store.max_queued has 10,000,000
-     * at most, and whatever was accepted comes back after a start, though it is less now. */
+    /* Limit for this node's runs in memory, and for their replication entries. It exceeds the
+     * largest store.max_queued (10,000,000), because all accepted runs are loaded at a start, even
+     * if that setting was lowered. */
     RUNS_MAX = 33554432,
-    RUNS_REMOTES_MAX = 262144, /* runs that peers have */
-    RUNS_REQUESTS_MAX = 65536, /* API calls without an answer yet */
+    RUNS_REMOTES_MAX = 262144, /* runs with an attempt on a peer */
+    RUNS_REQUESTS_MAX = 65536, /* API requests in flight */
 };
 
 struct runs {
@@ -29,52 +30,57 @@ struct runs {
     struct runs_core *core;
     const struct runs_above *above;
     struct ulid_gen ids;
-    struct docs docs;           /* by run */
+    struct docs docs;           /* cache of the runs' documents, by run id */
     struct runs_claims *claims; /* uv_claim.h */
     struct scope_timer tick;
-    struct scope_timer resume; /* until the roster lets the stored runs be read */
+    struct scope_timer resume; /* polls until roster_may_resume() allows loading the stored runs */
     struct scope_defer settle;
     bool stepping;       /* inside runs_step() */
-    bool capacity_freed; /* to be told in the next round */
+    bool capacity_freed; /* the queue is to be notified in the next round of the loop */
     bool stopping;       /* the process ends after this drain */
     bool drained;
     void (*on_drained)(void *arg);
     void *drained_arg;
-    void (*report_claims)(
-        struct node *n); /* after each step; uv_capacity.c steps the core itself */
+    /* Sends capacity claims after each step. A pointer, because uv_capacity.c calls runs_step(). */
+    void (*report_claims)(struct node *n);
 
-    struct list placing;      /* uv_place.c: runs that wait for what placement has to know */
-    uint64_t placings;        /* so many were there */
-    size_t placings_reading;  /* of them, those that wait for the store */
-    struct digest slow_image; /* no run waits any more for what its programs need */
-    struct {                  /* uv_submit.c */
-        struct list list;     /* struct runs_request */
+    struct list placing;     /* uv_place.c: runs that are being placed */
+    uint64_t placings;       /* counter that numbers the entries of `placing` */
+    size_t placings_reading; /* entries of `placing` that wait for the store */
+    /* an image whose inspection took too long; runs no longer wait for it */
+    struct digest slow_image;
+    struct {              /* uv_submit.c */
+        struct list list; /* struct request */
         struct map by_token;
         uint64_t next_token;
-        struct map submits;       /* those that wait for the queue to store them, by run id */
-        struct map job_asks;      /* jobs that the store is asked for, by name */
-        struct docs jobs;         /* by name: the newest revision */
-        struct list gossip_waits; /* for news of an image or a node that is not known yet */
+        struct map submits;  /* submits that wait for the queue's STORE effect, by run id */
+        struct map job_asks; /* pending reads of job documents from the store, by job name */
+        struct docs jobs;    /* cache of each job's newest revision, by name */
+        /* requests that wait for gossip to bring an unknown image or node */
+        struct list gossip_waits;
     } requests;
-    struct { /* uv_remote.c: runs of ours that peers have */
+    struct { /* uv_remote.c: this node's runs that have an attempt on a peer */
         struct list list;
         struct map by_run;
-        struct list end_waits; /* struct query: answered when that run's end is durable */
-        uint64_t check_ms;     /* the next look at what peers have of ours */
+        /* struct query: end reports that get their response once the end is durable */
+        struct list end_waits;
+        uint64_t check_ms; /* when the peers are next asked about their attempts */
     } remotes;
-    struct { /* uv_replication.c: what others have to know of our runs */
+    struct { /* uv_replication.c: the replication state of this node's runs */
         struct list list;
         struct map by_run;
-        size_t pending; /* of ended runs */
+        size_t pending; /* entries of ended runs that are still to be sent */
         bool changed;   /* the replica loop has to walk the store again */
-        /* Copying knows neither the queue's effects nor take-overs. It reports to these: */
-        void (*on_event)(struct node *n, struct job_event *ev);       /* STORED, HOLDERS */
-        void (*on_refused)(struct node *n, const struct run *stands); /* another record stands */
-        /* The failover calls the queue's effects, which answer cancels. So cancels use these: */
+        /* Replication does not call the queue or the failover directly. It uses these hooks: */
+        void (*on_event)(struct node *n, struct job_event *ev); /* gets STORED and REPLICA_NODES */
+        /* a replica node has refused a record, because its record `stands` wins */
+        void (*on_refused)(struct node *n, const struct run *stands);
+        /* The failover depends on the code that handles cancels, so that code calls it through
+         * these: */
         void (*take_over)(struct node *n, struct ulid id);
         bool (*is_taking_over)(const struct node *n, struct ulid id);
     } copies;
-    struct { /* uv_ahead.c: payloads whose records are to follow */
+    struct { /* uv_ahead.c: payloads that arrived before their records */
         struct list list;
         size_t len;
     } ahead;
@@ -95,7 +101,7 @@ struct runs {
     } replaced;
     struct { /* uv_batch.c */
         struct list list;
-        struct watch *watch; /* of all runs, while there is a batch */
+        struct watch *watch; /* watches all runs, while any batch is active */
         size_t forgetting;   /* refused lines whose record and payload are still being removed */
     } batches;
     struct runs_limits *limits; /* uv_limits.c */
@@ -109,19 +115,20 @@ static inline struct job_core *queue_of(const struct node *n)
 }
 
 /* -- uv_step.c -- */
-/* What a step said besides its effects, which were carried out. */
+/* The results of a step that are left to the caller. The step's other effects were carried out. */
 struct runs_outcome {
-    char offer[RUN_NODE_CAP]; /* ask this peer; "": nobody */
+    char offer[RUN_NODE_CAP]; /* the peer to offer the run to; "": none */
     bool ask_absent;          /* as in struct runs_effects */
-    bool recall;              /* it was accepted in vain: tell the peer to let it go */
+    bool recall; /* the accepted attempt is no longer wanted, so cancel it at the peer */
 };
-struct runs_outcome runs_step(struct node *n, struct runs_event *ev); /* sets the times */
+/* fills in the times of *ev */
+struct runs_outcome runs_step(struct node *n, struct runs_event *ev);
 void runs_step_job(struct node *n, struct job_event *ev);
 void runs_settle_later(struct node *n);
 void runs_capacity_freed(struct node *n);
 
 /* -- uv_absent.c -- */
-/* The name of a missing or departed node that could take such a run; NULL: there is none. */
+/* Returns the name of a missing or departed node that could take such a run, or NULL. */
 const char *runs_absent_fit(const struct node *n, const struct route_request *request);
 
 /* -- uv_capacity.c -- */
@@ -130,34 +137,35 @@ void runs_capacity_publish(struct node *n);
 /* -- uv_pause.c -- */
 int runs_pause_start(struct node *n);
 void runs_pause_ended(struct node *n, const struct run *run);
-void runs_pause_say(const struct node *n, struct run *run); /* what a waiting run waits for */
-void runs_pause_drop(struct node *n, const char *job);      /* there is no such job any more */
+void runs_pause_say(const struct node *n, struct run *run); /* puts a pause into run->detail */
+void runs_pause_drop(struct node *n, const char *job);      /* call when the job was deleted */
 
 /* -- uv_batch.c -- */
 void runs_batches_init(struct node *n);
 void runs_batches_tick(struct node *n);
-void runs_batch_place(struct node *n, const struct run *run);   /* JOB_FX_PLACE */
-void runs_batch_recover(struct node *n, const struct run *run); /* of an earlier life or owner */
-bool runs_batch_stop(struct node *n, struct ulid id);           /* False: there is no such batch */
+void runs_batch_place(struct node *n, const struct run *run); /* JOB_FX_PLACE */
+/* resumes a batch after a restart or a failover */
+void runs_batch_recover(struct node *n, const struct run *run);
+bool runs_batch_stop(struct node *n, struct ulid id); /* returns false if there is no such batch */
 void runs_batch_let_go(struct node *n, struct ulid id);
-/* For uv_demand.c: the lines that are no runs yet; the runs that are being placed. */
+/* For uv_demand.c: these add the batch lines that are not runs yet, and the runs being placed. */
 struct job_demand;
 void runs_batches_demand(struct node *n, struct job_demand *d);
 void runs_place_demand(const struct node *n, struct job_demand *d);
-void runs_batch_say(const struct node *n, struct run *run); /* how far it is */
+void runs_batch_say(const struct node *n, struct run *run); /* adds the batch's progress to *run */
 
 /* -- uv_place.c -- */
-/* JOB_FX_PLACE. */
+/* Handles JOB_FX_PLACE. */
 void runs_place(struct node *n, const struct run *run);
-/* JOB_FX_LAUNCH: the run was placed here just now. */
+/* Handles JOB_FX_LAUNCH, which follows the decision to place the run on this node. */
 void runs_place_launch(struct node *n, const struct run *run);
 void runs_place_init(struct node *n);
-/* It is somebody else's. */
+/* Abandons the placement of a run that another node owns now. */
 void runs_place_let_go(struct node *n, struct ulid id);
-/* An offer came to nothing: the run is placed again. */
+/* Places the run again after an offer has failed. */
 struct runs_placing;
 void runs_place_again(struct runs_placing *p);
-void runs_placed(struct runs_placing *p); /* a peer has it; frees p */
+void runs_placed(struct runs_placing *p); /* a peer has accepted the run; frees p */
 
 /* -- uv_submit.c -- */
 void runs_requests_init(struct node *n);
@@ -165,70 +173,79 @@ void runs_requests_free(struct node *n);
 void runs_requests_forget(struct node *n, const void *arg);
 void runs_fx_accept(struct node *n, const struct job_effect *fx);
 void runs_fx_answer(struct node *n, const struct job_effect *fx);
-void runs_submits_tick(struct node *n); /* tries the submits again that wait for gossip */
-/* There is another revision of the job, or none any more: what is known of it is forgotten. */
+void runs_submits_tick(struct node *n); /* retries the submits that wait for gossip */
+/* Drops the cached document of a job that has a new revision or was deleted. */
 void runs_job_changed(struct node *n, struct str name);
 
-/* -- uv_remote.c: runs of ours that peers have -- */
+/* -- uv_remote.c: this node's runs that have an attempt on a peer -- */
 enum runs_remote_state { REMOTE_OFFERED, REMOTE_TAKEN };
 
 struct runs_remote {
     struct list link;
     struct scope_hook unlink;
     struct node *node;
-    struct ulid id; /* the map's key */
+    struct ulid id; /* the run's id, and the key in remotes.by_run */
     uint32_t epoch, attempt;
     char peer[RUN_NODE_CAP];
     enum runs_remote_state state;
     bool started;
-    bool stop;                    /* it is to end: told again until it does */
-    bool ending;                  /* its end is being written down */
-    bool held;                    /* the run is being handed over: its end is the next owner's */
-    uint64_t heard_ms;            /* when the peer last said that it has it */
-    uint64_t missing_ms;          /* since when the peer is no member; 0: it is one */
-    struct peer_call *offer;      /* OFFERED */
-    struct runs_placing *placing; /* OFFERED */
+    bool stop;           /* the attempt is to be stopped; the cancel is repeated until it ends */
+    bool ending;         /* the attempt's end is being stored */
+    bool held;           /* the run is being handed over, so the next owner is to get its end */
+    uint64_t heard_ms;   /* when the peer last confirmed the attempt, or was asked about it */
+    uint64_t missing_ms; /* since when the peer is not a live member; 0 while it is */
+    struct peer_call *offer;      /* only in REMOTE_OFFERED */
+    struct runs_placing *placing; /* only in REMOTE_OFFERED */
     uint64_t memory_bytes;
     uint32_t cores_milli;
-    struct run_progress progress; /* as the peer has told it last */
+    struct run_progress progress; /* from the peer's last report */
 };
 void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run *run,
                        const struct job *job, struct str payload, const char *peer);
 struct runs_remote *runs_remote_find(const struct node *n, struct ulid id);
-/* False: no peer has it. */
+/* Cancels an attempt on a peer. Returns false if no peer has that attempt. */
 bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt);
-/* Before RECOVERED: the run is on another node, as far as the store knows. */
+/* Call at a start, before JOB_EV_RECOVERED. Tracks the run's attempt if the store says that it is
+ * on a peer. */
 void runs_remote_recover(struct node *n, const struct run *run);
 void runs_remote_ended(struct node *n, const struct run *run); /* JOB_FX_ENDED */
 void runs_remote_peer_gone(struct node *n, const char *peer);
 void runs_remote_tick(struct node *n);
 void runs_remote_forget(struct node *n, const void *arg);
-/* The attempt is at run->node, under its new epoch: it is asked at once. */
+/* After a failover: tracks the attempt on run->node, and sends that node the new epoch at the next
+ * tick. */
 void runs_remote_adopt(struct node *n, const struct run *run);
-/* The run is somebody else's: what a peer has of it reports there. */
+/* Stops tracking the attempt of a run that another node owns now. The peer will report to that
+ * node. */
 void runs_remote_drop(struct node *n, struct ulid id);
 
 /* -- uv_locate.c -- */
-/* name: who to ask for the run; "": this node; NULL: nobody. run: its record, as far as known. */
+/* `name` is the node to ask about the run: "" for this node, NULL if no node has the run. `run` is
+ * the best record that was found, or NULL. */
 typedef void runs_locate_fn(void *arg, const char *name, const struct run *run);
-/* far: when nothing of it is here all members are asked. */
+/* Finds the node that has a run. With `far`, all members are asked if this node has no record. */
 void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, runs_locate_fn *fn,
                  void *arg);
-/* The same for whoever takes the run for his own. run NULL, but not name: it is just being accepted
- * there, and may still be refused. */
+/* Like runs_locate(), for a repeated request that will get this run as its response. If fn gets a
+ * name but no run, the run is still being accepted and may yet be refused. */
 void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, runs_locate_fn *fn,
                           void *arg);
 
-/* The node is part of a cluster and has only just started: it may not know all nodes yet. */
+/* Is this node in a cluster whose nodes it may not all know yet, because it has just started or a
+ * peer has just gone? */
 bool runs_await_nodes(struct node *n);
-#define RUNS_ACCEPTING "accepting" /* so says its owner to POST /v1/peer/where */
+#define RUNS_ACCEPTING "accepting" /* an owner's response to POST /v1/peer/where */
 
 /* -- uv_claim.c -- */
-/* ANSWER_OK and run NULL: the key is ours. ANSWER_OK and a run: it is that one's, of an equal
- * request. ANSWER_KEY_REUSED: of another request. ANSWER_KEY_IN_FLIGHT: of a run that nobody knows
- * yet. ANSWER_STARTING: nobody could be asked. */
+/* The result of claiming a key:
+ *   ANSWER_OK, run NULL   the key is claimed for the new run
+ *   ANSWER_OK and a run   an equal request has already created that run
+ *   ANSWER_KEY_REUSED     a different request has used the key
+ *   ANSWER_KEY_IN_FLIGHT  the key is claimed for a run that cannot be found yet
+ *   ANSWER_STARTING       no arbiter could be reached */
 typedef void runs_claim_fn(void *arg, enum answer_code code, const struct run *run);
-/* False: this node is alone, and fn does not come: its own store knows all keys. */
+/* Claims a key in the whole cluster. Returns false, and does not call fn, if this node is alone:
+ * then its own store knows all keys. */
 bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
                 const uint8_t hash[32], runs_claim_fn *fn, void *arg);
 void runs_claim_drop(struct node *n, struct str key, struct ulid run);
@@ -237,21 +254,22 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run);
 void runs_claims_init(struct node *n);
 void runs_claims_tick(struct node *n);
 void runs_claims_member_came(struct node *n);
-/* Do the arbiters of the present roster have every key that this node knows? */
+/* Do the arbiters of the current roster have every key that this node knows? */
 bool runs_claims_are_placed(struct node *n);
 
 /* -- uv_waits.c -- */
-/* What a queued run waits for. When that is a limit, dst gets a sentence; else "". */
+/* Returns what a queued run waits for. If that is a limit, dst gets a sentence; otherwise "". */
 enum run_waits runs_waits_why(const struct node *n, const struct run *run,
                               char dst[RUN_DETAIL_CAP]);
-void runs_waits_say(const struct node *n, struct run *run); /* into the record that a client gets */
+/* fills in waits_for and detail for a client */
+void runs_waits_say(const struct node *n, struct run *run);
 
-/* -- uv_quota.c: what all jobs with a prefix may have together -- */
-struct job_amount runs_quota_most(const struct node *n, const char *job); /* or QUOTA_NONE */
-/* Memory that nobody asked for is cut to the quota and to sandbox.memory_max. */
+/* -- uv_quota.c: limits that all jobs with a prefix share -- */
+struct job_amount runs_quota_most(const struct node *n, const char *job); /* QUOTA_NONE: no limit */
+/* Caps a learned memory limit (one that no document set) at the quota and at sandbox.memory_max. */
 void runs_quota_size(const struct node *n, struct run *run);
-/* Each with a sentence: does the run need more than its whole quota? Do as many runs wait as the
- * job's quota lets? */
+/* Does the run need more than its whole quota? Has the job's quota reached its limit of waiting
+ * runs? If so, these write a sentence into dst. */
 bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
 bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETAIL_CAP]);
 
@@ -266,13 +284,13 @@ void runs_retention_go_on(struct node *n);
 /* Removes the files of a replica that the store has dropped. */
 void runs_retention_drop_replica(struct node *n, const struct run *run);
 
-/* -- uv_rows.c: what peers say of themselves, and this node of its load -- */
+/* -- uv_rows.c: reads the peers' rows, and publishes this node's load -- */
 int runs_rows_start(struct node *n);
 void runs_rows_replay(struct node *n, struct str name);
 void runs_rows_tick(struct node *n);
 
 /* -- uv_probe.c -- */
-/* Says in the request whether the job has a worker, and if so tells the core of this node's. */
+/* Sets request->has_worker. If the job has a worker, also gives the core this node's workers. */
 void runs_workers_request(struct node *n, const struct job *job, struct route_request *request);
 
 #endif

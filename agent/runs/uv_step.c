@@ -1,7 +1,7 @@
 /*
- * The one place where the core is stepped, and what its effects ask for is carried out.
+ * The only place that steps the core and carries out the core's effects.
  *
- *   a request ─> SUBMIT ─> STORE (uv_submit.c: store and holders) ─> ANSWER
+ *   a request ─> SUBMIT ─> STORE (uv_submit.c: store and replica nodes) ─> ANSWER
  *   PLACE ─> uv_place.c ─┬─ here: LAUNCH ─> executor ─┬─> STARTED, ENDED ─> STORE ─> CHANGED, ENDED
  *                        └─ a peer: uv_remote.c ──────┘
  */
@@ -27,8 +27,9 @@ struct writing {
     struct node *node;
     struct ulid id;
     uint64_t seq;
-    struct sync_job *sync; /* an end whose output is here: first that, then the record */
-    struct run *run;       /* an end, or a retry that somebody asked for: holders hear of it then */
+    /* for an end with output files here, which are synced before the record is written */
+    struct sync_job *sync;
+    struct run *run; /* for an end or a requested retry: the record to replicate after the write */
 };
 
 static void on_written(void *arg, int status)
@@ -55,7 +56,7 @@ static void on_end_written(void *arg, int status, const struct run *run, const s
     on_written(w, status);
 }
 
-/* The outbox of a run that was retried meanwhile goes to the replicas with its next end. */
+/* If the run was retried meanwhile, its outbox is replicated with its next end instead. */
 void runs_outbox_changed(struct node *n, const struct run *run, bool with_output)
 {
     if (run_is_ended(run)) {
@@ -77,7 +78,8 @@ static void sync_work(void *p)
     }
 }
 
-/* If the node closes first, the attempt's exit record tells the end at the next start. */
+/* If the node closes before this write, the next start recovers the end from the attempt's exit
+ * record. */
 static void store_end(void *arg)
 {
     struct writing *w = arg;
@@ -85,9 +87,9 @@ static void store_end(void *arg)
     w->node->runs->above->store_end(w->node, scope_of(w), w->run, on_end_written, w);
 }
 
-/* Has it come to an end, with files of this node's? An end that says what a run wrote must not
- * outlive what it wrote. A row is committed with the end, and files that a peer handed over were
- * made durable when they came. */
+/* Has the run ended with output files on this node that still need a sync? They must be durable
+ * before the record that mentions them. An output in the database is committed with the end, and
+ * files from a peer were synced when they arrived. */
 static bool wrote_files(const struct node *n, const struct run *run)
 {
     const struct job_body_key row = { run->id, JOB_BODY_OUTPUT, run->attempt };
@@ -112,8 +114,8 @@ static void store_revised(struct writing *w, const struct job_effect *fx)
 
 static void store(struct node *n, const struct job_effect *fx)
 {
-    /* Holders keep an end, and a new epoch, whatever this node says later: they hear of one when it
-     * can not be forgotten here any more. */
+    /* A replica node never takes back an end or a new epoch. So these are replicated only after
+     * they are durable on this node. */
     bool is_final = fx->seq != 0 && (run_is_ended(fx->run) || fx->former != NULL);
 
     if (fx->accept) {
@@ -230,8 +232,8 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
     struct runs_outcome said = { .recall = false };
     struct runs_effects fx;
 
-    /* Whatever an effect answers at once waits for the loop: a step inside a step is a bug of ours.
-     */
+    /* An effect must not step the core again: even a result that is known at once waits for the
+     * loop. */
     INSIST(!r->stepping);
     if (n->closing) {
         return said;

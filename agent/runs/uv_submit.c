@@ -1,16 +1,16 @@
 /*
- * Accepting a run. Each step calls the next one, at once or when what it waits for has come; the
- * file has them from the last to the first.
+ * Accepts a run. Each step calls the next one, at once or from a call-back. The file has the steps
+ * in reverse order.
  *
- *   runs_submit     admitted? the job's document: in memory, or asked of the store
- *   with_job        the submit's own wishes on top of it
- *   with_document   the record of the run: limits, copies, payload, its part of the job's profile
- *   on_image        which image that is, here and in the cluster
- *   placeable       what its programs need is known; could any node ever take it?
- *   claim           its key is free in the whole cluster
- *   keep_payload    a large payload is durable; a small one is in memory, and goes with the record
- *   enqueue         the queue has it, and asks for STORE
- *   runs_fx_accept  store and holders have it: the answer
+ *   runs_submit     checks admission; gets the job's document from the cache or the store
+ *   with_job        applies the submit's options to the document
+ *   with_document   builds the run's record: limits, replica nodes, payload, profile
+ *   on_image        finds the image's digest, here or in the cluster
+ *   placeable       waits for the image's requirements; could any node ever take the run?
+ *   claim           claims the idempotency key in the whole cluster
+ *   keep_payload    makes a large payload durable; a small one is stored with the record
+ *   enqueue         gives the run to the queue, which emits STORE
+ *   runs_fx_accept  writes the run to the store and the replica nodes; the response follows
  */
 #include <errno.h>
 #include <stdio.h>
@@ -40,7 +40,7 @@ static void enqueue(struct request *r)
     if (map_add(&n->runs->requests.submits, ulid_key(&r->id), r) != 0) {
         base_out_of_memory("a submit");
     }
-    runs_step_job(n, &ev); /* r may be gone */
+    runs_step_job(n, &ev); /* may free r */
 }
 
 struct payload_job {
@@ -48,8 +48,8 @@ struct payload_job {
     char from[64]; /* the file in spool/; "": the bytes below */
     char *bytes;
     size_t len;
-    /* The file's lasting name. "": the file is small, and is read into the bytes; or the request
-     * answers for the file by now. */
+    /* The file's permanent name. "" if the file is small and is read into `bytes`, or once the
+     * request owns the file. */
     char id[ULID_TEXT_CAP];
     int rc;
 };
@@ -141,7 +141,7 @@ static void on_claimed(void *arg, enum answer_code code, const struct run *run)
     }
 }
 
-/* The run could be: is its key still free? */
+/* The run is acceptable, so claim its idempotency key, if it has one. */
 static void claim(struct request *r)
 {
     if (r->key[0] == '\0' || !runs_claim(r->node, scope_of(r), str_of(r->key), r->id,
@@ -150,7 +150,7 @@ static void claim(struct request *r)
     }
 }
 
-/* Does it start the image's own program, and is that one of 32 bits? */
+/* Does the run start the image's own program, and is that a 32-bit program? */
 static bool is_32_bit(const struct request *r)
 {
     const struct image_programs *p = supply_programs_get(r->node, &r->run.image_digest);
@@ -166,7 +166,8 @@ bool runs_await_nodes(struct node *n)
            (n->settings.gossip.join[0] != '\0' || !list_empty(member_list(n)));
 }
 
-/* Gossip may be about to bring what the step lacks. False: the request has waited long enough. */
+/* Retries `step` at the next tick, because gossip may be about to bring what the step lacks.
+ * Returns false if the request has used up its tries. */
 static bool await_gossip(struct request *r, void (*step)(struct request *r), unsigned tries_max)
 {
     r->tries = r->again == step ? r->tries + 1 : 1;
@@ -234,7 +235,8 @@ static void on_programs(struct supply_wait *w)
     placeable(CONTAINER_OF(w, struct request, programs));
 }
 
-/* The image is known: what its programs need, too, as far as it will be? */
+/* Waits for the inspection of the image's programs, then checks that some node could take the run.
+ */
 static void placeable(struct request *r)
 {
     if (supply_programs_pending(r->node, &r->run.image_digest, SUPPLY_PROGRAMS_WAIT_MS,
@@ -246,7 +248,8 @@ static void placeable(struct request *r)
     }
 }
 
-/* What the run gets depends on its variant, and so on the image's digest. */
+/* Sizes the run only now, because its learned size depends on its variant, and so on the image's
+ * digest. */
 static void image_found(struct request *r)
 {
     learn_size(r->node, &r->run);
@@ -261,32 +264,32 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     struct request *r = arg;
     struct image_ref ref;
     struct digest newest;
-    bool here = image != NULL; /* perhaps only for other nodes to run */
+    bool here = image != NULL; /* true even if only other nodes can run the image */
 
-    if (scope_ended(scope_of(r))) { /* the image store answers also while the node closes */
+    if (scope_ended(scope_of(r))) { /* the image store calls back even while the node closes */
         image_resolved_free(image);
         return;
     }
-    /* Other nodes may have what this one lacks. */
+    /* Other nodes may have an image that this node lacks. */
     if (status == -ENOENT && image_ref_parse(str_of(r->run.image), &ref, NULL) == 0 &&
         supply_in_cluster(r->node, &ref, &newest)) {
         r->run.image_digest = newest;
         image_found(r);
         return;
     }
-    /* It may have been pushed to another node just now. */
+    /* The image may have been pushed to another node just now. */
     if (status == -ENOENT && runs_core_peers_len(r->node->runs->core) != 0 &&
         await_gossip(r, find_image, IMAGE_TRIES)) {
         return;
     }
     if (!here) {
-        bool busy = status == -EAGAIN; /* too many wait for it to be pulled */
+        bool busy = status == -EAGAIN; /* too many requests wait for pulls */
         struct err said = { .code = 0 };
         (void)err_say(&said, -ENOENT, "%s", err_text(e));
         if (!str_starts(str_of(said.text), "image '")) {
             (void)err_prefix(&said, "image '%s'", r->run.image);
         }
-        /* Pool: those who wait for pulls are requests, which are shared by prefix. */
+        /* Pool: each waiter for a pull is an API request, and those are shared by prefix. */
         request_fail(r,
                      busy                ? ANSWER_QUEUE_FULL
                      : status == -ENOMEM ? ANSWER_INTERNAL
@@ -330,7 +333,8 @@ void request_find_image(struct request *r)
     }
 }
 
-/* The submit's own call-back: the run has a document of its own then. False: refused. */
+/* Adds the submit's call-back, which gives the run a document of its own. Returns false after it
+ * has sent an error response. */
 static bool add_callback(struct request *r)
 {
     struct job_problems *problems = mem_zalloc(sizeof *problems);
@@ -373,8 +377,8 @@ static void add_delivery(struct request *r, struct str delivery)
     }
 }
 
-/* Which part of the job's profile it belongs to, by a header or by its payload, if that is small.
- */
+/* Chooses the part of the job's learned profile that the run belongs to, from a header or from a
+ * small payload. */
 static void choose_profile(struct request *r)
 {
     struct node *n = r->node;
@@ -413,7 +417,8 @@ struct ulid runs_new_id(struct node *n, int64_t now_us)
     return ulid_next(&n->runs->ids, (uint64_t)(now_us / 1000), sys_random_u64());
 }
 
-/* It waits in the queue until the time that was asked for. False: refused. */
+/* Delays the run until the time that its `at` or `delay` option asks for. Returns false after it
+ * has sent an error response. */
 static bool put_off(struct request *r, int64_t now_us)
 {
     const struct job *job = r->doc->job;
@@ -430,7 +435,8 @@ static bool put_off(struct request *r, int64_t now_us)
     return true;
 }
 
-/* What a job's document says of retries, times and places is for the runs of the batch. */
+/* Turns the record into a batch's. The document's retries, timeout and concurrency apply to the
+ * batch's runs, not to the batch itself. */
 static void as_batch(struct run *run, const struct runs_submit_args *s)
 {
     run->batch_len = s->batch_len;
@@ -439,7 +445,7 @@ static void as_batch(struct run *run, const struct runs_submit_args *s)
     run->limits.timeout_ms = 0;
 }
 
-/* The document is known: from here on the run has its limits, its image, its policy. */
+/* Builds the run's record from its final document, then resolves its image. */
 static void with_document(struct request *r, const struct runs_submit_args *s)
 {
     struct node *n = r->node;
@@ -465,7 +471,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
         r->run.payload_bytes = r->inline_payload_len;
     }
     if (r->doc->job->has_payload) {
-        if (r->spool_name[0] != '\0') { /* the document's goes before what came beside it */
+        if (r->spool_name[0] != '\0') { /* a payload in the document overrides an uploaded one */
             files_remove(n->dirs.spool, r->spool_name);
             r->spool_name[0] = '\0';
         }
@@ -492,7 +498,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     }
 }
 
-/* Reads the run's own document, which is r->doc from then on. False: it was refused. */
+/* Parses the run's own document into r->doc. Returns false after it has sent an error response. */
 static bool parse_document(struct request *r, struct str text, enum job_mode mode,
                            const struct job *base)
 {
@@ -514,10 +520,10 @@ static bool parse_document(struct request *r, struct str text, enum job_mode mod
     return job != NULL;
 }
 
-/* A submit until its job is at hand. */
+/* A submit that waits for its job's document. */
 struct waiting_submit {
-    struct list link;   /* in the others of the submit that asked the store */
-    struct list others; /* submits of the same job that came while the store was asked */
+    struct list link;   /* in `others` of the submit that started the read */
+    struct list others; /* submits of the same job that arrived during the read */
     struct request *request;
     const struct runs_submit_args *submit;
 };
@@ -536,7 +542,8 @@ static struct waiting_submit *waiting_new(struct request *r, const struct runs_s
     return h;
 }
 
-/* The job is known: its document, with the submit's own wishes on top, is the run's. */
+/* Continues once the job's document is loaded: applies the submit's options to get the run's
+ * document. */
 static void with_job(struct request *r, const struct runs_submit_args *s)
 {
     const struct job *job = r->doc->job;
@@ -554,7 +561,7 @@ static void with_job(struct request *r, const struct runs_submit_args *s)
     }
 }
 
-/* doc NULL: there is none, and status says why. */
+/* `doc` is NULL if the job could not be read; `status` then says why. */
 static void go_on_with(struct waiting_submit *h, int status, struct doc *doc)
 {
     struct request *r = h->request;
@@ -593,13 +600,13 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
 void runs_job_changed(struct node *n, struct str name)
 {
     docs_drop(&n->runs->requests.jobs, name);
-    /* What the store is just asked for may be the old one: for those that asked, and nobody else.
-     */
+    /* A read in flight may return the old revision. It still serves the submits that wait for it,
+     * but it must not be cached or joined by new submits. */
     (void)map_remove(&n->runs->requests.job_asks, name);
 }
 
-/* The job's document is not in memory: ask the store, once for all who want it, and keep a copy of
- * what each has asked for. */
+/* Reads a job's document that is not cached. Concurrent submits of the job share one read, and each
+ * keeps a copy of its arguments. */
 static void ask_job(struct request *r, const struct runs_submit_args *s)
 {
     struct waiting_submit *h = waiting_new(r, s);
@@ -609,7 +616,7 @@ static void ask_job(struct request *r, const struct runs_submit_args *s)
         list_push_back(&first->others, &h->link);
         return;
     }
-    /* Without memory for the note the next one asks, too. */
+    /* If this fails for lack of memory, the next submit starts its own read. */
     (void)map_add(&r->node->runs->requests.job_asks, h->submit->job, h);
     base_asked(job_store_get_job(r->node->store, scope_of(r), s->job, 0, on_job, h));
 }
@@ -625,7 +632,8 @@ static void go_on(void *arg)
     }
 }
 
-/* Takes doc over; NULL: a one-off. It goes on in the next round of the loop. */
+/* Continues the submit in the next round of the loop. Ownership of `doc`, which is NULL for a
+ * one-off, passes to the request. */
 static void soon(struct request *r, const struct runs_submit_args *s, struct doc *doc)
 {
     r->doc = doc;
@@ -667,7 +675,8 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
             base_out_of_memory("a call-back");
         }
         if (str_copy(r->callback_secret, sizeof r->callback_secret, s->callback_secret) != 0) {
-            (void)str_copy(r->callback_secret, sizeof r->callback_secret, STR("/")); /* none */
+            /* no secret has this name */
+            (void)str_copy(r->callback_secret, sizeof r->callback_secret, STR("/"));
         }
     }
     payload_copy(r, s->payload);
@@ -736,7 +745,8 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     r->run.attempt = attempt;
     r->run.epoch = batch->epoch;
     r->run.ends_stand = batch->ends_stand;
-    r->run.user_retries = (uint16_t)(attempt - 1); /* more than any earlier record of this line */
+    /* so that this record wins over every earlier record of this line */
+    r->run.user_retries = (uint16_t)(attempt - 1);
     r->run.owner = batch->owner;
     r->run.trigger = batch->trigger;
     r->run.image_digest = batch->image_digest;
@@ -774,8 +784,8 @@ static void on_accepted(void *arg, int status, bool replayed, const struct run *
     if (r != NULL && status == -EEXIST) {
         r->key_reused = true;
     }
-    /* Replayed: nothing was written, and the queue forgets this one. STORED follows when its
-     * holders have it, too. */
+    /* For a replayed submit nothing was written, and -EEXIST makes the queue forget the new run.
+     * Otherwise STORED follows when the replica nodes have the run too. */
     runs_replication_accepted(a.node, a.id, replayed ? -EEXIST : status);
 }
 
@@ -785,8 +795,8 @@ void runs_fx_accept(struct node *n, const struct job_effect *fx)
     struct accepting *a = base_open(&n->scope, sizeof *a, NULL);
 
     INSIST(r != NULL);
-    /* The payload stays as long as the record may be in the store, whatever becomes of the request:
-     * runs_replication gives both up, or none. */
+    /* The payload has to stay as long as the record may be in the store, even if the request fails.
+     * From here on uv_replication.c removes either both or neither. */
     r->spool_name[0] = '\0';
     *a = (struct accepting){ .node = n, .token = r->token, .seq = fx->seq, .id = fx->run->id };
     if (r->inline_payload != NULL && r->inline_payload_len != 0) {

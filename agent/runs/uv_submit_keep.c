@@ -1,9 +1,9 @@
-/* A submit's arguments, copied for a submit that has to wait. */
+/* Copies a submit's arguments, for a submit that has to wait. */
 #include <string.h>
 
 #include "agent/runs/uv_runs.h"
 
-/* With a NUL behind it. */
+/* Copies s to *at, which is zeroed memory, and advances *at past a terminating NUL. */
 static struct str text_keep(char **at, struct str s)
 {
     char *p = *at;

@@ -1,4 +1,4 @@
-/* What a queued run waits for: the queue's value, and a sentence with the figures behind it. */
+/* Explains what a queued run waits for: the queue's reason, and a sentence with the figures. */
 #include <stdio.h>
 
 #include "agent/cluster/uv_roster.h"
@@ -7,7 +7,7 @@
 
 enum { TIME_CAP = 32, LACK_CAP = 128 };
 
-/* "0.3 s", "5.4 s", "59m 58s" */
+/* Formats a duration, for example "0.3 s", "5.4 s" or "59m 58s". */
 static const char *time_text(uint64_t ms, char dst[TIME_CAP])
 {
     if (ms < 60000) {
@@ -25,7 +25,8 @@ static const char *node_name(const struct node *n, uint32_t id)
     return name != NULL ? name : "?";
 }
 
-/* Attempts that nobody can see may be what fills the limit. */
+/* Mentions a missing node whose lease is still running, because its attempts may be what fills the
+ * limit. */
 static void add_silent_node(const struct node *n, struct buf *out)
 {
     const uint64_t lease_ms = n->settings.cluster.lease_ms;

@@ -1,46 +1,46 @@
-/*
- * progress - how far a batch is: the states of its runs, and how many more may begin. Pure.
- */
+/* progress - the progress of a batch: the states of its runs, and how many more may begin. Pure. */
 #ifndef AGENT_RUNS_BATCHES_PROGRESS_H
 #define AGENT_RUNS_BATCHES_PROGRESS_H
 
 #include "agent/jobs/batch.h"
 
 enum {
-    /* Runs of a batch that wait in the queue: enough that no free slot waits for the next, and few,
-     * so that others of the job do not wait for all of them. */
+    /* Limit for a batch's runs in the queue. It is high enough to keep free slots busy, and low
+     * enough that the job's other runs do not wait for the whole batch. */
     PROGRESS_WAITING_MAX = 128,
-    PROGRESS_MISSING = RUN_STATE_COUNT, /* the run is still to be made */
-    PROGRESS_AGAIN,                     /* it has ended, and is to be tried again */
+    PROGRESS_MISSING = RUN_STATE_COUNT, /* the run has not been created yet */
+    PROGRESS_AGAIN,                     /* the run has ended, and is to be retried */
 };
 
 struct progress {
     struct batch_rules rules;
     uint32_t len;
-    uint8_t *states; /* by index: enum run_state, or one of the above */
+    uint8_t *states; /* per run: an enum run_state, PROGRESS_MISSING or PROGRESS_AGAIN */
     uint32_t counts[PROGRESS_AGAIN + 1];
-    uint32_t next; /* none before it is MISSING or AGAIN */
-    bool stopped;  /* no other begins */
+    uint32_t next; /* no run before this index is MISSING or AGAIN */
+    bool stopped;  /* no further run may begin */
 };
 
-/* -ENOMEM. */
+/* Returns 0 or -ENOMEM. */
 int progress_init(struct progress *p, uint32_t len, const struct batch_rules *rules);
 void progress_release(struct progress *p);
 void progress_set(struct progress *p, uint32_t index, uint8_t state);
-/* How many may begin now. */
+/* Returns how many more runs may begin now. */
 uint32_t progress_room(const struct progress *p);
-/* How many that have not begun could, if any number of them might wait in the queue. */
+/* Like progress_room(), but without the limit PROGRESS_WAITING_MAX, and counting only runs that are
+ * still to begin. */
 uint32_t progress_ahead(const struct progress *p);
-/* The next that is to begin; len: none is left. */
+/* Returns the index of the next run to begin, or p->len if none is left. */
 uint32_t progress_next(struct progress *p);
-uint32_t progress_live(const struct progress *p); /* begun, and not ended */
+uint32_t progress_live(const struct progress *p); /* runs that have begun and not ended */
 uint32_t progress_failed(const struct progress *p);
-/* Does the rule stop_after say that this is enough? */
+/* Have enough runs failed or succeeded for the rule stop_after to stop the batch? */
 bool progress_is_enough(const struct progress *p);
 bool progress_is_over(const struct progress *p);
-/* All that were to succeed did. */
+/* Have all runs succeeded, or as many as the rule stop_after asks for? */
 bool progress_is_good(const struct progress *p);
-/* In the record of the batch. Those that are not made wait, or are cancelled once it is over. */
+/* Writes the counts by state into the batch's record. Runs that are still to begin count as queued,
+ * or as cancelled once the batch is over. */
 void progress_report(const struct progress *p, struct run *batch);
 
 #endif

@@ -1,11 +1,11 @@
 /*
- * Batches at work. A batch is a run whose program is this file: it makes the runs of its lines, few
- * ahead of those that are at work, and ends when they have. They are runs as all others: placed,
- * copied, tried again. So nothing is kept of a batch but its record and its lines, and whoever
- * takes it over finds in its own store which runs there are.
+ * Active batches. A batch is a run whose program is this file: it creates a run for each of its
+ * lines, a few ahead of those that are running, and ends when they have all ended. These are normal
+ * runs, which are placed, replicated and retried. So only the batch's record and lines are stored,
+ * and a node that takes the batch over finds the existing runs in its own store.
  *
- *   PLACE ─> document, rules, the runs there are ─> feed ─┬─ a line ─> SUBMIT ─> CHANGED ─> feed
- *                                                        └─ all have ended ─> ENDED
+ *   PLACE ─> document, rules, existing runs ─> feed ─┬─ a line ─> SUBMIT ─> CHANGED ─> feed
+ *                                                    └─ all have ended ─> ENDED
  */
 #include <errno.h>
 #include <stdio.h>
@@ -20,21 +20,20 @@
 
 enum {
     CHUNK = 64,       /* lines that are read at a time */
-    REFUSED_MS = 250, /* after a refusal the queue is left alone for so long */
+    REFUSED_MS = 250, /* pause after the queue has refused a run */
     CHECK_MS = 1000,
 };
 
 struct line_run {
     struct doc *doc;
-    bool differs; /* from the job's document */
+    bool differs; /* doc differs from the job's document */
 };
 
-/* The pool job that reads the batch's file: first its rules, then a piece of its lines at a time.
- */
+/* The pool job that reads the batch's file: first its rules, then its lines in chunks. */
 struct reading {
     struct node_dirs dirs;
     struct ulid id;
-    struct doc *doc; /* a reference of its own to the job's document, which nobody changes */
+    struct doc *doc; /* the pool job's own reference to the document, which is immutable */
     struct settings settings;
     struct sys_lines lines;
     struct batch_rules rules;
@@ -52,23 +51,24 @@ struct runs_batch {
     struct node *node;
     struct run run;
     struct scope_defer go;
-    unsigned making; /* runs that it has asked for, without an answer yet */
-    bool placed;     /* the queue knows that it is at work */
-    bool asked;      /* for what it needs to begin */
-    bool ready;      /* it has all of that */
-    bool cancelled;  /* its runs have to end */
-    bool swept;      /* those that there were are told so */
-    bool ended;      /* all its runs have */
-    bool followed;   /* by what its rule `then` says */
-    uint32_t tried;  /* the highest attempt among its runs that are to begin again */
-    uint32_t anew;   /* a missing run below this index is such a one, and is made anew */
+    unsigned making; /* submits and retries in flight */
+    bool placed;     /* the queue knows that the batch is running */
+    bool asked;      /* loading of the document, the rules and the existing runs has begun */
+    bool ready;      /* that loading is complete */
+    bool cancelled;  /* the batch was cancelled, so its runs have to end */
+    bool swept;      /* its live runs were sent a cancel */
+    bool ended;      /* all its runs have ended */
+    bool followed;   /* the submit of the job in its rule `then` is finished */
+    uint32_t tried;  /* the highest attempt number among its runs that are to be retried */
+    /* a MISSING run below this index is a retry that has to be created from its line again */
+    uint32_t anew;
     uint64_t pause_ms;
-    uint64_t check_ms; /* the next look at runs that the queue does not know */
+    uint64_t check_ms; /* when to check next for runs that have left the queue unnoticed */
     bool checking;
     struct progress progress;
-    struct doc *doc; /* of its runs, unless their lines say more */
-    bool differs;    /* doc does, from the job's */
-    uint32_t first;  /* index of the first in v */
+    struct doc *doc; /* the document for its runs, before each line's options */
+    bool differs;    /* doc differs from the job's document */
+    uint32_t first;  /* index of the line in v[0] */
     uint32_t len;
     struct line_run v[CHUNK];
     struct batch_rules rules;
@@ -121,7 +121,7 @@ static void batch_unlink(void *arg)
 
     list_remove(&b->link);
     if (b->ended && !b->followed) {
-        runs_requests_forget(n, b); /* the submit of its rule `then` */
+        runs_requests_forget(n, b); /* its `then` submit must not call back */
     }
     if (list_empty(&n->runs->batches.list)) {
         n->runs->batches.watch = watch_end(n->runs->batches.watch);
@@ -169,7 +169,8 @@ static void finish(struct runs_batch *b)
     report(b, b->cancelled ? RUN_REASON_CANCELLED : RUN_REASON_EXIT, detail);
 }
 
-/* Then its rule `then` has its turn; with a key, since this may have been so in an earlier life. */
+/* Handles the result of submitting the job in the rule `then`. That submit has an idempotency key,
+ * because it may already have happened before a restart. */
 static void on_then(void *arg, const struct answer_error *error, const struct run *run,
                     bool replayed)
 {
@@ -183,7 +184,7 @@ static void on_then(void *arg, const struct answer_error *error, const struct ru
     b->ended = !again;
     b->followed = !again;
     if (!again) {
-        soon(b); /* the queue is at work: it hears of the end later */
+        soon(b); /* deferred, because this call-back runs inside a step of the queue */
     }
 }
 
@@ -216,7 +217,7 @@ static void lines_read(void *p)
     struct reading *r = p;
     struct str line;
     bool one = r->rules.count != 0;
-    size_t before = (one ? 0 : r->wanted) + 1; /* the rules, and the lines of earlier runs */
+    size_t before = (one ? 0 : r->wanted) + 1; /* lines to skip: the rules, and earlier runs */
 
     r->status = r->lines.line > before ? sys_lines_rewind(&r->lines) : 0;
     while (r->status == 0 && r->lines.line < before) {
@@ -259,7 +260,7 @@ static void on_lines(void *arg)
     soon(b);
 }
 
-/* NULL: it is being read. */
+/* Returns the parsed line, or NULL while it is being read. */
 static const struct line_run *line_of(struct runs_batch *b, uint32_t index)
 {
     if (b->rules.count != 0 && b->len != 0) {
@@ -282,7 +283,7 @@ struct asked {
     struct scope_hook forget;
     struct runs_batch *batch;
     uint32_t index;
-    uint8_t otherwise; /* its state when this is refused */
+    uint8_t otherwise; /* the run's state to restore if the request is refused */
 };
 
 static void cancel(struct runs_batch *b, uint32_t index)
@@ -300,7 +301,8 @@ static void on_made(void *arg, const struct answer_error *error, const struct ru
     (void)scope_free(arg);
     b->making--;
     if (error != NULL && error->code == ANSWER_UNKNOWN_RUN && a.otherwise == PROGRESS_AGAIN) {
-        /* It ended under an earlier owner. Our copy has no payload any more, but its line has. */
+        /* The run ended under an earlier owner. Its replica has no payload any more, so create the
+         * run from its line again. */
         progress_set(&b->progress, a.index, PROGRESS_MISSING);
         b->anew = a.index < b->anew ? b->anew : a.index + 1;
     } else if (error != NULL) {
@@ -345,8 +347,8 @@ static void sweep(struct runs_batch *b)
     }
 }
 
-/* A refused line comes again under its id, so its payload must be removed before the new one is
- * written. */
+/* Feeding pauses after a refusal. A refused line is submitted again under the same id, so its old
+ * payload must be removed before the new one is written. */
 static bool is_paused(const struct runs_batch *b)
 {
     return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0;
@@ -387,10 +389,11 @@ static void on_changed(void *arg, const struct run *run)
     }
 }
 
-/* ---- runs that ended while nobody looked ---- */
+/* ---- runs whose end this batch has missed ---- */
 
-/* Between two looks into the store, or at another node that had taken them over first. A run that
- * is being made again is not in the queue yet, and the store has its former end. */
+/* Has a live run left the queue unnoticed? It may have ended while the store was being read, or on
+ * another node that took it over first. Nothing counts as lost during a submit or retry: such a run
+ * is not in the queue yet, and the store has its former end. */
 static bool is_lost(const struct runs_batch *b, uint32_t index)
 {
     uint8_t state = b->progress.states[index];
@@ -430,14 +433,14 @@ static void check(struct runs_batch *b)
     }
 }
 
-/* ---- the beginning: document, rules, and the runs that there are ---- */
+/* ---- loading the document, the rules and the existing runs ---- */
 
 static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t len)
 {
     struct runs_batch *b = arg;
 
     if (status != 0 || progress_init(&b->progress, b->run.batch_len, &b->rules) != 0) {
-        b->asked = false; /* again with the next look */
+        b->asked = false; /* try again at the next tick */
         return;
     }
     for (size_t i = 0; i < len; i++) {
@@ -493,7 +496,7 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
         job_to_text(job, &jobs);
     }
     b->differs = !str_eq(buf_str(&own), buf_str(&jobs));
-    (void)scope_free(b->reading); /* of an earlier try */
+    (void)scope_free(b->reading); /* left from an earlier try */
     b->reading = base_alloc(scope_of(b), sizeof *b->reading, reading_release);
     b->reading->dirs = b->node->dirs;
     b->reading->id = b->run.id;
@@ -521,7 +524,8 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         job_store_get_job(b->node->store, scope_of(b), str_of(run->job), run->revision, on_job, b));
 }
 
-/* It takes no place anywhere: for the queue it is at work on another node. */
+/* Marks the batch as running. It needs no slot, so the queue treats it like a run on another node.
+ */
 static bool place(struct runs_batch *b)
 {
     struct node *n = b->node;
@@ -547,7 +551,7 @@ static void go(void *arg)
         return;
     }
     if (!b->placed && !place(b)) {
-        (void)scope_end(scope_of(b)); /* it was cancelled */
+        (void)scope_end(scope_of(b)); /* the batch was cancelled */
     } else if (b->ready) {
         feed(b);
     } else if (!b->asked) {
@@ -574,7 +578,7 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
     return b;
 }
 
-/* ---- what others say ---- */
+/* ---- functions for the other files ---- */
 
 void runs_batch_place(struct node *n, const struct run *run)
 {
@@ -628,7 +632,7 @@ void runs_batch_say(const struct node *n, struct run *run)
     }
 }
 
-/* ---- what its lines could use ---- */
+/* ---- the demand of batches, for autoscalers ---- */
 
 static int demand_has(const struct runs_batch *b, uint32_t index, struct run *ret)
 {
@@ -638,8 +642,8 @@ static int demand_has(const struct runs_batch *b, uint32_t index, struct run *re
                                      ret);
 }
 
-/* The lines that are not read yet count as the newest waiting run does: with its size and its
- * requirement, and not at all if a delay or a limit holds that run. */
+/* Adds the lines that are not runs yet. Each counts like the newest waiting run: with its size and
+ * its requirement, and not at all if a delay or a limit holds that run back. */
 static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
 {
     const uint32_t ahead = b->progress.counts[RUN_QUEUED] != 0 ? progress_ahead(&b->progress) : 0;
@@ -654,7 +658,8 @@ static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
     }
 }
 
-/* The queue learns that a batch is paused only when one of its runs has its turn. */
+/* Subtracts the queued runs of a paused batch. The queue counts them, because it learns of the
+ * pause only when one of them has its turn. */
 static void demand_subtract_runs(const struct runs_batch *b, struct job_demand *d)
 {
     struct run run;

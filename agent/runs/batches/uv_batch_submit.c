@@ -1,7 +1,7 @@
 /*
- * Accepting a batch: each of its lines is read as the run that it will be, before any of them is
- * taken. What is kept is a file in one form: the rules, then a line of JSON for each run. The batch
- * is submitted as a run with that payload.
+ * Accepts a batch. Every line is parsed and checked as a run before the batch is accepted. The body
+ * is rewritten into a normalized file: the rules, then one line of JSON for each run. The batch is
+ * then submitted as a run with that file as its payload.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -19,28 +19,28 @@
 
 enum { BUFFERED = 256 * 1024 };
 
-/* The pool job: it reads the body, and writes the file that is kept. */
+/* The pool job that reads the request's body and writes the normalized file. */
 struct taking {
     int spool;
-    char body[64]; /* in spool/ */
-    char kept[64]; /* the same in the form that is kept */
+    char body[64]; /* name of the body's file in spool/ */
+    char kept[64]; /* name of the normalized file in spool/ */
     enum runs_batch_form form;
-    bool is_caller; /* it sets only the options that the job lists */
-    bool has_rules; /* beside the body */
+    bool is_caller; /* the client may set only the options that the job's `callers` allows */
+    bool has_rules; /* rules were given outside the body, or in its first line */
     struct batch_rules rules;
     struct settings settings;
     struct job *job;
     struct job *base; /* the job with the options for all runs */
     struct buf out;
-    int fd; /* kept */
+    int fd; /* of the file `kept` */
     uint32_t runs;
     uint64_t bytes;
-    struct job_level level; /* that its lines need */
+    struct job_level level; /* the protocol level that the lines need */
     int status;
     struct err why;
 };
 
-/* In the scope of its query. */
+/* A batch that is being submitted. It is allocated in the scope of its query. */
 struct batch_submit {
     struct query *query;
     struct runs_submit_args *submit;
@@ -96,7 +96,8 @@ static int flush(struct taking *t, size_t keep)
     return rc;
 }
 
-/* Before the first run: nothing but the rules can be said before it. */
+/* Checks one line and appends it to the file. The rules are written before the first run; they
+ * cannot change after that. */
 static int add_run(struct taking *t, struct str line)
 {
     struct job *job = NULL;
@@ -221,7 +222,7 @@ static void take_work(void *p)
 
 /* ---- on the loop ---- */
 
-/* What is said of all runs, with the labels of the rules. */
+/* Writes the options for all runs (`said`) into `text`, together with the labels from the rules. */
 static void add_labels(const struct taking *t, struct str said, struct buf *text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -280,7 +281,7 @@ static void on_taken(void *arg)
     s->batch_len = t->runs;
     s->batch_concurrency = t->rules.concurrency;
     runs_submit(b->query->node, s, on_submitted, b);
-    t->kept[0] = '\0'; /* it was taken over */
+    t->kept[0] = '\0'; /* runs_submit() owns the file now */
 }
 
 static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
@@ -335,7 +336,7 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
     q->fn.run = fn;
     *b = (struct batch_submit){ q, runs_submit_keep(scope_of(q), s), t };
     b->submit->document = str_trim(b->submit->document);
-    b->submit->headers_len = 0; /* they describe the batch's body, not its runs */
+    b->submit->headers_len = 0; /* the headers describe the batch's body, not its runs */
     t->spool = n->dirs.spool;
     t->form = form;
     t->fd = -1;

@@ -1,8 +1,6 @@
-/*
- * Drives the lease core: tells it the members, the queue's permits and the attempts on this
- * machine, carries its reports to their coordinators (POST /v1/peer/lease), and gives verdicts to
- * the queue.
- */
+/* Drives the lease core (agent/lease). It feeds the core the members, the queue's permits and the
+ * attempts on this machine, sends the core's reports to their coordinators (POST /v1/peer/lease),
+ * and passes the verdicts to the queue. */
 #include <errno.h>
 
 #include "agent/cluster/uv_roster.h"
@@ -12,9 +10,10 @@
 
 enum {
     ANSWER_MS = 3000,
-    MEET_MS = 5000, /* after a start, nodes of the roster that gossip has not met are waited for */
-    STOP_MS = 1000, /* a process that ends waits so long for its last reports */
-    RECENT_MS = 5000, /* a start of less than this ago counts from now */
+    /* after a start, wait this long for nodes of the roster that gossip has not found yet */
+    MEET_MS = 5000,
+    STOP_MS = 1000,   /* a stopping process waits this long for its last reports to be delivered */
+    RECENT_MS = 5000, /* a start that is more recent than this counts as happening now */
 };
 
 static void pump(void *arg);
@@ -92,13 +91,14 @@ void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lo
     if (is_lost && replica->state == RUN_PREPARING) {
         runs_lease_asked(lease_started(runs_lease(n), &use, 0));
     }
-    /* A replica does not have earlier attempts. The last of them began before this was queued. */
+    /* A replica has no record of earlier attempts. The previous attempt started before the current
+     * one was queued, so count its start at that time. */
     if (--use.id.attempt != 0) {
         runs_lease_asked(lease_started(runs_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
     }
 }
 
-/* The core at the present time, for a question that changes no ticket. */
+/* Returns the lease core with its clock updated, for a query that changes no ticket. */
 static const struct lease *ticked(struct node *n)
 {
     lease_tick(n->runs->leases->core, loop_now_ms(n->loop));
@@ -125,7 +125,7 @@ void runs_lease_permit(struct node *n, const struct job_effect *fx)
     switch (fx->permit) {
     case JOB_PERMIT_ASK:
         if ((runs_lease_use(n, fx->run, &job, &use) & JOB_LIMITED_BY_QUOTA) != 0) {
-            n->runs->leases->observe = true; /* attempts here may have grown */
+            n->runs->leases->observe = true; /* the memory of attempts here may have grown */
         }
         runs_lease_asked(lease_ask(runs_lease(n), &use, fx->rank, fx->yields ? LEASE_YIELDS : 0));
         return;
@@ -151,14 +151,15 @@ static void observe(struct runs_leases *x)
     struct lease_use use;
 
     while (executor_each_attempt(x->node, &pos, &here)) {
-        /* To a rate an attempt matters until it has started. */
+        /* Skip attempts without limits. If the job has only rates, also skip attempts that have
+         * started. */
         if (runs_lease_use(x->node, here.run, &job, &use) == 0 ||
             (here.running && !job.exclusive)) {
             continue;
         }
         use.amount.memory_bytes += here.grown_bytes;
         runs_lease_asked(lease_observe(x->core, &use, here.running));
-        if (here.running) { /* it may have begun before its job had limits */
+        if (here.running) { /* the attempt may have started before its job had limits */
             runs_lease_asked(lease_started(x->core, &use, LEASE_LONG_AGO_MS));
         }
     }
@@ -242,7 +243,8 @@ void runs_asked_for_permits(struct node *n, struct query *q, struct str from, st
     }
 }
 
-/* Does this node know all members, and has it a ticket for all that it has started? */
+/* Does this node know all members, and does it have a ticket for every attempt that it has started?
+ */
 static bool is_ready(struct node *n)
 {
     const uint64_t age_ms = loop_now_ms(n->loop) - n->started_ms;

@@ -1,7 +1,5 @@
-/*
- * The limits in force for each job: those of its document in the shared table, and of its quota. A
- * run's record only stands in when the document is not there.
- */
+/* The limits in force for each job: those of its document in the shared table, and those of its
+ * quota. The limits in a run's record are used only when the table lacks the document. */
 #include "agent/runs/leases/uv_limits.h"
 
 #include <string.h>
@@ -10,16 +8,18 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* After a change, other members get the row and recent starts reach the store within this. */
+/* After a change of limits, other members get the row and recent starts reach the store within this
+ * time. */
 enum { SETTLE_MS = 100 };
 
 /* A job whose document has a limit. */
 struct limited {
     char name[RUN_JOB_CAP];
     struct lease_limit limits[LEASE_SCOPES];
-    struct buf schedules; /* names of those with an `overlap`, each with a NUL behind it */
+    struct buf schedules; /* names of the schedules with an `overlap`, each terminated by a NUL */
     struct list unread;   /* in runs_limits.unread */
-    struct list deleted;  /* in runs_limits.deleted: its last runs keep to its limits */
+    /* in runs_limits.deleted: a deleted job's remaining runs keep its limits */
+    struct list deleted;
 };
 
 struct runs_limits {
@@ -88,7 +88,7 @@ const char *runs_limits_schedule(const struct node *n, const struct run *run)
     return "";
 }
 
-/* ---- starts that the store knows ---- */
+/* ---- reading past starts from the store ---- */
 
 static uint32_t longest_period_ms(const struct limited *x)
 {
@@ -100,7 +100,7 @@ static uint32_t longest_period_ms(const struct limited *x)
 
 static void read_next(void *arg);
 
-/* A member that is there reports its own starts. */
+/* Counts the stored starts in the rates, except those of live members, which report their own. */
 static void on_starts(void *arg, int status, const struct job_start *v, size_t len)
 {
     struct runs_limits *all = arg;
@@ -138,7 +138,7 @@ static void read_next(void *arg)
         return;
     }
     if (all->reading || list_empty(&all->unread) || !n->ready) {
-        (void)runs_lease(n); /* it may be ready now */
+        (void)runs_lease(n); /* makes the lease core check whether it is ready now */
         return;
     }
     const uint32_t period_ms =
@@ -184,7 +184,7 @@ bool runs_limits_are_settled(const struct node *n)
 
 /* ---- changes ---- */
 
-/* Tells the queue and the lease core that the job's document or quota is another. */
+/* Notifies the queue and the lease core that the job's document or quota has changed. */
 static void changed(struct node *n, const char *job)
 {
     struct runs_limits *all = n->runs->limits;
@@ -198,7 +198,8 @@ static void changed(struct node *n, const char *job)
     if (ev.limits == 0) {
         lease_job_drop(runs_lease(n), job);
     }
-    lease_job_changed(runs_lease(n), &spec, true); /* a schedule's runs stay, and may move */
+    /* a schedule's tickets stay, and may move to another coordinator */
+    lease_job_changed(runs_lease(n), &spec, true);
     if (ev.limits != 0) {
         while (job_core_each_active(queue_of(n), job, &pos, &run)) {
             runs_lease_hold(n, &run, run.state == RUN_RUNNING);
@@ -216,7 +217,8 @@ static void quota_changed(struct node *n, const char *prefix)
     struct job_job_counts queued;
     const char *job;
 
-    /* The prefix itself stands for the jobs that only other members have runs of. */
+    /* The prefix itself is listed too. It stands for the jobs whose runs are only on other members.
+     */
     (void)buf_add(&names, prefix, strlen(prefix) + 1);
     for (const void *pos = NULL; job_core_each(queue_of(n), &pos, &queued);) {
         (void)buf_add(&names, queued.job, strlen(queued.job) + 1);
@@ -267,8 +269,8 @@ static void forget_if_unlimited(struct node *n, struct limited *x)
     }
 }
 
-/* The row is read here, not by agent/triggers: runs are recovered before the triggers are loaded.
- * A schedule without a name is called by its index. */
+/* Lists the job's schedules that have an `overlap`; an unnamed schedule is listed by its index.
+ * This does not use agent/triggers, because runs are recovered before the triggers are loaded. */
 static void write_schedules(const struct job *job, struct buf *out)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -290,7 +292,8 @@ static void write_schedules(const struct job *job, struct buf *out)
     base_asked(buf_error(out));
 }
 
-/* True: the job's limits are others now, and may have to count runs that began before. */
+/* Takes a job's limits from its row. Returns true if they have changed and may have to count runs
+ * that started earlier. */
 static bool take_row(struct node *n, const struct table_row_view *row)
 {
     const bool may_have = memmem(row->value.p, row->value.n, "\"concurrency", 12) != NULL ||
@@ -325,7 +328,7 @@ static bool take_row(struct node *n, const struct table_row_view *row)
         read_later(n->runs->limits, x);
     }
     forget_if_unlimited(n, x);
-    if (differs && !has_past) { /* a job that was deleted may have left tickets of this name */
+    if (differs && !has_past) { /* a deleted job of the same name may have left tickets */
         struct lease_job spec;
         char name[RUN_JOB_CAP];
         (void)str_copy(name, sizeof name, row->key);
@@ -374,7 +377,8 @@ int runs_limits_start(struct node *n)
 
     n->runs->limits = all;
     all->node = n;
-    map_init(&all->jobs, SIZE_MAX, sys_random_u64(), sys_random_u64()); /* the table bounds them */
+    /* the shared table limits the number of jobs */
+    map_init(&all->jobs, SIZE_MAX, sys_random_u64(), sys_random_u64());
     list_init(&all->unread);
     list_init(&all->deleted);
     while (table_next(table_core(n->table), &walk, &row)) {

@@ -1,13 +1,13 @@
 /*
  * uv_limits - what the files about limits share. agent/lease/README.md explains the protocol.
  *
- *   uv_limits.c      the limits in force for each job; the starts that the store knows
+ *   uv_limits.c      the limits in force for each job; reads past starts from the store
  *   uv_quota.c       quotas as rows of the shared table
  *   uv_lease.c       drives agent/lease: members, messages, and the queue's permits
  *   uv_overlap.c     a schedule's `overlap`
- *   uv_replaced.c    attempts that were given up while their node was silent
- *   uv_limits_old.c  members of release 0.3.0
- *   uv_waits.c       says what a run waits for
+ *   uv_replaced.c    attempts that were given up while their node was unreachable
+ *   uv_limits_old.c  compatibility with members of release 0.3.0
+ *   ../uv_waits.c    explains what a run waits for
  */
 #ifndef AGENT_RUNS_LEASES_UV_LIMITS_H
 #define AGENT_RUNS_LEASES_UV_LIMITS_H
@@ -20,25 +20,28 @@
 int runs_limits_start(struct node *n);
 void runs_limits_free(struct node *n);
 void runs_limits_tick(struct node *n);
-/* Returns JOB_LIMITED, ...; *ret is filled in any case. run may be NULL; its record stands in for a
- * document that this node does not have. */
+/* Gets a job's limits into *ret, and returns its JOB_LIMITED* flags (0: no limits). `run` may be
+ * NULL; otherwise its record supplies the limits if this node lacks the job's document. */
 unsigned runs_limits_of(const struct node *n, const char *job, const struct run *run,
                         struct lease_job *ret);
-/* The schedule that has fired the run, if that schedule has an `overlap`; otherwise "". Valid until
- * the job's document changes. */
+/* Returns the name of the schedule that fired the run, if that schedule has an `overlap`; otherwise
+ * "". The result is valid until the job's document changes. */
 const char *runs_limits_schedule(const struct node *n, const struct run *run);
-/* A member is gone: the starts of its runs are read from the replicas here. */
+/* Call when a member has gone. Reads the starts of its runs from the replicas here, so that rates
+ * keep counting them. */
 void runs_limits_read_starts(struct node *n);
-/* False while limits have just changed, or starts are being read. */
+/* Returns false just after a change of limits, and while starts are being read from the store. */
 bool runs_limits_are_settled(const struct node *n);
 
 /* -- uv_quota.c -- */
 int runs_quota_start(struct node *n, void (*changed)(struct node *n, const char *prefix));
 void runs_quota_free(struct node *n);
 void runs_quota_tick(struct node *n);
-/* The prefix of the job's quota, and its limits. NULL: it is under none. */
+/* Returns the prefix of the job's quota and gets its limits. Returns NULL if the job has no quota.
+ */
 const char *runs_quota_of(const struct node *n, const char *job, struct quota *ret_most);
-struct quota runs_quota_used(const struct node *n, const char *job); /* as the members' rows say */
+/* cluster-wide, from the members' rows */
+struct quota runs_quota_used(const struct node *n, const char *job);
 
 /* -- uv_lease.c -- */
 struct runs_leases {
@@ -47,39 +50,47 @@ struct runs_leases {
     struct scope_defer soon;
     struct scope_timer timer;
     bool knows_members;
-    uint64_t stop_ms;    /* since when the process waits for its last reports; 0: it does not */
-    bool observe;        /* look at the attempts here before the next report */
+    /* since when the stopping process waits for its last reports to be delivered; 0: not stopping
+     */
+    uint64_t stop_ms;
+    bool observe;        /* rescan this node's attempts before the next report */
     struct list firings; /* uv_overlap.c */
-    /* The files that have these functions call uv_lease.c themselves. */
-    void (*on_event)(struct node *n, struct job_event *ev); /* PERMIT, LIMITS */
+    /* These are pointers because the files that implement them call uv_lease.c themselves. */
+    void (*on_event)(struct node *n, struct job_event *ev); /* gets PERMIT and LIMITS */
     bool (*has_failed_over)(struct node *n, const struct member *m);
     void (*overlap_news)(struct node *n, struct lease_id id, enum lease_verdict verdict);
     void (*read_starts)(struct node *n);
 };
 void runs_lease_init(struct node *n);
 void runs_lease_free(struct node *n);
-void runs_lease_tick(struct node *n); /* also when a member has changed */
-/* The core, at the present time. What the caller changes in it is reported soon. */
+void runs_lease_tick(struct node *n); /* also call it when a member has changed */
+/* Returns the lease core with its clock updated. The caller's changes to it are reported to the
+ * coordinators soon. */
 struct lease *runs_lease(struct node *n);
-/* What an attempt counts for. job is filled in, and has to outlive *ret. Returns as
- * runs_limits_of(). */
+/* Describes in *ret what an attempt counts against its limits. *job is filled in too, and has to
+ * outlive *ret. Returns the same flags as runs_limits_of(). */
 unsigned runs_lease_use(const struct node *n, const struct run *run, struct lease_job *job,
                         struct lease_use *ret);
 void runs_lease_permit(struct node *n, const struct job_effect *fx); /* JOB_FX_PERMIT */
 void runs_lease_hold(struct node *n, const struct run *run, bool started);
-/* The attempt counts in its job's rates. Its owner and its executor both report that. */
+/* Counts the attempt's start in its job's rates. Both its owner and its executor report the start.
+ */
 void runs_lease_started(struct node *n, const struct run *run);
-/* The attempt may still be running on node `where`, which has not said that it ended. */
+/* Keeps counting an attempt that may still be running on node `where`, which has not reported its
+ * end. */
 void runs_lease_doubt(struct node *n, const struct run *run, const char *where);
-/* replica: the record before the failover. Its last attempt's start goes on counting in rates.
- * is_lost: so does its present attempt, whose node cannot say whether it has begun. */
+/* Keeps a run's starts counted in rates after a failover. `replica` is the record from before the
+ * failover. The previous attempt's start always counts. With is_lost the current attempt counts
+ * too, because its node cannot say whether it has started. */
 void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lost);
-/* Has this process stalled since the attempt got its permit, with the attempt not yet begun? */
+/* Has the permit of an unstarted attempt lapsed, because this process has stalled since it was
+ * granted? */
 bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt);
 /* May the executor begin an attempt that it accepted at taken_ms? Not if the job has limits and
  * this process has stalled or restarted since. */
 bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms);
-/* May the process end, as far as coordinators have to know of this node's last ends? */
+/* May the process exit? True once the coordinators have this node's last reports, or after a
+ * timeout. */
 bool runs_lease_may_stop(struct node *n);
 static inline void runs_lease_asked(int rc)
 {
@@ -97,12 +108,13 @@ void runs_replaced_tick(struct node *n);
 /* Call when the job's limits have changed. Attempts that were given up on a silent node count in
  * the new limits until their leases end. */
 void runs_replaced_recount(struct node *n, const struct lease_job *job);
-/* The run's attempt is given up, though node `where` has not said that it ended. It keeps its
- * permit for the lease, and is stopped when that node answers again. */
+/* Gives up the run's attempt although node `where` has not reported its end. The attempt keeps its
+ * permit for cluster.lease, and is cancelled when that node is reachable again. */
 void runs_replaced_add(struct node *n, const struct run *run, const char *where);
 
 /* -- uv_limits_old.c -- */
-/* Counts what members of release 0.3.0 hold, by lease_observe(). */
+/* Reports the permits that members of release 0.3.0 hold to the lease core, with lease_observe().
+ */
 void runs_limits_old_observe(struct node *n, struct lease *l);
 void runs_limits_old_tick(struct node *n);
 

@@ -1,7 +1,7 @@
 /*
- * Limits beside members of release 0.3.0, which know no leases. What their rows say counts here,
- * this node's row "places" tells them its runs, and their questions are answered without keeping
- * state. So a limit can be exceeded until the last of them is upgraded.
+ * Limits in a cluster with members of release 0.3.0, which have no leases. The usage in their rows
+ * is counted here, this node publishes its own usage in the row "places", and their requests are
+ * served without keeping state. So a limit can be exceeded until the last of them is upgraded.
  */
 #include <stdio.h>
 #include <string.h>
@@ -29,9 +29,10 @@ static const char *id_text(uint32_t id, char dst[JOB_ID_CAP])
     return dst;
 }
 
-/* ---- what they hold ---- */
+/* ---- the usage of old members ---- */
 
-/* All new members make the same id, so that the coordinator counts the amount once. */
+/* Reports an old member's usage as one ticket. Every newer member derives the same ticket id, so
+ * that the coordinator counts the amount once. */
 static void observe(struct lease *l, const struct member *m, const struct lease_job *job,
                     struct lease_amount amount)
 {
@@ -41,7 +42,8 @@ static void observe(struct lease *l, const struct member *m, const struct lease_
     memcpy(use.id.run.b + sizeof name, &name, sizeof name);
     if (amount.runs != 0 && amount.runs <= RUNS_MAX) {
         runs_lease_asked(lease_observe(l, &use, false));
-        runs_lease_asked(lease_started(l, &use, LEASE_LONG_AGO_MS)); /* counts in no rate */
+        /* too old to count in any rate */
+        runs_lease_asked(lease_started(l, &use, LEASE_LONG_AGO_MS));
     }
 }
 
@@ -91,9 +93,10 @@ void runs_limits_old_observe(struct node *n, struct lease *l)
     }
 }
 
-/* ---- what this node holds ---- */
+/* ---- this node's usage ---- */
 
-/* {"<id>": [runs, 0], ...}. With `job` only that job's runs, under this node's id. */
+/* Writes the active runs of jobs with a concurrency as {"<job id>": [runs, 0], ...}. If `job` is
+ * given, it writes only that job's runs, with this node's id as the key. */
 static void places_write(struct node *n, const struct str *job, struct buf *out)
 {
     struct job_job_counts here;
@@ -130,7 +133,7 @@ void runs_limits_old_tick(struct node *n)
     }
 }
 
-/* ---- their questions ---- */
+/* ---- requests of old members ---- */
 
 static const struct json *question(struct query *q, struct str body, struct json_doc **doc)
 {
@@ -153,7 +156,8 @@ void runs_asked_for_places(struct node *n, struct query *q, struct str from, str
     }
 }
 
-/* The member sends its starts of the last period, as pairs of "ms ago" and a count. */
+/* Grants starts under a rate. The member sends its starts of the last period, as pairs of "ms ago"
+ * and a count. */
 void runs_asked_for_starts(struct node *n, struct query *q, struct str from, struct str body)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -188,7 +192,8 @@ static struct job_amount amount_of(const struct json *v)
                                 json_count(v, "disk_bytes") };
 }
 
-/* The member's row may be behind its question, or ahead of it: both have to fit. */
+/* The member's row may be older or newer than its request, so the amount has to fit the quota by
+ * both. */
 void runs_asked_for_quota(struct node *n, struct query *q, struct str from, struct str body)
 {
     AUTO_JSON struct json_doc *doc = NULL;

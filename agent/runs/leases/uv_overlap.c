@@ -1,16 +1,16 @@
 /*
- * A schedule's `overlap`. Each unfinished run of the schedule has a ticket of attempt 0 at its
- * owner, and the node that fires asks the job's coordinator for such a ticket first. The answer
- * says whether there is such a run anywhere; for `replace` the coordinator has their owners cancel
- * them. The attempts of such runs take turns (lease_use.schedule), so the new run starts when the
- * cancelled run has ended.
+ * A schedule's `overlap`. The owner of each unfinished run of the schedule holds a lease ticket
+ * with attempt number 0. Before a node fires the schedule, it requests such a ticket from the job's
+ * coordinator. The verdict says whether an unfinished run exists anywhere; for `replace` the
+ * coordinator makes the owners cancel those runs. The attempts of a schedule's runs take turns
+ * (lease_use.schedule), so the new run starts only when the cancelled run has ended.
  */
 #include <errno.h>
 
 #include "agent/runs/leases/uv_limits.h"
 #include "common/sys/sys.h"
 
-enum { ANSWER_MS = 5000 }; /* then the firing is tried again */
+enum { ANSWER_MS = 5000 }; /* timeout for the verdict; the firing is then tried again */
 
 struct firing {
     struct list link;

@@ -1,7 +1,6 @@
-/*
- * Quotas as rows of the shared table: set, shown, and held against runs that come in. Each node
- * tells in a row of its own how much of a quota its runs use. Starts need a permit (uv_lease.c).
- */
+/* Quotas, which are rows of the shared table: sets them, shows them, and checks new runs against
+ * them. Each node publishes in a row of its own how much of a quota its runs use. Starts are
+ * limited by permits (uv_lease.c). */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -15,14 +14,15 @@ enum { QUOTAS_MAX = 1024, STALE_ROWS_MS = 3000 };
 
 /* One quota, as this node knows it. */
 struct runs_quota {
-    struct list link; /* in the order of the prefixes */
+    struct list link; /* in runs_quotas.list, sorted by prefix */
     struct node *node;
     char prefix[RUN_JOB_CAP];
     struct quota most;
-    struct quota here;      /* what the queue and the executor say: quota_gather() */
-    struct quota elsewhere; /* what the rows of the other members say */
-    struct quota row;       /* what this node's row says */
-    uint64_t over_ms; /* since then runs have used more memory than the quota has; 0: they do not */
+    struct quota here;      /* this node's usage, from quota_gather() */
+    struct quota elsewhere; /* the other members' usage, from their rows */
+    struct quota row;       /* the usage that this node has last published */
+    /* since when the runs use more memory than the quota allows; 0: they do not */
+    uint64_t over_ms;
 };
 
 struct runs_quotas {
@@ -31,7 +31,8 @@ struct runs_quotas {
     void (*changed)(struct node *n, const char *prefix);
 };
 
-/* Of two that overlap, as when they were set on two nodes at once, the shorter one counts. */
+/* Returns the job's quota, or NULL. If two prefixes match, as when quotas were set on two nodes at
+ * once, the shorter prefix wins. */
 static struct runs_quota *quota_of(const struct node *n, const char *job)
 {
     const struct map *all = &n->runs->quotas->by_prefix;
@@ -60,8 +61,8 @@ struct job_amount runs_quota_most(const struct node *n, const char *job)
     return x != NULL ? x->most.active : (struct job_amount){ QUOTA_NONE, QUOTA_NONE, QUOTA_NONE };
 }
 
-/* A run's owner counts the limit that the run began with; the node where it runs counts the rest.
- */
+/* Adds the memory by which attempts on this node have grown. A run's owner counts only the limit
+ * that the run started with. */
 static void gather_grown(const struct node *n)
 {
     struct executor_attempt here;
@@ -182,7 +183,7 @@ static void quota_take(struct node *n, const struct table_row_view *row)
                strcmp(LIST_ITEM(next, struct runs_quota, link)->prefix, x->prefix) < 0) {
             next = next->next;
         }
-        list_push_back(next, &x->link); /* which is before `next` */
+        list_push_back(next, &x->link); /* inserts before `next` */
     }
     x->most = most;
 }
@@ -222,8 +223,8 @@ static void use_notify(struct node *n, struct runs_quota *x)
     }
 }
 
-/* Runs that grow can take more than the quota has. The rows of other nodes may still count runs
- * that have ended, so they are believed only after a while. */
+/* Kills grown attempts when their growth exceeds the quota's memory. The rows of other nodes may
+ * still count ended runs, so an excess that depends on those rows has to last for STALE_ROWS_MS. */
 static void enforce_memory(struct node *n, struct runs_quota *x)
 {
     const uint64_t most = x->most.active.memory_bytes;
@@ -295,7 +296,7 @@ void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w
     json_w_end(w);
 }
 
-/* -EBUSY: e says what stands against a quota with this prefix. */
+/* Returns -EBUSY, with the reason in e, if no quota with this prefix can be added. */
 static int capacity_check(const struct node *n, const char *prefix, struct err *e)
 {
     const struct runs_quotas *all = n->runs->quotas;
@@ -365,7 +366,8 @@ int runs_quota_start(struct node *n, void (*changed)(struct node *n, const char 
     n->runs->quotas = all;
     all->changed = changed;
     list_init(&all->list);
-    /* The table bounds them: nodes that set quotas at the same time may pass QUOTAS_MAX. */
+    /* Only the table limits their number: nodes that set quotas at the same time may exceed
+     * QUOTAS_MAX. */
     map_init(&all->by_prefix, RUNS_MAX, sys_random_u64(), sys_random_u64());
     while (table_next(table_core(n->table), &walk, &row)) {
         quota_take(n, &row);

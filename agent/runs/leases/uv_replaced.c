@@ -1,8 +1,8 @@
 /*
- * Attempts that this node has given up while their executor was silent. They may still be running
- * there, so they keep their permits for the lease, and are cancelled when that node answers again.
- * If this process ends first, the executor asks the run's owner as soon as it hears of the new
- * start.
+ * Attempts that this node has given up while their executor was unreachable. They may still be
+ * running there, so they keep their permits for cluster.lease, and are cancelled when the executor
+ * is reachable again. If this process ends before that, the executor asks the run's owner about the
+ * attempt as soon as it learns of the restart.
  */
 #include <string.h>
 
@@ -19,7 +19,7 @@ struct replaced {
     char schedule[LEASE_NAME_CAP];
     struct job_amount amount;
     uint64_t since_ms;
-    bool is_reported; /* the answer is still to come */
+    bool is_reported; /* a cancel request is in flight */
 };
 
 void runs_replaced_init(struct node *n)

@@ -1,4 +1,5 @@
-/* A run that no live node can take waits while a missing or departed node of the roster could. */
+/* Finds a missing or departed node of the roster that could take a run. A run that no live node can
+ * take waits while there is such a node. */
 #include "agent/cluster/rows.h"
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_runs_internal.h"
@@ -41,7 +42,7 @@ const char *runs_absent_fit(const struct node *n, const struct route_request *re
             return absent.name;
         }
     }
-    /* A node that has just returned answers before it has said what it can offer. */
+    /* A node that has just returned is alive before it has published its capabilities again. */
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct runs_peer peer = { .facts_len = 0 };

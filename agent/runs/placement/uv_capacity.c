@@ -1,5 +1,5 @@
-/* Claims of room between nodes (core_capacity.c): ours are sent and renewed, a peer's are answered.
- */
+/* Capacity claims between nodes (core_capacity.c): sends and renews this node's claims, and
+ * responds to the claims of peers. */
 #include "agent/runs/uv_runs_internal.h"
 
 struct asked {

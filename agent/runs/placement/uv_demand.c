@@ -1,4 +1,5 @@
-/* The gauges for autoscalers: what this node's waiting runs could use now and do not get. */
+/* The gauges for autoscalers: the resources that this node's waiting runs could use now but do not
+ * get. */
 #include "agent/jobs/job_demand.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
@@ -22,7 +23,7 @@ static void sample_write(struct buf *out, enum figure f, const char *requirement
 
     if (f == CPUS) {
         telemetry_prom_seconds(out, gauges[f].name, &label, 1,
-                               s->cpu_milli * 1000); /* millionths */
+                               s->cpu_milli * 1000); /* the function takes millionths */
     } else {
         telemetry_prom_u64(out, gauges[f].name, &label, 1, f == RUNS ? s->runs : s->memory_bytes);
     }

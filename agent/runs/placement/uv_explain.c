@@ -1,4 +1,4 @@
-/* Why runs go where they go: what was decided, and what would be decided now. */
+/* Explains placement: the decisions that were made, and what would be decided now. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -10,8 +10,8 @@
 #include "common/sys/sys.h"
 
 enum {
-    DECISIONS_MAX = 4096, /* remembered */
-    CANDIDATES_MAX = 32,  /* shown of each */
+    DECISIONS_MAX = 4096, /* recent decisions that are remembered */
+    CANDIDATES_MAX = 32,  /* candidates that are shown per decision */
 };
 
 struct decision {
@@ -25,7 +25,7 @@ struct runs_decisions {
     struct decision v[DECISIONS_MAX];
 };
 
-/* Which image the run would have, as far as that is known without asking anybody. */
+/* Finds the digest of the run's image, as far as it is known without any request. */
 static void image_find(struct node *n, struct run *run)
 {
     struct image_ref ref;
@@ -50,8 +50,8 @@ static void what_if(struct node *n, const struct run *run, const struct job *job
     capacity_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
     runs_workers_request(n, job, &request);
-    /* As if this node had the image: the question is for the times. A peer is charged a cold start
-     * only when it does not say that it has the image. */
+    /* Pretend that this node has the image, because the explanation is about run times. A peer is
+     * charged a cold start only if it has not published that it has the image. */
     const struct runs_image image = { .hash = row_image_hash(&run->image_digest),
                                       .warm = true,
                                       .here = true };
@@ -73,7 +73,7 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
 
     ptrdiff_t wanted = decision.chosen >= 0 ? decision.chosen : decision.hold;
 
-    /* Of a large cluster: this node, the chosen one, and some of the others. */
+    /* In a large cluster keep only this node, the chosen node, and some of the others. */
     for (size_t i = 0; i < fx->candidates_len; i++) {
         bool is_it = (ptrdiff_t)i == wanted;
         bool later = !is_it && wanted > (ptrdiff_t)i;
@@ -114,7 +114,8 @@ static bool waits_here(const struct node *n, struct ulid id, struct run *ret)
     return job_core_run(queue_of(n), id, ret) && ret->state == RUN_QUEUED;
 }
 
-/* The answer for a run that waits for something else than a node. */
+/* Writes the response for a run that has no placement decision to show, with the reason in
+ * `detail`. */
 static void waits_write(struct buf *out, const char *basis, const char *detail)
 {
     struct json_w w;
@@ -152,7 +153,8 @@ static bool absent_why(struct node *n, const struct run *run, const struct job *
     return name != NULL || job->wait_for_node;
 }
 
-/* Of a run that is queued here. The names of `basis` are older than enum run_waits. */
+/* Explains a run that is queued here. The values of "basis" are part of the API, and differ in part
+ * from the names of enum run_waits. */
 static void waiting_write(struct node *n, const struct run *run, const struct job *spec,
                           struct buf *out)
 {
@@ -174,7 +176,7 @@ static void waiting_write(struct node *n, const struct run *run, const struct jo
     } else if (spec != NULL && absent_why(n, run, spec, why)) {
         waits_write(out, "absent", why);
     } else if (spec != NULL) {
-        what_if(n, run, spec, out); /* shows which room it lacks */
+        what_if(n, run, spec, out); /* shows which capacity the run lacks */
     } else {
         waits_write(out, "none", "is not placed yet");
     }
@@ -225,9 +227,9 @@ void runs_placement(struct node *n, struct ulid id, uint32_t attempt, answer_tex
                    : job_store_get_record(n->store, scope_of(q), id, on_placement_run, q));
 }
 
-/* ---- of a job ---- */
+/* ---- placement of a job ---- */
 
-/* For a run of the job's newest document. */
+/* Explains where a run of the job's newest document would go. */
 static void what_if_job(struct query *q, const struct job *job)
 {
     struct node *n = q->node;

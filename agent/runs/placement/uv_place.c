@@ -1,15 +1,16 @@
 /*
- * Runs that are being placed: from JOB_FX_PLACE until an executor has the attempt, or none does.
+ * Places runs: from JOB_FX_PLACE until an executor has the attempt, or the run goes back to the
+ * queue. Each step may have to wait.
  *
- *   document ─> what its image's programs need ─> how busy the best peers are ─> decision
- *        └─ each may have to be waited for             ─┬─ here: the room is held, LAUNCH follows
- *                                                       ├─ a peer: offered (uv_remote.c); refused,
- *                                                       │          it is decided again
- *                                                       └─ nowhere: it waits in the queue
+ *   document ─> the image's requirements ─> probes of the best peers ─> decision
+ *                                               ┌──────────────────────────┘
+ *                                               ├─ here: capacity is reserved, LAUNCH follows
+ *                                               ├─ a peer: offer (uv_remote.c); if refused, again
+ *                                               └─ nowhere: the run waits in the queue
  *
- * Probes: what the table says of a peer's load is up to seconds old, so before a run goes to a
- * peer, the best few (routing.probes) are asked how busy they are now. They have 5 ms; an answer
- * that comes later still counts for the next runs.
+ * Probes: a peer's load row can be seconds old. So before a run goes to a peer, the best few peers
+ * (routing.probes) are asked for their current load. They have 5 ms to respond; a later response
+ * still counts for the next runs.
  */
 #include <errno.h>
 
@@ -21,28 +22,29 @@
 #include "common/mem.h"
 
 enum {
-    PROGRAMS_MS = 30 * 1000, /* a run waits so long for what its image needs */
+    PROGRAMS_MS = 30 * 1000, /* a run waits this long for the inspection of its image's programs */
     CATCH_UP_TICK_MS = 10,
     PROBE_WAIT_MS = 5,
     PROBE_ANSWER_MS = 500,
 };
 
 struct runs_placing {
-    struct list link; /* runs.placing */
+    struct list link; /* in runs.placing */
     struct scope_hook unlink;
     struct node *node;
-    struct run run; /* as the effect gave it */
+    struct run run; /* the record from JOB_FX_PLACE */
     struct doc *doc;
-    struct body payload; /* when it is a row of the store */
-    bool is_reading;     /* the store is asked for those two */
-    uint64_t number;     /* told apart from another one in the same memory */
+    struct body payload; /* only a small payload, which is a row of the store */
+    bool is_reading;     /* the document and the payload are being read from the store */
+    uint64_t number;     /* distinguishes this placement from other placements of the run */
     unsigned tries;      /* offers so far */
     struct scope_defer later;
     struct scope_timer catch_up;
-    struct supply_wait programs; /* its fn is set while it waits */
-    uint64_t programs_until_ms;  /* it is placed without then; 0: it has not waited */
+    /* programs.fn is set while the run waits for the image's inspection */
+    struct supply_wait programs;
+    uint64_t programs_until_ms; /* deadline of that wait; 0: the run has not waited */
     unsigned probe_rounds, probes_out;
-    struct scope_timer probes_late; /* runs while it waits for answers */
+    struct scope_timer probes_late; /* active while the run waits for responses to probes */
 };
 
 static struct runs_placing *find(const struct node *n, struct ulid id)
@@ -105,21 +107,21 @@ static void give_up_for(struct runs_placing *p, enum job_event_type type, enum r
     struct job_event ev = { .type = type,
                             .id = p->run.id,
                             .attempt = p->run.attempt,
-                            .elsewhere = type == JOB_EV_NO_ROOM, /* it is no room here that it
-                                                                    waits for */
+                            .elsewhere = type == JOB_EV_NO_ROOM, /* it needs no capacity here */
                             .result = &result };
 
     (void)scope_end(scope_of(p));
     runs_step_job(n, &ev);
 }
 
-/* Nobody takes it now, or ever (REFUSED). */
+/* Ends the placement because no node takes the run now (JOB_EV_NO_ROOM) or ever (JOB_EV_REFUSED).
+ */
 static void give_up(struct runs_placing *p, enum job_event_type type, const char *why)
 {
     give_up_for(p, type, RUN_REASON_SANDBOX, why);
 }
 
-/* The run waits again, for the reason that `ev` has. */
+/* Returns the run to the queue, for the reason that is set in `ev`. */
 static void give_back(struct runs_placing *p, struct job_event ev)
 {
     struct node *n = p->node;
@@ -131,10 +133,10 @@ static void give_back(struct runs_placing *p, struct job_event ev)
     runs_step_job(n, &ev);
 }
 
-/* ---- what its image's programs need ---- */
+/* ---- waiting for the inspection of the image's programs ---- */
 
-/* Who waits keeps others from being placed: one run does for each image, and never so many that no
- * other run gets its turn. The rest waits in the queue. */
+/* A run that waits here occupies one of JOB_PLACING_MAX placements. So only one run per image may
+ * wait, and such runs get at most half of the placements. The rest wait in the queue. */
 static bool may_wait(const struct runs_placing *p)
 {
     unsigned others = 0;
@@ -160,10 +162,11 @@ static void on_programs(struct supply_wait *w)
 
     w->fn = NULL;
     place(p);
-    runs_capacity_freed(n); /* others of its image wait in the queue */
+    runs_capacity_freed(n); /* wakes the other runs of this image, which wait in the queue */
 }
 
-/* After one run has waited long enough for it, no other does. */
+/* Should the run wait for its image's inspection? Once one run's wait has timed out, no other run
+ * waits for that image. */
 static bool programs_pending(struct runs_placing *p)
 {
     struct node *n = p->node;
@@ -181,13 +184,14 @@ static bool programs_pending(struct runs_placing *p)
     return false;
 }
 
-/* ---- how busy peers are ---- */
+/* ---- probing the load of peers ---- */
 
-/* It outlives the placement that asked: a late answer counts for the next runs. */
+/* A probe in flight. It outlives the placement that sent it, because a late response counts for the
+ * next runs. */
 struct probe {
     struct node *node;
     struct ulid run;
-    uint64_t number; /* of who waits for it */
+    uint64_t number; /* runs_placing.number of the placement that waits */
     unsigned round;
     char peer[RUN_NODE_CAP];
 };
@@ -240,7 +244,8 @@ static void probe(struct runs_placing *p, const char *peer)
     peer_post(p->node, scope_of(x), peer, "/v1/peer/probe", &body, PROBE_ANSWER_MS, on_probed, x);
 }
 
-/* True: peers are asked, and p is placed when they have answered or time is up. */
+/* Sends probes if any are needed, and then returns true. Placement continues when the peers have
+ * responded or PROBE_WAIT_MS has passed. */
 static bool probes_pending(struct runs_placing *p, const struct runs_event *ev)
 {
     struct runs *r = p->node->runs;
@@ -294,7 +299,7 @@ static void decide(struct runs_placing *p)
     if (said.offer[0] != '\0') {
         runs_remote_offer(n, p, &p->run, p->doc->job, payload_of(p), said.offer);
     } else {
-        (void)scope_end(scope_of(p)); /* it was launched, waits, or has ended */
+        (void)scope_end(scope_of(p)); /* the run was launched, is queued again, or has ended */
     }
 }
 
@@ -304,7 +309,7 @@ static void place(struct runs_placing *p)
     struct run now;
 
     if (has_waited && job_core_run(queue_of(p->node), p->run.id, &now) && now.cancel_asked) {
-        give_up(p, JOB_EV_NO_ROOM, ""); /* it ends then */
+        give_up(p, JOB_EV_NO_ROOM, ""); /* the queue then ends the run as cancelled */
     } else if (runs_lease_has_lapsed(p->node, p->run.id, p->run.attempt)) {
         give_back(p, (struct job_event){ .lapsed = true });
     } else if (!programs_pending(p)) {
@@ -317,7 +322,8 @@ static void place(struct runs_placing *p)
     }
 }
 
-/* The queue let the run go by limits and pauses that may be outdated, so the queue decides anew. */
+/* The queue released the run under limits and pauses that may be out of date. Wait until the table
+ * has caught up, then let the queue decide again. */
 static void await_catch_up(void *arg)
 {
     struct runs_placing *p = arg;
@@ -376,7 +382,7 @@ static void on_document(void *arg, int status, const struct run *run, const stru
     } else if (status == 0 || status == -ENOENT) {
         give_up(p, JOB_EV_REFUSED, "the job's document is not in the store any more");
     } else {
-        /* A newer version may have written it. */
+        /* A newer release may have written the document. */
         if (base_may_warn(p->node)) {
             log_warn("run %s waits, its document cannot be read: %s", base_id_text(p->run.id, id),
                      err_name(status));
@@ -407,7 +413,8 @@ void runs_place(struct node *n, const struct run *run)
     scope_hook_add(scope_of(p), &p->unlink, placing_unlink, p);
     list_push_back(&n->runs->placing, &p->link);
     p->doc = runs_doc(n, run->id);
-    /* The store answers in order, so a run that is in memory passes none that is being read. */
+    /* Keep the queue's order: while other runs wait for the store, which responds in order, a
+     * cached run goes through the store too. */
     if (p->doc != NULL && n->runs->placings_reading == 0 && payload_is_at_hand(p)) {
         scope_defer_post(scope_of(p), &p->later, place_now, p);
         return;

@@ -1,4 +1,4 @@
-/* This node's load and workers as they are just now: for a peer's probe, and for placement here. */
+/* This node's current load and workers: for a peer's probe, and for placement on this node. */
 #include "agent/runs/uv_runs_internal.h"
 
 void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body)

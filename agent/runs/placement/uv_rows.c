@@ -1,4 +1,4 @@
-/* What peers say of themselves in the shared table, for placement; and this node of its load. */
+/* Feeds the peers' rows of the shared table to placement, and publishes this node's load row. */
 #include "agent/cluster/rows.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
@@ -14,7 +14,8 @@ static uint64_t age_of(const struct table_row_view *row)
     return age < 0 ? 0 : age > AGE_MAX_MS ? AGE_MAX_MS : (uint64_t)age;
 }
 
-/* A peer to tell the core about; false: it is no live agent. */
+/* Prepares a RUNS_EV_PEER event for a row's owner. Returns false if that is not a live, visible
+ * member. */
 static bool peer_of(const struct node *n, struct str owner, struct runs_event *ev)
 {
     const struct member *p = member_find(n, owner);
@@ -101,11 +102,11 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
 }
 
-/* What members say of themselves, each in a row without a key (TABLE_IMAGE has others beside it).
- */
+/* The row types that placement reads. Only the row with the empty key is used; TABLE_IMAGE has
+ * other rows too. */
 static const unsigned reported[] = { TABLE_CAPABILITY, TABLE_LOAD, TABLE_IMAGE };
 
-/* A member that came (again): what the table has of it. */
+/* Feeds a member's existing rows to the core, when the member has joined or returned. */
 void runs_rows_replay(struct node *n, struct str name)
 {
     struct table_row_view row;

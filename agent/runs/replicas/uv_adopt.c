@@ -1,9 +1,9 @@
 /*
- * Changes of a run's owner that are no failover.
+ * Changes of a run's owner other than the immediate failover after a death (uv_failover.c).
  *
- *   POST /v1/peer/adopt   a leaving owner asks the node that has its replicas to adopt them
+ *   POST /v1/peer/adopt   a leaving owner asks the node that has its replicas to adopt the runs
  *   POST /v1/peer/copies  before a node adopts the runs of an owner that has been gone for a while,
- *                         it asks all members for later records: its replica may be a stale one
+ *                         it asks all members for later records, because its replica may be stale
  */
 #include <string.h>
 
@@ -18,7 +18,7 @@ struct adopting {
     runs_adopted_fn *fn;
     void *arg;
     size_t pending, adopted;
-    bool unanswered; /* by some member */
+    bool unanswered; /* some member has not responded */
     size_t len;
     struct peer_about v[PEER_MSG_CHECK_MAX];
     uint32_t owners[PEER_MSG_CHECK_MAX];
@@ -54,7 +54,8 @@ static void one_adopted(void *arg, bool adopted)
     }
 }
 
-/* An ended run can wait until every member answers. An unfinished run cannot. */
+/* Adopts the runs of which no member has a later record. If a member has not responded, ended runs
+ * are left for later; unfinished runs cannot wait. */
 static void adopt_unknown(struct adopting *a)
 {
     a->pending = 1;
@@ -88,7 +89,8 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     }
 }
 
-/* A member knows a run if its record has at least the epoch that it is asked about. */
+/* A member reports a run as known if its record has at least the epoch in the request. So the
+ * request has epoch + 1, except for the owner and for the member that this node defers to. */
 static void check_with(struct adopting *a, const struct member *m)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
@@ -116,9 +118,10 @@ static void check_with_all(struct adopting *a)
     }
 }
 
-/* The live holder that should adopt an ended run instead of this node; 0: none. This node's surplus
- * replica may lack the run's output, and may show call-backs as unsent that were sent. A leaving
- * node cannot wait: the holder adopts only when the absent owner no longer counts. */
+/* Returns the live replica node that should adopt an ended run instead of this node, or 0. This
+ * node's surplus replica may lack the run's output, and may show sent call-backs as unsent. A
+ * leaving node cannot wait, because the other node adopts only when the absent owner no longer
+ * counts. */
 static uint32_t better_replica_node(const struct node *n, const struct run *run)
 {
     if (!run_is_ended(run) || runs_is_leaving(n) ||

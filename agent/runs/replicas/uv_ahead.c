@@ -1,13 +1,14 @@
 /*
- * Large payloads that came ahead of their records.
+ * Large payloads that arrive at a replica node ahead of their records.
  *
- *   PUT /v1/peer/copy ─> db/ahead/ID ─> its record ─> db/copies/ID, too ─> stored: a copy
- *                            │                                              └─ not stored ┐
- *                            └─ no record for a minute, or another start ─────────────────┴─> of a
- *                               run that the store does not know both are removed
+ *   PUT /v1/peer/copy ─> db/ahead/ID ─> record arrives ─> link in db/copies ─> stored: a replica
+ *                            │                                              └─ not stored ─┐
+ *                            └─ no record for a minute, or a restart ─> cleanup <──────────┘
  *
- * A record does not come, or is not stored, when its sender or this node is killed, when the sender
- * had given this node up before it got the payload, and when the disk is full.
+ * The cleanup removes db/ahead/ID, and also db/copies/ID if the store does not know the run.
+ *
+ * The record fails to arrive or to be stored when the sender or this node is killed, when the
+ * sender gave up on this node before the payload arrived, and when the disk is full.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -19,14 +20,14 @@
 
 enum {
     WAIT_MS = 60 * 1000,
-    AHEAD_MAX = 4096, /* more: the oldest is looked at before its time */
+    AHEAD_MAX = 4096, /* above this number the oldest entries are cleaned up early */
 };
 
 struct ahead {
-    struct list link; /* runs.ahead, those that came last at the end */
+    struct list link; /* in runs.ahead.list, the newest last */
     struct node *node;
     struct ulid id;
-    unsigned storing; /* records that are on their way into the store */
+    unsigned storing; /* writes of the run's record that are in flight */
     uint64_t since_ms;
 };
 
@@ -63,16 +64,16 @@ static void take_out(struct ahead *a)
     a->node->runs->ahead.len--;
 }
 
-/* ---- nobody has spoken of it for a while ---- */
+/* ---- cleanup of payloads without a stored record ---- */
 
-/* Where the store knows the run, the payload in db/copies is its copy's. */
+/* If the store knows the run, the file in db/copies belongs to the run's replica and stays. */
 static void looked_up(void *arg, int status, const struct run *run, bool own)
 {
     struct ahead *a = arg;
     struct node *n = a->node;
     char id[ULID_TEXT_CAP];
 
-    if (find(n, a->id) == NULL) { /* else it has come again */
+    if (find(n, a->id) == NULL) { /* otherwise the payload has arrived again meanwhile */
         files_remove(n->dirs.ahead, base_id_text(a->id, id));
         if (status == -ENOENT) {
             files_remove(n->dirs.copies, id);
@@ -98,7 +99,7 @@ void runs_ahead_tick(struct node *n)
     }
 }
 
-/* ---- what comes ---- */
+/* ---- arriving payloads and records ---- */
 
 int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name)
 {
@@ -121,12 +122,12 @@ bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t byte
 
     (void)base_id_text(id, name);
     if ((linkat(dirs->ahead, name, dirs->copies, name, 0) != 0 && errno != EEXIST &&
-         errno != ENOENT) || /* it is there of an earlier message, or not at all */
+         errno != ENOENT) || /* linked by an earlier message, or never sent */
         fstatat(dirs->copies, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
         return false;
     }
     if ((uint64_t)st.st_size != bytes) {
-        files_remove(dirs->copies, name); /* cut short by a power cut: it is wanted again */
+        files_remove(dirs->copies, name); /* truncated by a power cut; the owner will resend it */
         return false;
     }
     return true;
@@ -138,7 +139,7 @@ void runs_ahead_stored(struct node *n, struct ulid id, bool good)
     char name[ULID_TEXT_CAP];
 
     if (a == NULL || --a->storing != 0 || !good) {
-        return; /* it may come again */
+        return; /* keep the payload: the record may be sent again */
     }
     files_remove(n->dirs.ahead, base_id_text(id, name));
     take_out(a);
@@ -152,7 +153,7 @@ static void left_over(void *arg, const char *name)
     struct ulid id;
 
     if (ulid_parse(str_of(name), &id) == 0) {
-        now_of(arg, id)->since_ms = 0; /* at the first look */
+        now_of(arg, id)->since_ms = 0; /* due at the first tick */
     }
 }
 

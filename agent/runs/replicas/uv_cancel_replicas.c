@@ -1,9 +1,10 @@
 /*
- * What a cancel has to do with replicas.
+ * How a cancel involves a run's replicas.
  *
- *   the owner is here:   a cancel is confirmed when a replica has it, or none answers in time
- *   the owner is absent: each replica notes the cancel, and the first one takes the run over at
- *                        once. The run then ends as cancelled, which stands when the owner returns.
+ *   the owner is here:   the cancel is confirmed when a replica node has it, or after a timeout
+ *   the owner is absent: each replica node records the cancel, and the first one takes the run over
+ *                        at once. The run then ends as cancelled, and that record wins when the
+ *                        owner returns.
  */
 #include "agent/runs/uv_request.h"
 
@@ -17,7 +18,7 @@ struct confirming {
     void *arg;
     struct scope_timer timer;
     uint64_t wait_ms, until_ms;
-    size_t len; /* runs that no replica has yet */
+    size_t len; /* runs whose cancel no replica node has confirmed yet */
     struct ulid ids[];
 };
 
@@ -76,7 +77,7 @@ struct orphans {
     runs_orphans_fn *fn;
     void *arg;
     struct scope_timer timer;
-    uint64_t until_ms; /* ends that are not stored by then are not waited for */
+    uint64_t until_ms; /* deadline for waiting until the runs' ends are stored */
     bool any_replica;
     struct buf records;
     size_t len;
@@ -94,7 +95,8 @@ static void orphans_release(void *p)
     buf_release(&((struct orphans *)p)->records);
 }
 
-/* A run that a failover had read before the note is in the queue without it, and is not counted. */
+/* Waits until the runs are taken over, then counts them. A run that a failover had read before the
+ * cancel was recorded is in the queue uncancelled, and is not counted. */
 static void await_failovers(void *arg)
 {
     struct orphans *x = arg;
@@ -167,7 +169,7 @@ void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *
     if (buf_error(&x->records) != 0) {
         base_out_of_memory("the records of cancelled runs");
     }
-    const char *at = buf_cstr(&x->records); /* the buffer moves no more */
+    const char *at = buf_cstr(&x->records); /* safe only now that the buffer has stopped growing */
     for (size_t i = 0; i < len; i++) {
         x->v[i].record.p = at;
         at += x->v[i].record.n;

@@ -1,14 +1,15 @@
 /*
- * Owners that die, and come back.
+ * Failover: takes over the runs of dead owners, and gives up runs that another node has taken over.
+ * The epoch in a run's record is a fencing token. ../README.md describes the steps.
  *
- *   gossip: dead ─> copies of its unfinished runs ─ are we the first live holder? ─> payload to
- *   spool/ ─> the copy becomes a run of ours, with the next epoch ─> queue: its attempt is taken up
- *   where it runs, or is lost and placed again ─> holders
+ *   gossip: owner is dead ─> scan the replicas of its unfinished runs ─ is this node the first live
+ *   replica node? ─> link the payload into spool/ ─> store the run as ours, with epoch + 1
+ *   ─> notify the replica nodes ─> queue: the attempt continues, or is lost and placed again
  *
- *   started again ─> the holders of every unfinished run are told it ─ kept ─> it is still ours
- *                                                                    └ refused ─> fenced
- *   a split heals ─> both sides tell each other what they own: the record that does not stand is
- *   given up, and kept aside when it had come to an end
+ *   restart ─> send every unfinished run to its replica nodes ─┬─ kept ─> the run is still ours
+ *                                                              └─ refused ─> fenced: give it up
+ *   a split heals ─> both sides send the records that they own. The losing record is given up, and
+ *   is kept aside if it had reached an end.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -23,16 +24,20 @@
 #include "common/sys/sys.h"
 
 enum {
-    FAILOVERS_MAX = 128,      /* taken over at a time */
-    TICK_MS = 1000,           /* between two looks for dead owners */
-    LEFT_MS = 10 * 1000,      /* a node that left may only have been started again */
-    HEARD_MS = 5000,          /* gossip has this long to confirm that a sender of records is back */
-    STRANGERS_MS = 60 * 1000, /* between two looks for owners that nobody knows of */
-    ALONE_MS = 45 * 1000,     /* after a start: others look for who knows nobody every 30 s */
-    RETURN_MS = 3000,         /* after a start: the holders' word is waited for */
-    FAILOVER_MS = 5000,       /* limits wait so long for the failover of a member's runs */
+    FAILOVERS_MAX = 128, /* replicas that are scanned and taken over at a time */
+    TICK_MS = 1000,      /* interval between two checks for dead owners */
+    /* wait before failing over a node that stopped cleanly: it may be restarting */
+    LEFT_MS = 10 * 1000,
+    HEARD_MS = 5000, /* gossip has this long to confirm that a sender of records is back */
+    /* interval between two scans of all replicas, which find owners that gossip does not know */
+    STRANGERS_MS = 60 * 1000,
+    /* wait for a first member after a start; other nodes look for a lone node every 30 s */
+    ALONE_MS = 45 * 1000,
+    RETURN_MS = 3000,   /* after a start, wait this long for the replica nodes' responses */
+    FAILOVER_MS = 5000, /* permits wait this long for the failover of a member's runs */
     RETURN_TICK_MS = 250,
-    GIVE_UP_MS = 86400000, /* an owner that is away for longer is not waited for */
+    /* the longest wait for an absent owner before its too-old replicas are deleted */
+    GIVE_UP_MS = 86400000,
 };
 
 /* Links the large payload of a run that is taken over from db/copies into spool/. */
@@ -45,7 +50,7 @@ struct payload_job {
 struct successor {
     struct list link;
     struct node *node;
-    struct run run; /* as it will be */
+    struct run run; /* the record as it will be after the failover */
     struct run before;
     uint32_t owner; /* only a run of this owner is adopted; 0: any unfinished run */
     bool adopted;
@@ -55,33 +60,37 @@ struct successor {
     struct payload_job *payload;
 };
 
-/* What this node has to do with another one as an owner of runs. */
+/* This node's state for another node that owns runs with replicas here. */
 struct runs_owner {
     struct list link;
     uint32_t id;
-    uint64_t asked_ms, reported_ms; /* what became of its runs that we have copies of; it said so */
-    uint64_t scanned_ms;            /* our copies of its runs were looked at */
-    uint64_t failed_over_ms;        /* the member's gone_ms, once its runs have failed over */
-    uint64_t heard_ms;              /* it last sent records to this node */
+    /* when the owner was last asked about those runs, and when it last responded about all */
+    uint64_t asked_ms, reported_ms;
+    uint64_t scanned_ms;     /* when the replicas of its runs were last scanned */
+    uint64_t failed_over_ms; /* the member's gone_ms, once its runs have failed over */
+    uint64_t heard_ms;       /* when the owner last sent records to this node */
 };
 
 struct runs_failovers {
     struct node *node;
-    struct list list; /* struct heir: being taken over */
+    struct list list; /* struct successor: the runs that are being taken over */
     unsigned len;
-    bool scanning, more;   /* a piece of a dead owner's copies is being read; there are more */
-    uint32_t owner;        /* whose copies are scanned; 0: everybody's */
-    uint32_t after_owner;  /* of the last copy that was scanned, */
-    struct ulid after;     /* and its id */
-    bool checking;         /* the members are asked about a piece */
-    size_t orphans;        /* that the present scan has found */
-    uint64_t scan_version; /* the roster's when that scan began; 0: a member has died since */
-    uint64_t clear; /* that version if a leaving node's last whole scan found no orphan; or 0 */
-    uint64_t tick_ms, strangers_ms; /* the next looks */
+    bool scanning, more;  /* a chunk of replicas is being read; more chunks follow */
+    uint32_t owner;       /* the owner whose replicas are scanned; 0: all owners */
+    uint32_t after_owner; /* cursor of the scan: the last replica's owner */
+    struct ulid after;    /* cursor of the scan: the last replica's id */
+    bool checking;        /* the members are being asked about a chunk */
+    size_t orphans;       /* runs without a live owner that the current scan has found */
+    /* the roster's version when the scan began; 0: a member has died since */
+    uint64_t scan_version;
+    /* scan_version of a leaving node's last full scan, if that found no orphan; else 0 */
+    uint64_t clear;
+    uint64_t tick_ms, strangers_ms; /* when the next check and the next full scan are due */
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
-    unsigned pending_writes; /* replicas' records that replace ours and are not stored yet */
-    uint64_t return_ms;      /* until then an earlier life's runs wait for their holders' word */
+    unsigned pending_writes; /* writes in flight of winning records that replace this node's own */
+    /* after a start, recovered runs wait for their replica nodes until this time */
+    uint64_t return_ms;
     struct scope_timer back;
 };
 
@@ -107,7 +116,7 @@ static void failover_over(struct successor *x)
     }
 }
 
-/* ---- going on with a run ---- */
+/* ---- taking over a run ---- */
 
 static void on_adopted(void *arg, int status)
 {
@@ -146,7 +155,7 @@ static void on_adopted(void *arg, int status)
     runs_replication_adopted(n, &x->run, &x->before);
     const struct member *there = member_find(n, str_of(x->run.node));
     if (run_is_batch(&x->run)) {
-        ev.elsewhere = true; /* it goes on, and takes no place here */
+        ev.elsewhere = true; /* a batch just continues, and needs no slot here */
     } else if (x->run.state == RUN_PREPARING || x->run.state == RUN_RUNNING) {
         ev.here = executor_take_over(n, &x->run);
         ev.elsewhere = !ev.here && there != NULL && there->alive;
@@ -169,7 +178,7 @@ static void payload_work(void *p)
 {
     struct payload_job *x = p;
     const bool there =
-        faccessat(x->dirs.spool, x->id, F_OK, 0) == 0; /* this node owned it before */
+        faccessat(x->dirs.spool, x->id, F_OK, 0) == 0; /* true if this node owned the run before */
 
     x->rc = there || linkat(x->dirs.copies, x->id, x->dirs.spool, x->id, 0) == 0 ? 0 : -errno;
     x->rc = x->rc == 0 ? sys_fsync_dir(x->dirs.spool) : x->rc;
@@ -193,8 +202,8 @@ static void payload_done(void *arg)
     adopt(x);
 }
 
-/* The record of an ended run names only holders that have confirmed: the replica loop adds others.
- */
+/* Makes this node the owner in an ended run's record. The record may list only replica nodes that
+ * have confirmed their replica, so none is added here: the replica loop does that. */
 static void take_ended(const struct node *n, struct run *run)
 {
     const struct run before = *run;
@@ -218,7 +227,7 @@ static void take_unfinished(const struct node *n, struct run *run)
     if (chosen.replica_nodes_len < RUN_REPLICA_NODES_MAX &&
         !runs_ids_have(chosen.replica_nodes, chosen.replica_nodes_len, run_owner(run))) {
         chosen.replica_nodes[chosen.replica_nodes_len++] =
-            run_owner(run); /* it hears of this when it is back */
+            run_owner(run); /* so that the old owner gets the new record when it returns */
     }
     job_replica_take_over(run, n->id32, chosen.replica_nodes, chosen.replica_nodes_len);
 }
@@ -241,7 +250,7 @@ static void on_replica(void *arg, int status, const struct run *run, const struc
         x->doc = copy != NULL ? doc_new(copy) : NULL;
         take_unfinished(n, &x->run);
     }
-    if (run->payload_bytes == payload.n) { /* it has none, or a row that serves the run as well */
+    if (run->payload_bytes == payload.n) { /* no payload, or a database row that needs no move */
         adopt(x);
         return;
     }
@@ -284,7 +293,7 @@ void runs_failover_take_id(struct node *n, struct ulid id)
     (void)runs_failover_adopt(n, id, 0, NULL, NULL);
 }
 
-/* ---- whose runs? ---- */
+/* ---- finding the runs to take over ---- */
 
 static struct str id_key(const uint32_t *id)
 {
@@ -336,7 +345,8 @@ static const struct member *member_of(const struct node *n, uint32_t id)
     return name != NULL ? member_find(n, str_of(name)) : NULL;
 }
 
-/* It lives; perhaps only its certificate is refused for now, or its release. */
+/* Is the member alive? That includes a member that is hidden only for its certificate or its
+ * release. */
 static bool is_alive(const struct member *p)
 {
     return p != NULL && p->alive && (!p->hidden || p->refused_ms != 0 || p->outdated);
@@ -347,7 +357,8 @@ bool runs_failover_is_alive(const struct node *n, uint32_t owner)
     return is_alive(member_of(n, owner));
 }
 
-/* A node that starts again accepts runs before gossip has told every member that it is back. */
+/* Has an owner that gossip calls dead sent records lately? A restarted node accepts runs before
+ * gossip has told every member that it is back. */
 static bool seems_back(const struct node *n, uint32_t owner)
 {
     const struct runs_owner *o = map_get(&n->runs->failovers->owners_by_id, id_key(&owner));
@@ -384,7 +395,7 @@ bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id)
            (reported_ms == 0 || now - reported_ms > keep + 2 * (uint64_t)RUNS_ASK_MS);
 }
 
-/* As runs_failover_is_late(); a run that was put off has no end before its time. */
+/* Like runs_failover_is_late(), but a delayed run cannot have ended before its start time. */
 static bool is_late(struct node *n, const struct run *run)
 {
     int64_t keep_us = (int64_t)n->settings.store.retention_ms * 1000;
@@ -393,7 +404,8 @@ static bool is_late(struct node *n, const struct run *run)
            runs_failover_is_late(n, run_owner(run), run->id);
 }
 
-/* Id of the node that takes this run over; 0 while its owner lives, or when the run is too old. */
+/* Returns the id of the node that should take this run over; 0 while its owner is alive, if the run
+ * is too old, or if this node is stopping. */
 static uint32_t successor_of(struct node *n, const struct run *run)
 {
     uint32_t live[MEMBER_IDS_MAX];
@@ -404,7 +416,7 @@ static uint32_t successor_of(struct node *n, const struct run *run)
     }
     size_t len = member_ids(n, live, MEMBER_IDS_MAX);
     uint32_t successor = job_replica_successor(run, live, len);
-    /* No holder serves: of several that drain, only the first takes the run over. */
+    /* All live replica nodes are draining: the first of them takes the run over. */
     for (size_t i = 0;
          n->draining && !runs_is_leaving(n) && successor == 0 && i < run->replica_nodes_len; i++) {
         const uint32_t id = run->replica_nodes[i];
@@ -413,7 +425,8 @@ static uint32_t successor_of(struct node *n, const struct run *run)
     return successor != 0 ? successor : n->id32;
 }
 
-/* Its end may be forgotten, and nobody comes who could tell: it would be running for ever. */
+/* Should this replica be deleted? Its run's end may have expired everywhere, and its owner has been
+ * gone too long to be waited for. Otherwise the run would be shown as unfinished for ever. */
 static bool is_given_up(struct node *n, const struct run *run)
 {
     const struct member *p = member_of(n, run_owner(run));
@@ -432,7 +445,8 @@ static void on_checked(void *arg, size_t adopted)
     scan_next(n);
 }
 
-/* Has the owner just died, after it has kept this process's replicas up to date? */
+/* Has the owner died recently, after it had sent records or responses to this process? Then the
+ * replicas here are up to date. */
 static bool has_just_died(struct node *n, uint32_t owner)
 {
     const struct runs_owner *o = owner_of(n, owner);
@@ -440,8 +454,9 @@ static bool has_just_died(struct node *n, uint32_t owner)
     return roster_counts(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
 }
 
-/* The runs of an owner that has just died fail over at once. Any other owner's runs may have ended
- * or moved without this node: the members are asked first. */
+/* Handles a chunk of the scan. The runs of an owner that has just died fail over at once. Any other
+ * owner's runs may have ended or moved without this node's knowledge, so the members are asked
+ * first. */
 static void on_some(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct node *n = arg;
@@ -474,7 +489,8 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
     if (h->owner == 0) {
         runs_replica_node_ask_successors(n, runs, failovers, len);
     }
-    /* The last result stands during a scan: with many copies the next scan begins at once. */
+    /* `clear` keeps its value during a scan, because with many replicas the scans follow each other
+     * without a gap. */
     if (h->orphans != 0) {
         h->clear = 0;
     } else if (h->owner == 0 && !more && runs_is_leaving(n)) {
@@ -541,7 +557,7 @@ void runs_failover_gone(struct node *n, uint32_t owner)
     }
 }
 
-/* When the failover of a member that is not alive may begin. */
+/* Returns the time at which the failover of a member that is not alive may begin. */
 static uint64_t failover_ms(const struct member *m)
 {
     return m->gone_ms + (m->state == GOSSIP_LEFT ? LEFT_MS : 0);
@@ -560,9 +576,9 @@ bool runs_failover_has_failed_over(struct node *n, const struct member *m)
     return o->failed_over_ms == m->gone_ms;
 }
 
-/* Who is no holder of a run any more still has a copy: it hears of its end like this, before its
- * owner dies and the copy is all that it knows. One owner at a time, the one that was asked longest
- * ago. */
+/* A former replica node of a run still has a replica, but gets no updates. By asking the owner it
+ * learns of the run's end, and so will not restart the run when the owner dies. Each call asks one
+ * owner: the one that was asked longest ago. */
 static void ask_owners(struct node *n, uint64_t now)
 {
     const struct member *next = NULL;
@@ -581,7 +597,8 @@ static void ask_owners(struct node *n, uint64_t now)
     }
 }
 
-/* The dead ones in turn; sometimes whoever is in no list of members any more. */
+/* Scans the replicas of one dead member per tick, in turn. Once a minute it scans all replicas, to
+ * find owners that gossip has forgotten. */
 void runs_failover_tick(struct node *n)
 {
     uint64_t now = loop_now_ms(n->loop);
@@ -612,9 +629,10 @@ void runs_failover_tick(struct node *n)
     }
 }
 
-/* ---- somebody else's ---- */
+/* ---- giving up a run that another node owns now ---- */
 
-/* Directories of attempts that had ended. One that is still here goes with its end. */
+/* Removes the directories of the run's ended attempts. A live attempt's directory is removed when
+ * that attempt ends. */
 static void dirs_remove(struct node *n, const struct run *own)
 {
     for (uint32_t a = 1; a <= own->attempt; a++) {
@@ -647,10 +665,12 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
             runs_lease_doubt(n, &now, r->peer); /* the new owner may not know this attempt */
         }
         if (!n->ready && executor_has_launched(n, now.id, now.attempt)) {
-            runs_lease_started(n, &now); /* it may have begun and ended while this node was down */
+            /* the attempt may have started and ended while this node was down */
+            runs_lease_started(n, &now);
         }
         if (run_is_ended(stands)) {
-            (void)runs_remote_stop(n, stands->id, now.attempt); /* no other owner takes it up */
+            /* the run has ended, so no new owner will adopt the attempt */
+            (void)runs_remote_stop(n, stands->id, now.attempt);
         }
     }
     runs_remote_drop(n, stands->id);
@@ -662,10 +682,12 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
     if (v->said == JOB_REPLICA_DEMOTED) {
         dirs_remove(n, &v->stands);
     }
-    if (c != NULL && (c->run == NULL || c->stored)) { /* its client has heard of it, too */
+    /* unless the submit still waits for the store's write */
+    if (c != NULL && (c->run == NULL || c->stored)) {
         runs_replication_free(c);
     }
-    /* This node's replicas have a later epoch, and the owner of the end may not know them. */
+    /* Forward the winning end to this node's replica nodes. Their records have a later epoch, and
+     * the end's owner may not know these nodes. */
     for (size_t i = 0; v->said == JOB_REPLICA_DEMOTED && stands->epoch < v->stands.epoch &&
                        i < v->stands.replica_nodes_len;
          i++) {

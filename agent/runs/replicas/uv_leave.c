@@ -1,21 +1,21 @@
 /*
- * A node that leaves hands everything over before it ends.
+ * A node that leaves the cluster hands everything over before it stops.
  *
- *   roster: leaving ─┬─ attempts here end, or are stopped after the grace
+ *   roster: leaving ─┬─ attempts here end, or are stopped after the grace period
  *                    ├─ unfinished runs: a successor gets the replica, then adopts (batches last)
  *                    ├─ ended runs: the replica loop hands them over
  *                    └─ images: agent/supply
- *   nothing is left ─> POST /v1/peer/lacking: has each member replaced the replicas that lay here,
- *                      and has one of them all jobs, tags, secrets and tokens?
+ *   nothing is left ─> POST /v1/peer/lacking: has each member replaced its replicas on this node,
+ *                      and does some member have all jobs, tags, secrets and tokens?
  */
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/rendezvous.h"
 
 enum {
-    HAND_OVERS_MAX = 1024, /* unfinished runs in one round */
+    HAND_OVERS_MAX = 1024, /* unfinished runs that are handed over in one round */
     ASK_MS = 3000,
-    SAY_MS = 10 * 1000, /* between two lines in the log */
+    SAY_MS = 10 * 1000, /* interval between two progress lines in the log */
 };
 
 struct runs_leave {
@@ -24,12 +24,13 @@ struct runs_leave {
     void *arg;
     bool drained;
     bool ended, safe;
-    size_t calls;       /* hand-overs and questions that are not answered yet */
-    uint64_t asked;     /* the roster's version when the members were asked; 0: ask again */
-    uint64_t elsewhere; /* runs of other members that lack a replica, as they said */
-    uint64_t adding;    /* the same of the answers so far */
-    bool unconfirmed;   /* some member did not say 0 */
-    bool has_rows;      /* some member had the same jobs, tags, secrets and tokens as this node */
+    size_t calls;   /* requests in flight: hand-overs and /v1/peer/lacking */
+    uint64_t asked; /* the roster's version when the members were asked; 0: ask again */
+    /* runs of other members that lack a replica, summed over the last responses */
+    uint64_t elsewhere;
+    uint64_t adding;  /* the same sum for the round that is under way */
+    bool unconfirmed; /* some member has not responded that it lacks 0 replicas */
+    bool has_rows;    /* some member had the same jobs, tags, secrets and tokens as this node */
     uint64_t say_ms;
 };
 
@@ -42,8 +43,8 @@ struct hand_over {
     struct peer_about v[PEER_MSG_CHECK_MAX];
 };
 
-/* Without an answer the successor may have adopted them: the runs stay held, and are asked for
- * again. */
+/* The result is ignored. Even without a response the successor may have adopted the runs, so they
+ * stay `held`, and the request is repeated. */
 static void on_handed_over(void *arg, const struct peer_call_end *end)
 {
     struct hand_over *h = arg;
@@ -63,8 +64,8 @@ static bool has_unfinished_lines(const struct node *n)
     return false;
 }
 
-/* A run stays while its attempt is on this node or is being placed. A batch stays until its runs
- * have gone: its next owner would make the missing ones anew. */
+/* May this run be handed over now? Not while its attempt is on this node or is being placed. A
+ * batch goes only after its runs, or its next owner would create the missing runs again. */
 static bool may_go(struct node *n, const struct run *run, bool batches)
 {
     const struct runs_remote *remote = runs_remote_find(n, run->id);
@@ -79,7 +80,8 @@ static bool may_go(struct node *n, const struct run *run, bool batches)
                           : run->state == RUN_QUEUED;
 }
 
-/* A holder that has the replica is preferred. 0: the replica is still on its way. */
+/* Chooses the run's next owner, preferring its existing replica nodes. Returns 0 while the chosen
+ * node has not confirmed its replica. */
 static uint32_t successor_of(struct node *n, const struct run *run, const uint32_t *successors,
                              size_t len)
 {
@@ -143,7 +145,7 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
     ask_successors(l, runs, to, len);
 }
 
-/* ---- what depends on this node elsewhere ---- */
+/* ---- what other members still need from this node ---- */
 
 /* A hash of the shared table's confirmed rows (jobs, tags, secrets, tokens and so on). A leaving
  * node compares it with a member's, to know that the member has these rows. */
@@ -160,7 +162,7 @@ static int64_t hash_of_writes(const struct node *n)
             sum += rendezvous_weight(row.clock ^ rendezvous_key(row.key), type);
         }
     }
-    return (int64_t)(sum >> 12); /* a number that JSON keeps exact */
+    return (int64_t)(sum >> 12); /* 52 bits, so that a JSON number holds it exactly */
 }
 
 static void on_lacking(void *arg, const struct peer_call_end *end)
@@ -198,7 +200,8 @@ static void ask_members(struct runs_leave *l)
     }
 }
 
-/* The count is of use only if it was made knowing that the asking node leaves. */
+/* Tells a leaving node how many runs lack replicas here. The count is valid only if it was made
+ * after this node learned of the leave. */
 void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, struct str body)
 {
     const uint64_t lacking = runs_repair_lacking(n);
@@ -215,7 +218,7 @@ void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, str
     query_text(q);
 }
 
-/* ---- the course ---- */
+/* ---- the progress of a leave ---- */
 
 static size_t unfinished(const struct node *n)
 {
@@ -225,7 +228,7 @@ static size_t unfinished(const struct node *n)
     return counts.live;
 }
 
-/* A member of release 0.3.0 adopts nothing, and does not say what it lacks. */
+/* A member of release 0.3.0 adopts no runs, and does not report missing replicas. */
 static bool has_older_member(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
@@ -237,7 +240,8 @@ static bool has_older_member(const struct node *n)
     return false;
 }
 
-/* Does a node count that is missing now, and could take everything when it is back? */
+/* Is there a missing node that still counts, and that could take everything over when it returns?
+ */
 static bool awaits_member(const struct node *n)
 {
     uint32_t ids[MEMBER_IDS_MAX];
@@ -323,7 +327,7 @@ void runs_leave_tick(struct node *n)
     }
     if (count == 0 && !awaits_member(n)) {
         if (l->drained && ended != UINT64_MAX && images != UINT64_MAX) {
-            end(l, false); /* jobs and secrets stay here, even if nothing else does */
+            end(l, false); /* not safe: at least the jobs and secrets exist only here */
         }
     } else if (!is_empty) {
         l->asked = 0;

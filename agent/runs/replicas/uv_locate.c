@@ -1,6 +1,5 @@
-/*
- * Who has a run? Here, or a copy of it; else all members are asked, AT_ONCE at a time.
- */
+/* Finds the node that has a run. This node's own record or replica is used first; otherwise all
+ * members are asked, AT_ONCE at a time. */
 #include <errno.h>
 
 #include "agent/runs/replicas/uv_replication.h"
@@ -10,10 +9,10 @@ enum { AT_ONCE = 64, WHERE_MS = 2000 };
 struct locating {
     struct node *node;
     struct ulid id;
-    bool far; /* others may be asked */
+    bool far; /* other members may be asked */
     runs_locate_fn *fn;
     void *arg;
-    struct asked *members; /* those that were alive at the beginning */
+    struct asked *members; /* the members that were alive when the search began */
     size_t len, asked, answered;
     bool found, owned;
     char name[RUN_NODE_CAP];
@@ -45,7 +44,8 @@ static void on_where(void *arg, const struct peer_call_end *end)
         json_str(json_get(json_root(doc), "have"), &have) && !str_eqs(have, "none") &&
         run_from_json(json_get(json_root(doc), "run"), &run, NULL) == 0) {
         bool owned = str_eqs(have, "run");
-        /* The record that stands; of one owner and epoch, the owner's own. */
+        /* Keep the winning record. With the same owner and epoch, the owner's record beats a
+         * replica. */
         const bool is_same = run.epoch == x->run.epoch && run_owner(&run) == run_owner(&x->run);
         if (ulid_eq(run.id, x->id) &&
             (!x->found || (is_same ? owned && !x->owned : job_replica_cmp(&run, &x->run) > 0))) {
@@ -119,7 +119,7 @@ void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, 
     base_asked(job_store_get_known(n->store, scope_of(x), id, on_known, x));
 }
 
-/* ---- for whoever has the same idempotency key ---- */
+/* ---- has the run of a repeated idempotency key been accepted? ---- */
 
 struct settling {
     struct node *node;
@@ -135,9 +135,10 @@ static void settled(struct settling *x, bool accepted)
     x->fn(x->arg, x->name, accepted ? &x->run : NULL);
 }
 
-/* An owner that knows nothing of it has just refused it, or has lost its disk: then the run is a
- * holder's soon. One that does not answer may have refused it too: it is asked again, until it
- * answers or a holder has taken the run over. */
+/* Handles the owner's response. An owner that does not know the run has just refused it, or has
+ * lost its disk, and then a replica node soon takes over. An owner that does not respond may have
+ * refused it too. So the caller asks again, until the owner confirms the run or it has failed over.
+ */
 static void on_owner(void *arg, const struct peer_call_end *end)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -162,8 +163,8 @@ static bool is_taken_for_dead(const struct node *n, uint32_t owner)
     return m != NULL && m->state == GOSSIP_DEAD;
 }
 
-/* Records and copies are there before a run is accepted, and go when it is not: only its owner
- * knows. One that was ever placed has been accepted. */
+/* A run's record and replicas are written before the run is accepted, and are deleted if it is
+ * refused, so only the owner knows the outcome. A run that was ever placed has been accepted. */
 static void on_located(void *arg, const char *name, const struct run *run)
 {
     struct settling *x = arg;
@@ -181,7 +182,8 @@ static void on_located(void *arg, const char *name, const struct run *run)
     if (may_go && owner != NULL) {
         ask_one(n, scope_of(x), owner->name, run->id, on_owner, x);
     } else if (may_go && run_owner(run) == n->id32) {
-        /* With a name only others have it: this node has just refused it. */
+        /* A non-empty name means that only other nodes have the run: this node has just refused it.
+         */
         settled(x, name[0] == '\0' && !runs_replication_is_accepting(n, run->id));
     } else {
         settled(x, !may_go || !is_taken_for_dead(n, run_owner(run)));

@@ -1,12 +1,12 @@
 /*
- * Moves of ended runs, as the replica loop asks for them.
+ * Carries out the moves of ended runs that the replica loop (uv_repair.c) asks for.
  *
- *   read the records ─┬─ replicate: send ─> confirmed ─> store the holders ─> drop surplus replicas
+ *   read the records ─┬─ replicate: send ─> confirmed ─> store the nodes ─> drop surplus replicas
  *                     ├─ hand over: send, large outputs too ─> confirmed ─> the successor adopts
  *                     └─ adopt: uv_adopt.c
  *
- * The store names a holder only after that node has confirmed its replica. So a crash at any point
- * leaves the move to the next walk.
+ * The store lists a replica node only after that node has confirmed its replica. So after a crash
+ * at any point, the next walk repeats the move.
  */
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_replicas.h"
@@ -15,15 +15,16 @@
 
 enum {
     POLL_MS = 10,
-    WAIT_LIMIT_MS = 10 * 1000,   /* for a confirmation, */
-    SLOWEST_BYTES_PER_MS = 1000, /* and as long as the bytes take at this rate */
-    RECORD_BYTES = 4096,         /* with its document, about */
+    WAIT_LIMIT_MS = 10 * 1000, /* base timeout for a confirmation */
+    /* the timeout grows by the time that the bytes take at this rate */
+    SLOWEST_BYTES_PER_MS = 1000,
+    RECORD_BYTES = 4096, /* estimated size of a record with its document */
 };
 
 struct item {
     struct moving *all;
     struct runs_move move;
-    bool active; /* read, and not given up */
+    bool active; /* the record was read, and the move has not been abandoned */
     struct run run;
 };
 
@@ -32,10 +33,10 @@ struct moving {
     runs_moved_fn *fn;
     void *arg;
     struct runs_moved result;
-    size_t pending; /* answers that are still to come */
+    size_t pending; /* store and peer requests in flight */
     uint64_t deadline_ms;
     struct scope_timer poll;
-    struct run *runs; /* room for the arguments of a request */
+    struct run *runs; /* buffer for the records that store_replica_nodes() writes */
     size_t len;
     struct item v[];
 };
@@ -61,8 +62,9 @@ static void with_replica_nodes(const struct item *x, struct run *ret)
 
 /* ---- after the confirmations ---- */
 
-/* The entry node keeps its replica, since clients' requests for the run go there first. A holder
- * that is missing is told when it is back: it may have adopted the run. */
+/* Tells former replica nodes to drop their replicas. The entry node keeps its replica, since
+ * clients' requests for the run go there first. A missing node gets the record when it returns,
+ * because it may have adopted the run. */
 static void drop_surplus(struct node *n, const struct item *x)
 {
     struct run now;
@@ -79,7 +81,8 @@ static void drop_surplus(struct node *n, const struct item *x)
         if (m != NULL && m->level >= PROTOCOL_0_4 && id != ulid_node(now.id)) {
             runs_replication_drop(n, &now, id);
         } else {
-            runs_replication_send(n, &now, id); /* it is a holder no more */
+            /* the record shows that it is no longer a replica node */
+            runs_replication_send(n, &now, id);
         }
     }
 }
@@ -135,7 +138,7 @@ static void on_handed_over(void *arg, const struct peer_call_end *end)
     one_answered(h->all);
 }
 
-/* One request for all runs that go to this item's successor. */
+/* Sends one request for all runs that go to the same successor as item `first`. */
 static void hand_over(struct moving *m, size_t first)
 {
     struct peer_about about[RUNS_MOVES_MAX];
@@ -156,8 +159,8 @@ static void hand_over(struct moving *m, size_t first)
 
 /* ---- waiting for the confirmations ---- */
 
-/* The first live node that has not confirmed yet; 0: all have. A holder that is missing had the
- * run before. */
+/* Returns the first live target that has not confirmed yet, or 0. If a target is missing, the move
+ * is abandoned, unless that target already was a replica node of the run. */
 static uint32_t unconfirmed(struct node *n, struct item *x)
 {
     for (size_t i = 0; i < x->move.to_len; i++) {

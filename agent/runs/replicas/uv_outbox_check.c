@@ -1,14 +1,15 @@
 /*
- * A replica can miss the mark of an outbox entry: it was away, and the owner has restarted since,
- * or it was of release 0.3.0. After a failover it would repeat that entry. So it asks the owner
- * about the entries that are overdue, and the owner sends its record.
+ * A replica node can miss the update that marks an outbox entry as done: if the node was away and
+ * the owner has restarted since, or if the node ran release 0.3.0. After a failover it would
+ * deliver that entry again. So it asks the owner about overdue entries, and the owner sends its
+ * record.
  */
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/sys/sys.h"
 
 enum { ANSWER_MS = 30 * 1000 };
 #define OVERDUE_US (INT64_C(60) * 1000000)
-/* No call-back is tried for so long. */
+/* No call-back is retried for this long. */
 #define GIVE_UP_US (INT64_C(10) * 86400 * 1000000)
 
 struct check {
@@ -18,7 +19,8 @@ struct check {
     bool more;
     size_t len;
     struct peer_about v[PEER_MSG_CHECK_MAX];
-    bool is_old[PEER_MSG_CHECK_MAX]; /* retention would remove the replica, but for its outbox */
+    /* only its open outbox keeps the replica from being deleted by retention */
+    bool is_old[PEER_MSG_CHECK_MAX];
 };
 
 static bool is_overdue(const struct run *run, int64_t now_us)
@@ -45,7 +47,7 @@ static void read_page(struct check *x)
                                        PEER_MSG_CHECK_MAX, on_page, x));
 }
 
-/* An owner that does not know an old run has finished its outbox, and removed it. */
+/* If the owner does not know an old run, it has finished the run's outbox and deleted the run. */
 static void on_answer(void *arg, const struct peer_call_end *end)
 {
     struct check *x = arg;

@@ -1,11 +1,11 @@
 /*
- * The replica loop. Unfinished runs are in memory, and are looked at four times a second. Ended
- * runs are walked in the store after a change of the roster:
+ * The replica loop, which restores missing replicas. Unfinished runs are in memory, and are checked
+ * four times a second. Ended runs are walked in the store after a change of the roster:
  *
- *   note disks ─> count ─ nothing to do ─> report, idle
- *                   └─ some ─> move them (uv_move.c), a piece at a time ─> count again
+ *   note the members' disks ─> count ─ nothing to do ─> report, idle
+ *                                └─ some ─> move them (uv_move.c) in chunks ─> count again
  *
- * A walk reads one narrow row for each run. Records and bytes are read only for runs that move.
+ * A walk reads one small index row per run. Records and files are read only for runs that move.
  */
 #include <string.h>
 
@@ -14,10 +14,10 @@
 #include "agent/runs/replicas/uv_replication.h"
 
 enum {
-    UNFINISHED_MAX = 1024, /* runs that get a new holder in one look */
-    AGAIN_MS = 1000,       /* between two walks */
-    STUCK_MS = 5000,       /* the same when the last one achieved nothing */
-    AVOID_MS = 60 * 1000,  /* a node that refused replicas gets none for so long */
+    UNFINISHED_MAX = 1024, /* runs that get a new replica node in one tick */
+    AGAIN_MS = 1000,       /* pause between two walks */
+    STUCK_MS = 5000,       /* that pause if the last walk achieved nothing */
+    AVOID_MS = 60 * 1000,  /* a node that refused replicas gets none for this long */
     AVOID_MAX = 8,
     RECHECK_MS = 30 * 1000,
     /* After this time without an owner, any replica node may adopt a run, not only the first. */
@@ -25,12 +25,13 @@ enum {
 };
 
 struct runs_repair {
-    struct walk *walk; /* NULL: idle */
-    uint64_t version;  /* of the roster, when the last walk began */
+    struct walk *walk; /* NULL: no walk is under way */
+    uint64_t version;  /* the roster's version when the last walk began */
     uint64_t not_before_ms;
-    uint64_t orphans_ms; /* since when walks have found runs without an owner; 0: they do not */
-    uint64_t ended, unfinished; /* runs that lack replicas */
-    bool counted;               /* `ended` is the result of a whole count */
+    /* since when walks have found runs without an owner; 0: the last found none */
+    uint64_t orphans_ms;
+    uint64_t ended, unfinished; /* counts of runs that lack replicas */
+    bool counted;               /* `ended` is the result of a complete count */
     bool unsettled;             /* the last walk left something to do */
     struct {
         uint32_t id;
@@ -41,22 +42,23 @@ struct runs_repair {
 
 struct walk {
     struct node *node;
-    bool moving;  /* else it only counts */
+    bool moving;  /* false: this pass only counts */
     bool waiting; /* some run is left for later */
     uint64_t lacking, todo, orphans, moved;
-    size_t at; /* in the page */
+    size_t at; /* index of the next run in `page` */
     struct scope_timer pause;
     struct job_disk *disks;
     size_t disks_len;
     struct job_placements page;
 };
 
-/* The members that a page of runs is judged against. */
+/* The members that a page of runs is checked against. */
 struct view {
     bool leaving;
     bool may_adopt;
     size_t len;
-    uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX]; /* takers, or successors when leaving */
+    /* from runs_replicas_takers(), or on a leaving node runs_replicas_successors() */
+    uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX];
 };
 
 /* ---- unfinished runs ---- */
@@ -71,7 +73,8 @@ static void add_replica_node(struct node *n, struct ulid id)
     }
 }
 
-/* An unfinished run does not wait for a missing holder: it could not fail over meanwhile. */
+/* Adds replica nodes to unfinished runs that have too few. A missing replica node is not waited
+ * for, because the run could not fail over meanwhile. */
 static void repair_unfinished(struct node *n)
 {
     uint32_t good[MEMBER_IDS_MAX];
@@ -83,7 +86,7 @@ static void repair_unfinished(struct node *n)
     size_t len = 0;
 
     if (want == 0 || runs_is_leaving(n)) {
-        return; /* a million runs may wait on a node that is alone */
+        return; /* skip the scan: a lone node may have a million waiting runs */
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -138,8 +141,9 @@ static void view_make(struct node *n, struct view *v)
     }
 }
 
-/* A holder keeps its place while it counts, also when it is missing or draining. A run with enough
- * holders moves only when all of them answer: a missing holder could not be told, and may have
+/* Returns true if an ended run of this node should get the replica nodes in *ret. A replica node
+ * stays eligible while it counts, even if it is missing or draining. A run with enough replicas
+ * moves only when all its nodes are reachable: a missing node could not be notified, and may have
  * adopted the run. */
 static bool judge_own(struct walk *w, struct view *v, const struct job_placement *p,
                       struct runs_move *ret)
@@ -180,8 +184,9 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
     return true;
 }
 
-/* A missing owner keeps its ended runs while it counts, unless their outbox is open or their
- * unfinished batch has failed over to this node. */
+/* Returns true if this node should adopt the ended run of this replica. A missing owner keeps its
+ * ended runs while it counts, unless their outbox is open or their unfinished batch has failed over
+ * to this node. */
 static bool judge_replica(struct walk *w, const struct view *v, const struct job_placement *p)
 {
     struct node *n = w->node;
@@ -199,12 +204,12 @@ static bool judge_replica(struct walk *w, const struct view *v, const struct job
     const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
                         (is_gone || !runs_failover_may_restart(n, p->owner));
     w->orphans++;
-    w->lacking++; /* at every replica: the first holder may have lost its own */
+    w->lacking++; /* every replica node counts it, because the first may have lost its replica */
     w->waiting = w->waiting || !adopts;
     return adopts;
 }
 
-/* True: *ret is to be done. */
+/* Decides what one ended run needs. Returns true if the move in *ret is to be carried out. */
 static bool judge(struct walk *w, struct view *v, const struct job_placement *p,
                   struct runs_move *ret)
 {
@@ -285,7 +290,7 @@ static void on_moved(void *arg, const struct runs_moved *result)
     const uint64_t per_s = runs_is_leaving(n) ? 0 : n->settings.cluster.repair_bytes_per_s;
 
     w->moved += result->done;
-    r->ended -= r->ended > result->done ? result->done : 0; /* only a count says 0 */
+    r->ended -= r->ended > result->done ? result->done : 0; /* an estimate until the next count */
     if (result->refused != 0) {
         r->avoid[r->avoid_next].id = result->refused;
         r->avoid[r->avoid_next].until_ms = loop_now_ms(n->loop) + AVOID_MS;
@@ -320,7 +325,8 @@ static void walk_on(void *arg)
     }
 }
 
-/* A member that is back does not know that this node has adopted ended runs of its. */
+/* Asks returned members to recheck their runs, if this node has adopted ended runs of theirs: they
+ * do not know of that yet. */
 static void on_disks(void *arg, int status)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);
@@ -349,8 +355,8 @@ static void on_forgotten(void *arg, int status)
     query_written(q, status);
 }
 
-/* The next walk sends that member the records that it is a holder of, and it refuses those of
- * runs that it has adopted. */
+/* Handles POST /v1/peer/recheck. The next walk resends the records for which that member is a
+ * replica node, and the member refuses the records of the runs that it has adopted. */
 void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
     base_asked(

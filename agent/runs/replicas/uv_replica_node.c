@@ -1,10 +1,11 @@
 /*
- * Copies that this node keeps: taken in, asked about, read.
+ * The replica node's side of replication: stores replicas, and checks them with their owners.
  *
- *   POST /v1/peer/replicate   records, small payloads and outputs: all in one transaction
+ *   POST /v1/peer/replicate   records, small payloads and outputs: all stored in one transaction
  *   PUT  /v1/peer/copy        a large payload (uv_ahead.c) or file, ahead of its record
- *   POST /v1/peer/copies      a holder asks an owner that came back: what became of these?
- *   POST /v1/peer/where       who has this run? "run": it is ours; "copy", "none", "accepting"
+ *   POST /v1/peer/copies      a replica node asks an owner what became of these runs
+ *   POST /v1/peer/where       does this node have a run? "run" (as its owner), "copy" (a replica),
+ *                             "none" or "accepting"
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -23,12 +24,12 @@ enum { ASK_ANSWER_MS = 30000 };
 
 /* ---- records ---- */
 
-/* The records of one message; a pool thread links the payloads that came ahead of them. */
+/* The records of one message. A pool thread links the payloads that arrived ahead of them. */
 struct replicas_job {
     struct node_dirs dirs;
-    char *body; /* what the records point into */
+    char *body; /* the message, which the records point into */
     struct peer_replicas copies;
-    struct buf rows; /* their outputs */
+    struct buf rows; /* the records' outputs, encoded as database rows */
     int rc;
 };
 
@@ -47,8 +48,8 @@ static void replicas_release(void *p)
     mem_free(job->body);
 }
 
-/* Somebody asked a former owner to cancel the run, and was told that it would: that holds for the
- * present one, too. Not after a retry, which began another epoch. */
+/* Applies the cancel in a former owner's refused record: a client was promised that cancel, so it
+ * binds this node too. It does not apply after a retry, which began yet another epoch. */
 static void take_over_cancel(struct node *n, const struct job_replica *v)
 {
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = v->run.id };
@@ -60,9 +61,10 @@ static void take_over_cancel(struct node *n, const struct job_replica *v)
     }
 }
 
-/* A refusal carries only the record. An owner that lacks the end needs the output, too: its disk is
- * from a backup, or it took the run over without having heard of the end. A sender that has only a
- * replica would go on saying that it knows better. */
+/* Sends the run's end, with its output, after this node has refused a record; the refusal carries
+ * only the record. The owner needs the output if its disk is from a backup, or if it took the run
+ * over without knowing of the end. A sender that is not the owner needs the end too, or it would
+ * keep sending its stale replica. */
 static void give_end_back(struct node *n, const struct job_replica *v, uint32_t sender)
 {
     const uint32_t owner = run_owner(&v->run);
@@ -78,7 +80,7 @@ static void give_end_back(struct node *n, const struct job_replica *v, uint32_t 
     }
 }
 
-/* The payload is too large for the message, and came ahead of it. */
+/* Is the payload too large for the message, so that it was sent ahead of it? */
 static bool is_ahead(const struct job_replica *v)
 {
     return v->spec.n != 0 && v->run.payload_bytes > v->payload.n && !v->own;
@@ -111,7 +113,8 @@ static void on_stored(void *arg, int status)
             telemetry_count(n->metrics, TELEMETRY_RUNS_MERGED_TOTAL, TELEMETRY_NO_LABELS, 1);
         }
         if (v->former != 0 && v->former != n->id32) {
-            runs_replication_send(n, &v->run, v->former); /* it was overruled, and may not know */
+            /* the former owner may not know that it was replaced */
+            runs_replication_send(n, &v->run, v->former);
         }
         if (v->said == JOB_REPLICA_DEMOTED ||
             (v->restored && runs_replication_lacks_end(n, &v->run))) {
@@ -124,7 +127,7 @@ static void on_stored(void *arg, int status)
             log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
             runs_retention_drop_replica(n, &v->run);
         } else if (v->dropped) {
-            files_remove(n->dirs.copies, base_id_text(v->run.id, id)); /* its payload */
+            files_remove(n->dirs.copies, base_id_text(v->run.id, id)); /* the replica's payload */
         }
     }
 }
@@ -136,14 +139,14 @@ static void files_work(void *p)
     for (size_t i = 0; i < x->copies.n; i++) {
         struct job_replica *v = &x->copies.v[i];
         if (is_ahead(v)) {
-            /* When it did not come ahead of its record both are wanted again. */
+            /* If the payload is missing, the response asks for both record and payload again. */
             v->full = runs_ahead_link(&x->dirs, v->run.id, v->run.payload_bytes);
         }
     }
     x->rc = sys_fsync_dir(x->dirs.copies);
 }
 
-/* The files that came inside the message, as rows. -EFBIG, -ENOMEM. */
+/* Encodes the files that came inside the message as database rows. Returns 0, -EFBIG or -ENOMEM. */
 static int rows_make(struct replicas_job *x)
 {
     for (size_t i = 0; i < x->copies.n; i++) {
@@ -155,7 +158,7 @@ static int rows_make(struct replicas_job *x)
         }
         x->copies.v[i].output.n = x->rows.len - before;
     }
-    const char *at = buf_cstr(&x->rows); /* the buffer moves no more */
+    const char *at = buf_cstr(&x->rows); /* safe only now that the buffer has stopped growing */
     for (size_t i = 0; i < x->copies.n; i++) {
         x->copies.v[i].output.p = at;
         at += x->copies.v[i].output.n;
@@ -215,7 +218,7 @@ void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct
     }
 }
 
-/* ---- what became of these? ---- */
+/* ---- POST /v1/peer/copies: what became of these runs? ---- */
 
 struct checking {
     struct node *node;
@@ -242,15 +245,15 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
     struct check_one *one = arg;
     struct checking *x = one->all;
 
-    /* A failure to read is no "nobody knows it", nor is a record that is just on its way to the
-     * disk. But with a lost or an older disk this node may not know what it said itself: then the
-     * holder goes on. */
+    /* A read error, or a record that is still being written, must not be reported as unknown. But
+     * after a lost or restored disk this node's record may be older than the replica. That is
+     * reported as unknown, so that the replica node takes the run over. */
     bool older = status == 0 && run->epoch < x->v[one->at].epoch;
-    /* Two owners of one epoch can each give way to the other. Then the asker has to go on. */
+    /* Two owners with the same epoch may each have yielded to the other. Then the asker takes over.
+     */
     older = older || (status == 0 && !own && !run_is_ended(run) &&
                       run_owner(run) == x->replica_node && run->epoch == x->v[one->at].epoch);
-    /* This node owned the run on a disk that it has lost, and has only been told of the run since.
-     */
+    /* This node owned the run on a disk that it has lost, and has only received a replica since. */
     older = older || (status == 0 && !own && run_owner(run) == x->node->id32);
     const struct runs_replication *c = runs_replication_find(x->node, x->v[one->at].id);
     bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
@@ -295,7 +298,7 @@ struct asked {
     char owner[RUN_NODE_CAP];
     struct ulid last;
     bool more;
-    bool successor; /* it is not their owner */
+    bool successor; /* the asked node is the runs' successor, not their owner */
 };
 
 static void ask_some(struct node *n, const char *owner, struct ulid after);
@@ -343,7 +346,8 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     mem_free(v);
 }
 
-/* heirs NULL: about all of the runs; else about those whose heir is `heir`. */
+/* Asks a->owner about runs: all of them if `failovers` is NULL, otherwise those whose entry in
+ * `failovers` is `successor`. */
 static void ask_about(struct asked *a, const struct run *runs, size_t len,
                       const uint32_t *failovers, uint32_t successor)
 {
@@ -381,7 +385,7 @@ static void on_replicas(void *arg, int status, const struct run *runs, size_t le
 
     if (status != 0 || len == 0) {
         if (status == 0) {
-            reported_all(a->node, a); /* there is nothing to be told */
+            reported_all(a->node, a); /* no replicas are left to ask about */
         }
         (void)scope_end(scope_of(a));
         return;
@@ -421,7 +425,7 @@ void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
     }
 }
 
-/* ---- who has it? ---- */
+/* ---- POST /v1/peer/where: does this node have the run? ---- */
 
 struct where {
     struct node *node;

@@ -1,4 +1,5 @@
-/* The rule for replicas of runs: the roster's order, without the nodes that cannot take one now. */
+/* Chooses a run's replica nodes: the roster's order, without the nodes that cannot take a replica
+ * now. */
 #include "agent/runs/replicas/uv_replicas.h"
 
 #include <string.h>
@@ -47,7 +48,7 @@ size_t runs_replicas_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MA
     return len;
 }
 
-/* Has the owner, or a node that was picked before, this node's zone? */
+/* Is node `id` in the same zone as the owner (this node), or as a node that was picked before? */
 static bool is_zone_taken(const struct node *n, uint32_t id, const uint32_t *picked, size_t len)
 {
     const char *zone = roster_zone(n, id);
@@ -90,7 +91,7 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
     if (have == want) {
         return have;
     }
-    /* A node of the first choice is absent: its stand-in comes from a free zone, too. */
+    /* A first-choice node is not a candidate. Its stand-in should come from an unused zone too. */
     const size_t all = roster_replicas(n, hash, n->id32, order, MEMBER_IDS_MAX);
     for (int any_zone = 0; any_zone <= 1; any_zone++) {
         for (size_t i = 0; i < all && have < want; i++) {

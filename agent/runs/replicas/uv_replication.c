@@ -1,12 +1,12 @@
 /*
- * Copies of this node's runs.
+ * The owner's side of replication: tracks the replicas of this node's runs.
  *
- *   accepted ─┬─ store ──────────────────────┬─> both have it: the client is answered
- *             └─ holders, all at once ───────┘
- *                  └─ one is not there ─> the next in the run's order ─> none left: fewer copies,
- *                                         or, below store.replicas_min, refused and forgotten
- *   changed ──> holders, soon ── end stored ──> holders, at once ──> all know it: forgotten
- *   the replica loop names another holder ──> it gets record, document, payload, output
+ *   accepted ─┬─ store ──────────────────────┬─> both have the run: the client gets its response
+ *             └─ replica nodes, in parallel ─┘
+ *                  └─ one fails ─> the next in the run's order ─> none left: fewer replicas,
+ *                                  or, below store.replicas_min, the run is refused and deleted
+ *   changed ──> sent soon ── end stored ──> sent at once ──> all have confirmed: the entry is freed
+ *   the replica loop names another node ──> that node gets record, document, payload, output
  */
 #include <errno.h>
 #include <string.h>
@@ -35,11 +35,12 @@ struct runs_replication_at *runs_replication_at_node(struct runs_replication *c,
     return NULL;
 }
 
-/* ---- the list ---- */
+/* ---- the list of entries ---- */
 
 static void add_replica_node(struct runs_replication *c, uint32_t replica_node, bool has)
 {
-    /* Most runs of a node that is alone never have one, and a million of them may wait. */
+    /* Allocated on demand: a lone node's runs have no replicas, and a million of them may be
+     * waiting. */
     if (c->to == NULL && (c->to = mem_calloc(RUN_REPLICA_NODES_MAX, sizeof(*c->to))) == NULL) {
         base_out_of_memory("a run's copies");
     }
@@ -49,8 +50,8 @@ static void add_replica_node(struct runs_replication *c, uint32_t replica_node, 
     list_init(&h->link);
 }
 
-/* Adds a node to those that are told. When there is no room, it replaces an absent node, or else
- * any that is not among `keep`. NULL: there is no such node. */
+/* Finds or adds the entry for a replica node. If the array is full, the node replaces an absent
+ * node, or else any node that is not in `keep`. Returns NULL if no node can be replaced. */
 static struct runs_replication_at *replica_node_at(struct runs_replication *c,
                                                    uint32_t replica_node, bool has,
                                                    const uint32_t *keep, size_t keep_len)
@@ -64,7 +65,7 @@ static struct runs_replication_at *replica_node_at(struct runs_replication *c,
         add_replica_node(c, replica_node, has);
         return &c->to[c->n - 1];
     }
-    has = has && h == NULL; /* it may have dropped its replica already */
+    has = has && h == NULL; /* a node that was told to drop its replica may have done so */
     for (int alive = 0; alive <= 1; alive++) {
         for (unsigned k = 0; k < c->n && h == NULL; k++) {
             const bool is_alive = member_by_id(c->node, c->to[k].id) != NULL;
@@ -81,7 +82,7 @@ static struct runs_replication_at *replica_node_at(struct runs_replication *c,
     return h;
 }
 
-/* Who shall have it, as the record says. */
+/* Adds the replica nodes that the record lists to the entry. */
 static void sync_replica_nodes(struct runs_replication *c, const struct run *run, bool has)
 {
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
@@ -162,7 +163,7 @@ static bool all_reported(const struct runs_replication *c)
 
 /* ---- accepting ---- */
 
-/* The run's order: who could have a copy of it, slow ones behind all others. */
+/* Gets the run's order: the nodes that could take a replica of it, with slow nodes last. */
 static size_t order_of(const struct node *n, struct ulid id, uint32_t batch_index, uint32_t *ret,
                        size_t want)
 {
@@ -214,7 +215,8 @@ struct forgetting {
     bool of_batch;
 };
 
-/* The payload goes when no record of the run is left: a record without one could never end. */
+/* The payload is removed only after the record, because a run without its payload could never end.
+ */
 static void forgotten(void *arg, int status)
 {
     struct forgetting f = *(struct forgetting *)arg;
@@ -239,11 +241,12 @@ static void forget(struct runs_replication *c)
     if (c->status == 0) {
         base_asked(job_store_forget(n->store, scope_of(f), c->id, forgotten, f));
     } else {
-        forgotten(f, 0); /* it never got there */
+        forgotten(f, 0); /* the store never had the record */
     }
 }
 
-/* Nobody was told that it is accepted. */
+/* Refuses a run that is being accepted, and deletes it everywhere. No client was told that it is
+ * accepted. */
 static void give_up(struct runs_replication *c, int status)
 {
     struct node *n = c->node;
@@ -260,7 +263,7 @@ static void give_up(struct runs_replication *c, int status)
     n->runs->copies.on_event(n, &ev);
 }
 
-/* Store and holders: has everybody answered? */
+/* Accepts or refuses the run once the store and all replica nodes have responded. */
 static void accept_settle(struct runs_replication *c)
 {
     struct node *n = c->node;
@@ -300,7 +303,7 @@ static void accept_settle(struct runs_replication *c)
     }
     c = runs_replication_find(n, run.id);
     if (c != NULL && !job_core_run(queue_of(n), run.id, &run)) {
-        runs_replication_free(c); /* another node took the run over meanwhile, and speaks for it */
+        runs_replication_free(c); /* another node has taken the run over meanwhile */
     }
 }
 
@@ -308,8 +311,8 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
 
-    /* A refused line of a batch comes again under its id, perhaps before a slow holder has heard of
-     * the refusal. The new record replaces that news. */
+    /* A refused line of a batch is submitted again under the same id, perhaps before a slow replica
+     * node has received the refusal. The new record replaces that pending message. */
     if (c != NULL) {
         INSIST(c->run == NULL);
         runs_replication_free(c);
@@ -324,7 +327,8 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
         render(c, run);
         mark_all(c, true);
     }
-    /* Chosen before the key was claimed: nobody says again who has died since. */
+    /* The replica nodes were chosen before the key was claimed. Replace those that have died since,
+     * because no further event will report them. */
     for (unsigned i = 0; i < c->n;) {
         if (member_by_id(n, c->to[i].id) == NULL) {
             runs_replication_failed(&c->to[i]);
@@ -373,7 +377,7 @@ void runs_replication_failed(struct runs_replication_at *h)
     struct runs_replication *c = h->copy;
 
     if (c->run == NULL) {
-        runs_send_mark(h, false); /* it is told when it is back */
+        runs_send_mark(h, false); /* resend when the node is reachable again */
         return;
     }
     runs_send_unmark(h);
@@ -384,8 +388,7 @@ void runs_replication_failed(struct runs_replication_at *h)
     } else {
         unsigned at = (unsigned)(h - c->to);
         for (unsigned i = at; i + 1 < c->n; i++) {
-            struct runs_replication_at moved =
-                c->to[i + 1]; /* with its answer, if that is still to come */
+            struct runs_replication_at moved = c->to[i + 1]; /* including a pending response */
             runs_send_unmark(&c->to[i + 1]);
             c->to[i] = moved;
             list_init(&c->to[i].link);
@@ -421,19 +424,19 @@ bool runs_replication_enough(const struct node *n)
 
 /* ---- changes ---- */
 
-/* The run as others may know it. */
+/* Gets the run's record as other nodes may see it. */
 static bool run_now(const struct node *n, struct ulid id, struct run *ret)
 {
     if (!job_core_run(queue_of(n), id, ret)) {
         return false;
     }
     if (run_is_ended(ret)) {
-        run_before_end(ret); /* what is not durable here is not told */
+        run_before_end(ret); /* an end is not sent until it is durable here */
     }
     return true;
 }
 
-/* Could it have more holders that count than it has, or holders in more zones? */
+/* Could the run have more replica nodes that count, or replica nodes in more zones? */
 static bool lacks_replica_nodes(const struct node *n, const struct run *run)
 {
     uint32_t takers[MEMBER_IDS_MAX];
@@ -470,7 +473,7 @@ void runs_replication_stored(struct node *n, const struct run *run)
         c->ended = ended;
     }
     for (unsigned i = 0; i < c->n; i++) {
-        c->to[i].files &= 1; /* of another attempt */
+        c->to[i].files &= 1; /* output files that were sent belong to another attempt */
         c->to[i].whole = c->to[i].whole && ended;
     }
     if (c->n != 0) {
@@ -481,7 +484,8 @@ void runs_replication_stored(struct node *n, const struct run *run)
     }
 }
 
-/* An entry without holders, which is freed as soon as the nodes that are added have been told. */
+/* Creates an entry without replica nodes, for a one-time message. It is freed as soon as the nodes
+ * that are added have confirmed. */
 static struct runs_replication *message_new(struct node *n, const struct run *run)
 {
     struct run only = *run;
@@ -506,7 +510,7 @@ void runs_replication_marked(struct node *n, const struct run *run)
     }
     if (c != NULL && c->ended && !c->gone && c->epoch <= run->epoch) {
         struct run reported = *run;
-        if (c->moving) { /* the holders that the replica loop has just named */
+        if (c->moving) { /* use the replica nodes that the replica loop has just chosen */
             write_replica_nodes(c, &reported);
         }
         sync_replica_nodes(c, run, false);
@@ -531,7 +535,7 @@ void runs_replication_recovered(struct node *n, const struct run *run)
 
     if (c != NULL && c->n != 0) {
         render(c, run);
-        mark_all(c, true); /* they know whether it is still ours */
+        mark_all(c, true); /* their responses show whether this node still owns the run */
     }
 }
 
@@ -540,7 +544,7 @@ void runs_replication_own(struct node *n, const struct run *run)
     struct runs_replication *c = runs_replication_find(n, run->id);
 
     c = c != NULL ? c : runs_replication_new(n, run, false);
-    if (c->ended) { /* somebody was just told of the copy: that would have been all */
+    if (c->ended) { /* the entry was only a one-time message about the replica */
         c->ended = false;
         n->runs->copies.pending--;
     }
@@ -588,7 +592,7 @@ void runs_replication_adopted(struct node *n, const struct run *run, const struc
         struct runs_replication_at *h = runs_replication_at_node(c, id);
         c->adopted = true;
         if (h != NULL && run_is_ended(run)) {
-            h->files = ~0U; /* it has had them */
+            h->files = ~0U; /* the node already has the files */
         }
     }
     n->runs->copies.changed = n->runs->copies.changed || run_is_ended(run) || run_is_batch(run);
@@ -611,7 +615,7 @@ size_t runs_replication_unsent(const struct node *n)
     return len;
 }
 
-/* ---- other holders ---- */
+/* ---- changing a run's replica nodes ---- */
 
 void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_node)
 {
@@ -635,7 +639,8 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
     }
 }
 
-/* NULL: the run has been retried since this record. */
+/* Finds or creates the entry of an ended run. Returns NULL if the run has been retried since this
+ * record. */
 static struct runs_replication *entry_of_end(struct node *n, const struct run *run)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
@@ -728,17 +733,17 @@ void runs_replication_tick(struct node *n)
     }
 }
 
-/* A new run's holder is gone: another one is asked. */
+/* Replaces a replica node that has gone, for the runs that are still being accepted. */
 static void replace_gone(struct node *n, uint32_t id)
 {
     for (struct list *pos = n->runs->copies.list.prev;
-         pos != &n->runs->copies.list;) { /* the new ones are the last */
+         pos != &n->runs->copies.list;) { /* backwards, because new runs are at the end */
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         struct runs_replication_at *h = runs_replication_at_node(c, id);
         pos = pos->prev;
         if (h != NULL && c->run != NULL && !h->has) {
             runs_replication_failed(h);
-            pos = n->runs->copies.list.prev; /* whatever was next may be gone */
+            pos = n->runs->copies.list.prev; /* start over: the next entry may have been freed */
         }
     }
 }
@@ -753,7 +758,8 @@ void runs_replication_member(struct node *n, uint32_t id, bool came)
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         struct runs_replication_at *h = runs_replication_at_node(c, id);
         struct run now;
-        bool entry = ulid_node(c->id) == id; /* it has to hear that it is not the owner any more */
+        /* the entry node has to learn that it no longer owns the run */
+        bool entry = ulid_node(c->id) == id;
         if (h == NULL && !entry) {
             continue;
         }

@@ -1,9 +1,9 @@
 /*
- * One sender per holder. What is to be told waits in its queue while a message is under way, and
- * goes as one: the busier, the larger the messages (group commit, as the store's).
+ * One sender per replica node. While a message is in flight, further records wait in the sender's
+ * queue and then go in one message. So messages grow with the load (group commit, as in the store).
  *
- *   marked ─> queue ─┬─ large files ahead (PUT /v1/peer/copy), one after the other ─> queue
- *                    └─ POST /v1/peer/replicate ─> kept │ wanted: again, whole │ refused │ later
+ *   marked ─> queue ─┬─ large files first (PUT /v1/peer/copy), one after the other ─> queue
+ *                    └─ POST /v1/peer/replicate ─> kept │ wanted: resend in full │ refused │ retry
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -17,10 +17,10 @@
 #include "common/sys/sys.h"
 
 enum {
-    LATE_MS = 20,            /* that a run was placed, or runs, waits so long for company */
-    AGAIN_MS = 250,          /* after a failure */
-    SWEEP_MS = 10 * 1000,    /* between two searches for senders that can be freed */
-    SLOW_FOR_MS = 60 * 1000, /* who was slow is tried again after this time */
+    LATE_MS = 20,   /* a non-urgent change (placed, running) waits this long to share a message */
+    AGAIN_MS = 250, /* pause after a failure */
+    SWEEP_MS = 10 * 1000,    /* interval between two searches for senders that can be freed */
+    SLOW_FOR_MS = 60 * 1000, /* a slow node is tried again after this time */
 };
 
 struct sender {
@@ -30,11 +30,12 @@ struct sender {
     struct list queue; /* struct runs_replication_at */
     struct peer_call *call;
     struct http_call *put;
-    struct ulid putting; /* the run whose file is under way */
+    struct ulid putting; /* the run whose file is being uploaded */
     unsigned put_bit;
     uint64_t not_before_ms;
-    uint64_t asked_ms;         /* the last message went then */
-    uint64_t took_ms, slow_ms; /* so slow it was, and counts as such until then */
+    uint64_t asked_ms; /* when the last message was sent */
+    /* duration of the last slow request; until when the node counts as slow */
+    uint64_t took_ms, slow_ms;
     size_t batch_len;
     struct ulid batch[PEER_REPLICA_BATCH_MAX];
 };
@@ -122,7 +123,8 @@ static uint64_t output_max(const struct runs_replication_at *h)
     return h->whole ? UINT64_MAX : h->copy->node->settings.store.replicate_output_bytes;
 }
 
-/* Results get the room that the output leaves. */
+/* Are the run's results sent too? They have to fit into what the output leaves of the size limit.
+ */
 static bool takes_results(const struct runs_replication_at *h)
 {
     const struct runs_replication *c = h->copy;
@@ -132,7 +134,8 @@ static bool takes_results(const struct runs_replication_at *h)
     return c->ended && c->files_bytes != 0 && c->files_bytes <= (out <= most ? most - out : most);
 }
 
-/* The files that do not fit inside: a bit each, as in runs_replication_at. */
+/* Returns the files that still have to be sent ahead of the record, as bits like those of
+ * runs_replication_at.files. */
 static unsigned ahead_of(const struct runs_replication_at *h)
 {
     const struct runs_replication *c = h->copy;
@@ -218,7 +221,7 @@ static void put(struct sender *s, struct runs_replication_at *h, unsigned bits)
     AUTO_FD int fd = open_ahead(s, h->copy, bit, &bytes);
     const char *name = member_name(n, s->id);
     if (fd < 0 || bytes == 0 || name == NULL) {
-        h->files |= 1u << bit; /* there is no such file: nothing to be sent */
+        h->files |= 1u << bit; /* the file is missing or empty: mark it as sent */
         runs_send_mark(h, true);
         return;
     }
@@ -239,7 +242,8 @@ struct asking {
     struct ulid id;
 };
 
-/* This node only passed on another owner's record. A node without the run has no use for it. */
+/* This node was only forwarding another owner's record. Skip the nodes that have no replica of the
+ * run, which have no use for that record. */
 static void skip_strangers(struct node *n, struct ulid id)
 {
     struct runs_replication *c;
@@ -247,7 +251,7 @@ static void skip_strangers(struct node *n, struct ulid id)
     for (unsigned i = 0; (c = runs_replication_find(n, id)) != NULL && i < c->n; i++) {
         if (!c->to[i].has) {
             runs_send_unmark(&c->to[i]);
-            runs_replication_acked(&c->to[i]); /* the last one frees c */
+            runs_replication_acked(&c->to[i]); /* the last call frees c */
         }
     }
 }
@@ -276,7 +280,8 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         log_warn("a run's document is not at hand for its holders: %s", err_name(status));
         return;
     }
-    /* Of a run that is just being accepted the store may know nothing yet: it is asked again. */
+    /* The store may not have a run yet that is still being accepted. Sending again repeats the
+     * read. */
     for (unsigned i = 0; i < c->n; i++) {
         if (c->to[i].dirty) {
             runs_send_mark(&c->to[i], doc != NULL);
@@ -293,8 +298,8 @@ static void ask_document(struct runs_replication *c)
     base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document, a));
 }
 
-/* A small output goes in the same entry as the end: a holder that had the end alone could adopt the
- * run without its output. */
+/* Appends a run's entry. A small output goes in the same entry as the end: a replica node that had
+ * only the end could adopt the run without its output. */
 static void add_entry(struct runs_replication_at *h, unsigned flags, struct str spec,
                       struct str payload, struct buf *out)
 {
@@ -314,7 +319,8 @@ static void add_entry(struct runs_replication_at *h, unsigned flags, struct str 
     }
 }
 
-/* Record, document, payload, output. False: the document is being read. */
+/* Appends a full entry: record, document, payload, output. Returns false if the document has to be
+ * read first. */
 static bool add_whole(struct runs_replication_at *h, struct buf *out)
 {
     struct runs_replication *c = h->copy;
@@ -342,7 +348,8 @@ static bool add_whole(struct runs_replication_at *h, struct buf *out)
     return true;
 }
 
-/* False: it waits for its document. */
+/* Appends the entry that this replica node needs. Returns false if the document has to be read
+ * first. */
 static bool add(struct runs_replication_at *h, struct buf *out)
 {
     struct runs_replication *c = h->copy;
@@ -369,7 +376,8 @@ static void answered(struct sender *s, struct runs_replication_at *h,
 
     h->sending = false;
     if (a != NULL && a->said == JOB_REPLICA_WANTED && !h->copy->gone) {
-        if (!h->has) { /* it was sent all, but its payload is not there: perhaps not here either */
+        /* everything was sent, but the payload is missing there, and perhaps here too */
+        if (!h->has) {
             s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
         }
         h->has = false;
@@ -383,7 +391,7 @@ static void answered(struct sender *s, struct runs_replication_at *h,
         h->has = true;
         if (!ours || runs_replication_lacks_end(n, &stands)) {
             n->runs->copies.on_refused(n, &stands);
-            h = held_of(s, stands.id); /* it may be forgotten now */
+            h = held_of(s, stands.id); /* the entry may have been freed */
         }
         if (h == NULL) {
             return;
