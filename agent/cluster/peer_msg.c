@@ -67,7 +67,7 @@ static int bytes_of(const struct json *obj, const char *key, size_t max, struct 
         return 0;
     }
     if (!json_str(v, &s) || s.n / 4 * 3 > max + 3) {
-        return err_say(e, -EINVAL, "'%s' is no text, or too long", key);
+        return err_say(e, -EINVAL, "'%s' is not a string, or is too long", key);
     }
     int rc = base64_decode(s, &ret->p, &ret->n);
     return rc == 0 ? 0 : err_set(e, rc, "'%s'", key);

@@ -194,7 +194,7 @@ void member_refused(struct node *n, struct str name, const char *why)
     const struct member was = *m;
     m->hidden = true;
     m->refused_ms = loop_now_ms(n->loop) + REFUSED_MS;
-    log_warn("member '%s' gets no runs, copies or questions for %d s: %s", m->name,
+    log_warn("member '%s' gets no runs, replicas or requests for %d s: %s", m->name,
              REFUSED_MS / 1000, why);
     report(n, m, &was);
 }
@@ -346,7 +346,7 @@ void cluster_write(struct node *n, unsigned type, struct str key, struct str val
     struct err e = { .code = 0 };
 
     if (table_write_node(n->table, type, key, value, &e) != 0 && base_may_warn(n)) {
-        log_warn("the cluster is not told: %s", err_text(&e));
+        log_warn("cannot publish a row to the cluster: %s", err_text(&e));
     }
 }
 

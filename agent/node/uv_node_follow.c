@@ -77,7 +77,8 @@ static void take(struct node *n, const struct table_row_view *row)
     struct err e = { .code = 0 };
 
     if (row_job_parse(row->key, row->value, &job, &e) != 0) {
-        log_warn("a job's row from '%.*s' makes no sense: %s", STR_ARG(row->writer), err_text(&e));
+        log_warn("a job's row from '%.*s' is invalid and is ignored: %s", STR_ARG(row->writer),
+                 err_text(&e));
         return;
     }
     table_apply_begin(n->table);

@@ -66,7 +66,7 @@ enum answer_code runs_peer_may_replicate(struct node *n, struct str file, uint64
         bytes > (payload ? s->http.max_body_bytes
                          : s->sandbox.output_bytes + s->sandbox.log_bytes + 64 * 1024 * 1024)) {
         e.code = ANSWER_CONFLICT;
-        (void)snprintf(e.detail, sizeof(e.detail), "not such a file here");
+        (void)snprintf(e.detail, sizeof(e.detail), "invalid file name, or file too large");
     } else if (job_store_is_full(n->store)) {
         e.code = ANSWER_DISK_FULL;
         (void)snprintf(e.detail, sizeof(e.detail), "the disk of this node is full");
@@ -92,7 +92,7 @@ enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid 
         (void)snprintf(e.detail, sizeof(e.detail), "this attempt is not yours (any more)");
     } else if (!is_file(file) || bytes > most) {
         e.code = ANSWER_CONFLICT;
-        (void)snprintf(e.detail, sizeof(e.detail), "not such a file here: '%.64s'",
+        (void)snprintf(e.detail, sizeof(e.detail), "invalid file name, or file too large: '%.64s'",
                        file.n != 0 ? file.p : "");
     } else if (job_store_is_full(n->store)) {
         e.code = ANSWER_DISK_FULL;

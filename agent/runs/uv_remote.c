@@ -442,7 +442,7 @@ static void end_waits_answer(struct node *n, struct ulid id, bool kept)
         if (kept) {
             executor_say(q, PEER_SAYS_KEPT);
         } else {
-            query_refuse(q, ANSWER_STARTING, "another node speaks for this run now");
+            query_refuse(q, ANSWER_STARTING, "another node owns this run now");
         }
     }
 }

@@ -136,7 +136,7 @@ void request_fail_store(struct request *r, int status)
                      "fewer nodes could keep the run than store.replicas_min asks for");
         return;
     case -ESTALE:
-        request_fail(r, ANSWER_CONFLICT, 0, NULL, "another node speaks for this run now");
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "another node owns this run now");
         return;
     case -ESHUTDOWN:
     case -ECANCELED:
@@ -304,7 +304,7 @@ static void answer_change(struct request *r, const struct job_effect *fx)
     } else if (r->op == REQUEST_CANCEL && (fx->status == -EALREADY || fx->status == -ENOENT)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has ended already");
     } else if (r->op == REQUEST_CANCEL && fx->status == -EBUSY) {
-        request_fail(r, ANSWER_CONFLICT, 0, NULL, "others are just cancelling the run");
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run is already being cancelled");
     } else if (fx->status == -EALREADY) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has succeeded");
     } else if (fx->status == -EBUSY) {

@@ -168,7 +168,7 @@ static void quota_take(struct node *n, const struct table_row_view *row)
     struct quota most;
 
     if (!str_is_name(row->key) || quota_row_parse(row->value, QUOTA_NONE, &most) != 0) {
-        log_warn("a quota's row from '%.*s' makes no sense", STR_ARG(row->writer));
+        log_warn("a quota's row from '%.*s' is invalid and is ignored", STR_ARG(row->writer));
         return;
     }
     if (x == NULL) {

@@ -95,7 +95,7 @@ static void on_stored(void *arg, int status)
     if (status == -ENOSPC || status == -EDQUOT) {
         query_refuse(x->query, ANSWER_DISK_FULL, "the disk of this node is full");
     } else if (status != 0) {
-        query_refuse(x->query, ANSWER_STARTING, "the copies could not be stored: %s",
+        query_refuse(x->query, ANSWER_STARTING, "the replicas could not be stored: %s",
                      err_name(status));
     } else {
         peer_replica_answer_write(&x->query->text, x->job->copies.v, x->job->copies.n);

@@ -192,7 +192,7 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
     bool done = rc == 0 && status == 200;
     if (!done) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
-        log_debug("a run's file does not reach its holder: %s (status %d)",
+        log_debug("cannot send a run's file to its replica node: %s (status %d)",
                   why != NULL ? why : "refused", status);
     }
     if (h != NULL && h->sending) {
@@ -277,7 +277,7 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         skip_strangers(n, a.id);
         return;
     } else if (c->run == NULL) {
-        log_warn("a run's document is not at hand for its holders: %s", err_name(status));
+        log_warn("cannot read a run's document for its replica nodes: %s", err_name(status));
         return;
     }
     /* The store may not have a run yet that is still being accepted. Sending again repeats the
@@ -421,7 +421,7 @@ static void on_replied(void *arg, const struct peer_call_end *end)
     rc = rc == 0 ? peer_replica_answer_parse(end->text, PEER_REPLICA_BATCH_MAX, &v, &len, &e) : rc;
     if (rc != 0) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
-        log_debug("a holder did not take %zu records: %s", s->batch_len,
+        log_debug("a replica node did not store %zu records: %s", s->batch_len,
                   end->rc != 0 ? end->why : err_text(&e));
     }
     for (size_t i = 0; i < s->batch_len; i++) {
