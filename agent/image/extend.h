@@ -21,7 +21,8 @@ struct image_extend_args {
     size_t layers_len;
     struct str workdir;
     const char *env; /* "NAME=value", which replaces the base's variable of that name; or NULL */
-    const char *const *command; /* ends with NULL; replaces entrypoint and cmd. NULL: they stay */
+    /* NULL-terminated; replaces the base's entrypoint and cmd. NULL keeps them. */
+    const char *const *command;
 };
 
 /* A manifest, an index or a configuration, with its digest. */
@@ -34,13 +35,14 @@ struct image_extended {
     struct image_document config, manifest;
 };
 
-/* The caller releases *ret, also after a failure. -E2BIG: too many layers, or a document that is
- * too long; -ENOMEM. */
+/* Writes the configuration and the manifest of the new image. The caller releases *ret, also after
+ * a failure. Returns -E2BIG for too many layers or a document that is too long, or -ENOMEM. */
 int image_extend(const struct image_extend_args *args, struct image_extended *ret, struct err *e);
-void image_extended_release(struct image_extended *x); /* a zeroed one is fine */
+void image_extended_release(struct image_extended *x); /* accepts a zeroed struct */
 
-/* Writes an index of n images. platforms: a JSON array whose n elements have the member "platform"
- * of each image, or none. The caller releases ret->text. -ENOMEM. */
+/* Writes an index of n images. platforms is a JSON array of n objects; the optional member
+ * "platform" of each is copied to that image's entry. The caller releases ret->text. Returns 0 or
+ * -ENOMEM. */
 int image_extend_index(const struct image_extended *images, const struct json *platforms, size_t n,
                        struct image_document *ret, struct err *e);
 

@@ -1,7 +1,7 @@
 /*
- * origin - what it takes to speak to a foreign registry, as values: URLs, challenges, tokens,
- * Docker's credentials file, the list of upstreams. Pure; everything is bounded. For uv_fetch*.c,
- * uv_pull.c and tests.
+ * origin - parsers and formatters for talking to a remote registry: URLs, authentication
+ * challenges, tokens, Docker's credentials file, and the list of upstreams. Pure and bounded. Used
+ * by fetch/uv_fetch*.c, fetch/uv_pull.c and tests.
  */
 #ifndef AGENT_IMAGE_ORIGIN_H
 #define AGENT_IMAGE_ORIGIN_H
@@ -18,7 +18,7 @@
 enum {
     IMAGE_HOST_MAX = 253,
     IMAGE_URL_PATH_MAX = 4096,
-    IMAGE_SECRET_MAX = 8192, /* a user name, a password, a token */
+    IMAGE_SECRET_MAX = 8192, /* bytes of a user name, password or token */
 };
 
 struct image_url {
@@ -28,12 +28,14 @@ struct image_url {
     char path[IMAGE_URL_PATH_MAX]; /* with the query; begins with "/" */
 };
 
-/* http://… or https://…, without user and fragment. -EINVAL. */
+/* Parses an http:// or https:// URL. Returns -EINVAL if it is malformed or has a user or fragment.
+ */
 int image_url_parse(struct str s, struct image_url *ret, struct err *e);
-/* Does b belong to whom a belongs to? The same server, or its TLS on the usual port. */
+/* Returns true if b is the same server as a: the same host, port and scheme, or an upgrade from
+ * http on port 80 to https on port 443. */
 bool image_url_same(const struct image_url *a, const struct image_url *b);
-/* A Location seen from `base`: any reference of RFC 3986, whose fragment is dropped. ret may be
- * base. -EINVAL. */
+/* Resolves a Location header (any RFC 3986 reference) against `base`, and drops its fragment. ret
+ * may be the same as base. Returns 0 or -EINVAL. */
 int image_url_follow(const struct image_url *base, struct str location, struct image_url *ret,
                      struct err *e);
 /* Appends s with all but unreserved characters as %XX. */
@@ -43,28 +45,29 @@ enum image_auth { IMAGE_AUTH_NONE, IMAGE_AUTH_BASIC, IMAGE_AUTH_BEARER };
 
 struct image_challenge {
     enum image_auth scheme;
-    char realm[1024]; /* BEARER: the URL that gives tokens */
+    char realm[1024]; /* for Bearer: the URL of the token service */
     char service[256];
     char scope[512];
 };
 
-/* A WWW-Authenticate header's value: the first challenge that we know; NONE when there is none. */
+/* Parses a WWW-Authenticate value into its first Basic or Bearer challenge. Without such a
+ * challenge the scheme is IMAGE_AUTH_NONE. */
 void image_challenge_parse(struct str value, struct image_challenge *ret);
-/* "/path?[account=…&][service=…&]scope=…" to ask the challenge's realm for leave to pull; scope is
- * repository:NAME:pull unless the challenge has one. *ret_url: whom to ask. -EINVAL: its realm is
- * no URL. */
+/* Builds the URL that requests a pull token from the challenge's realm:
+ * "/path?[account=…&][service=…&]scope=…". The scope is the challenge's, or else
+ * repository:NAME:pull. Returns -EINVAL if the realm is not a URL. */
 int image_token_url(const struct image_challenge *c, const char *repository, const char *user,
                     struct image_url *ret_url, struct err *e);
-/* Appends the form that is posted to the realm instead when the login is an identity token. */
+/* Appends the form to POST to the realm when the login is an identity token. */
 void image_token_form(struct buf *out, const struct image_challenge *c, const char *repository,
                       const char *identity);
-/* The token of such an answer ({"token"} or {"access_token"}). -EINVAL. */
+/* Extracts "token" or "access_token" from a token service's response. Returns 0 or -EINVAL. */
 int image_token_parse(struct str text, char dst[IMAGE_SECRET_MAX], struct err *e);
-/* Appends "Basic …". */
+/* Appends the value of an Authorization header, "Basic …". */
 void image_basic_header(struct buf *out, const char *user, const char *password);
 
-/* What the body of a refusal says, as a part of a sentence: one line, cut, without control
- * characters. "": nothing that a person could read. */
+/* Extracts the reason from the body of an error response, for use in a message: one truncated line
+ * without control characters. dst is "" if the body has no readable reason. */
 enum { IMAGE_REASON_CAP = 200 };
 void image_reason_parse(struct str body, char dst[IMAGE_REASON_CAP]);
 
@@ -72,30 +75,32 @@ void image_reason_parse(struct str body, char dst[IMAGE_REASON_CAP]);
  *
  *   {"auths": {"HOST[:PORT][/PATH]": {"auth": base64 of user:password} or {"identitytoken": …}}} */
 
-/* Whom to be at a registry: a user, or who an identity token says; else nobody. */
+/* Credentials for a registry: user and password, or an identity token. All NULL: anonymous. */
 struct image_login {
     char *user, *password;
     char *identity;
 };
-void image_login_release(struct image_login *l); /* and wipes it */
+void image_login_release(struct image_login *l); /* also wipes the secrets */
 
-/* Is it Docker Hub's? Its official images lie under "library/", which its clients add to short
- * names. */
+/* Returns true for a host of Docker Hub. Its official images are under "library/", which clients
+ * add to short names. */
 bool image_host_is_hub(struct str host);
-/* Is it such a file? -EINVAL, -ENOMEM. */
+/* Checks that text is a valid credentials file. Returns 0, -EINVAL or -ENOMEM. */
 int image_credentials_check(struct str text, struct err *e);
-/* The login for a repository, by its name there (NULL: for any of them), of the registry at url.
- * Of several the one with the longest path counts. 0; -ENOENT: none; -ENOTSUP: a program keeps it,
- * and e says what to do; -EINVAL, -ENOMEM. */
+/* Finds the login for a repository of the registry at url. repository is the name at that registry,
+ * or NULL for any. The entry with the longest matching path wins. Returns 0; -ENOENT if there is no
+ * login; -ENOTSUP if a credential helper program keeps it (e says what to do); -EINVAL or -ENOMEM.
+ */
 int image_credentials_find(struct str text, const struct image_url *url, const char *repository,
                            struct image_login *ret, struct err *e);
 
-/* ---- registry.upstreams: "hub=https://registry.example, *=http://mirror:5000/cache|https://…"
- * ----
+/* ---- upstreams.c: the setting registry.upstreams ----
  *
- * A repository that begins with "hub/" is the rest of its name there; "*" is every repository. A
- * URL's path goes before the name. Several URLs (mirrors) are asked in turn. The first entry that
- * fits counts. */
+ *   "hub=https://registry.example, *=http://mirror:5000/cache|https://…"
+ *
+ * The local repository "hub/NAME" is NAME at that upstream; "*" matches every repository. A URL's
+ * path is put in front of the name. Several URLs (mirrors) are tried in turn. The first matching
+ * entry is used. */
 
 enum { IMAGE_UPSTREAMS_MAX = 32, IMAGE_MIRRORS_MAX = 4 };
 
@@ -108,18 +113,20 @@ struct image_upstreams {
     struct image_upstream *v;
     size_t n;
 };
-/* -EINVAL, -E2BIG, -ENOMEM. */
+/* Returns 0, -EINVAL, -E2BIG or -ENOMEM. */
 int image_upstreams_parse(struct str text, struct image_upstreams *ret, struct err *e);
 void image_upstreams_release(struct image_upstreams *u);
-/* The upstream of a repository, or NULL; dst: its name at mirror i. */
+/* Returns the upstream that serves a repository, or NULL. */
 const struct image_upstream *image_upstreams_find(const struct image_upstreams *u,
                                                   const char *repository);
-/* An upstream's registry can be named by host and port, too, whatever its entry's first part is.
- * Here such a repository begins with "HOST_PORT/", which no other has, and only that mirror is
- * asked. -ENOENT: no mirror of any entry is there. */
+/* An image name may also give an upstream's mirror by host and port, whatever the entry's prefix
+ * is. Such a repository has the local prefix "HOST_PORT/" and is requested from that mirror only.
+ * Writes "HOST_PORT", or returns -ENOENT if no mirror has this host and port. */
 int image_upstreams_alias(const struct image_upstreams *u, struct str host, uint16_t port,
                           char dst[IMAGE_HOST_MAX + 8]);
-/* -ENAMETOOLONG or -EINVAL: no repository's name there; -ENOENT: it is another mirror's. */
+/* Writes the name that the repository has at this mirror. Returns -ENAMETOOLONG or -EINVAL if the
+ * result is not a valid name, and -ENOENT if the repository's "HOST_PORT/" prefix names another
+ * mirror. */
 int image_upstream_name(const struct image_upstream *u, size_t mirror, const char *repository,
                         char dst[IMAGE_NAME_MAX + 1]);
 

@@ -1,6 +1,4 @@
-/*
- * Docker's config.json and podman's auth.json: who wants to be whom at which registry.
- */
+/* Finds the login for a registry in Docker's config.json or podman's auth.json. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -12,9 +10,9 @@
 #include "common/json.h"
 #include "common/mem.h"
 
-/* ---- which entry ---- */
+/* ---- choosing the entry ---- */
 
-/* What an entry's name is made of. Docker writes whole URLs, podman "HOST/PATH". */
+/* The parts of an entry's key. Docker writes whole URLs, podman writes "HOST/PATH". */
 struct entry_name {
     bool url;
     struct str host; /* with its port, if it has one */
@@ -45,7 +43,8 @@ bool image_host_is_hub(struct str host)
            (host.n > n && str_ieqs(str_slice(host, host.n - n, n), domain));
 }
 
-/* Docker Hub's login stands under another host of its own. 0: another registry's. */
+/* Rates how well an entry's host matches the URL: 0 for no match, higher for a more exact one.
+ * Docker Hub's login is stored under a different docker.io host than its registry. */
 static size_t host_fits(struct str host, const struct image_url *url)
 {
     char with_port[IMAGE_HOST_MAX + 16];
@@ -65,9 +64,9 @@ static bool lies_under(const char *repository, struct str path)
            (name.n == path.n || name.p[path.n] == '/');
 }
 
-/* How well an entry fits; 0: not at all. "v1" and "v2" are the API's paths, not a repository's.
- * Docker does not look at the path of a URL; but beside Docker Hub's login it keeps tokens in such
- * entries that are no passwords. */
+/* Rates how well an entry matches; 0 means no match. "v1" and "v2" are API paths, not repositories.
+ * Docker ignores the path of a URL key, but Docker Hub keys with other paths hold tokens that are
+ * not passwords, so these never match. */
 static size_t entry_fits(struct str key, const struct image_url *url, const char *repository)
 {
     struct entry_name n = name_of(key);
@@ -105,7 +104,7 @@ static const struct json *find_entry(const struct json *entries, const struct im
     return found;
 }
 
-/* ---- what it says ---- */
+/* ---- reading the entry ---- */
 
 void image_login_release(struct image_login *l)
 {
@@ -128,7 +127,7 @@ static int take(struct str s, char **ret, struct err *e)
     return *ret == NULL ? err_set(e, -ENOMEM, "read a login") : 0;
 }
 
-/* Docker's helpers say by the user's name "<token>" that the password is an identity token. */
+/* By Docker's convention, the user name "<token>" means that the password is an identity token. */
 static int take_both(struct str user, struct str password, struct image_login *l, struct err *e)
 {
     if (str_eqs(user, "<token>")) {
@@ -193,8 +192,8 @@ int image_credentials_check(struct str text, struct err *e)
     return parse(text, &doc, e);
 }
 
-/* Which program has the login: of {"credHelpers": {HOST: NAME}}, or of {"credsStore": NAME} for an
- * empty entry. */
+/* Returns the name of the credential helper that keeps the login: from {"credHelpers": {HOST:
+ * NAME}}, or from {"credsStore": NAME} if the registry has an empty entry. */
 static struct str helper_of(const struct json *root, const struct json *entry,
                             const struct image_url *url, const char *repository)
 {

@@ -1,12 +1,12 @@
 /*
- * fetch_internal - what the files of image_fetch.h share.
+ * fetch_internal - declarations shared by the files that implement image_fetch.h.
  *
- *   uv_fetch.c          a fetch: its documents, what it still needs, its end
- *   uv_fetch_blob.c     a blob on its way from sources to the store; shared by fetches
- *   uv_fetch_ask.c      one question to one source, with its redirects
- *   uv_fetch_token.c    the token that a source wants for it
- *   uv_fetch_origins.c  sources, copied
- *   sys_fetch.c         what a fetch asks of the store, on pool threads
+ *   uv_fetch.c          one fetch: gets the documents, requests missing blobs, reports the result
+ *   uv_fetch_blob.c     the transfer of one blob into the store; shared between fetches
+ *   uv_fetch_ask.c      one HTTP request to one source (an "ask"), with its redirects
+ *   uv_fetch_token.c    gets the Bearer token that a source requires
+ *   uv_fetch_origins.c  reference-counted copies of the sources ("origins")
+ *   sys_fetch.c         the store operations of a fetch, on pool threads
  */
 #ifndef AGENT_IMAGE_FETCH_FETCH_INTERNAL_H
 #define AGENT_IMAGE_FETCH_FETCH_INTERNAL_H
@@ -21,20 +21,20 @@ enum {
     IMAGE_FETCH_BLOBS_MAX = IMAGE_LAYERS_MAX + 1, /* of one image: layers and the config */
     IMAGE_FETCH_BACKOFF_MS = 100,                 /* doubled at every attempt without progress */
     IMAGE_FETCH_BACKOFF_MAX_MS = 5000,
-    IMAGE_FETCH_WAIT_MAX_MS = 3 * 60 * 1000, /* a source that asks for more is given up */
+    IMAGE_FETCH_WAIT_MAX_MS = 3 * 60 * 1000, /* a source with a longer Retry-After is abandoned */
 };
 
-/* ---- sources: copied, counted, shared by a fetch and its blobs ---- */
+/* ---- origins: reference-counted copies of the sources, shared by a fetch and its blobs ---- */
 
 struct image_origin {
-    struct http_target target; /* its strings are the origin's own */
-    struct tls_context *tls;   /* for redirects and tokens; NULL: none may need it */
+    struct http_target target; /* its strings point to host and tls_name below */
+    struct tls_context *tls;   /* for https redirects and token services; NULL forbids them */
     char *host, *tls_name, *repository, *user, *password, *identity, *nobody;
     struct {
         char *name, *value;
     } headers[IMAGE_SOURCE_HEADERS_MAX];
     size_t headers_len;
-    enum image_auth auth; /* what it asked for last */
+    enum image_auth auth; /* the authentication scheme that the source last required */
     char *token;
 };
 
@@ -57,9 +57,9 @@ struct image_fetcher {
     struct image_fetcher_options opt;
     unsigned fetches_len;
     struct map blobs;        /* digest and size → struct image_fetch_blob */
-    struct list waiting;     /* blobs that wait for a place */
-    struct scope_defer kick; /* gives places */
-    unsigned active;         /* blobs that have one */
+    struct list waiting;     /* blobs that wait until fewer than blobs_max are active */
+    struct scope_defer kick; /* starts waiting blobs */
+    unsigned active;         /* blobs in transfer */
 };
 
 /* ---- uv_fetch_ask.c ---- */
@@ -67,38 +67,41 @@ struct image_fetcher {
 struct image_ask;
 
 struct image_ask_events {
-    /* A 2xx answer's head: 0 to take its body, or -Exxx to be done with it. May be NULL. */
+    /* Called with the head of a 2xx response. Returns 0 to receive the body, or -Exxx to end the
+     * request. May be NULL. */
     int (*on_head)(void *arg, const struct http1_head *head);
     void (*on_data)(void *arg, struct str data);
-    /* rc: 0, on_head's refusal, what became of the connection, or by the answer's status: -ENOENT
-     * (404), -EACCES (401, 403), -ERANGE (416), -EAGAIN (429 and 5xx: later perhaps), -EOPNOTSUPP.
-     * wait_ms: how long the source asks to be left alone; 0: it did not say. The ask is gone. */
+    /* Called last; the request is already freed. rc is 0, the error of on_head or of the
+     * connection, or follows from the status: -ENOENT (404), -EACCES (401, 403), -ERANGE (416),
+     * -EAGAIN (429 and 5xx: a retry may work), -EOPNOTSUPP (others). wait_ms is the source's
+     * Retry-After, or 0. */
     void (*on_done)(void *arg, int rc, const char *why, uint64_t wait_ms);
     void *arg;
 };
 
-/* GET target of origin i. from: where to begin (Range), 0: the whole. accept may be NULL. NULL: no
- * memory. Events come from the loop. */
+/* Starts a GET of the path `target` at origin i. `from` is the start offset for a Range header, or
+ * 0 for the whole body. accept may be NULL. Events come from the loop. Returns NULL if out of
+ * memory. */
 struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins *origins, size_t i,
                                   const char *target, const char *accept, uint64_t from,
                                   uint64_t body_max, const struct image_ask_events *ev);
-/* For the answer to begin: so many times the client's own patience. Before the loop turns. */
+/* Multiplies the HTTP client's timeout for the response head. Call before returning to the loop. */
 void image_ask_wait_limit(struct image_ask *a, unsigned times);
-/* Asks with HEAD instead of GET. Before the loop turns. */
+/* Sends HEAD instead of GET. Call before returning to the loop. */
 void image_ask_head(struct image_ask *a);
 void image_ask_pause(struct image_ask *a);
 void image_ask_resume(struct image_ask *a);
-/* No event comes any more. NULL is fine; returns NULL. */
+/* Cancels and frees the request; no more events come. Accepts NULL, and returns NULL. */
 struct image_ask *image_ask_cancel(struct image_ask *a);
 
-/* After such an end: is it of no use to ask the source again in this fetch? */
+/* Returns true if, after this error, it is useless to try the source again in this fetch. */
 bool image_ask_is_final(int rc);
-/* May a question that began at TLS or not be sent there? From TLS nothing leads to plain HTTP; the
- * other way is fine where authorities are known. -EOPNOTSUPP. */
+/* Checks that a request may move from one URL to another. From https to plain HTTP is never
+ * allowed, and https needs a TLS context in the origin. Returns 0 or -EOPNOTSUPP. */
 int image_ask_may_lead(const struct image_origin *o, const struct image_url *from,
                        const struct image_url *to, struct err *e);
-/* "WHO answered 429: its own reason; …" and the -Exxx that on_done has for it. body: the answer's.
- */
+/* Sets e to "WHO answered 429: REASON; …", with the reason from the error response's body. Returns
+ * the -Exxx that on_done reports for this status. */
 int image_ask_refusal(const struct image_origin *o, const char *who, int status, struct str body,
                       uint64_t wait_ms, struct err *e);
 
@@ -106,39 +109,41 @@ int image_ask_refusal(const struct image_origin *o, const char *who, int status,
 
 struct image_token;
 
-/* rc 0: the origin has the token. Else as image_ask_events.on_done. The pointer is gone. */
+/* With rc 0 the token is stored in the origin. Errors are those of image_ask_events.on_done. The
+ * struct image_token is already freed. */
 typedef void image_token_fn(void *arg, int rc, const char *why, uint64_t wait_ms);
 
-/* Asks the service that the challenge of `from` names. fn comes from the loop. The origin must
- * outlive it. -EACCES: it cannot be asked; -ENOMEM. */
+/* Requests a token from the service named in the challenge that `from` has sent. fn is called from
+ * the loop. The origin must outlive the request. Returns -EACCES if the request cannot be made, or
+ * -ENOMEM. */
 int image_token_start(struct image_fetcher *f, struct image_origin *o, const struct image_url *from,
                       const struct image_challenge *c, image_token_fn *fn, void *arg,
                       struct image_token **ret, struct err *e);
-struct image_token *image_token_cancel(struct image_token *t); /* NULL is fine; returns NULL */
+struct image_token *image_token_cancel(struct image_token *t); /* accepts and returns NULL */
 
 /* ---- uv_fetch_blob.c ---- */
 
 struct image_fetch_blob;
 
-/* Somebody who waits for a blob; lives in a fetch. */
+/* A waiter for a blob transfer. The waiting fetch owns the memory. */
 struct image_fetch_want {
     struct list link;
-    struct image_fetch_blob *blob; /* NULL: not waiting (any more) */
-    bool joined;                   /* the transfer was somebody else's: with his sources */
+    struct image_fetch_blob *blob; /* NULL: not waiting */
+    bool joined;                   /* another fetch began the transfer, with its own sources */
     void (*done)(struct image_fetch_want *w, int rc, uint64_t bytes, const char *why);
 };
 
-/* Joins the transfer of the blob, or begins it: with the source `first`, in `repository`. done
- * comes from the loop. 0 or -ENOMEM. */
+/* Joins the blob's transfer, or starts a transfer into `repository` that tries the source `first`
+ * first. w->done is called from the loop. Returns 0 or -ENOMEM. */
 int image_fetch_blob_want(struct image_fetcher *f, struct image_fetch_want *w,
                           const struct image_descriptor *d, const char *repository,
                           struct image_origins *origins, size_t first);
-/* Wants it no more; the last one ends the transfer. */
+/* Stops waiting for the blob. The transfer is cancelled when its last waiter leaves. */
 void image_fetch_blob_leave(struct image_fetch_want *w);
 
 /* ---- sys_fetch.c: on pool threads ---- */
 
-/* A document that is to be stored. */
+/* A manifest or index that is to be stored. */
 struct image_fetch_doc {
     struct digest digest;
     char media_type[IMAGE_MEDIA_TYPE_MAX + 1];
@@ -147,12 +152,13 @@ struct image_fetch_doc {
     bool parsed;
 };
 
-/* The document from the store, if it is here: 0, -ENOENT. */
+/* Loads the document from the store. Returns -ENOENT if it is missing or damaged. */
 int image_fetch_load(struct image_store *s, struct image_fetch_doc *doc, struct err *e);
-/* Links what is here already into the repository; here[i] says of each. */
+/* Mounts those of m's blobs that the store already has into the repository, and sets here[i] for
+ * each. The layers come first in `here`, then the config. */
 int image_fetch_look(struct image_store *s, const char *repository, const struct image_manifest *m,
                      bool *here, struct err *e);
-/* Stores the documents, the innermost (last) first; the first gets the tag (NULL: none). */
+/* Stores the documents, the innermost (last) first. The tag, unless NULL, is set to docs[0]. */
 int image_fetch_put(struct image_store *s, const char *repository, struct image_fetch_doc *docs,
                     size_t docs_len, const char *tag, struct err *e);
 

@@ -1,7 +1,5 @@
-/*
- * URLs, challenges, tokens, refusals. Everything here comes from a foreign registry: bounded, and
- * refused when in doubt.
- */
+/* Parses URLs, challenges, tokens and error responses. All input comes from a remote registry, so
+ * it is bounded, and rejected when in doubt. */
 #include "agent/image/origin.h"
 
 #include <errno.h>
@@ -39,7 +37,7 @@ static bool host_ok(struct str s, bool v6)
     return s.n > 0;
 }
 
-/* host, host:port, [v6], [v6]:port */
+/* Parses host, host:port, [v6] or [v6]:port. */
 static int take_authority(struct str s, struct image_url *url)
 {
     struct str host = s;
@@ -97,7 +95,7 @@ int image_url_parse(struct str s, struct image_url *ret, struct err *e)
     return 0;
 }
 
-/* "/a/./b/../c" to "/a/c" (RFC 3986, 5.2.4); what follows a '?' stays as it is. */
+/* Turns "/a/./b/../c" into "/a/c" (RFC 3986, 5.2.4). The query after a '?' is not changed. */
 static void drop_dots(char *path)
 {
     char *out = path;
@@ -121,7 +119,8 @@ static void drop_dots(char *path)
     memmove(out, in, strlen(in) + 1);
 }
 
-/* Does it begin with a scheme? A relative reference has no colon in its first segment. */
+/* Returns true if s begins with a scheme. A relative reference has no colon in its first segment.
+ */
 static bool is_absolute(struct str s)
 {
     ptrdiff_t colon = str_find(s, ':');
@@ -202,8 +201,8 @@ static struct str take_word(struct str *s)
     return word;
 }
 
-/* A token or a quoted string, without its escapes, into dst. False: it does not fit or is broken.
- */
+/* Reads a token or a quoted string into dst, without escapes. Returns false if the value is too
+ * long or malformed. */
 static bool take_value(struct str *s, char *dst, size_t cap)
 {
     size_t out = 0;
@@ -226,7 +225,7 @@ static bool take_value(struct str *s, char *dst, size_t cap)
     return ended;
 }
 
-/* The parameters of one challenge. False: broken. */
+/* Reads the parameters of one challenge. Returns false if they are malformed. */
 static bool take_parameters(struct str *s, struct image_challenge *c)
 {
     for (;;) {
@@ -281,7 +280,8 @@ static void add_parameter(struct buf *out, const char *name, struct str value)
     image_url_escape(out, value);
 }
 
-/* What the challenge asks to be for: leave to pull, unless it says it itself. */
+/* Appends the scope parameter: the challenge's own scope, or else permission to pull the
+ * repository. */
 static void add_scope(struct buf *out, const struct image_challenge *c, const char *repository)
 {
     char scope[IMAGE_NAME_MAX + 32];
@@ -359,10 +359,10 @@ void image_basic_header(struct buf *out, const char *user, const char *password)
     (void)base64_encode(out, buf_cstr(&both), both.len);
 }
 
-/* ---- refusals ----------------------------------------------------------------------------------
- */
+/* ---- error responses ---- */
 
-/* {"errors": [{"code", "message"}]} of registries; token services and others have it at the top. */
+/* Finds the reason in a JSON error body. Registries send {"errors": [{"code", "message"}]}; token
+ * services and others put it in the top-level object. */
 static struct str reason_in(const struct json *root)
 {
     static const char *const names[] = { "message", "error_description",
@@ -376,7 +376,7 @@ static struct str reason_in(const struct json *root)
     return said;
 }
 
-/* <Message>…</Message> of object stores; other pages are for people with a browser. */
+/* Finds the <Message>…</Message> in an object store's XML error. Other markup gives no reason. */
 static struct str reason_in_page(struct str text)
 {
     static const char tag[] = "<Message>";

@@ -1,6 +1,4 @@
-/*
- * What a fetch asks of the store.
- */
+/* The store operations of a fetch. They block, and run on pool threads. */
 #include <errno.h>
 #include <string.h>
 
@@ -11,12 +9,13 @@ int image_fetch_load(struct image_store *s, struct image_fetch_doc *doc, struct 
 {
     int r = image_blob_load(s, &doc->digest, IMAGE_MANIFEST_MAX, &doc->text, e);
     if (r == -EBADMSG || r == -E2BIG) {
-        return -ENOENT; /* damaged, or no manifest: what a source has is better */
+        return -ENOENT; /* damaged, or too large for a manifest: fetch it from a source */
     }
     return r;
 }
 
-/* Its row says that it is here; a disk that was repaired can say otherwise. */
+/* Checks that the blob's file exists with the right size. After a disk repair, a row may have no
+ * file. */
 static bool has_file(struct image_store *s, const struct image_descriptor *d)
 {
     uint64_t size = 0;

@@ -60,7 +60,8 @@ static bool same(const struct stat *a, const struct stat *b)
            memcmp(&a->st_ctim, &b->st_ctim, sizeof(a->st_ctim)) == 0;
 }
 
-/* Whoever renews the file may be in the middle of it: then the logins of before go on. */
+/* The file may be half-written by the program that renews it. The previous logins then stay in use.
+ */
 bool image_logins_refresh(struct image_logins *l)
 {
     struct stat now = { 0 };

@@ -1,6 +1,6 @@
 /*
- * sys_logins - the file with logins for upstream registries, as it is now: it is read again when it
- * has changed, for many logins are tokens that something renews every few hours.
+ * sys_logins - the credentials file for upstream registries. It is read again whenever it has
+ * changed, because many logins are tokens that another program renews every few hours.
  */
 #ifndef AGENT_IMAGE_FETCH_SYS_LOGINS_H
 #define AGENT_IMAGE_FETCH_SYS_LOGINS_H
@@ -13,18 +13,19 @@
 #include "common/err.h"
 
 struct image_logins {
-    char *file; /* NULL: none is set */
+    char *file; /* the path; NULL: no file is configured */
     struct stat seen;
-    struct buf text; /* the last that could be read */
+    struct buf text; /* the last valid content of the file */
 };
 
-/* file: NULL or "" for none. Blocks briefly. -EINVAL: it is not such a file; -ENOMEM, -Exxx. */
+/* Reads the file, which blocks briefly. file may be NULL or "" for none. Returns -EINVAL if it is
+ * not a valid credentials file, -ENOMEM, or a read error. */
 int image_logins_open(struct image_logins *l, const char *file, struct err *e);
 void image_logins_release(struct image_logins *l);
-/* One look at the file. True: it has changed, and was read. */
+/* Checks the file for changes. Returns true if it has changed and was read successfully. */
 bool image_logins_refresh(struct image_logins *l);
-/* As image_credentials_find(), but for whom there is no login *ret is nobody, and why says so. 0 or
- * -ENOMEM. */
+/* Like image_credentials_find(), but a missing or unusable login is not an error: *ret is then
+ * anonymous, and `why` has the reason. Returns 0 or -ENOMEM. */
 int image_logins_find(const struct image_logins *l, const struct image_url *url,
                       const char *repository, struct image_login *ret, struct err *why);
 

@@ -1,6 +1,4 @@
-/*
- * registry.upstreams: which repositories are to be had where.
- */
+/* Parses the setting registry.upstreams, and maps local repository names to upstream names. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -85,7 +83,8 @@ void image_upstreams_release(struct image_upstreams *u)
     u->n = 0;
 }
 
-/* "HOST_PORT", in small letters. An IPv6 address gives no name that a repository can have. */
+/* Writes the mirror's alias, "HOST_PORT" in lower case. For an IPv6 address the result is not a
+ * valid repository name. */
 static void alias_write(const struct image_url *url, char dst[IMAGE_HOST_MAX + 8])
 {
     int n = snprintf(dst, IMAGE_HOST_MAX + 8, "%s_%u", url->host, url->port);
@@ -94,7 +93,7 @@ static void alias_write(const struct image_url *url, char dst[IMAGE_HOST_MAX + 8
     }
 }
 
-/* What follows the mirror's alias in a repository's name; NULL: it does not begin with it. */
+/* Returns the rest of the repository name after the mirror's alias, or NULL without that prefix. */
 static const char *behind_alias(const struct image_url *mirror, const char *repository)
 {
     char alias[IMAGE_HOST_MAX + 8];
@@ -144,7 +143,8 @@ const struct image_upstream *image_upstreams_find(const struct image_upstreams *
     return NULL;
 }
 
-/* Do short names lie under "library/" at this mirror? At Docker Hub, and at what mirrors it. */
+/* Returns true if names without a slash are under "library/" at this mirror, as they are at Docker
+ * Hub and its mirrors. */
 static bool short_is_library(const struct image_upstream *u, size_t mirror)
 {
     bool hub = false;
@@ -174,12 +174,13 @@ int image_upstream_name(const struct image_upstream *u, size_t mirror, const cha
         return -ENOENT;
     }
     if (rest != NULL) {
-        buf_reset(&name); /* it is named as it is there */
+        buf_reset(&name); /* with an alias, the mirror's path is not prepended */
     } else {
         rest = repository + (n > 0 ? n + 1 : 0);
     }
     if (short_is_library(u, mirror) && str_starts(str_of(rest), "docker.io/")) {
-        rest += sizeof("docker.io/") - 1; /* as its images are named elsewhere */
+        /* Other tools write Docker Hub's images with this prefix. */
+        rest += sizeof("docker.io/") - 1;
     }
     if (strchr(rest, '/') == NULL && short_is_library(u, mirror)) {
         buf_adds(&name, "library/");

@@ -1,17 +1,18 @@
 /*
- * A fetch: from a name to an image that is here.
+ * The state machine of one fetch, from an image name to a complete image in the store.
  *
- *   LOADING ─► ASKING ⇄ RESTING          a document: from the store, else from the sources
+ *   LOADING ─► ASKING ⇄ RESTING          get a document: from the store, else from the sources
  *      │  ▲       │
  *      │  │       ▼
- *      ├──┼── CHECKING                   its digest, its kind
- *      │  └──────┤ an index: on with the entry for this node, or to STORING (index_alone)
+ *      ├──┼── CHECKING                   verify its digest and parse it
+ *      │  └──────┤ an index: continue with this node's entry, or go to STORING (index_alone)
  *      ▼         ▼
  *    LOOKING ─► TRANSFERRING ─► STORING ─► ENDED
  *
- * It waits in LOADING, CHECKING, LOOKING and STORING (for the pool), ASKING (for a source), RESTING
- * (for time) and TRANSFERRING (for its blobs). The config is transferred first and read on the
- * pool beside the other transfers, so that the caller can hear of each layer as it comes.
+ * LOOKING finds out which blobs the store already has. LOADING, CHECKING, LOOKING and STORING wait
+ * for a pool job, ASKING for a source, RESTING for the backoff timer, and TRANSFERRING for the
+ * blobs. The config is transferred first and parsed on the pool during the other transfers, so that
+ * each layer can be reported to the caller as it arrives.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -53,17 +54,17 @@ static const unsigned fetch_next[] = {
 struct fetch_blob_want {
     struct image_fetch_want want;
     struct image_fetch *fetch;
-    size_t i; /* of the manifest's entries; entries_len: the config */
+    size_t i; /* position in the manifest's entries; entries_len means the config */
     bool again;
 };
 
-/* The documents, and what else the pool thread gets. */
+/* The part of a fetch that is passed to pool threads: the documents, and the job's results. */
 struct fetch_job {
     struct image_store *store;
     char repository[IMAGE_NAME_MAX + 1];
     char tag[IMAGE_TAG_MAX + 1]; /* "": none */
     struct image_fetch_doc docs[DOCS_MAX];
-    size_t docs_len;    /* the last one is being got */
+    size_t docs_len;    /* the last of docs is the one being fetched */
     struct digest said; /* the source's Docker-Content-Digest */
     char type[IMAGE_MEDIA_TYPE_MAX + 1];
     bool here[IMAGE_FETCH_BLOBS_MAX];
@@ -71,10 +72,11 @@ struct fetch_job {
     struct err error;
 };
 
-/* What the pool thread gets to read the config. */
+/* The pool job that reads the config. */
 struct config_job {
     struct image_store *store;
-    struct image_manifest m; /* its config and entries, without their ref_name */
+    /* A copy of the manifest's config and entries, without their ref_name. */
+    struct image_manifest m;
     struct image_config config;
     int rc;
 };
@@ -84,13 +86,13 @@ struct image_fetch {
     struct fetch_job *job;
     struct scope_hook ended, caller_gone;
     struct scope_timer deadline, rest;
-    uint64_t until_ms; /* when the deadline is; 0: there is none */
+    uint64_t until_ms; /* the deadline in loop time; 0: none */
     enum fetch_state state;
-    image_fetch_fn *fn; /* NULL: the caller has gone */
+    image_fetch_fn *fn; /* NULL: the caller's scope has ended */
     void *arg;
 
     struct image_origins *origins;
-    bool loaded; /* the last document, from the store */
+    bool loaded; /* the current document came from the store, not from a source */
     struct image_ask *ask;
     size_t current;
     uint32_t excluded;
@@ -101,7 +103,7 @@ struct image_fetch {
     struct image_layer_hook on_layer;
     bool index_alone;
     bool digest_only;
-    bool by_head;              /* with digest_only: registries do not count a HEAD as a pull */
+    bool by_head;              /* digest_only tries HEAD, which registries do not count as a pull */
     struct config_job *config; /* NULL: not read (yet) */
 
     struct err error;
@@ -119,7 +121,7 @@ static struct image_fetch_doc *doc_of(struct fetch_job *job)
     return &job->docs[job->docs_len - 1];
 }
 
-/* ---- the end ---- */
+/* ---- ending a fetch ---- */
 
 static void job_release(void *p)
 {
@@ -159,7 +161,7 @@ static void fetch_fail(struct image_fetch *t, int rc, const char *why)
     fetch_end(t, rc);
 }
 
-/* What the job that has just come back came to. */
+/* Returns the result of the pool job that has just finished, and moves its error to the fetch. */
 static int job_result(struct image_fetch *t)
 {
     if (t->job->rc < 0) {
@@ -169,7 +171,7 @@ static int job_result(struct image_fetch *t)
     return t->job->rc;
 }
 
-/* ---- layers that are here before the whole image ---- */
+/* ---- reporting layers before the image is complete ---- */
 
 static void report_layer(const struct image_fetch *t, size_t i)
 {
@@ -200,7 +202,8 @@ static void config_release(void *p)
     mem_free(c->m.entries);
 }
 
-/* Without memory, or with a config that is of no use, no layer is told. The fetch goes on. */
+/* Parses the config on the pool, for on_layer. If memory runs out or the config is unusable, no
+ * layer is reported, but the fetch continues. */
 static void read_config(struct image_fetch *t)
 {
     const struct image_manifest *m = &doc_of(t->job)->m;
@@ -257,7 +260,7 @@ static void want_done(struct image_fetch_want *want, int rc, uint64_t bytes, con
     if (t->state != FETCH_TRANSFERRING) {
         return;
     }
-    /* Somebody else's sources did not do: ours may. */
+    /* We had joined another fetch's transfer, and its sources failed. Try once with our own. */
     if (rc < 0 && want->joined && !w->again) {
         w->again = true;
         rc = want_blob(t, w);
@@ -369,7 +372,7 @@ static void load(struct image_fetch *t);
 static void ask_document(struct image_fetch *t);
 static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms);
 
-/* The document as it came: is it what was asked for, and what is it? */
+/* Verifies the document's digest, and parses the document. */
 static int check_document(struct fetch_job *job, struct err *e)
 {
     struct image_fetch_doc *doc = doc_of(job);
@@ -400,7 +403,7 @@ static void check_work(void *p)
     job->rc = check_document(job, &job->error);
 }
 
-/* On with the entry for this node. */
+/* Selects the index's entry for this node's platform, and starts to load that document. */
 static void choose(struct image_fetch *t)
 {
     const struct image_manifest *m = &doc_of(t->job)->m;
@@ -476,7 +479,7 @@ static void load(struct image_fetch *t)
     SCOPE_WORK(&t->job, load_work, load_done, t);
 }
 
-/* ---- asking ---- */
+/* ---- requesting a document from the sources ---- */
 
 static int answer_head(void *arg, const struct http1_head *head)
 {
@@ -552,8 +555,9 @@ static void ask_document(struct image_fetch *t)
     if (t->by_head) {
         image_ask_head(t->ask);
     }
-    /* A registry may be pulling the image itself before it answers: each round waits twice as long
-     * as the one before. One that hangs costs the first sources little. */
+    /* A registry may be pulling the image itself before it responds, so the timeout doubles with
+     * each round over the sources. A source that hangs in the first round thus costs little time.
+     */
     image_ask_wait_limit(t->ask, 1U << (t->attempts / t->origins->n));
 }
 
@@ -598,7 +602,7 @@ static void too_late(void *t)
     fetch_fail(t, -ETIMEDOUT, "the image did not come in time");
 }
 
-/* ---- beginning ---- */
+/* ---- starting a fetch ---- */
 
 static int check_request(const struct image_fetch_request *req, struct err *e)
 {

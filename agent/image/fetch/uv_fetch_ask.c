@@ -1,14 +1,14 @@
 /*
- * One question to one source. A 401 with a challenge that the source's credentials (or nobody's,
- * for a Bearer token) can meet is answered once; redirects are followed, without credentials once
- * they lead elsewhere, and never from TLS to plain HTTP.
+ * One HTTP request to one source. After a 401 the request is repeated with the source's credentials
+ * or with a Bearer token, which may be anonymous. Redirects are followed, but never from TLS to
+ * plain HTTP, and without credentials once they lead to another server.
  *
- *   ASKING ──► its answer ──► done
+ *   ASKING ──► the response ──► done
  *     │ 401, 3xx                 ▲
  *     └► TOKEN (a call to the realm) ─► ASKING again (a new call)
  *
- * It waits in both states for the HTTP client. What ends a call from inside one of its own events
- * is deferred: a call is never cancelled while it speaks.
+ * Both states wait for the HTTP client. An HTTP call is never cancelled from inside one of its own
+ * callbacks; the cancellation is deferred to the loop.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -28,8 +28,8 @@ struct image_ask {
     struct image_origin *origin;
     struct image_ask_events ev;
     struct http_call *call;
-    struct image_token *token; /* is being asked for */
-    struct scope_defer end;    /* the answer's head was refused */
+    struct image_token *token; /* the token request in flight, or NULL */
+    struct scope_defer end;    /* defers the first send, or the end after on_head has failed */
     struct image_url place;
     bool elsewhere; /* redirected to another host */
     char *accept;
@@ -37,15 +37,15 @@ struct image_ask {
     unsigned wait_limit;
     bool head;
 
-    int status;  /* of the answer that is coming; 0: none yet */
-    int refused; /* on_head's word */
-    bool taking; /* its body is the owner's */
+    int status;  /* of the current response; 0: none yet */
+    int refused; /* the return value of on_head */
+    bool taking; /* the response body goes to on_data */
     uint64_t wait_ms;
     unsigned redirects;
-    unsigned challenges; /* met so far */
+    unsigned challenges; /* 401 challenges handled so far */
     struct image_challenge challenge;
     char location[LOCATION_MAX];
-    struct buf refusal; /* the body of an answer that is none */
+    struct buf refusal; /* the body of a response that is not 2xx */
 };
 
 static void send_question(struct image_ask *a);
@@ -104,8 +104,8 @@ static void ask_token(struct image_ask *a)
     }
 }
 
-/* Can the challenge of this 401 be met? Each question meets at most two: a Bearer token can be out
- * of date. */
+/* Returns true if the request can be repeated with credentials after this 401. A request handles up
+ * to two challenges, because a cached Bearer token may have expired. */
 static bool meets(struct image_ask *a)
 {
     struct image_origin *o = a->origin;
@@ -121,7 +121,7 @@ static bool meets(struct image_ask *a)
     return a->challenge.scheme == IMAGE_AUTH_BEARER;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void note_head(struct image_ask *a, const struct http1_head *head)
 {
@@ -167,7 +167,8 @@ static void question_data(void *arg, struct http_call *call, struct str data)
     }
 }
 
-/* Who is told to come back later than a pull can wait for is refused. */
+/* Maps an HTTP status to an error. A Retry-After above IMAGE_FETCH_WAIT_MAX_MS counts as a refusal.
+ */
 static int status_error(int status, uint64_t wait_ms)
 {
     int later = wait_ms <= IMAGE_FETCH_WAIT_MAX_MS ? -EAGAIN : -EACCES;
@@ -202,7 +203,7 @@ int image_ask_may_lead(const struct image_origin *o, const struct image_url *fro
     return 0;
 }
 
-/* A login is spoken of where one might help. */
+/* The message mentions the missing login only for statuses where a login might help. */
 int image_ask_refusal(const struct image_origin *o, const char *who, int status, struct str body,
                       uint64_t wait_ms, struct err *e)
 {
@@ -253,7 +254,7 @@ static void question_done(void *arg, struct http_call *call, int rc, int status,
     struct err e = { 0 };
     a->call = NULL;
     if (a->refused < 0) {
-        return; /* the deferred end is on its way */
+        return; /* end_refused() is already scheduled */
     }
     if (status >= 200 && status < 300) {
         ask_end(a, rc, why);
@@ -274,7 +275,7 @@ static void question_done(void *arg, struct http_call *call, int rc, int status,
     }
 }
 
-/* ---- asking ---- */
+/* ---- sending the request ---- */
 
 static void add_headers(struct image_ask *a)
 {
@@ -327,7 +328,7 @@ static void send_question(struct image_ask *a)
     http_call_send(a->call);
 }
 
-/* The first question waits for the loop: no event comes inside the call that asks. */
+/* The first send is deferred to the loop, so that no event fires inside image_ask_start(). */
 static void begin(void *a)
 {
     send_question(a);

@@ -1,17 +1,19 @@
 /*
- * A blob on its way here. What comes gathers in `fill`; a pool job writes and hashes the file's
- * chunk; the two change places when it is done, and while `fill` is full the source is paused.
+ * The download of one blob. Received bytes collect in `fill` while a pool job writes and hashes the
+ * file's `chunk`. The two buffers are swapped when the job is done. While `fill` is full, reading
+ * from the source is paused.
  *
  *   WAITING ─► OPENING ─► ASKING ─► FINISHING ─► ENDED
- *                          │  ▲        │ another digest: from the beginning, elsewhere
+ *                          │  ▲        │ wrong digest: start again at another source
  *                          ▼  └────────┘
- *                        RESTING (a source broke off: later, or the next one)
+ *                        RESTING (a source failed: back off, or try the next one)
  *
- * It waits in WAITING (for a place among blobs_max), OPENING and FINISHING (for the disk), ASKING
- * (for the source and the disk) and RESTING (for time).
+ * WAITING waits until fewer than blobs_max transfers are active, OPENING and FINISHING wait for the
+ * disk, ASKING for the source and the disk, and RESTING for the backoff timer.
  *
- * Which source is to blame when the digest is wrong? When only one gave bytes, that one. Otherwise
- * the blob is alone with one source at a time from then on.
+ * If the digest is wrong and one source sent all the bytes, that source is excluded. After any
+ * wrong digest, bytes from different sources are no longer combined (`solo`), so the bad one can be
+ * found.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -53,33 +55,33 @@ struct image_fetch_blob {
     struct list place; /* in fetcher->waiting */
     struct scope_timer rest;
     struct scope_hook ended;
-    struct image_blob_file *file; /* NULL while the pool has it */
+    struct image_blob_file *file; /* NULL while a pool job uses the file */
     enum blob_state state;
     bool placed;       /* counts in fetcher->active */
-    char key[KEY_CAP]; /* in fetcher->blobs: a document may be wrong about a size */
+    char key[KEY_CAP]; /* in fetcher->blobs: digest and size, as a manifest may give a wrong size */
     char text[DIGEST_TEXT_CAP];
     uint64_t size;
     struct image_origins *origins;
     size_t current;
 
     struct image_ask *ask;
-    bool over; /* the ask has ended with these: */
+    bool over; /* the request has ended, with over_rc and over_wait_ms */
     int over_rc;
     uint64_t over_wait_ms;
     bool paused;
-    uint64_t skip;     /* bytes of the answer that we have already */
-    uint64_t asked_at; /* offset when the ask began */
+    uint64_t skip;     /* leading bytes of the response that the file already has */
+    uint64_t asked_at; /* the file's size when the request began */
 
     struct buf fill;
-    bool restart; /* the file is to begin again */
+    bool restart; /* the next request starts again at offset 0 */
 
-    uint32_t excluded; /* sources that do not have it, or not the right one */
-    uint32_t given;    /* sources of the bytes so far */
+    uint32_t excluded; /* bit mask of sources that lack the blob or sent wrong bytes */
+    uint32_t given;    /* bit mask of sources that sent the bytes so far */
     bool solo;
-    unsigned attempts; /* without progress */
-    bool wrong;        /* some source gave other bytes */
-    uint64_t bytes;    /* that came */
-    struct err error;  /* the last that a source said */
+    unsigned attempts; /* consecutive attempts without progress */
+    bool wrong;        /* a source has sent wrong content */
+    uint64_t bytes;    /* bytes received in all attempts */
+    struct err error;  /* the most recent error */
 };
 
 static void blob_pump(struct image_fetch_blob *b);
@@ -91,7 +93,7 @@ static void blob_move(struct image_fetch_blob *b, enum blob_state to)
     b->state = to;
 }
 
-/* ---- the end ---- */
+/* ---- ending a transfer ---- */
 
 static void kick(void *arg);
 
@@ -147,7 +149,8 @@ static bool next_source(struct image_fetch_blob *b)
     return false;
 }
 
-/* Every source gets its turn before there is any waiting; then longer and longer. */
+/* Schedules the next attempt. Every source is tried once without delay; then the delay doubles with
+ * each round. */
 static void rest(struct image_fetch_blob *b, uint64_t wait_ms)
 {
     unsigned round = b->attempts / (unsigned)b->origins->n;
@@ -167,14 +170,15 @@ static bool may_go_on(struct image_fetch_blob *b)
     return b->attempts < b->fetcher->opt.attempts_max + b->origins->n - 1 && next_source(b);
 }
 
-/* An attempt that brings next to nothing brings nothing, or a source could feed us for ever. */
+/* An attempt that delivers only a few bytes is not progress. Otherwise a source could keep the
+ * transfer alive forever. */
 static bool made_progress(const struct image_fetch_blob *b)
 {
     uint64_t came = b->file->size - b->asked_at;
     return came >= PROGRESS_BYTES || came >= (b->size - b->asked_at + 3) / 4;
 }
 
-/* The source that was asked is done with, and the blob is not whole. */
+/* The request to the current source has ended, but the blob is incomplete. Retries or fails. */
 static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
 {
     if (rc == -ENOMEM || rc == -ENOSPC || rc == -EDQUOT) {
@@ -197,7 +201,7 @@ static void source_failed(struct image_fetch_blob *b, int rc, uint64_t wait_ms)
 
 /* ---- pool jobs ---- */
 
-/* True when the job has failed, and the blob with it. */
+/* If the pool job has failed, ends the transfer with its error and returns true. */
 static bool job_failed(struct image_fetch_blob *b)
 {
     const int rc = b->file->rc;
@@ -230,7 +234,7 @@ static void finish_done(void *arg)
     b->wrong = true;
     b->restart = true;
     if ((b->given & (b->given - 1)) == 0) {
-        b->excluded |= b->given; /* one source gave all of it */
+        b->excluded |= b->given; /* a single source sent all the wrong bytes */
     }
     b->solo = true;
     b->attempts++;
@@ -241,9 +245,10 @@ static void finish_done(void *arg)
     rest(b, 0);
 }
 
-/* ---- asking ---- */
+/* ---- requesting the blob ---- */
 
-/* 206 must begin where we are; 200 is the whole, of which we pass over what we have. */
+/* A 206 must begin at the requested offset. A 200 has the whole blob, so the bytes that the file
+ * already has are skipped. */
 static int answer_head(void *arg, const struct http1_head *head)
 {
     struct image_fetch_blob *b = arg;
@@ -277,7 +282,7 @@ static void answer_data(void *arg, struct str data)
     data = str_slice(data, over, data.n);
     b->bytes += data.n;
     b->given |= data.n > 0 ? 1U << b->current : 0;
-    (void)buf_addstr(&b->fill, data); /* a failure stays, and shows at the end */
+    (void)buf_addstr(&b->fill, data); /* the buffer keeps an error for blob_pump() */
     if (b->fill.len >= IMAGE_FILL_MAX && b->file == NULL) {
         b->paused = true;
         image_ask_pause(b->ask);
@@ -319,7 +324,7 @@ static void ask_source(void *arg)
     b->over_rc = 0;
     b->paused = false;
     b->asked_at = b->file->size;
-    /* A source may ignore the range and send all of it. */
+    /* The body limit is the blob's full size, because a source may ignore the Range header. */
     b->ask = image_ask_start(b->fetcher, b->origins, b->current, target, NULL, b->file->size,
                              b->size, &ev);
     blob_move(b, BLOB_ASKING);
@@ -329,7 +334,7 @@ static void ask_source(void *arg)
     }
 }
 
-/* Bytes to the disk; then what the ask came to. */
+/* Hands buffered bytes to a pool job. Once all are written, handles the result of the request. */
 static void blob_pump(struct image_fetch_blob *b)
 {
     if (b->file == NULL || b->state != BLOB_ASKING) {
@@ -369,7 +374,7 @@ static void blob_pump(struct image_fetch_blob *b)
     }
 }
 
-/* ---- beginning ---- */
+/* ---- starting a transfer ---- */
 
 static void open_done(void *b)
 {
@@ -378,7 +383,7 @@ static void open_done(void *b)
     }
 }
 
-/* Gives places to blobs that wait. */
+/* Starts waiting blobs while fewer than blobs_max are in transfer. */
 static void kick(void *arg)
 {
     struct image_fetcher *f = arg;

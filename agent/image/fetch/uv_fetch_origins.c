@@ -1,7 +1,5 @@
-/*
- * The sources of a fetch, copied: they outlive the call that named them, and are shared by the
- * fetch and its blobs.
- */
+/* Reference-counted copies of a fetch's sources. They outlive image_fetch_start(), and are shared
+ * by the fetch and its blob transfers. */
 #include <errno.h>
 #include <string.h>
 
@@ -9,7 +7,7 @@
 #include "common/loop/tls.h"
 #include "common/mem.h"
 
-/* What goes into a request's head. */
+/* Returns true if s has no control characters, and so is safe in an HTTP header. */
 static bool plain(const char *s)
 {
     for (; *s != '\0'; s++) {
@@ -91,7 +89,7 @@ struct image_origins *image_origins_ref(struct image_origins *o)
     return o;
 }
 
-/* Secrets do not stay in freed memory. */
+/* Wipes the string first, so that no secret stays in freed memory. */
 static void free_secret(char *s)
 {
     if (s != NULL) {

@@ -1,9 +1,10 @@
 /*
- * The token that a registry wants from the service that it names: asked for with the login's user
- * and password, as nobody, or by OAuth 2 with an identity token (distribution's oauth.md).
+ * Gets a Bearer token from the token service that a registry's challenge names. The request uses
+ * the login's user and password, or no credentials, or OAuth 2 with an identity token (see oauth.md
+ * of the distribution project).
  *
- * Redirects are followed as for any question. A login goes to the host that the registry named, and
- * no further.
+ * Redirects are followed as in uv_fetch_ask.c. Credentials are sent only to the host that the
+ * registry named.
  */
 #include <errno.h>
 #include <string.h>
@@ -21,10 +22,10 @@ struct image_token {
     void *arg;
     struct http_call *call;
     struct image_url place;
-    bool elsewhere; /* not whom the registry named: without the login */
+    bool elsewhere; /* redirected to another server: send no credentials */
     unsigned redirects;
     uint64_t wait_ms;
-    struct buf form; /* empty: it is a GET */
+    struct buf form; /* the POST body; empty for a GET */
     struct buf answer;
     char location[IMAGE_URL_PATH_MAX];
 };
@@ -64,7 +65,7 @@ static void on_head(void *arg, struct http_call *call, const struct http1_head *
 static void on_data(void *arg, struct http_call *call, struct str data)
 {
     struct image_token *t = arg;
-    (void)buf_addstr(&t->answer, data); /* a failure stays, and shows at the end */
+    (void)buf_addstr(&t->answer, data); /* the buffer keeps an error for take() */
 }
 
 static int token_send(struct image_token *t, struct err *e);

@@ -1,6 +1,5 @@
-/*
- * Configuration to sources, and one fetch for all who wait for the same name.
- */
+/* Turns the upstream configuration into sources for a fetch, and shares one fetch between all
+ * callers that wait for the same image. */
 #include "agent/image/image_pull.h"
 
 #include <errno.h>
@@ -20,11 +19,11 @@
 
 enum { PULLS_MAX = 256, WAITERS_MAX = 65536 };
 
-/* What the configuration came to. */
+/* The parsed configuration. */
 struct setup {
     struct image_upstreams upstreams;
     struct image_logins logins;
-    struct tls_context *tls; /* NULL: no upstream, or only plain ones and no authorities */
+    struct tls_context *tls; /* NULL: no upstreams, or only plain HTTP ones and no CA file */
     uint64_t deadline_ms;
 };
 
@@ -32,14 +31,14 @@ struct image_puller {
     struct http_client *client;
     struct image_fetcher *fetcher;
     struct setup setup;
-    image_secret_fn *secret; /* NULL: there are none */
+    image_secret_fn *secret; /* looks up login secrets; NULL: there are none */
     void *secret_arg;
     struct list jobs; /* struct pull_job */
     unsigned waiters;
     struct scope_hook ended;
 };
 
-/* One fetch. */
+/* One fetch, and the callers that wait for it. */
 struct pull_job {
     struct list link;
     struct image_puller *puller;
@@ -66,7 +65,7 @@ static void setup_release(struct setup *s)
     s->tls = tls_context_unref(s->tls);
 }
 
-/* Says which upstreams are asked as nobody although there is a file with logins. */
+/* Logs the upstreams that are used anonymously although a credentials file is configured. */
 static void report_logins(const struct setup *s)
 {
     for (size_t i = 0; s->logins.file != NULL && i < s->upstreams.n; i++) {
@@ -112,7 +111,8 @@ static int setup_read(struct setup *s, const struct image_puller_options *opt, s
     r = image_logins_open(&s->logins, opt->credentials_file, e);
     if (r == 0 && s->upstreams.n > 0) {
         r = take_authorities(s, outbound_authorities(opt->outbound, opt->ca_file), e);
-        /* A plain registry may lead to a store with TLS: that fails when it comes to it. */
+        /* Plain HTTP upstreams need no CA file, unless they redirect to https; that pull then
+         * fails. */
         r = r == -ENOMEM || wants_tls(s) ? r : 0;
     }
     if (r < 0) {
@@ -141,7 +141,7 @@ int image_puller_alias(const struct image_puller *p, struct str host, uint16_t p
 
 bool image_login_name(const struct image_url *url, char dst[IMAGE_LOGIN_NAME_CAP])
 {
-    const bool hub = image_host_is_hub(str_of(url->host)); /* it has several names */
+    const bool hub = image_host_is_hub(str_of(url->host)); /* Docker Hub has several hosts */
     char name[IMAGE_HOST_MAX + 32];
 
     if (url->port == (url->https ? 443 : 80)) {
@@ -174,7 +174,7 @@ bool image_puller_has_login_use(const struct image_puller *p, const struct image
     return false;
 }
 
-/* Fills in *ret when there is such a secret. -ENOMEM. */
+/* Fills in *ret from the registry's login secret, if there is one. Returns 0 or -ENOMEM. */
 static int secret_login(const struct image_puller *p, const struct image_url *url,
                         struct image_login *ret)
 {
@@ -205,7 +205,7 @@ static void fetched(void *arg, int rc, const struct image_fetched *got, const ch
     struct pull_job *job = arg;
     struct image_puller *p = job->puller;
     job->fetch = NULL;
-    /* Whoever asks from here on begins anew. */
+    /* Unlink the job first, so that a pull started from a callback begins a new fetch. */
     list_remove(&job->link);
     while (!list_empty(&job->waiters)) {
         struct image_pull *w = LIST_ITEM(job->waiters.next, struct image_pull, link);
@@ -234,14 +234,15 @@ static struct pull_job *find_job(struct image_puller *p, const struct image_ref 
     return NULL;
 }
 
-/* Where an image is to be had: a mirror, and whom to be there. */
+/* The repository's name at one mirror, and the login to use there. */
 struct place {
     char name[IMAGE_NAME_MAX + 1];
     struct image_login login;
     struct err nobody; /* why there is no login */
 };
 
-/* -ENOENT: the mirror does not have it. */
+/* Fills in *place and the source *ret for one mirror. Returns -ENOENT if the repository's alias
+ * names another mirror. */
 static int find_place(const struct image_puller *p, const struct image_upstream *u, size_t mirror,
                       const char *repository, struct place *place, struct image_source *ret,
                       struct err *e)
@@ -348,7 +349,7 @@ static int pull_start(struct image_puller *p, const struct image_ref *ref, bool 
     INSIST(job != NULL);
     struct image_pull *w = scope_alloc(scope_of(job), sizeof(*w), NULL);
     if (w == NULL) {
-        return err_set(e, -ENOMEM, "pull an image"); /* the fetch goes on for the next try */
+        return err_set(e, -ENOMEM, "pull an image"); /* the fetch continues; a retry can join it */
     }
     w->job = job;
     w->fn = fn;
@@ -388,14 +389,14 @@ void image_pull_cancel(struct image_pull *pull)
     list_remove(&pull->link);
     job->puller->waiters--;
     scope_free(pull);
-    /* fetch NULL: its end is being told right now. */
+    /* job->fetch is NULL while fetched() calls the waiters; that function then frees the job. */
     if (list_empty(&job->waiters) && job->fetch != NULL) {
         image_fetch_cancel(job->fetch);
         job_free(job);
     }
 }
 
-/* ---- beginning and end ---- */
+/* ---- creating and ending the puller ---- */
 
 static void puller_release(void *p)
 {

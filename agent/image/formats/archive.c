@@ -1,7 +1,5 @@
-/*
- * The small documents of image archives: docker save's manifest.json, and the OCI layout. Members
- * are found by name in the archive, never on a file system.
- */
+/* Parses the metadata of image archives: the manifest.json of `docker save`, and the OCI layout.
+ * Member names refer to the archive, and are never looked up on a file system. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>

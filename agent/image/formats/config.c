@@ -1,7 +1,5 @@
-/*
- * What an image says about how it is run. Unknown members are not an error and null is absent;
- * labels and the like are not even read.
- */
+/* Parses the image config, which says how an image is run. Unknown members are ignored, and null
+ * counts as absent. Labels and similar metadata are not read. */
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -33,7 +31,7 @@ static int strv_init(struct image_strv *s, size_t cap)
     return s->v != NULL ? 0 : -ENOMEM;
 }
 
-/* There is room. */
+/* Appends a copy of text. The caller must have reserved enough capacity with strv_init(). */
 static int strv_add(struct image_strv *s, const char *text, size_t n)
 {
     s->v[s->n] = mem_strndup(n > 0 ? text : "", n);
@@ -131,7 +129,7 @@ static int take_platform(const struct json *root, struct image_platform *p, stru
     return r < 0 ? r : take_short(root, "variant", p->variant, sizeof(p->variant), e);
 }
 
-/* An object whose members' names are the paths. What is no path is nobody's directory. */
+/* Reads "Volumes", an object whose keys are paths. Invalid paths and the root are skipped. */
 static int take_volumes(const struct json *run, struct image_strv *ret)
 {
     const struct json *list = run != NULL ? json_given(run, "Volumes") : NULL;
@@ -277,7 +275,7 @@ static int strv_add_all(struct image_strv *to, const struct image_strv *from)
     return 0;
 }
 
-/* An entrypoint of one empty string is none. */
+/* An entrypoint of one empty string means that there is no entrypoint. */
 static bool is_cleared(const struct image_strv *entrypoint)
 {
     return entrypoint->n == 1 && entrypoint->v[0][0] == '\0';
@@ -321,7 +319,7 @@ int image_argv(const struct image_config *c, const struct image_strv *user_entry
     return 0;
 }
 
-/* Sets or replaces one "NAME=value"; a text without a name is passed over. */
+/* Sets or replaces one "NAME=value". Text without a name or without "=" is ignored. */
 static int env_set(struct image_strv *env, const char *text)
 {
     const char *equals = strchr(text, '=');

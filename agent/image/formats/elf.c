@@ -7,9 +7,9 @@
 #include "common/mem.h"
 
 enum {
-    HEADERS_MAX = 256, /* program headers looked at */
+    HEADERS_MAX = 256, /* the most program headers that are read */
     DYNAMIC_MAX = 4096,
-    NOTES_MAX = 64 * 1024, /* bytes */
+    NOTES_MAX = 64 * 1024, /* the most bytes that are read of a note segment */
 
     PT_LOAD_ = 1,
     PT_DYNAMIC_ = 2,
@@ -41,7 +41,8 @@ struct segment {
     uint64_t offset, address, bytes;
 };
 
-/* A range of the file, as far as it is there; false: it begins outside. */
+/* Returns a range of the file, clipped at the file's end. Returns false if it begins past the end.
+ */
 static bool range(const struct in *in, uint64_t offset, uint64_t bytes, struct str *ret)
 {
     if (offset > in->n) {
@@ -62,7 +63,7 @@ static uint32_t u32_of(const struct in *in, struct cur *c)
     return in->big ? cur_be32(c) : cur_le32(c);
 }
 
-/* An address, offset or size: as wide as the file's class. */
+/* Reads an address, offset or size: 32 or 64 bits, depending on the ELF class. */
 static uint64_t word_of(const struct in *in, struct cur *c)
 {
     if (!in->wide) {
@@ -80,7 +81,7 @@ static size_t segments_read(const struct in *in, uint64_t at, uint64_t each, uin
         struct segment s;
         struct cur c;
         if (at > in->n || each > (in->n - at) / (i + 1)) {
-            break; /* cut */
+            break; /* the file is truncated */
         }
         cur_init(&c, in->p + at + i * each, (size_t)each);
         s.type = u32_of(in, &c);
@@ -104,7 +105,7 @@ static size_t segments_read(const struct in *in, uint64_t at, uint64_t each, uin
 
 /* ---- the dynamic section ---- */
 
-/* Where the file has what will be at that address; false: nowhere. */
+/* Converts a virtual address to a file offset. Returns false if no loaded segment contains it. */
 static bool offset_of(const struct segment *s, size_t n, uint64_t address, uint64_t *ret)
 {
     for (size_t i = 0; i < n; i++) {
@@ -117,7 +118,7 @@ static bool offset_of(const struct segment *s, size_t n, uint64_t address, uint6
     return false;
 }
 
-/* A string of the table: empty when it is none. */
+/* Returns the string at this offset of a string table, or "" if it is invalid or too long. */
 static struct str text_of(struct str table, uint64_t at)
 {
     if (at >= table.n) {
@@ -181,7 +182,7 @@ static void dynamic_read(const struct in *in, const struct segment *segments, si
 
 /* ---- notes ---- */
 
-/* The properties of one note: each a type, a length and its data, padded to the class. */
+/* Reads the properties of one note. Each has a type, a length and data, padded to the word size. */
 static void properties_read(const struct in *in, struct str bytes, struct image_elf *ret)
 {
     struct cur c;
@@ -245,8 +246,8 @@ static void more(uint32_t *count)
     *count += *count < UINT32_MAX ? 1 : 0;
 }
 
-/* Legacy encodings of 0F 38 and 0F 3A; sixty_six: behind a prefix 66, perhaps with a REX between.
- */
+/* Counts legacy-encoded instructions that begin with 0F 38 or 0F 3A. sixty_six says that the prefix
+ * 66 precedes them, perhaps with a REX byte in between. */
 static void legacy(const uint8_t *at, bool sixty_six, struct image_elf_counts *c)
 {
     uint8_t map = at[1];
@@ -265,7 +266,7 @@ static void legacy(const uint8_t *at, bool sixty_six, struct image_elf_counts *c
     }
 }
 
-/* VEX with three bytes: C4 RXB.map W.vvvv.L.pp opcode. */
+/* Counts instructions with a three-byte VEX prefix: C4 RXB.map W.vvvv.L.pp opcode. */
 static void vex3(const uint8_t *at, struct image_elf_counts *c)
 {
     unsigned map = at[1] & 0x1f;
@@ -282,7 +283,7 @@ static void vex3(const uint8_t *at, struct image_elf_counts *c)
     }
 }
 
-/* Integer operations, which AVX has with 128 bits only: with 256 they are AVX2. */
+/* Returns true for integer operations. AVX has them only with 128 bits, so 256 bits mean AVX2. */
 static bool integer_op(uint8_t op)
 {
     return (op >= 0x60 && op <= 0x6d && op != 0x64 && op != 0x66) || (op >= 0x74 && op <= 0x76) ||
@@ -290,7 +291,8 @@ static bool integer_op(uint8_t op)
            op == 0xef || op == 0xfa || op == 0xfb || (op >= 0xfc && op <= 0xfe);
 }
 
-/* What compilers make of 512 bits: moves, sums, products, logic. */
+/* Returns true for the 512-bit operations that compilers commonly emit: moves, arithmetic and
+ * logic. */
 static bool wide_op(unsigned map, uint8_t op)
 {
     if (map == 1) {
@@ -388,7 +390,7 @@ const char *image_elf_arch(uint16_t machine)
     return "";
 }
 
-/* ---- all of it ---- */
+/* ---- the whole file ---- */
 
 bool image_elf_is(const void *p, size_t n)
 {
@@ -420,7 +422,7 @@ static void segment_read(const struct in *in, const struct segment *all, size_t 
     } else if (s->type == PT_LOAD_ && (s->flags & PF_X_) != 0 &&
                range(in, s->offset, s->bytes, &code) &&
                (ret->machine == IMAGE_ELF_X86_64 || ret->machine == IMAGE_ELF_386) &&
-               ret->counts.code_bytes + code.n <= in->n) { /* overlapping ones: not for ever */
+               ret->counts.code_bytes + code.n <= in->n) { /* bounds the work if segments overlap */
         image_elf_count(code.p, code.n, &ret->counts);
     }
 }
@@ -447,10 +449,10 @@ int image_elf_read(const void *p, size_t n, struct image_elf *ret, struct err *e
     cur_skip(&c, 10);
     uint64_t type = u16_of(&in, &c);
     elf.machine = (uint16_t)u16_of(&in, &c);
-    (void)u32_of(&in, &c);  /* version */
-    (void)word_of(&in, &c); /* entry */
+    (void)u32_of(&in, &c);  /* e_version */
+    (void)word_of(&in, &c); /* e_entry */
     uint64_t at = word_of(&in, &c);
-    (void)word_of(&in, &c); /* sections */
+    (void)word_of(&in, &c); /* e_shoff */
     (void)u32_of(&in, &c);
     (void)u16_of(&in, &c);
     uint64_t each = u16_of(&in, &c);

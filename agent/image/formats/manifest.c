@@ -1,7 +1,5 @@
-/*
- * Manifests and indexes. What a document is must be clear from every side: its own mediaType, the
- * Content-Type or descriptor that it came with, and its shape (CVE-2021-41190).
- */
+/* Parses and writes manifests and indexes. A document's own mediaType, the Content-Type or
+ * descriptor that it came with, and its structure must all agree on its kind (CVE-2021-41190). */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -16,7 +14,7 @@ static const struct json_limits manifest_json_limits = { .depth_max = 16, .nodes
 static const char *const index_types[] = { IMAGE_TYPE_OCI_INDEX, IMAGE_TYPE_DOCKER_LIST };
 static const char *const manifest_types[] = { IMAGE_TYPE_OCI_MANIFEST, IMAGE_TYPE_DOCKER_MANIFEST };
 
-/* Optional string member: absent and null leave dst "". */
+/* Reads an optional string member. dst becomes "" if the member is absent or null. */
 static int take_string(const struct json *obj, const char *key, char *dst, size_t cap,
                        struct err *e)
 {
@@ -324,7 +322,8 @@ void image_platform_host(struct image_platform *ret)
     };
 }
 
-/* "v2" is 2; 0: none, or something else. */
+/* Returns the number of a variant ("v2" gives 2), or 0 if the variant is empty or has another form.
+ */
 static uint64_t variant_number(const char *variant)
 {
     uint64_t n = 0;
@@ -334,7 +333,8 @@ static uint64_t variant_number(const char *variant)
     return n;
 }
 
-/* The best entry has the highest rank; 0 does not run here. */
+/* Ranks an entry's platform for this host. Higher is better, and 0 means that it cannot run here.
+ */
 static uint64_t platform_rank(const struct image_platform *p, const struct image_platform *host)
 {
     if (strcmp(p->os, host->os) != 0 || strcmp(p->architecture, host->architecture) != 0) {
@@ -371,7 +371,7 @@ int image_index_select(const struct image_manifest *index, const struct image_pl
         if (d->has_artifact_type || strcmp(d->platform.os, "unknown") == 0) {
             continue;
         }
-        /* An entry that names no platform is tried last; its config will say. */
+        /* An entry without a platform ranks last. Its config is checked for the platform later. */
         uint64_t rank = d->has_platform ? platform_rank(&d->platform, platform) : 1;
         if (rank > best) {
             best = rank;
@@ -388,7 +388,8 @@ int image_index_select(const struct image_manifest *index, const struct image_pl
     return 0;
 }
 
-/* Of an entry: false when no machine of its architecture is sure to run it. */
+/* Sets *ret to the level of an entry's platform. Returns false for a variant that we cannot match
+ * to machines. */
 static bool level_of(const struct image_platform *p, uint8_t *ret)
 {
     bool amd64 = strcmp(p->architecture, "amd64") == 0;
@@ -396,7 +397,7 @@ static bool level_of(const struct image_platform *p, uint8_t *ret)
 
     *ret = amd64 && n > 1 ? (uint8_t)n : 1;
     if (strchr(p->architecture, '/') != NULL) {
-        return false; /* it could not be told from another one's variant */
+        return false; /* it would be ambiguous in the text form "arch/variant" */
     }
     if (amd64) {
         return p->variant[0] == '\0' || (n >= 1 && n <= IMAGE_X86_LEVEL_MAX);
@@ -427,7 +428,7 @@ void image_index_platforms(const struct image_manifest *index, struct image_plat
             continue;
         }
         if (!d->has_platform || of->architecture[0] == '\0') {
-            return; /* it may be for anything */
+            return; /* this entry could be for any platform, so the list is unknown */
         }
         if (strcmp(of->os, "linux") != 0 || !level_of(of, &level) ||
             platforms_has(&p, of->architecture, level)) {

@@ -7,7 +7,7 @@
 
 enum { COMPONENT_MAX = 255 };
 
-/* Drops the last component of dst[*len]. False when there was none. */
+/* Drops the last component of the *len bytes in dst. Returns false if the path was empty. */
 static bool pop(char *dst, size_t *len)
 {
     if (*len == 0) {

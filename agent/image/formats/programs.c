@@ -1,4 +1,5 @@
-/* The facts of an image, from the indexes of its layers: a small file system of what matters. */
+/* Computes an image's facts. The layers' indexes are merged into a small in-memory file system, in
+ * which programs and libraries are looked up. */
 #include "agent/image/programs.h"
 
 #include <errno.h>
@@ -14,31 +15,32 @@ enum {
     LINKS_MAX = 40,
     CLOSURE_MAX = 512, /* files that one program is linked with */
     SEARCH_DIRS_MAX = 32,
-    LOOKUPS_MAX = 2000000, /* in all: a hostile image costs a second, no more */
+    LOOKUPS_MAX = 2000000, /* path lookups in total; limits a hostile image to about a second */
     FIRST = 1024,
 };
 
-/* One path; what the highest layer has there, and what it hides of lower ones. */
+/* One path of the merged file system: its entry in the highest layer, and the layers that hide it.
+ */
 struct place {
-    struct image_index_entry entry; /* entry.kind 0: nothing but what is hidden */
+    struct image_index_entry entry; /* kind is 0 if the path has only whiteouts */
     struct str path;
-    int layer;     /* of entry; -1 */
-    int whiteout;  /* the highest layer that took the path away; -1 */
-    int opaque;    /* the highest layer that emptied the directory; -1 */
-    uint32_t seen; /* the closure that it is in */
+    int layer;     /* the layer that `entry` is from; -1: none */
+    int whiteout;  /* the highest layer that deleted the path; -1: none */
+    int opaque;    /* the highest layer that made the directory opaque; -1: none */
+    uint32_t seen; /* the number of the last closure that included this file */
 };
 
 struct finder {
     struct place *places;
     size_t len, cap;
-    struct map by_path; /* made when all places are there: they move while they are added */
+    struct map by_path; /* filled after all places were added, because realloc moves them */
     uint32_t closure;
     unsigned lookups;
-    uint64_t owners; /* entries of other owners, in all layers */
+    uint64_t owners; /* entries whose owner was replaced, in all layers */
     const struct image_config *config;
 };
 
-/* ---- the places ---- */
+/* ---- merging the layers ---- */
 
 static int places_room(struct finder *f)
 {
@@ -82,7 +84,8 @@ static int layer_read(struct finder *f, struct str index, int layer)
     return rc;
 }
 
-/* Entries of one path become one place: the first of them, which keeps the order. */
+/* Merges all entries with the same path into the first of them, which preserves the paths' order.
+ */
 static int places_join(struct finder *f)
 {
     for (size_t i = 0; i < f->len; i++) {
@@ -97,7 +100,7 @@ static int places_join(struct finder *f)
             }
             first = p;
         } else {
-            *p = (struct place){ .layer = -1 }; /* it is in the first one */
+            *p = (struct place){ .layer = -1 }; /* a duplicate: merged into `first` */
         }
         if (now.entry.kind == IMAGE_INDEX_WHITEOUT) {
             first->whiteout = now.layer;
@@ -111,7 +114,7 @@ static int places_join(struct finder *f)
     return 0;
 }
 
-/* What is there, as the layers lie over each other. */
+/* Returns the entry at this path, or NULL if there is none or a higher layer hides it. */
 static struct place *place_at(struct finder *f, struct str path)
 {
     struct place *p;
@@ -133,7 +136,8 @@ static struct place *place_at(struct finder *f, struct str path)
 
 /* ---- looking up ---- */
 
-/* One link on the way: rest is what comes behind it. False: too long. */
+/* Builds in `next` the path that results from following a link in `dir`. rest is the part of the
+ * path after the link. Returns false if the result is too long. */
 static bool link_follow(const struct place *link, struct str dir, struct str rest,
                         char next[IMAGE_PATH_MAX])
 {
@@ -146,7 +150,7 @@ static bool link_follow(const struct place *link, struct str dir, struct str res
     return buf_error(&b) == 0 && image_path_clean(buf_str(&b), IMAGE_PATH_CLAMP, next, NULL) == 0;
 }
 
-/* The file at that path, through all links; NULL: none that is known. */
+/* Resolves a path, following all links. Returns NULL if no indexed file is there. */
 static struct place *look_up(struct finder *f, struct str path)
 {
     char now[IMAGE_PATH_MAX];
@@ -189,7 +193,7 @@ static struct place *look_in(struct finder *f, struct str dir, struct str name)
     return n > 0 && (size_t)n < sizeof(path) ? look_up(f, str_of(path)) : NULL;
 }
 
-/* The value of a variable of the image. */
+/* Returns the value of one of the image's environment variables, or `otherwise`. */
 static struct str variable(const struct finder *f, const char *name, struct str otherwise)
 {
     size_t n = strlen(name);
@@ -203,7 +207,7 @@ static struct str variable(const struct finder *f, const char *name, struct str 
     return otherwise;
 }
 
-/* As exec finds it. */
+/* Finds a program as execvp() would, with the image's PATH and working directory. */
 static struct place *program_find(struct finder *f, struct str name)
 {
     struct str path =
@@ -245,7 +249,7 @@ static void closure_add(struct finder *f, struct closure *c, struct place *p)
     c->level = p->entry.level > c->level ? p->entry.level : c->level;
 }
 
-/* "$ORIGIN/../lib" of a file in `dir`. */
+/* Expands $ORIGIN in a run path entry such as "$ORIGIN/../lib", for a file in `dir`. */
 static void origin_expand(struct str entry, struct str dir, struct buf *out)
 {
     static const char *const names[] = { "$ORIGIN", "${ORIGIN}" };
@@ -287,7 +291,8 @@ static struct place *search_list(struct finder *f, const struct place *of, struc
     return NULL;
 }
 
-/* As the dynamic linker finds it, but for its cache: the usual directories of the distributions. */
+/* Finds a library like the dynamic linker, but searches the usual directories instead of
+ * ld.so.cache. */
 static struct place *library_find(struct finder *f, const struct place *of, struct str name)
 {
     static const char usual[] =
@@ -305,7 +310,8 @@ static struct place *library_find(struct finder *f, const struct place *of, stru
     return p != NULL ? p : search_list(f, of, str_of(usual), name);
 }
 
-/* Everything that is in the process when it starts. A script's is its interpreter's. */
+/* Returns the highest x86-64 level among the program, its dynamic linker and all its libraries. For
+ * a script, the interpreter is examined. */
 static uint8_t closure_level(struct finder *f, struct place *program)
 {
     struct closure c;
@@ -433,7 +439,8 @@ uint8_t image_programs_isa(const struct image_programs *p, struct str program)
     for (size_t i = 0; i < p->programs_len; i++) {
         if (str_eq(last_part(str_of(p->programs[i].path)), last_part(program)) &&
             (isa == 0 || p->programs[i].isa < isa)) {
-            isa = p->programs[i].isa; /* of two with one name the easier: never wrongly refused */
+            /* Take the lower level, so that no node is wrongly excluded. */
+            isa = p->programs[i].isa;
         }
     }
     return isa;

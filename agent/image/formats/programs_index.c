@@ -1,4 +1,4 @@
-/* A layer's index as bytes. */
+/* Writes and reads the binary format of a layer's index. */
 #include <errno.h>
 #include <string.h>
 

@@ -1,13 +1,12 @@
-/*
- * programs_internal - the entries of indexes, as their reader gives them; for programs*.c.
- */
+/* programs_internal - the reader of a layer's index, and the entries that it returns. For
+ * programs*.c. */
 #ifndef AGENT_IMAGE_FORMATS_PROGRAMS_INTERNAL_H
 #define AGENT_IMAGE_FORMATS_PROGRAMS_INTERNAL_H
 
 #include "agent/image/programs.h"
 #include "common/cur.h"
 
-/* Pinned: in files. */
+/* These values are stored in index files and must not change. */
 enum image_index_kind {
     IMAGE_INDEX_ELF = 1,
     IMAGE_INDEX_SCRIPT = 2,
@@ -15,31 +14,33 @@ enum image_index_kind {
     IMAGE_INDEX_HARD_LINK = 4,
     IMAGE_INDEX_WHITEOUT = 5,
     IMAGE_INDEX_OPAQUE = 6,
-    IMAGE_INDEX_OWNERS = 7, /* of the whole layer: has no path. Release 0.2.0 stops reading there */
+    /* Describes the whole layer, so it has no path; release 0.2.0 cannot read it. */
+    IMAGE_INDEX_OWNERS = 7,
 };
 
-/* Texts point into the index. */
+/* One entry of a layer's index. The strings point into the index's bytes. */
 struct image_index_entry {
     enum image_index_kind kind;
     struct str path;
-    struct str target; /* of a link; of a script its interpreter */
-    struct str needed; /* ELF: what is left to read of its names, each with its length */
+    struct str target; /* a link's target, or a script's interpreter */
+    struct str needed; /* ELF: length-prefixed library names, for image_index_needed() */
     uint16_t machine;
     uint8_t level;
     bool program;
     struct str interpreter, runpath;
     struct image_elf_counts counts;
-    uint64_t owners; /* IMAGE_INDEX_OWNERS: how many entries */
+    uint64_t owners; /* IMAGE_INDEX_OWNERS: the number of entries whose owner was replaced */
 };
 
 struct image_index_reader {
     struct cur c;
 };
-/* -EBADMSG: it is none, or an incomplete one. */
+/* Returns -EBADMSG if the bytes are not an index, or if the index is marked as incomplete. */
 int image_index_open(struct image_index_reader *r, struct str index);
-/* 1: *ret is the next one; 0: that was all; -EBADMSG. */
+/* Returns 1 with the next entry in *ret, 0 at the end, or -EBADMSG. */
 int image_index_next(struct image_index_reader *r, struct image_index_entry *ret);
-/* The next name of entry->needed; false: that was the last. */
+/* Takes the next library name off *rest, which starts as entry->needed. Returns false at the end.
+ */
 bool image_index_needed(struct str *rest, struct str *ret);
 
 #endif

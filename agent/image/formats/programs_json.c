@@ -1,4 +1,5 @@
-/* An image's facts as JSON: in rows of the table, in the node's file of them, in the API. */
+/* An image's facts as JSON, as used in rows of the shared table, in the node's file of image facts,
+ * and in the API. */
 #include <errno.h>
 
 #include "agent/image/programs.h"
@@ -28,14 +29,14 @@ static void platforms_write(struct json_w *w, const struct fields_row *f, const 
     }
 }
 
-/* All or nothing: half a list would rule out machines. */
+/* Reads "platforms" completely or not at all: a partial list would wrongly exclude machines. */
 static void platforms_of(const struct json *v, struct image_programs *p)
 {
     const struct json *list = json_get(v, "platforms");
     struct image_platforms all = { .n = 0 };
     struct str chosen = STR("");
     struct str text;
-    bool found = !json_str(json_get(v, "platform"), &chosen); /* of none, then */
+    bool found = !json_str(json_get(v, "platform"), &chosen); /* absent: none was scanned */
 
     if (list == NULL || list->type != JSON_ARRAY || list->count > IMAGE_PLATFORMS_MAX) {
         return;
@@ -70,7 +71,7 @@ static const struct fields_row program_fields[] = {
 };
 
 #define FACT(...) FIELD(image_programs, __VA_ARGS__)
-/* The internal view is the brief one: it leaves an empty value out. */
+/* A member that the brief form (FIELDS_INTERNAL) omits when it is empty. */
 #define BRIEF(...) \
     FACT(__VA_ARGS__, .flags = FIELDS_EXTERNAL), \
         FACT(__VA_ARGS__, .flags = FIELDS_INTERNAL | FIELDS_OMIT)

@@ -1,7 +1,5 @@
-/*
- * Names: repositories, tags, references. The grammar is the distribution-spec's; what it does not
- * allow never gets as far as a path or a query.
- */
+/* Parses repository names, tags and references by the grammar of the distribution spec. An invalid
+ * name is rejected here, and so never reaches a path or a query. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -14,8 +12,8 @@ static bool lower_or_digit(char c)
     return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
 }
 
-/* One path component: runs of letters and digits with ".", "_", "__" or any number of "-" between.
- */
+/* Checks one path component: runs of lower-case letters and digits, separated by ".", "_", "__" or
+ * any number of "-". */
 static bool component_ok(struct str s)
 {
     size_t i = 0;

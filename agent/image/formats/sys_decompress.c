@@ -1,7 +1,5 @@
-/*
- * A blob to the stream that it holds. One loop reads and writes; the formats only turn bytes into
- * bytes. The first bytes decide: media types lie.
- */
+/* Decompresses a layer blob. All formats share the code that reads, writes and checks the limits.
+ * The first bytes decide the format, because media types are often wrong. */
 #include <errno.h>
 #include <string.h>
 #include <zlib.h>
@@ -15,7 +13,7 @@
 enum {
     IN_SIZE = 128 * 1024,
     OUT_SIZE = 256 * 1024,
-    ZSTD_WINDOW_LOG_MAX = 27, /* 128 MiB: what zstd's own program takes without being told */
+    ZSTD_WINDOW_LOG_MAX = 27, /* 128 MiB, the default limit of the zstd program */
 };
 static const uint64_t ratio_free_bytes = 64ULL << 20;
 
@@ -25,7 +23,7 @@ struct inflater {
     struct image_stream_counts counts;
     struct digest_ctx *digest;
     uint8_t *in, *out;
-    size_t in_len; /* bytes in `in` that are not used yet begin at in_at */
+    size_t in_len; /* the unconsumed bytes of `in` are those from in_at to in_len */
     size_t in_at;
     bool in_ended;
 };
@@ -68,7 +66,7 @@ static int emit(struct inflater *f, const void *p, size_t n, struct err *e)
         return err_say(e, -E2BIG, "the layer is larger than %llu bytes when unpacked",
                        (unsigned long long)f->limits->bytes_max);
     }
-    /* What is read ahead makes the ratio look smaller, by one buffer: not worth a subtraction. */
+    /* in_bytes includes up to one buffer of read-ahead, which lowers the ratio only slightly. */
     if (f->limits->ratio_max > 0 && f->counts.out_bytes > ratio_free_bytes &&
         f->counts.out_bytes / f->limits->ratio_max > f->counts.in_bytes) {
         return err_say(e, -E2BIG, "the layer is compressed more than %llu:1",
@@ -94,8 +92,8 @@ static int copy_plain(struct inflater *f, struct err *e)
     }
 }
 
-/* What follows the last member: padding is fine, anything else is not (Go's reader says the same,
- * so no image that works elsewhere has it). */
+/* Only zero padding may follow the last gzip member. Go's reader rejects other data too, so no
+ * image that works elsewhere has any. */
 static int check_padding(struct inflater *f, struct err *e)
 {
     for (;;) {
@@ -196,7 +194,7 @@ static int unzstd(struct inflater *f, struct err *e)
         ZSTD_inBuffer in = { f->in, f->in_len, f->in_at };
         ZSTD_outBuffer out = { f->out, OUT_SIZE, 0 };
         if (in.pos == in.size && hint == 0) {
-            break; /* the end, and nothing is pending */
+            break; /* the input has ended between two frames */
         }
         hint = ZSTD_decompressStream(z, &out, &in);
         if (ZSTD_isError(hint)) {

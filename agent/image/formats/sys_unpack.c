@@ -1,9 +1,9 @@
 /*
- * A tar stream to a layer's directory. tar.c says what the entries are, sys_unpack_tree.c where
- * they go; here is what becomes of each.
+ * Unpacks a tar stream into a layer's directory. tar.c parses the entries, sys_unpack_tree.c opens
+ * their parent directories, and this file creates them.
  *
- * Order within a file: create, write, owner, mode, attributes, times; changing the owner clears
- * setuid and capabilities, so it comes before them.
+ * For each file the order is: create, write, owner, mode, extended attributes, times. The owner
+ * comes first because changing it clears the setuid bit and the capabilities.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -28,13 +28,13 @@ struct unpack {
     struct image_tree tree;
     struct image_unpack_report report;
     const struct image_tar_entry *entry;
-    char path[IMAGE_PATH_MAX]; /* the entry's, clean */
-    uid_t uid;                 /* its owner, as it is here */
+    char path[IMAGE_PATH_MAX]; /* the current entry's normalized path */
+    uid_t uid;                 /* the entry's owner, or NOBODY if the id is above id_max */
     gid_t gid;
-    int file; /* being written; -1: none */
+    int file; /* the file being written; -1: none */
     uint64_t file_left;
-    uint64_t file_at;  /* where the next write goes by itself */
-    struct buf *index; /* of the layer's programs */
+    uint64_t file_at;  /* the current offset of `file` */
+    struct buf *index; /* the index of the layer's programs (programs.h) */
 };
 
 /* ---- attributes ---- */
@@ -44,9 +44,9 @@ static struct timespec entry_mtime(const struct image_tar_entry *entry)
     return (struct timespec){ .tv_sec = entry->mtime_s, .tv_nsec = entry->mtime_ns };
 }
 
-/* user.* is the image's own; capabilities are given inside the sandbox, as far as a job has them.
- * Everything else (trusted.*, overlay's marks, labels and ACLs of another host) means something
- * here that the image must not say. */
+/* Keeps user.* attributes, and file capabilities, which apply only inside the sandbox and up to the
+ * job's own. All others (trusted.*, overlayfs markers, another host's labels and ACLs) have a
+ * meaning on this host that an image must not control. */
 static bool xattr_wanted(struct str name, bool dir)
 {
     if (str_starts(name, "user.")) {
@@ -70,8 +70,8 @@ static int set_xattrs(struct unpack *u, int fd, bool dir, struct err *e)
         if (fsetxattr(fd, name, value.n > 0 ? value.p : "", value.n, 0) == 0) {
             continue;
         }
-        /* Not every file system has user attributes; a capability may be malformed or not ours to
-         * give. */
+        /* Drop the attribute if the file system has no user attributes, or if a capability is
+         * malformed or we may not set it. */
         if (errno != ENOTSUP && errno != EPERM && errno != EINVAL) {
             return err_set(e, -errno, "set attribute '%s' of '%s'", name, u->path);
         }
@@ -80,7 +80,7 @@ static int set_xattrs(struct unpack *u, int fd, bool dir, struct err *e)
     return 0;
 }
 
-/* Of a regular file or directory that is open. */
+/* Sets the owner, mode, extended attributes and times of an open regular file or directory. */
 static int set_attributes(struct unpack *u, int fd, bool dir, struct err *e)
 {
     const struct image_tar_entry *entry = u->entry;
@@ -101,7 +101,7 @@ static int set_attributes(struct unpack *u, int fd, bool dir, struct err *e)
     return 0;
 }
 
-/* Of a link or FIFO just made: it has nothing to open. */
+/* Sets the owner, mode and times of a new symbolic link or FIFO by name, without opening it. */
 static int set_attributes_at(struct unpack *u, const char *base, struct err *e)
 {
     const struct image_tar_entry *entry = u->entry;
@@ -110,7 +110,7 @@ static int set_attributes_at(struct unpack *u, const char *base, struct err *e)
     if (fchownat(dir, base, u->uid, u->gid, AT_SYMLINK_NOFOLLOW) < 0) {
         return err_set(e, -errno, "set the owner of '%s'", u->path);
     }
-    /* A FIFO is no link, so nothing is followed; links have no mode. */
+    /* fchmodat() follows links, so call it only for a FIFO. Symbolic links have no mode. */
     if (entry->type == IMAGE_TAR_FIFO && fchmodat(dir, base, (mode_t)entry->mode, 0) < 0) {
         return err_set(e, -errno, "set the mode of '%s'", u->path);
     }
@@ -121,7 +121,7 @@ static int set_attributes_at(struct unpack *u, const char *base, struct err *e)
     return 0;
 }
 
-/* ---- making ---- */
+/* ---- creating entries ---- */
 
 static int make_node(struct unpack *u, const char *base)
 {
@@ -141,13 +141,13 @@ static int make_node(struct unpack *u, const char *base)
     case IMAGE_TAR_CHAR:
     case IMAGE_TAR_BLOCK:
     default:
-        INSIST(false); /* not made here */
+        INSIST(false); /* hard links and devices never get here */
         return -EINVAL;
     }
 }
 
-/* Makes the entry's node; what stands in its place goes first (the last of two wins, as in every
- * tar). A directory over a directory only takes its attributes. */
+/* Creates the entry, and first removes an existing one with the same name (the last one wins, as in
+ * every tar). An existing directory is kept for a directory entry, and only gets new attributes. */
 static int make_or_replace(struct unpack *u, const char *base, struct err *e)
 {
     bool dir = u->entry->type == IMAGE_TAR_DIR;
@@ -166,12 +166,13 @@ static int make_or_replace(struct unpack *u, const char *base, struct err *e)
     if (r < 0) {
         return err_set(e, r, "make '%s'", u->path);
     }
-    /* Its lower namesake was deleted: nothing of that may show through the new one. */
+    /* A directory that replaces a whiteout must be opaque, or the deleted lower one would show
+     * through. */
     return whiteout && dir ? image_tree_add_opaque(&u->tree, str_of(u->path), e) : 0;
 }
 
-/* What the file needs of a processor, into the index. One that can not be looked at is not in it,
- * as one that is no program. */
+/* Adds the file to the layer's index if it is an executable script or an ELF file. A file that
+ * cannot be read or parsed is left out. */
 static void index_file(struct unpack *u)
 {
     char bytes[HEAD_SIZE];
@@ -272,7 +273,8 @@ static int unpack_other(struct unpack *u, const char *base, struct err *e)
 
 /* ---- hard links ---- */
 
-/* Opens the directory that the target is in: *ret_base is its name there. */
+/* Opens the directory that contains the hard link's target, and sets *ret_base to the target's
+ * name. */
 static int open_target(struct unpack *u, char target[IMAGE_PATH_MAX], const char **ret_base,
                        struct err *e)
 {
@@ -348,7 +350,7 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
         return image_tree_add_opaque(&u->tree, parent, e);
     }
     if (strncmp(name, wh_prefix, sizeof(wh_prefix) - 1) == 0) {
-        return 0; /* aufs' own files */
+        return 0; /* metadata of aufs: ignored */
     }
     if (name[0] == '\0' || strcmp(name, ".") == 0 || strcmp(name, "..") == 0) {
         return err_say(e, -EINVAL, "whiteout '%s' names no file", u->path);
@@ -367,7 +369,7 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
         return err_set(e, -errno, "make the whiteout '%s'", u->path);
     }
     if (!S_ISDIR(st.st_mode)) {
-        return 0; /* this layer has a new one already, which hides the lower one */
+        return 0; /* this layer's own file of that name already hides the lower one */
     }
     char path[IMAGE_PATH_MAX];
     AUTO_BUF struct buf full = BUF_INIT(sizeof(path));
@@ -378,8 +380,8 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
 
 /* ---- entries ---- */
 
-/* Whoever packed the files on a Mac or in a domain left ids there that no sandbox has. They hardly
- * ever matter: such a file is nobody's. */
+/* Sets the entry's owner. Archives packed on a Mac or under a domain account have ids that
+ * sandboxes do not have. They rarely matter, so they are replaced by nobody. */
 static void take_owner(struct unpack *u)
 {
     uint64_t max = u->tree.limits->id_max;
@@ -462,9 +464,9 @@ static int unpack_entry(struct unpack *u, const struct image_tar_entry *entry, s
 static int unpack_data(struct unpack *u, struct str data, struct err *e)
 {
     if (u->file < 0) {
-        return 0; /* a whiteout with content */
+        return 0; /* the content of a whiteout entry is ignored */
     }
-    /* A hole is what nothing was written to. */
+    /* Seeking over a gap leaves a hole in a sparse file. */
     if (u->entry->at != u->file_at && lseek(u->file, (off_t)u->entry->at, SEEK_SET) < 0) {
         return err_set(e, -errno, "write '%s'", u->path);
     }

@@ -1,9 +1,9 @@
 /*
- * What files of layers are marked to be able to do (security.capability).
+ * Adapts the file capabilities (security.capability) of a layer's files.
  *
- * The kernel does not start a program that is marked to have capabilities at once ("=ep") where it
- * cannot have them all. Of a mark that asks for more than root in a job has, only the permission
- * stays: then the program starts, with those that it can have.
+ * The kernel refuses to execute a file with the effective flag ("=ep") unless it can grant all of
+ * the file's capabilities. So if a file asks for more than root has in a job, the effective flag is
+ * cleared. The program then starts, and is permitted the capabilities that are available.
  */
 #include <errno.h>
 #include <fts.h>
@@ -16,14 +16,14 @@
 
 struct str image_capability(struct str value, char room[IMAGE_CAPABILITY_MAX])
 {
-    const uint32_t of_jobs = 0x800425fb; /* agent/sandbox/init/sys_caps.c */
+    const uint32_t of_jobs = 0x800425fb; /* root's capabilities in a job: sandbox/init/sys_caps.c */
     if (value.n < 12 || value.n > IMAGE_CAPABILITY_MAX || (value.p[0] & 1) == 0) {
         return value;
     }
     struct cur c;
     cur_init(&c, value.p + 4, value.n - 4);
     uint32_t low = cur_le32(&c);
-    (void)cur_le32(&c); /* inheritable */
+    (void)cur_le32(&c); /* skip the inheritable set */
     uint32_t high = value.n >= 16 ? cur_le32(&c) : 0;
     if ((low & ~of_jobs) == 0 && high == 0) {
         return value;
@@ -33,14 +33,15 @@ struct str image_capability(struct str value, char room[IMAGE_CAPABILITY_MAX])
     return (struct str){ room, value.n };
 }
 
-/* 1: it had to be changed. `name` is in the working directory. */
+/* Adapts the capabilities of the file `name` in the working directory. Returns 1 if they were
+ * changed, 0 if not, or -Exxx. */
 static int mend_file(const char *name)
 {
     char value[IMAGE_CAPABILITY_MAX];
     char room[IMAGE_CAPABILITY_MAX];
     ssize_t n = lgetxattr(name, IMAGE_CAPABILITY_NAME, value, sizeof(value));
     if (n <= 0) {
-        return 0; /* it has none, or none that counts here */
+        return 0; /* the file has no usable capability attribute */
     }
     const struct str good = image_capability((struct str){ value, (size_t)n }, room);
     if (good.p == value) {

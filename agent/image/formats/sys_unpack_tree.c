@@ -1,11 +1,10 @@
 /*
- * The directory of a layer, through descriptors. The layer's own links may point anywhere: every
- * path is resolved by the kernel with the layer's directory as its root, and the last component is
- * never followed.
+ * Operations on a layer's directory, all through descriptors. The layer's links may point anywhere,
+ * so the kernel resolves every path with the layer's directory as its root, and the last component
+ * is never followed.
  *
- * The directory was empty when the layer began, so what is in it was made by this layer: the file
- * system itself is the set of the layer's paths, and no directory is ever listed to apply a
- * whiteout.
+ * The directory starts empty, so everything in it was created by this layer. No separate list of
+ * the layer's paths is needed, and no directory is ever listed to apply a whiteout.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -46,7 +45,7 @@ int image_tree_add_opaque(struct image_tree *t, struct str path, struct err *e)
     return 0;
 }
 
-/* For show only: a directory that does not keep times is no reason to fail. */
+/* Errors are ignored, because a directory's mtime is only cosmetic. */
 static void restore_mtime(int dir, struct timespec mtime)
 {
     struct timespec times[2] = { { .tv_nsec = UTIME_OMIT }, mtime };
@@ -65,8 +64,8 @@ void image_tree_leave(struct image_tree *t)
 
 struct walk {
     struct image_tree *tree;
-    char done[IMAGE_PATH_MAX]; /* clean, without links: exists */
-    char rest[REST_MAX];       /* still to go */
+    char done[IMAGE_PATH_MAX]; /* the resolved part: exists, normalized, without links */
+    char rest[REST_MAX];       /* the part that remains to be resolved */
     unsigned links;
 };
 
@@ -100,7 +99,7 @@ static void walk_pop(struct walk *w)
     }
 }
 
-/* The next component off the front of w->rest; false at the end. */
+/* Takes the next component off the front of w->rest. Returns false at the end or on an error. */
 static bool walk_next(struct walk *w, char part[NAME_MAX + 1], int *ret_error)
 {
     const char *p = w->rest + strspn(w->rest, "/");
@@ -115,7 +114,7 @@ static bool walk_next(struct walk *w, char part[NAME_MAX + 1], int *ret_error)
     return true;
 }
 
-/* Puts a link's target in front of what is left. */
+/* Prepends the link's target to w->rest. */
 static int walk_link(struct walk *w, int dir, const char *part)
 {
     char target[REST_MAX];
@@ -139,8 +138,8 @@ static int walk_link(struct walk *w, int dir, const char *part)
     return 0;
 }
 
-/* Makes a directory that the archive has no entry for, in place of a whiteout if there is one. What
- * it is made in keeps its time. */
+/* Creates a directory that the archive has no entry for, replacing a whiteout if there is one. The
+ * parent directory keeps its mtime. */
 static int walk_mkdir(struct walk *w, int dir, const char *part, bool whiteout, struct err *e)
 {
     struct stat st;
@@ -190,8 +189,8 @@ static int walk_component(struct walk *w, const char *part, struct err *e)
     return r;
 }
 
-/* Slow and complete: component by component, making what is missing, also where a link points to.
- */
+/* The slow path: opens `path` component by component, and creates missing directories, including
+ * those that a link points to. */
 static int open_parent_making(struct image_tree *t, struct str path, int *ret_fd, struct err *e)
 {
     struct walk w = { .tree = t };
@@ -229,7 +228,7 @@ int image_tree_enter(struct image_tree *t, struct str path, struct err *e)
     image_tree_leave(t);
     t->replaced = false;
     int r = str_copy(t->parent_path, sizeof(t->parent_path), path);
-    INSIST(r == 0); /* it is clean */
+    INSIST(r == 0); /* a normalized path always fits */
     int AUTO_FD fd = sys_open_beneath(t->root, path.n == 0 ? "." : t->parent_path,
                                       O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT | SYS_NO_XDEV);
     if (fd == -ENOENT || fd == -ENOTDIR) {

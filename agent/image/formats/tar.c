@@ -1,11 +1,13 @@
 /*
+ * The state machine of the tar reader. x, g, L and K are the types of extended headers.
+ *
  *            512 bytes            its content             its padding
  *   HEADER ──────────► (x g L K) ─────────► META ───────────────────► HEADER
  *     │ └────────────► an entry ──────────► DATA ──► PAD ───────────► HEADER
  *     │                 └ (sparse) ► MAP ──►┘
  *     └─ two blocks of zeroes ► ENDED
  *
- * It waits for bytes in every state but ENDED and FAILED.
+ * The reader waits for bytes in every state but ENDED and FAILED.
  */
 #include "agent/image/tar.h"
 
@@ -27,20 +29,20 @@ struct image_tar {
     size_t have;
     bool zero_seen; /* the last block was all zeroes */
 
-    char meta_type; /* META: 'x', 'g', 'L' or 'K' */
-    uint64_t left;  /* of META's or DATA's content */
-    size_t pad;     /* then */
+    char meta_type; /* the type of the extended header in TAR_META: 'x', 'g', 'L' or 'K' */
+    uint64_t left;  /* content bytes that remain in TAR_META or TAR_DATA */
+    size_t pad;     /* padding bytes after that content */
     struct buf meta;
 
-    /* What came before the entry's own header. */
+    /* The extended headers that preceded the entry's own header. */
     bool has_pax, has_gnu_path, has_gnu_link;
-    struct buf pax_bytes; /* pax points into it */
+    struct buf pax_bytes; /* the pax header's bytes, which `pax` points into */
     struct image_pax pax;
     struct image_sparse sparse;
-    struct buf path, link; /* also the entry's, when it is complete */
+    struct buf path, link; /* entry.path and entry.link point into these */
     struct image_tar_entry entry;
-    size_t extent;     /* of the sparse file, the next */
-    uint64_t at, part; /* where the next DATA belongs; how much does without a hole */
+    size_t extent;     /* the position of the sparse file's next extent */
+    uint64_t at, part; /* the file offset of the next data, and the bytes up to the next hole */
 };
 
 int image_tar_new(struct image_tar **ret)
@@ -200,13 +202,13 @@ static int take_type(struct image_tar *t, struct err *e)
     }
     entry->type = flag == '\0' || flag == 'S' ? IMAGE_TAR_FILE : types[flag - '0'];
     if (entry->type == IMAGE_TAR_FILE && t->path.data[t->path.len - 1] == '/') {
-        entry->type = IMAGE_TAR_DIR; /* how tar said it before there was a type for it */
+        entry->type = IMAGE_TAR_DIR; /* old tars mark a directory only by a trailing slash */
     }
     bool link = entry->type == IMAGE_TAR_HARDLINK || entry->type == IMAGE_TAR_SYMLINK;
     if (link && t->link.len == 0) {
         return bad(e, "a link without a target");
     }
-    /* Some readers skip such content, others take it for the next header. */
+    /* Ambiguous: some readers skip such content, others parse it as the next header. */
     if (entry->type != IMAGE_TAR_FILE && entry->size != 0) {
         return bad(e, "an entry that is no file has a size");
     }
@@ -216,7 +218,7 @@ static int take_type(struct image_tar *t, struct err *e)
     return 0;
 }
 
-/* All that stands before the content was read. */
+/* Completes the entry after its headers and any sparse map have been read. */
 static int begin_content(struct image_tar *t, struct err *e)
 {
     t->entry.stored = t->part = t->left;
@@ -233,7 +235,7 @@ static int begin_content(struct image_tar *t, struct err *e)
     return IMAGE_TAR_ENTRY;
 }
 
-/* A block of a sparse file's map stands in t->block, or its header. */
+/* Parses t->block as the next block of a sparse file's map. */
 static int take_map(struct image_tar *t, struct err *e)
 {
     int r;
@@ -248,7 +250,7 @@ static int take_map(struct image_tar *t, struct err *e)
     return r == 0 ? begin_content(t, e) : r < 0 ? r : IMAGE_TAR_MORE;
 }
 
-/* A header of type S: its map begins in it. 1: and goes on behind it. */
+/* Parses the start of the map in a GNU header of type S. Returns 1 if more map blocks follow. */
 static int begin_gnu_sparse(struct image_tar *t, struct err *e)
 {
     int64_t size = 0;
@@ -261,7 +263,7 @@ static int begin_gnu_sparse(struct image_tar *t, struct err *e)
     return image_sparse_gnu(&t->sparse, t->block + 386, 4, e);
 }
 
-/* The header in t->block belongs to an entry. */
+/* Parses t->block as the header of an ordinary entry, not an extended header. */
 static int take_entry(struct image_tar *t, bool ustar, struct err *e)
 {
     int r = take_names(t, ustar, e);
@@ -311,7 +313,7 @@ static int begin_meta(struct image_tar *t, char type, struct err *e)
     return IMAGE_TAR_MORE;
 }
 
-/* A whole block stands in t->block. */
+/* Handles the complete header block in t->block. */
 static int take_block(struct image_tar *t, struct err *e)
 {
     const uint8_t *b = t->block;
@@ -340,7 +342,8 @@ static int take_block(struct image_tar *t, struct err *e)
     if (ustar && memcmp(b + 508, "tar\0", 4) == 0) {
         return err_say(e, -ENOTSUP, "tar: star's own format is not supported");
     }
-    /* Offsets, sparse maps and real sizes; some readers look at them whatever the type is. */
+    /* The end of a GNU header has a volume offset, a sparse map and a real size. Some readers use
+     * these for any entry type, so they must be zero where they do not apply. */
     bool sparse = b[156] == 'S';
     if ((sparse && !gnu) || (gnu && !all_zero(b + 369, sparse ? 386 - 369 : BLOCK - 369))) {
         return err_say(e, -ENOTSUP, "tar: volumes and foreign sparse files are not supported");
@@ -356,7 +359,7 @@ static int take_block(struct image_tar *t, struct err *e)
     }
 }
 
-/* GNU: the name and one NUL (or more, to be kind). */
+/* Reads a GNU long name. It ends with one NUL, but more are tolerated. */
 static int take_gnu_name(struct image_tar *t, struct buf *name, bool *has, struct err *e)
 {
     struct str s = buf_str(&t->meta);
@@ -390,7 +393,7 @@ static int take_meta(struct image_tar *t, struct err *e)
         return image_pax_check_global(t->meta.data, t->meta.len, e);
     default:
         INSIST(t->meta_type == 'x');
-        /* The bytes have to stay while a long name's header may still come. */
+        /* Move the bytes out of t->meta, which a following long-name header would overwrite. */
         struct buf empty = t->pax_bytes;
         t->pax_bytes = t->meta;
         t->meta = empty;
@@ -404,11 +407,11 @@ static size_t min_size(uint64_t a, size_t b)
     return a < b ? (size_t)a : b;
 }
 
-/* A block of a header or of a sparse file's map. */
+/* Collects one block of a header or of a sparse file's map, and parses it when it is complete. */
 static int feed_block(struct image_tar *t, const char *p, size_t n, size_t *used, struct err *e)
 {
     if (t->state == TAR_HEADER && t->have == 0 && t->entry.path.p != NULL) {
-        memset(&t->entry, 0, sizeof(t->entry)); /* the last one is done with */
+        memset(&t->entry, 0, sizeof(t->entry)); /* forget the previous entry */
         forget_overlay(t);
     }
     size_t take = min_size(BLOCK - t->have, n);
@@ -459,7 +462,7 @@ static void feed_data(struct image_tar *t, const char *p, size_t n, size_t *used
     }
 }
 
-/* One step: what the state makes of the bytes. */
+/* Consumes bytes according to the current state, and returns an event or an error. */
 static int feed_step(struct image_tar *t, const char *p, size_t n, size_t *used, struct str *data,
                      struct err *e)
 {
@@ -495,7 +498,8 @@ int image_tar_feed(struct image_tar *t, const char *p, size_t n, size_t *ret_use
 {
     size_t used = 0;
     int r = IMAGE_TAR_MORE;
-    /* An extended header without content needs no byte to be complete. */
+    /* An empty extended header is complete without more input, so it is handled even if none is
+     * left. */
     while (r == IMAGE_TAR_MORE &&
            (used < n || (t->state == TAR_META && t->left == 0 && t->pad == 0))) {
         r = feed_step(t, p + used, n - used, &used, ret_data, e);
@@ -514,7 +518,8 @@ int image_tar_finish(struct image_tar *t, struct err *e)
         if (!all_zero(t->block, t->have)) {
             return bad(e, "it is cut off in a header");
         }
-        /* The entry that these belong to was there already when entry.path is set. */
+        /* If entry.path is set, the extended headers belong to an entry that was already returned.
+         */
         if (t->entry.path.p == NULL && (t->has_pax || t->has_gnu_path || t->has_gnu_link)) {
             return bad(e, "it ends after an extended header");
         }

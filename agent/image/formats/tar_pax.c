@@ -1,7 +1,5 @@
-/*
- * Records are "LENGTH KEY=VALUE\n", LENGTH counting itself. One reader that trusts LENGTH and one
- * that looks for the newline must see the same, so both have to agree here.
- */
+/* Parses pax records, "LENGTH KEY=VALUE\n", where LENGTH includes its own digits. Some readers
+ * trust LENGTH and others look for the newline, so a record is accepted only if both agree. */
 #include "agent/image/formats/tar_pax.h"
 
 #include <errno.h>
@@ -45,7 +43,7 @@ static int take_record(struct str *rest, struct str *ret_key, struct str *ret_va
     return 0;
 }
 
-/* "[-]seconds[.fraction]" */
+/* Parses "[-]seconds[.fraction]". */
 static int parse_time(struct str s, int64_t *ret_s, uint32_t *ret_ns)
 {
     bool negative = s.n > 0 && s.p[0] == '-';
@@ -88,8 +86,8 @@ static int unhex_digit(char c)
     return c >= 'A' && c <= 'F' ? c - 'A' + 10 : -1;
 }
 
-/* LIBARCHIVE.xattr.* has its name in URL escapes and its value in base 64 without padding. Both
- * shrink: they are decoded where they stand. */
+/* LIBARCHIVE.xattr.* has a percent-encoded name and an unpadded base 64 value. Decoding shrinks
+ * both, so it is done in place. */
 static int decode_url(char *p, size_t n, struct str *ret)
 {
     size_t out = 0;
@@ -105,7 +103,7 @@ static int decode_url(char *p, size_t n, struct str *ret)
     return str_find(*ret, '\0') < 0 ? 0 : -EINVAL;
 }
 
-/* In place: the bytes are fewer than their text. */
+/* Decodes in place, which works because the output is shorter than the input. */
 static int decode_base64(char *p, size_t n, struct str *ret)
 {
     ret->p = p;
@@ -148,7 +146,7 @@ static int take_xattr(struct image_pax *pax, struct str key, struct str value, c
         return add_xattr(pax, str_slice(key, sizeof(schily_xattr) - 1, key.n), value, true, e);
     }
     key = str_slice(key, sizeof(libarchive_xattr) - 1, key.n);
-    /* base and origin are the same bytes, once writable. */
+    /* base is a writable pointer to the same bytes as origin. */
     struct str name = STR("");
     struct str bytes = STR("");
     if (decode_url(base + (key.p - origin), key.n, &name) < 0 ||
@@ -167,7 +165,8 @@ static int take_text(struct str value, bool *has, struct str *ret, struct err *e
         return err_say(e, -E2BIG, "a name of %zu bytes; at most %d are allowed", value.n,
                        IMAGE_TAR_PATH_MAX);
     }
-    /* An empty value takes back what a header said; ours are not taken from global ones. */
+    /* In pax an empty value cancels a global header's value. We use none, so it just means "not
+     * set". */
     *has = value.n > 0;
     *ret = value;
     return 0;

@@ -13,7 +13,8 @@
 #include "agent/image/tar.h"
 #include "common/err.h"
 
-/* What a pax header says of the next entry. The slices point into the header's bytes. */
+/* The values that a pax header sets for the next entry. The slices point into the header's bytes.
+ */
 struct image_pax {
     bool has_path, has_link, has_size, has_uid, has_gid, has_mtime;
     struct str path, link;
@@ -24,12 +25,13 @@ struct image_pax {
     size_t xattrs_len;
 };
 
-/* Changes the bytes (xattrs are decoded in place). -EBADMSG, -ENOTSUP, -E2BIG. */
+/* Parses a pax header. Modifies the bytes, because xattrs are decoded in place. Errors: -EBADMSG,
+ * -ENOTSUP, -E2BIG. */
 int image_pax_parse(char *p, size_t n, struct image_pax *ret, struct image_sparse *sparse,
                     struct err *e);
-/* A global header: fine as long as it changes no entry. -ENOTSUP otherwise. */
+/* Checks a global pax header. Returns -ENOTSUP if it has a key that would change entries. */
 int image_pax_check_global(char *p, size_t n, struct err *e);
-/* Octal, or base 256 when the first bit is set. -EINVAL. */
+/* Parses a tar number field: octal, or base 256 if the first bit is set. Returns 0 or -EINVAL. */
 int image_tar_number(const uint8_t *p, size_t n, int64_t *ret);
 
 #endif

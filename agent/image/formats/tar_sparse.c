@@ -1,4 +1,5 @@
-/* Every way is the same row of numbers in the end: where an extent begins, how long it is. */
+/* Every sparse format reduces to the same sequence of numbers: the offset and length of each
+ * extent. */
 #include "agent/image/formats/tar_sparse.h"
 
 #include <errno.h>
@@ -24,7 +25,7 @@ static int unknown(struct err *e)
     return err_say(e, -ENOTSUP, "tar: an unknown kind of sparse file");
 }
 
-/* The next number of the row. */
+/* Adds the next number of the map: alternately an offset and a length. */
 static int take(struct image_sparse *s, uint64_t v, struct err *e)
 {
     const struct image_extent *all = (const void *)s->extents.data;
@@ -37,7 +38,7 @@ static int take(struct image_sparse *s, uint64_t v, struct err *e)
         return bad(e);
     }
     if (v == 0) {
-        return 0; /* the end of a file that ends with a hole */
+        return 0; /* an empty extent marks the end of a file that ends with a hole */
     }
     const struct image_extent extent = { s->at, v };
     s->stored += v;
@@ -122,7 +123,7 @@ int image_sparse_text(struct image_sparse *s, const uint8_t block[512], struct e
     int r = 0;
     for (size_t i = 0; i < 512 && r == 0; i++) {
         if (s->has_blocks && s->numbers == 2 * s->blocks) {
-            return 0; /* the rest fills the block */
+            return 0; /* the rest of the block is padding */
         }
         if (block[i] != '\n') {
             r = take_digit(s, block[i], e);
@@ -144,7 +145,7 @@ int image_sparse_gnu(struct image_sparse *s, const uint8_t *p, size_t n, struct 
     const uint8_t *end = p + 24 * n;
     bool more = *end != 0;
     s->said = true;
-    /* The first place that is free ends the map: another block may not follow then. */
+    /* The first empty field ends the map, and no continuation block may follow it. */
     for (; p < end && (p[0] != 0 || p[12] != 0); p += 24) {
         int64_t at = 0;
         int64_t len = 0;

@@ -1,7 +1,5 @@
-/*
- * tar_sparse - where the content of a sparse file belongs: GNU's own entries (type S) and its three
- * ways to say it in pax headers. Internal to image/.
- */
+/* tar_sparse - parses the map of a sparse file, which says where its stored content belongs.
+ * Handles GNU's entries of type S, and GNU's three pax formats. Internal to image/. */
 #ifndef AGENT_IMAGE_FORMATS_TAR_SPARSE_H
 #define AGENT_IMAGE_FORMATS_TAR_SPARSE_H
 
@@ -19,33 +17,34 @@ struct image_extent {
 
 enum { IMAGE_TAR_EXTENTS_MAX = 1 << 16 };
 
-/* What was said so far. Zeroes, with a max for `extents`, are the beginning. */
+/* The map as parsed so far. Initialize it with zeroes, and set a max for `extents`. */
 struct image_sparse {
-    struct buf extents; /* struct image_extent: in order, apart, none empty */
+    struct buf extents; /* struct image_extent: ascending, not overlapping, none empty */
     struct str name;    /* GNU.sparse.name: a slice of the pax header */
-    uint64_t size;      /* the file's, with its holes */
-    uint64_t blocks;    /* pairs that were announced */
-    uint64_t numbers;   /* of pairs, seen */
-    uint64_t at;        /* the first of a pair */
-    uint64_t stored;    /* the sum of the extents */
-    uint64_t number;    /* being read */
-    unsigned digits;    /* of it */
-    bool said;          /* there was anything */
+    uint64_t size;      /* the file's size, including holes */
+    uint64_t blocks;    /* the declared number of (offset, length) pairs */
+    uint64_t numbers;   /* offsets and lengths read so far */
+    uint64_t at;        /* the offset of the current pair */
+    uint64_t stored;    /* the sum of the extents' lengths */
+    uint64_t number;    /* the decimal number being read */
+    unsigned digits;    /* digits of `number` read so far */
+    bool said;          /* the entry has sparse records, so it is a sparse file */
     bool has_size, has_blocks;
     uint8_t version; /* of the pax records: major * 2 + minor */
 };
 
 void image_sparse_reset(struct image_sparse *s);
-/* A pax record whose key is GNU.sparse.`what`. */
+/* Handles the pax record with the key GNU.sparse.`what`. */
 int image_sparse_pax(struct image_sparse *s, struct str what, struct str value, struct err *e);
-/* The entry's header was read. 1: it is version 1.0, whose map stands before the content. */
+/* Call after the entry's header. Returns 1 for format 1.0, whose map precedes the content;
+ * otherwise 0 or -Exxx. */
 int image_sparse_begin(const struct image_sparse *s, struct err *e);
-/* A block of that map: 1 when another one follows. */
+/* Parses one block of a format 1.0 map. Returns 1 if another block follows, 0 if not, or -Exxx. */
 int image_sparse_text(struct image_sparse *s, const uint8_t block[512], struct err *e);
-/* The n places for extents at p, in a header of type S (4) or in a block behind it (21), and the
- * mark after them that another such block follows: 1. */
+/* Parses the n extent fields at p: 4 in a header of type S, 21 in a continuation block. Returns 1
+ * if the flag after them announces another block, 0 if not, or -Exxx. */
 int image_sparse_gnu(struct image_sparse *s, const uint8_t *p, size_t n, struct err *e);
-/* All was said: does it fit `stored` bytes of content? */
+/* Checks that the complete map is consistent and matches `stored` bytes of content. */
 int image_sparse_check(const struct image_sparse *s, uint64_t stored, struct err *e);
 
 #endif

@@ -1,6 +1,6 @@
 /*
- * registry_internal - what the registry's files share: uv_registry.c (routes, answers, everything
- * that is one question to the store) and uv_registry_upload.c (sessions).
+ * registry_internal - declarations shared by uv_registry.c (routing, responses, and the requests
+ * that need one store operation) and uv_registry_upload.c (upload sessions).
  */
 #ifndef AGENT_IMAGE_REGISTRY_REGISTRY_INTERNAL_H
 #define AGENT_IMAGE_REGISTRY_REGISTRY_INTERNAL_H
@@ -19,13 +19,13 @@ struct image_registry {
     struct map sessions; /* id → struct image_upload */
     struct list uploads; /* struct image_upload, all of them */
     unsigned uploads_len;
-    struct share_pool places;    /* of the sessions, and of those on their way into the map */
-    struct image_puller *puller; /* NULL: nothing is pulled for those who ask */
+    struct share_pool places;    /* permits for upload sessions, including those being opened */
+    struct image_puller *puller; /* NULL: pull-through is off */
     const struct image_tag_hooks *hooks; /* NULL: none */
     void *hooks_arg;
 };
 
-/* What the pool thread gets of an operation. */
+/* The arguments and results of an operation; this struct is passed to the pool thread. */
 struct image_reg_job {
     struct image_store *store;
     struct image_route route;
@@ -34,58 +34,60 @@ struct image_reg_job {
     struct err error;
     bool no_repo;
 
-    char last[IMAGE_NAME_MAX + 1]; /* paging: after this one */
+    char last[IMAGE_NAME_MAX + 1]; /* paging: list the names after this one */
     char type[IMAGE_MEDIA_TYPE_MAX + 1];
-    char from[IMAGE_NAME_MAX + 1]; /* mount */
+    char from[IMAGE_NAME_MAX + 1]; /* the source repository of a blob mount */
     uint64_t n;
-    uint64_t length; /* POST of an upload: what is coming */
+    uint64_t length; /* the Content-Length of an upload's POST */
     enum digest_algo algo;
-    struct digest want; /* POST ?digest= */
+    struct digest want; /* from ?digest= or ?mount= of the POST */
     bool mount;
     char tags[IMAGE_TAGS_PER_PUT][IMAGE_TAG_MAX + 1];
     size_t tags_len;
 
-    struct buf body; /* a manifest that comes, a list that goes */
+    struct buf body; /* a pushed manifest, or the list to send */
     struct image_manifest_info info;
     struct digest subject;
     bool has_subject;
-    char next[IMAGE_NAME_MAX + 1]; /* paging: there is more after this one */
+    char next[IMAGE_NAME_MAX + 1]; /* paging: `last` for the next page; "": no more */
     char upload[IMAGE_UPLOAD_NAME_CAP];
     int fd;
     uint64_t size;
 };
 
-/* One request to the store. tell() and answer() come also when the client has gone. */
+/* One HTTP request's operation on the store. report() and answer() are called even if the client
+ * has disconnected. */
 struct image_reg_op {
     struct image_registry *registry;
     struct http_req *req; /* NULL: the client went away */
     struct image_reg_job *job;
-    /* May be NULL. Tells the hooks; true: tags have changed, and answer() waits for confirm(). */
+    /* Notifies the tag hooks; may be NULL. If it returns true, tags have changed, and answer() is
+     * called only after the confirm() hook has completed. */
     bool (*report)(struct image_reg_op *op);
     void (*answer)(struct image_reg_op *op);
     bool head;
     struct image_pull *pull;
-    bool pulled;              /* once is enough */
-    struct share_claim place; /* of the session that it opens */
+    bool pulled;              /* a pull was tried; do not try again */
+    struct share_claim place; /* the permit for the upload session being opened */
     char group[HTTP_GROUP_CAP];
 };
 
-/* Takes the request; NULL: it was answered (no memory). */
+/* Creates an operation that owns the request. If out of memory, sends 500 and returns NULL. */
 struct image_reg_op *image_reg_op_new(struct image_registry *r, struct http_req *req,
                                       const struct image_route *route);
-/* Runs it, answers, and frees it. */
+/* Runs op->job on the pool, then calls op->answer() and frees op. */
 void image_reg_op_start(struct image_reg_op *op);
 void image_reg_op_free(struct image_reg_op *op);
-/* The error that the store gave, as a status and code; no_repo and kind decide between the
- * unknowns. */
+/* Sends the HTTP status and error code for a store error. For -ENOENT, no_repo and the route's kind
+ * select the …_UNKNOWN code. */
 void image_reg_answer_error(struct http_req *req, const struct image_route *route, int error,
                             bool no_repo, const char *text);
-/* What is nobody's mistake in particular: too large (413), no room (507), or our own fault (500).
- */
+/* Sends the response for an error that any route can have: too large (413), no space (507), or an
+ * internal error (500). */
 void image_reg_answer_failure(struct http_req *req, int error, const char *text);
 void image_reg_headers(struct http_req *req);
-/* The decoded query parameter; "" when it is not there. False: malformed, and the request was
- * answered. */
+/* Copies the decoded query parameter to dst, or "" if it is absent. Returns false after it has sent
+ * an error response for a malformed query. */
 bool image_reg_query(struct http_req *req, const char *name, char *dst, size_t cap);
 void image_reg_created_blob(struct http_req *req, const char *repo, const struct digest *d);
 

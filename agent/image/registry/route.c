@@ -1,7 +1,6 @@
-/*
- * The paths and ranges of the distribution protocol. A path is taken apart from its end: what
- * stands before the last known word is the repository's name, which may contain those words itself.
- */
+/* Parses the paths and ranges of the distribution protocol. A path is parsed from its end, because
+ * the repository name before the keyword ("blobs", "manifests", …) may contain those keywords
+ * itself. */
 #include <errno.h>
 #include <string.h>
 
@@ -16,7 +15,7 @@ static bool ieq(char a, char lower)
     return a == lower || (a >= 'A' && a <= 'Z' && a + 32 == lower);
 }
 
-/* An escaped slash, backslash or dot has no honest use in these paths. */
+/* Returns true for a percent-encoded slash, backslash or dot, which no legitimate path contains. */
 static bool has_tricks(struct str path)
 {
     for (size_t i = 0; i + 2 < path.n; i++) {
@@ -32,7 +31,7 @@ static bool has_tricks(struct str path)
     return false;
 }
 
-/* Takes the piece behind the last slash off *s. */
+/* Removes the last path component from *s and returns it. */
 static struct str take_last(struct str *s)
 {
     ptrdiff_t slash = str_rfind(*s, '/');
@@ -84,7 +83,7 @@ static int no_route(struct err *e)
     return err_say(e, -ENOENT, "no such resource");
 }
 
-/* s: what follows "/v2/". */
+/* Parses a path with a repository name. s is the part after "/v2/". */
 static int parse_named(struct str s, struct image_route *route, struct err *e)
 {
     struct str last = take_last(&s);
@@ -149,7 +148,7 @@ int image_route_parse(struct str path, struct image_route *ret, struct err *e)
 
 /* ---- ranges ---- */
 
-/* "a-b", where either may be missing. False: something else. */
+/* Parses "a-b", where one of the numbers may be missing. Returns false for anything else. */
 static bool parse_pair(struct str s, bool *has_from, uint64_t *from, bool *has_to, uint64_t *to)
 {
     ptrdiff_t dash = str_find(s, '-');
@@ -172,7 +171,7 @@ int image_range_parse(struct str header, uint64_t size, uint64_t *ret_from, uint
     uint64_t to = 0;
     if (!str_starts(header, "bytes=") || str_find(header, ',') >= 0 ||
         !parse_pair(str_trim(str_slice(header, 6, header.n)), &has_from, &from, &has_to, &to)) {
-        return -ENOENT; /* another unit, several ranges, or no range at all: the whole is right */
+        return -ENOENT; /* another unit, several ranges, or malformed: send the whole blob */
     }
     if (!has_from) { /* the last `to` bytes */
         if (to == 0 || size == 0) {

@@ -1,8 +1,8 @@
 /*
- * Routes, answers, and every request that is one question to the store.
+ * The registry's routing and responses, and the requests that need only one store operation.
  *
- * A request that waits for the pool is known to its operation only; when the client goes away the
- * operation runs to its end and answers nobody.
+ * While a pool job runs, only its operation (struct image_reg_op) refers to the HTTP request. If
+ * the client disconnects, the operation still runs to its end, but sends no response.
  */
 #include "agent/image/uv_registry.h"
 
@@ -20,7 +20,7 @@
 
 enum { NAMES_DEFAULT = 1000, NAMES_MAX = 10000, REFERRERS_MAX = 1000, LIST_BYTES_MAX = 8 << 20 };
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 void image_reg_headers(struct http_req *req)
 {
@@ -86,7 +86,7 @@ void image_reg_answer_error(struct http_req *req, const struct image_route *rout
     case -ENOTSUP:
         image_registry_error(req, 400, "MANIFEST_INVALID", text);
         break;
-    case -EREMOTEIO: /* an upstream's fault */
+    case -EREMOTEIO: /* a pull from an upstream has failed */
         image_registry_error(req, 502, "UNKNOWN", text);
         break;
     default:
@@ -124,8 +124,8 @@ static void client_gone(void *arg, bool aborted)
 {
     struct image_reg_op *op = arg;
     op->req = NULL;
-    /* What is being pulled is pulled to its end, for the client's next question; one who waits for
-     * it is enough, however often a client comes and goes. */
+    /* Let a pull finish, so that the client's retry finds the image. One waiter keeps it alive, so
+     * drop this one if there is another; a client that keeps reconnecting then adds no waiters. */
     if (op->pull != NULL && image_pull_shared(op->pull)) {
         image_pull_cancel(op->pull);
         image_reg_op_free(op);
@@ -135,7 +135,8 @@ static void client_gone(void *arg, bool aborted)
 static void job_release(void *p)
 {
     struct image_reg_job *job = p;
-    if (job->fd >= 0 && job->upload[0] != '\0') { /* no session has taken it */
+    /* No session took ownership of the upload's file. */
+    if (job->fd >= 0 && job->upload[0] != '\0') {
         image_blob_file_discard(job->store, job->upload, fd_take(&job->fd));
     }
     fd_close(job->fd);
@@ -186,7 +187,7 @@ static void op_answer(struct image_reg_op *op)
     image_reg_op_free(op);
 }
 
-/* ---- what is not here but elsewhere ---- */
+/* ---- pull-through from upstreams ---- */
 
 static void pull_came(void *arg, int rc, const struct image_fetched *got, const char *why)
 {
@@ -201,7 +202,8 @@ static void pull_came(void *arg, int rc, const struct image_fetched *got, const 
     }
 }
 
-/* The manifest is not here: true when it is being pulled. */
+/* Starts a pull if the requested manifest is missing and has an upstream. Returns true if it did.
+ */
 static bool pull_instead(struct image_reg_op *op)
 {
     struct image_registry *r = op->registry;
@@ -262,7 +264,8 @@ static void start(struct image_registry *r, struct http_req *req, const struct i
     }
 }
 
-/* True when there is nobody to answer, or only an error. */
+/* Returns true if the caller must not respond: the client is gone, or the job has failed and this
+ * function has sent the error response. */
 static bool answered(struct image_reg_op *op)
 {
     if (op->req != NULL && op->job->status < 0) {
@@ -415,7 +418,7 @@ static void manifest_delete(struct image_registry *r, struct http_req *req,
     }
 }
 
-/* The i-th tag of a push, with the digest once that is known. */
+/* Returns the i-th tag of a push as a reference. It has the digest once the job has computed it. */
 static struct image_ref pushed_tag(const struct image_reg_op *op, size_t i)
 {
     struct image_ref ref = op->job->route.ref;
@@ -424,7 +427,8 @@ static struct image_ref pushed_tag(const struct image_reg_op *op, size_t i)
     return ref;
 }
 
-/* False: answered. */
+/* Checks the push's tags with the check() hook. Returns false after it has sent an error response.
+ */
 static bool tags_have_room(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;
@@ -439,7 +443,8 @@ static bool tags_have_room(struct image_reg_op *op)
     return true;
 }
 
-/* The digest is the client's when it names one (in its algorithm), otherwise SHA-256. */
+/* Hashes the manifest. If the client gave a digest, uses its algorithm and verifies it; otherwise
+ * uses SHA-256. */
 static int check_digest(struct image_reg_job *job)
 {
     struct str text = buf_str(&job->body);
@@ -455,7 +460,7 @@ static int check_digest(struct image_reg_job *job)
 static int put_manifest(struct image_reg_job *job, const struct image_manifest *m)
 {
     const char *tags[IMAGE_TAGS_PER_PUT];
-    /* Without a tag it may be a part of an index, which has others, too. */
+    /* Only a tagged image must be runnable. An untagged one may be one platform of an index. */
     int r = job->tags_len == 0 ? 0 : image_manifest_runs(job->store, m, &job->error);
     if (r < 0) {
         return r;
@@ -484,7 +489,7 @@ static void manifest_put_run(struct image_reg_job *job)
         job->status = put_manifest(job, &m);
         image_manifest_release(&m);
     } else if (job->status == -E2BIG) {
-        job->status = -EINVAL; /* of acceptable size, but nested too deeply or of too many parts */
+        job->status = -EINVAL; /* not a 413: the JSON is too deep or has too many values */
     }
 }
 
@@ -546,7 +551,8 @@ static void manifest_body(void *arg, struct http_req *req, int status, struct st
     image_reg_op_start(op);
 }
 
-/* The tag of the path, or ?tag=a&tag=b beside a digest. False: answered. */
+/* Collects the push's tags: the tag in the path, or ?tag=a&tag=b if the path has a digest. Returns
+ * false after it has sent an error response. */
 static bool take_tags(struct image_reg_op *op)
 {
     struct str query = http_req_head(op->req)->query;
@@ -573,8 +579,8 @@ static bool take_tags(struct image_reg_op *op)
     }
 }
 
-/* A client that vanishes while its manifest still comes: nothing runs yet, so nothing frees it
- * later. */
+/* The client of a manifest PUT has disconnected. If no pool job is running (op->job is set), no
+ * callback would free the operation later, so free it here. */
 static void putter_gone(void *arg, bool aborted)
 {
     struct image_reg_op *op = arg;
@@ -632,7 +638,7 @@ static void names_answer(struct image_reg_op *op)
     if (answered(op)) {
         return;
     }
-    /* n=0 asks for nothing, and there is nothing next to it. */
+    /* With n=0 the page is empty and gets no link to a next page. */
     if (op->job->next[0] != '\0' && op->job->n > 0) {
         bool tags = op->job->route.kind == IMAGE_ROUTE_TAGS;
         http_res_headerf(op->req, "Link", "</v2/%s%s?n=%llu&last=%s>; rel=\"next\"",
@@ -734,7 +740,7 @@ static void route_error(struct http_req *req, int error, const struct err *e)
     case -EINVAL:
         image_registry_error(req, 400, "NAME_INVALID", err_text(e));
         break;
-    case -ENOMSG: /* a tag that can not be there is not there */
+    case -ENOMSG: /* an invalid tag: 400 for a push, otherwise simply not found */
         image_registry_error(req, put ? 400 : 404, put ? "MANIFEST_INVALID" : "MANIFEST_UNKNOWN",
                              err_text(e));
         break;
@@ -829,7 +835,7 @@ void image_registry_handle(struct image_registry *r, struct http_req *req, bool 
     }
 }
 
-/* ---- beginning and end ---- */
+/* ---- creating and ending the registry ---- */
 
 static void registry_release(void *p)
 {

@@ -1,13 +1,13 @@
 /*
- * Upload sessions. Bytes from the client gather in `fill`; a pool job writes and hashes the file's
- * chunk; the two change places when the job is done. While `fill` is full the request is paused, so
- * a client that is faster than the disk waits in its own socket.
+ * Upload sessions. Bytes from the client collect in `fill` while a pool job writes and hashes the
+ * file's `chunk`. The two buffers are swapped when the job is done. While `fill` is full the
+ * request is paused, so TCP flow control slows down a client that is faster than the disk.
  *
  *   POST ─► IDLE ─► RECEIVING (PATCH, PUT, POST?digest=) ─► IDLE        after a PATCH
  *                                                        └► FINISHING   after PUT or POST
  *
- * It waits in IDLE (for the client, up to upload_age_ms), RECEIVING (for the client or the disk)
- * and FINISHING (for the disk). Its scope ends after that, or with an error, a DELETE or its age.
+ * IDLE waits for the client (up to upload_age_ms), RECEIVING for the client or the disk, and
+ * FINISHING for the disk. The session's scope ends after FINISHING, an error, a DELETE or expiry.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -32,22 +32,22 @@ static const unsigned upload_next[] = {
 struct image_upload {
     struct list link;
     struct image_registry *registry;
-    struct image_blob_file *file; /* NULL while the pool has it */
+    struct image_blob_file *file; /* NULL while a pool job uses the file */
     enum upload_state state;
     char id[IMAGE_SESSION_LEN + 1];
     char repo[IMAGE_NAME_MAX + 1];
     struct share_claim place;
     char group[HTTP_GROUP_CAP];
     uint64_t offset;  /* the file's size after its last write */
-    uint64_t last_ms; /* when something was heard of it */
+    uint64_t last_ms; /* the time of the last request or write, for expiry */
 
-    /* the request that feeds it */
-    struct http_req *req; /* NULL: none, or it went away */
-    bool finish;          /* it ends the upload (PUT, or POST with a digest) */
-    bool one_shot;        /* POST with a digest: nobody else knows the session */
+    /* The request that is sending data to the session: */
+    struct http_req *req; /* NULL: none, or the client has disconnected */
+    bool finish;          /* the request completes the upload (PUT, or POST with a digest) */
+    bool one_shot;        /* POST with a digest: the client never learns the session's id */
     bool paused;
     bool body_over;
-    uint64_t promise; /* where the offset has to be at the end of the body; UINT64_MAX: anywhere */
+    uint64_t promise; /* the final offset according to Content-Range; UINT64_MAX: not given */
     struct buf fill;
 };
 
@@ -57,19 +57,19 @@ static void upload_move(struct image_upload *u, enum upload_state to)
     u->state = to;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void session_headers(struct http_req *req, const struct image_upload *u)
 {
     image_reg_headers(req);
     http_res_headerf(req, "Location", "/v2/%s/blobs/uploads/%s", u->repo, u->id);
-    /* Nothing yet is "0-0" as well: "0--1" breaks Docker. */
+    /* An empty upload is reported as "0-0" too, because "0--1" breaks Docker. */
     http_res_headerf(req, "Range", "0-%llu",
                      (unsigned long long)(u->offset > 0 ? u->offset - 1 : 0));
     http_res_header(req, "Docker-Upload-UUID", u->id);
 }
 
-/* Answers the request that feeds the session, and lets go of it. */
+/* Detaches the current request from the session and returns it (or NULL). The caller responds. */
 static struct http_req *take_req(struct image_upload *u)
 {
     struct http_req *req = TAKE(u->req);
@@ -145,10 +145,10 @@ static void write_done(void *arg)
     }
 }
 
-/* All that came is on disk. */
+/* Called when all bytes received from the current request have been written to the file. */
 static void received(struct image_upload *u)
 {
-    if (u->req == NULL) { /* the client broke off; what it sent stays, and Range will tell */
+    if (u->req == NULL) { /* the client disconnected; it can resume from the Range that we report */
         if (u->one_shot) {
             upload_end(u);
         } else {
@@ -206,7 +206,7 @@ static void body_data(void *arg, struct http_req *req, struct str data)
         u->paused = true;
         http_req_pause(req);
     }
-    /* Small pieces gather while nothing is urgent; the job is not worth less than this. */
+    /* Collect small chunks first: a pool job is not worthwhile for less than this. */
     if (u->fill.len >= IMAGE_FILL_MAX / 2) {
         pump(u);
     }
@@ -232,7 +232,7 @@ static void feeder_gone(void *arg, bool aborted)
     }
 }
 
-/* The session takes the request's body. */
+/* Starts to read the request's body into the session. */
 static void receive(struct image_upload *u, struct http_req *req, bool finish, uint64_t promise)
 {
     const struct http1_head *head = http_req_head(req);
@@ -262,7 +262,7 @@ static void open_run(struct image_reg_job *job)
         if (job->status != -ENOENT) {
             return;
         }
-        job->mount = false; /* not to be had: the client pushes it */
+        job->mount = false; /* the blob is not there: open an ordinary upload */
         job->error = (struct err){ 0 };
         job->want = (struct digest){ 0 };
     }
@@ -315,7 +315,7 @@ static void open_answer(struct image_reg_op *op)
     } else if ((u = upload_new(op)) == NULL) {
         image_reg_answer_failure(req, -ENOMEM, "out of memory");
     } else if (job->want.algo != DIGEST_NONE) {
-        op->req = NULL; /* the session's from here on */
+        op->req = NULL; /* ownership of the request passes to the session */
         u->file->want = job->want;
         u->one_shot = true;
         receive(u, req, true, UINT64_MAX);
@@ -325,7 +325,8 @@ static void open_answer(struct image_reg_op *op)
     }
 }
 
-/* A digest parameter. False: malformed, and answered. */
+/* Parses an optional digest parameter of the query. Returns false after it has sent an error
+ * response for a malformed digest. */
 static bool take_digest(struct http_req *req, const char *name, struct digest *ret)
 {
     char text[DIGEST_TEXT_CAP];
@@ -342,7 +343,8 @@ static bool take_digest(struct http_req *req, const char *name, struct digest *r
     return true;
 }
 
-/* What the query of a POST asks for. False: malformed, and answered. */
+/* Parses the query of a POST: mount, from, digest and digest-algorithm. Returns false after it has
+ * sent an error response. */
 static bool take_wishes(struct image_reg_op *op, bool sees_all)
 {
     struct http_req *req = op->req;
@@ -368,8 +370,8 @@ static bool take_wishes(struct image_reg_op *op, bool sees_all)
         image_registry_error(req, 400, "UNSUPPORTED", "digest-algorithm is sha256 or sha512");
         return false;
     }
-    /* A name that breaks the rules holds no blob, and without one it is anybody's: then it is an
-     * ordinary upload. */
+    /* Treat a mount as an ordinary upload if `from` is not a valid name, or if `from` is missing
+     * (any repository) and the client may not see all repositories. */
     bool anybodys = op->job->mount && op->job->from[0] == '\0' && !sees_all;
     if (anybodys || (op->job->from[0] != '\0' && !image_name_ok(str_of(op->job->from)))) {
         op->job->mount = false;
@@ -411,7 +413,8 @@ static void out_of_order(struct http_req *req, const struct image_upload *u)
     http_res_send(req, 416, NULL, NULL, 0);
 }
 
-/* Where the body has to begin and end. False: answered. */
+/* Checks Content-Range against the session's offset, and sets *ret_promise to the offset at which
+ * the body must end. Returns false after it has sent an error response. */
 static bool take_range(struct http_req *req, const struct image_upload *u, uint64_t *ret_promise)
 {
     const struct http1_head *head = http_req_head(req);
@@ -492,7 +495,7 @@ void image_reg_session(struct image_registry *r, struct http_req *req,
     }
 }
 
-/* ---- age ---- */
+/* ---- expiry of idle sessions ---- */
 
 static void expire(void *arg)
 {

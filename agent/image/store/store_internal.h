@@ -1,9 +1,10 @@
 /*
- * store_internal - the store's own half: what runs on pool threads, under one lock. image_store.h's
- * calls (uv_store*.c) and the registry (uv_registry*.c) are made of these.
+ * store_internal - the blocking half of the store, which runs on pool threads under one lock. The
+ * calls of image_store.h (uv_store.c) and the registry (../registry/) are built from these
+ * functions.
  *
- * Every function here may block on disk and takes the lock itself, unless it says otherwise. They
- * return 0 or -Exxx: -ENOENT (not here), -ENOSPC, -EIO (the database), -ENOMEM.
+ * Every function here may block on disk and takes the lock itself, unless its comment says
+ * otherwise. They return 0 or -Exxx: -ENOENT (not found), -ENOSPC, -EIO (database error), -ENOMEM.
  */
 #ifndef AGENT_IMAGE_STORE_STORE_INTERNAL_H
 #define AGENT_IMAGE_STORE_STORE_INTERNAL_H
@@ -24,12 +25,12 @@ enum {
     IMAGE_UPLOAD_NAME_CAP = IMAGE_SESSION_LEN + 1,
 };
 
-/* What a manifest refers to; in the database. */
+/* The kinds of references from a manifest. The values are stored in the database (refs.kind). */
 enum image_ref_kind {
     IMAGE_REFERS_CONFIG = 1,
     IMAGE_REFERS_LAYER = 2,
     IMAGE_REFERS_MANIFEST = 3,
-    IMAGE_REFERS_DIFF_ID = 4, /* of an unpacked layer: no blob */
+    IMAGE_REFERS_DIFF_ID = 4, /* names an unpacked layer, not a blob */
 };
 
 struct image_pin {
@@ -40,24 +41,24 @@ struct image_pin {
 struct image_db {
     sqlite3 *handle;
     struct {
-        const char *sql; /* the literal's address is the key */
+        const char *sql; /* the cache key is the address of this string literal */
         sqlite3_stmt *statement;
     } cached[IMAGE_DB_STATEMENTS_MAX];
     size_t cached_len;
 };
 
-/* What a reference led to (sys_store_memo.c). */
+/* A cache entry: the digest that a reference resolved to (sys_store_memo.c). */
 struct image_memo {
     char ref[IMAGE_REF_CAP];
     struct digest digest;
-    int changes;    /* rows changed so far when it was found */
-    uint64_t at_ms; /* 0: a free place */
+    int changes;    /* image_memo_changes() when the entry was made */
+    uint64_t at_ms; /* when the entry was made; 0: unused */
 };
 enum { IMAGE_MEMO_MAX = 64, IMAGE_PUSHED_MAX = 512, IMAGE_UNTAGGED_MAX = 64 };
 
 /* Tags that were pushed since image_store_tags_json() listed them. */
 struct image_pushed {
-    bool incomplete; /* more has happened than v says */
+    bool incomplete; /* v misses changes, so the next listing must have all tags */
     size_t len;
     struct {
         int64_t repo;
@@ -65,7 +66,8 @@ struct image_pushed {
     } v[IMAGE_PUSHED_MAX];
 };
 
-/* The last tags that users deleted here, in a ring. A retag that is under way then is outdated. */
+/* A ring of the tags that users last deleted on this node. It keeps an older change that is still
+ * in flight (image_store_retag()) from restoring such a tag. */
 struct image_untagged {
     size_t count;
     struct {
@@ -74,25 +76,25 @@ struct image_untagged {
     } v[IMAGE_UNTAGGED_MAX];
 };
 
-/* In memory of its own scope. Pool jobs take it as their database handle, and use only what is
- * constant or under one of the locks. */
+/* The store is allocated in a scope of its own. Pool jobs get a pointer to it, and use only members
+ * that are constant or guarded by one of the locks. */
 struct image_store {
     struct scope_timer prune_timer;
     struct image_store_options opt;
-    bool pruning; /* by itself */
+    bool pruning; /* an automatic prune or sweep is running */
     uint64_t started_ms;
 
-    char *data_dir; /* opt.data_dir's own copy */
-    int blobs;      /* data_dir/blobs */
-    int uploads;    /* data_dir/blobs/uploads */
+    char *data_dir; /* the copy that opt.data_dir points to */
+    int blobs;      /* descriptor of data_dir/blobs */
+    int uploads;    /* descriptor of data_dir/blobs/uploads */
 
-    pthread_mutex_t lock; /* of db, and of names appearing and going under blobs/ */
+    pthread_mutex_t lock; /* guards db, and adding and removing files under blobs/ */
     struct image_db db;
-    struct image_memo memo[IMAGE_MEMO_MAX]; /* under lock, too */
-    struct image_pushed pushed;             /* the same */
-    struct image_untagged untagged;         /* the same */
+    struct image_memo memo[IMAGE_MEMO_MAX]; /* guarded by lock */
+    struct image_pushed pushed;             /* guarded by lock */
+    struct image_untagged untagged;         /* guarded by lock */
 
-    /* Held for moments only: the loop takes it too. */
+    /* Guards the members below. Hold it only briefly, because the loop thread takes it too. */
     pthread_mutex_t brief;
     struct map pins;          /* digest text → struct image_pin */
     struct digest *protected; /* sorted */
@@ -110,33 +112,35 @@ void image_memo_keep(struct image_store *s, const struct image_ref *ref, const s
 
 int image_db_open(struct image_db *db, const char *dir, struct err *e);
 void image_db_close(struct image_db *db);
-/* A prepared statement for a literal: reset, without bindings. NULL is taken by all that follow. */
+/* Returns the cached prepared statement for a string literal, reset and without bindings. Returns
+ * NULL on failure, which the functions below accept. */
 sqlite3_stmt *image_db_query(struct image_db *db, const char *sql);
 void image_db_text(sqlite3_stmt *q, int i, const char *text);
 void image_db_int(sqlite3_stmt *q, int i, int64_t v);
-/* 1: a row; 0: no more; or -Exxx. */
+/* Returns 1 for a row, 0 when there are no more rows, or -Exxx. */
 int image_db_step(struct image_db *db, sqlite3_stmt *q, struct err *e);
-/* Steps once where no row is wanted. */
+/* Runs a statement that returns no rows, and resets it. */
 int image_db_run(struct image_db *db, sqlite3_stmt *q, struct err *e);
 const char *image_db_column_text(sqlite3_stmt *q, int i); /* never NULL */
 int image_db_begin(struct image_db *db, struct err *e);
-/* Commits when r is 0, otherwise rolls back. Returns r, or why it could not commit. */
+/* Commits when r is 0, otherwise rolls back. Returns r, or the error of the commit. */
 int image_db_end(struct image_db *db, int r, struct err *e);
 
 void image_db_reset(sqlite3_stmt **q);
 #define AUTO_QUERY __attribute__((cleanup(image_db_reset)))
 
-/* The repository's id, 1 or more; create makes it. -ENOENT. Lock held. */
+/* Returns the repository's id (1 or more). A missing repository is added if `create` is set, and
+ * gives -ENOENT otherwise. The caller holds the lock. */
 int64_t image_db_repo(struct image_db *db, const char *name, bool create, struct err *e);
 
 /* ---- sys_store.c ---------------------------------------------------------- */
 
-/* Everything but the loop's part: directories, database, numbers. */
+/* Sets up everything that does not need the loop: directories, database and statistics. */
 int image_store_init(struct image_store *s, const struct image_store_options *opt, struct err *e);
 void image_store_release(struct image_store *s);
-/* Blobs came or went. */
+/* Updates the statistics after blobs were added (positive values) or removed (negative values). */
 void image_store_add_stats(struct image_store *s, int64_t blobs, int64_t bytes);
-/* Sessions that are open now; bytes that came in since the last call. */
+/* Sets the number of open upload sessions, and adds `bytes` to the total of uploaded bytes. */
 void image_store_note_uploads(struct image_store *s, unsigned sessions, uint64_t bytes);
 void image_store_note_download(struct image_store *s, uint64_t bytes);
 bool image_store_is_pinned(struct image_store *s, const char *digest);
@@ -145,32 +149,35 @@ bool image_store_is_protected(struct image_store *s, const char *digest);
 /* ---- sys_store_blobs.c ---- */
 
 int image_blobs_init(struct image_store *s, struct err *e);
-/* A new file for an upload: opens it and gives its name. */
+/* Creates and opens the file for a new upload, with a random name. */
 int image_upload_create(struct image_store *s, char ret_name[IMAGE_UPLOAD_NAME_CAP], int *ret_fd,
                         struct err *e);
 void image_upload_remove(struct image_store *s, const char *name);
-/* The upload, whole and verified, becomes the blob d of the repository: synced, renamed, recorded.
- */
+/* Turns a complete, verified upload into the blob d of the repository: syncs the file, renames it,
+ * and records it in the database. */
 int image_upload_commit(struct image_store *s, const char *name, int fd, const struct digest *d,
                         uint64_t size, const char *repo, struct err *e);
-/* A small blob from memory, recorded by nobody yet. */
+/* Stores a small blob from memory, without linking it to a repository. */
 int image_blob_write(struct image_store *s, const struct digest *d, const void *p, size_t n,
                      struct err *e);
-/* Removes the file. Lock held. */
+/* Removes the blob's file. The caller holds the lock. */
 void image_blob_unlink(struct image_store *s, const struct digest *d);
-/* Is it in the repository? Looking at it keeps it for another grace time. */
+/* Returns the blob's size if the blob is in the repository. The lookup renews its grace time. */
 int image_blob_stat(struct image_store *s, const char *repo, const struct digest *d,
                     uint64_t *ret_size, struct err *e);
-/* Links a blob that `from` ("": anybody) has into repo. -ENOENT. */
+/* Links a blob of the repository `from` ("": any repository) into repo. Returns -ENOENT if `from`
+ * does not have the blob. */
 int image_blob_mount(struct image_store *s, const char *from, const char *repo,
                      const struct digest *d, struct err *e);
 int image_blob_delete(struct image_store *s, const char *repo, const struct digest *d,
                       struct err *e);
-/* Room for n more bytes, of something that has `there` bytes on the disk already, but no row? Makes
- * it, when unused images can go. -ENOSPC: the disk or the store's own limit is full. */
+/* Checks that n more bytes fit, for a file that already has `there` bytes on disk but no row.
+ * Evicts unused images if necessary. Returns -ENOSPC if the disk is full or the store is at its
+ * limit. */
 int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct err *e);
-/* May the repositories of this prefix ("": none) grow by n bytes? They get what common/share.h
- * gives a prefix that is alone: a store is full as a rule, with images that can go. -ENOSPC. */
+/* Checks that the repositories with this name prefix ("": no check) may grow by n bytes. The quota
+ * is what common/share.h gives a single prefix in an empty store, because a store is usually full
+ * of images that can be evicted. Returns 0 or -ENOSPC. */
 int image_store_share(struct image_store *s, const char *prefix, uint64_t n, struct err *e);
 
 /* ---- sys_store_manifests.c ---- */
@@ -182,52 +189,56 @@ struct image_manifest_info {
     char media_type[IMAGE_MEDIA_TYPE_MAX + 1];
 };
 
-/* Which of the two was unknown is what *ret_no_repo says, with -ENOENT. */
+/* Looks up a manifest by digest or tag. With -ENOENT, *ret_no_repo is true if the repository itself
+ * is unknown. */
 int image_manifest_find(struct image_store *s, const struct image_ref *ref,
                         struct image_manifest_info *ret, bool *ret_no_repo, struct err *e);
-/* Stores and records; the blobs that it needs must be in the repository: -ENXIO names one that is
- * not. tags: each gets to point to it. */
+/* Stores a manifest, records it in the repository, and points each of the tags to it. Returns
+ * -ENXIO if a blob that the manifest needs is not in the repository. */
 int image_manifest_put(struct image_store *s, const char *repo, const struct digest *d,
                        struct str text, const struct image_manifest *m, const char *const *tags,
                        size_t tags_len, struct err *e);
-/* image_config_runs() of its config, as far as that is here and can be read. */
+/* Applies image_config_runs() to the manifest's config, if the config is stored and readable. */
 int image_manifest_runs(struct image_store *s, const struct image_manifest *m, struct err *e);
-/* By ref->tag only the tag, by ref->digest the manifest and its tags. */
+/* Deletes only the tag ref->tag, or, if ref has a digest, that manifest and all its tags. */
 int image_manifest_delete(struct image_store *s, const struct image_ref *ref, bool *ret_no_repo,
                           struct err *e);
-/* Appends up to n names after `after` as JSON strings to a JSON array that is open in w. *ret_last:
- * the last one, when there are more. repo NULL: the names of the repositories. */
+/* Appends up to n of the repository's tags that sort after `after` to the open JSON array in w.
+ * With repo NULL it lists repository names instead. If more follow, ret_last is the last name
+ * written. */
 int image_store_names(struct image_store *s, const char *repo, const char *after, uint64_t n,
                       struct json_w *w, char ret_last[IMAGE_NAME_MAX + 1], struct err *e);
-/* Appends descriptors of up to n manifests whose subject is d, as image_store_names(). */
+/* Appends descriptors of up to n manifests whose subject is d, paged like image_store_names(). */
 int image_store_referrers(struct image_store *s, const char *repo, const struct digest *d,
                           const char *artifact_type, const char *after, uint64_t n,
                           struct json_w *w, char ret_last[DIGEST_TEXT_CAP], struct err *e);
-/* A whole blob (manifest, config) into memory, verified. -ENOENT, -E2BIG, -EBADMSG. */
+/* Reads a whole blob (a manifest or config) into memory and verifies its digest. Errors: -ENOENT,
+ * -E2BIG, -EBADMSG. */
 int image_blob_load(struct image_store *s, const struct digest *d, size_t max, struct buf *out,
                     struct err *e);
 
 /* ---- sys_store_gc.c -------------------------------------------------------- */
 
-/* Removes what nothing refers to and, while there is no room for `room` more bytes below the limit,
- * the least recently used images. untagged: also manifests without a tag that are older than the
- * grace time. No image goes within the grace time after the start. */
+/* Removes unreferenced blobs, and then the least recently used images until `room` more bytes fit
+ * below the limit. With `untagged` it also removes manifests that have no tag and are older than
+ * the grace time. No image is removed within the grace time after the start. */
 int image_store_collect(struct image_store *s, bool untagged, uint64_t room,
                         struct image_pruned *ret, struct err *e);
-/* Would `room` more bytes be over the limit? Takes no lock but the brief one. */
+/* Returns true if `room` more bytes would exceed the limit. Takes only the `brief` lock. */
 bool image_store_is_over(struct image_store *s, uint64_t room);
-/* Removes the manifest's rows when nothing holds it any more. Lock held, in a transaction. */
+/* Removes the manifest's rows unless a repository, an index or a pin still needs it. The caller
+ * holds the lock and has opened a transaction. */
 int image_manifest_drop(struct image_store *s, const char *digest, struct err *e);
-/* image_store_delete(), with what only that image needed. */
+/* The blocking part of image_store_delete(). Also removes the blobs that only this image needed. */
 int image_store_delete_now(struct image_store *s, const struct image_ref *ref,
                            struct image_pruned *ret, struct err *e);
-/* Removes files that no row knows and that are older than the grace time. */
+/* Removes blob files that have no database row and are older than the grace time. */
 void image_store_sweep(struct image_store *s);
 
 /* ---- sys_store_retag.c ----------------------------------------------------- */
 
 void image_store_note_untagged(struct image_store *s, int64_t repo,
-                               const char *tag); /* lock held */
+                               const char *tag); /* needs the lock */
 int image_store_retag_now(struct image_store *s, const struct image_tag_change *changes, size_t len,
                           struct err *e);
 
@@ -238,16 +249,16 @@ int image_store_list_diff_ids(struct image_store *s, struct digest **ret, size_t
                               struct err *e);
 int image_store_tags_json(struct image_store *s, bool all, struct buf *out, struct err *e);
 int image_store_holds_text(struct image_store *s, struct buf *out, struct err *e);
-/* These tags were pushed; `added` of them are new. Lock held. */
+/* Records that these tags were pushed; `added` of them are new. The caller holds the lock. */
 void image_store_note_tags(struct image_store *s, int64_t repo, const char *const *tags, size_t len,
                            size_t added);
-/* Sets the stats from the database. Lock held. */
+/* Recomputes the statistics from the database. The caller holds the lock. */
 int image_store_count(struct image_store *s, struct err *e);
 
 /* ---- sys_store_resolve.c --------------------------------------------------- */
 
-/* Reads the config of m, and checks that the image can run here. *ret is the caller's to release,
- * also after a failure. */
+/* Reads the config of m, and checks that the image can run here. The caller releases *ret, also
+ * after a failure. */
 int image_config_load(struct image_store *s, const struct image_manifest *m,
                       struct image_config *ret, struct err *e);
 int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,

@@ -1,6 +1,4 @@
-/*
- * The store's beginning and end, its pins and its numbers.
- */
+/* Opens and closes the store, and keeps its pins, protected images and statistics. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>

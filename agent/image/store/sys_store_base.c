@@ -70,7 +70,8 @@ static int read_image(struct reading *r, const struct image_descriptor *d,
 static int read_document(struct reading *r, const struct image_descriptor *d, unsigned depth,
                          struct err *e);
 
-/* Goes by the order of the index, so that the order of the platforms does not matter. */
+/* Reads the selected entries in the index's order, so that the result does not depend on the order
+ * of the requested platforms. */
 static int read_index(struct reading *r, const struct image_manifest *index, unsigned depth,
                       struct err *e)
 {

@@ -1,8 +1,6 @@
-/*
- * Blobs: files under their digest. A file gets that name only after its bytes were hashed and
- * synced; the row in the database follows, so a crash can leave a file without a row (removed when
- * it is old) or nothing, never half a blob.
- */
+/* Blobs are files named by their digest. A file gets that name only after its bytes were hashed and
+ * synced, and the database row is written after that. So a crash can leave a file without a row,
+ * which is swept later, but never a partial blob. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -17,10 +15,10 @@
 
 enum {
     BLOB_NAME_CAP = 16 + DIGEST_TEXT_CAP,
-    DISK_RESERVE = 64 << 20, /* bytes that stay free for records and logs */
+    DISK_RESERVE = 64 << 20, /* disk bytes kept free for run records and logs */
 };
 
-/* "sha256/ab" and "sha256/ab/<hex>". */
+/* Writes the blob's directory, "sha256/ab", and its path, "sha256/ab/<hex>". */
 static void blob_name(const struct digest *d, char dir[16], char name[BLOB_NAME_CAP])
 {
     char hex[DIGEST_TEXT_CAP];
@@ -37,11 +35,11 @@ int image_blobs_init(struct image_store *s, struct err *e)
     if (r < 0) {
         return r;
     }
-    s->blobs = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC); /* it may be a link of root's */
+    s->blobs = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC); /* root may have made it a symlink */
     if (s->blobs < 0) {
         return err_set(e, -errno, "open '%s'", path);
     }
-    /* What was on its way in when the last process ended starts again. */
+    /* Discard the uploads that an earlier agent process left unfinished. */
     r = sys_remove_tree(s->blobs, "uploads", e);
     static const char *const dirs[] = { "uploads", "sha256", "sha512" };
     for (size_t i = 0; r == 0 && i < ARRAY_LEN(dirs); i++) {
@@ -73,7 +71,7 @@ void image_upload_remove(struct image_store *s, const char *name)
     (void)unlinkat(s->uploads, name, 0);
 }
 
-/* The directory of the blob, made durable when it is new. */
+/* Opens the blob's directory. A missing directory is created, and its parent is synced. */
 static int blob_dir(struct image_store *s, const char *name, int *ret_fd, struct err *e)
 {
     int fd = sys_open_dir(s->blobs, name, false);
@@ -98,7 +96,8 @@ static int blob_dir(struct image_store *s, const char *name, int *ret_fd, struct
     return 0;
 }
 
-/* Records the blob and, with a repository, that it is in there. Lock held. */
+/* Inserts the blob's row, and links the blob to repo unless that is NULL. The caller holds the
+ * lock. */
 static int record(struct image_store *s, const char *digest, uint64_t size, const char *repo,
                   struct err *e)
 {
@@ -112,7 +111,8 @@ static int record(struct image_store *s, const char *digest, uint64_t size, cons
     int r = image_db_run(db, q, e);
     bool added = r == 0 && sqlite3_changes(db->handle) > 0;
     if (r == 0 && !added) {
-        /* One that was let go of must not go before the rows come that need it again. */
+        /* Renew the grace time, so that an unreferenced blob survives until its new manifest is
+         * stored. */
         q = image_db_query(db, "UPDATE blobs SET added = ?2 WHERE digest = ?1");
         image_db_text(q, 1, digest);
         image_db_int(q, 2, now);
@@ -133,8 +133,9 @@ static int record(struct image_store *s, const char *digest, uint64_t size, cons
     return r;
 }
 
-/* A file without a row would take up room until the next start, and that on a full disk. One that
- * has a row from before stays. Lock held. */
+/* Removes a blob's file after a failed commit, unless the blob already has a row. The file would
+ * otherwise waste space until the next start, probably on a full disk. The caller holds the lock.
+ */
 static void unname(struct image_store *s, const struct digest *d, const char *text)
 {
     sqlite3_stmt AUTO_QUERY *q = image_db_query(&s->db, "SELECT 1 FROM blobs WHERE digest = ?1");
@@ -160,8 +161,8 @@ int image_upload_commit(struct image_store *s, const char *name, int fd, const s
     if (r < 0) {
         return r;
     }
-    /* Under the lock from the name to the row, so that collecting never sees the one without the
-     * other. */
+    /* Hold the lock from the rename until the row is written, so that garbage collection never sees
+     * the file without its row. */
     pthread_mutex_lock(&s->lock);
     bool named = renameat(s->uploads, name, s->blobs, path) == 0;
     if (!named) {
@@ -269,9 +270,9 @@ int image_blob_load(struct image_store *s, const struct digest *d, size_t max, s
     return digest_eq(&got, d) ? 0 : err_say(e, -EBADMSG, "blob %s is damaged on disk", text);
 }
 
-/* ---- in repositories ---- */
+/* ---- blobs in repositories ---- */
 
-/* Lock held. */
+/* Looks up a blob in a repository. The caller holds the lock. */
 static int find_link(struct image_store *s, const char *repo, const char *digest,
                      uint64_t *ret_size, struct err *e)
 {
@@ -294,8 +295,8 @@ static int find_link(struct image_store *s, const char *repo, const char *digest
     if (now - sqlite3_column_int64(q, 1) < (int64_t)s->opt.grace_ms * 1000 / 2) {
         return 0;
     }
-    /* A client that was told "it is here" will not send it again: keep it until the manifest comes.
-     * On a full disk none can come, and who only reads it gets it all the same. */
+    /* A client that learns that the blob exists will not upload it, so renew the grace time until
+     * its manifest arrives. A failure (a full disk) is ignored, so that downloads still work. */
     sqlite3_stmt *touch =
         image_db_query(db, "UPDATE links SET added = ?3 WHERE repo = ?1 AND digest = ?2");
     image_db_int(touch, 1, id);
@@ -416,7 +417,7 @@ int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct e
     }
     struct image_store_stats stats;
     image_store_stats(s, &stats);
-    if (n <= stats.limit_bytes) { /* else nothing goes in vain */
+    if (n <= stats.limit_bytes) { /* evict nothing for a blob that could never fit */
         struct image_pruned pruned;
         int r = image_store_collect(s, false, n, &pruned, e);
         if (r < 0 || !image_store_is_over(s, n)) {

@@ -1,5 +1,4 @@
-/*
- * images.db. One connection, one lock; a statement is prepared once.
+/* Access to images.db. There is one connection under one lock, and each statement is prepared once.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -9,9 +8,10 @@
 #include "common/insist.h"
 #include "common/sys/sys_sqlite.h"
 
-enum { SCHEMA_VERSION = 1, VALUE_MAX = 16 * 1024 * 1024 /* the largest: an answer's list */ };
+enum { SCHEMA_VERSION = 1, VALUE_MAX = 16 * 1024 * 1024 /* bytes of the largest SQLite value */ };
 
-/* Version n is what the first n of these make. Never change one that was released: add the next. */
+/* The first n migrations produce schema version n. Never change a released one: append a new one.
+ */
 static const char *const migrations[SCHEMA_VERSION] = {
     "CREATE TABLE blobs(digest TEXT PRIMARY KEY, size INTEGER NOT NULL, added INTEGER NOT NULL)"
     " WITHOUT ROWID;"

@@ -1,14 +1,15 @@
 /*
- * What goes, and when. Three rules:
+ * Garbage collection of the store. There are three rules:
  *
- *   a manifest's rows go when no repository holds it, no index names it and nothing pins it;
- *   a blob goes when no manifest refers to it and nobody pushed, mounted or asked for it within the
- *   grace time (a client that was told "it is here" is about to push the manifest);
- *   what a removed manifest referred to has no other grace: its coming made the repository's
- *   links to its blobs old, its dropping the blobs themselves.
+ *   - A manifest's rows are removed when no repository holds it, no index lists it, and it is not
+ *     pinned.
+ *   - A blob is removed when no manifest refers to it and no client has pushed, mounted or
+ *     requested it within the grace time (that client may be about to push a manifest for it).
+ *   - The blobs of a removed manifest get no further grace time: storing the manifest has zeroed
+ *     the timestamps of their links, and removing it zeroes those of the blobs.
  *
- * Rows go first, then files, under one lock: a crash between leaves files that no row knows, which
- * image_store_sweep() finds at the next start.
+ * Rows are removed first, then files, under one lock. A crash in between leaves files without rows,
+ * which image_store_sweep() removes at the next start.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -38,7 +39,7 @@ static int run_text(struct image_store *s, const char *sql, const char *text, st
     return image_db_run(&s->db, q, e);
 }
 
-/* 1: there is a row; 0: none; or -Exxx. */
+/* Returns 1 if the query finds a row, 0 if not, or -Exxx. */
 static int exists(struct image_store *s, const char *sql, int64_t repo, const char *text,
                   struct err *e)
 {
@@ -98,9 +99,8 @@ static int list_children(struct image_store *s, const char *digest, struct diges
     return list_texts(s, q, list, e);
 }
 
-/* The repository lets go of a manifest that has no tag left there, and of what only it led to. Lock
- * held.
- */
+/* Removes a manifest from the repository unless it has a tag there or is pinned. For an index, does
+ * the same for the manifests that no other index lists. The caller holds the lock. */
 static int let_go(struct image_store *s, int64_t repo, const char *digest, unsigned depth,
                   struct err *e)
 {
@@ -161,7 +161,8 @@ static int delete_rows(struct image_store *s, const struct digest_list *list, st
     return image_db_end(&s->db, r, e);
 }
 
-/* Lock held, no transaction open. */
+/* Removes unreferenced blobs past their grace time. The caller holds the lock, and has no open
+ * transaction. */
 static int remove_dead(struct image_store *s, struct image_pruned *ret, struct err *e)
 {
     struct digest_list AUTO_MEM *list = mem_alloc(sizeof(*list));
@@ -196,8 +197,8 @@ struct candidate {
     char digest[DIGEST_TEXT_CAP];
 };
 
-/* The first manifest that the query lists and nothing pins; a protected one only if a user deletes
- * it. 1, 0, or -Exxx. */
+/* Picks the query's first manifest that is not pinned. Protected manifests are skipped too, unless
+ * by_user is set. Returns 1 if one was found, 0 if not, or -Exxx. */
 static int pick(struct image_store *s, sqlite3_stmt *q, bool by_user, struct candidate *ret,
                 struct err *e)
 {
@@ -217,8 +218,8 @@ static int pick(struct image_store *s, sqlite3_stmt *q, bool by_user, struct can
 
 static int pick_untagged(struct image_store *s, struct candidate *ret, struct err *e)
 {
-    /* Signatures and the like (subject) go with what they speak of. A run that waits since before
-     * the tag moved still needs the image. */
+    /* A manifest with a subject (such as a signature) stays as long as its subject does. A recently
+     * used manifest stays too: a run that was queued before the tag moved still needs it. */
     sqlite3_stmt AUTO_QUERY *q = image_db_query(
         &s->db, "SELECT h.repo, h.digest FROM holds h WHERE h.pushed < ?1 AND h.used < ?1"
                 " AND NOT EXISTS(SELECT 1 FROM tags t WHERE t.repo = h.repo"
@@ -240,7 +241,7 @@ static int pick_least_used(struct image_store *s, struct candidate *ret, struct 
     return pick(s, q, false, ret, e);
 }
 
-/* Lock held. */
+/* Removes the candidate and its tags from its repository. The caller holds the lock. */
 static int evict(struct image_store *s, const struct candidate *c, struct err *e)
 {
     int r = image_db_begin(&s->db, e);
@@ -265,7 +266,8 @@ bool image_store_is_over(struct image_store *s, uint64_t room)
            (stats.bytes > stats.limit_bytes || room > stats.limit_bytes - stats.bytes);
 }
 
-/* Manifests that only a pin kept, and repositories in which nothing is. Lock held. */
+/* Removes manifests that only a former pin had kept, and empty repositories. The caller holds the
+ * lock. */
 static int tidy(struct image_store *s, struct err *e)
 {
     struct digest_list AUTO_MEM *list = mem_alloc(sizeof(*list));
@@ -297,7 +299,8 @@ static int tidy(struct image_store *s, struct err *e)
     return image_db_end(&s->db, r, e);
 }
 
-/* Pins live in memory only: after a start, whoever needs them has to set them again first. */
+/* Returns true once the grace time since the start is over. Pins are kept in memory only, so after
+ * a restart their users need this time to set them again. */
 static bool settled(const struct image_store *s)
 {
     return sys_mono_ms() - s->started_ms >= s->opt.grace_ms;
@@ -347,14 +350,16 @@ int image_store_collect(struct image_store *s, bool untagged, uint64_t room,
 
 /* ---- deleting one image ---- */
 
-/* The next manifest of the repository that the reference means. 1, 0, or -Exxx. */
+/* Finds the next manifest of the repository that matches ref. Returns 1 if found, 0 if not, or
+ * -Exxx. */
 static int next_of_ref(struct image_store *s, int64_t repo, const struct image_ref *ref,
                        struct candidate *ret, struct err *e)
 {
     static const char by_tag[] = "SELECT repo, digest FROM tags WHERE repo = ?1 AND tag = ?2";
     static const char by_digest[] =
         "SELECT repo, digest FROM holds WHERE repo = ?1 AND digest = ?2";
-    /* What an index here names goes with it; other repositories' indexes do not count. */
+    /* Skip manifests that an index of this repository lists: they are removed with that index.
+     * Indexes of other repositories do not count. */
     static const char any[] = "SELECT repo, digest FROM holds h WHERE repo = ?1 AND NOT EXISTS"
                               "(SELECT 1 FROM refs r JOIN holds o ON o.digest = r.manifest"
                               "  WHERE r.digest = h.digest AND r.kind = 3 AND o.repo = ?1)";
@@ -440,7 +445,7 @@ int image_store_delete_now(struct image_store *s, const struct image_ref *ref,
     return r;
 }
 
-/* ---- files that no row knows ---- */
+/* ---- files without a database row ---- */
 
 static void sweep_file(struct image_store *s, int dir, enum digest_algo algo, const char *name)
 {

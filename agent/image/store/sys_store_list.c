@@ -1,6 +1,4 @@
-/*
- * What the store shows of itself.
- */
+/* Listings of the store's images, tags and layers, and its totals. */
 #include <errno.h>
 #include <string.h>
 
@@ -9,7 +7,8 @@
 
 enum { DIFF_IDS_MAX = 1 << 17 };
 
-/* Bytes of the blobs of m (or of what m, an index, leads to) that other images need as well. */
+/* SQL for the bytes of manifest m's blobs that other images use as well. For an index, the blobs
+ * are those of its manifests. */
 #define SHARED_SQL \
     "coalesce((SELECT sum(b.size) FROM blobs b WHERE b.digest IN" \
     "  (SELECT f.digest FROM refs f WHERE f.kind IN (1, 2) AND (f.manifest = m.digest OR" \
@@ -18,8 +17,8 @@ enum { DIFF_IDS_MAX = 1 << 17 };
     "  AND o.manifest <> m.digest AND o.manifest NOT IN" \
     "  (SELECT g.digest FROM refs g WHERE g.manifest = m.digest AND g.kind = 3))), 0)"
 
-/* One row per tag; a manifest without a tag that no index names has one with a null. The size of an
- * index is that of what it leads to. */
+/* Gives one row per tag, and a row with a null tag for each untagged manifest that no index lists.
+ * The size of an index includes the images that it lists. */
 static const char list_sql[] =
     "SELECT r.name, t.tag, h.digest, m.total + coalesce((SELECT sum(c.total) FROM refs f"
     "   JOIN manifests c ON c.digest = f.digest WHERE f.manifest = m.digest AND f.kind = 3), 0),"
@@ -81,7 +80,7 @@ int image_store_list_json(struct image_store *s, struct buf *out, struct err *e)
     return buf_error(out) < 0 ? err_set(e, buf_error(out), "list the images") : 0;
 }
 
-/* ---- tags alone ---- */
+/* ---- listing only the tags ---- */
 
 #define TAGS_SQL \
     "SELECT r.name, t.tag, t.digest, m.total + coalesce((SELECT sum(c.total) FROM refs f" \

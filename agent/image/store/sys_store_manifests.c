@@ -1,6 +1,5 @@
-/*
- * Manifests: a blob each, and rows that say what it is, where it is, and what it refers to.
- */
+/* Stores, finds, deletes and lists manifests. Each manifest is a blob, plus database rows for its
+ * type, its repositories and its references. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -12,7 +11,7 @@
 
 /* ---- finding ---- */
 
-/* Lock held. ret_repo: the repository's id. */
+/* Looks up a manifest, and sets *ret_repo to the repository's id. The caller holds the lock. */
 static int find(struct image_store *s, const struct image_ref *ref, int64_t *ret_repo,
                 struct image_manifest_info *ret, bool *ret_no_repo, struct err *e)
 {
@@ -56,7 +55,7 @@ int image_manifest_find(struct image_store *s, const struct image_ref *ref,
     return r;
 }
 
-/* ---- putting ---- */
+/* ---- storing ---- */
 
 static int need_blob(struct image_store *s, int64_t repo, const struct image_descriptor *d,
                      struct err *e)
@@ -82,8 +81,8 @@ static int need_blob(struct image_store *s, int64_t repo, const struct image_des
     return 0;
 }
 
-/* A layer of another registry's may be missing, and so may an index's parts: those are only needed
- * when somebody runs them. */
+/* Checks that the manifest's blobs are in the repository. Foreign layers, layers with URLs and the
+ * manifests of an index may be missing, because they are needed only to run the image. */
 static int check_blobs(struct image_store *s, int64_t repo, const struct image_manifest *m,
                        struct err *e)
 {
@@ -179,8 +178,8 @@ static int hold(struct image_store *s, int64_t repo, const char *digest, const c
     return r;
 }
 
-/* The config tells when the image was made and which layers it unpacks to; an artifact's may be
- * anything and tells nothing. */
+/* Loads the config, which has the image's creation time and DiffIDs. Does nothing for an index, or
+ * for an artifact, whose config can be anything. */
 static int load_config(struct image_store *s, const struct image_manifest *m,
                        struct image_config *config)
 {
@@ -206,8 +205,8 @@ int image_manifest_runs(struct image_store *s, const struct image_manifest *m, s
     return r;
 }
 
-/* The blobs were kept for this manifest: from here on it keeps them. Whoever asks for one now does
- * so for another. */
+/* Ends the grace time of the manifest's blobs, since the manifest's references now keep them. A
+ * later request for such a blob starts a new grace time. */
 static int settle_links(struct image_store *s, int64_t repo, const char *digest, struct err *e)
 {
     sqlite3_stmt *q = image_db_query(&s->db, "UPDATE links SET added = 0 WHERE repo = ?1 AND digest"
@@ -225,11 +224,11 @@ struct put {
     const struct image_config *config;
     const char *const *tags;
     size_t tags_len;
-    int64_t repo_id; /* these two are results */
+    int64_t repo_id; /* repo_id and tags_added are outputs */
     size_t tags_added;
 };
 
-/* How many of its tags the repository does not have yet. A request may name one twice. */
+/* Counts the pushed tags that the repository does not have yet. A request may name a tag twice. */
 static int count_new_tags(struct image_store *s, struct put *p, struct err *e)
 {
     for (size_t i = 0; i < p->tags_len; i++) {
@@ -250,7 +249,7 @@ static int count_new_tags(struct image_store *s, struct put *p, struct err *e)
     return 0;
 }
 
-/* Lock held. */
+/* The caller holds the lock. */
 static int put_rows(struct image_store *s, struct put *p, struct err *e)
 {
     int64_t repo = image_db_repo(&s->db, p->repo, true, e);
@@ -357,7 +356,7 @@ int image_manifest_delete(struct image_store *s, const struct image_ref *ref, bo
 
 /* ---- lists ---- */
 
-/* Writes up to n names; sets ret_last when there is one more. */
+/* Writes up to n names. If more follow, ret_last is set to the last name written. */
 static int write_names(struct image_store *s, sqlite3_stmt *q, uint64_t n, struct json_w *w,
                        char *ret_last, size_t cap, struct err *e)
 {
@@ -384,7 +383,7 @@ int image_store_names(struct image_store *s, const char *repo, const char *after
 {
     static const char tags[] =
         "SELECT tag FROM tags WHERE repo = ?1 AND tag > ?2 ORDER BY tag LIMIT ?3";
-    /* A repository is there while it has a manifest. */
+    /* A repository is listed only while it has a manifest. */
     static const char repos[] =
         "SELECT name FROM repos r WHERE name > ?2"
         " AND EXISTS(SELECT 1 FROM holds h WHERE h.repo = r.id) ORDER BY name LIMIT ?3";
@@ -431,7 +430,7 @@ static int write_referrers(struct image_store *s, sqlite3_stmt *q, uint64_t n, s
         if (r <= 0) {
             return r;
         }
-        /* Annotations can make it long: a page ends by its size as well. */
+        /* Annotations can be large, so a page is limited in bytes as well as in entries. */
         if (i == n || (i > 0 && w->out->len > IMAGE_MANIFEST_MAX / 2)) {
             return str_copy(ret_last, DIGEST_TEXT_CAP, str_of(last));
         }

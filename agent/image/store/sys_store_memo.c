@@ -1,8 +1,7 @@
-/*
- * What references resolved to, so that a job's next run need not wait for a thread that reads and
- * hashes the same documents again. An entry counts as long as not one row of the database has
- * changed, and for half a minute: then a use is counted again, and missing files are noticed.
- */
+/* A cache of the digests that references resolved to, so that a job's next run need not wait for a
+ * pool thread to read and hash the same documents again. An entry is valid until any database row
+ * changes, and for 30 seconds at most, so that uses are still recorded and missing files are
+ * noticed. */
 #include <errno.h>
 #include <string.h>
 

@@ -1,6 +1,5 @@
-/*
- * From a name to what has to be run: index, manifest, config, layers. Each document is read from
- * its blob, hashed again, and checked against the descriptor that led to it.
+/* Resolves an image reference to what a run needs: index, manifest, config and layers. Each
+ * document is read from its blob, hashed again, and checked against the descriptor that led to it.
  */
 #include <errno.h>
 #include <string.h>
@@ -22,7 +21,7 @@ struct image_resolved *image_resolved_free(struct image_resolved *r)
     return NULL;
 }
 
-/* Of whatever repository. */
+/* Looks up a manifest by digest, in any repository. */
 static int find_digest(struct image_store *s, const struct digest *d,
                        struct image_manifest_info *ret, struct err *e)
 {
@@ -40,7 +39,8 @@ static int find_digest(struct image_store *s, const struct digest *d,
     return str_copy(ret->media_type, sizeof(ret->media_type), str_of(image_db_column_text(q, 1)));
 }
 
-/* Written at most once a minute. An image runs all the same when it can not be: on a full disk. */
+/* Records the image's last use, at most once a minute. Errors are ignored, so that the image can
+ * still run on a full disk. */
 static void count_use(struct image_store *s, const struct digest *d)
 {
     char text[DIGEST_TEXT_CAP];
@@ -93,7 +93,7 @@ static int load_manifest(struct image_store *s, const struct image_manifest_info
     return image_manifest_parse(buf_str(&text), str_of(at->media_type), ret, e);
 }
 
-/* Goes down through indexes. *at becomes the manifest. */
+/* Follows indexes down to the manifest for this platform, and updates *at to describe it. */
 static int find_manifest(struct image_store *s, struct image_manifest_info *at,
                          struct image_manifest *ret, struct image_resolved *image, struct err *e)
 {
@@ -131,7 +131,7 @@ static int check_layers(const struct image_manifest *m, const struct image_confi
     if (m->entries_len == 0) {
         return err_say(e, -EINVAL, "the image has no layers");
     }
-    INSIST(m->entries_len <= IMAGE_LAYERS_MAX); /* the config's parser saw to it */
+    INSIST(m->entries_len <= IMAGE_LAYERS_MAX); /* image_config_parse() limits diff_ids */
     for (size_t i = 0; i < m->entries_len; i++) {
         if (!image_layer_type_ok(str_of(m->entries[i].media_type))) {
             return err_say(e, -ENOTSUP, "layers of the type '%s' are not supported",
@@ -167,7 +167,8 @@ static int take_layers(struct image_store *s, const struct image_manifest *m,
     return 0;
 }
 
-/* A single image for another architecture. */
+/* Marks a single image (not an index) for another architecture as foreign, and records its
+ * platform. */
 static void take_foreign(struct image_resolved *image)
 {
     const struct image_platform *of = &image->config.platform;
@@ -182,7 +183,7 @@ static void take_foreign(struct image_resolved *image)
     }
 }
 
-/* *ret_foreign: it is for another platform. */
+/* Loads and checks the config. Sets *ret_foreign if the image is for another platform. */
 static int load_config(struct image_store *s, const struct image_manifest *m,
                        struct image_config *ret, uint64_t *ret_size, bool *ret_foreign,
                        struct err *e)
@@ -260,7 +261,7 @@ int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,
         return r;
     }
     pthread_mutex_lock(&s->lock);
-    if (image_memo_changes(s) == changes) { /* else the next one keeps it */
+    if (image_memo_changes(s) == changes) { /* cache only if no row has changed meanwhile */
         image_memo_keep(s, ref, &found, changes);
     }
     pthread_mutex_unlock(&s->lock);

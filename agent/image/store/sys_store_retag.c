@@ -1,4 +1,4 @@
-/* Tags that were pushed or deleted elsewhere: image_store_retag(). */
+/* Implements image_store_retag(): applies tags that were pushed or deleted on other nodes. */
 #include <errno.h>
 #include <string.h>
 
@@ -41,7 +41,8 @@ static bool deleted_since(const struct image_store *s, int64_t repo,
     return false;
 }
 
-/* Lock held, transaction open. Sets *removed when the tag goes. */
+/* Applies one change, and sets *removed if the tag is removed. The caller holds the lock and has
+ * opened a transaction. */
 static int retag(struct image_store *s, const struct image_tag_change *c, bool *removed,
                  struct err *e)
 {

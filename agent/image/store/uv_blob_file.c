@@ -30,7 +30,7 @@ void image_blob_file_discard(struct image_store *store, const char *name, int fd
         return;
     }
     *job = here;
-    scope_end(scope_of(job)); /* nobody waits for it */
+    scope_end(scope_of(job)); /* there is no callback; the pool job still runs */
     SCOPE_WORK(&job, discard_work, NULL, NULL);
 }
 
@@ -62,10 +62,12 @@ struct image_blob_file *image_blob_file_new(struct scope *scope, struct image_st
 
 static int find_room(struct image_blob_file *f)
 {
-    /* Others write, too, and how long a body is may not have been said. */
+    /* Check before every write: other transfers use space too, and the body's length may be
+     * unknown. */
     const uint64_t more = f->need > f->chunk.len ? f->need : f->chunk.len;
     f->need = 0;
-    const bool is_checked = f->size >> 24 == (f->size + more) >> 24; /* once in 16 MiB */
+    /* Check the quota every 16 MiB. */
+    const bool is_checked = f->size >> 24 == (f->size + more) >> 24;
     const int r =
         is_checked ? 0 : image_store_share(f->store, f->prefix, f->size + more, &f->error);
     return r < 0 ? r : image_store_room(f->store, f->size, more, &f->error);
@@ -96,7 +98,7 @@ void image_blob_file_write(void *file)
     buf_reset(&f->chunk);
 }
 
-/* The wanted digest is of another algorithm than the one that ran along. */
+/* Hashes the file again, because the wanted digest uses another algorithm than the running hash. */
 static int rehash(struct image_blob_file *f)
 {
     struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;

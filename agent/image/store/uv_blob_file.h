@@ -1,7 +1,7 @@
 /*
- * uv_blob_file - the file of a blob that is arriving, from a client or from another registry. It is
- * the pool job of its transfer: the thread gets it to write and hash a chunk, or to commit it. When
- * its scope ends, a file that was not committed is removed.
+ * uv_blob_file - the temporary file of a blob that is being uploaded or fetched. The struct is also
+ * the transfer's pool job: a pool thread gets it to write and hash a chunk, or to commit the file.
+ * When its scope ends, a file that was not committed is removed.
  */
 #ifndef AGENT_IMAGE_STORE_UV_BLOB_FILE_H
 #define AGENT_IMAGE_STORE_UV_BLOB_FILE_H
@@ -9,36 +9,38 @@
 #include "agent/image/store/store_internal.h"
 
 enum {
-    IMAGE_FILL_MAX = 256 * 1024, /* so much gathers during a write; then the sender is paused */
-    IMAGE_FILL_CAP = IMAGE_FILL_MAX + (1024 * 1024), /* one read may come on top */
+    IMAGE_FILL_MAX = 256 * 1024, /* bytes buffered during a write before the sender is paused */
+    IMAGE_FILL_CAP = IMAGE_FILL_MAX + (1024 * 1024), /* leaves space for one more read */
 };
 
 struct image_blob_file {
     struct image_store *store;
     char repository[IMAGE_NAME_MAX + 1];
-    char prefix[IMAGE_NAME_MAX + 1];  /* of the token that pushes it; "": none */
+    char prefix[IMAGE_NAME_MAX + 1];  /* the name prefix of the pushing token; "": none */
     char name[IMAGE_UPLOAD_NAME_CAP]; /* in blobs/uploads */
-    int fd;                           /* -1: not made yet */
-    enum digest_algo algo;            /* of hash */
+    int fd;                           /* -1: not created yet */
+    enum digest_algo algo;            /* the algorithm of `hash` */
     struct digest_ctx *hash;
     uint64_t size; /* bytes written and hashed */
     struct buf chunk;
-    uint64_t need; /* bytes to find room for before the next write */
+    uint64_t need; /* expected bytes; the next write checks that they fit */
     struct digest want, got;
     bool committed;
-    int rc; /* of the last job */
+    int rc; /* the result of the last pool job */
     struct err error;
 };
 
-/* The scope must be below the store's. NULL: no memory. */
+/* The scope must be a descendant of the store's scope. Returns NULL if out of memory. */
 struct image_blob_file *image_blob_file_new(struct scope *scope, struct image_store *store,
                                             const char *repository, enum digest_algo algo);
-/* For SCOPE_WORK(). Makes the file; appends the chunk and empties it; makes it the blob `want`, or
- * fails with -EBADMSG and another digest in `got`. */
+/* Work functions for SCOPE_WORK(). open creates the file. write appends `chunk` and empties it.
+ * commit stores the file as the blob `want`, or fails with -EBADMSG and the actual digest in `got`.
+ */
 void image_blob_file_open(void *file);
 void image_blob_file_write(void *file);
 void image_blob_file_commit(void *file);
-/* Removes an upload and closes fd, on the pool: freeing its blocks takes time. */
+/* Removes an upload's file and closes fd, on the pool: freeing disk blocks takes time.
+ */
 void image_blob_file_discard(struct image_store *store, const char *name, int fd);
 
 #endif

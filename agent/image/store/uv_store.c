@@ -1,5 +1,4 @@
-/*
- * The store on the loop: each call is one job of the thread pool that answers from the loop.
+/* The store's asynchronous API. Each call runs as one thread pool job and calls back from the loop.
  */
 #include <errno.h>
 #include <string.h>
@@ -11,14 +10,14 @@
 
 enum { PRUNE_EVERY_MS = 300000, LIST_MAX = 64 << 20 };
 
-/* What the pool thread gets. */
+/* The arguments and results of a call; this struct is passed to the pool thread. */
 struct store_op {
     struct image_store *store;
     void (*run)(struct store_op *op);
     int status;
     struct err error;
     struct image_ref ref;
-    bool all; /* tags */
+    bool all; /* the argument of image_store_tags() */
     struct image_tag_change *changes;
     size_t changes_len;
     struct image_base_request base;
@@ -71,7 +70,7 @@ static void op_release(void *job)
     scope_drop(scope_of(op->store));
 }
 
-/* Starts a copy of op, for a copy of call. */
+/* Copies op and call into a new child of `scope`, and starts the pool job. */
 static int start(struct image_store *s, struct scope *scope, struct store_op op,
                  struct store_call call)
 {
@@ -250,7 +249,7 @@ int image_store_prune(struct image_store *s, struct scope *scope, image_pruned_f
                  (struct store_call){ .done = pruned_done, .fn.pruned = fn, .arg = arg });
 }
 
-/* ---- by itself ---- */
+/* ---- automatic pruning ---- */
 
 static void auto_prune_run(struct store_op *op)
 {
@@ -287,12 +286,12 @@ static void prune_due(void *s)
     start_by_itself(s, auto_prune_run);
 }
 
-/* ---- beginning and end ---- */
+/* ---- opening and closing ---- */
 
 static void store_release(void *p)
 {
     struct image_store *s = p;
-    if (s->data_dir != NULL) { /* else it could not be opened */
+    if (s->data_dir != NULL) { /* NULL if image_store_init() has failed */
         image_store_release(s);
     }
 }
