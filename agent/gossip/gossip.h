@@ -1,19 +1,23 @@
 /*
- * gossip - membership: who is in the cluster, who lives. Speaks HashiCorp memberlist's protocol to
- * the byte, so that memberlist and Serf nodes can be members too.
+ * gossip - cluster membership and failure detection. It is byte-compatible with HashiCorp's
+ * memberlist protocol, so that memberlist and Serf nodes can be members too.
  *
- * Pure: an event in, effects out; time is a parameter. The protocol is SWIM (Das, Gupta, Motivala
- * 2002) with Lifeguard (Dadgar, Phillips, Currey 2018). What the wire leaves to each node is our
- * own: pulls after a join until the view is stable, a hash of the view in every ack between our own
- * nodes, a retransmit limit without a cliff, reconnecting to members that were lost, faster
- * verdicts on members whose host refuses or swallows connections, and none while this node itself
- * lags.
+ * Pure: an event goes in, effects come out, and time is a parameter. The protocol is SWIM (Das,
+ * Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2018). Where the wire format
+ * leaves a choice, we add: pulls after a join until the view is stable, a hash of the view in every
+ * ack between our own nodes, a retransmit limit that grows smoothly with the cluster, reconnecting
+ * to lost members, faster verdicts when a member's host refuses or ignores connections, and no
+ * verdicts while this node itself lags.
  *
- * The bytes here are single messages or compounds and whole stream messages; labels, encryption,
- * CRC and compression are peeled off and put on around them (gossip_layers.h).
+ * Terms: a *view* is a node's list of members. A *pull* exchanges two whole views over a *stream*,
+ * a TCP connection. A *verdict* declares a suspect member dead. An *incarnation* is the version
+ * number of a member's record. Members are *ours* if they run this program.
  *
- * One object is one node. Its events come one after another, with now_ms never going back.
- * Equal configuration and events give equal effects, with any compiler.
+ * The bytes in this API are plain messages, compounds of messages, and whole stream messages. The
+ * caller adds and removes label, encryption, CRC and compression (gossip_layers.h).
+ *
+ * One struct gossip is one node. Its events come one at a time, and now_ms never goes back. The
+ * same configuration and events give the same effects, with any compiler.
  */
 #ifndef AGENT_GOSSIP_GOSSIP_H
 #define AGENT_GOSSIP_GOSSIP_H
@@ -27,58 +31,61 @@
 #include "common/str.h"
 
 enum {
-    GOSSIP_NAME_MAX = 128,             /* bytes of a name; longer ones are refused */
-    GOSSIP_META_MAX = 512,             /* bytes of metadata that are taken from others */
-    GOSSIP_META_OWN_MAX = 72,          /* bytes of our own */
-    GOSSIP_PACKET_MAX = 1400,          /* bytes of a datagram with all its layers */
-    GOSSIP_USER_PACKET_MAX = 1100,     /* a payload up to this can go by UDP, whatever the names */
-    GOSSIP_USER_MAX = 4 * 1024 * 1024, /* a payload by stream */
-    GOSSIP_STREAM_MAX = 20 * 1024 * 1024, /* a stream's message, unpacked */
+    GOSSIP_NAME_MAX = 128,                /* bytes of a name; longer ones are refused */
+    GOSSIP_META_MAX = 512,                /* bytes of metadata accepted from other members */
+    GOSSIP_META_OWN_MAX = 72,             /* bytes of this node's metadata */
+    GOSSIP_PACKET_MAX = 1400,             /* bytes of a datagram with all its layers */
+    GOSSIP_USER_PACKET_MAX = 1100,        /* a payload of this size always fits into a datagram */
+    GOSSIP_USER_MAX = 4 * 1024 * 1024,    /* bytes of a payload that is sent over a stream */
+    GOSSIP_STREAM_MAX = 20 * 1024 * 1024, /* bytes of a stream message after decompression */
     GOSSIP_MEMBERS_MAX = 16384,           /* default of members_max */
-    GOSSIP_REMEMBER_MAX = 1024,           /* members that are kept in mind after they were lost */
-    GOSSIP_STREAMS_MAX = 128,             /* exchanges at a time that others began */
+    GOSSIP_REMEMBER_MAX = 1024,           /* lost members that are remembered for reconnecting */
+    GOSSIP_STREAMS_MAX = 128,             /* concurrent incoming streams */
 };
 
-/* As on the wire. */
+/* The values are those of the wire protocol. */
 enum gossip_state { GOSSIP_ALIVE, GOSSIP_SUSPECT, GOSSIP_DEAD, GOSSIP_LEFT };
 
 const char *gossip_state_name(enum gossip_state s); /* "alive", … */
 
-/* An address as it came: 4 or 16 bytes (IPv4 also as ::ffff:a.b.c.d), never canonicalised, since
- * memberlist compares the bytes. */
+/* An address as it was received: 4 or 16 bytes (IPv4 may come as ::ffff:a.b.c.d). It is never
+ * canonicalised, because memberlist compares the bytes. */
 struct gossip_addr {
     uint8_t ip[16];
     uint8_t len; /* 4 or 16; 0: none */
     uint16_t port;
 };
 
-/* The same host and port, whichever way IPv4 is written. */
+/* Returns true if host and port are equal. An IPv4 address equals its IPv4-mapped form. */
 bool gossip_addr_same(const struct gossip_addr *a, const struct gossip_addr *b);
 enum { GOSSIP_ADDR_TEXT_CAP = 64 };
-/* "10.0.0.1:7946", "[fd00::1]:7946", "-" for none. Returns dst. */
+/* Formats an address as "10.0.0.1:7946" or "[fd00::1]:7946", or "-" for none. Returns dst. */
 const char *gossip_addr_format(const struct gossip_addr *a, char dst[GOSSIP_ADDR_TEXT_CAP]);
-/* The same back; literal addresses only. -EINVAL. */
+/* Parses what gossip_addr_format() writes: IP addresses only, no host names. Returns 0 or -EINVAL.
+ */
 int gossip_addr_parse(struct str s, struct gossip_addr *ret);
 
 /* --- metadata of our own nodes --- */
 
-/* Meta begins with two bytes of magic; then tag, length, value. Unknown tags are skipped. */
+/* On the wire, metadata is two magic bytes and then fields of tag, length and value. Unknown tags
+ * are skipped. */
 struct gossip_meta {
     uint8_t level;       /* enum protocol_level; a newer node's is above PROTOCOL_CURRENT */
     bool tls;            /* the HTTP port speaks TLS */
     uint16_t http_port;  /* 0: none */
-    uint8_t http_ip[16]; /* only when it is not the gossip address */
+    uint8_t http_ip[16]; /* set only if it differs from the gossip address */
     uint8_t http_ip_len; /* 0, 4 or 16 */
-    uint64_t class_hash; /* node class; 0: not known */
-    uint64_t caps_hash;  /* capability record; 0: not known */
+    uint64_t class_hash; /* hash of the node class; 0: not known */
+    uint64_t caps_hash;  /* hash of the capability record; 0: not known */
     uint32_t cluster;    /* a hash of cluster.id; 0: not set */
-    uint64_t boot;       /* this start of the node: Unix ms << 20 | 20 random bits */
+    uint64_t boot;       /* identifies this process lifetime: Unix ms << 20 | 20 random bits */
 };
 
-/* Sets *ret_len (<= GOSSIP_META_OWN_MAX). */
+/* Encodes the metadata, and sets *ret_len (at most GOSSIP_META_OWN_MAX). */
 void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_MAX],
                        size_t *ret_len);
-/* False: not one of ours (*ret is then zeroed). */
+/* Decodes metadata. Returns false if it is not from one of our nodes; *ret then has the defaults.
+ */
 bool gossip_meta_read(struct str meta, struct gossip_meta *ret);
 
 /* --- configuration --- */
@@ -88,19 +95,20 @@ enum gossip_profile { GOSSIP_LAN, GOSSIP_WAN, GOSSIP_LOCAL };
 struct gossip_params {
     uint32_t probe_interval_ms;
     uint32_t probe_timeout_ms; /* the longest wait for a direct ack */
-    uint32_t probe_floor_ms;   /* the shortest, when round trips are short */
-    uint32_t indirect;         /* helpers per probe */
+    uint32_t probe_floor_ms;   /* the shortest such wait, when round trips are fast */
+    uint32_t indirect;         /* members that are asked for an indirect probe */
     uint32_t gossip_interval_ms;
     uint32_t gossip_nodes;
     uint32_t dead_ms; /* a dead or left member is reaped after this */
     uint32_t pull_interval_ms;
     uint32_t suspicion_mult;
     uint32_t suspicion_max_mult;
-    uint32_t suspicion_fast_ms; /* least suspicion with three accusers and hard evidence */
+    /* The shortened suspicion time, with three accusers and a failed TCP connect. */
+    uint32_t suspicion_fast_ms;
     uint32_t awareness_max;
     uint32_t stream_timeout_ms;
     uint32_t
-        reconnect_ms;     /* between two tries at lost members, times log10 of the cluster's size */
+        reconnect_ms; /* between tries to reach lost members, times log10 of the cluster's size */
     uint32_t remember_ms; /* lost members are forgotten after this */
 };
 
@@ -108,56 +116,58 @@ void gossip_params_for(enum gossip_profile profile, struct gossip_params *ret);
 
 struct gossip_pool;
 
-/* Names and metadata, each kept once. A simulation gives one pool to all its nodes. k0, k1: hash
- * key. NULL: no memory. */
+/* Creates a pool of interned strings for names and metadata. A simulation shares one pool among all
+ * its nodes. k0 and k1 are the hash key. Returns NULL if out of memory. */
 struct gossip_pool *gossip_pool_new(uint64_t k0, uint64_t k1);
-/* After the last core that uses it. NULL is fine; returns NULL. */
+/* Call after freeing the last core that uses the pool. Accepts NULL, and returns NULL. */
 struct gossip_pool *gossip_pool_free(struct gossip_pool *p);
 
 struct gossip_config {
     const char *name;        /* copied; 1 to GOSSIP_NAME_MAX bytes */
-    struct gossip_addr addr; /* that others reach us by */
+    struct gossip_addr addr; /* the address at which other members reach this node */
     uint8_t vsn[6];
     struct str meta; /* copied; <= GOSSIP_META_OWN_MAX */
     struct gossip_params params;
     uint32_t members_max; /* 0: GOSSIP_MEMBERS_MAX */
     uint32_t overhead;    /* bytes that the layers add to a packet */
-    uint64_t boot;        /* as in the metadata: our user messages carry it */
-    uint64_t seed;        /* of all choices */
+    uint64_t boot;        /* the same as in the metadata; sent in our user messages */
+    uint64_t seed;        /* seeds all random choices */
     uint64_t now_ms;
-    int64_t now_s; /* wall clock, for what is remembered */
+    int64_t now_s; /* wall clock, only for the timestamps of lost members */
     struct gossip_pool *pool;
 };
 
 /* --- events --- */
 
 enum gossip_event_type {
-    GOSSIP_EV_TICK,     /* gossip_deadline_ms() has come (early or late does no harm) */
-    GOSSIP_EV_PACKET,   /* from, bytes: a datagram without its layers */
-    GOSSIP_EV_STREAM,   /* stream, from, bytes: a whole message on a stream that another opened.
-                           Answered by ANSWER or CLOSE, in this step */
-    GOSSIP_EV_REPLY,    /* stream, bytes: the whole answer on a stream of ours; it is closed */
-    GOSSIP_EV_FAILED,   /* stream, failure: no answer comes on it */
-    GOSSIP_EV_JOIN,     /* from: exchange views with whoever is there */
+    GOSSIP_EV_TICK,   /* gossip_deadline_ms() is reached (early or late does no harm) */
+    GOSSIP_EV_PACKET, /* from, bytes: a received datagram, with its layers removed */
+    /* stream, from, bytes: a whole message on an incoming stream. The same step emits
+     * GOSSIP_FX_ANSWER or GOSSIP_FX_CLOSE. */
+    GOSSIP_EV_STREAM,
+    GOSSIP_EV_REPLY,    /* stream, bytes: the whole reply on an outgoing stream, now closed */
+    GOSSIP_EV_FAILED,   /* stream, failure: an outgoing stream got no reply */
+    GOSSIP_EV_JOIN,     /* from: exchange views with the node at this address */
     GOSSIP_EV_META,     /* bytes: our new metadata */
-    GOSSIP_EV_SEND,     /* name, channel, bytes, reliable: to that member's application */
-    GOSSIP_EV_LEAVE,    /* tell all; LEFT follows, soon */
-    GOSSIP_EV_REMEMBER, /* bytes: what REMEMBER said before the last restart */
+    GOSSIP_EV_SEND,     /* name, channel, bytes, reliable: send a user message to that member */
+    GOSSIP_EV_LEAVE,    /* announce that this node leaves; GOSSIP_FX_LEFT follows soon */
+    GOSSIP_EV_REMEMBER, /* bytes: the last GOSSIP_FX_REMEMBER before a restart */
 };
 
-/* What became of a stream. The kinds are evidence: a hung process still has a kernel that accepts
- * for it, a dead one has a kernel that refuses, a dead host has none. */
+/* Why an outgoing stream failed. The reason is evidence about the peer: the kernel still accepts
+ * connections for a hung process, it refuses them for a dead process, and a dead host does not
+ * respond. */
 enum gossip_failure {
-    GOSSIP_FAIL_REFUSED,     /* the host answered: nobody listens */
-    GOSSIP_FAIL_UNREACHABLE, /* no answer to the connection request, or no route */
-    GOSSIP_FAIL_SILENT,      /* connected; no answer within the time, or a broken one */
-    GOSSIP_FAIL_LOCAL,       /* not tried: too many, no memory, or given up by us */
+    GOSSIP_FAIL_REFUSED,     /* the host refused the connection */
+    GOSSIP_FAIL_UNREACHABLE, /* connecting timed out, or the host is unreachable */
+    GOSSIP_FAIL_SILENT,      /* connected, but the reply was late, missing or malformed */
+    GOSSIP_FAIL_LOCAL,       /* a local cause: too many streams, no memory, or aborted */
 };
 
 struct gossip_event {
     enum gossip_event_type type;
     uint64_t now_ms; /* monotonic */
-    int64_t now_s;   /* wall clock, Unix; for what is remembered only */
+    int64_t now_s;   /* Unix time, only for the timestamps of lost members */
     uint32_t stream;
     struct gossip_addr from;
     struct str bytes;
@@ -170,52 +180,53 @@ struct gossip_event {
 /* --- effects --- */
 
 enum gossip_effect_type {
-    GOSSIP_FX_PACKET,  /* to, bytes */
-    GOSSIP_FX_OPEN,    /* stream, to, bytes, reply, deadline_ms: connect, send; REPLY (when `reply`)
-                          or FAILED comes back. Without `reply` only FAILED may */
-    GOSSIP_FX_ANSWER,  /* stream, bytes: send on a stream that another opened, then close it */
-    GOSSIP_FX_CLOSE,   /* stream: close it without a word; no event comes for it any more */
-    GOSSIP_FX_MEMBER,  /* change, member (and its former state) */
-    GOSSIP_FX_MESSAGE, /* member: the sender; channel, bytes */
-    GOSSIP_FX_REMEMBER, /* bytes: keep them for the next start; replaces what was kept */
-    GOSSIP_FX_LEFT,     /* our leave was told to enough others */
-    GOSSIP_FX_NOTE, /* note, member.name, to: something a person should see, at a bounded rate */
+    GOSSIP_FX_PACKET, /* to, bytes: send a datagram */
+    /* stream, to, bytes, reply, deadline_ms: connect and send. With `reply`, report GOSSIP_EV_REPLY
+     * or GOSSIP_EV_FAILED; without it, at most GOSSIP_EV_FAILED. */
+    GOSSIP_FX_OPEN,
+    GOSSIP_FX_ANSWER,   /* stream, bytes: reply on an incoming stream, then close it */
+    GOSSIP_FX_CLOSE,    /* stream: close it without a reply; no more events come for it */
+    GOSSIP_FX_MEMBER,   /* change, member, was: a member has changed */
+    GOSSIP_FX_MESSAGE,  /* member, channel, bytes: a user message from that member */
+    GOSSIP_FX_REMEMBER, /* bytes: save them for the next start, replacing earlier ones */
+    GOSSIP_FX_LEFT,     /* our leave has been sent to enough members */
+    GOSSIP_FX_NOTE,     /* note, member.name, to: a rate-limited warning for the log */
 };
 
 enum gossip_change {
     GOSSIP_JOINED,  /* new, or back from dead or left */
     GOSSIP_UPDATED, /* address or metadata changed */
     GOSSIP_SUSPECTED,
-    GOSSIP_CLEARED, /* alive after all */
+    GOSSIP_CLEARED, /* was suspect, and has proved to be alive */
     GOSSIP_DIED,
-    GOSSIP_WENT,   /* left of its own will */
-    GOSSIP_REAPED, /* no longer in the list */
+    GOSSIP_WENT,   /* left voluntarily */
+    GOSSIP_REAPED, /* removed from the member list */
 };
 
 const char *gossip_change_name(enum gossip_change c);
 
 enum gossip_note {
     GOSSIP_NOTE_CONFLICT,      /* two nodes use member.name; `to` is the other's address */
-    GOSSIP_NOTE_MERGE_REFUSED, /* a view was refused: protocol versions */
+    GOSSIP_NOTE_MERGE_REFUSED, /* a view was refused because of its protocol versions */
     GOSSIP_NOTE_FULL,          /* members_max reached */
-    GOSSIP_NOTE_REFUTED,       /* others suspected us; we said no */
+    GOSSIP_NOTE_REFUTED,       /* another member suspected this node, which refuted that */
     GOSSIP_NOTE_UDP_DEAF,      /* member answers TCP but not UDP */
-    GOSSIP_NOTE_INCARNATION,   /* an impossible incarnation was ignored */
+    GOSSIP_NOTE_INCARNATION,   /* an implausibly high incarnation was ignored */
     GOSSIP_NOTE_PROTOCOL,      /* the peer answered with an error */
 };
 
-/* One member as others may see it. Valid until the next step. */
+/* One member, as shown to callers. Valid until the next step. */
 struct gossip_view {
     struct str name;
     struct gossip_addr addr;
     enum gossip_state state;
     uint32_t incarnation;
-    uint32_t rtt_us; /* 0: not measured. Smoothed, of direct probes */
+    uint32_t rtt_us; /* smoothed round trip time of direct probes; 0: not measured */
     struct str meta;
     uint8_t vsn[6];
-    bool ours; /* its metadata carries our magic */
+    bool ours; /* the member runs this program: its metadata has our magic */
     bool self;
-    uint64_t changed_ms; /* when it took its state */
+    uint64_t changed_ms; /* when the member entered its current state */
 };
 
 struct gossip_effect {
@@ -226,13 +237,13 @@ struct gossip_effect {
     uint64_t deadline_ms;
     struct str bytes;
     struct gossip_view member;
-    enum gossip_state was; /* MEMBER: the state before */
+    enum gossip_state was; /* GOSSIP_FX_MEMBER: the previous state */
     enum gossip_change change;
     enum gossip_note note;
     uint8_t channel;
 };
 
-/* Valid until the next step of the same object. */
+/* The effects of one step. They are valid until the next step of the same core. */
 struct gossip_effects {
     const struct gossip_effect *v;
     size_t len;
@@ -242,26 +253,28 @@ struct gossip_effects {
 
 struct gossip;
 
-/* 0, -EINVAL (name, metadata), -ENOMEM. */
+/* Returns 0, -EINVAL (a bad name, address or metadata), or -ENOMEM. */
 int gossip_new(const struct gossip_config *c, struct gossip **ret, struct err *e);
-struct gossip *gossip_free(struct gossip *g); /* NULL is fine; returns NULL */
-/* 0; or -ENOMEM: the event was carried out in part, as if what is missing had been lost on the
- * network. For SEND also -ENOENT (no such live member, or not one of ours), -EMSGSIZE. Bytes of
- * others never fail a step: they are counted and dropped. */
+struct gossip *gossip_free(struct gossip *g); /* accepts and returns NULL */
+/* Handles one event. Returns 0, or -ENOMEM if it was handled only in part, which is equivalent to
+ * packet loss. GOSSIP_EV_SEND can also fail with -ENOENT (no live member of ours has the name),
+ * -EMSGSIZE or -EAGAIN. Bad input from the network never fails a step: it is counted and dropped.
+ */
 int gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_effects *fx);
-/* When TICK is wanted next. */
+/* Returns the time at which the next GOSSIP_EV_TICK is due. */
 uint64_t gossip_deadline_ms(const struct gossip *g);
 
-/* Walks the members, ourselves among them, in no particular order: start with *cursor = 0; false at
- * the end. No step in between. */
+/* Iterates over the members, including this node, in no particular order. Start with *cursor = 0.
+ * Returns false at the end. Do not call gossip_step() during the iteration. */
 bool gossip_next(const struct gossip *g, uint32_t *cursor, struct gossip_view *ret);
 bool gossip_find(const struct gossip *g, struct str name, struct gossip_view *ret);
 uint32_t gossip_count(const struct gossip *g, enum gossip_state s);
-/* Health of this node, 0 (good) to awareness_max - 1: how much its own probes fail. */
+/* Returns this node's health score, from 0 (good) to awareness_max - 1. It rises when this node's
+ * own probes fail. */
 uint32_t gossip_health(const struct gossip *g);
-/* Broadcasts that wait to be sent on. */
+/* Returns the number of queued broadcasts. */
 size_t gossip_queued(const struct gossip *g);
-/* The protocol's overhead may change with the keys. */
+/* Sets the bytes that the layers add to a packet. Call it when the keys have changed. */
 void gossip_set_overhead(struct gossip *g, uint32_t bytes);
 
 enum gossip_counter {
@@ -274,22 +287,22 @@ enum gossip_counter {
     GOSSIP_C_PROBES,
     GOSSIP_C_PROBES_FAILED,
     GOSSIP_C_INDIRECT,
-    GOSSIP_C_SUSPICIONS, /* raised by us */
+    GOSSIP_C_SUSPICIONS, /* suspicions that this node raised */
     GOSSIP_C_REFUTED,
-    GOSSIP_C_DIED, /* verdicts of ours */
+    GOSSIP_C_DIED, /* members that this node declared dead */
     GOSSIP_C_PULLS,
     GOSSIP_C_PULLS_FAILED,
     GOSSIP_C_VIEW_DIFFERS,
     GOSSIP_C_RECONNECTS,
-    GOSSIP_C_STALLS, /* times this node lagged so much that it passed no verdict */
+    GOSSIP_C_STALLS, /* times this node lagged so much that it postponed verdicts */
     GOSSIP_C_CONFLICTS,
     GOSSIP_C_USER_IN,
     GOSSIP_C_USER_OUT,
     GOSSIP_C_DROP_MALFORMED,
-    GOSSIP_C_DROP_UNKNOWN, /* message types, names */
+    GOSSIP_C_DROP_UNKNOWN, /* unknown message type or member name */
     GOSSIP_C_DROP_STALE,   /* repeated or old user messages */
     GOSSIP_C_DROP_INCARNATION,
-    GOSSIP_C_DROP_FULL,    /* members_max, queues */
+    GOSSIP_C_DROP_FULL,    /* members_max was reached, or a queue was full */
     GOSSIP_C_DROP_VERSION, /* views refused for protocol versions */
     GOSSIP_C_DROP_MEMORY,
     GOSSIP_COUNTERS,
@@ -303,11 +316,12 @@ enum gossip_mismatch {
     GOSSIP_MISMATCHES
 };
 
-/* Was there another node of our name within the last two minutes? */
+/* Returns true if another node has used this node's name within the last two minutes. */
 bool gossip_has_twin(const struct gossip *g);
-/* In the shell's directory: the places that gossip.join's program has printed, one on each line. */
+/* The file in the shell's data_dir that has the addresses printed by the program of gossip.join,
+ * one per line. */
 #define GOSSIP_FOUND_FILE "found"
-/* Was this node's own address among those that it was told to join? */
+/* Returns true if this node's own address was among the addresses that it was asked to join. */
 bool gossip_joins_self(const struct gossip *g);
 uint64_t gossip_counter(const struct gossip *g, enum gossip_counter c);
 const char *gossip_counter_name(enum gossip_counter c); /* "packets_received_total" */

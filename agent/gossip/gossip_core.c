@@ -1,4 +1,4 @@
-/* The core's beginning and end, its steps and effects, and how packets are put together. */
+/* Creates and frees the core, dispatches its events, collects its effects, and builds packets. */
 #include <errno.h>
 
 #include "agent/gossip/gossip_internal.h"
@@ -12,8 +12,8 @@ enum {
     NOTE_PERIOD_MS = 10000,
     REAP_MS = 5000,
     LEAVE_MS = 3000,
-    FORGET_MS = 2000, /* a stream of which nothing was heard so long after its time is over */
-    LEAVE_TICKS = 4,  /* gossip goes out so much faster while leaving */
+    FORGET_MS = 2000, /* an exchange without a result is forgotten this long after its deadline */
+    LEAVE_TICKS = 4,  /* gossip rounds are this many times as frequent while leaving */
 };
 
 /* --- effects --- */
@@ -176,7 +176,7 @@ static struct gossip_effect *packet_effect(struct gossip *g)
 
 void gossip_packet_send(struct gossip *g, const struct gossip_addr *to, bool piggyback)
 {
-    /* The compound's head, and two bytes of length for each part. */
+    /* Count the compound's two header bytes, and two length bytes for each part. */
     size_t used = g->body.len + 2U + 2U * g->parts + g->overhead;
 
     if (piggyback && g->casts_used > 0 && used < GOSSIP_PACKET_MAX) {
@@ -225,12 +225,12 @@ bool gossip_open(struct gossip *g, enum gossip_exchange_kind kind, const struct 
     fx->reply = kind != GOSSIP_X_USER;
     gossip_bump(g, GOSSIP_C_STREAMS_OUT);
     if (kind == GOSSIP_X_USER) {
-        x->kind = GOSSIP_X_FREE; /* nothing comes back that matters */
+        x->kind = GOSSIP_X_FREE; /* a user message has no reply to wait for */
     }
     return true;
 }
 
-/* --- what comes in --- */
+/* --- incoming packets and streams --- */
 
 static void on_message(struct gossip *g, struct str s, const struct gossip_addr *from)
 {
@@ -312,7 +312,7 @@ static void stream_close(struct gossip *g, uint32_t stream)
     }
 }
 
-/* A ping on a stream: those whom UDP does not reach ask so. */
+/* Replies to a TCP ping, which a node sends when its UDP ping got no ack. */
 static void on_stream_ping(struct gossip *g, uint32_t stream, struct cur *c)
 {
     struct gossip_msg m;
@@ -497,9 +497,9 @@ uint64_t gossip_deadline_ms(const struct gossip *g)
     return at;
 }
 
-/* For how long a tick has been due, when that is too long: this node did not run meanwhile. The
- * first event after it finds out, whatever it is. What came up in the last step with a time that
- * was over already is due since then. */
+/* Returns how long a tick has been overdue, or 0 if that is at most half a probe timeout. A longer
+ * lag means that this node was not running. Every event checks this, not only ticks. A deadline
+ * that had already passed at the previous step counts from that step. */
 static uint64_t lag_of(const struct gossip *g, uint64_t now)
 {
     uint64_t most = g->p.probe_timeout_ms / 2;
@@ -564,7 +564,8 @@ static int on_event(struct gossip *g, const struct gossip_event *ev)
     return 0;
 }
 
-/* Words about ourselves do not wait for the next round; a flood of them does. */
+/* Sends urgent broadcasts about this node without waiting for the next round, but at most four
+ * times per gossip interval. */
 static void flush(struct gossip *g)
 {
     g->urgent = false;
@@ -615,7 +616,7 @@ int gossip_step(struct gossip *g, const struct gossip_event *ev, struct gossip_e
     return rc;
 }
 
-/* --- beginning and end --- */
+/* --- creating and freeing --- */
 
 static int self_init(struct gossip *g, const struct gossip_config *c)
 {

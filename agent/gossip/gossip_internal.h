@@ -1,9 +1,10 @@
 /*
- * The core's own structures; for its files and unit tests.
+ * The core's internal structures, for its own files and for unit tests.
  *
- * A thousand simulated nodes each hold a thousand members, so a member is one cache line, and names
- * and metadata live once in the pool. Members sit in slots; slot 0 is this node. What hangs on a
- * member (a broadcast, a suspicion) is found through its slot.
+ * A simulation has a thousand nodes with a thousand members each. So a member takes one cache line,
+ * and names and metadata are interned in the pool. Members are stored in an array of slots, and
+ * slot 0 is this node. A member's broadcast and suspicion are found through its slot. "Plus 1"
+ * marks an array index that is stored plus 1, so that 0 means none.
  */
 #ifndef AGENT_GOSSIP_GOSSIP_INTERNAL_H
 #define AGENT_GOSSIP_GOSSIP_INTERNAL_H
@@ -16,15 +17,16 @@
 
 enum {
     GOSSIP_SELF = 0,
-    GOSSIP_LIMIT_MAX = 31,     /* transmissions of a broadcast */
-    GOSSIP_CONFIRMERS = 5,     /* of a suspicion, over the whole cluster */
-    GOSSIP_PROBES = 9,         /* one of the round, the others of confirmers */
-    GOSSIP_RELAYS = 128,       /* probes on behalf of others */
-    GOSSIP_EXCHANGES = 64,     /* streams of ours */
-    GOSSIP_ACCUSERS = 6,       /* names that a suspicion keeps */
-    GOSSIP_ACKS = 16,          /* answers to one packet */
-    GOSSIP_JUMP_MAX = 1 << 20, /* an incarnation grows no faster, but by its own node's word */
-    GOSSIP_REPLAY_WINDOW = 64, /* user messages of one sender that may overtake each other */
+    GOSSIP_LIMIT_MAX = 31, /* the most transmissions of one broadcast */
+    GOSSIP_CONFIRMERS = 5, /* nodes in the cluster that check a suspicion with a probe */
+    GOSSIP_PROBES = 9,     /* concurrent probes: one regular, the others to confirm suspicions */
+    GOSSIP_RELAYS = 128,   /* concurrent indirect probes on behalf of other members */
+    GOSSIP_EXCHANGES = 64, /* concurrent outgoing streams */
+    GOSSIP_ACCUSERS = 6,   /* accusers that a suspicion records */
+    GOSSIP_ACKS = 16,      /* acks sent in response to one packet */
+    /* The largest rise of an incarnation that a third party may report. */
+    GOSSIP_JUMP_MAX = 1 << 20,
+    GOSSIP_REPLAY_WINDOW = 64, /* how far the user messages of one sender may be reordered */
 };
 #define GOSSIP_NEVER UINT64_MAX
 #define GOSSIP_NONE UINT32_MAX
@@ -33,8 +35,8 @@ enum {
 
 struct gossip_str {
     uint32_t refs;
-    uint32_t hash; /* keyed: of tables */
-    uint64_t id;   /* the same on every node: of the view hash and of choices all agree on */
+    uint32_t hash; /* with the pool's random key, for hash tables */
+    uint64_t id; /* a hash that is equal on all nodes: for the view hash and to choose confirmers */
     uint16_t n;
     char p[];
 };
@@ -43,10 +45,11 @@ struct gossip_pool {
     struct map map;
 };
 
-/* A reference more; NULL: no memory. s.n <= 65535. */
+/* Interns s (at most 65535 bytes) and returns a new reference, or NULL if out of memory. */
 struct gossip_str *gossip_str_get(struct gossip_pool *p, struct str s);
-struct gossip_str *gossip_str_find(const struct gossip_pool *p, struct str s); /* no reference */
-void gossip_str_put(struct gossip_pool *p, struct gossip_str *s);              /* NULL is fine */
+/* Looks up an interned string without adding a reference. */
+struct gossip_str *gossip_str_find(const struct gossip_pool *p, struct str s);
+void gossip_str_put(struct gossip_pool *p, struct gossip_str *s); /* accepts NULL */
 
 static inline struct str gossip_str_of(const struct gossip_str *s)
 {
@@ -61,38 +64,38 @@ struct gossip_member {
     uint64_t changed_ms;
     uint8_t ip[16];
     uint32_t incarnation;
-    uint32_t cast;      /* broadcast that waits, plus 1; in a free slot the next free one */
-    uint32_t suspicion; /* plus 1 */
+    uint32_t cast; /* index of its queued broadcast, plus 1; in a free slot, the next free slot */
+    uint32_t suspicion; /* index in gossip.sus, plus 1 */
     uint16_t port;
-    uint16_t rtt; /* 100 us */
+    uint16_t rtt; /* round trip time in units of 100 us */
     uint8_t ip_len;
     uint8_t state;
     uint8_t vsn[6];
 };
 _Static_assert(sizeof(struct gossip_member) <= 64, "sim");
 
-/* A broadcast: what it says is in the member's record, but for who accused. */
+/* A queued broadcast. Its content is taken from the member's record, except for the accuser. */
 struct gossip_cast {
-    struct gossip_str *from; /* NULL for alive */
+    struct gossip_str *from; /* the accuser; NULL in an alive message */
     uint32_t slot;
     uint32_t incarnation;
-    uint32_t next, prev; /* in its bucket, plus 1 */
+    uint32_t next, prev; /* neighbours in the bucket's list, plus 1 */
     uint16_t size;       /* bytes of the message */
     uint8_t kind;        /* enum gossip_type */
-    uint8_t sent;        /* times; the bucket */
-    uint64_t since_ms;   /* put here */
+    uint8_t sent;        /* transmissions so far; also the number of its bucket */
+    uint64_t since_ms;   /* when it was queued */
 };
 
 struct gossip_suspicion {
-    struct heap_node node; /* by when it ends */
+    struct heap_node node; /* keyed by the time of the verdict */
     uint32_t slot;
-    uint32_t index; /* in the core's array */
+    uint32_t index; /* position in gossip.sus */
     uint64_t start_ms;
     uint64_t min_ms, max_ms;
-    uint8_t k; /* confirmations that bring it down to min_ms */
+    uint8_t k; /* confirmations that shorten the wait to min_ms */
     uint8_t accusers_len;
-    bool hard;    /* we found its host refusing or not answering */
-    bool refused; /* refusing */
+    bool hard;    /* our own TCP ping was refused, or found the host unreachable */
+    bool refused; /* our own TCP ping was refused */
     struct gossip_str *accusers[GOSSIP_ACCUSERS];
 };
 
@@ -106,28 +109,30 @@ enum gossip_tcp {
 };
 
 /*
- *   direct --(timeout)--> indirect and TCP --(end of the window)--> accused, or not
+ * One probe of a member. Its stages are:
+ *
+ *   direct --(timeout)--> indirect and TCP --(end_ms)--> suspected, unless TCP got an ack
  *      \--ack-->  done  <--ack--/
  */
 struct gossip_probe {
     bool active;
-    bool confirm;  /* of another's suspicion: does not count for our health */
+    bool confirm;  /* checks another node's suspicion; does not affect our health score */
     bool indirect; /* the second stage has begun */
     uint8_t pings;
     uint8_t nacks_expected, nacks;
     enum gossip_tcp tcp;
     uint32_t slot;
-    struct gossip_str *name; /* held: the slot may get another tenant */
+    struct gossip_str *name; /* a reference, to detect that the slot was reused */
     uint32_t seq;
     uint64_t sent_ms;
-    uint64_t next_ms; /* the next stage, or the next ping of a confirmer */
+    uint64_t next_ms; /* time of the next stage, or of a confirmer's next ping */
     uint64_t end_ms;
 };
 
 struct gossip_relay {
     bool active;
     bool nack;
-    uint32_t mine, theirs; /* sequence numbers */
+    uint32_t mine, theirs; /* sequence numbers of our ping and of the requester's */
     struct gossip_addr to;
     uint64_t nack_ms;
     uint64_t end_ms;
@@ -137,7 +142,7 @@ enum gossip_exchange_kind {
     GOSSIP_X_FREE,
     GOSSIP_X_JOIN,
     GOSSIP_X_SETTLE,    /* after a join, until the view is stable */
-    GOSSIP_X_PULL,      /* now and then, or when views differ */
+    GOSSIP_X_PULL,      /* periodic, or because the view hashes differ */
     GOSSIP_X_RECONNECT, /* to a lost member */
     GOSSIP_X_PING,
     GOSSIP_X_USER,
@@ -146,9 +151,9 @@ enum gossip_exchange_kind {
 struct gossip_exchange {
     enum gossip_exchange_kind kind;
     uint32_t id;
-    uint32_t seq;    /* PING */
-    uint64_t hash;   /* of our view when it began */
-    uint64_t end_ms; /* when nothing can come of it any more */
+    uint32_t seq;    /* GOSSIP_X_PING: the probe's sequence number */
+    uint64_t hash;   /* our view hash when the exchange began */
+    uint64_t end_ms; /* after this time the entry may be reused */
 };
 
 struct gossip_lost {
@@ -157,11 +162,11 @@ struct gossip_lost {
     int64_t since_s;
 };
 
-/* What was heard of one sender of user messages. */
+/* Replay protection for the user messages of one sender. */
 struct gossip_peer {
     uint64_t boot;
-    uint64_t reported; /* the boot that its metadata named last */
-    uint64_t window;   /* bit i: high - i was seen */
+    uint64_t reported; /* the boot id in the sender's latest metadata */
+    uint64_t window;   /* bit i is set if message number high - i was seen */
     uint32_t high;
 };
 
@@ -179,19 +184,19 @@ struct gossip {
     uint64_t now;
     int64_t now_s;
     uint32_t overhead;
-    bool failed; /* no memory in this step */
+    bool failed; /* an allocation has failed in this step */
 
     struct gossip_member *m;
-    struct gossip_peer **peers; /* by slot; NULL until a message came */
+    struct gossip_peer **peers; /* indexed by slot; NULL until a user message arrives */
     uint32_t m_len, m_cap, m_max;
-    uint32_t free_slot; /* plus 1 */
-    uint32_t *index;    /* slot plus 1, by hash of the name */
+    uint32_t free_slot; /* head of the list of free slots, plus 1 */
+    uint32_t *index;    /* hash table by name; the values are slots plus 1 */
     uint32_t index_cap; /* a power of two */
-    uint32_t *order;    /* of probes: slots but ours */
+    uint32_t *order;    /* the probe order: all slots except our own */
     uint32_t order_len;
     uint32_t order_at;
-    uint32_t counts[4]; /* by state */
-    uint32_t foreign;   /* live ones that are not ours */
+    uint32_t counts[4]; /* members by state */
+    uint32_t foreign;   /* live members that run another program (memberlist, Serf) */
     uint64_t view_hash; /* equal on nodes whose live members and incarnations are equal */
 
     struct gossip_cast *casts;
@@ -209,28 +214,28 @@ struct gossip {
     uint32_t relays_active;
     struct gossip_exchange exchanges[GOSSIP_EXCHANGES];
     uint32_t next_stream;
-    uint32_t tokens;           /* accusations that we may make */
-    uint64_t tokens_ms;        /* last refilled */
-    uint64_t heard_ms;         /* anything, from anybody */
-    uint32_t fails;            /* of our round's probes, in a row */
-    uint64_t hold_ms;          /* no verdicts before this */
-    uint64_t match_ms;         /* an own node's view was equal */
-    uint64_t changed_ms;       /* our view changed */
-    uint64_t pulled_ms;        /* last pull because views differed */
-    uint32_t differs, matches; /* acks in a row */
-    uint64_t matched_ms;       /* the first of them */
+    uint32_t tokens;           /* token bucket that limits the suspicions we raise */
+    uint64_t tokens_ms;        /* when `tokens` was last refilled */
+    uint64_t heard_ms;         /* when we last received anything from any node */
+    uint32_t fails;            /* consecutive failures of our regular probes */
+    uint64_t hold_ms;          /* no accusations or verdicts before this time */
+    uint64_t match_ms;         /* when an ack last had a view hash equal to ours */
+    uint64_t changed_ms;       /* when our view last changed */
+    uint64_t pulled_ms;        /* when another node's message last prompted a pull */
+    uint32_t differs, matches; /* consecutive acks with a different, or an equal, view hash */
+    uint64_t matched_ms;       /* when the first of the consecutive matches arrived */
     uint64_t flushed_ms;
     uint64_t bumped_ms;
     bool joins_self;
-    uint64_t twin_ms; /* another node of our name was heard of */
-    bool hushed;      /* what is learned now is known to others: it need not be told */
-    bool urgent;      /* what was queued in this step goes out at once */
+    uint64_t twin_ms; /* when we last heard of another node with our name */
+    bool hushed;      /* do not broadcast what is being merged: the others know it already */
+    bool urgent;      /* send the queued broadcasts at the end of this step */
 
     uint64_t probe_at, gossip_at, gossiped_ms, pull_at, reap_at;
     bool settling;
     uint32_t settle_stable;
     uint64_t settle_at, settle_delay;
-    uint32_t joined_since; /* the view was last settled */
+    uint32_t joined_since; /* members that have joined since the view last settled */
 
     struct gossip_lost *lost;
     uint32_t lost_len, lost_cap;
@@ -243,20 +248,21 @@ struct gossip {
 
     uint64_t boot;
     uint32_t user_seq;
-    uint64_t note_ms[8]; /* by note: when the last one went out */
+    uint64_t note_ms[8]; /* by enum gossip_note: when it was last emitted */
 
     struct gossip_ack_out acks[GOSSIP_ACKS];
     unsigned acks_len;
 
-    struct buf body; /* parts of the packet that is being made */
+    struct buf body; /* the parts of the packet that is being built */
     uint16_t part_len[GOSSIP_PARTS_MAX];
     unsigned parts;
     struct buf scratch;
     struct buf arena; /* bytes of the effects */
     struct gossip_effect *fx;
-    size_t *fx_at; /* of each in the arena; SIZE_MAX: none */
+    size_t *fx_at; /* offset of each effect's bytes in the arena; SIZE_MAX: none */
     size_t fx_len, fx_cap;
-    struct gossip_str **limbo; /* let go at the next step: views may point to them */
+    /* Strings to release at the next step, as effects may point to them. */
+    struct gossip_str **limbo;
     size_t limbo_len, limbo_cap;
 
     uint64_t counters[GOSSIP_COUNTERS];
@@ -267,84 +273,92 @@ static inline void gossip_bump(struct gossip *g, enum gossip_counter c)
     g->counters[c]++;
 }
 
-/* A time in [0, span]. */
+/* Returns a random duration in [0, span]. */
 uint64_t gossip_jitter(struct gossip *g, uint64_t span);
-uint32_t gossip_live(const struct gossip *g);  /* alive and suspect, ourselves too */
-uint32_t gossip_known(const struct gossip *g); /* records of any state */
+uint32_t gossip_live(const struct gossip *g);  /* counts alive and suspect, including us */
+uint32_t gossip_known(const struct gossip *g); /* counts members in any state */
 /* log2(n) * 2^16 and log10(n) * 1000, rounded down; n >= 1. */
 uint32_t gossip_log2_fixed(uint32_t n);
 uint32_t gossip_log10_milli(uint32_t n);
-/* How often a broadcast goes out: ceil(ln n) + 6. */
+/* Returns how often a broadcast is sent in a cluster of n members: ceil(ln n) + 6. */
 unsigned gossip_limit(uint32_t n);
 
 /* --- gossip_core.c: effects and packets --- */
 
 struct gossip_effect *gossip_fx(struct gossip *g, enum gossip_effect_type type);
-/* The same with bytes; NULL: no memory. */
+/* Like gossip_fx(), and attaches a copy of the bytes. Returns NULL if out of memory. */
 struct gossip_effect *gossip_fx_bytes(struct gossip *g, enum gossip_effect_type type,
                                       struct str bytes);
 void gossip_note(struct gossip *g, enum gossip_note note, uint32_t slot,
                  const struct gossip_addr *addr);
 void gossip_changed(struct gossip *g, uint32_t slot, enum gossip_change change,
                     enum gossip_state was);
-/* Lets a reference go after the step, since effects may point to it. False: there was no memory for
- * that; it is gone already, and so are the effects that pointed to it. */
+/* Releases a string reference at the next step, because effects may still point to the string. If
+ * out of memory, releases it now, drops the effects that point to it, and returns false. */
 bool gossip_limbo(struct gossip *g, struct gossip_str *s);
 void gossip_packet_begin(struct gossip *g);
 void gossip_part(struct gossip *g, enum gossip_type type, const struct gossip_msg *m);
-/* Adds what waits in the queue, up to the packet's size, and sends. */
+/* Sends the packet. With piggyback, first fills its free space with queued broadcasts. */
 void gossip_packet_send(struct gossip *g, const struct gossip_addr *to, bool piggyback);
-/* Opens a stream. False: too many, or no memory. */
+/* Opens an outgoing stream. Returns false if there are too many, or if out of memory. */
 bool gossip_open(struct gossip *g, enum gossip_exchange_kind kind, const struct gossip_addr *to,
                  struct str bytes, uint64_t deadline_ms, uint32_t seq);
 
 /* --- gossip_members.c --- */
 
-uint32_t gossip_slot(const struct gossip *g, struct str name); /* GOSSIP_NONE */
-/* A dead one with incarnation 0. GOSSIP_NONE: no memory, or full. */
+uint32_t gossip_slot(const struct gossip *g, struct str name); /* or GOSSIP_NONE */
+/* Adds a member in the state dead, with incarnation 0. Returns its slot, or GOSSIP_NONE if out of
+ * memory or if the list is full. */
 uint32_t gossip_member_add(struct gossip *g, struct str name);
 void gossip_reap(struct gossip *g);
-/* Keeps counts and view hash right; the only way to change either. */
+/* The only way to change a member's state or incarnation. It also updates the counts and the view
+ * hash. */
 void gossip_member_state(struct gossip *g, uint32_t slot, enum gossip_state state, uint32_t inc);
-void gossip_member_meta(struct gossip *g, uint32_t slot, struct gossip_str *meta); /* takes it */
+/* Replaces the member's metadata. Ownership of the reference passes to the member. */
+void gossip_member_meta(struct gossip *g, uint32_t slot, struct gossip_str *meta);
 struct gossip_addr gossip_member_addr(const struct gossip_member *m);
 bool gossip_is_ours(const struct gossip_member *m);
 void gossip_view_of(const struct gossip *g, uint32_t slot, struct gossip_view *ret);
 void gossip_shuffle(struct gossip *g);
-/* Up to n distinct random ones for which want() holds; never ourselves. Returns how many. */
+/* Picks up to n distinct random members for which want() is true, never this node. Returns how many
+ * it picked. */
 unsigned gossip_pick(struct gossip *g, unsigned n,
                      bool (*want)(const struct gossip *g, uint32_t slot, uint32_t arg),
                      uint32_t arg, uint32_t *ret_slots);
-bool gossip_want_alive(const struct gossip *g, uint32_t slot, uint32_t but); /* for gossip_pick */
+/* A filter for gossip_pick(): alive members other than `but`. */
+bool gossip_want_alive(const struct gossip *g, uint32_t slot, uint32_t but);
 void gossip_members_release(struct gossip *g);
 
 /* --- gossip_queue.c --- */
 
-/* Replaces what waits about that member. from: NULL for alive. */
+/* Queues a broadcast about the member, replacing any earlier one. from is NULL for an alive
+ * message. */
 void gossip_queue_put(struct gossip *g, uint32_t slot, enum gossip_type kind, uint32_t inc,
                       struct gossip_str *from);
 void gossip_queue_drop(struct gossip *g, uint32_t slot);
-/* Forgets what was put there before: others know it already. Not suspicions. */
+/* Drops the broadcasts queued before before_ms, which others already know. Suspicions and
+ * broadcasts about this node stay. */
 void gossip_queue_expire(struct gossip *g, uint64_t before_ms);
-/* Adds parts to the packet. */
+/* Adds queued broadcasts of up to `room` bytes to the current packet. */
 void gossip_queue_fill(struct gossip *g, size_t room);
-/* A round of gossip. */
+/* One round of gossip: sends queued broadcasts to `nodes` random members. */
 void gossip_spread(struct gossip *g, unsigned nodes);
 void gossip_alive_msg(const struct gossip *g, uint32_t slot, uint32_t inc, struct gossip_msg *ret);
 
-/* --- gossip_state.c: the rules --- */
+/* --- gossip_state.c: state transitions --- */
 
-/* via: where the message came from; NULL: in a view. */
+/* via is the sender's address, or NULL if the record came in a pulled view. */
 void gossip_on_alive(struct gossip *g, const struct gossip_msg *m, const struct gossip_addr *via);
 void gossip_on_suspect(struct gossip *g, const struct gossip_msg *m);
 void gossip_on_dead(struct gossip *g, const struct gossip_msg *m);
 void gossip_accuse(struct gossip *g, uint32_t slot, enum gossip_tcp evidence);
 void gossip_suspicion_end(struct gossip *g, uint32_t slot);
 void gossip_suspicions_due(struct gossip *g);
-/* Has it been suspect here for as long as the fastest verdict takes? */
+/* Returns true if we have had this member as suspect for at least suspicion_fast_ms, and verdicts
+ * are not on hold. */
 bool gossip_suspect_for_long(const struct gossip *g, struct str name);
 void gossip_health_add(struct gossip *g, int delta);
-void gossip_self_changed(struct gossip *g); /* a new incarnation, told to all */
+void gossip_self_changed(struct gossip *g); /* raises and broadcasts our incarnation */
 
 /* --- gossip_probe.c --- */
 
@@ -355,22 +369,25 @@ void gossip_on_ack(struct gossip *g, const struct gossip_msg *m);
 void gossip_on_nack(struct gossip *g, const struct gossip_msg *m);
 void gossip_on_tcp_ping(struct gossip *g, uint32_t seq, enum gossip_tcp outcome);
 void gossip_acks_send(struct gossip *g);
-void gossip_confirm(struct gossip *g, uint32_t slot); /* maybe: another suspects it */
+/* Called when another node suspects the member. Probes it if this node is one of its confirmers. */
+void gossip_confirm(struct gossip *g, uint32_t slot);
 void gossip_probes_due(struct gossip *g);
 uint64_t gossip_probes_deadline(const struct gossip *g);
 void gossip_stalled(struct gossip *g, uint64_t lag);
-/* Not a sign of life from anybody, for as long as some probes take? */
+/* Returns true if nothing has arrived from any node for several probe intervals. */
 bool gossip_deaf(const struct gossip *g);
-/* Is it rather us that nothing reaches? Said for a minute at most. */
+/* Returns true if this node, rather than the members it probes, seems to be cut off. This lasts for
+ * a minute at most. */
 bool gossip_isolated(const struct gossip *g);
-void gossip_heard(struct gossip *g); /* a sign of life from somebody */
+void gossip_heard(struct gossip *g); /* call when anything arrives from any node */
 void gossip_probes_release(struct gossip *g);
 
 /* --- gossip_pull.c --- */
 
 void gossip_pull_start(struct gossip *g, enum gossip_exchange_kind kind,
                        const struct gossip_addr *to);
-/* kind: of the exchange of ours that this answers; FREE: another's, that is to be answered. */
+/* Handles a received view. kind is that of our exchange if the view is a reply, or GOSSIP_X_FREE if
+ * it is another node's request, which then gets our view as its reply. */
 void gossip_on_pull(struct gossip *g, uint32_t stream, struct str body,
                     enum gossip_exchange_kind kind);
 void gossip_pulls_due(struct gossip *g);
@@ -378,16 +395,17 @@ uint64_t gossip_pulls_deadline(const struct gossip *g);
 void gossip_pulls_init(struct gossip *g);
 void gossip_view_differs(struct gossip *g, uint32_t slot);
 void gossip_view_matches(struct gossip *g);
-/* A node that we do not know takes us for a member. When we know nobody, or gossip brings no news,
- * we and the members that we know have restarted and forgotten it. It would not exchange views for
- * half a minute, so we do. */
+/* Called when an unknown node pings us by name. If we are alone or our view is quiet, then we and
+ * our known members have probably restarted and forgotten that node. Its next pull may be half a
+ * minute away, so we start one. */
 void gossip_known_to(struct gossip *g, const struct gossip_addr *who);
-/* A message of this member names another boot than our record of it. A node that restarts before it
- * is suspected may have its old incarnation again, and then no view's hash differs. An exchange of
- * views shows it the outdated record, which it refutes. */
+/* Called when a member's message has a different boot id than our record of the member. A node that
+ * restarts before it is suspected may reuse its old incarnation, so that no view hash differs. A
+ * pull shows the node its outdated record, which it then refutes. */
 void gossip_boot_differs(struct gossip *g, uint32_t slot);
 void gossip_exchange_done(struct gossip *g, const struct gossip_exchange *x, bool good);
-/* A member was lost, or is there again (or left). */
+/* The list of lost members, which we try to reconnect to. A member is added when it is declared
+ * dead, and dropped when it returns or leaves. */
 void gossip_lost_add(struct gossip *g, uint32_t slot);
 void gossip_lost_drop(struct gossip *g, struct str name);
 void gossip_lost_read(struct gossip *g, struct str text);
@@ -397,7 +415,7 @@ void gossip_lost_release(struct gossip *g);
 
 int gossip_user_send(struct gossip *g, const struct gossip_event *ev);
 void gossip_on_user(struct gossip *g, struct str bytes);
-/* Tells Serf's agents that we leave, in their words. */
+/* Sends Serf's own leave message to members that run Serf. */
 void gossip_serf_leave(struct gossip *g);
 
 #endif

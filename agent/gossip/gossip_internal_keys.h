@@ -6,10 +6,11 @@
 
 enum { GOSSIP_SEAL_BYTES = 29 }; /* version, nonce, tag */
 
-/* Writes in.n + GOSSIP_SEAL_BYTES bytes to dst. -ENOMEM. */
+/* Encrypts with the first key, and writes in.n + GOSSIP_SEAL_BYTES bytes to dst. Returns 0 or
+ * -ENOMEM. */
 int gossip_keys_seal(struct gossip_keys *k, const uint8_t nonce[12], struct str aad, struct str in,
                      uint8_t *dst);
-/* Replaces out's content. -EBADMSG: no key opens it. Or the buf's error. */
+/* Decrypts into out, replacing its content. Returns 0, -EBADMSG if no key works, or out's error. */
 int gossip_keys_open(struct gossip_keys *k, struct str aad, struct str in, struct buf *out);
 
 #endif

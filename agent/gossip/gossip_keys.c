@@ -1,4 +1,4 @@
-/* The keyring, and AES-GCM with it. */
+/* The keyring, and AES-GCM encryption with its keys. */
 #include <errno.h>
 #include <openssl/evp.h>
 
@@ -9,7 +9,7 @@
 #include "common/mem.h"
 
 struct key {
-    EVP_CIPHER_CTX *seal; /* with the key set: a message only sets its nonce */
+    EVP_CIPHER_CTX *seal; /* the key is already set; each message sets only its nonce */
     EVP_CIPHER_CTX *open;
 };
 
@@ -134,7 +134,8 @@ static bool open_with(struct key *k, const uint8_t *in, size_t n, struct str aad
            EVP_DecryptFinal_ex(k->open, dst + len, &len) == 1;
 }
 
-/* Version 0 pads to blocks; its last byte says by how much. False: it does not. */
+/* Removes the block padding of encryption version 0, whose last byte is the padding's length.
+ * Returns false if the padding is invalid. */
 static bool unpad(const uint8_t *p, size_t *n)
 {
     uint8_t pad = *n > 0 ? p[*n - 1] : 0;

@@ -73,7 +73,7 @@ static struct str label_of(const struct gossip_layers *l)
     return (struct str){ l->label, l->label_len };
 }
 
-/* --- putting on --- */
+/* --- adding layers --- */
 
 static void put_label(const struct gossip_layers *l, struct buf *out)
 {
@@ -118,7 +118,7 @@ int gossip_wrap_packet(struct gossip_layers *l, struct str msg, struct buf *out)
     return buf_error(out);
 }
 
-/* The message, compressed when that makes it smaller; *dst holds it then. */
+/* Returns the compressed message, stored in *dst, if that is smaller. Otherwise returns msg. */
 static struct str packed(struct str msg, struct buf *codes, struct buf *dst)
 {
     if (msg.n < PACK_FROM || gossip_lzw_pack(msg, codes) != 0) {
@@ -158,7 +158,7 @@ int gossip_wrap_stream(struct gossip_layers *l, struct str msg, bool dialler, st
     return put_sealed(l, (struct str){ aad, (size_t)STREAM_HEAD + l->label_len }, msg, out);
 }
 
-/* --- peeling off --- */
+/* --- removing layers --- */
 
 static enum gossip_peel unpack(struct gossip_layers *l, size_t max, struct str *msg)
 {
@@ -194,7 +194,7 @@ static enum gossip_peel opened(struct gossip_layers *l, struct str aad, struct s
     return GOSSIP_PEEL_OK;
 }
 
-/* Takes a label off, when there is one. */
+/* Reads the label, if there is one, and compares it with ours. */
 static enum gossip_peel peel_label(const struct gossip_layers *l, struct cur *c)
 {
     struct str label = { NULL, 0 };
@@ -243,13 +243,14 @@ enum gossip_peel gossip_peel_packet(struct gossip_layers *l, struct str in, stru
 
 /* --- streams --- */
 
-/* A map that does not read: cut short, or wrong? Nobody needs that much for one. */
+/* Decides whether an unparsable map is incomplete or malformed: no valid map needs `most` bytes. */
 static enum gossip_peel cut(struct str in, size_t from, size_t most)
 {
     return in.n - from < most ? GOSSIP_PEEL_MORE : GOSSIP_PEEL_MALFORMED;
 }
 
-/* Records of a view that came whole are not looked at again. */
+/* Checks whether a view has arrived completely. Records found complete earlier are not scanned
+ * again. */
 static enum gossip_peel scan_pull(struct gossip_reader *r, struct str in)
 {
     struct gossip_msg m;
@@ -280,7 +281,7 @@ static enum gossip_peel scan_pull(struct gossip_reader *r, struct str in)
     return in.n - r->at >= r->user ? GOSSIP_PEEL_OK : GOSSIP_PEEL_MORE;
 }
 
-/* Is the plain message that begins at r->start there to its end? */
+/* Checks whether the unencrypted message at r->start has arrived completely. */
 static enum gossip_peel scan(struct gossip_reader *r, struct str in)
 {
     uint8_t type = (uint8_t)in.p[r->start];

@@ -16,8 +16,8 @@ enum {
 
 /* --- reading --- */
 
-/* What each code stands for is somewhere in the output already: every new one is the string of the
- * code before it and the byte that came next. */
+/* The decoder. Each new code stands for the previous code's string plus the next byte. That string
+ * is already in the output, so the table stores only its offset and length. */
 struct unpack {
     struct str in;
     size_t at;
@@ -26,11 +26,11 @@ struct unpack {
     unsigned width;
     unsigned hi;
     unsigned limit;
-    bool last;         /* there is a code before */
-    size_t last_start; /* where its string is in the output */
+    bool last;         /* there is a previous code */
+    size_t last_start; /* offset of the previous code's string in the output */
     uint32_t last_len;
-    size_t base;         /* of the output in the buf */
-    size_t start[CODES]; /* from 258 on */
+    size_t base;         /* the buffer's length before decoding began */
+    size_t start[CODES]; /* offset of each code's string, for codes from 258 on */
     uint32_t len[CODES];
 };
 
@@ -42,7 +42,7 @@ static void unpack_reset(struct unpack *u)
     u->last = false;
 }
 
-/* -1: the input ended. */
+/* Returns the next code, or -1 at the end of the input. */
 static int next_code(struct unpack *u)
 {
     while (u->bits_len < u->width) {
@@ -58,7 +58,8 @@ static int next_code(struct unpack *u)
     return code;
 }
 
-/* Appends n bytes that begin at `from` in the output and may run into what is being written. */
+/* Appends n bytes from offset `from` of the output. The source may overlap the bytes being written.
+ */
 static int copy_within(struct buf *out, size_t from, uint32_t n)
 {
     char *dst = buf_reserve(out, n);
@@ -73,7 +74,7 @@ static int copy_within(struct buf *out, size_t from, uint32_t n)
     return 0;
 }
 
-/* The string of a code goes out. */
+/* Appends the string of a code to the output, and defines the next code. */
 static int expand(struct unpack *u, unsigned code, size_t max, struct buf *out)
 {
     size_t start = out->len;
@@ -87,7 +88,7 @@ static int expand(struct unpack *u, unsigned code, size_t max, struct buf *out)
             return buf_error(out);
         }
     } else {
-        bool fresh = code == u->hi; /* the one that this very step defines */
+        bool fresh = code == u->hi; /* the code that this very step defines */
         if (code > u->hi || (fresh && !u->last)) {
             return -EBADMSG;
         }
@@ -184,7 +185,7 @@ static void pack_reset(struct pack *k)
     memset(k->key, 0, sizeof(k->key));
 }
 
-/* One more code. False: they were used up, and all begins anew. */
+/* Allocates the next code. Returns false if the codes were used up and the table was reset. */
 static bool next_hi(struct pack *k)
 {
     if (++k->hi == k->limit) {
@@ -250,7 +251,7 @@ int gossip_lzw_pack(struct str in, struct buf *out)
 
 uint32_t gossip_crc32(const void *p, size_t n)
 {
-    /* Four bits at a time: a table of sixteen. */
+    /* Processes four bits at a time, so the table needs only sixteen entries. */
     static const uint32_t table[16] = {
         0x00000000, 0x1DB71064, 0x3B6E20C8, 0x26D930AC, 0x76DC4190, 0x6B6B51F4,
         0x4DB26158, 0x5005713C, 0xEDB88320, 0xF00F9344, 0xD6D6A3E8, 0xCB61B38C,

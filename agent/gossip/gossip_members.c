@@ -1,4 +1,4 @@
-/* The list of members: slots, an index by name, the order of probes, counts and the view's hash. */
+/* The list of members: slots, an index by name, the probe order, counts and the view hash. */
 #include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -35,7 +35,7 @@ static void index_remove(struct gossip *g, const struct gossip_str *name)
     INSIST(hole != GOSSIP_NONE);
     for (uint32_t i = (hole + 1) & mask; g->index[i] != 0; i = (i + 1) & mask) {
         uint32_t home = g->m[g->index[i] - 1].name->hash & mask;
-        /* Can the entry at i move to the hole without passing its home? */
+        /* Move entry i into the hole, unless that would put it before its home position. */
         if (((i - home) & mask) >= ((i - hole) & mask)) {
             g->index[hole] = g->index[i];
             hole = i;
@@ -51,7 +51,7 @@ uint32_t gossip_slot(const struct gossip *g, struct str name)
     return i == GOSSIP_NONE ? GOSSIP_NONE : g->index[i] - 1;
 }
 
-/* --- room --- */
+/* --- allocating slots --- */
 
 static bool grow(struct gossip *g)
 {
@@ -117,7 +117,7 @@ uint32_t gossip_member_add(struct gossip *g, struct str name)
     g->counts[GOSSIP_DEAD]++;
     index_put(g->index, g->index_cap, s->hash, slot);
     if (slot != GOSSIP_SELF) {
-        /* At a random place of the round. */
+        /* Insert the member at a random position of the probe order. */
         uint32_t at = (uint32_t)rng_below(&g->rng, g->order_len + 1);
         g->order[g->order_len] = g->order[at];
         g->order[at] = slot;
@@ -141,7 +141,7 @@ static void slot_release(struct gossip *g, uint32_t slot)
     g->free_slot = slot + 1;
 }
 
-/* Members that were dead or gone for long are no longer listed. */
+/* Removes the members that have been dead or left for dead_ms. */
 void gossip_reap(struct gossip *g)
 {
     uint32_t probed = g->order_at;
@@ -182,7 +182,7 @@ static bool live(const struct gossip_member *m)
     return m->state == GOSSIP_ALIVE || m->state == GOSSIP_SUSPECT;
 }
 
-/* What a live member adds to the view's hash. */
+/* Returns the value that a live member XORs into the view hash. */
 static uint64_t hash_of(const struct gossip_member *m)
 {
     uint64_t x = m->name->id ^ (m->incarnation * 0x9E3779B97F4A7C15U);
@@ -244,7 +244,7 @@ uint32_t gossip_known(const struct gossip *g)
     return gossip_live(g) + g->counts[GOSSIP_DEAD] + g->counts[GOSSIP_LEFT];
 }
 
-/* --- looking --- */
+/* --- queries --- */
 
 struct gossip_addr gossip_member_addr(const struct gossip_member *m)
 {
@@ -290,7 +290,7 @@ bool gossip_find(const struct gossip *g, struct str name, struct gossip_view *re
     return slot != GOSSIP_NONE;
 }
 
-/* --- choosing --- */
+/* --- random selection --- */
 
 void gossip_shuffle(struct gossip *g)
 {
@@ -318,7 +318,7 @@ unsigned gossip_pick(struct gossip *g, unsigned n,
 {
     unsigned got = 0;
 
-    /* At random first; when few fit, all in turn from a random place. */
+    /* Try random samples first. If too few match, scan all members from a random position. */
     for (unsigned i = 0; g->order_len > 0 && got < n && i < 4 * n + 8; i++) {
         uint32_t slot = g->order[rng_below(&g->rng, g->order_len)];
         if (want(g, slot, arg) && !among(ret_slots, got, slot)) {

@@ -1,10 +1,11 @@
 /*
- * Probes: is it there? One member per interval, in a shuffled round; directly, then by others and
- * by TCP. And the answers to those of others.
+ * Failure detection. In each interval one member is probed, in a shuffled round-robin order: first
+ * with a direct ping, then indirectly through other members and by TCP. This file also answers the
+ * probes of other nodes.
  *
- * A confirmer is one of a few nodes, the same few by everyone's reckoning, that look at once when
- * another suspects a member: so that there are several independent voices soon. They ping several
- * times, for the network may lose some.
+ * When a member is suspected, a few nodes, its "confirmers", probe it at once, so that there are
+ * soon several independent reports. A hash that is the same on all nodes selects them. Confirmers
+ * ping several times, because the network may lose packets.
  */
 #include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"
@@ -12,9 +13,9 @@
 enum {
     CONFIRM_PING_MS = 150,
     CONFIRM_PINGS = 4,
-    TCP_EARLY_MS = 20, /* the stream gives up so much before the probe, so that its end is known */
+    TCP_EARLY_MS = 20, /* a TCP ping times out this much before its probe, which needs the result */
     HELPERS_MAX = 8,
-    ISOLATED_FAILS = 3, /* probes in a row to others, and not a sign of life from anybody */
+    ISOLATED_FAILS = 3, /* failed probes in a row, with nothing received, that suggest isolation */
     ISOLATED_MS = 60000,
     HASH_MAGIC = 0x47,
     HASH_BYTES = 9,
@@ -57,7 +58,8 @@ static void ack_later(struct gossip *g, const struct gossip_addr *to, uint32_t s
     }
 }
 
-/* At the end of a packet: a suspicion that came with the ping is refuted in the ack itself. */
+/* Called after a whole packet was handled, so that the ack can carry the refutation of a suspicion
+ * that came with the ping. */
 void gossip_acks_send(struct gossip *g)
 {
     for (unsigned i = 0; i < g->acks_len; i++) {
@@ -74,7 +76,7 @@ void gossip_acks_send(struct gossip *g)
     g->acks_len = 0;
 }
 
-/* Where an answer goes: to where the sender says it is, else to where the packet came from. */
+/* Returns the reply address: the source address in the message, or else the packet's sender. */
 static struct gossip_addr reply_to(const struct gossip_msg *m, const struct gossip_addr *from)
 {
     struct gossip_addr a = *from;
@@ -119,7 +121,7 @@ void gossip_on_indirect(struct gossip *g, const struct gossip_msg *m,
     if (target.port == 0) {
         target.port = g->m[GOSSIP_SELF].port;
     }
-    /* The nack leaves early enough to arrive before the one who asked stops waiting. */
+    /* The nack is sent early enough to arrive before the requester stops waiting. */
     *r = (struct gossip_relay){ .active = true,
                                 .nack = m->nack,
                                 .mine = ++g->seq,
@@ -185,7 +187,7 @@ static void ping(struct gossip *g, struct gossip_probe *p)
     gossip_packet_begin(g);
     gossip_part(g, GOSSIP_PING, &ping);
     if (m->state == GOSSIP_SUSPECT) {
-        /* It may answer the accusation with the same packet. */
+        /* Include the suspicion, so that the member can refute it in its ack. */
         const struct gossip_msg accusation = { .node = ping.node,
                                                .from = ping.src_node,
                                                .incarnation = m->incarnation };
@@ -238,7 +240,8 @@ static void ask_others(struct gossip *g, struct gossip_probe *p)
     }
 }
 
-/* How long a direct ack may take: as long as it did, and some; less than the profile allows. */
+/* Returns the timeout for a direct ack: probe_floor_ms plus four round trip times, but at most
+ * probe_timeout_ms. */
 static uint64_t direct_ms(const struct gossip *g, const struct gossip_member *m)
 {
     uint64_t wait = g->p.probe_floor_ms + 4ULL * m->rtt / 10;
@@ -290,7 +293,7 @@ static void probe_failed(struct gossip *g, struct gossip_probe *p)
 
     probe_end(g, p);
     if (evidence == GOSSIP_TCP_ACKED) {
-        /* It lives; only UDP does not get there. */
+        /* The member is alive, but UDP does not reach it. */
         gossip_note(g, GOSSIP_NOTE_UDP_DEAF, slot, NULL);
         gossip_health_add(g, confirm ? 0 : -1);
         return;
@@ -341,7 +344,7 @@ void gossip_on_ack(struct gossip *g, const struct gossip_msg *m)
     struct gossip_probe *p = probe_by_seq(g, m->seq);
 
     if (p == NULL) {
-        relay_ack(g, m->seq); /* or it is late */
+        relay_ack(g, m->seq); /* an ack for an indirect probe, or a late one */
         return;
     }
     if (!target_gone(g, p)) {
@@ -369,7 +372,8 @@ void gossip_on_tcp_ping(struct gossip *g, uint32_t seq, enum gossip_tcp outcome)
         return;
     }
     p->tcp = outcome;
-    /* Nobody listens there: others are given the time to say that it is only we who see it so. */
+    /* The connection was refused, so end the probe early. Leave one timeout for the indirect
+     * probes, in case only this node is refused. */
     if (outcome == GOSSIP_TCP_REFUSED && p->end_ms > g->now + g->p.probe_timeout_ms) {
         p->end_ms = g->now + g->p.probe_timeout_ms;
     }
@@ -377,7 +381,8 @@ void gossip_on_tcp_ping(struct gossip *g, uint32_t seq, enum gossip_tcp outcome)
 
 /* --- the round --- */
 
-/* The next one of the round; a new round is shuffled. GOSSIP_NONE: there is nobody. */
+/* Returns the next live member to probe, or GOSSIP_NONE. The order is reshuffled after each round.
+ */
 static uint32_t next_target(struct gossip *g)
 {
     for (uint32_t tried = 0; tried <= g->order_len; tried++) {
@@ -401,7 +406,7 @@ static void round_due(struct gossip *g)
     if (g->now < g->probe_at) {
         return;
     }
-    /* Ticks that were missed are not made up for. */
+    /* Skip the intervals that were missed, instead of catching up. */
     uint64_t behind = (g->now - g->probe_at) / g->p.probe_interval_ms;
     g->probe_at += (behind + 1) * g->p.probe_interval_ms;
     if (g->probes[0].active || g->leaving) {
@@ -453,7 +458,8 @@ uint64_t gossip_probes_deadline(const struct gossip *g)
 
 /* --- confirmers --- */
 
-/* Everyone reckons alike who looks: about GOSSIP_CONFIRMERS of all live members. */
+/* Returns true if this node is a confirmer for the member. The hash selects about GOSSIP_CONFIRMERS
+ * of the live members, without any coordination. */
 static bool is_confirmer(const struct gossip *g, uint32_t slot)
 {
     uint64_t x = g->m[GOSSIP_SELF].name->id ^ (g->m[slot].name->id * 0x9E3779B97F4A7C15U) ^
@@ -480,7 +486,8 @@ void gossip_confirm(struct gossip *g, uint32_t slot)
     }
 }
 
-/* This node did not run for `lag` ms: what it missed was its own fault. */
+/* This node did not run for `lag` ms, so missing acks are its own fault. Extends the running probes
+ * and postpones verdicts. */
 void gossip_stalled(struct gossip *g, uint64_t lag)
 {
     uint64_t more = lag < 2ULL * g->p.probe_interval_ms ? lag : 2ULL * g->p.probe_interval_ms;
@@ -511,7 +518,8 @@ bool gossip_isolated(const struct gossip *g)
 void gossip_heard(struct gossip *g)
 {
     if (gossip_deaf(g)) {
-        /* Whom we accused meanwhile may have answered: that has to be heard first. */
+        /* Members that we suspected while cut off may have refuted it. Postpone verdicts until we
+         * hear. */
         g->hold_ms = g->now + g->p.probe_timeout_ms + 2ULL * g->p.probe_interval_ms;
     }
     g->heard_ms = g->now;

@@ -1,8 +1,6 @@
-/*
- * Views exchanged whole, on a stream: to join; after a join until nothing new comes; when another's
- * view turns out to differ; now and then; and with members that were lost, so that what a cut drove
- * apart comes together again.
- */
+/* Pulls: exchanges of whole views over a stream. A node pulls to join, after a join until the view
+ * is stable, when another node's view hash differs, and periodically. It also pulls from lost
+ * members, so that a partitioned cluster merges again. */
 #include <errno.h>
 
 #include "agent/gossip/gossip_internal.h"
@@ -12,18 +10,19 @@
 enum {
     SETTLE_FIRST_MS = 200,
     SETTLE_MAX_MS = 4000,
-    SETTLE_STABLE = 2, /* exchanges in a row that changed nothing */
-    DIFFERS_LEAST = 2, /* acks in a row that tell of another view */
-    MATCHES = 3,       /* equal ones in a row: what made the view is no news any more */
-    DIFFERS_MAX = 5,   /* acks in a row after which a view that still moves does not excuse it */
+    SETTLE_STABLE = 2, /* consecutive pulls without a change that end the settling */
+    /* Consecutive acks with a different hash before a pull, if our view is quiet. */
+    DIFFERS_LEAST = 2,
+    MATCHES = 3,     /* consecutive acks with an equal hash before old broadcasts are dropped */
+    DIFFERS_MAX = 5, /* consecutive acks with a different hash before a pull in any case */
     PULL_REST_MS = 1000,
-    ALONE_MS = 1000, /* between two tries while there is nobody else */
+    ALONE_MS = 1000, /* between reconnect attempts while this node is alone */
     REMEMBER_MS = 5000,
     REMEMBER_LIVE_MAX = 256,
     REMEMBER_LINE_MAX = GOSSIP_NAME_MAX + GOSSIP_ADDR_TEXT_CAP + 64,
 };
 
-/* --- our view, as bytes --- */
+/* --- sending our view --- */
 
 static void view_write(struct gossip *g, bool join, struct buf *b)
 {
@@ -59,10 +58,10 @@ void gossip_pull_start(struct gossip *g, enum gossip_exchange_kind kind,
     }
 }
 
-/* --- another's view --- */
+/* --- merging another node's view --- */
 
 struct versions {
-    uint8_t min, max, dmin, dmax; /* the greatest least, the least greatest */
+    uint8_t min, max, dmin, dmax; /* the protocol and delegate versions that all members support */
 };
 
 static void narrow(struct versions *v, const uint8_t vsn[6])
@@ -78,7 +77,7 @@ static bool fits(const struct versions *v, const uint8_t vsn[6])
     return vsn[2] >= v->min && vsn[2] <= v->max && vsn[5] >= v->dmin && vsn[5] <= v->dmax;
 }
 
-/* Can all of both views speak with each other? */
+/* Returns true if all members of both views use protocol versions that all live members support. */
 static bool versions_fit(const struct gossip *g, struct cur records, uint32_t n)
 {
     struct versions v = { .max = UINT8_MAX, .dmax = UINT8_MAX };
@@ -105,8 +104,9 @@ static bool versions_fit(const struct gossip *g, struct cur records, uint32_t n)
     return good;
 }
 
-/* A "dead" of another is hearsay: we suspect, and the member can still say no. If it had the time
- * to say so to us, and did not, the verdict is as good here as there. */
+/* Merges one record of a view. "Dead" in another node's view only makes us suspect the member, so
+ * that it can still refute. If we have already suspected it for long enough, we accept the verdict.
+ */
 static void merge_record(struct gossip *g, const struct gossip_msg *r)
 {
     struct gossip_msg m = *r;
@@ -134,7 +134,7 @@ static void merge_record(struct gossip *g, const struct gossip_msg *r)
     }
 }
 
-/* Is it a whole view, no larger than any that there could be? */
+/* Returns true if all records of the view can be parsed, and their number is plausible. */
 static bool view_good(struct gossip *g, struct cur records, const struct gossip_msg *head)
 {
     struct gossip_msg m;
@@ -180,8 +180,9 @@ static bool answer_with_view(struct gossip *g, uint32_t stream, bool join)
     return fx != NULL;
 }
 
-/* Is what an answer tells known to all but us? So it is when we are new, or catch up: the one who
- * answered was told before, and tells. Other programs may count on our telling, too. */
+/* Returns true if the pulled view need not be broadcast. When we are new or catching up, the node
+ * that replied already spreads that news. Members that run other programs may rely on our
+ * broadcasts. */
 static bool known_to_others(const struct gossip *g, enum gossip_exchange_kind kind)
 {
     return g->foreign == 0 &&
@@ -201,7 +202,7 @@ void gossip_on_pull(struct gossip *g, uint32_t stream, struct str body,
         gossip_bump(g, GOSSIP_C_DROP_MALFORMED);
     }
     good = good && view_good(g, c, &head);
-    /* Our view goes out before theirs changes it. */
+    /* Reply with our view before the merge changes it. */
     if (answer && (!good || !answer_with_view(g, stream, head.join))) {
         struct gossip_effect *fx = gossip_fx(g, GOSSIP_FX_CLOSE);
         if (fx != NULL) {
@@ -215,7 +216,7 @@ void gossip_on_pull(struct gossip *g, uint32_t stream, struct str body,
     }
 }
 
-/* --- when --- */
+/* --- when to pull --- */
 
 /* Larger clusters exchange views less often. */
 static uint64_t pull_interval(const struct gossip *g)
@@ -247,7 +248,8 @@ static void gossip_settle(struct gossip *g, uint64_t within_ms)
     }
 }
 
-/* An exchange that another node's message gives cause for. False: the last one was too recent. */
+/* Starts a pull that another node's message has prompted. Returns false if the previous such pull
+ * was too recent. */
 static bool pull_prompted(struct gossip *g, enum gossip_exchange_kind kind,
                           const struct gossip_addr *to)
 {
@@ -264,7 +266,7 @@ static bool is_quiet(const struct gossip *g)
     return g->now - g->changed_ms >= g->p.probe_interval_ms;
 }
 
-/* The view of that member, one of ours, is not as ours. */
+/* Called when an ack from this member has a view hash that differs from ours. */
 void gossip_view_differs(struct gossip *g, uint32_t slot)
 {
     const struct gossip_addr to = gossip_member_addr(&g->m[slot]);
@@ -272,7 +274,7 @@ void gossip_view_differs(struct gossip *g, uint32_t slot)
     gossip_bump(g, GOSSIP_C_VIEW_DIFFERS);
     g->matches = 0;
     g->differs++;
-    /* Gossip may be about to tell us: not after the first one. */
+    /* Do not pull at the first difference, because gossip may be about to resolve it. */
     if (((is_quiet(g) && g->differs >= DIFFERS_LEAST) || g->differs >= DIFFERS_MAX) &&
         pull_prompted(g, GOSSIP_X_PULL, &to)) {
         g->differs = 0;
@@ -293,8 +295,9 @@ void gossip_boot_differs(struct gossip *g, uint32_t slot)
     (void)pull_prompted(g, GOSSIP_X_PULL, &to);
 }
 
-/* Random others know what we know: no need to tell it on. So a thousand nodes that joined at once
- * are not busy with that for a minute. */
+/* Called when an ack has our view hash. If several random members share our view, older broadcasts
+ * are dropped. Otherwise a thousand nodes that joined at once would gossip about it for a minute.
+ */
 void gossip_view_matches(struct gossip *g)
 {
     g->match_ms = g->now;
@@ -335,7 +338,7 @@ static bool pull_from_any(struct gossip *g, enum gossip_exchange_kind kind)
 
 static void settle_due(struct gossip *g)
 {
-    /* Many new ones at once: who was told by one of them knows as little as that one. */
+    /* Many members have joined at once, so a view pulled from one of them may be incomplete. */
     if (!g->settling && g->joined_since >= 4 && g->joined_since >= gossip_live(g) / 4) {
         gossip_settle(g, g->p.probe_interval_ms);
         g->joined_since = 0;
@@ -360,13 +363,13 @@ static void periodic_due(struct gossip *g)
     }
     uint64_t interval = pull_interval(g);
     g->pull_at = g->now + interval - interval / 8 + gossip_jitter(g, interval / 4);
-    /* Among our own the hashes have said that there is nothing to tell. */
+    /* Skip the pull if all members are ours and a view hash has matched recently. */
     if (g->foreign > 0 || g->match_ms == 0 || g->now - g->match_ms >= interval / 2) {
         (void)pull_from_any(g, GOSSIP_X_PULL);
     }
 }
 
-/* --- the lost --- */
+/* --- lost members --- */
 
 static void lost_remove(struct gossip *g, uint32_t i)
 {
@@ -451,7 +454,7 @@ static void reconnect_due(struct gossip *g)
     gossip_pull_start(g, GOSSIP_X_RECONNECT, &g->lost[i].addr);
 }
 
-/* --- what outlives a restart: a line for each, name address seconds --- */
+/* --- members saved across a restart: one line each, "name address seconds" --- */
 
 static void remember_line(struct buf *b, struct str name, const struct gossip_addr *addr,
                           int64_t since_s)
@@ -474,7 +477,7 @@ static void remember_due(struct gossip *g)
     for (uint32_t i = 0; i < g->lost_len; i++) {
         remember_line(&b, gossip_str_of(g->lost[i].name), &g->lost[i].addr, g->lost[i].since_s);
     }
-    /* Live ones too: whoever starts again may find the others gone from where it was told. */
+    /* Save live members too: after a restart, the configured join addresses may no longer work. */
     for (uint32_t i = 1; i < g->m_len && live < REMEMBER_LIVE_MAX; i++) {
         const struct gossip_member *m = &g->m[i];
         if (m->name != NULL && (m->state == GOSSIP_ALIVE || m->state == GOSSIP_SUSPECT)) {
@@ -509,14 +512,15 @@ void gossip_lost_read(struct gossip *g, struct str text)
 
     while (str_split(&text, '\n', &line)) {
         if (remember_read(line, &name, &addr, &since_s) && gossip_slot(g, name) == GOSSIP_NONE) {
-            /* A clock that was set back does not make it immortal. */
+            /* Clamp future timestamps, so that the entry still expires after the clock was set
+             * back. */
             lost_put(g, name, &addr, since_s < g->now_s ? since_s : g->now_s);
         }
     }
     g->reconnect_at = g->now + gossip_jitter(g, ALONE_MS);
 }
 
-/* --- all of them --- */
+/* --- timers --- */
 
 void gossip_pulls_due(struct gossip *g)
 {

@@ -1,4 +1,5 @@
-/* Broadcasts that wait: one per member, the newest word about it. The least sent go first. */
+/* The broadcast queue. It has at most one message per member, the newest. Messages that were sent
+ * least often go first. */
 #include "agent/gossip/gossip_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -16,7 +17,7 @@ unsigned gossip_limit(uint32_t n)
     return limit;
 }
 
-/* --- buckets, by how often it was sent --- */
+/* --- buckets: lists of broadcasts by their number of transmissions --- */
 
 static void bucket_add(struct gossip *g, uint32_t i, bool front)
 {
@@ -144,7 +145,7 @@ void gossip_queue_put(struct gossip *g, uint32_t slot, enum gossip_type kind, ui
         return;
     }
     if (g->casts_used == 0) {
-        /* The first one need not wait for a whole round. */
+        /* The queue was empty, so schedule the next round as early as the interval allows. */
         uint64_t next = g->gossiped_ms + g->p.gossip_interval_ms;
         g->gossip_at =
             (next > g->now ? next : g->now) + gossip_jitter(g, g->p.gossip_interval_ms / 4);
@@ -165,7 +166,7 @@ void gossip_queue_put(struct gossip *g, uint32_t slot, enum gossip_type kind, ui
     bucket_add(g, i, true);
 }
 
-/* Sends cast i once more, unless it does not fit. */
+/* Adds broadcast i to the packet. Returns false if it does not fit into *room. */
 static bool take(struct gossip *g, uint32_t i, size_t *room)
 {
     const struct gossip_cast *c = &g->casts[i];
@@ -208,7 +209,7 @@ void gossip_queue_fill(struct gossip *g, size_t room)
     }
 }
 
-/* Suspects too, and those that died just now: so they can say no. */
+/* Gossip also goes to suspect and recently dead members, so that they can refute. */
 static bool want_gossip(const struct gossip *g, uint32_t slot, uint32_t arg)
 {
     const struct gossip_member *m = &g->m[slot];

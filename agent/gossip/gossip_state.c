@@ -1,5 +1,5 @@
 /*
- * The rules: what a word about a member changes.
+ * State transitions: how alive, suspect and dead messages change a member's state.
  *
  *            alive, higher incarnation
  *      +--------------------------------------------+
@@ -7,9 +7,10 @@
  *    alive --suspect, same or higher--> suspect --dead or time--> dead --time--> (reaped)
  *      |                                   |                       ^
  *      +---------------dead, same or higher+-----------------------+
- *      +---------------dead by its own word------> left --time--> (reaped)
+ *      +---------------dead, sent by itself------> left --time--> (reaped)
  *
- * At one incarnation dead beats suspect beats alive. A word against ourselves is refuted.
+ * At the same incarnation, dead overrides suspect, and suspect overrides alive. This node refutes a
+ * suspect or dead message about itself by broadcasting a higher incarnation.
  */
 #include <errno.h>
 
@@ -30,12 +31,13 @@ void gossip_health_add(struct gossip *g, int delta)
     g->health = (uint32_t)(h < 0 ? 0 : h > max ? max : h);
 }
 
-/* log2 by squaring, 16 bits behind the point: the same everywhere. */
+/* Computes log2 with 16 fractional bits by repeated squaring. Integer arithmetic gives the same
+ * result on every machine. */
 uint32_t gossip_log2_fixed(uint32_t n)
 {
     REQUIRE(n >= 1);
     uint32_t whole = 31 - (uint32_t)__builtin_clz(n);
-    uint64_t x = ((uint64_t)n << 31) >> whole; /* 1 <= x < 2, 31 bits behind the point */
+    uint64_t x = ((uint64_t)n << 31) >> whole; /* 1 <= x < 2, with 31 fractional bits */
     uint32_t log = whole << 16;
 
     for (uint32_t bit = 1U << 15; bit != 0; bit >>= 1) {
@@ -50,7 +52,8 @@ uint32_t gossip_log2_fixed(uint32_t n)
 
 uint32_t gossip_log10_milli(uint32_t n)
 {
-    /* log10(2) * 2^16 = 19728.30; half a unit more, for what the squaring lost */
+    /* log10(2) * 2^16 = 19728.30. Half a unit is added to make up for truncation in the squaring.
+     */
     return (uint32_t)(((uint64_t)gossip_log2_fixed(n) * 1000 * 19728 + (1ULL << 31)) >> 32);
 }
 
@@ -81,7 +84,8 @@ void gossip_suspicion_end(struct gossip *g, uint32_t slot)
     mem_free(s);
 }
 
-/* Accusers that make a fast verdict: three, or all that there can be. */
+/* Returns the number of accusers needed for a fast verdict: three, or all live members except the
+ * suspect if they are fewer. One is enough only if our connection was refused. */
 static uint32_t accusers_needed(const struct gossip *g, const struct gossip_suspicion *s)
 {
     uint32_t others = gossip_live(g) > 1 ? gossip_live(g) - 1 : 1;
@@ -90,8 +94,9 @@ static uint32_t accusers_needed(const struct gossip *g, const struct gossip_susp
     return need > least ? need : least;
 }
 
-/* From when on it is dead. Lifeguard's: from the most down to the least as others confirm; ours:
- * sooner, when we know ourselves that nobody listens there any more. */
+/* Returns when the suspect is declared dead. As in Lifeguard, the wait shrinks from max_ms to
+ * min_ms as others confirm. We cut it to suspicion_fast_ms if our own TCP connect failed and enough
+ * members agree. */
 static uint64_t verdict_ms(const struct gossip *g, const struct gossip_suspicion *s)
 {
     uint32_t c = s->accusers_len - 1U;
@@ -145,7 +150,7 @@ static void suspicion_start(struct gossip *g, uint32_t slot, struct gossip_str *
         }
     }
     if (s == NULL) {
-        g->failed = true; /* the next accuser tries again: the member stays suspect till then */
+        g->failed = true; /* the member stays suspect, and the next accusation tries again */
         return;
     }
     s->slot = slot;
@@ -187,7 +192,8 @@ void gossip_suspicions_due(struct gossip *g)
         const struct gossip_suspicion *s = CONTAINER_OF(n, struct gossip_suspicion, node);
         uint32_t slot = s->slot;
         if (g->now < g->hold_ms || gossip_isolated(g)) {
-            /* We were away ourselves: what was said meanwhile has to be heard first. */
+            /* This node was stalled or cut off. Postpone the verdict, so that a refutation can
+             * arrive. */
             uint64_t again = g->hold_ms > g->now ? g->hold_ms : g->now + g->p.probe_interval_ms;
             heap_update(&g->suspicions, n, again + gossip_jitter(g, 100));
             continue;
@@ -196,10 +202,12 @@ void gossip_suspicions_due(struct gossip *g)
                                       .from = gossip_str_of(g->m[GOSSIP_SELF].name),
                                       .incarnation = g->m[slot].incarnation };
         gossip_bump(g, GOSSIP_C_DIED);
-        heap_update(&g->suspicions, n, g->now + g->p.probe_interval_ms); /* without memory: again */
+        /* Schedule a retry, in case gossip_on_dead() runs out of memory. */
+        heap_update(&g->suspicions, n, g->now + g->p.probe_interval_ms);
         gossip_on_dead(g, &m);
         if (gossip_deaf(g)) {
-            gossip_queue_drop(g, slot); /* who hears it all the same knows better */
+            /* We hear from no node, so our verdict is unreliable: do not broadcast it. */
+            gossip_queue_drop(g, slot);
         }
     }
 }
@@ -220,7 +228,8 @@ void gossip_self_changed(struct gossip *g)
     }
 }
 
-/* Could an incarnation have grown that much? Else somebody wants to silence a node for good. */
+/* Returns true if the incarnation has grown implausibly. A forged huge value could leave the member
+ * with no higher one to refute with. */
 static bool jumps(const struct gossip *g, uint32_t slot, uint32_t incarnation)
 {
     uint32_t known = slot != GOSSIP_NONE ? g->m[slot].incarnation : 0;
@@ -274,8 +283,8 @@ static void alive_self(struct gossip *g, const struct gossip_msg *a)
     if (!same_place(m, a)) {
         g->twin_ms = g->now;
         conflict(g, GOSSIP_SELF, a);
-        /* Perhaps our own record from before this node moved: be newer than that, once in a
-         * while. Two nodes of one name would raise each other for ever. */
+        /* This may be our own record from before this node changed its address, so supersede it.
+         * Limit the rate, or two nodes with the same name would outbid each other forever. */
         if (a->incarnation >= m->incarnation && !jumps(g, GOSSIP_SELF, a->incarnation) &&
             (g->bumped_ms == 0 || g->now - g->bumped_ms >= BUMP_MS)) {
             g->bumped_ms = g->now;
@@ -310,7 +319,8 @@ static bool alive_possible(struct gossip *g, const struct gossip_msg *a)
     return good;
 }
 
-/* May what is known of the member be replaced by a record with another address? */
+/* A member may change its address only while it is dead or has left. Otherwise reports a name
+ * conflict and returns false. */
 static bool may_move(struct gossip *g, uint32_t slot, const struct gossip_msg *a)
 {
     struct gossip_member *m = &g->m[slot];
@@ -322,7 +332,8 @@ static bool may_move(struct gossip *g, uint32_t slot, const struct gossip_msg *a
     return false;
 }
 
-/* From its own host a node may say what it likes about itself. */
+/* Returns true if the alive message came from the member's own host. It may then have any
+ * incarnation. */
 static bool by_itself(const struct gossip_msg *a, const struct gossip_addr *via)
 {
     struct gossip_addr at = { .len = a->addr.n, .port = via != NULL ? via->port : 0 };
@@ -358,7 +369,7 @@ static void alive_take(struct gossip *g, uint32_t slot, const struct gossip_msg 
     if (!g->hushed) {
         gossip_queue_put(g, slot, GOSSIP_MSG_ALIVE, a->incarnation, NULL);
     } else {
-        gossip_queue_drop(g, slot); /* an older word */
+        gossip_queue_drop(g, slot); /* an older broadcast is obsolete */
     }
     if (was == GOSSIP_DEAD || was == GOSSIP_LEFT) {
         g->joined_since++;
@@ -411,7 +422,8 @@ void gossip_on_alive(struct gossip *g, const struct gossip_msg *m, const struct 
 
 /* --- suspect, dead --- */
 
-/* A word against a member that we know, not older than what we know. GOSSIP_NONE: ignore it. */
+/* Returns the slot of the member that a suspect or dead message is about. Returns GOSSIP_NONE if
+ * the member is unknown, or the message is invalid or outdated. */
 static uint32_t accused(struct gossip *g, const struct gossip_msg *m)
 {
     uint32_t slot = m->node.n != 0 ? gossip_slot(g, m->node) : GOSSIP_NONE;
@@ -430,14 +442,16 @@ static uint32_t accused(struct gossip *g, const struct gossip_msg *m)
     return slot;
 }
 
-/* Accusers count by name: only names of members do, or one could make them up. */
+/* Returns the accuser's name if it is a known member, otherwise NULL. Accusers are counted by name,
+ * so invented names must not count. */
 static struct gossip_str *accuser(struct gossip *g, const struct gossip_msg *m)
 {
     uint32_t from = gossip_slot(g, m->from);
     return from != GOSSIP_NONE ? g->m[from].name : NULL;
 }
 
-/* Who said it, to be passed on unchanged; let go after the step. NULL: no memory. */
+/* Interns the sender's name, so that the message can be forwarded unchanged. The reference is
+ * released at the next step. Returns NULL if out of memory. */
 static struct gossip_str *sayer(struct gossip *g, const struct gossip_msg *m)
 {
     struct gossip_str *s = gossip_str_get(g->pool, m->from);
@@ -477,7 +491,7 @@ void gossip_on_suspect(struct gossip *g, const struct gossip_msg *m)
         confirm(g, slot, m);
         return;
     }
-    bool again = g->m[slot].state == GOSSIP_SUSPECT; /* there was no memory for its timer */
+    bool again = g->m[slot].state == GOSSIP_SUSPECT; /* suspicion_start() ran out of memory */
     if (g->m[slot].state != GOSSIP_ALIVE && !again) {
         return;
     }

@@ -1,4 +1,5 @@
-/* Names, addresses, metadata, and the numbers of the profiles. */
+/* Names of enum values, the text form of addresses, the encoding of metadata, and the timing
+ * profiles. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -87,7 +88,7 @@ const char *gossip_counter_help(enum gossip_counter c)
 
 static const uint8_t mapped[12] = { 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xFF, 0xFF };
 
-/* The four bytes of IPv4, however it is written; NULL: it is IPv6. */
+/* Returns the four bytes of an IPv4 or IPv4-mapped address, or NULL for other addresses. */
 static const uint8_t *ipv4_of(const struct gossip_addr *a)
 {
     if (a->len == 4) {
@@ -164,7 +165,8 @@ static int parse_v4(struct str s, uint8_t dst[4])
     return n == 4 ? 0 : -EINVAL;
 }
 
-/* Groups of hex digits with colons between them. -1: malformed. */
+/* Parses colon-separated groups of hex digits. Returns their number, or -1 if they are malformed.
+ */
 static int parse_groups(struct str s, uint16_t *dst, int max)
 {
     struct str piece;
@@ -247,8 +249,8 @@ enum meta_tag {
     META_CLUSTER = 8,
 };
 
-/* Bits of META_FEATURES. Release 0.3.0 has no META_LEVEL: it announces all of bits 1 to 9, and
- * looks for each of them in its members. */
+/* Bits of META_FEATURES. Release 0.3.0 has no META_LEVEL: it sets bits 1 to 9, and checks each of
+ * them in other members' metadata. */
 enum { FEATURE_TLS = 1, FEATURES_0_3 = 0x3fe };
 
 static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned bytes)
@@ -332,7 +334,7 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
         m->boot = number_of(value);
         break;
     default:
-        break; /* a newer node's */
+        break; /* a tag from a newer release */
     }
 }
 
@@ -349,7 +351,7 @@ bool gossip_meta_read(struct str meta, struct gossip_meta *ret)
         uint8_t tag = cur_u8(&c);
         struct str value = cur_bytes(&c, cur_u8(&c));
         if (!cur_ok(&c)) {
-            break; /* what came before it counts */
+            break; /* truncated: keep the fields read so far */
         }
         take_field(ret, tag, value);
     }

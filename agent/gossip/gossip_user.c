@@ -1,10 +1,10 @@
 /*
- * Messages between the applications of our own nodes.
+ * User messages, which the applications of our own nodes send to each other.
  *
  *   0x41, boot u64, number u32, length u8, sender's name, channel u8, payload     (big-endian)
  *
- * The first byte is one that Serf does not know. Boot and number make each of them count once: a
- * repeated or recorded one is dropped.
+ * The first byte is a message type that Serf does not use. The boot id and the sequence number
+ * identify a message, so that duplicates and replays are dropped.
  */
 #include <errno.h>
 
@@ -15,7 +15,7 @@
 
 enum {
     USER_MAGIC = 0x41,
-    SERF_LEAVE = 0, /* of Serf's message types */
+    SERF_LEAVE = 0, /* Serf's message type for a leave intent */
     SERF_DELEGATE_MIN = 2,
 };
 
@@ -77,8 +77,9 @@ int gossip_user_send(struct gossip *g, const struct gossip_event *ev)
     return 0;
 }
 
-/* Not seen before? Numbers may overtake each other within a window. Where its metadata names the
- * boot nothing of another one counts, or a second node of its name would silence it. */
+/* Returns true if the message was not seen before. Messages may be reordered within a window. If
+ * the sender's metadata has a boot id, other boot ids are rejected; otherwise a second node with
+ * the same name could silence the sender. */
 static bool fresh(struct gossip_peer *p, uint64_t boot, uint32_t number)
 {
     if (boot != p->boot) {
@@ -115,8 +116,8 @@ static struct gossip_peer *peer_of(struct gossip *g, uint32_t slot)
         g->failed = true;
         return NULL;
     }
-    /* Its metadata names the present boot: nothing of an earlier one counts; and a clock that was
-     * set back does not silence it. */
+    /* Follow the boot id in the sender's metadata, even if it is lower. That rejects messages from
+     * before a restart, and still works after the sender's clock was set back. */
     struct gossip_peer *p = g->peers[slot];
     if (gossip_meta_read(gossip_str_of(g->m[slot].meta), &meta) && meta.boot != 0 &&
         meta.boot != p->reported) {
@@ -136,7 +137,7 @@ void gossip_on_user(struct gossip *g, struct str bytes)
 
     cur_init(&c, bytes.p, bytes.n);
     if (cur_u8(&c) != USER_MAGIC || !cur_ok(&c)) {
-        gossip_bump(g, GOSSIP_C_DROP_UNKNOWN); /* another application's */
+        gossip_bump(g, GOSSIP_C_DROP_UNKNOWN); /* a user message of another program */
         return;
     }
     uint64_t boot = cur_be64(&c);
@@ -174,8 +175,9 @@ static bool want_foreign(const struct gossip *g, uint32_t slot, uint32_t arg)
     return g->m[slot].state == GOSSIP_ALIVE && !gossip_is_ours(&g->m[slot]);
 }
 
-/* To Serf a member that goes without its "leave intent" has failed. Its agents pass it on among
- * themselves. Its Lamport time must be later than that of our last leave; an incarnation is. */
+/* Serf treats a member that goes without a "leave intent" as failed, so send one to a few Serf
+ * agents, which spread it. Its Lamport time must exceed that of our last leave, so the incarnation
+ * is used. */
 void gossip_serf_leave(struct gossip *g)
 {
     const struct gossip_member *self = &g->m[GOSSIP_SELF];

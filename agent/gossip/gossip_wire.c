@@ -1,5 +1,5 @@
-/* Messages to bytes and back. One table per message: its keys in the order of their bytes, as Go
- * writes them. */
+/* Encodes and decodes messages. Each message type has a table of its keys, sorted bytewise, which
+ * is the order in which Go writes them. */
 #include "agent/gossip/gossip_wire.h"
 
 #include "common/insist.h"
@@ -9,7 +9,7 @@ _Static_assert(GOSSIP_ACK == 2 && GOSSIP_MSG_DEAD == 5 && GOSSIP_USER == 8 && GO
                "wire");
 
 enum field_type { F_U8, F_U16, F_U32, F_BOOL, F_STR, F_IP, F_VSN };
-enum { OMIT = 1, NIL = 2 }; /* when empty: leave it out; write nil */
+enum { OMIT = 1, NIL = 2 }; /* how an empty field is written: not at all, or as nil */
 
 struct field {
     const char *key;
@@ -154,7 +154,8 @@ static void read_field(struct cur *c, const struct field *f, struct gossip_msg *
     }
 }
 
-/* Peers write their keys in order, so the one expected next is looked at first. */
+/* Finds a key's field. Peers write their keys in order, so the search starts at the expected one.
+ */
 static const struct field *find(const struct fields *t, size_t expected, struct str key)
 {
     for (size_t i = 0; i < t->n; i++) {

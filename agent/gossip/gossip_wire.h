@@ -1,9 +1,9 @@
 /*
- * gossip_wire - the messages of memberlist, as structs and as bytes; and LZW. Internal to gossip/
- * and its tests.
+ * gossip_wire - encodes and decodes memberlist's messages, and its LZW compression. Internal to
+ * gossip/ and its tests.
  *
- * Every message is one byte of type and a msgpack map whose keys are known by name. One flat struct
- * holds the fields of all of them. Reading borrows: slices point into the bytes that were read.
+ * A message is a type byte and a msgpack map with named keys. One flat struct holds the fields of
+ * all message types. Decoding does not copy: slices point into the input.
  */
 #ifndef AGENT_GOSSIP_GOSSIP_WIRE_H
 #define AGENT_GOSSIP_GOSSIP_WIRE_H
@@ -31,8 +31,8 @@ enum gossip_type {
 };
 
 enum {
-    GOSSIP_PARTS_MAX = 127,        /* of a compound: the oldest peers count no further */
-    GOSSIP_UNPACKED_MAX = 65536,   /* a compressed datagram, unpacked */
+    GOSSIP_PARTS_MAX = 127,        /* messages in a compound; the oldest peers accept no more */
+    GOSSIP_UNPACKED_MAX = 65536,   /* bytes of a datagram after decompression */
     GOSSIP_NODES_MAX = 1 << 20,    /* records of one view */
     GOSSIP_RECORD_MAX = 64 * 1024, /* bytes of one record of a view */
 };
@@ -43,60 +43,63 @@ struct gossip_ip {
 };
 
 struct gossip_msg {
-    struct str node;     /* Node, Name */
-    struct str from;     /* From */
-    struct str src_node; /* SourceNode */
-    struct str payload;  /* Payload */
+    struct str node;     /* the wire key Node, or Name in a view's record */
+    struct str from;     /* the wire key From: the accuser */
+    struct str src_node; /* the wire key SourceNode */
+    struct str payload;  /* the wire key Payload of an ack */
     struct str meta;
     struct str error;
-    struct str buf; /* of a compressed one */
+    struct str buf; /* the LZW data of a compressed message */
     struct gossip_ip addr;
     struct gossip_ip target;
     struct gossip_ip src;
     uint32_t seq;
     uint32_t incarnation;
     uint32_t nodes;
-    uint32_t user_len; /* UserStateLen, UserMsgLen */
+    uint32_t user_len; /* the wire key UserStateLen or UserMsgLen */
     uint16_t port;
     uint16_t src_port;
     uint8_t state;
     uint8_t algo;
     uint8_t vsn[6];
-    uint8_t vsn_len; /* bytes of vsn that came: 0 to 6 */
+    uint8_t vsn_len; /* bytes of vsn that were received: 0 to 6 */
     bool nack;
     bool join;
 };
 
-/* Reads the map of a message of that type (its type byte is gone). False: malformed. Types that
- * have no map (compound, user by packet, …) are false too. What follows the map is left in c. */
+/* Decodes the map of a message whose type byte has already been read, and leaves c after the map.
+ * Returns false if it is malformed, or if the type has no map (a compound, a user datagram, …). */
 bool gossip_msg_read(struct cur *c, enum gossip_type type, struct gossip_msg *ret);
-/* One record of a view. */
+/* Decodes one member's record in a view. */
 bool gossip_record_read(struct cur *c, struct gossip_msg *ret);
 
-/* Type byte and map. Errors are the buf's. */
+/* Writes the type byte and the map. Check b for errors. */
 void gossip_msg_write(struct buf *b, enum gossip_type type, const struct gossip_msg *m);
 void gossip_record_write(struct buf *b, const struct gossip_msg *m);
-/* The message that says how many bytes of user data follow on a stream. */
+/* The header of a user message on a stream, which gives the length of the data that follows. */
 void gossip_user_header_write(struct buf *b, uint32_t len);
 bool gossip_user_header_read(struct cur *c, uint32_t *ret_len);
 
 /* --- compounds --- */
 
-/* Walks the complete parts: c is behind the type byte at first. */
+/* An iterator over the messages in a compound. Initialize it with a cursor just after the type
+ * byte. */
 struct gossip_parts {
     struct cur lens;
     struct cur bodies;
     unsigned left;
 };
-bool gossip_parts_init(struct gossip_parts *p, struct cur *c); /* false: not even the lengths */
-/* False: at the end, or what is left is cut short (p->left is not 0 then). */
+/* Returns false if the table of lengths is truncated. */
+bool gossip_parts_init(struct gossip_parts *p, struct cur *c);
+/* Returns false at the end, or if the next part is truncated (p->left is not 0 then). */
 bool gossip_parts_next(struct gossip_parts *p, struct str *ret);
 
 /* --- LZW as in GIF: LSB first, 8-bit literals, codes of 9 to 12 bits --- */
 
-/* Appends. -EBADMSG: not LZW, or no end mark; -EFBIG: more than max bytes; or the buf's error. */
+/* Appends the decompressed data to out. Errors: -EBADMSG (invalid, or no end code), -EFBIG (more
+ * than max bytes), or out's error. */
 int gossip_lzw_unpack(struct str in, size_t max, struct buf *out);
-/* Appends. -ENOMEM or the buf's error. */
+/* Appends the compressed data to out. Errors: -ENOMEM, or out's error. */
 int gossip_lzw_pack(struct str in, struct buf *out);
 
 /* zlib's CRC-32. */

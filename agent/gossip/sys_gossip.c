@@ -15,7 +15,7 @@ enum {
     BACKLOG = 512,
     RECEIVE_BYTES = 2 * 1024 * 1024,
     RECEIVE_LEAST = 64 * 1024,
-    WAIT_LIMIT = 20, /* times 50 ms */
+    WAIT_LIMIT = 20, /* retries of bind(), 50 ms apart */
     PORT_TRIES = 16,
 };
 
@@ -107,7 +107,8 @@ int gossip_sock_source(const struct gossip_addr *to, struct gossip_addr *ret)
     return gossip_sock_bound(fd, ret, NULL);
 }
 
-/* After a kill -9 the last launcher's children are still dying, with its socket in their hands. */
+/* Retries bind() on EADDRINUSE: after a kill -9, the previous launcher's exiting children may still
+ * hold the socket. */
 static int bind_patiently(int fd, const struct sockaddr *sa, socklen_t n)
 {
     const struct timespec pause = { .tv_nsec = 50 * 1000 * 1000 };
@@ -140,7 +141,7 @@ static int udp_open(const struct sockaddr *sa, socklen_t n, bool patient, int *r
     if (fd < 0 || (patient ? bind_patiently(fd, sa, n) : bind(fd, sa, n)) != 0) {
         return -errno;
     }
-    /* As much as the machine gives: a node that was busy finds what was said meanwhile. */
+    /* Use a large receive buffer, so that packets are not lost while the node is busy. */
     for (int bytes = RECEIVE_BYTES; bytes >= RECEIVE_LEAST; bytes /= 2) {
         if (setsockopt(fd, SOL_SOCKET, SO_RCVBUFFORCE, &bytes, sizeof(bytes)) == 0 ||
             setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &bytes, sizeof(bytes)) == 0) {

@@ -1,4 +1,4 @@
-/* The shell's beginning and end, its clock, and what the core wants done. */
+/* Starts and closes the shell, runs its timer, and executes the core's effects. */
 #include "agent/gossip/uv_gossip.h"
 
 #include <errno.h>
@@ -131,7 +131,7 @@ static void log_note(const struct gossip_effect *fx)
     }
 }
 
-/* --- what is kept for the next start --- */
+/* --- saving the members for the next start --- */
 
 static void save_start(struct gossip_shell *s);
 
@@ -320,8 +320,9 @@ static bool is_any(const struct gossip_addr *a)
     return memcmp(a->ip, zero, a->len) == 0;
 }
 
-/* What others reach us by: as told; or where we are bound; or, bound to all, the address that we
- * have towards the first place to join, or towards the world. */
+/* Determines the address that other members use to reach us: gossip.advertise if it is set, or else
+ * the bound address. For a wildcard bind it is our source address towards the first join address,
+ * or towards the default route. */
 static int advertised(const struct gossip_shell *s, const struct gossip_addr *bound,
                       struct gossip_addr *ret, struct err *e)
 {
@@ -394,7 +395,8 @@ static int core_start(struct gossip_shell *s, const struct gossip_options *opt,
     return gossip_new(&c, &s->core, e);
 }
 
-/* What owns no handle yet. */
+/* Creates the parts of the shell that need no libuv handle, and so can be freed at once on failure.
+ */
 static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret, struct err *e)
 {
     struct gossip_shell *s = mem_zalloc(sizeof(*s));
@@ -517,7 +519,7 @@ void gossip_shell_close(struct gossip_shell *s, void (*on_closed)(void *arg), vo
     loop_owner_close(&s->owner);
 }
 
-/* --- what others may ask --- */
+/* --- calls from the application --- */
 
 void gossip_shell_leave(struct gossip_shell *s, void (*on_left)(void *arg), void *arg)
 {

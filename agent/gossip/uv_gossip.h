@@ -1,8 +1,8 @@
 /*
- * uv_gossip - membership on a loop: the sockets, timers and files around a gossip core.
+ * uv_gossip - the "shell" that runs a gossip core on an event loop, with sockets, timers and files.
  *
- * Everything is called on the loop's thread; no callback fires inside a call of this header. Names
- * and bytes given to callbacks are valid during the call.
+ * Call everything on the loop thread. No callback fires inside a call of this header. The names and
+ * bytes that a callback gets are valid only during that callback.
  */
 #ifndef AGENT_GOSSIP_UV_GOSSIP_H
 #define AGENT_GOSSIP_UV_GOSSIP_H
@@ -14,50 +14,57 @@
 
 struct gossip_shell;
 
-/* The first byte after the sender's name in our user messages says whose it is. */
+/* The channel byte of a user message says which subsystem the message is for. */
 enum { GOSSIP_CHANNEL_TABLE = 0x01 };
 
 struct gossip_options {
     struct loop *loop;
-    const char *name;                       /* this node's; copied */
+    const char *name;                       /* this node's name; copied */
     const struct settings_gossip *settings; /* copied */
-    struct str keys; /* what settings->key_file says, "" without one: whoever may read it did */
-    const char *data_dir;    /* "members" is kept there; copied. NULL: nothing is kept */
-    int udp_fd, tcp_fd;      /* bound to the same address; tcp listens. Taken over in every case */
+    struct str keys;      /* the content of settings->key_file, read by the caller; "": no keys */
+    const char *data_dir; /* for the file "members"; copied. NULL: nothing is saved */
+    /* Both are bound to the same address, and tcp_fd listens. Ownership passes to the shell, even
+     * on failure. */
+    int udp_fd, tcp_fd;
     struct gossip_meta meta; /* boot is filled in when 0 */
-    /* A member's state, address or metadata changed (ourselves: never told). May be NULL. */
+    /* Called when another member's state, address or metadata has changed. May be NULL. */
     void (*on_member)(void *arg, enum gossip_change change, const struct gossip_view *m);
-    /* A message for `channel`, from a live member of ours; at most once each. May be NULL. */
+    /* Called at most once for each user message from a live member of ours. May be NULL. */
     void (*on_message)(void *arg, struct str from, uint8_t channel, struct str bytes);
-    /* A packet or stream was refused. It must not call the shell. May be NULL. */
+    /* Called when a packet or stream was refused because a setting differs. It must not call the
+     * shell. May be NULL. */
     void (*on_mismatch)(void *arg, enum gossip_mismatch why);
     void *arg;
 };
 
-/* 0, or -Exxx (keys that are none, …). Joining begins by itself and is tried for ever. */
+/* Starts the shell, which then tries to join gossip.join and never gives up. Returns 0 or -Exxx
+ * (for example for invalid keys). */
 int gossip_shell_start(const struct gossip_options *opt, struct gossip_shell **ret, struct err *e);
-/* Closes everything at once, without a word to others. on_closed fires last, from the loop. */
+/* Closes everything at once, without notifying other members. on_closed fires last, from the loop.
+ */
 void gossip_shell_close(struct gossip_shell *s, void (*on_closed)(void *arg), void *arg);
-/* Tells others that this node leaves; on_left fires when enough of them were told, at the latest
- * after some seconds. Nothing is joined any more. */
+/* Announces that this node leaves, and stops joining. on_left fires when enough members were
+ * notified, or after a few seconds at the latest. */
 void gossip_shell_leave(struct gossip_shell *s, void (*on_left)(void *arg), void *arg);
 
-/* To the application of that member. Small ones go by UDP (may be lost) unless reliable; larger
- * ones and reliable ones by a stream of their own (may be lost when the member dies; arrive at most
- * once, in no particular order). -ENOENT: no live member of ours has that name. -EMSGSIZE: over
- * GOSSIP_USER_MAX. -EAGAIN: too much waits. -ENOMEM. */
+/* Sends a user message to the named member. A small message goes by UDP and may be lost, unless
+ * `reliable` is set. Other messages each use a stream: they arrive at most once, in any order, and
+ * may be lost if the member dies. Errors: -ENOENT (no live member of ours has the name), -EMSGSIZE
+ * (over GOSSIP_USER_MAX), -EAGAIN (too many open streams), -ENOMEM. */
 int gossip_shell_send(struct gossip_shell *s, struct str name, uint8_t channel, const void *p,
                       size_t n, bool reliable);
-/* boot stays what it was. */
+/* Replaces this node's metadata. m->boot is ignored. */
 void gossip_shell_set_meta(struct gossip_shell *s, const struct gossip_meta *m);
-/* What the key file says now; nothing changes when it is not right. */
+/* Replaces the keys with those in text, the key file's new content. If it is invalid, the old keys
+ * stay. */
 int gossip_shell_set_keys(struct gossip_shell *s, struct str text, struct err *e);
 
-/* The core, for gossip_next(), gossip_find() and the like: look, never step. */
+/* Returns the core for read-only calls such as gossip_next() and gossip_find(). Never step it. */
 const struct gossip *gossip_shell_core(const struct gossip_shell *s);
-/* An array of all members by name: name, addr, state, incarnation, rtt_us, meta, … */
+/* Writes a JSON array of all members, sorted by name: name, address, state, incarnation, rtt_us,
+ * meta, … */
 void gossip_shell_json(const struct gossip_shell *s, struct json_w *w);
-/* agent_gossip_* in Prometheus' text form. */
+/* Appends the metrics agent_gossip_* in the Prometheus text format. */
 void gossip_shell_metrics(const struct gossip_shell *s, struct buf *out);
 
 #endif

@@ -1,4 +1,4 @@
-/* The shell's own structures; for its files. */
+/* The shell's internal structures, shared by the files uv_gossip*.c. */
 #ifndef AGENT_GOSSIP_UV_GOSSIP_INTERNAL_H
 #define AGENT_GOSSIP_UV_GOSSIP_INTERNAL_H
 
@@ -9,16 +9,16 @@
 #include "common/loop/scope.h"
 
 enum {
-    GOSSIP_DGRAM_CAP = 65536, /* libuv's share of the buffer for each datagram */
-    GOSSIP_DGRAMS = 8,        /* taken by one system call */
-    GOSSIP_JOINS_MAX = 64,    /* places in gossip.join */
-    GOSSIP_ASKED_MAX = 16, /* of one name's or program's addresses in one round; the next goes on */
-    GOSSIP_IN_BYTES_MAX = 64 * 1024 * 1024, /* of all streams that others began */
+    GOSSIP_DGRAM_CAP = 65536, /* receive buffer bytes that libuv uses per datagram */
+    GOSSIP_DGRAMS = 8,        /* datagrams received by one system call */
+    GOSSIP_JOINS_MAX = 64,    /* entries in gossip.join */
+    GOSSIP_ASKED_MAX = 16,    /* addresses of one name or program that are tried per round */
+    GOSSIP_IN_BYTES_MAX = 64 * 1024 * 1024, /* buffered by all incoming streams together */
     GOSSIP_OUT_STREAMS_MAX = 256,
-    GOSSIP_PUBLISHED_MAX = 65536, /* callbacks that wait */
+    GOSSIP_PUBLISHED_MAX = 65536, /* queued callbacks */
 };
 
-/* A callback that waits until no step is under way. */
+/* A queued on_member or on_message callback. It is delivered from the loop, outside of any step. */
 struct gossip_published {
     struct list link;
     bool message;
@@ -26,17 +26,17 @@ struct gossip_published {
     uint8_t channel;
     struct gossip_view view;
     struct str bytes;
-    char data[]; /* name, metadata, bytes */
+    char data[]; /* copies of the name, the metadata and the bytes */
 };
 
 struct gossip_join {
     struct gossip_shell *shell;
     uv_getaddrinfo_t req;
     bool busy;
-    bool is_program;                 /* its places are in GOSSIP_FOUND_FILE */
-    uint16_t default_port;           /* of those places: this node's own */
+    bool is_program;                 /* an "exec:" entry; its addresses are in GOSSIP_FOUND_FILE */
+    uint16_t default_port;           /* for those addresses: this node's own gossip port */
     size_t next_place, next_address; /* where the next round begins */
-    bool failed_before;              /* said in the log */
+    bool failed_before;              /* the last name lookup has failed, and that was logged */
     char host[SETTINGS_TEXT_MAX];
     uint16_t port;
 };
@@ -49,7 +49,7 @@ struct gossip_shell {
     struct gossip_layers layers;
     struct settings_gossip settings;
     struct gossip_meta meta;
-    char file[SETTINGS_PATH_MAX]; /* "" when nothing is kept */
+    char file[SETTINGS_PATH_MAX]; /* the path of "members"; "" if nothing is saved */
     void (*on_member)(void *arg, enum gossip_change change, const struct gossip_view *m);
     void (*on_message)(void *arg, struct str from, uint8_t channel, struct str bytes);
     void (*on_mismatch)(void *arg, enum gossip_mismatch why);
@@ -61,13 +61,13 @@ struct gossip_shell {
 
     uv_udp_t udp;
     uv_tcp_t listener;
-    int family; /* of the sockets */
+    int family; /* the address family of the sockets */
     struct loop_timer tick;
-    uint64_t tick_at; /* what the timer is set to */
+    uint64_t tick_at; /* when `tick` fires */
     struct loop_timer join_timer;
     char found_file[SETTINGS_PATH_MAX + 32];
     uint64_t join_wait;
-    bool awaits_return; /* of a member that has left: tries stay frequent for a while */
+    bool awaits_return; /* a member has left, so join attempts stay frequent for a while */
     struct gossip_join joins[GOSSIP_JOINS_MAX];
     unsigned joins_len;
     bool closing, leaving, left;
@@ -78,24 +78,24 @@ struct gossip_shell {
 
     struct list streams;
     uint32_t next_in;
-    bool accept_pending; /* there was no memory for a connection */
+    bool accept_pending; /* accepting failed for lack of memory; retry at the next tick */
     unsigned in_len, out_len;
-    size_t in_bytes; /* held by streams of others */
+    size_t in_bytes; /* bytes buffered by incoming streams */
 
     struct scope scope;
-    struct gossip_save *save; /* the last one; NULL while a pool thread writes it */
+    struct gossip_save *save; /* the pool job that writes `file`; NULL while a thread has it */
     bool saving;
-    struct buf save_next; /* to be written */
+    struct buf save_next; /* the next content of `file` */
     bool save_wanted;
 
-    struct buf packet; /* wrapped */
+    struct buf packet; /* the outgoing datagram with its layers */
     struct log_limit drop_log;
     uint64_t peel_drops[GOSSIP_PEELS];
     uint64_t send_drops, stream_drops, reported_drops;
     char datagrams[GOSSIP_DGRAM_CAP * GOSSIP_DGRAMS];
 };
 
-/* uv_gossip.c: steps the core and carries the effects out. The result of gossip_step(). */
+/* uv_gossip.c: steps the core and executes its effects. Returns the result of gossip_step(). */
 int gossip_shell_step(struct gossip_shell *s, struct gossip_event *ev);
 void gossip_shell_dropped(struct gossip_shell *s, enum gossip_peel why,
                           const struct gossip_addr *from);

@@ -1,4 +1,5 @@
-/* The places of gossip.join: looked up and asked again and again, until a live member is there. */
+/* Joins the cluster: resolves and contacts each entry of gossip.join repeatedly, until a live
+ * member is at that address. */
 #include <errno.h>
 #include <fcntl.h>
 
@@ -10,13 +11,13 @@
 enum {
     PORT_DEFAULT = 7946,
     WAIT_FIRST_MS = 500,
-    WAIT_SAID_MS = 4000, /* nobody came so far: that is said, once */
+    WAIT_SAID_MS = 4000, /* when the backoff reaches this, log once that the node is still alone */
     WAIT_MAX_MS = 10000,
-    WAIT_JOINED_MS = 30000, /* once there are others: for places where none of them is */
-    SEEKERS = 4,            /* about so many members look for a seed that has left */
+    WAIT_JOINED_MS = 30000, /* retry interval after joining, for addresses without a member */
+    SEEKERS = 4,            /* about this many members retry quickly after a member has left */
 };
 
-/* Is a live member other than ourselves there? */
+/* Returns true if another live member has this address. */
 static bool satisfied(const struct gossip_shell *s, const struct gossip_addr *a)
 {
     struct gossip_view v;
@@ -31,7 +32,7 @@ static bool satisfied(const struct gossip_shell *s, const struct gossip_addr *a)
     return false;
 }
 
-/* True: the address is asked. */
+/* Starts a join with the address unless a live member is already there. Returns true if it did. */
 static bool found(struct gossip_shell *s, const struct gossip_addr *a)
 {
     struct gossip_event ev = { .type = GOSSIP_EV_JOIN, .from = *a };
@@ -73,7 +74,7 @@ static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
     loop_drop(&s->owner);
 }
 
-/* True: an address is asked, or a name is looked up. */
+/* Returns true if it has started a join with an IP address, or the lookup of a host name. */
 static bool try_host(struct gossip_join *j, const char *host, uint16_t port)
 {
     const struct addrinfo hints = { .ai_family = AF_UNSPEC, .ai_socktype = SOCK_DGRAM };
@@ -97,8 +98,8 @@ static bool try_host(struct gossip_join *j, const char *host, uint16_t port)
     return j->busy;
 }
 
-/* Goes on where the last round has ended. A round ends with the first name, which takes a look-up.
- */
+/* Tries the addresses that the program has printed, continuing where the last round ended. A round
+ * ends at the first host name, because only one lookup can run at a time. */
 static void try_program(struct gossip_join *j)
 {
     AUTO_BUF struct buf text = BUF_INIT(2 * (size_t)SETTINGS_FOUND_MAX);
@@ -164,8 +165,9 @@ void gossip_join_fire(struct loop_timer *t)
     loop_timer_start(t, s->join_wait, 0);
 }
 
-/* The member may be a seed that is being restarted. A node that leaves forgets its members, and a
- * seed may have no other place to join, so it stays alone until it is asked. */
+/* Speeds up the join attempts, because the member that left may be a seed that is restarting. A
+ * node that leaves forgets its members, and a seed may have no address to join, so it stays alone
+ * until it is contacted. */
 void gossip_join_member_left(struct gossip_shell *s)
 {
     const size_t alive = gossip_count(s->core, GOSSIP_ALIVE);

@@ -1,4 +1,4 @@
-/* The UDP socket and the listening one. */
+/* The UDP socket and the listening TCP socket. */
 #include <errno.h>
 #include <unistd.h>
 
@@ -47,7 +47,7 @@ void gossip_net_send(struct gossip_shell *s, const struct gossip_addr *to, struc
         return;
     }
     uv_buf_t b = { .base = s->packet.data, .len = s->packet.len };
-    /* What does not go now is lost, as on any network. */
+    /* A datagram that cannot be sent at once is dropped; the protocol tolerates loss. */
     if (uv_udp_try_send(&s->udp, &b, 1, (const struct sockaddr *)&sa) < 0) {
         s->send_drops++;
     }

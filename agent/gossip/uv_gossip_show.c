@@ -1,4 +1,4 @@
-/* What people and Prometheus see of it. */
+/* Writes the member list as JSON, and the gossip metrics for Prometheus. */
 #include <stdlib.h>
 
 #include "agent/gossip/uv_gossip_internal.h"

@@ -1,11 +1,11 @@
 /*
- * Streams: one message there, one back, within a time.
+ * TCP streams. Each carries one message and at most one reply, and has a deadline.
  *
- *   ours    connecting --> sending --> reading --> done        (or sending --> draining --> done)
- *   theirs  reading --> (core) --> sending --> done
+ *   outgoing  connecting --> sending --> reading --> done      (or sending --> draining --> done)
+ *   incoming  reading --> (core) --> sending --> done
  *
- * Each frees itself when its handles are closed. The core hears of every stream that it opened,
- * once.
+ * A stream frees itself when its handles are closed. The core gets one result event for each
+ * outgoing stream.
  */
 #include <errno.h>
 
@@ -23,10 +23,10 @@ struct stream {
     uv_write_t write;
     uv_shutdown_t shutdown;
     bool ours;
-    bool reply;     /* ours: an answer is wanted */
-    bool connected; /* ours: evidence that somebody listens */
-    bool reported;  /* the core knows how it ended */
-    int early;      /* ours: could not even be begun; libuv's error */
+    bool reply;     /* outgoing: a reply is expected */
+    bool connected; /* outgoing: the peer has accepted the connection */
+    bool reported;  /* the core has been given the result */
+    int early;      /* outgoing: the libuv error that prevented the start */
     uint32_t id;
     struct gossip_addr peer;
     struct gossip_reader reader;
@@ -59,7 +59,8 @@ static void stream_end(struct stream *st)
     loop_owner_close(&st->owner);
 }
 
-/* The core hears it once, and not of what it has no interest in. */
+/* Closes the stream. For an outgoing stream without a result so far, sends GOSSIP_EV_FAILED to the
+ * core. */
 static void report_failed(struct stream *st, enum gossip_failure why)
 {
     struct gossip_event ev = {
@@ -87,7 +88,7 @@ static enum gossip_failure failure_of(const struct stream *st, int rc)
     case UV_EHOSTDOWN:
         return GOSSIP_FAIL_UNREACHABLE;
     default:
-        return GOSSIP_FAIL_LOCAL; /* no route, no descriptors: says nothing about the other */
+        return GOSSIP_FAIL_LOCAL; /* no route or no descriptors: not the peer's fault */
     }
 }
 
@@ -175,7 +176,7 @@ static void chunk_read(uv_stream_t *tcp, ssize_t n, const uv_buf_t *buf)
         return;
     }
     if (st->ours && !st->reply) {
-        return; /* nobody asked */
+        return; /* no reply is expected: discard the bytes */
     }
     if (buf_add(&st->in, buf->base, (size_t)n) != 0) {
         stream_bad(st, GOSSIP_PEEL_MEMORY);
@@ -224,7 +225,7 @@ static void written(uv_write_t *req, int status)
         return;
     }
     if (!st->reply) {
-        /* Closed when the other side has read it and closes. */
+        /* Half-close. The stream ends when the peer has read the message and closes its side. */
         (void)uv_shutdown(&st->shutdown, (uv_stream_t *)&st->tcp, shut);
     }
     read_on(st);
@@ -240,7 +241,7 @@ static void write_out(struct stream *st)
     }
 }
 
-/* --- theirs --- */
+/* --- incoming streams --- */
 
 void gossip_stream_accept(struct gossip_shell *s)
 {
@@ -248,7 +249,8 @@ void gossip_stream_accept(struct gossip_shell *s)
     struct sockaddr_storage sa;
     int n = sizeof(sa);
 
-    s->accept_pending = st == NULL; /* libuv waits until this one is taken: the next tick tries */
+    /* libuv reports no more connections until this one is accepted, so the next tick must retry. */
+    s->accept_pending = st == NULL;
     if (st == NULL) {
         return;
     }
@@ -300,7 +302,7 @@ void gossip_stream_close(struct gossip_shell *s, uint32_t id)
     }
 }
 
-/* --- ours --- */
+/* --- outgoing streams --- */
 
 static void connected(uv_connect_t *req, int status)
 {
@@ -317,7 +319,8 @@ static void connected(uv_connect_t *req, int status)
     write_out(st);
 }
 
-/* What cannot even be begun is told from the loop, not from inside the step that asked. */
+/* Reports a failure to start from the loop, because the core must not be stepped inside its own
+ * step. */
 static void fail_soon(struct stream *st, int rc)
 {
     st->early = rc;
@@ -331,7 +334,7 @@ void gossip_stream_open(struct gossip_shell *s, const struct gossip_effect *fx)
     uint64_t now = loop_now_ms(s->loop);
 
     if (st == NULL) {
-        s->stream_drops++; /* the core's exchange ends by being forgotten */
+        s->stream_drops++; /* the core's exchange will time out */
         return;
     }
     st->id = fx->stream;
