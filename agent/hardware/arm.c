@@ -1,8 +1,6 @@
-/*
- * arm - names of arm64 processors. They tell their core's designer and number, not who made the
- * chip, and chips with the same cores differ in clock, cache and memory. Those who build chips for
- * their own machines only are known by the machine's maker; so such a chip has a class of its own.
- */
+/* arm - names of arm64 processors. They report only their core's designer and part number, but
+ * chips with the same cores differ in clock, cache and memory. A cloud provider's own chip is
+ * recognized by the machine's maker, and so gets its own name and node class. */
 #include <string.h>
 
 #include "agent/hardware/hardware_internal.h"
@@ -11,7 +9,7 @@
 static const struct {
     const char *vendor; /* implementer, as /proc/cpuinfo spells it */
     uint32_t part;
-    const char *maker; /* of the machine; NULL: any other */
+    const char *maker; /* the machine's sys_vendor; NULL: any other */
     const char *name;
 } names[] = {
     { "0x41", 0xd08, "Amazon EC2", "AWS Graviton" },

@@ -1,8 +1,6 @@
-/*
- * cap_table - every capability: its name, where CPUID shows it, what the kernel calls it, what it
- * needs. Names are Node Feature Discovery's (github.com/klauspost/cpuid's on x86, the kernel's
- * HWCAP names on arm64).
- */
+/* cap_table - every capability with its name, CPUID bit, kernel flag and prerequisites. The names
+ * are those of Node Feature Discovery, which uses github.com/klauspost/cpuid's on x86 and the
+ * kernel's HWCAP names on arm64. */
 #include "agent/hardware/hardware_internal.h"
 
 _Static_assert(HARDWARE_CAP_AESNI == 1, "capability numbers travel");

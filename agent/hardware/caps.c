@@ -1,6 +1,4 @@
-/*
- * caps - sets of capabilities, their names, masks, and what of the raw ones is usable.
- */
+/* caps - sets of capabilities, their names, masks, and the rules for which of them are usable. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -50,7 +48,7 @@ static const char *hardware_cap_short(const struct hardware_cap_info *i)
     return dot != NULL ? dot + 1 : i->name;
 }
 
-/* Looks in [from, to): by name, then by the kernel's spelling. */
+/* Searches the capabilities [from, to), first by name and then by the kernel's flag. */
 static int cap_find(struct str name, unsigned from, unsigned to, enum hardware_cap *ret)
 {
     for (unsigned pass = 0; pass < 2; pass++) {
@@ -104,7 +102,8 @@ void hardware_caps_hex(const struct hardware_caps *c, char dst[49])
 
 /* ---- masks ---------------------------------------------------------------------------------- */
 
-/* Whether something that cap builds on is (want) or is not (!want) in set. */
+/* Returns true if a prerequisite of cap is in the set (want is true) or missing from it (want is
+ * false). */
 static bool cap_needs(unsigned cap, const struct hardware_caps *set, bool want)
 {
     const struct hardware_cap_info *i = hardware_cap_info(cap);
@@ -117,7 +116,7 @@ static bool cap_needs(unsigned cap, const struct hardware_caps *set, bool want)
     return false;
 }
 
-/* Adds to mask whatever builds on something in it. */
+/* Adds every capability to the mask that depends on a masked one. */
 static void hardware_mask_close(struct hardware_caps *mask)
 {
     bool changed = true;
@@ -144,7 +143,7 @@ static int mask_word(struct str word, struct hardware_caps *mask, struct err *e)
                        STR_ARG(str_slice(word, 0, HARDWARE_CAP_NAME_MAX)));
     }
     hardware_caps_set(mask, cap);
-    /* A name that x86 and Arm share takes both away: the other is not there anyhow. */
+    /* If x86 and Arm share the name, mask both. A machine can have only one of them anyway. */
     if (hardware_cap_by_name(name, HARDWARE_ARCH_ARM64, &cap) == 0) {
         hardware_caps_set(mask, cap);
     }
@@ -246,7 +245,7 @@ static uint32_t microarch_level(const struct hardware_caps *u)
 
     for (; level < ARRAY_LEN(levels); level++) {
         for (size_t k = 0; k < ARRAY_LEN(levels[0]); k++) {
-            unsigned cap = levels[level][k]; /* 0 fills up: no level asks for ADX */
+            unsigned cap = levels[level][k]; /* 0 is padding: no level requires ADX (number 0) */
             if (cap != 0 && !hardware_caps_has(u, (enum hardware_cap)cap)) {
                 return level;
             }

@@ -18,7 +18,7 @@ struct report {
     struct str unhealthy, kept;
     struct json_w *w;
     struct cdi_lookups looks;
-    struct json_doc *docs[CDI_TEXTS_MAX]; /* NULL: that file is out */
+    struct json_doc *docs[CDI_TEXTS_MAX]; /* NULL: the file was refused or is invalid */
     size_t devices_len, all_names_len, problems_len;
     struct problem problems[HARDWARE_CDI_PROBLEMS_MAX];
     struct cdi_cards cards; /* one for each device, in their order */
@@ -79,7 +79,7 @@ static struct str kind_of(const struct report *r, size_t file)
     return r->docs[file] != NULL ? hardware_cdi_text(json_root(r->docs[file]), "kind") : STR("");
 }
 
-/* Moves on to the next kind in the order of their bytes. Returns false after the last one. */
+/* Advances r->kind to the next kind in byte order. Returns false after the last one. */
 static bool next_kind(struct report *r)
 {
     struct str next = STR("");
@@ -93,7 +93,8 @@ static bool next_kind(struct report *r)
     return next.n != 0;
 }
 
-/* Adds a name, which replaces the same name of an earlier directory. False: there is no room. */
+/* Adds a name, which replaces the same name of an earlier directory. Returns false if there are too
+ * many names. */
 static bool add_name(struct report *r, const struct cdi_name *n)
 {
     size_t i = 0;
@@ -136,15 +137,17 @@ static void add_names(struct report *r, const struct cdi_text *file, const struc
 
 /* ---- one device ---- */
 
-/* A UUID (2) stays with its hardware; an index such as "0:1" (1) or "0" (0) may move. */
+/* Ranks how stable a name is. A UUID (2) stays with its hardware, while an index such as "0:1" (1)
+ * or "0" (0) may move to another device. */
 static int steadiness(const struct cdi_name *n)
 {
     size_t len = strlen(n->name);
     return strspn(n->name, "0123456789") == len ? 0 : strspn(n->name, "0123456789:") == len ? 1 : 2;
 }
 
-/* Lists the device's names: the canonical one, its other ones, those of its sums. Returns the name
- * whose edits count, which is in the last directory that describes the device. */
+/* Fills r->called with the device's canonical name, its aliases, and the sums that contain it.
+ * Returns the name whose edits apply, which is from the last directory that describes the device.
+ */
 static const struct cdi_name *list_names(struct report *r, size_t first)
 {
     const struct cdi_name *best = &r->names[first];
@@ -180,8 +183,8 @@ static const struct cdi_name *list_names(struct report *r, size_t first)
     return source;
 }
 
-/* A job that asks for a sum, or for a second name of a device, gets the edits of the devices. So
- * such a name is dropped when it has any other edit, unless a later directory overrides it. */
+/* A job that requests a sum or an alias gets the edits of the underlying devices. So such a name is
+ * dropped if it has additional edits, unless a later directory overrides those devices. */
 static void check_name(struct report *r, struct cdi_name *n,
                        const struct cdi_name *const source_of[HARDWARE_CDI_ALL_NAMES_MAX])
 {
@@ -220,7 +223,7 @@ static void check_names(struct report *r)
     }
 }
 
-/* Returns the name by which a list means the device, or an empty one. */
+/* Returns the name under which the current device appears in the list, or an empty string. */
 static struct str listed_as(const struct report *r, struct str list, char separator)
 {
     struct str item;
@@ -239,7 +242,7 @@ static struct str listed_as(const struct report *r, struct str list, char separa
     return STR("");
 }
 
-/* The first pass only notes which hardware each device is. */
+/* The first pass: records which device nodes each device uses, to find overlaps. */
 static void note_card(struct report *r, size_t first)
 {
     const struct cdi_name *source = list_names(r, first);
@@ -251,7 +254,8 @@ static void note_card(struct report *r, size_t first)
                                                                 : NULL;
 }
 
-/* What the operator says goes before what the files and the host say. */
+/* Marks the device as unusable if necessary. The operator's settings take precedence over reasons
+ * from the files and the host. */
 static void decide_out(struct report *r, const struct cdi_card *card)
 {
     struct err *out = &r->edits.out;
@@ -287,7 +291,7 @@ static void decide_out(struct report *r, const struct cdi_card *card)
     }
 }
 
-/* Sentences quote files and reach terminals and logs, so control characters become '?'. */
+/* Messages quote the files and end up in terminals and logs, so control characters become '?'. */
 static void write_sentence(struct json_w *w, const char *key, const char *text)
 {
     char shown[ERR_TEXT_MAX];
@@ -463,7 +467,7 @@ static int write_devices(struct report *r)
     const size_t problems_len = r->problems_len;
     int rc = visit_devices(r, note_card);
 
-    r->problems_len = problems_len; /* The second pass finds them again. */
+    r->problems_len = problems_len; /* The second pass finds the same problems again. */
     hardware_cdi_cards_settle(&r->cards);
     json_kv_arr(r->w, "devices");
     rc = rc != 0 ? rc : visit_devices(r, write_device);

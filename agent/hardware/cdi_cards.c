@@ -1,8 +1,6 @@
-/*
- * Finds devices that are the same card although they count apart, mostly because two kinds describe
- * it. Such devices have a node in common. Devices also share the nodes of their driver (/dev/kfd,
- * /dev/nvidiactl), which must not join them.
- */
+/* Finds devices that are listed separately but are the same physical card, mostly because two kinds
+ * describe it. Such devices have a device node in common. Devices also share their driver's nodes
+ * (/dev/kfd, /dev/nvidiactl), which must not count as an overlap. */
 #include "agent/hardware/cdi_internal.h"
 #include "common/insist.h"
 
@@ -16,7 +14,7 @@ static bool has(const struct cdi_card *c, uint64_t node)
     return false;
 }
 
-/* A device with more nodes than fit is out. */
+/* Nodes beyond the limit are ignored here, because such a device is unusable anyway. */
 static void add(struct cdi_card *c, uint64_t node)
 {
     if (c->nodes_len < ARRAY_LEN(c->nodes) && !has(c, node)) {
@@ -25,7 +23,8 @@ static void add(struct cdi_card *c, uint64_t node)
     }
 }
 
-/* The common nodes of a file are the driver's, unless a device has no others. */
+/* A file's common nodes belong to the driver, so they count only if the device has no nodes of its
+ * own. */
 struct cdi_card *hardware_cdi_cards_add(struct cdi_cards *c, struct str kind,
                                         const struct cdi_name *source, struct cdi_lookups *looks)
 {
@@ -42,7 +41,7 @@ struct cdi_card *hardware_cdi_cards_add(struct cdi_cards *c, struct str kind,
     return card;
 }
 
-/* A node is the driver's when a kind has several whole cards, and all of them list it. */
+/* A device node belongs to the driver if a kind has several whole cards and all of them list it. */
 static bool is_of_driver(const struct cdi_cards *c, struct str kind, uint64_t node)
 {
     size_t cards = 0;
@@ -83,7 +82,8 @@ void hardware_cdi_cards_settle(struct cdi_cards *c)
 
 bool hardware_cdi_cards_overlap(const struct cdi_card *a, const struct cdi_card *b)
 {
-    /* Names of one kind without nodes of their own are how a file lets runs share a card. */
+    /* A file lets runs share a card by listing several names without nodes of their own, so these
+     * do not overlap. */
     if (a == b || (str_eq(a->kind, b->kind) && !a->has_own && !b->has_own)) {
         return false;
     }

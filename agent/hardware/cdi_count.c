@@ -1,7 +1,6 @@
-/*
- * Counts the devices behind the names of one kind. Each name has a set of nodes: equal sets are one
- * device, and a set that contains another one is a sum.
- */
+/* Works out which devices the names of one kind stand for. Each name has a set of device nodes.
+ * Names with equal sets are one device, and a name whose set contains another set is a "sum", a
+ * group of devices. */
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -42,7 +41,7 @@ static bool has(const struct cdi_name *set, uint64_t id)
            bsearch(&id, set->nodes, set->nodes_len, sizeof id, id_order) != NULL;
 }
 
-/* Gives `set` the nodes of the edits that `without` does not have. */
+/* Fills `set` with the device nodes of the edits, except for those in `without`. */
 static int collect(struct cdi_name *set, const struct json *edits, const struct cdi_name *without,
                    struct cdi_lookups *looks)
 {
@@ -87,8 +86,8 @@ static int collect_all(struct cdi_name *names, size_t len, struct cdi_lookups *l
     return rc;
 }
 
-/* Does `whole` have all nodes of `part`, which has some? Nodes with a mark of `but` do not count.
- */
+/* Returns true if `part` has nodes and `whole` has all of them. Nodes with a flag in `but` are
+ * ignored. */
 static bool contains(const struct cdi_name *whole, const struct cdi_name *part, uint64_t but)
 {
     bool some = false;
@@ -118,8 +117,9 @@ static bool is_all(const struct cdi_name *n)
     return strcmp(n->name, "all") == 0;
 }
 
-/* A MIG slice has its card's node and some of its own. If the card counted, the slice would look
- * like a sum of it, and two runs could hold the card and a slice of it. */
+/* Marks the GPUs that are divided into MIG slices. A slice has its card's node plus its own nodes.
+ * If the card counted as a device, the slice would look like a sum, and one run could hold the card
+ * while another holds a slice. */
 static void mark_divided(struct cdi_name *names, size_t len)
 {
     for (size_t slice = 0; slice < len; slice++) {
@@ -146,7 +146,7 @@ int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *l
     for (size_t i = 0; i < len; i++) {
         struct cdi_name *n = &names[i];
         n->first = i;
-        /* "all" is never one more device beside others, even when it has no nodes. */
+        /* Next to other names, "all" is always a sum, even if it has no nodes. */
         n->sum = is_all(n) && n->nodes_len == 0 && len > 1;
         for (size_t k = 0; k < len && !n->sum; k++) {
             const struct cdi_name *other = &names[k];
@@ -165,13 +165,14 @@ int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *l
 
 bool hardware_cdi_sum_has(const struct cdi_name *sum, const struct cdi_name *device)
 {
-    /* A divided card is always out, and must not make its sum look incomplete. */
+    /* A divided card is never usable, so it is left out; its sum would otherwise look incomplete.
+     */
     return !device->divided && (sum->nodes_len == 0 || contains(sum, device, 0));
 }
 
-/* ---- names whose edits are not used ---- */
+/* ---- comparing the edits of sums and aliases with those of their devices ---- */
 
-/* The parser bounds the depth. Members are matched by name, and items by their place. */
+/* Compares objects by member name and arrays by position. The JSON parser bounds the recursion. */
 static bool same_value(const struct json *a, const struct json *b)
 {
     if (b == NULL || a->type != b->type) {
@@ -181,7 +182,7 @@ static bool same_value(const struct json *a, const struct json *b)
         return str_eq(a->u.s, b->u.s);
     }
     if (a->type != JSON_ARRAY && a->type != JSON_OBJECT) {
-        return true; /* The agent uses no number of an edit. */
+        return true; /* Numbers in edits are never used. */
     }
     const struct json *item = b->child;
     JSON_EACH (v, a) {
@@ -193,7 +194,8 @@ static bool same_value(const struct json *a, const struct json *b)
     return a->count == b->count;
 }
 
-/* Tools write the numbers, mode and owner of a node for some of its names only. */
+/* Tools write a node's numbers, mode and owner for only some of a device's names, so these fields
+ * are not compared. */
 static bool same_edit(const char *member, const struct json *a, const struct json *b)
 {
     if (strcmp(member, "deviceNodes") != 0) {

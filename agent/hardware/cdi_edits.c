@@ -1,4 +1,4 @@
-/* Turns the containerEdits of a device into nodes, mounts and variables. */
+/* Turns the containerEdits of a device into device nodes, mounts and environment variables. */
 #include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -117,7 +117,7 @@ static bool is_bind(const struct json *mount)
     return type.n == 0 || str_among(type, "bind rbind none");
 }
 
-/* Every mount is nosuid, nodev and private, so options that say so need nothing. */
+/* Every mount is nosuid, nodev and private anyway, so those options are accepted and ignored. */
 static void read_mount_options(struct cdi_edits *d, const struct json *mount, struct cdi_pair *p)
 {
     JSON_EACH (option, hardware_cdi_list(mount, "options")) {
@@ -134,7 +134,8 @@ static void read_mount_options(struct cdi_edits *d, const struct json *mount, st
     }
 }
 
-/* A socket is there only while its daemon runs, so the name has to tell what a missing file was. */
+/* A socket exists only while its daemon runs, so a missing socket has to be recognized by its name.
+ */
 static bool is_missing_socket(const struct cdi_lookup *look)
 {
     struct str name = hardware_cdi_base_name(str_of(look->path));
@@ -166,8 +167,8 @@ static void add_mount(struct cdi_edits *d, const struct json *mount, struct cdi_
     if (look->error != 0) {
         take_out_missing(d, "mount source", look);
     } else if (S_ISCHR(look->mode)) {
-        /* Mounts are nodev, so a job could not open the device through one. A read-only mount
-         * would not keep it from writing to a device. */
+        /* Turn the mount into a device node, because mounts are nodev. Its flags are dropped: a
+         * read-only mount would not prevent writes to a device either. */
         p.no_write = p.no_exec = p.recursive = false;
         put_node(d, &p);
         return;
@@ -198,10 +199,10 @@ static void add_variable(struct cdi_edits *d, struct str variable)
     }
 }
 
-/* ---- places ---- */
+/* ---- checking the paths inside the sandbox ---- */
 
-/* The sandbox makes a place only in the image's file system and in /dev, and never covers its own
- * files. */
+/* Marks the device as unusable if `at` would cover the sandbox's own files, or lies in a mounted
+ * directory. The sandbox creates paths only in the image's file system and in /dev. */
 static void check_place(struct cdi_edits *d, const char *at, struct cdi_lookups *looks)
 {
     static const char *const closed[] = { "/proc", "/sys", "/dev/pts", "/dev/shm", "/run/agent" };

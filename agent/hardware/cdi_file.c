@@ -102,7 +102,7 @@ struct member {
     const char *key; /* NULL ends a table */
     enum shape shape;
     bool required;
-    const struct member *members; /* of its objects; NULL: nobody looks into them */
+    const struct member *members; /* the members of its objects; NULL: not checked */
 };
 
 static const struct member node_members[] = {
@@ -226,7 +226,8 @@ static int check_object(const struct json *object, const struct member *members,
     return 0;
 }
 
-/* A word has letters and digits, and between them also the characters of `inner`. */
+/* Returns true if s has only letters and digits, with the characters of `inner` allowed between
+ * them. */
 static bool is_word(struct str s, const char *inner)
 {
     for (size_t i = 0; i < s.n; i++) {
@@ -307,7 +308,7 @@ static int check_file(const struct json *root, struct err *e)
         return err_say(e, -EINVAL, "the file holds %s; it must hold an object with 'cdiVersion'",
                        json_type_name(root->type));
     }
-    /* The version comes first, because it explains the unknown members of a newer file. */
+    /* Check the version first: for a newer file it is a better error than an unknown member. */
     int rc =
         json_str(hardware_cdi_get(root, "cdiVersion"), &version) ? check_version(version, e) : 0;
     rc = rc != 0 ? rc : check_object(root, file_members, "", e);
@@ -336,7 +337,7 @@ int hardware_cdi_parse(const struct cdi_text *t, struct json_doc **ret_doc, stru
     if (text.n == 0) {
         return err_say(e, -EINVAL, "the file is empty");
     }
-    text = yaml ? text : t->text; /* The parser counts lines from the start of the file. */
+    text = yaml ? text : t->text; /* Untrimmed, so that errors have the right line numbers. */
     int rc = json_parse(text.p, text.n, NULL, &doc, e);
     rc = rc != 0 ? rc : check_file(json_root(doc), e);
     if (rc == 0) {

@@ -1,4 +1,5 @@
-/* Replaces the hooks of NVIDIA's toolkit by data: links, libraries and two switches. */
+/* Hooks are never executed. This file translates those of NVIDIA's container toolkit into data:
+ * links, libraries and two flags. */
 #include <stdio.h>
 #include <sys/stat.h>
 
@@ -11,11 +12,11 @@
 struct options {
     struct cdi_edits *d;
     const struct json *hook_name, *arg;
-    const char *known; /* the hook's options, with blanks between them */
+    const char *known; /* the hook's options, separated by spaces */
     struct str name, value;
 };
 
-/* Moves on to the next known option. Any other takes the device out. */
+/* Advances to the next known option. An unknown option marks the device as unusable. */
 static bool next_option(struct options *o)
 {
     const char *hook = o->hook_name->u.s.p;
@@ -43,7 +44,7 @@ static bool next_option(struct options *o)
     return false;
 }
 
-/* Returns the next argument that is no option, or NULL. */
+/* Returns the next argument that is not an option, or NULL. */
 static const struct json *next_word(const struct json *arg)
 {
     do {
@@ -54,7 +55,7 @@ static const struct json *next_word(const struct json *arg)
 
 /* ---- the hooks ---- */
 
-/* A node or a mount keeps its place: a link there is left out. */
+/* Adds a link, unless a device node or a mount is already at its path. */
 static void put_link(struct cdi_edits *d, const struct cdi_pair *p)
 {
     if (hardware_cdi_find(d->nodes, d->nodes_len, p->at) == d->nodes_len &&
@@ -103,7 +104,7 @@ static void add_folder(struct cdi_edits *d, struct str value)
     }
 }
 
-/* Without any version of the host the toolkit's hook does nothing. */
+/* If no host version is given, the toolkit's hook does nothing, and so driver_major stays 0. */
 static void read_cuda_compat(struct options *o)
 {
     struct cdi_edits *d = o->d;
@@ -130,7 +131,8 @@ static void read_cuda_compat(struct options *o)
     }
 }
 
-/* The toolkit opens the directories of nodes to everybody, and the sandbox makes them so. */
+/* The toolkit uses this hook to set directories in /dev to mode 755. The sandbox does that anyway.
+ */
 static void read_chmod(struct options *o)
 {
     o->known = "--mode --path";
@@ -173,7 +175,8 @@ static void add_hook(struct cdi_edits *d, const struct json *hook)
         read_chmod(&o);
     } else if (str_eqs(arg->u.s, "update-application-profile")) {
         d->egl_profile = true;
-    } else if (!str_eqs(arg->u.s, "disable-device-node-modification")) { /* No job can do that. */
+    } else if (!str_eqs(arg->u.s, "disable-device-node-modification")) {
+        /* That hook needs no action, as jobs cannot modify nodes anyway. Any other is unknown. */
         hardware_cdi_out(d, "the hook '%.*s' of %.*s is unknown, and the agent executes no hooks",
                          CDI_SHOWN(arg->u.s), STR_ARG(program));
     }
@@ -186,14 +189,15 @@ static struct str folder_of(const char *path)
     return str_slice(str_of(path), 0, (size_t)str_rfind(str_of(path), '/'));
 }
 
-/* A hook that names no folder leaves the choice to the image, so every library counts then. */
+/* Returns true for a ".so" file in one of the hook's folders. If the hook names no folder, every
+ * library counts. */
 static bool is_library(const struct cdi_edits *d, const struct cdi_pair *p)
 {
     return strstr(hardware_cdi_base_name(str_of(p->at)).p, ".so") != NULL &&
            (d->folders_len == 0 || has_folder(d, folder_of(p->at)));
 }
 
-/* The first library of a name stays. */
+/* Adds a library under this name, unless the name is already taken. */
 static void add_library(struct cdi_edits *d, struct str name, const char *path)
 {
     struct cdi_pair p = { .no_write = false };
@@ -243,7 +247,8 @@ static void add_by_link(struct cdi_edits *d, const struct cdi_pair *link)
                 i < d->libraries_len ? d->libraries[i].from : link->at);
 }
 
-/* Those with a SONAME come first: a 32-bit library has the name of its 64-bit twin. */
+/* Libraries with a SONAME, which are 64-bit, are added first, so that they win over 32-bit
+ * libraries with the same name. */
 static void list_libraries(struct cdi_edits *d, struct cdi_lookups *looks)
 {
     const struct cdi_pair *const end = d->mounts + d->mounts_len;
@@ -265,7 +270,8 @@ static void list_libraries(struct cdi_edits *d, struct cdi_lookups *looks)
     }
 }
 
-/* Any other folder may hold libraries of the image, which must not move up in the search order. */
+/* Keeps only the folders that are mounted from the host. Other folders may hold the image's
+ * libraries, which must not move up in the search order. */
 static void keep_mounted_folders(struct cdi_edits *d)
 {
     size_t kept = 0;

@@ -1,4 +1,4 @@
-/* What the files of the CDI reader and its tests share. */
+/* Declarations shared by the files of the CDI reader and its tests. */
 #ifndef AGENT_HARDWARE_CDI_INTERNAL_H
 #define AGENT_HARDWARE_CDI_INTERNAL_H
 
@@ -15,13 +15,13 @@ enum {
     CDI_TEXTS_MAX = HARDWARE_CDI_FILES_MAX + HARDWARE_CDI_DIRS_MAX,
 };
 
-/* Quotes a bounded part of a text from a file: for "%.*s". */
+/* The arguments for "%.*s" that quote at most 120 bytes of a text from a file. */
 #define CDI_SHOWN(s) STR_ARG(str_slice((s), 0, 120))
 
 struct cdi_text {
     char *path;
-    size_t dir;      /* the place of its directory in the list */
-    struct str text; /* the content; or, when it was refused, the reason */
+    size_t dir;      /* the position of its directory in the list of directories */
+    struct str text; /* the file's content, or the reason why it was refused */
     bool refused;
 };
 
@@ -33,45 +33,47 @@ struct hardware_cdi {
 
 /* ---- one file (cdi_file.c) ---- */
 
-/* Parses a file and checks the names and types of all members, so that other code can rely on
- * them. -ENOMEM; after any other error e says what is wrong with the file. */
+/* Parses a file and checks the names and types of all members, so that other code can rely on them.
+ * After any error other than -ENOMEM, e says what is wrong with the file. */
 int hardware_cdi_parse(const struct cdi_text *t, struct json_doc **ret_doc, struct err *e);
-/* Finds a member whatever the case of its letters, as Go does. A null counts as missing: NULL. */
+/* Finds a member case-insensitively, as Go's JSON decoder does. Returns NULL if it is missing or
+ * null. */
 const struct json *hardware_cdi_get(const struct json *object, const char *key);
 /* Returns the text of a member, or an empty one. */
 struct str hardware_cdi_text(const struct json *object, const char *key);
 /* Returns a member that is a list, or an empty list. */
 const struct json *hardware_cdi_list(const struct json *object, const char *key);
-/* Copies the name of a device. -ENAMETOOLONG. */
+/* Copies the name of a device. Returns 0 or -ENAMETOOLONG. */
 int hardware_cdi_name(const struct json *device, char dst[CDI_NAME_CAP]);
-/* Copies a path without empty parts and ".". Returns NULL, or what is wrong: "is not absolute". */
+/* Copies a path without its empty and "." components. Returns NULL on success, or else a phrase
+ * such as "is not absolute". */
 const char *hardware_cdi_path(struct str path, char dst[CDI_PATH_CAP]);
 /* Returns the path that an element of deviceNodes has on the host. */
 struct str hardware_cdi_node_host(const struct json *node);
 bool hardware_cdi_has_control(struct str s);
 
-/* ---- looks at the host (cdi_lookup.c) ---- */
+/* ---- cached queries about the host's files (cdi_lookup.c) ---- */
 
 struct cdi_lookup {
     char path[CDI_PATH_CAP];
-    int error; /* of stat */
+    int error; /* the result of stat: 0 or -Exxx */
     uint32_t mode;
     uint64_t number;
     bool soname_asked;
-    char soname[CDI_SONAME_CAP]; /* "": it has none */
+    char soname[CDI_SONAME_CAP]; /* "": the file has no SONAME */
 };
 
-/* Remembers each answer, so that all names of a device see the same host. */
+/* Caches each result, so that all names of a device see the same state of the host. */
 struct cdi_lookups {
     const struct hardware_cdi_host *host;
     struct map seen;         /* from a path to its struct cdi_lookup */
-    struct cdi_lookup spare; /* holds the answer that could not be remembered */
+    struct cdi_lookup spare; /* holds a result that could not be cached */
     int error;               /* -ENOMEM once an allocation has failed */
 };
 
 void hardware_cdi_lookups_init(struct cdi_lookups *l, const struct hardware_cdi_host *host);
 void hardware_cdi_lookups_release(struct cdi_lookups *l);
-/* Both take a clean path and never return NULL. The answer is valid until the next call. */
+/* Both take a normalized path and never return NULL. The result is valid until the next call. */
 struct cdi_lookup *hardware_cdi_lookup(struct cdi_lookups *l, const char *path);
 const char *hardware_cdi_lookup_soname(struct cdi_lookups *l, const char *path);
 
@@ -83,8 +85,8 @@ struct cdi_bytes {
     void *arg;
 };
 
-/* Copies the SONAME of an ELF file into dst[cap]. -ENOENT: the bytes have none that fits, or are a
- * 32-bit library, which no job can load. */
+/* Copies the SONAME of an ELF file into dst[cap]. Returns -ENOENT if there is none, if it is too
+ * long, or if the file is a 32-bit library, which no job can load. */
 int hardware_cdi_soname(const struct cdi_bytes *file, char *dst, size_t cap);
 
 /* ---- counting (cdi_count.c) ---- */
@@ -95,37 +97,39 @@ struct cdi_name {
     const struct cdi_text *file;
     const struct cdi_text *rival; /* another file of the same directory that has this name */
     const struct json *common;    /* the file's containerEdits, or NULL */
-    const struct json *own;       /* its own containerEdits, or NULL */
+    const struct json *own;       /* this name's own containerEdits, or NULL */
     /* hardware_cdi_count() fills in the rest. */
-    uint64_t *nodes; /* a sorted set; the caller frees it */
+    uint64_t *nodes; /* a sorted set of device node ids; the caller frees it */
     size_t nodes_len;
     size_t first; /* the index of the first name of the same device */
-    bool sum;     /* it stands for the devices that it contains */
-    bool divided; /* it is a card whose slices have names too */
-    bool dropped; /* a sum or a second name, with an edit that its devices lack */
+    bool sum;     /* the name stands for a group of devices, like "all" */
+    bool divided; /* a GPU whose MIG slices are listed as devices too */
+    bool dropped; /* a sum or an alias that has an edit which its devices lack */
 };
 
-/* A node in a set is its device number, or a hash of its path when it has none, and these marks. */
+/* The id of a device node is its device number, or a hash of its path if it has no number, combined
+ * with these flags. */
 #define CDI_NODE_BY_PATH (UINT64_C(1) << 63)
 #define CDI_NODE_OF_SLICE (UINT64_C(1) << 62)
 uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_lookups *looks);
 
-/* Decides which names of one kind are the same device, and which are sums. -ENOMEM. */
+/* Decides which names of one kind are the same device, and which are sums (groups of devices).
+ * Returns 0 or -ENOMEM. */
 int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *looks);
 bool hardware_cdi_sum_has(const struct cdi_name *sum, const struct cdi_name *device);
 
-/* Returns the member of containerEdits ("env") in which the name has an element that none of the
- * sources has, or NULL. */
+/* Checks whether `name` has an edit that none of the sources has. Returns the member of
+ * containerEdits with that edit (such as "env"), or NULL. */
 const char *hardware_cdi_lacking(const struct cdi_name *name, const struct cdi_name *const *sources,
                                  size_t len);
 
-/* ---- devices that are the same card (cdi_cards.c) ---- */
+/* ---- devices that are the same physical card (cdi_cards.c) ---- */
 
 struct cdi_card {
     struct str kind;
     char name[CDI_NAME_CAP];
-    const char *listed_in; /* the setting that takes it out, or NULL */
-    bool has_own;          /* its name has nodes beside the common ones of its file */
+    const char *listed_in; /* the setting that disables the device, or NULL */
+    bool has_own;          /* the device has nodes besides its file's common nodes */
     bool slice;
     size_t nodes_len;
     uint64_t nodes[HARDWARE_CDI_NODES_MAX];
@@ -139,27 +143,28 @@ struct cdi_cards {
 /* Appends the device whose edits are those of `source`. The caller fills in `name`. */
 struct cdi_card *hardware_cdi_cards_add(struct cdi_cards *c, struct str kind,
                                         const struct cdi_name *source, struct cdi_lookups *looks);
-/* After the last device: removes the nodes that belong to a driver and not to a card. */
+/* Call after the last device was added. Removes the nodes that belong to a driver, not to a card.
+ */
 void hardware_cdi_cards_settle(struct cdi_cards *c);
-/* Would two runs use the same hardware if one had each of the two devices? */
+/* Returns true if the two devices share hardware, so that two runs must not hold one each. */
 bool hardware_cdi_cards_overlap(const struct cdi_card *a, const struct cdi_card *b);
 
-/* ---- what a device brings into a sandbox (cdi_edits.c, cdi_hooks.c) ---- */
+/* ---- what a device adds to a sandbox (cdi_edits.c, cdi_hooks.c) ---- */
 
 struct cdi_pair {
     char from[CDI_PATH_CAP]; /* the host's path, or a link's target */
     char at[CDI_PATH_CAP];
-    bool no_read, no_write;  /* of a node; a mount has only the second */
-    bool no_exec, recursive; /* of a mount */
+    bool no_read, no_write;  /* for a device node; a mount uses only no_write */
+    bool no_exec, recursive; /* for a mount */
 };
 
 struct cdi_edits {
     struct err out;  /* the first reason why the device cannot be used */
-    struct err over; /* the first limit that it is beyond */
+    struct err over; /* the first limit that the device exceeds */
     const char *warning;
-    bool ldcache;     /* it has the hook update-ldcache */
-    bool egl_profile; /* it has the hook update-application-profile */
-    /* Of the hook enable-cuda-compat: the major version of the host's driver (0: there is no such
+    bool ldcache;     /* the device has the hook update-ldcache */
+    bool egl_profile; /* the device has the hook update-application-profile */
+    /* From the hook enable-cuda-compat: the major version of the host's driver (0: there is no such
      * hook), and the image's folder of compatibility libraries. */
     uint64_t driver_major;
     char compat[CDI_PATH_CAP];
@@ -173,24 +178,25 @@ struct cdi_edits {
     struct cdi_pair libraries[HARDWARE_CDI_LIBRARIES_MAX];
 };
 
-/* Fills *d with the common edits of the name's file, and then with its own. */
+/* Fills *d with the common edits of the name's file, and then with the name's own edits. */
 void hardware_cdi_edits(const struct cdi_name *name, struct cdi_lookups *looks,
                         struct cdi_edits *d);
-/* Adds what the hooks of both lists of edits would do. Nodes and mounts are there already. */
+/* Adds the effects of the hooks in both containerEdits. *d must already have the nodes and mounts.
+ */
 void hardware_cdi_hooks(const struct json *const edits[2], struct cdi_lookups *looks,
                         struct cdi_edits *d);
 
-/* Takes the device out. The first reason stays. */
+/* Marks the device as unusable, with this reason. Only the first reason is kept. */
 __attribute__((format(printf, 2, 3))) void hardware_cdi_out(struct cdi_edits *d, const char *fmt,
                                                             ...);
-/* Is there room for an element at this index? If not, the device is out. */
+/* Returns true if index is below max. Otherwise marks the device as unusable. */
 bool hardware_cdi_has_room(struct cdi_edits *d, size_t index, size_t max, const char *what);
-/* hardware_cdi_path(); a wrong path takes the device out. */
+/* Like hardware_cdi_path(), but an invalid path marks the device as unusable and returns false. */
 bool hardware_cdi_clean(struct cdi_edits *d, const char *what, struct str path,
                         char dst[CDI_PATH_CAP]);
-/* Returns the index of the pair at that place, or len. */
+/* Returns the index of the pair with this `at` path, or len if there is none. */
 size_t hardware_cdi_find(const struct cdi_pair *pairs, size_t len, const char *at);
-/* Adds a pair; it replaces an earlier one at the same place. */
+/* Adds a pair, replacing an earlier pair with the same `at` path. */
 void hardware_cdi_put(struct cdi_edits *d, struct cdi_pair *pairs, size_t *len, size_t max,
                       const char *what, const struct cdi_pair *p);
 struct str hardware_cdi_base_name(struct str path);

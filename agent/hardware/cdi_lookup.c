@@ -1,4 +1,4 @@
-/* Asks the host once about each path that the CDI files name. */
+/* A cache, so that the host is queried only once about each path in the CDI files. */
 #include <errno.h>
 
 #include "agent/hardware/cdi_internal.h"

@@ -1,7 +1,5 @@
-/*
- * cpuid - decodes a table of CPUID leaves (and, on arm64, the HWCAP words). The reading of the
- * registers is sys_hardware.c's.
- */
+/* cpuid - decodes a table of CPUID leaves (and, on arm64, the HWCAP words). sys_hardware.c reads
+ * the registers. */
 #include <string.h>
 
 #include "agent/hardware/hardware_internal.h"
@@ -148,7 +146,7 @@ static void decode_caps(const struct hardware_cpuid *t, struct hardware_facts *f
     }
 }
 
-/* Leaf 7 says whether leaves 0xf (monitoring) and 0x10 (allocation) mean anything. */
+/* Leaf 7 says whether the RDT leaves 0xf (monitoring) and 0x10 (allocation) are valid. */
 static void decode_rdt(const struct hardware_cpuid *t, struct hardware_facts *f)
 {
     uint32_t ebx = leaf_find(t, 7, 0)->ebx;
@@ -177,7 +175,7 @@ static void decode_rdt(const struct hardware_cpuid *t, struct hardware_facts *f)
     }
 }
 
-/* Leaf 4 (Intel) and 0x8000001d (AMD) have one layout. */
+/* Leaf 4 (Intel) and leaf 0x8000001d (AMD) have the same layout. */
 static void decode_caches(const struct hardware_cpuid *t, struct hardware_facts *f)
 {
     static const uint8_t types[] = { 0, HARDWARE_CACHE_DATA, HARDWARE_CACHE_CODE,

@@ -30,7 +30,7 @@ uint64_t hardware_llc_bytes(const struct hardware_facts *f)
 
 void hardware_class(const struct hardware_facts *f, char id[HARDWARE_CLASS_LEN + 1])
 {
-    /* Fixed keys, "agent node class" as ASCII: every node must come to the same id. */
+    /* The hash key is fixed, because every node must compute the same id. */
     const uint64_t k0 = 0x6567616e20746e65ULL;
     const uint64_t k1 = 0x7373616c63206564ULL;
     char text[1024];
@@ -192,7 +192,7 @@ static void json_rdt(const struct hardware_facts *f, struct json_w *w)
     json_w_end(w);
 }
 
-/* Names of those in a and, when b is given, not in b. */
+/* Writes the names of the capabilities that are in a but not in b. b may be NULL. */
 static void json_caps(const char *key, const struct hardware_caps *a, const struct hardware_caps *b,
                       struct json_w *w)
 {

@@ -1,16 +1,17 @@
 /*
- * hardware - what this machine is: processor, caches, topology, memory, kernel, cgroups, resctrl.
+ * hardware - facts about this machine: processor, caches, topology, memory, kernel, cgroups,
+ * resctrl.
  *
- * struct hardware_facts is plain data without pointers: copy it as you like. Everything that reads
- * bytes (CPUID tables, /proc, /sys and resctrl text) is pure and bounded, and never fails on odd
- * text: what cannot be understood stays at its zero value. Only hardware_probe() makes system
+ * struct hardware_facts is plain data without pointers, so it can be copied freely. All parsers (of
+ * CPUID tables and of text from /proc, /sys and resctrl) are pure and bounded. They never fail on
+ * unexpected text: a fact that cannot be parsed stays zero. Only hardware_probe() makes system
  * calls.
  *
- * A capability has Node Feature Discovery's name: "cpu-cpuid.AESNI", "cpu-rdt.RDTL3CA". It is *raw*
- * when the processor claims it, *usable* when a program can use it: the kernel lists its flag in
- * /proc/cpuinfo, XCR0 lets its registers be saved, what it builds on is usable, and agent.conf's
- * node.capabilities_mask does not take it away. Raw of the cpu-rdt names is the processor's claim,
- * usable means that resctrl is mounted and has the info directory. On arm64 both come from HWCAP.
+ * Capabilities are named as in Node Feature Discovery: "cpu-cpuid.AESNI", "cpu-rdt.RDTL3CA". A
+ * capability is *raw* if the processor claims it. It is *usable* if a program can use it: the
+ * kernel lists its flag in /proc/cpuinfo, XCR0 enables its registers, its prerequisites are usable,
+ * and node.capabilities_mask in agent.conf does not hide it. A cpu-rdt capability is usable if
+ * resctrl is mounted and has its info directory. On arm64 both sets come from HWCAP.
  */
 #ifndef AGENT_HARDWARE_H
 #define AGENT_HARDWARE_H
@@ -23,8 +24,8 @@
 #include "common/json.h"
 #include "common/str.h"
 
-/* The numbers travel between nodes: append only, never renumber. x86: 0-111, RDT: 112-127, arm64:
- * 128-191. Of the kernel: from 127 down. */
+/* These numbers are sent between nodes, so only append, and never renumber. The ranges are 0-111
+ * for x86, 112-127 for RDT and 128-191 for arm64. Kernel features count down from 127. */
 enum hardware_cap {
     HARDWARE_CAP_ADX,
     HARDWARE_CAP_AESNI,
@@ -95,7 +96,7 @@ enum hardware_cap {
     HARDWARE_CAP_SERIALIZE,
     HARDWARE_CAP_SGX,
     HARDWARE_CAP_SHA,
-    HARDWARE_CAP_SHA512_X86, /* klauspost and NFD spell it SHA512, as Arm's */
+    HARDWARE_CAP_SHA512_X86, /* its name is SHA512, the same as Arm's capability */
     HARDWARE_CAP_SM3_X86,
     HARDWARE_CAP_SM4_X86,
     HARDWARE_CAP_SSE,
@@ -131,7 +132,7 @@ enum hardware_cap {
     HARDWARE_CAP_RDTMBA,
     HARDWARE_CAP_RDT_END,
 
-    /* Jobs can be kept off each other's sibling threads of a core (core scheduling). */
+    /* Core scheduling: the kernel can keep different jobs off the sibling threads of one core. */
     HARDWARE_CAP_SCHED_CORE = 127,
 
     HARDWARE_CAP_ARM =
@@ -174,15 +175,16 @@ struct hardware_cache {
     uint8_t type;  /* enum hardware_cache_type */
     uint16_t ways; /* 0: unknown or fully associative */
     uint32_t line_bytes;
-    uint64_t size_bytes;             /* of one instance */
-    uint32_t sharers;                /* logical CPUs that share the instance of CPU 0; 0: unknown */
-    char cpus[HARDWARE_CPULIST_MAX]; /* their list, "0-3,8-11"; cut at a comma when too long */
+    uint64_t size_bytes; /* the size of one instance of the cache */
+    uint32_t sharers;    /* logical CPUs that share the instance of CPU 0; 0: unknown */
+    /* The sharing CPUs as a list, "0-3,8-11"; truncated at a comma if too long. */
+    char cpus[HARDWARE_CPULIST_MAX];
 };
 
-/* Controllers that matter here; io is v1's blkio. */
+/* The cgroup controllers that the agent uses. IO is called blkio in cgroup v1. */
 enum hardware_controller {
     HARDWARE_CGROUP_CPU,
-    HARDWARE_CGROUP_CPUACCT, /* v1 only: v2's cpu has it */
+    HARDWARE_CGROUP_CPUACCT, /* v1 only: in v2 the cpu controller includes it */
     HARDWARE_CGROUP_CPUSET,
     HARDWARE_CGROUP_MEMORY,
     HARDWARE_CGROUP_IO,
@@ -193,14 +195,14 @@ enum hardware_controller {
 };
 
 struct hardware_cgroup {
-    uint8_t version;    /* 0: not available, 1, 2 */
+    uint8_t version;    /* cgroup version, 1 or 2; 0: not available */
     uint16_t hierarchy; /* v1: the number in /proc/cgroups; v2: 0 */
     char mount[64];     /* mount point of its hierarchy; "" when not mounted or too long */
 };
 
 struct hardware_rdt_cache {
-    bool present; /* its info directory is there */
-    bool cdp;     /* mounted with code and data apart */
+    bool present; /* resctrl has an info directory for this cache */
+    bool cdp;     /* mounted with CDP: separate masks for code and data */
     uint32_t closids;
     uint64_t cbm_mask;
     uint32_t min_cbm_bits;
@@ -213,8 +215,8 @@ struct hardware_rdt {
     struct hardware_rdt_cache l2;
     bool mb; /* memory bandwidth allocation */
     uint32_t mb_closids;
-    uint32_t mb_min;  /* percent; AMD: 1/8 GB/s */
-    uint32_t mb_gran; /* as mb_min */
+    uint32_t mb_min;  /* minimum bandwidth in percent; on AMD in 1/8 GB/s */
+    uint32_t mb_gran; /* the granularity, in the unit of mb_min */
     bool mon;
     uint32_t rmids;
     bool mon_occupancy;
@@ -231,13 +233,14 @@ struct hardware_facts {
     uint32_t family;
     uint32_t model;
     uint32_t stepping;
-    uint32_t microarch_level; /* X86_64_V1..V4 by usable capabilities: 1-4; 0 elsewhere */
-    uint32_t base_mhz;        /* 0: unknown. For display and the prior only: never schedule on it */
-    uint32_t max_mhz;         /* 0: unknown */
+    uint32_t microarch_level; /* x86-64 level (1-4) of the usable capabilities; 0 if not x86 */
+    /* 0: unknown. Only for display and as a first estimate of speed; never schedule on it. */
+    uint32_t base_mhz;
+    uint32_t max_mhz; /* 0: unknown */
 
     uint32_t cpus_online;
-    uint32_t cpus_usable;     /* our affinity, which holds our cpuset */
-    uint32_t cpu_quota_milli; /* tightest quota over us in thousandths of a CPU; 0: none */
+    uint32_t cpus_usable;     /* CPUs in our affinity mask, which reflects our cpuset */
+    uint32_t cpu_quota_milli; /* our tightest cgroup quota, in 1/1000 CPU; 0: none */
     uint32_t cores;
     uint32_t threads_per_core;
     uint32_t sockets;
@@ -246,7 +249,7 @@ struct hardware_facts {
     struct hardware_cache caches[HARDWARE_CACHES_MAX];
 
     uint64_t memory_bytes;          /* MemTotal */
-    uint64_t memory_limit_bytes;    /* tightest cgroup limit over us; 0: none */
+    uint64_t memory_limit_bytes;    /* our tightest cgroup limit; 0: none */
     uint8_t data_dir_rotational;    /* enum hardware_answer */
     char kernel[HARDWARE_TEXT_MAX]; /* release: "6.1.0-25-amd64" */
     uint32_t kernel_major;
@@ -257,10 +260,10 @@ struct hardware_facts {
 
     uint64_t xcr0;
     bool flags_known;           /* /proc/cpuinfo's flags were read */
-    struct hardware_caps flags; /* what they said; means nothing without flags_known */
+    struct hardware_caps flags; /* those flags; valid only with flags_known */
     struct hardware_caps raw;
     struct hardware_caps usable;
-    struct hardware_caps masked; /* what node.capabilities_mask takes away */
+    struct hardware_caps masked; /* capabilities hidden by node.capabilities_mask */
     struct hardware_rdt rdt;
 };
 
@@ -269,23 +272,25 @@ struct hardware_facts {
 bool hardware_caps_has(const struct hardware_caps *c, enum hardware_cap cap);
 void hardware_caps_set(struct hardware_caps *c, enum hardware_cap cap);
 unsigned hardware_caps_count(const struct hardware_caps *c);
-/* The whole name ("cpu-cpuid.AESNI"), or NULL for a number without a name. Static text. */
+/* Returns the full name ("cpu-cpuid.AESNI") as static text, or NULL for an unused number. */
 const char *hardware_cap_name(enum hardware_cap cap);
-/* By whole or short name, case folded ("cpu-cpuid.AESNI", "AESNI", "PCLMULQDQ" and other known
- * spellings). On a name that two architectures share, arch decides (HARDWARE_ARCH_UNKNOWN: x86
- * first). 0 or -ENOENT. */
+/* Looks up a capability, ignoring case, by its full name ("cpu-cpuid.AESNI"), its short name
+ * ("AESNI") or the kernel's flag ("PCLMULQDQ"). If two architectures share the name, arch decides;
+ * HARDWARE_ARCH_UNKNOWN prefers x86. Returns 0 or -ENOENT. */
 int hardware_cap_by_name(struct str name, enum hardware_arch arch, enum hardware_cap *ret);
-/* 48 hex digits for the table and the wire; dst holds 49. */
+/* Writes the set as 48 hex digits and a NUL, the form used in the shared table and on the wire. */
 void hardware_caps_hex(const struct hardware_caps *c, char dst[49]);
 
-/* node.capabilities_mask: names to take away, separated by commas or spaces, each with an optional
- * leading '-': "-AESNI,-SHA". Taking one away takes with it what builds on it (-AVX also AVX2 and
- * AVX512…). "" is no mask. -EINVAL names the first word that is no capability. */
+/* Parses node.capabilities_mask: the names to hide, separated by commas or spaces, each with an
+ * optional leading '-' ("-AESNI,-SHA"). Hiding a capability also hides those that depend on it
+ * (-AVX hides AVX2 and AVX512…). "" is an empty mask. With -EINVAL, e names the first unknown word.
+ */
 int hardware_mask_parse(struct str s, struct hardware_caps *ret, struct err *e);
-/* Usable loses what the mask holds; masked remembers it; the microarchitecture level follows. */
+/* Adds the mask to f->masked, and recomputes f->usable and f->microarch_level. */
 void hardware_mask_apply(struct hardware_facts *f, const struct hardware_caps *mask);
-/* What makes a sandboxed program see the mask too: the value of OPENSSL_ia32cap and of
- * GLIBC_TUNABLES; "" when the mask holds nothing that they can express. x86 only. */
+/* These write the values of OPENSSL_ia32cap and GLIBC_TUNABLES that hide the masked capabilities
+ * from a sandboxed program too. The value is "" if the variable can express nothing in the mask.
+ * x86 only. */
 enum { HARDWARE_MASK_ENV_MAX = 512 };
 void hardware_mask_openssl(const struct hardware_caps *mask, char dst[HARDWARE_MASK_ENV_MAX]);
 void hardware_mask_glibc(const struct hardware_caps *mask, char dst[HARDWARE_MASK_ENV_MAX]);
@@ -294,19 +299,20 @@ void hardware_mask_glibc(const struct hardware_caps *mask, char dst[HARDWARE_MAS
 
 /* Bytes of the last level cache (the largest level's unified or data cache), 0 when unknown. */
 uint64_t hardware_llc_bytes(const struct hardware_facts *f);
-/* The class: 16 hex digits over architecture, vendor, family, model, brand, usable capabilities
- * that change how fast code runs (RDT is not among them: mounting resctrl must not orphan profiles)
- * and the cache size rounded down to a power of two. Equal on every node, compiler and version. id
- * is NUL-terminated. */
+/* Computes the node class, an id shared by machines that run code equally fast. It is a hash (16
+ * hex digits and a NUL) of architecture, vendor, family, model, brand, the usable capabilities that
+ * affect speed, and the cache size rounded down to a power of two. RDT is excluded, so that
+ * mounting resctrl does not invalidate the class's profiles. The result is the same on every node,
+ * compiler and version. */
 void hardware_class(const struct hardware_facts *f, char id[HARDWARE_CLASS_LEN + 1]);
 
 /* ---- JSON ----------------------------------------------------------------------------------- */
 
-/* One object: "class", "arch", "cpu", "caches", "memory", "kernel", "cgroup", "rdt",
- * "capabilities" (usable names), "capabilities_unusable" (raw but not usable). */
+/* Writes one object with "class", "arch", "cpu", "caches", "memory", "kernel", "cgroup", "rdt",
+ * "capabilities" (usable names) and "capabilities_unusable" (raw but not usable). */
 void hardware_to_json(const struct hardware_facts *f, struct json_w *w);
 
-/* ---- pure readers --------------------------------------------------------------------------- */
+/* ---- pure parsers ---- */
 
 struct hardware_cpuid_leaf {
     uint32_t leaf, subleaf;
@@ -317,19 +323,20 @@ struct hardware_cpuid {
     uint64_t xcr0; /* 0 when OSXSAVE is off */
     struct hardware_cpuid_leaf leaves[HARDWARE_CPUID_MAX];
 };
-/* Fills arch, vendor, brand, family, model, stepping, hypervisor, frequencies, caches, raw and
- * xcr0, and threads per core as far as the leaves tell. */
+/* Fills in arch, vendor, brand, family, model, stepping, hypervisor, frequencies, caches, raw, xcr0
+ * and threads per core, as far as the CPUID leaves provide them. */
 void hardware_decode_cpuid(const struct hardware_cpuid *t, struct hardware_facts *f);
 /* arm64: sets arch, raw and usable from the two HWCAP words. */
 void hardware_decode_hwcap(uint64_t hwcap, uint64_t hwcap2, struct hardware_facts *f);
 
-/* usable = raw, and in the kernel's flags (when known), and allowed by XCR0, and what it builds on
- * is usable; without masked. RDT names by f->rdt. Sets microarch_level. Call it last. */
+/* Computes f->usable and f->microarch_level; call it after all other facts are set. A capability is
+ * usable if it is raw, is in the kernel's flags (when known), is enabled in XCR0, is not masked,
+ * and has usable prerequisites. RDT capabilities follow f->rdt. */
 void hardware_settle(struct hardware_facts *f);
 
-/* The first processor's block of /proc/cpuinfo: flags as capabilities, and the fields that CPUID
- * left empty (on arm64 the implementer is the vendor, the part the model). Only the first 32 KiB
- * are looked at. */
+/* The first processor's block of /proc/cpuinfo: its flags as capabilities, and fallbacks for fields
+ * that CPUID leaves empty. On arm64 "CPU implementer" is the vendor and "CPU part" the model. Only
+ * the first 32 KiB are parsed. */
 struct hardware_cpuinfo {
     bool flags_seen;
     struct hardware_caps flags;
@@ -337,62 +344,66 @@ struct hardware_cpuinfo {
     char model_name[HARDWARE_TEXT_MAX];
     uint32_t family, model, stepping;
     uint32_t mhz;
-    bool mhz_now; /* that is of the moment ("aperfmperf"), not what the processor is made for */
-    uint32_t siblings, cores; /* per socket; 0: not said */
+    bool mhz_now; /* mhz is the momentary frequency ("aperfmperf"), not the nominal one */
+    uint32_t siblings, cores; /* per socket; 0: not given */
     bool rdt_l3, rdt_l2, rdt_mba, rdt_cmt,
-        rdt_mbm; /* cat_l3, cat_l2, mba, cqm_occup_llc, cqm_mbm_* */
+        rdt_mbm; /* the flags cat_l3, cat_l2, mba, cqm_occup_llc, cqm_mbm_* */
 };
 void hardware_parse_cpuinfo(struct str text, struct hardware_cpuinfo *ret);
-/* Joins them: the kernel's word on the flags, and what f does not know yet. */
+/* Copies the kernel's flags into f, and fills in the fields that f does not have yet. */
 void hardware_merge_cpuinfo(struct hardware_facts *f, const struct hardware_cpuinfo *ci);
-/* arm64, once vendor and model are known: the processor's name as its brand. maker: of the machine
- * (sys_vendor of its firmware), which tells "AWS Graviton2" from others with the same cores. */
+/* For arm64: sets f->brand to the processor's name, from f->vendor and f->model. maker is the
+ * firmware's sys_vendor, which distinguishes "AWS Graviton2" from other chips with the same cores.
+ */
 void hardware_name_arm(struct hardware_facts *f, struct str maker);
 
-/* "0-3,8,10-11": how many; *ret_first is the first (may be NULL). Malformed text: 0. */
+/* Returns the number of CPUs in a list such as "0-3,8,10-11", or 0 if it is malformed. Sets
+ * *ret_first to the lowest CPU; ret_first may be NULL. */
 uint32_t hardware_parse_cpulist(struct str text, uint32_t *ret_first);
-/* The lowest CPU after `after` (or from 0 with after = UINT32_MAX) in the list; false at the end.
- */
+/* Finds the list's lowest CPU above `after`; start with after = UINT32_MAX. Returns false at the
+ * end. */
 bool hardware_cpulist_next(struct str text, uint32_t after, uint32_t *ret);
-/* Files of /sys/devices/system/cpu/cpuN/cache/indexM. 0 or -EINVAL. */
+/* Parses the files of /sys/devices/system/cpu/cpuN/cache/indexM. Returns 0 or -EINVAL. */
 int hardware_parse_cache(struct str level, struct str type, struct str size, struct str ways,
                          struct str line, struct str cpus, struct hardware_cache *ret);
 uint64_t hardware_parse_meminfo(struct str text); /* MemTotal in bytes, or 0 */
 void hardware_parse_kernel(struct str release, struct hardware_facts *f);
-/* /proc/cgroups: which controllers a v1 hierarchy holds. */
+/* Parses /proc/cgroups, to find the controllers that are attached to a v1 hierarchy. */
 void hardware_parse_cgroups(struct str text, struct hardware_facts *f);
-/* A cgroup.controllers file of v2's root: controllers that v1 does not hold become v2's. */
+/* Parses cgroup.controllers of the v2 root. Listed controllers that are not in v1 get version 2. */
 void hardware_parse_cgroup_controllers(struct str text, struct hardware_facts *f);
-/* /proc/self/mountinfo: mount points of the cgroup hierarchies. true when resctrl is mounted, with
- * where in rdt_mount (64 bytes, may be NULL). */
+/* Finds the mount points of the cgroup hierarchies in /proc/self/mountinfo. Returns true if resctrl
+ * is mounted, and copies its mount point to rdt_mount (64 bytes, may be NULL). */
 bool hardware_parse_mountinfo(struct str text, struct hardware_facts *f, char *rdt_mount);
-/* Our own path in a controller's hierarchy from /proc/self/cgroup ("/system.slice/agent.service");
- * version 2: the "0::" line. false when there is none or it does not fit cap. */
+/* Finds our cgroup's path for a controller ("/system.slice/agent.service") in /proc/self/cgroup;
+ * for version 2 that is the "0::" line. Returns false if there is none, or if it does not fit into
+ * cap. */
 bool hardware_parse_cgroup_path(struct str text, unsigned version, const char *controller,
                                 char *dst, size_t cap);
-/* cpu.max ("150000 100000"), in thousandths of a CPU; 0: no limit or not understood. */
+/* Parses cpu.max ("150000 100000") into thousandths of a CPU. Returns 0 for no limit or unparsable
+ * text. */
 uint32_t hardware_parse_cpu_max(struct str text);
-/* v1's cpu.cfs_quota_us and cpu.cfs_period_us. */
+/* Like hardware_parse_cpu_max(), for cgroup v1's cpu.cfs_quota_us and cpu.cfs_period_us. */
 uint32_t hardware_parse_cfs(struct str quota, struct str period);
-/* memory.max or memory.limit_in_bytes; 0: no limit. */
+/* Parses memory.max or memory.limit_in_bytes. Returns 0 for no limit. */
 uint64_t hardware_parse_memory_limit(struct str text);
 
-/* One file of resctrl's info tree, path relative to it ("L3/cbm_mask", "L3_MON/num_rmids"). Unknown
- * paths are ignored. */
+/* Parses one file of resctrl's info tree; path is relative to that tree ("L3/cbm_mask",
+ * "L3_MON/num_rmids"). Unknown paths are ignored. */
 void hardware_parse_rdt(struct hardware_rdt *r, const char *path, struct str text);
 
-/* ---- the machine ---------------------------------------------------------------------------- */
+/* ---- probing this machine ---- */
 
 struct hardware_options {
     const char *resctrl_path;  /* NULL: /sys/fs/resctrl */
-    bool resctrl_any_fs;       /* do not ask for the file system's magic (an emulator under FUSE) */
-    const char *data_dir;      /* whose disk is asked about; NULL: not asked */
-    const char *root;          /* tests: prefix of /proc and /sys; NULL: none */
+    bool resctrl_any_fs;       /* skip the check of the file system's type, for a FUSE emulator */
+    const char *data_dir;      /* its disk is checked for being rotational; NULL: no check */
+    const char *root;          /* for tests: a prefix for /proc and /sys; NULL: none */
     struct hardware_caps mask; /* node.capabilities_mask, parsed */
 };
-/* Reads everything. Blocking, some milliseconds on big machines: at start, not in the loop. Fails
- * only when /proc is not there (-ENOENT) or the affinity cannot be read; anything else that is
- * missing leaves its fact unknown. opt may be NULL. */
+/* Reads all facts. Blocks for some milliseconds on big machines, so call it at start, not from the
+ * loop. Fails only if /proc is missing (-ENOENT), the affinity cannot be read, or memory runs out;
+ * any other missing source leaves its fact unknown. opt may be NULL. */
 int hardware_probe(struct hardware_facts *ret, const struct hardware_options *opt, struct err *e);
 
 #endif

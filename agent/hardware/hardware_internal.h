@@ -8,7 +8,7 @@
 
 #include "agent/hardware/hardware.h"
 
-/* Where a capability's CPUID bit stands: leaf (and subleaf) and register. */
+/* The CPUID leaf (and subleaf) and register that has a capability's bit. */
 enum hardware_reg {
     REG_NONE,
     REG_L1_ECX,
@@ -26,34 +26,37 @@ enum hardware_reg {
 };
 
 enum {
-    CAP_NOT_IN_CLASS = 1 /* does not change how fast a program's code runs */
+    CAP_NOT_IN_CLASS = 1 /* does not affect speed, so it is not part of the node class */
 };
 
-/* Parts of XCR0 that the system must have switched on. */
+/* XCR0 bits that the operating system must have enabled for a capability. */
 enum {
     X_AVX = 0x6,    /* SSE and AVX state */
     X_MPX = 0x18,   /* bounds registers */
-    X_512 = 0xe6,   /* AVX, opmask, both upper halves */
+    X_512 = 0xe6,   /* AVX, opmask and the upper ZMM state */
     X_AMX = 0x60000 /* tile configuration and data */
 };
 
 struct hardware_cap_info {
-    const char *name;  /* whole: "cpu-cpuid.AESNI"; NULL: number not in use */
-    const char *flag;  /* in /proc/cpuinfo; NULL: the kernel does not list it */
-    const char *glibc; /* in glibc.cpu.hwcaps; NULL: not there */
+    const char *name;  /* the full name, "cpu-cpuid.AESNI"; NULL: unused number */
+    const char *flag;  /* its flag in /proc/cpuinfo; NULL: the kernel does not list it */
+    const char *glibc; /* its name in the tunable glibc.cpu.hwcaps; NULL: none */
     uint8_t reg;       /* enum hardware_reg */
     uint8_t bit;
     uint32_t xcr0;
-    uint8_t how; /* CAP_… */
+    uint8_t how; /* flags: CAP_NOT_IN_CLASS */
     uint8_t
-        needs[2]; /* capabilities that it builds on; 0: none (nothing builds on ADX, number 0) */
+        /* Its prerequisites. 0 means none, which is safe because nothing depends on ADX (number 0).
+         */
+        needs[2];
 };
 
-/* No cache is larger: such a figure is garbage, and JSON's integers end at 2^63. */
+/* A larger cache size is garbage, and might overflow JSON's integers, which end at 2^63. */
 #define CACHE_SIZE_MAX ((uint64_t)1 << 40)
 
 const struct hardware_cap_info *hardware_cap_info(unsigned cap);
-/* Copies printable ASCII of s into dst[cap]: trimmed, runs of spaces as one, the rest as '?'. */
+/* Copies s into dst[cap], trimmed and with runs of spaces collapsed. Bytes that are not printable
+ * ASCII become '?'. */
 void hardware_clean_text(char *dst, size_t cap, struct str s);
 
 #endif

@@ -1,7 +1,5 @@
-/*
- * parse - kernel text about processor, caches and memory. Nothing fails hard: what is not
- * understood is left out.
- */
+/* parse - parses the kernel's text about processor, caches and memory. Text that cannot be parsed
+ * is skipped, and is never an error. */
 #include <errno.h>
 #include <string.h>
 
@@ -85,7 +83,7 @@ void hardware_parse_cpuinfo(struct str text, struct hardware_cpuinfo *ret)
     while (str_split(&text, '\n', &line)) {
         ptrdiff_t colon = str_find(line, ':');
         if (str_trim(line).n == 0) {
-            return; /* the end of the first processor */
+            return; /* a blank line ends the first processor's block */
         }
         if (colon >= 0) {
             cpuinfo_field(str_trim(str_slice(line, 0, (size_t)colon)),
@@ -94,7 +92,7 @@ void hardware_parse_cpuinfo(struct str text, struct hardware_cpuinfo *ret)
     }
 }
 
-/* "… CPU @ 2.50GHz" is 2500; 0 when the name says nothing. */
+/* Returns the MHz in a brand string ("… CPU @ 2.50GHz" gives 2500), or 0 if there are none. */
 static uint32_t brand_mhz(struct str brand)
 {
     ptrdiff_t at = str_rfind(brand, '@');
@@ -108,8 +106,8 @@ static uint32_t brand_mhz(struct str brand)
     return leading_u32(s) % 100 * 1000 + leading_u32(str_slice(s, (size_t)dot + 1, 2)) * 10;
 }
 
-/* The base frequency tells how fast runs are expected to be, so it must not depend on what the
- * processor did while it was asked: bare metal shows the frequency of that moment. */
+/* The base frequency is used to estimate the speed of runs, so it must be stable. "cpu MHz" is
+ * therefore used only under a hypervisor; on bare metal it is the momentary frequency. */
 static uint32_t steady_mhz(const struct hardware_facts *f, const struct hardware_cpuinfo *ci)
 {
     uint32_t mhz = brand_mhz(str_of(f->brand));
@@ -144,7 +142,7 @@ void hardware_merge_cpuinfo(struct hardware_facts *f, const struct hardware_cpui
     if (f->base_mhz == 0) {
         f->base_mhz = steady_mhz(f, ci);
     }
-    /* AMD's allocation leaves differ from Intel's: the kernel's word counts there. */
+    /* AMD's CPUID leaves for allocation differ from Intel's, so take the kernel's RDT flags too. */
     for (size_t i = 0; i < ARRAY_LEN(rdt); i++) {
         if (rdt[i].there) {
             hardware_caps_set(&f->raw, rdt[i].cap);
@@ -154,7 +152,7 @@ void hardware_merge_cpuinfo(struct hardware_facts *f, const struct hardware_cpui
 
 /* ---- CPU lists and caches ------------------------------------------------------------------- */
 
-enum { CPULIST_CPUS = 65536 }; /* no Linux has more: larger numbers are garbage */
+enum { CPULIST_CPUS = 65536 }; /* Linux supports no more CPUs; larger numbers are garbage */
 
 static bool cpulist_range(struct str piece, uint32_t *ret_from, uint32_t *ret_to)
 {
@@ -200,7 +198,7 @@ uint32_t hardware_parse_cpulist(struct str text, uint32_t *ret_first)
 
 bool hardware_cpulist_next(struct str text, uint32_t after, uint32_t *ret)
 {
-    uint32_t least = after + 1; /* UINT32_MAX: from 0 */
+    uint32_t least = after + 1; /* UINT32_MAX wraps to 0 */
     uint32_t best = UINT32_MAX;
     uint32_t from = 0;
     uint32_t to = 0;

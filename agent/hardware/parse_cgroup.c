@@ -1,14 +1,12 @@
-/*
- * parse_cgroup - which cgroup controllers there are and where, the limits over us, and resctrl's
- * info tree. Pure.
- */
+/* parse_cgroup - parses which cgroup controllers exist and where they are mounted, the limits on
+ * this process, and resctrl's info tree. Pure. */
 #include <errno.h>
 #include <string.h>
 
 #include "agent/hardware/hardware_internal.h"
 #include "common/insist.h"
 
-enum { TEXT_MAX = 262144 }; /* mountinfo of a machine with thousands of mounts */
+enum { TEXT_MAX = 262144 }; /* enough for the mountinfo of thousands of mounts */
 
 static const struct {
     const char *v1;
@@ -24,7 +22,7 @@ static const struct {
     [HARDWARE_CGROUP_FREEZER] = { "freezer", NULL },
 };
 
-/* The next word of *rest, which spaces and tabs separate. */
+/* Takes the next word off *rest. Words are separated by spaces and tabs. */
 static struct str next_word(struct str *rest)
 {
     struct str word;
@@ -51,7 +49,7 @@ static bool list_has(struct str list, const char *name)
     return false;
 }
 
-/* "#subsys_name hierarchy num_cgroups enabled"; hierarchy 0: not held by v1. */
+/* The columns are "#subsys_name hierarchy num_cgroups enabled". Hierarchy 0 means not in v1. */
 void hardware_parse_cgroups(struct str text, struct hardware_facts *f)
 {
     struct str line;
@@ -89,7 +87,7 @@ void hardware_parse_cgroup_controllers(struct str text, struct hardware_facts *f
     }
 }
 
-/* The first mount of a hierarchy stands; a mount point with escapes (\040) is passed over. */
+/* Keeps the first mount point of a hierarchy. A mount point with escapes (\040) is skipped. */
 static void mount_note(char dst[64], struct str where)
 {
     if (dst[0] == '\0' && str_find(where, '\\') < 0 && where.n < 64) {
@@ -98,7 +96,8 @@ static void mount_note(char dst[64], struct str where)
     }
 }
 
-/* "36 31 0:33 / /sys/fs/cgroup/devices rw,relatime shared:9 - cgroup cgroup rw,devices" */
+/* A line looks like "36 31 0:33 / /sys/fs/cgroup/devices rw,relatime shared:9 - cgroup cgroup
+ * rw,devices". */
 bool hardware_parse_mountinfo(struct str text, struct hardware_facts *f, char *rdt_mount)
 {
     bool rdt = false;
@@ -137,7 +136,7 @@ bool hardware_parse_mountinfo(struct str text, struct hardware_facts *f, char *r
     return rdt;
 }
 
-/* "4:memory:/a/b", "2:cpu,cpuacct:/", "0::/system.slice/agent.service" */
+/* Lines look like "4:memory:/a/b", "2:cpu,cpuacct:/" or "0::/system.slice/agent.service". */
 bool hardware_parse_cgroup_path(struct str text, unsigned version, const char *controller,
                                 char *dst, size_t cap)
 {
@@ -186,7 +185,7 @@ uint32_t hardware_parse_cpu_max(struct str text)
     uint64_t period = 0;
 
     if (str_u64(next_word(&rest), &quota) != 0 || str_u64(next_word(&rest), &period) != 0) {
-        return 0; /* "max 100000" */
+        return 0; /* no limit: "max 100000" */
     }
     return quota_milli(quota, period);
 }
@@ -197,7 +196,7 @@ uint32_t hardware_parse_cfs(struct str quota, struct str period)
     uint64_t p = 0;
 
     if (str_u64(str_trim(quota), &q) != 0 || str_u64(str_trim(period), &p) != 0) {
-        return 0; /* "-1" */
+        return 0; /* no limit: "-1" */
     }
     return quota_milli(q, p);
 }
@@ -207,9 +206,9 @@ uint64_t hardware_parse_memory_limit(struct str text)
     uint64_t v = 0;
 
     if (str_u64(str_trim(text), &v) != 0) {
-        return 0; /* "max" */
+        return 0; /* no limit: "max" */
     }
-    /* v1 says PAGE_COUNTER_MAX, near 2^63, for none. */
+    /* cgroup v1 reports no limit as PAGE_COUNTER_MAX, which is near 2^63. */
     return v >= (uint64_t)1 << 62 ? 0 : v;
 }
 

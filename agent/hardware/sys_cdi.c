@@ -1,4 +1,4 @@
-/* Reads the CDI files, and answers the questions that the pure core has about the host. */
+/* Reads the CDI files, and implements the host queries (stat, SONAME) that the pure code needs. */
 #include "agent/hardware/sys_cdi.h"
 
 #include <dirent.h>
@@ -15,14 +15,14 @@
 #include "common/sys/sys_fd.h"
 #include "common/sys/sys_file.h"
 
-enum { ENTRIES_MAX = 4096 }; /* of one directory, whatever their names are */
+enum { ENTRIES_MAX = 4096 }; /* entries of one directory, including other files */
 
 /* ---- directories ---- */
 
 /* The names of a directory's CDI files, sorted. */
 struct listing {
     size_t len;
-    bool more; /* the directory has more than the listing holds */
+    bool more; /* the directory has more CDI files than fit into `names` */
     char names[HARDWARE_CDI_FILES_MAX][NAME_MAX + 1];
 };
 
@@ -32,7 +32,8 @@ static bool is_cdi_name(struct str name)
            (str_ends(name, ".json") || str_ends(name, ".yaml") || str_ends(name, ".yml"));
 }
 
-/* Keeps the first names in their order, so that the order of the directory decides nothing. */
+/* Inserts a name in sorted order and keeps only the first names, so that the result does not depend
+ * on the order of readdir(). */
 static void insert(struct listing *l, const char *name)
 {
     size_t at = 0;
@@ -50,7 +51,7 @@ static void insert(struct listing *l, const char *name)
     (void)str_copy(l->names[at], sizeof l->names[at], str_of(name));
 }
 
-/* 0 or -Exxx; -E2BIG: the directory has too many entries. */
+/* Lists a directory's CDI files. Returns 0, -E2BIG if it has too many entries, or another -Exxx. */
 static int list(int dir_fd, struct listing *l)
 {
     AUTO_FD int fd = fd_dup(dir_fd, 0);
@@ -81,7 +82,7 @@ static int list(int dir_fd, struct listing *l)
     return rc;
 }
 
-/* Takes the next directory off the list, without blanks around it and slashes at its end. */
+/* Takes the next directory off the list, and strips surrounding spaces and trailing slashes. */
 static bool next_dir(struct str *rest, struct str *ret)
 {
     while (str_split(rest, ',', ret)) {
@@ -123,7 +124,7 @@ static int store(struct reading *r, struct str dir, const char *name, struct str
     return 0;
 }
 
-/* Whoever can write a CDI file chooses which of the host's files a job sees. */
+/* Only root may be able to write CDI files, because they decide which host files a job sees. */
 static int check_owner(const struct stat *st, const char *what, struct err *e)
 {
     if (st->st_uid != 0) {
@@ -137,8 +138,8 @@ static int check_owner(const struct stat *st, const char *what, struct err *e)
     return 0;
 }
 
-/* Opens a regular file; it looks first, because opening a device can have effects. The descriptor
- * or -Exxx; -EINVAL: the file is of another type. */
+/* Opens a regular file. The type is checked first, because opening a device can have side effects.
+ * Returns the descriptor, -EINVAL for another file type, or another -Exxx. */
 static int open_regular(int dir_fd, const char *path, struct stat *st)
 {
     if (fstatat(dir_fd, path, st, 0) != 0) {
@@ -187,7 +188,8 @@ static int read_file(struct reading *r, int dir_fd, const char *name, struct buf
     return 0;
 }
 
-/* -ENOMEM; after any other error e has the problem of the directory. */
+/* Reads the CDI files of one directory. After any error other than -ENOMEM, e describes the
+ * directory's problem. */
 static int read_dir(struct reading *r, struct str dir, struct err *e)
 {
     char path[PATH_MAX];
@@ -206,7 +208,7 @@ static int read_dir(struct reading *r, struct str dir, struct err *e)
         return rc == -E2BIG ? err_say(e, rc, "the directory has more than %d entries", ENTRIES_MAX)
                             : err_set(e, rc, "the agent cannot list the directory");
     }
-    /* Whoever can write the directory can put a link to any file of root into it. */
+    /* A user who can write the directory could add a link to any file that root owns. */
     rc = l.len != 0 ? check_owner(&st, "directory", e) : 0;
     size_t i = 0;
     for (; rc == 0 && i < l.len && r->files < HARDWARE_CDI_FILES_MAX; i++, r->files++) {
@@ -294,8 +296,8 @@ int hardware_cdi_write(const struct hardware_cdi *c, struct str unhealthy, const
 
 /* ---- changes ---- */
 
-/* Mixes a file into the stamp, or the error that opening it gave. The time of the last change of
- * status also moves with the owner and the mode. */
+/* Mixes a file's status into the stamp, or the error from opening it. The ctime also changes with
+ * the owner and the mode. */
 static uint64_t mix(uint64_t stamp, int fd)
 {
     struct stat st = { 0 };

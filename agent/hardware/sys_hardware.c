@@ -1,7 +1,5 @@
-/*
- * sys_hardware - asks the processor and the kernel. Everything that is read is decoded by the pure
- * files beside this one.
- */
+/* sys_hardware - reads the facts from the processor and the kernel. The pure files of this folder
+ * decode them. */
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -30,7 +28,7 @@
 #endif
 
 enum {
-    BIG_TEXT = 262144, /* mountinfo; of /proc/cpuinfo the first part is enough */
+    BIG_TEXT = 262144, /* sized for mountinfo; only the start of /proc/cpuinfo is read */
     SMALL_TEXT = 4096,
     AFFINITY_CPUS = 65536,
     CGROUP_DEPTH_MAX = 32,
@@ -38,13 +36,13 @@ enum {
 };
 
 struct probe {
-    int root; /* of /proc and /sys */
+    int root; /* descriptor of the directory that contains proc/ and sys/ */
     char *big;
     char small[6][SMALL_TEXT];
     struct hardware_facts *f;
 };
 
-/* As much of the file as fits; an empty text when it cannot be read. */
+/* Reads as much of the file as fits. Returns an empty text if it cannot be read. */
 static struct str read_at(int dir, const char *path, char *dst, size_t cap)
 {
     AUTO_FD int fd = openat(dir, path, O_RDONLY | O_CLOEXEC | O_NOCTTY);
@@ -109,8 +107,7 @@ static void probe_cpu(struct hardware_facts *f)
             cpuid_add(&t, 0x8000001dU, sub);
         }
     }
-    cpuid_add(&t, 0x40000000,
-              0); /* without a hypervisor it is some other leaf's data: see bit 31 */
+    cpuid_add(&t, 0x40000000, 0); /* valid only if the hypervisor bit (leaf 1, ECX bit 31) is set */
     for (uint32_t i = 0; i < t.count; i++) {
         if (t.leaves[i].leaf == 1 && (t.leaves[i].ecx & BIT(27)) != 0) {
             t.xcr0 = xgetbv0();
@@ -130,8 +127,8 @@ static void probe_cpu(struct hardware_facts *f)
 }
 #endif
 
-/* How many sets a list of "who is like CPU n" files makes: cores by thread_siblings_list, sockets
- * by package_cpus_list. One read per set. *ret_size: the first set's size. */
+/* Counts the distinct CPU sets in a topology file of each CPU: thread_siblings_list gives the
+ * cores, and core_siblings_list the sockets. *ret_size is the size of the first set. */
 static uint32_t count_groups(struct probe *p, struct str online, const char *file,
                              uint32_t *ret_size)
 {
@@ -174,7 +171,8 @@ static void probe_topology(struct probe *p)
     }
 }
 
-/* The kernel's view of CPU 0's caches knows who shares them; CPUID's stays where there is none. */
+/* Prefers the kernel's list of CPU 0's caches, which says which CPUs share them. Without that list,
+ * the caches from CPUID stay. */
 static void probe_caches(struct probe *p)
 {
     static const char *const files[6] = {
@@ -253,7 +251,7 @@ static void limits_at(struct probe *p, const char *dir, struct limits *l)
     }
 }
 
-/* Every group from ours up to the root of the mount may limit us. */
+/* Finds the tightest limits in our cgroup and its ancestors, up to the root of the mount. */
 static void limits_upward(struct probe *p, const char *mount, const char *own, struct limits *l)
 {
     char dir[PATH_MAX - 32];
@@ -342,7 +340,8 @@ static void probe_rdt(struct probe *p, const struct hardware_options *opt)
     }
 }
 
-/* A partition has no queue of its own: its disk is one directory up. */
+/* Finds out whether the disk of data_dir is rotational. For a partition, queue/ is one directory
+ * up. */
 static uint8_t probe_disk(struct probe *p, const char *data_dir)
 {
     static const char *const where[] = { "queue/rotational", "../queue/rotational" };
@@ -366,7 +365,7 @@ static uint8_t probe_disk(struct probe *p, const char *data_dir)
     return HARDWARE_UNKNOWN;
 }
 
-/* ---- all ------------------------------------------------------------------------------------ */
+/* ---- probing everything ---- */
 
 static uint32_t read_number(struct probe *p, const char *path, uint32_t most)
 {
@@ -375,7 +374,8 @@ static uint32_t read_number(struct probe *p, const char *path, uint32_t most)
     return str_u64_in(str_trim(read_small(p, 0, path)), 0, most, &v) == 0 ? (uint32_t)v : 0;
 }
 
-/* What CPUID does not say, the firmware may: Intel's driver shows it in kHz, ACPI in MHz. */
+/* Takes the frequencies that CPUID does not give from sysfs: cpufreq has them in kHz, ACPI in MHz.
+ */
 static void probe_frequencies(struct probe *p)
 {
     struct hardware_facts *f = p->f;
@@ -394,7 +394,7 @@ static void probe_frequencies(struct probe *p)
     }
 }
 
-/* ENODEV: no core has siblings, so there is nothing to be kept apart. */
+/* ENODEV counts as support: no core has sibling threads, so jobs cannot share a core anyway. */
 static void probe_core_scheduling(struct hardware_facts *f)
 {
     uint64_t cookie = 0;
