@@ -642,7 +642,7 @@ int gossip_new(const struct gossip_config *c, struct gossip **ret, struct err *e
 
     if (name_len == 0 || name_len > GOSSIP_NAME_MAX || c->meta.n > GOSSIP_META_OWN_MAX ||
         (c->addr.len != 4 && c->addr.len != 16)) {
-        return err_say(e, -EINVAL, "gossip: name, metadata or address of '%.64s' is not possible",
+        return err_say(e, -EINVAL, "gossip: name, metadata or address of '%.64s' is invalid",
                        c->name);
     }
     struct gossip *g = mem_zalloc(sizeof(*g));

@@ -147,7 +147,7 @@ static void save_work(void *p)
     struct err e = { .code = 0 };
 
     if (sys_write_file_atomic(AT_FDCWD, job->file, job->text, job->len, 0600, &e) != 0) {
-        log_warn("gossip: members are not kept: %s", err_text(&e));
+        log_warn("gossip: cannot save the list of members: %s", err_text(&e));
     }
 }
 

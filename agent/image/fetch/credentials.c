@@ -121,7 +121,7 @@ void image_login_release(struct image_login *l)
 static int take(struct str s, char **ret, struct err *e)
 {
     if (s.n >= IMAGE_SECRET_MAX || str_find(s, '\0') >= 0) {
-        return err_say(e, -EINVAL, "its user, password or token is too long, or no text");
+        return err_say(e, -EINVAL, "its user, password or token is too long or contains NUL");
     }
     *ret = mem_strndup(s.n > 0 ? s.p : "", s.n);
     return *ret == NULL ? err_set(e, -ENOMEM, "read a login") : 0;

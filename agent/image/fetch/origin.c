@@ -88,8 +88,7 @@ int image_url_parse(struct str s, struct image_url *ret, struct err *e)
     if (!plain_text(rest) || str_find(rest, '#') >= 0 ||
         take_authority(str_slice(rest, 0, n), &url) < 0 ||
         str_copy(url.path + (slash ? 0 : 1), sizeof(url.path) - (slash ? 0 : 1), path) < 0) {
-        return err_say(e, -EINVAL, "'%.*s' is not a URL that can be asked",
-                       STR_ARG(str_slice(s, 0, 80)));
+        return err_say(e, -EINVAL, "'%.*s' is not a valid URL", STR_ARG(str_slice(s, 0, 80)));
     }
     *ret = url;
     return 0;

@@ -414,7 +414,7 @@ static void choose(struct image_fetch *t)
         return;
     }
     if (t->job->docs_len == DOCS_MAX) {
-        fetch_fail(t, -ENOTSUP, "indexes within indexes, too deep");
+        fetch_fail(t, -ENOTSUP, "the image's indexes are nested too deeply");
         return;
     }
     const struct image_descriptor *d = &m->entries[i];
@@ -608,7 +608,7 @@ static int check_request(const struct image_fetch_request *req, struct err *e)
 {
     if (!image_name_ok(str_of(req->repository)) ||
         (req->tag != NULL && !image_tag_ok(str_of(req->tag)))) {
-        return err_say(e, -EINVAL, "the image's name breaks the rules");
+        return err_say(e, -EINVAL, "the image's repository name or tag is invalid");
     }
     if (req->digest.algo == DIGEST_NONE && req->tag == NULL) {
         return err_say(e, -EINVAL, "neither a tag nor a digest to fetch");

@@ -84,7 +84,8 @@ static int follow(struct image_token *t, struct err *e)
     t->elsewhere = t->elsewhere || !image_url_same(&t->place, &to);
     t->place = to;
     if (t->elsewhere && t->form.len > 0) {
-        return err_say(e, -EACCES, "the token service of %s sends our login on to %s",
+        return err_say(e, -EACCES,
+                       "the token service of %s redirects to %s, which must not get the login",
                        t->origin->host, to.host);
     }
     return token_send(t, e);

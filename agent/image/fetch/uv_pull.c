@@ -251,8 +251,10 @@ static int find_place(const struct image_puller *p, const struct image_upstream 
     const struct image_url *url = &u->mirrors[mirror];
     int r = image_upstream_name(u, mirror, repository, place->name);
     if (r < 0) {
-        return r == -ENOENT ? r
-                            : err_say(e, -EINVAL, "'%s' has no name at its upstream", repository);
+        return r == -ENOENT
+                   ? r
+                   : err_say(e, -EINVAL, "'%s' is not a valid repository name at its upstream",
+                             repository);
     }
     r = image_logins_find(&s->logins, url, place->name, &place->login, &place->nobody);
     if (r == 0 && place->login.user == NULL && place->login.identity == NULL) {
@@ -337,7 +339,7 @@ static int pull_start(struct image_puller *p, const struct image_ref *ref, bool 
         return err_say(e, -ENOENT, "no upstream is configured for '%s'", ref->repository);
     }
     if (p->waiters >= WAITERS_MAX) {
-        return err_say(e, -EAGAIN, "too many wait for images");
+        return err_say(e, -EAGAIN, "too many requests are waiting for images; try again later");
     }
     struct pull_job *job = find_job(p, ref, digest_only);
     if (job == NULL) {
