@@ -1,3 +1,4 @@
+/* Parses and writes the rules and lines of a batch (batch.h). */
 #include "agent/jobs/batch.h"
 
 #include <errno.h>
@@ -136,7 +137,7 @@ int batch_rules_are(struct str line, struct batch_rules *ret, struct err *e)
     AUTO_JSON struct json_doc *doc = NULL;
 
     if (job_json_parse(line, &doc, NULL) != 0) {
-        return 0; /* whoever reads it as a run says what is wrong */
+        return 0; /* the error is reported when the line is parsed as a run */
     }
     const struct json *v = json_get(json_root(doc), "batch");
     if (v == NULL) {
@@ -189,7 +190,7 @@ int batch_one(struct str body, struct batch_rules *ret, struct buf *line, struct
 void batch_text_line(struct str text, struct buf *out)
 {
     struct json_w w;
-    /* Escaped, a character may take six. */
+    /* An escaped character may take six bytes, so a long text is sent as base64. */
     bool plain = text.n < BATCH_LINE_MAX / 8 && str_is_utf8(text) && str_find(text, '\0') < 0;
 
     json_w_begin(&w, out);
@@ -204,7 +205,7 @@ void batch_text_line(struct str text, struct buf *out)
     (void)buf_addc(out, '\n');
 }
 
-/* Does it say more of the run than what it gets? */
+/* Does the line override any option of the job? Payload, delay and size are not overrides. */
 static bool differs(const struct json *line)
 {
     JSON_EACH (m, line) {

@@ -1,9 +1,9 @@
 /*
  * job_demand - the processors and memory that waiting runs could use now, by requirement. Pure.
  *
- * A run counts while it waits only for a node with room: it is not delayed, its job is not paused,
- * and it has its permit if the job has limits. The queue keeps the sums up to date, so reading them
- * takes time by the number of jobs, not of runs.
+ * A run is counted while it waits only for a node with free capacity: it is not delayed, its job is
+ * not paused, and it has its permit if the job has limits. The queue keeps the sums up to date, so
+ * the cost of reading them grows with the number of jobs, not with the number of runs.
  */
 #ifndef AGENT_JOBS_JOB_DEMAND_H
 #define AGENT_JOBS_JOB_DEMAND_H
@@ -20,10 +20,10 @@ struct job_demand_sum {
     uint64_t memory_bytes;
 };
 
-/* All zero is no demand. */
+/* Sums for each requirement. A zeroed struct means no demand. */
 struct job_demand {
     struct job_demand_sum plain; /* runs without a requirement */
-    struct job_demand_sum other; /* runs whose requirement found no row */
+    struct job_demand_sum other; /* runs whose requirement did not fit into `rows` */
     size_t len;
     struct job_demand_row {
         char requirement[RUN_REQUIREMENT_CAP];
@@ -31,14 +31,14 @@ struct job_demand {
     } rows[JOB_DEMAND_ROWS_MAX];
 };
 
-/* Adds so many runs of the size and requirement of r, or takes one away. */
+/* Adds `runs` runs with the size and requirement of r, or subtracts one such run. */
 void job_demand_add(struct job_demand *d, const struct run *r, uint64_t runs);
 void job_demand_subtract(struct job_demand *d, const struct run *r);
 
-/* Adds the runs of the queue that count. Runs that are being placed are not among them. */
+/* Adds the demand of the queue's waiting runs to d. Runs that are being placed are not counted. */
 void job_core_demand(const struct job_core *c, struct job_demand *d);
-/* 1: job_core_demand() counts this run, and *ret is its record. 0: the run waits for something
- * else. -ENOENT: it does not wait in the queue. */
+/* Returns 1 and the run's record in *ret if job_core_demand() counts this run, 0 if the run waits
+ * for something other than capacity, and -ENOENT if it does not wait in the queue. */
 int job_core_demand_has(const struct job_core *c, struct ulid id, struct run *ret);
 
 #endif

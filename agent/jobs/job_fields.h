@@ -1,7 +1,5 @@
-/*
- * job_fields - what other folders learn from the tables of a job's document (job_fields.c) and of a
- * run's record (run_json.c). Pure.
- */
+/* job_fields - the parts of the field tables that other folders use. The table of a job's document
+ * is in document/job_fields.c, and the table of a run's record is in run_json.c. Pure. */
 #ifndef AGENT_JOBS_JOB_FIELDS_H
 #define AGENT_JOBS_JOB_FIELDS_H
 
@@ -10,15 +8,17 @@
 
 struct job;
 
-/* Describes struct run. */
+/* The field table of struct run. */
 extern const struct fields_row run_fields[];
 
-/* The level that a node needs to understand some documents, and a field that needs it. */
+/* The protocol level that a node needs to understand a set of documents, and one field that
+ * requires this level. */
 struct job_level {
     enum protocol_level level;
     const char *field; /* NULL while level is 0 */
 };
-/* Raises *l to what the job needs. Fields that base (NULL: none) sets already do not count. */
+/* Raises *l to the protocol level that the job needs. Fields that `base` already sets are ignored;
+ * base may be NULL. */
 void job_level_raise(struct job_level *l, const struct job *j, const struct job *base);
 
 #endif

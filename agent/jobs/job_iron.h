@@ -1,6 +1,6 @@
 /*
- * job_iron - the member "iron" of a job's document: what the job is to IronWorker's clients and to
- * its own tasks, beside what every job has. Pure.
+ * job_iron - the member "iron" of a job's document: the extra data that IronWorker's clients and
+ * the job's own tasks need. Pure.
  *
  *   "iron": {"project": "000000000000000000000001", "prefix": "staging-", "name": "team/report",
  *            "command": "report --all", "config": "{\"db\": \"north\"}"}
@@ -17,30 +17,32 @@ enum {
 };
 
 #define JOB_IRON_SCHEDULE_LABEL "iron.schedule"
-#define JOB_IRON_PAYLOAD_FILE "iron.payload" /* a decrypted one; it lies with the next */
-#define JOB_IRON_CONFIG_FILE "iron.config"   /* beside the run's secrets */
-#define JOB_IRON_TASK_LABEL "iron.task"      /* of a run that /2 queued for a job without "iron" */
+#define JOB_IRON_PAYLOAD_FILE "iron.payload" /* a decrypted payload, among the run's secrets */
+#define JOB_IRON_CONFIG_FILE "iron.config"   /* the configuration, among the run's secrets */
+/* The label of a run that the /2 API queued for a job without "iron". */
+#define JOB_IRON_TASK_LABEL "iron.task"
 
 /* The texts are NUL-terminated, "" when they are not set, and live until job_iron_release(). */
 struct job_iron {
     struct json_doc *doc;
-    const char *project; /* the id that its clients have in their paths */
-    const char *prefix;  /* of the names of that project's jobs */
-    const char *name;    /* of the code, as it was given */
-    const char *command; /* as it was given */
+    const char *project; /* the project id that clients use in request paths */
+    const char *prefix;  /* the prefix of all job names in that project */
+    const char *name;    /* the name of the code package, as the client gave it */
+    const char *command; /* the command line, as the client gave it */
     struct str config;
-    /* Of a code that came as a zip, as they were given: the job's own image has its files. */
+    /* For code uploaded as a zip: the values that the client gave. The zip's files are in the job's
+     * own image. */
     const char *image, *runtime, *stack, *file_name;
 };
 
-/* A job without "iron" gives empty texts. -ENOMEM. */
+/* Parses the job's "iron" member. A job without that member gives empty strings. -ENOMEM. */
 int job_iron_read(const struct job *j, struct job_iron *ret);
 void job_iron_release(struct job_iron *iron);
 #define AUTO_JOB_IRON __attribute__((cleanup(job_iron_release)))
 
-/* 1 to JOB_IRON_PROJECT_MAX letters, digits, '.', '_' and '-'? */
+/* Is id made of 1 to JOB_IRON_PROJECT_MAX letters, digits, '.', '_' and '-'? */
 bool job_iron_project_ok(struct str id);
-/* Do its runs get a CONFIG_FILE? */
+/* Do the job's runs get a CONFIG_FILE? */
 bool job_iron_has_config(const struct job *j);
 /* Is this the document of a run that IronWorker's clients know as a task? */
 bool job_is_task(const struct job *j);

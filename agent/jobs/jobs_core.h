@@ -1,45 +1,47 @@
 /*
- * jobs_core - the queue of one node: which accepted run goes next, and what happens to it until it
- * has ended.
+ * jobs_core - the queue of one node. It decides which accepted run goes next, and tracks each run
+ * until it has ended.
  *
- * Pure: an event in, effects out. The caller (node/) carries out the effects in their order and
- * feeds back what came of them. Equal seeds and events give equal effects.
+ * Pure: an event goes in, effects come out. The caller (agent/runs) carries out the effects in
+ * order and feeds their results back as events. Equal seeds and events give equal effects.
  *
- * A run's way, with the effects that are asked for and the events that answer them:
+ * The path of a run:
  *
+ *   event       effect            next event    further effects
  *   SUBMIT      STORE(accept)     STORED        ANSWER(0), CHANGED, then in its turn:
  *               PLACE             PLACED        STORE(lazy), CHANGED, LAUNCH
- *                                 NO_ROOM       waits; others may go first
- *                                 REFUSED       as an end
+ *                                 NO_ROOM       the run waits; others may go first
+ *                                 REFUSED       the run ends
  *               LAUNCH            STARTED       STORE(lazy), CHANGED
  *                                 NO_ROOM       back into the queue, same attempt
  *                                 ENDED         (could not be started: reason sandbox)
  *   running     -                 ENDED         STORE(durable)
  *                                 STORED        CHANGED, ENDED, DROP
- *                                 ENDED, to be tried again:
+ *                                 ENDED, to be retried:
  *                                               STORE(lazy, with former), CHANGED (queued)
  *
- * Promises. A run that was answered with 0 is never lost: it stays until its end is durable. Every
- * attempt ends once; a run is ENDED once (per retry that somebody asks for). Nobody is told of an
- * acceptance or of an end before it is durable. A run of a job with limits is placed only with a
- * permit: the effect PERMIT asks, and the event PERMIT answers. Answers for an attempt that is
- * over, or for an unknown run, change nothing (STARTED of a run that should not be alive is
- * answered with STOP).
+ * Guarantees. A run that got ANSWER(0) is never lost: it stays in the queue until its end is
+ * durable. Every attempt ends once. A run gets one ENDED effect, and one more for each retry that a
+ * user requests. Neither an acceptance nor an end is reported before it is durable. A run of a job
+ * with limits is placed only with a permit: the effect PERMIT requests it, and the event PERMIT
+ * brings the response. Events for a finished attempt or an unknown run change nothing, except that
+ * STARTED for a run that should not be running causes STOP.
  *
- * Order. Jobs take turns: each has a share of 1 + priority (of its first waiting run) of all
- * starts; one-offs are one job together. Inside a job: the higher priority first, then the older
- * run. A run without room does not hold up other jobs. After every JOB_PASSED_MAX times that it
- * found no room here it goes first once, and so does the run that job_core_put_first() names.
- * CAPACITY is what makes the queue try again.
+ * Order. Jobs take turns. A job's share of all starts is proportional to 1 + the priority of its
+ * first waiting run; all one-offs together count as one job. Within a job, higher priority goes
+ * first, then the older run. A run that finds no capacity does not block other jobs. It goes first
+ * once after every JOB_PASSED_MAX failures to find capacity on this node, as does the run named by
+ * job_core_put_first(). The event CAPACITY makes the queue try again.
  *
- * Elsewhere. A run may be PLACED on another node: that node launches it, so there is no LAUNCH
- * here; its STARTED and ENDED come as they do for a run of this node's. It is not stopped by a
- * drain, which does not wait for it either.
+ * Other nodes. A run may be PLACED on another node. That node launches it, so there is no LAUNCH
+ * here, but STARTED and ENDED arrive as for a local run. A drain neither stops such a run nor waits
+ * for it.
  *
- * Start. All unfinished runs of the store come as RECOVER; then what the launcher knows, as STARTED
- * and ENDED, and what other nodes have, as HELD; then RECOVERED. Until then nothing is placed;
- * afterwards a run that was placed or preparing and that nobody knows is queued again (same
- * attempt), a running one is lost (and tried again when its policy allows).
+ * Start-up. The caller sends RECOVER for each unfinished run in the store; then STARTED and ENDED
+ * for what the launcher knows, and HELD for attempts on other nodes; then RECOVERED. Nothing is
+ * placed before that. Afterwards, a run that no event has accounted for is queued again with the
+ * same attempt if it was placed or preparing. If it was running it is lost, and is retried if its
+ * policy allows.
  */
 #ifndef AGENT_JOBS_JOBS_CORE_H
 #define AGENT_JOBS_JOBS_CORE_H
@@ -54,106 +56,126 @@
 #include "common/str.h"
 
 enum {
-    JOB_PLACING_MAX = 16,   /* PLACE without an answer, at a time; after NO_ROOM one, then more */
-    JOB_PLACE_SLOW_MS = 10, /* a PLACE that takes longer lets another go beside it */
-    JOB_MISSES_MAX = 8,     /* NO_ROOM answers in a row after which the queue rests */
-    JOB_PASSED_MAX = 64,    /* a run that found no room here so often goes first once */
-    JOB_EFFECTS_MAX = 64,   /* of one step */
-    JOB_NO_ROOM_MS = 1000,  /* the queue's rest when no CAPACITY comes */
-    JOB_STORE_RETRY_MS = 1000, /* an end that could not be stored is tried again after this */
-    JOB_OVERTIME_MS = 10000,   /* past timeout and grace: STOP again, every so often */
+    /* The most PLACE effects that may await a response. After a NO_ROOM the limit drops to one,
+     * then grows again. */
+    JOB_PLACING_MAX = 16,
+    JOB_PLACE_SLOW_MS = 10,    /* once a PLACE has taken this long, another may start beside it */
+    JOB_MISSES_MAX = 8,        /* after this many NO_ROOM events in a row the queue backs off */
+    JOB_PASSED_MAX = 64,       /* a run goes first once after finding no capacity here this often */
+    JOB_EFFECTS_MAX = 64,      /* effects of one step */
+    JOB_NO_ROOM_MS = 1000,     /* how long the queue backs off if no CAPACITY event comes */
+    JOB_STORE_RETRY_MS = 1000, /* delay before a failed write of an end is repeated */
+    /* A run this long past its timeout and grace period gets STOP, repeated at this interval. */
+    JOB_OVERTIME_MS = 10000,
 };
 
 struct job_core_config {
-    size_t max_queued; /* runs waiting; more: -ENOBUFS ("queue_full"); for a job that holds more
-                          than seven times what is free -EUSERS ("job_queue_full") before that */
-    size_t max_live;   /* runs in memory in all; RECOVER may pass max_queued but not this. 0: twice
-                          max_queued and 65,536 */
-    uint64_t seed;     /* of the jitter */
-    uint64_t k0, k1;   /* of the hash tables, from the caller's entropy */
+    /* The most runs that may wait; beyond that SUBMIT gets -ENOBUFS ("queue_full"). A job that
+     * holds more than seven times the free places gets -EUSERS ("job_queue_full") earlier. */
+    size_t max_queued;
+    /* The most runs in memory. RECOVER may exceed max_queued, but not this limit. 0: twice
+     * max_queued plus 65,536. */
+    size_t max_live;
+    uint64_t seed;   /* seed for the jitter of retry delays */
+    uint64_t k0, k1; /* random keys for the hash tables */
 };
 
+/* Each comment lists the members of struct job_event that the event uses, then its meaning. */
 enum job_event_type {
-    JOB_EV_SUBMIT,  /* run (accepted by the API, state queued), token */
-    JOB_EV_STORED,  /* id, seq, status: the STORE with this seq is done */
-    JOB_EV_PLACED,  /* id, attempt, node, elsewhere */
-    JOB_EV_HELD,    /* id, attempt: before RECOVERED, node has it (or is asked for it) */
-    JOB_EV_NO_ROOM, /* id, attempt, elsewhere, waits_for (NODE, or else it is room). paused: this
-                       run alone rests for JOB_NO_ROOM_MS */
-    JOB_EV_REFUSED, /* id, attempt, result (reason, detail): no node will ever take it */
+    JOB_EV_SUBMIT, /* run (accepted by the API, in the state queued), token */
+    JOB_EV_STORED, /* id, seq, status: the STORE effect with this seq has completed */
+    JOB_EV_PLACED, /* id, attempt, node, elsewhere */
+    /* id, attempt: during recovery, another node has this attempt or is being asked about it */
+    JOB_EV_HELD,
+    /* id, attempt, elsewhere, waits_for (RUN_WAITS_NODE; any other value means capacity). With
+     * `paused`, only this run is delayed, by JOB_NO_ROOM_MS. */
+    JOB_EV_NO_ROOM,
+    JOB_EV_REFUSED, /* id, attempt, result (reason, detail): no node can ever run it */
     JOB_EV_STARTED, /* id, attempt, start, started_us */
     JOB_EV_ENDED,   /* id, attempt, result */
-    JOB_EV_CANCEL,  /* id, token: ANSWER 0, -ENOENT (not in memory), -EALREADY (has ended), -EBUSY
-                       (others ask) */
-    JOB_EV_RETRY, /* run (as stored, ended), token: ANSWER 0, -EBUSY (not ended or not yet stored),
-                     -EALREADY (succeeded), -ERANGE (no attempts left), -ENOBUFS, … */
-    JOB_EV_RECOVER,   /* run: an unfinished one of the store */
-    JOB_EV_RECOVERED, /* the launcher has told all */
-    JOB_EV_DRAIN,     /* drain_ms: no new runs; running ones are stopped after this (UINT64_MAX:
-                         never). forward: those that wait are still placed, elsewhere. DRAINED when
-                         none is left */
-    JOB_EV_RESUME,    /* the end of a drain */
-    JOB_EV_CAPACITY,  /* something became free: try again */
-    JOB_EV_PAUSE,     /* job, paused: what waits goes on waiting, what runs goes on running */
-    JOB_EV_LIMITS,    /* job, limits: they are others now, so unused permits are asked for again */
-    JOB_EV_PERMIT,    /* id, attempt, waits_for: the answer to an ASK; NOTHING: it is granted */
-    JOB_EV_TAKE,      /* run: of a dead owner, ours from here on, durably (agent/jobs/replica.h).
-                         elsewhere: node may have it, as HELD; here: this one has it; else its
-                         attempt is lost */
-    JOB_EV_FENCED,    /* id: somebody else speaks for it: whatever is here of it is stopped and
-                         forgotten (STOP, ANSWER -ESTALE, DROP) */
-    JOB_EV_REPLICA_NODES, /* id, run: only its holders count */
-    JOB_EV_PROGRESS,      /* id, run: only its progress counts */
+    /* id, token. The ANSWER is 0, -ENOENT (not in memory), -EALREADY (has ended) or -EBUSY (too
+     * many cancel requests are pending). */
+    JOB_EV_CANCEL,
+    /* run (the stored, ended record), token. The ANSWER is 0, -EBUSY (not ended or not yet stored),
+     * -EALREADY (succeeded), -ERANGE (no attempts left), -ENOBUFS, … */
+    JOB_EV_RETRY,
+    JOB_EV_RECOVER,   /* run: an unfinished run from the store */
+    JOB_EV_RECOVERED, /* the launcher has reported all its attempts; recovery is complete */
+    /* drain_ms, forward: accept no new runs, and stop running ones after drain_ms (UINT64_MAX:
+     * never). With `forward`, waiting runs are still placed on other nodes. DRAINED follows when no
+     * local attempt is left. */
+    JOB_EV_DRAIN,
+    JOB_EV_RESUME,   /* ends a drain */
+    JOB_EV_CAPACITY, /* capacity became free: try to place again */
+    JOB_EV_PAUSE,    /* job, paused: a paused job starts no run; its running runs continue */
+    /* job, limits: the job's limits changed, so unused permits are requested again */
+    JOB_EV_LIMITS,
+    /* id, attempt, waits_for: the response to JOB_PERMIT_ASK. RUN_WAITS_NOTHING grants the permit.
+     */
+    JOB_EV_PERMIT,
+    /* run: this node has durably taken over the run from another owner (replica.h). With
+     * `elsewhere` another node may have the attempt, as for HELD; with `here` this node has it;
+     * otherwise the attempt is lost. */
+    JOB_EV_TAKE,
+    /* id: another node owns the run now, so this node stops and forgets it (STOP, ANSWER -ESTALE,
+     * DROP) */
+    JOB_EV_FENCED,
+    JOB_EV_REPLICA_NODES, /* id, run: only run->replica_nodes is copied */
+    JOB_EV_PROGRESS,      /* id, run: only run->progress is copied */
     JOB_EV_TICK,          /* only time has passed */
 };
 
-/* The first is set whenever another is. */
+/* Flags for the kinds of limits that a job has. JOB_LIMITED is set whenever another flag is. */
 enum { JOB_LIMITED = 1, JOB_LIMITED_BY_KEY = 2, JOB_LIMITED_BY_QUOTA = 4 };
 
-/* What runs take of a quota. */
+/* The amount of a quota that runs use. */
 struct job_amount {
     uint64_t runs, memory_bytes, disk_bytes;
 };
-/* Of one run, in whole MiB. A file system in memory counts as its memory, not as a disk. */
+/* Returns the amount that one run uses, in whole MiB. A file system in memory counts as memory, not
+ * as disk. */
 struct job_amount job_amount_of(const struct run *r);
-struct job_amount job_amount_plus(struct job_amount a, struct job_amount b); /* never wraps */
+struct job_amount job_amount_plus(struct job_amount a, struct job_amount b); /* saturating sum */
 bool job_amount_fits(struct job_amount a, struct job_amount most);
 
-/* What an attempt came to. */
+/* The outcome of an attempt. */
 struct job_result {
-    enum run_reason reason; /* not NONE. CANCELLED: it ended because of STOP */
+    enum run_reason reason; /* never NONE; CANCELLED: the attempt ended because of STOP */
     int exit_code;          /* -1: none */
     int signal;             /* 0: none */
     bool output_truncated;
     bool log_truncated;
-    /* NODE_LOST, and not by what it did: tried again without using up a retry. QUOTA: of the node's
-     * disk, before it began: tried again as when a node is lost. */
+    /* The failure was not the run's fault. With NODE_LOST, the run is retried without using up a
+     * retry. With QUOTA, the node's disk was full before the run began, and the run is retried as
+     * after a lost node. */
     bool uncharged;
-    /* OOM: tried again at once with this reservation, and a limit of at least as much, which uses
-     * up no retry; 0: an end like any other */
+    /* With OOM: retry at once with this memory reservation and at least this limit, without using
+     * up a retry. 0: treat the end like any other. */
     uint64_t grow_bytes;
-    /* Of a run whose memory may grow: the limit and the reservation that it ended with; else 0. */
+    /* For a run whose memory may grow: the limit and the reservation that it had at its end.
+     * Otherwise 0. */
     uint64_t memory_bytes, memory_reserve_bytes;
-    bool files_killed;       /* OOM, and much of its memory was files in its tmpfs */
-    bool disk_learned;       /* its next attempts get a disk where one is free */
-    bool had_disk;           /* with disk_learned: this one got it */
-    uint64_t retry_after_ms; /* the job asked for this long until its next attempt; 0: it did not */
+    bool files_killed;       /* with OOM: much of the memory was files in the run's tmpfs */
+    bool disk_learned;       /* the run's next attempts get a disk if the node has one free */
+    bool had_disk;           /* with disk_learned: this attempt had a disk */
+    uint64_t retry_after_ms; /* the retry delay that the job asked for; 0: none */
     uint64_t output_bytes;
     uint64_t log_bytes;
     uint64_t files_bytes, files_count;
-    int64_t started_us; /* 0: not known, or never */
+    int64_t started_us; /* 0: unknown, or the attempt never started */
     int64_t ended_us;   /* 0: now */
     struct run_usage usage;
     struct run_progress progress;
     const char *detail; /* "" or NULL: none */
 };
 
-/* Did it die of SIGILL, or does a shell say so of its child? */
+/* Did the attempt die of SIGILL, or exit with the code by which a shell reports SIGILL of a child?
+ */
 bool job_result_is_illegal(const struct job_result *r);
 
-/* Takes the state along its table to one from which `to` is a legal move. */
+/* Moves the run forward through its states until `to` is a legal next state. */
 void job_run_advance(struct run *r, enum run_state to, int64_t now_us);
-/* The attempt is over: what the record says of it. */
+/* Writes the outcome of a finished attempt into the run's record. */
 void job_run_end(struct run *r, enum run_reason why, const struct job_result *res, int64_t now_us);
 
 struct job_event {
@@ -162,64 +184,75 @@ struct job_event {
     int64_t now_us;  /* wall clock, for the record only */
     struct ulid id;
     uint32_t attempt;
-    uint64_t token; /* comes back in ANSWER */
+    uint64_t token; /* the caller's handle for the request; returned in ANSWER */
     uint64_t seq;
     int status; /* 0 or -Exxx */
     uint64_t drain_ms;
-    const struct run *former; /* RETRY: the ended attempt, if `run` has another document; or NULL */
+    /* RETRY: the ended attempt's record if `run` has a new document, else NULL */
+    const struct run *former;
     bool forward;
-    bool elsewhere; /* PLACED: node is another one; NO_ROOM: it waits for another one's room */
+    /* PLACED: on another node. NO_ROOM: the run waits for another node's capacity. */
+    bool elsewhere;
     bool here;
     bool lapsed;      /* JOB_EV_NO_ROOM: this node has stalled or was away; request a new permit */
-    bool handed_over; /* TAKE: by its owner, so the record is not behind */
+    bool handed_over; /* TAKE: the former owner handed the run over, so the record is current */
     enum run_start start;
     int64_t started_us;
-    bool paused;     /* the job's queue, also where a run comes in */
-    unsigned limits; /* JOB_LIMITED, ...: the same */
+    bool paused;     /* whether the job is paused; also set in events that add a run */
+    unsigned limits; /* the job's JOB_LIMITED… flags; also set in events that add a run */
     enum run_waits waits_for;
     const char *job;
     const char *node;
-    const struct run *run;           /* SUBMIT, RETRY, RECOVER, TAKE, HOLDERS, PROGRESS */
+    const struct run *run;           /* SUBMIT, RETRY, RECOVER, TAKE, REPLICA_NODES, PROGRESS */
     const struct job_result *result; /* REFUSED, ENDED */
-    uint64_t memory_max_bytes; /* ENDED: the most that a retry after a kill may get; 0: no bound */
+    /* ENDED: the most memory that a retry after an OOM kill may get; 0: no limit */
+    uint64_t memory_max_bytes;
 };
 
 enum job_effect_type {
-    JOB_FX_STORE,  /* write run. seq != 0: durable, answer with STORED; accept: it is a new one (its
-                      document, payload and idempotency key go with it). seq 0: may be lazy */
-    JOB_FX_ANSWER, /* token, status: to who sent SUBMIT, CANCEL or RETRY; run when status is 0 */
-    JOB_FX_PLACE,  /* find a node for run: PLACED, NO_ROOM or REFUSED */
-    JOB_FX_LAUNCH, /* start it on this node: STARTED then ENDED; or ENDED; or NO_ROOM */
-    JOB_FX_STOP, /* run->id, run->attempt: stop signal, grace, kill. The end comes as ENDED. Before
-                    STARTED: it may be given up with NO_ROOM; an answer still comes */
-    JOB_FX_CHANGED, /* run has another state: to watchers */
-    JOB_FX_ENDED,   /* run has ended, durably: to waiters, profiles, metrics */
-    JOB_FX_DROP,    /* id is no longer in memory */
-    JOB_FX_DRAINED, /* nothing is placed, prepared or running any more; ends are durable */
-    JOB_FX_PERMIT,  /* id, attempt, permit: of a job with limits */
+    /* Write `run` to the store. If seq is not 0, write durably and respond with STORED; otherwise
+     * the write may be lazy. With `accept` the run is new, and its document, payload and
+     * idempotency key are written too. */
+    JOB_FX_STORE,
+    /* token, status: respond to a SUBMIT, CANCEL or RETRY; `run` is set if status is 0 */
+    JOB_FX_ANSWER,
+    JOB_FX_PLACE, /* find a node for `run`; respond with PLACED, NO_ROOM or REFUSED */
+    /* start `run` on this node; respond with STARTED then ENDED, or ENDED, or NO_ROOM */
+    JOB_FX_LAUNCH,
+    /* id, attempt: stop the attempt (stop signal, grace period, kill) and respond with ENDED. An
+     * attempt that has not started may be given up with NO_ROOM instead; one of the two must come.
+     */
+    JOB_FX_STOP,
+    JOB_FX_CHANGED, /* the state of `run` changed: notify watchers */
+    JOB_FX_ENDED,   /* the end of `run` is durable: notify waiters, profiles and metrics */
+    JOB_FX_DROP,    /* the run `id` is no longer in memory */
+    JOB_FX_DRAINED, /* no attempt is being placed or is active here, and all ends are durable */
+    JOB_FX_PERMIT,  /* id, attempt, permit: a permit operation for a job with limits */
 };
 
 enum job_permit_op {
-    JOB_PERMIT_ASK,     /* run, rank, yields; it gives up a permit that the attempt had */
-    JOB_PERMIT_HOLD,    /* run: the attempt is active, perhaps without having asked */
-    JOB_PERMIT_STARTED, /* run: the same, and it has started, or may have */
-    JOB_PERMIT_RETURN,  /* this queue needs no permit for it any more */
-    JOB_PERMIT_ENDED,   /* the same, because the attempt is over */
+    JOB_PERMIT_ASK,  /* run, rank, yields: request a permit, giving up any that the attempt had */
+    JOB_PERMIT_HOLD, /* run: the attempt is active, even if it never requested a permit */
+    JOB_PERMIT_STARTED, /* run: as HOLD, and the attempt has started or may have started */
+    JOB_PERMIT_RETURN,  /* this queue no longer needs a permit for the attempt */
+    JOB_PERMIT_ENDED,   /* as RETURN, because the attempt has ended */
 };
 
 struct job_effect {
     enum job_effect_type type;
     enum job_permit_op permit;
-    uint64_t rank; /* by priority, then by age: the lowest goes first */
-    bool yields;   /* the job finds no room: other jobs of its quota should go first */
+    uint64_t rank; /* orders runs by priority, then by age; the lowest rank goes first */
+    bool yields;   /* the job finds no capacity, so other jobs of its quota should go first */
     bool accept;
     uint64_t seq;
     uint64_t token;
     int status;
     struct ulid id;
     uint32_t attempt;
-    const struct run *run; /* NULL in DROP, DRAINED, ANSWER with an error, STOP of an unknown run */
-    const struct run *former; /* STORE: the attempt that ended as run was queued again, or NULL */
+    /* NULL for DROP, DRAINED, an ANSWER with an error, and STOP of an unknown run. */
+    const struct run *run;
+    /* STORE: the ended attempt's record if `run` was requeued, else NULL */
+    const struct run *former;
 };
 
 struct job_effects {
@@ -229,18 +262,18 @@ struct job_effects {
 
 struct job_core;
 
-/* -ENOMEM. */
+/* Creates an empty queue. -ENOMEM. */
 int job_core_new(const struct job_core_config *cfg, struct job_core **ret);
 struct job_core *job_core_free(struct job_core *c); /* NULL is fine; returns NULL */
-/* Runs that wait already stay. */
+/* Changes the limit. Runs that are already waiting stay, even above the new limit. */
 void job_core_set_max_queued(struct job_core *c, size_t max_queued);
 
-/* Carries one event in. *fx and the runs in it stay valid until the next step of the same core. A
- * core has one step at a time: an effect that can be answered at once is answered by the next step,
- * after the effects of this one were carried out. */
+/* Processes one event. *fx and the runs that it points to stay valid until the core's next step.
+ * Steps must not nest: even if an effect completes at once, carry out all effects of this step
+ * before sending its result as the next event. */
 void job_step(struct job_core *c, const struct job_event *ev, struct job_effects *fx);
-/* When to send TICK: a time of now_ms's clock, at or before the present when there is more to do
- * right now; UINT64_MAX: no need. */
+/* Returns when to send TICK, on the clock of now_ms. A time that is not in the future means that
+ * work is left now; UINT64_MAX means that no TICK is needed. */
 uint64_t job_deadline_ms(const struct job_core *c);
 
 struct job_counts {
@@ -249,15 +282,15 @@ struct job_counts {
     size_t active;    /* placed, preparing or running */
     size_t running;   /* started */
     size_t elsewhere; /* active, on another node */
-    size_t placing;   /* PLACE not answered yet */
-    size_t storing;   /* accepted by us, not durable yet */
+    size_t placing;   /* the PLACE effect has no response yet */
+    size_t storing;   /* submitted, but not durable yet */
 };
 void job_core_counts(const struct job_core *c, struct job_counts *ret);
 /* The runs that count against max_queued. A run that is being placed counts too, because it returns
  * to the queue when no node has room. */
 size_t job_core_queue_len(const struct job_core *c);
-/* queued_us of the oldest among the jobs' first runs and the one-offs that wait for another node;
- * 0: none waits. Looks at every job. */
+/* Returns the oldest queued_us among each job's first waiting run and the one-offs that wait for
+ * another node; 0 if no run waits. Visits every job. */
 int64_t job_core_oldest_us(const struct job_core *c);
 
 struct job_job_counts {
@@ -265,49 +298,52 @@ struct job_job_counts {
     size_t queued;
     size_t active;
 };
-/* Walks the jobs that have runs in memory, in order of first appearance: *pos starts at NULL. False
- * at the end. No step meanwhile. */
+/* Iterates over the jobs that have runs in memory, in order of first appearance. Start with *pos
+ * NULL; returns false at the end. Do not call job_step() while iterating. */
 bool job_core_each(const struct job_core *c, const void **pos, struct job_job_counts *ret);
 
-bool job_core_has_job(const struct job_core *c, const char *job); /* are runs of it in memory? */
-/* The ids of a job's runs in memory, and of all batches, in no order. dst has room for
- * job_counts.live. Returns how many. */
+bool job_core_has_job(const struct job_core *c, const char *job); /* has it runs in memory? */
+/* Writes the ids of the job's runs in memory, and of all batches, to dst in no particular order.
+ * dst must hold job_counts.live ids. Returns their number. */
 size_t job_core_ids(const struct job_core *c, const char *job, struct ulid *dst);
 
-/* Walks the runs of a job that are preparing or running, as job_core_each() does. */
+/* Iterates, like job_core_each(), over a job's runs that are preparing or running. */
 bool job_core_each_active(const struct job_core *c, const char *job, const void **pos,
                           struct run *ret);
 
-/* Of a job under a quota. */
+/* What one job uses of its quota. */
 struct job_use {
     const char *job;
-    size_t queued; /* its runs in memory that are not active */
+    size_t queued; /* the job's runs in memory that are not active */
     struct job_amount active;
 };
-/* Walks them as job_core_each() does. */
+/* Iterates, like job_core_each(), over the jobs that have a quota. */
 bool job_core_each_in_quota(const struct job_core *c, const void **pos, struct job_use *ret);
 
-/* NOTHING: the run is not queued here. */
+/* Returns what the run waits for; RUN_WAITS_NOTHING if it is not queued here. */
 enum run_waits job_core_waits_for(const struct job_core *c, struct ulid id);
 
-/* A copy of a run that is in memory. False: it is not (it may be in the store). */
+/* Copies the record of a run that is in memory. Returns false otherwise; the run may then be in the
+ * store. */
 bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret);
 bool job_core_draining(const struct job_core *c);
-/* For how long this attempt has been finding no room; 0: it has not been asked for yet. */
+/* Returns the time since this attempt first found no capacity; 0 if that has not happened. */
 uint64_t job_core_missed_ms(const struct job_core *c, struct ulid id, uint64_t now_ms);
 enum job_waits {
-    JOB_WAITS_NOT,   /* not for room: it has a place, is over, paused, behind another run, … */
-    JOB_WAITS_ROOM,  /* it is being placed, or is the next of its job */
-    JOB_WAITS_GRANT, /* the same, but it needs a permit again; or we drain */
+    /* The run does not wait for capacity: it is placed, ended, paused, behind another run, … */
+    JOB_WAITS_NOT,
+    JOB_WAITS_ROOM,  /* the run is being placed, or is the next of its job */
+    JOB_WAITS_GRANT, /* the run waits for capacity, but needs a permit again or the node drains */
 };
 enum job_waits job_core_waits(const struct job_core *c, struct ulid id);
-/* There is room for this run: from the next CAPACITY on it is asked for first. Zero: no run. */
+/* Reports that capacity is free for this run: from the next CAPACITY event on, it is placed first.
+ * A zero id clears the choice. */
 void job_core_put_first(struct job_core *c, struct ulid id);
-/* Did some run find no room, and waits for it? */
+/* Is any run waiting after it found no capacity? */
 bool job_core_wants_room(const struct job_core *c);
 
-/* Could a node of another class take the attempt that is being placed? If so, an attempt that dies
- * of SIGILL is tried again at once, which uses up no retry. */
+/* Records whether a node of another class could take the attempt that is being placed. If so, an
+ * attempt that dies of SIGILL is retried at once, without using up a retry. */
 void job_core_set_other_class(struct job_core *c, struct ulid id, bool other_class);
 
 #endif

@@ -1,3 +1,4 @@
+/* The rules of replicated runs: succession, and the order of records (replica.h). */
 #include "agent/jobs/replica.h"
 
 #include <string.h>
@@ -34,8 +35,8 @@ static int order(uint64_t a, uint64_t b)
     return a < b ? -1 : a > b ? 1 : 0;
 }
 
-/* What of a record can differ beyond epoch, end, attempt and owner. Whatever is the same
- * here is the same record for everybody who asks. */
+/* Compares the fields that can differ besides epoch, end, attempt and owner. Records that are equal
+ * in these too count as the same record on every node. */
 static int cmp_rest(const struct run *a, const struct run *b)
 {
     int c = order(a->state, b->state);
@@ -60,7 +61,7 @@ static uint64_t round_of(const struct run *r)
     return r->ends_stand ? (uint64_t)r->user_retries + 1 : r->epoch;
 }
 
-/* 2: cancelled; 1: another end that is known; 0: no end, or only `lost`. */
+/* Ranks the end of a record. 2: cancelled; 1: another known end; 0: no end, or `lost`. */
 static unsigned rank_of(const struct run *r)
 {
     if (!r->ends_stand || !run_is_ended(r) || r->state == RUN_LOST) {
@@ -86,11 +87,11 @@ int job_replica_cmp(const struct run *a, const struct run *b)
     c = c != 0 ? c : order(a->epoch, b->epoch);
     c = c != 0 ? c : order(ended_a, ended_b);
     if (c == 0 && ended_a) {
-        c = order((uint64_t)b->ended_us, (uint64_t)a->ended_us); /* the earlier one */
+        c = order((uint64_t)b->ended_us, (uint64_t)a->ended_us); /* the earlier end wins */
     }
     c = c != 0 ? c : order(a->attempt, b->attempt);
-    /* Not by the state: that goes back when a place has no room after all, and of two owners each
-     * would give way to what the other one said at another time. */
+    /* Compare the owner before the state. The state goes back when a node has no capacity after
+     * all, so two owners could each yield to a record that the other sent at a different time. */
     c = c != 0 ? c : order(run_owner(a), run_owner(b));
     return c != 0 ? c : cmp_rest(a, b);
 }

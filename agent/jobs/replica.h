@@ -1,21 +1,28 @@
 /*
- * replica - the rules of replicated runs: who has copies, who takes over, and which of two records
- * stands. Pure; what nodes do about it is in agent/runs.
+ * replica - the rules of replicated runs: which nodes keep replicas, which node takes over, and
+ * which of two records wins. Pure; agent/runs acts on these rules.
  *
- *   holders   the nodes that agent/runs/replicas/uv_replicas.h names, the owner not among them.
- * They are written into the record: whoever has a copy knows the others. heir      when the owner
- * is dead: the first live one of these. It takes over with epoch + 1. merge     of two records of a
- * run, in this order: more retries by a user stand; then a cancel; then any other end but `lost`;
- * then the higher epoch; an end beats no end; the earlier end beats the later; then the later
- * attempt, the greater id of the owner, the newer outbox and, so that no order of arrival decides
- * anything, the bytes of the rest. A total order: merging is commutative, associative and
- * idempotent.
+ * The replica nodes of a run are chosen by agent/runs/replicas/uv_replicas.h, and never include the
+ * owner. They are listed in the record, so each replica node knows the others. When the owner dies,
+ * its successor is the first live replica node. It takes over with epoch + 1; the epoch is a
+ * fencing token.
  *
- * Members of release 0.3.0 begin with the epoch, and all nodes have to agree. So a run that was
- * accepted beside such a member lacks `ends_stand`, and is merged in that way for good.
+ * Of two records of one run, the winner is decided by these tests, in order:
  *
- * In one epoch an owner's record never goes from an end to no end: a retry that somebody asks for
- * begins a new epoch.
+ *   1. more retries requested by a user
+ *   2. a cancel, then any other end except `lost`
+ *   3. the higher epoch
+ *   4. an end over no end, and the earlier of two ends
+ *   5. the later attempt, then the greater owner id
+ *   6. the remaining fields (state, outbox version, …), so that arrival order decides nothing
+ *
+ * This is a total order, so merging is commutative, associative and idempotent.
+ *
+ * Members of release 0.3.0 compare the epoch first, and all nodes have to agree. So a run that was
+ * accepted while such a member was present lacks `ends_stand`, and is always merged epoch first.
+ *
+ * Within one epoch an owner's record never goes from ended to not ended: a retry that a user
+ * requests begins a new epoch.
  */
 #ifndef AGENT_JOBS_REPLICA_H
 #define AGENT_JOBS_REPLICA_H
@@ -27,63 +34,72 @@
 #include "agent/jobs/run.h"
 #include "common/str.h"
 
-/* Who takes the run over when its owner is gone: its first live holder, or 0. */
+/* Returns the node that takes the run over when its owner is gone: the first live replica node, or
+ * 0 if there is none. */
 uint32_t job_replica_successor(const struct run *r, const uint32_t *live, size_t n);
-/* Do both records have one and the same end, perhaps under different owners? */
+/* Do both records describe the same end, even if their owners differ? */
 bool job_replica_is_same_end(const struct run *a, const struct run *b);
-/* Are there copies enough to accept a run? alive: members that could hold one, the owner not
- * counted; replicas_min: copies in all, the owner's counted. */
+/* Are there enough nodes to accept a run? alive: the members that could keep a replica, not
+ * counting the owner. replicas_min: the required number of replicas, counting the owner's record.
+ */
 bool job_replica_enough(size_t alive, uint64_t replicas_min);
 
-/* Over 0: a stands; under 0: b does; 0: they are the same. A total order. Both are of one run. */
+/* Compares two records of the same run, in a total order. Returns a positive value if a wins, a
+ * negative value if b wins, and 0 if they are equal. */
 int job_replica_cmp(const struct run *a, const struct run *b);
 
 enum job_replica_verdict {
-    JOB_REPLICA_TAKE, /* the newcomer replaces what is here */
-    JOB_REPLICA_SAME, /* it says nothing new */
-    JOB_REPLICA_STALE /* what is here stands: the sender is told */
+    JOB_REPLICA_TAKE, /* the incoming record replaces the stored one */
+    JOB_REPLICA_SAME, /* the incoming record has nothing new */
+    JOB_REPLICA_STALE /* the stored record wins, and the sender is notified */
 };
-/* A record comes from its owner, and `have` is here. An owner that repeats itself is taken at its
- * word; after an end only its outbox can change. */
+/* Judges the record `come`, sent by its owner, against the stored record `have`. Within one epoch
+ * the same owner's update is accepted unless its attempt is older; after an end, only the outbox
+ * can change. */
 enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come);
-/* Did the record that does not stand come to an end of its own? That is kept and counted. The same
- * end under an earlier owner is not one. */
+/* Did the losing record `other` reach an end of its own? Such a record is kept and counted. The
+ * same end under an earlier owner does not count. */
 bool job_replica_doubled(const struct run *stands, const struct run *other);
 
-/* *r as its heir goes on with it: owner `heir` with the next epoch, copies at `holders`. */
+/* Changes *r for a failover: `successor` becomes the owner, the epoch grows by one, and the replica
+ * nodes are replaced. */
 void job_replica_take_over(struct run *r, uint32_t successor, const uint32_t *replica_nodes,
                            size_t n);
-/* Adds a holder, or puts it in the place of one that is not alive. False: it is one already. */
+/* Adds a replica node, replacing a dead one if possible. Returns false if the node is listed
+ * already or the list is full. */
 bool job_replica_add_node(struct run *r, uint32_t replica_node, const uint32_t *live, size_t n);
 
-/* ---- a record on its way in ---- */
+/* ---- an incoming record ---- */
 
 enum job_replica_said {
-    JOB_REPLICA_KEPT,    /* it is durable here, or was known */
-    JOB_REPLICA_WANTED,  /* nothing is known of this run: document and payload are needed, too */
-    JOB_REPLICA_REFUSED, /* what is here stands: see `stands` */
-    JOB_REPLICA_DEMOTED, /* kept, and this node's own record of the run gave way to it */
+    JOB_REPLICA_KEPT,    /* the record is durable here, or was known already */
+    JOB_REPLICA_WANTED,  /* the run's document and payload are needed, too */
+    JOB_REPLICA_REFUSED, /* the stored record wins; it is returned in `stands` */
+    JOB_REPLICA_DEMOTED, /* kept, and it replaced this node's own record of the run */
 };
 
-/* One record on its way in. */
+/* One incoming record, and the result of storing it. */
 struct job_replica {
     struct run run;
-    struct str record;  /* the same as text: run_to_record() */
-    bool full;          /* spec and payload are valid */
-    bool own;           /* this node spoke for it: said KEPT, and nothing is done, but that its end
-                           replaces a copy of somebody else's record (our disk was lost), or our
-                           own record without an end (our disk is a backup) */
-    bool gone;          /* never accepted after all: whatever is here is forgotten */
-    struct str spec;    /* the document in force, normalised */
-    struct str payload; /* small ones; large ones lie in a file */
-    struct str output;  /* of the attempt that has ended, as the store's row; empty: none came */
-    /* What came of it. */
+    struct str record; /* `run` as text, from run_to_record() */
+    bool full;         /* spec and payload are valid */
+    /* The record names this node as the owner. The result is KEPT and nothing changes, except that
+     * an ended record replaces a replica of another owner's record (our disk was lost) or our own
+     * unended record (our disk was restored from a backup). */
+    bool own;
+    bool gone; /* delete the replica, for example because the run was not accepted after all */
+    struct str spec;    /* the run's effective document, normalised */
+    struct str payload; /* only a small payload; a large one is kept in a file */
+    /* the ended attempt's output, in the store's row format; empty: none was sent */
+    struct str output;
+    /* The remaining members are results. */
     enum job_replica_said said;
-    bool dropped;    /* gone: nothing of the run is left in the store */
-    bool restored;   /* own: the store has this end as its own record now */
-    bool doubled;    /* two owners had each brought it to an end: the other record is kept aside */
-    uint32_t former; /* KEPT: who spoke for it before, when that was another: it is to hear of it */
-    struct run stands; /* REFUSED; DEMOTED: this node's own, which does not stand any more */
+    bool dropped;    /* with `gone`: nothing of the run is left in the store */
+    bool restored;   /* with `own`: the store now has this end as this node's own record */
+    bool doubled;    /* two owners each ended the run; the losing record is kept separately */
+    uint32_t former; /* KEPT: the previous owner, if the owner changed; it must be notified */
+    /* REFUSED: the stored record that wins. DEMOTED: this node's own record, which lost. */
+    struct run stands;
 };
 
 #endif

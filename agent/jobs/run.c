@@ -1,10 +1,11 @@
+/* The states of a run, their transitions, and small helpers for its record (run.h). */
 #include "agent/jobs/run.h"
 
 #include <errno.h>
 
 _Static_assert(RUN_STATE_COUNT <= 32, "sets of states are 32 bits");
 
-/* The drawing is in run.h. */
+/* Each state's name and legal next states. run.h has the diagram. */
 static const struct {
     const char *name;
     uint32_t next;
@@ -105,7 +106,7 @@ void run_set_replica_nodes(struct run *r, const uint32_t *replica_nodes, size_t 
     r->replica_nodes_len = (uint8_t)len;
 }
 
-/* What its end said. */
+/* Clears the members that describe the run's end. */
 static void run_forget_end(struct run *r)
 {
     r->ended_us = 0;
@@ -122,13 +123,13 @@ static void run_forget_end(struct run *r)
     memset(&r->usage, 0, sizeof r->usage);
 }
 
-/* What belongs to one attempt only. */
+/* Clears the members that belong to one attempt. */
 static void run_forget_attempt(struct run *r)
 {
     run_forget_end(r);
     r->placed_us = 0;
     r->preparing_us = 0;
-    if (r->started_us != 0) { /* else a client reported it while the run waited */
+    if (r->started_us != 0) { /* keep progress that a client reported while the run waited */
         memset(&r->progress, 0, sizeof r->progress);
     }
     r->started_us = 0;
@@ -143,7 +144,8 @@ void run_move(struct run *r, enum run_state to, int64_t now_us)
     if (to == RUN_QUEUED) {
         run_forget_attempt(r);
         r->limits.on_disk =
-            r->limits.on_disk && !r->limits.disk_learned; /* its next node decides */
+            /* a learned disk is decided anew by the next node */
+            r->limits.on_disk && !r->limits.disk_learned;
         r->queued_us = now_us;
     } else if (to == RUN_PLACED) {
         r->placed_us = now_us;
@@ -198,7 +200,7 @@ enum run_state run_state_of(enum run_reason reason, int exit_code)
     case RUN_REASON_COUNT:
         break;
     }
-    INSIST(false); /* not a reason of an end */
+    INSIST(false); /* NONE and COUNT are not reasons for an end */
     return RUN_FAILED;
 }
 
@@ -339,7 +341,7 @@ void run_set_text(char *dst, size_t cap, struct str s)
     size_t n = s.n < cap ? s.n : cap - 1;
 
     if (n < s.n) {
-        /* Not inside a character: back to before its first byte. */
+        /* Do not cut inside a UTF-8 character: move back to its first byte. */
         while (n > 0 && ((unsigned char)s.p[n] & 0xc0U) == 0x80U) {
             n--;
         }
@@ -351,7 +353,7 @@ void run_set_text(char *dst, size_t cap, struct str s)
     if (str_is_utf8((struct str){ dst, n })) {
         return;
     }
-    /* It must be readable again after it was written as JSON. */
+    /* Replace invalid bytes, so that the text can be parsed again after it is written as JSON. */
     for (size_t i = 0; i < n; i++) {
         if (dst[i] == '\0' || ((unsigned char)dst[i] & 0x80U) != 0) {
             dst[i] = '?';

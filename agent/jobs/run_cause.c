@@ -1,4 +1,4 @@
-/* What set a run off, as a JSON object in its record. */
+/* Writes what triggered a run, as the JSON object `cause` of its record. */
 #include "agent/jobs/run.h"
 
 static void w_text(struct json_w *w, const char *key, struct str text)
@@ -48,7 +48,8 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
     AUTO_BUF struct buf text = BUF_INIT(RUN_CAUSE_CAP - 1);
 
     w_cause(&text, c, WITHOUT_NOTHING);
-    /* Half a topic would be another topic. */
+    /* If the text is too long, drop whole members: a truncated topic would name a different topic.
+     */
     for (enum without w = WITHOUT_TRACESTATE; buf_error(&text) != 0 && w <= WITHOUT_TOPIC; w++) {
         buf_reset(&text);
         w_cause(&text, c, w);

@@ -1,3 +1,4 @@
+/* Builds a run filter from the parameters of a query (run_filter.h). */
 #include "agent/jobs/run_filter.h"
 
 #include <errno.h>
@@ -12,7 +13,7 @@ static void below(struct run_filter *f, struct ulid id)
     f->before = ulid_is_zero(f->before) || ulid_cmp(id, f->before) < 0 ? id : f->before;
 }
 
-/* An id begins with the time at which its run was accepted, so times are ranges of ids. */
+/* An id begins with the time at which its run was accepted, so a time limit is a limit on ids. */
 static bool set_time(struct run_filter *f, struct str value, int64_t now_us,
                      void (*bound)(struct run_filter *f, struct ulid id))
 {
@@ -49,7 +50,7 @@ static bool set_id(struct run_filter *f, struct str start)
     }
     at_least(f, first);
     for (size_t i = sizeof last.b; i-- > 0;) {
-        if (++last.b[i] != 0) { /* the id behind the last, unless there is none */
+        if (++last.b[i] != 0) { /* increment `last`; if it overflows there is no upper bound */
             below(f, last);
             break;
         }
@@ -172,7 +173,7 @@ struct str run_filter_before_jobs(struct str wanted, char dst[RUN_JOB_CAP + 1])
         return STR("");
     }
     dst[wanted.n - 1]--;
-    dst[wanted.n] = '~'; /* it comes after every character of a name */
+    dst[wanted.n] = '~'; /* '~' sorts after every character that a name may have */
     dst[wanted.n + 1] = '\0';
     return str_of(dst);
 }

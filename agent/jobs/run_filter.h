@@ -1,7 +1,5 @@
-/*
- * run_filter - which runs a list or a count is about. A plain value; all zero lets every run pass
- * but those of batches. Pure.
- */
+/* run_filter - selects the runs for a list or a count. A plain value; a zeroed filter matches every
+ * run except the runs within batches. Pure. */
 #ifndef AGENT_JOBS_RUN_FILTER_H
 #define AGENT_JOBS_RUN_FILTER_H
 
@@ -10,46 +8,47 @@
 enum { RUN_FILTER_LABELS_MAX = 4, RUN_FILTER_WORD_CAP = 65 };
 
 enum run_filter_batched {
-    RUN_FILTER_NO_BATCHED, /* a batch is one line */
+    RUN_FILTER_NO_BATCHED, /* list a batch as one entry, without its runs */
     RUN_FILTER_ALL_BATCHED,
     RUN_FILTER_ONE_BATCH, /* only the runs of `batch` */
     RUN_FILTER_BATCHES,   /* only batches themselves */
 };
 
-/* An empty text, a zero id and an empty set ask for nothing. */
+/* An empty text, a zero id or an empty set does not restrict the result. */
 struct run_filter {
-    char job[RUN_JOB_CAP]; /* as run_filter_has_job() wants it */
-    uint32_t states;       /* BIT(RUN_…) */
-    struct ulid from;      /* the lowest id */
-    struct ulid before;    /* ids are below it */
+    char job[RUN_JOB_CAP]; /* a name or "PREFIX*"; see run_filter_has_job() */
+    uint32_t states;       /* a set of BIT(RUN_…) */
+    struct ulid from;      /* the lowest id that matches */
+    struct ulid before;    /* only ids below this one match */
     enum run_filter_batched batched;
     struct ulid batch;
-    struct ulid parent; /* the run that caused them */
+    struct ulid parent; /* the run that triggered the wanted runs */
     char node[RUN_NODE_CAP];
     char reason[RUN_FILTER_WORD_CAP];
-    char trigger[RUN_FILTER_WORD_CAP]; /* its kind, or its name */
-    /* As they stand in a record: "key":"value", or "key": for any value. */
+    char trigger[RUN_FILTER_WORD_CAP]; /* the trigger's kind or its name */
+    /* Labels in the form that a record has: "key":"value", or only "key": to match any value. */
     char labels[RUN_FILTER_LABELS_MAX][RUN_LABELS_CAP];
     size_t labels_len;
-    bool counts; /* all that pass are counted, too */
-    /* One page of a list; counts do not look at these. */
-    struct ulid after; /* the last id of the page before */
+    bool counts; /* also count all matching runs */
+    /* The next two members select one page of a list. Counts ignore them. */
+    struct ulid after; /* the last id of the previous page */
     size_t limit;
 };
 
-/* Is this job among the wanted ones? Those are all (empty), one by its name, or all whose names
- * begin with PREFIX ("PREFIX*"). */
+/* Does the job match `wanted`? An empty pattern matches all jobs, "PREFIX*" matches the names that
+ * begin with PREFIX, and any other pattern matches one name. */
 bool run_filter_has_job(struct str wanted, struct str job);
-/* The text that a list of jobs by name has to begin after, so that the wanted ones come first. */
+/* Returns the cursor after which a list of jobs sorted by name must start, so that the jobs
+ * matching `wanted` come first. */
 struct str run_filter_before_jobs(struct str wanted, char dst[RUN_JOB_CAP + 1]);
 
-/* What run_filter_set() takes, for a list of names. */
+/* The parameter names that run_filter_set() accepts, for use in an array initialiser. */
 #define RUN_FILTER_NAMES \
     "job", "state", "after", "batch", "node", "trigger", "reason", "label", "parent", "since", \
         "until", "id"
 
-/* Narrows the filter by one parameter of a query. Only `label` makes sense more than once. -EINVAL:
- * e names the parameter and says what it takes. */
+/* Narrows the filter by one query parameter. Only `label` is meant to be given more than once.
+ * -EINVAL: e names the parameter and the values that it accepts. */
 int run_filter_set(struct run_filter *f, const char *name, struct str value, int64_t now_us,
                    struct err *e);
 

@@ -1,4 +1,5 @@
-/* The table of a run's record. The writer, the reader and the queue's packing come from it. */
+/* The field table of a run's record. The JSON writer, the reader and the queue's packing are all
+ * driven by it. */
 #include <errno.h>
 
 #include "agent/jobs/job_fields.h"
@@ -8,7 +9,7 @@
 
 /* --- limits: common/limits.h has their table --- */
 
-/* The row of a limit whose value is in a uint64_t by itself. */
+/* Builds a field row for a limit whose value is held in a separate uint64_t. */
 static struct fields_row limit_row(const char *key, const struct limits_row *limit)
 {
     static const enum fields_type types[] = {
@@ -16,7 +17,8 @@ static struct fields_row limit_row(const char *key, const struct limits_row *lim
         [LIMITS_TIME] = FIELDS_MILLI, [LIMITS_WORD] = FIELDS_ENUM,  [LIMITS_SWITCH] = FIELDS_BOOL,
     };
 
-    /* Other nodes' settings may allow more to documents than ours. */
+    /* A limit that documents can set has no maximum here, because other nodes' settings may allow
+     * more than ours. */
     return (struct fields_row){ .name = str_of(key),
                                 .size = sizeof(uint64_t),
                                 .type = types[limit->kind],
@@ -63,7 +65,7 @@ static int r_limits(struct fields_reader *r, const struct json *v, void *s)
 
 /* --- resources --- */
 
-/* Members of "limits_hit", by their bits. */
+/* The names in "limits_hit", in the order of their bits. */
 static const char *const hit_names[] = { "pids", "disk", "files", "shm", NULL };
 _Static_assert(RUN_HIT_PIDS == BIT(0) && RUN_HIT_SHM == BIT(3), "the names' order");
 
@@ -220,7 +222,7 @@ static const struct fields_row progress_fields[] = {
 static int r_worker_id(struct fields_reader *r, const struct json *v, void *s)
 {
     if (v->type == JSON_STRING && ulid_parse(v->u.s, &((struct run_worker *)s)->id) != 0) {
-        r->bad = "worker"; /* "id" would be taken for the run's */
+        r->bad = "worker"; /* an error about "id" would be mistaken for the run's id */
         return -EINVAL;
     }
     return 0;
@@ -325,7 +327,8 @@ static bool has_worker(const void *s)
     return !ulid_is_zero(((const struct run *)s)->usage.worker.id);
 }
 
-/* Release 0.2.0 refuses a record with a trigger that it does not know, and calls events sensors. */
+/* Release 0.2.0 refuses a record with an unknown trigger. So an event is stored as "sensor", with
+ * an extra member that marks it as an event. */
 static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const enum run_trigger trigger = ((const struct run *)s)->trigger;
@@ -406,7 +409,7 @@ static int r_devices(struct fields_reader *r, const struct json *v, void *s)
 
 static const char *const debug_names[] = { "none", "pipes", "terminal", NULL };
 
-/* The rows that the short form of an attempt has, too. */
+/* Rows shared by run_fields and attempt_fields. */
 #define ATTEMPT \
     RUN(attempt, "attempt", UINT, .min = 1, .max = RUN_ATTEMPT_MAX, .flags = FIELDS_REQUIRED)
 #define STATE \
@@ -430,7 +433,7 @@ const struct fields_row run_fields[] = {
     RUN(trigger, "trigger", ENUM, FIELDS_NAMES(run_trigger_name, RUN_TRIGGER_COUNT),
         .flags = FIELDS_EXTERNAL),
     FIELD_KEY("event", CUSTOM, .flags = FIELDS_INTERNAL, .write = w_stored_trigger),
-    /* A newer node's cause may be too long for this one: the run does without it. */
+    /* A cause from a newer node may be too long for this node. It is then dropped. */
     RUN(cause, "cause", JSON_OBJECT, .flags = FIELDS_OMIT | FIELDS_LENIENT),
     RUN(debug, "debug", ENUM, .words = debug_names, .flags = FIELDS_OMIT),
     FIELD_KEY("batch", OBJECT, .rows = batch_fields, .flags = FIELDS_OMIT, .has = in_batch),

@@ -1,4 +1,4 @@
-/* The outbox in a run's record: what its ends set off, and how far each of these has come. */
+/* The outbox in a run's record: the actions that the run's ends trigger, and the state of each. */
 #include "agent/jobs/run.h"
 
 static bool is_open(const struct run_outbox_entry *entry)
@@ -38,7 +38,8 @@ uint32_t run_outbox_follower(struct str job, uint32_t index)
     return (uint32_t)hash;
 }
 
-/* o->len: there is none. */
+/* Returns the index of the entry with the same kind, place and attempt, or o->len if there is none.
+ */
 static size_t index_of(const struct run_outbox *o, const struct run_outbox_entry *like)
 {
     size_t i = 0;
@@ -50,7 +51,7 @@ static size_t index_of(const struct run_outbox *o, const struct run_outbox_entry
     return i;
 }
 
-/* The oldest finished entry goes, or else the oldest of all. */
+/* Drops the oldest finished entry, or else the oldest entry. */
 static void make_room(struct run_outbox *o)
 {
     size_t at = 0;

@@ -1,14 +1,15 @@
-/* The type and the file name of a run's payload, from headers that anybody may have written. */
+/* Extracts the content type and file name of a run's payload from untrusted headers. */
 #include "agent/jobs/run.h"
 
 enum {
-    NAME_READ_MAX = 4096, /* bytes of a name with its folders; a longer one is no name */
+    NAME_READ_MAX = 4096, /* bytes of a file name with its directories; a longer name is ignored */
     EXTENSION_MAX = 16,   /* bytes of each of the last two extensions, with the dot */
 };
 
 /* ---- Content-Type ---- */
 
-/* A cause always has room for RUN_CONTENT_TYPE_CAP bytes of JSON. */
+/* Is the type printable, and shorter than RUN_CONTENT_TYPE_CAP when escaped as JSON? A cause always
+ * has that much space for it. */
 static bool type_fits(struct str type)
 {
     size_t bytes = type.n;
@@ -32,7 +33,7 @@ static void type_take(struct str value, char dst[RUN_CONTENT_TYPE_CAP])
 
 /* ---- file names ---- */
 
-/* ASCII's control characters, and U+0080 to U+009F. */
+/* Does s contain an ASCII control character, or one of U+0080 to U+009F? */
 static bool has_control(struct str s)
 {
     for (size_t i = 0; i < s.n; i++) {
@@ -45,7 +46,8 @@ static bool has_control(struct str s)
     return false;
 }
 
-/* Where ".csv.gz" begins; name.n: there is no extension. */
+/* Returns the offset of the last two extensions, such as ".csv.gz", or name.n if there is no
+ * extension. */
 static size_t extension_at(struct str name)
 {
     size_t at = name.n;
@@ -57,7 +59,7 @@ static size_t extension_at(struct str name)
     return at;
 }
 
-/* False: the path ends with nothing that a file may be called. */
+/* Copies the last component of the path to dst. Returns false if that is not a valid file name. */
 static bool name_take(struct str path, char dst[RUN_FILE_NAME_CAP])
 {
     struct str name = str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
@@ -98,7 +100,8 @@ static void value_take(struct str *rest, struct buf *out)
     (void)str_split(rest, ';', &tail);
 }
 
-/* The first parameter of that name. False: there is none, or it is too long for out. */
+/* Reads the header's first parameter with this name. Returns false if there is none, or if it is
+ * too long for `out`. */
 static bool parameter(struct str header, const char *name, struct buf *out)
 {
     for (ptrdiff_t eq; (eq = str_find(header, '=')) >= 0;) {
@@ -114,7 +117,8 @@ static bool parameter(struct str header, const char *name, struct buf *out)
     return false;
 }
 
-/* UTF-8'de'M%C3%BCller.pdf (RFC 8187). False: malformed, or of an unknown character set. */
+/* Decodes a value such as UTF-8'de'M%C3%BCller.pdf (RFC 8187). Returns false if it is malformed or
+ * has an unknown character set. */
 static bool extended_decode(struct str value, struct buf *out)
 {
     struct str charset = STR("");

@@ -1,4 +1,4 @@
-/* What a job writes to /run/agent/progress: "42", "42.5%", "42 page 7 of 19". */
+/* Parses what a job writes to /run/agent/progress: "42", "42.5%" or "42 page 7 of 19". */
 #include "agent/jobs/run.h"
 
 static size_t digits_end(struct str s, size_t at)

@@ -1,13 +1,14 @@
-/* W3C Trace Context: each attempt of a run is a span in the trace of whoever set the run off. */
+/* W3C Trace Context: each attempt of a run is a span in the trace of the caller that triggered the
+ * run. */
 #include <stdio.h>
 
 #include "agent/jobs/run.h"
 
-/* 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01 */
+/* Offsets in a traceparent such as 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01 */
 enum { TRACE_AT = 3, TRACE_LEN = 32, SPAN_AT = 36, SPAN_LEN = 16, FLAGS_AT = 53, PARENT_LEN = 55 };
 _Static_assert(PARENT_LEN + 1 == RUN_TRACEPARENT_CAP, "with its NUL");
 
-/* A later version may have more fields behind these. */
+/* Validates and copies a traceparent. Versions after 00 may have more fields, which are dropped. */
 static bool parent_read(struct str s, char dst[RUN_TRACEPARENT_CAP])
 {
     if (s.n < PARENT_LEN || str_starts(s, "ff") ||
@@ -51,7 +52,8 @@ void run_trace_given(const struct run *r, struct run_trace *ret)
 
 void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES])
 {
-    /* The attempt changes the front: the runs of a batch differ at the end. */
+    /* Mix the attempt number into the first bytes, because the ids of a batch's runs differ in the
+     * last bytes. */
     memcpy(ret, r->id.b + sizeof r->id.b - RUN_SPAN_BYTES, RUN_SPAN_BYTES);
     ret[0] ^= (uint8_t)((r->attempt - 1) >> 8);
     ret[1] ^= (uint8_t)(r->attempt - 1);
@@ -69,7 +71,8 @@ void run_trace_of(const struct run *r, struct run_trace *ret)
     }
 }
 
-/* Samplers want ids that look random, and a run's id has the time and the node in it. */
+/* Trace samplers need ids that look random. A run's id contains the time and the node, so it is
+ * hashed. */
 int run_trace_own_id(const struct run *r, char ret_hex[RUN_TRACE_ID_CAP])
 {
     char id[ULID_TEXT_CAP];
@@ -97,7 +100,7 @@ void run_trace_onward(const struct run *r, struct run_trace *ret)
     }
 }
 
-/* ---- AWS X-Ray: the same ids, with a dash behind the trace's eighth digit ---- */
+/* ---- AWS X-Ray: the same ids, with a dash after the trace id's eighth digit ---- */
 
 enum { XRAY_EPOCH_LEN = 8 };
 

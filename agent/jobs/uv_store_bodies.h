@@ -1,10 +1,10 @@
 /*
- * uv_store_bodies - the store's rows with the bytes of small runs: payloads, outputs and samples.
+ * uv_store_bodies - small payloads, outputs and samples ("bodies"), kept as rows of the store.
  *
  *   staged ─> committed with the next write of its run's record ─> cached a while ─> only a row
  *      └─ no record follows within 50 ms, or the store closes: committed alone
  *
- * Readers find a body from the moment it is staged. Larger bodies are files (base/uv_bodies.h).
+ * A body can be read from the moment it is staged. Larger bodies are files (base/uv_bodies.h).
  */
 #ifndef AGENT_JOBS_UV_STORE_BODIES_H
 #define AGENT_JOBS_UV_STORE_BODIES_H
@@ -16,10 +16,11 @@
 #include "common/str.h"
 #include "common/sys/sys_body.h"
 
-/* The most that a row has of a payload, of samples, and of an output and its log together. */
+/* The size limit of a row. It applies to a payload, to samples, and to an output and its log
+ * together. */
 enum { JOB_BODY_MAX = 32 * 1024 };
 
-/* Pinned: in the store. */
+/* These numbers are stored, so they must not change. */
 enum job_body_kind { JOB_BODY_PAYLOAD, JOB_BODY_OUTPUT, JOB_BODY_SAMPLES };
 
 struct job_body_key {
@@ -32,10 +33,10 @@ struct job_store;
 
 /* ---- writing: for the loop's thread ---- */
 
-/* Takes a copy. The next job_store_accept_run(), _put_run() or _end_run() of the run commits the
- * body in its own transaction. A payload whose acceptance fails is dropped. tell: the function of
- * job_store_on_body_kept() is called after that commit.
- * -ENOBUFS: 64 MiB of outputs wait for the disk already. -ECANCELED: the store closes. -ENOMEM. */
+/* Stages a copy of `bytes`. The run's next job_store_accept_run(), _put_run() or _end_run() commits
+ * the body in the same transaction. A payload is dropped if its run's acceptance fails. report:
+ * call the function set by job_store_on_body_kept() after that commit. -ENOBUFS: 64 MiB are waiting
+ * to be written already. -ECANCELED: the store is closing. -ENOMEM. */
 int job_store_stage_body(struct job_store *s, struct job_body_key key, struct str bytes,
                          bool report);
 /* Forgets a body for which no record will be written on this node. */
@@ -45,14 +46,16 @@ void job_store_on_body_kept(struct job_store *s, void (*fn)(void *arg, struct jo
 
 /* ---- reading: for any thread ---- */
 
-/* A handle like the descriptor of a directory: pool jobs may hold it. It outlives the store, and
- * finds only cached bodies then. job_store_bodies() takes a reference. */
+/* A counted handle for reading bodies, which thread pool jobs may hold. It can outlive the store,
+ * but then finds only cached bodies. job_store_bodies() takes a reference. */
 struct job_bodies;
 struct job_bodies *job_store_bodies(struct job_store *s);
 struct job_bodies *job_bodies_unref(struct job_bodies *b); /* NULL is fine; returns NULL */
-/* A copy of a staged or cached body; never waits for the disk. ret NULL: is there any? -ENOENT. */
+/* Copies a staged or cached body, and never waits for the disk. With ret NULL it only tests whether
+ * the body exists. -ENOENT. */
 int job_bodies_peek(struct job_bodies *b, struct job_body_key key, struct body *ret);
-/* The same, or else the row: blocks as reading a file does. -ENOENT, -Exxx. */
+/* Like job_bodies_peek(), but falls back to the database row, so it may block on the disk. -ENOENT,
+ * -Exxx. */
 int job_bodies_read(struct job_bodies *b, struct job_body_key key, struct body *ret);
 
 #endif

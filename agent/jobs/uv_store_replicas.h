@@ -1,8 +1,6 @@
-/*
- * uv_store_replicas - which nodes have the replicas of ended runs, as the store records it. For the
- * replica loop (agent/runs/replicas/uv_repair.c). The rules of uv_store.h apply; arguments stay the
- * caller's and valid until fn comes.
- */
+/* uv_store_replicas - the store's record of which nodes keep replicas of ended runs. The repair
+ * loop uses it (agent/runs/replicas/uv_repair.c). The rules of uv_store.h apply. The caller owns
+ * the arguments and must keep them valid until fn is called. */
 #ifndef AGENT_JOBS_UV_STORE_REPLICAS_H
 #define AGENT_JOBS_UV_STORE_REPLICAS_H
 
@@ -10,7 +8,8 @@
 
 enum { JOB_PLACEMENTS_MAX = 512 };
 
-/* Where one ended run is kept. It comes from the run's card: no record is parsed. */
+/* The nodes that keep one ended run. It is read from the run's index row, so no record is parsed.
+ */
 struct job_placement {
     struct ulid id;
     struct ulid batch; /* the run's own id unless it belongs to a batch */
@@ -18,35 +17,36 @@ struct job_placement {
     uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
     uint8_t replica_nodes_len;
     bool owner_lost_disk; /* a replica whose owner may not have the run any more */
-    bool open_outbox;     /* a replica whose end has not set everything off yet */
+    bool open_outbox;     /* a replica whose outbox still has waiting entries */
 };
 
 struct job_placements {
-    /* The page begins after this row, and these are moved to its last row. Zero: the start. */
+    /* The cursor: the page begins after this row, and the call advances it to the page's last row.
+     * Zero: start at the beginning. */
     uint32_t after_owner;
     struct ulid after_id;
     size_t len;
     bool more;
-    bool incomplete; /* runs that an earlier release stored have no cards yet */
+    bool incomplete; /* some runs that an earlier release stored have no index rows yet */
     struct job_placement v[JOB_PLACEMENTS_MAX];
 };
 /* The next page of ended runs: this node's first, then its replicas of other nodes' runs. */
 int job_store_placements(struct job_store *s, struct scope *scope, struct job_placements *page,
                          job_store_done_fn *fn, void *arg);
 
-/* Records the holders of these ended runs of this node, and nothing else of them. A run that is
- * gone or has another epoch by now is passed over. */
+/* Updates only the replica nodes of these ended runs, which this node owns. A run that was deleted
+ * or has another epoch by now is skipped. */
 int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
                                 size_t len, job_store_done_fn *fn, void *arg);
 
 struct job_disk {
     uint32_t node;
-    uint64_t disk;     /* the id of its data directory */
-    bool adopted_from; /* result: this node has adopted ended runs of that node since the last call
-                        */
+    uint64_t disk; /* the id of the node's data directory */
+    /* A result: this node has adopted ended runs of that node since the last call. */
+    bool adopted_from;
 };
-/* Remembers each node's disk. Where a node had another disk before, its replicas of this node's
- * runs are forgotten, and this node's replicas of its runs get owner_lost_disk. */
+/* Records each node's disk id. If a node's id has changed, the store forgets that it keeps replicas
+ * of this node's runs, and marks this node's replicas of its runs with owner_lost_disk. */
 int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
                          size_t len, job_store_done_fn *fn, void *arg);
 /* Forgets that the node has confirmed replicas of this node's ended runs. */

@@ -1,3 +1,4 @@
+/* Helpers for job documents: problems, signal names, string lists and environment variables. */
 #include <errno.h>
 #include <signal.h>
 #include <stdarg.h>
@@ -38,7 +39,8 @@ int job_problems_say(const struct job_problems *ps, struct err *e)
                                 first->field[0] != '\0' ? ": " : "", first->detail);
 }
 
-/* Linux's numbers on every architecture that has a build; glibc's strsignal() gives sentences. */
+/* Signal names for "stop_signal". glibc's strsignal() is of no use, because it gives descriptions.
+ * The numbers are the same on all supported architectures. */
 static const struct {
     const char *name;
     int number;
@@ -49,8 +51,8 @@ static const struct {
     { "WINCH", SIGWINCH }, { "PWR", SIGPWR },
 };
 
-/* Real-time signals as container tools spell them; 34 is the first that glibc leaves to programs.
- */
+/* The range of real-time signals, which container tools write as "RTMIN+n". 34 is the first that
+ * glibc leaves to programs. */
 enum { JOB_RTMIN = 34, JOB_RTMAX = 64 };
 
 int job_signal_parse(struct str s)
@@ -115,7 +117,7 @@ void job_list_release(struct job_list *l)
     l->n = 0;
 }
 
-/* The bytes of the name of "NAME=value". */
+/* Returns the length of NAME in an entry "NAME=value". */
 static size_t env_name_len(const char *entry)
 {
     return (size_t)(strchrnul(entry, '=') - entry);

@@ -1,5 +1,4 @@
-/* "callers" of a job's document: the options of a run that a token may set which may only submit.
- */
+/* The field "callers" of a job's document: the run options that a submit-only token may set. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -9,11 +8,12 @@
 
 enum { CALLERS_MAX = 64, CALLER_BYTES_MAX = 256 };
 
-/* Of env and labels a document may also name single ones: "env.Q". */
+/* The options that "callers" may list. For env and labels it may also list single members, such as
+ * "env.Q". */
 static const struct {
     const char *name;
     bool has_members;
-    bool is_default; /* what callers may set when the document does not say it */
+    bool is_default; /* callers may set it if the document has no "callers" */
 } options[] = {
     { "args", false, false },    { "command", false, false },  { "env", true, false },
     { "labels", true, true },    { "memory", false, false },   { "cpus", false, false },
@@ -21,7 +21,8 @@ static const struct {
     { "delay", false, true },    { "at", false, true },        { "size", false, false },
 };
 
-/* Its row, or ARRAY_LEN(options). member: what stands behind the point. */
+/* Returns the option's index in `options`, or ARRAY_LEN(options) if it is unknown. *ret_member gets
+ * the text after the dot. */
 static size_t find_option(struct str text, struct str *ret_member)
 {
     size_t i = 0;
@@ -59,7 +60,7 @@ void job_parse_callers(struct job_parse *p, const struct json *v)
         return;
     }
     p->j->has_callers = true;
-    for (size_t i = 0; i < l->n && !p->stored; i++) { /* a newer agent may know more */
+    for (size_t i = 0; i < l->n && !p->stored; i++) { /* a newer agent may know more options */
         char where[32];
         struct str member;
         if (find_option(str_of(l->v[i]), &member) == ARRAY_LEN(options)) {
@@ -69,7 +70,7 @@ void job_parse_callers(struct job_parse *p, const struct json *v)
     }
 }
 
-/* member: "" for the option as a whole. */
+/* May callers set this member of the option? An empty member means the whole option. */
 static bool may_set(const struct job *j, size_t option, struct str member)
 {
     bool may = !j->has_callers && options[option].is_default;

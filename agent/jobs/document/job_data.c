@@ -1,4 +1,4 @@
-/* The fields of a job document that speak of data: "disk", "mounts", "devices", "files". */
+/* Parses and writes the document's fields "disk", "mounts", "devices" and "files". */
 #include <errno.h>
 #include <stdio.h>
 
@@ -24,7 +24,8 @@ static struct needs *needs_of(struct job_parse *p)
     return p->j->needs;
 }
 
-/* A directory of the sandbox; a slash at its end is dropped. False: a problem. */
+/* Parses a directory path in the sandbox, and drops a trailing slash. Returns false after recording
+ * a problem. */
 static bool parse_place(struct job_parse *p, const char *field, const struct json *v,
                         struct str *ret)
 {
@@ -64,8 +65,8 @@ static void disk_members(struct job_parse *p, const struct json *v, const struct
     }
 }
 
-/* A stored document says where its disk is, unless that is memory. It says that too where
- * nothing else tells it from a document that is silent about its disk. */
+/* A stored document has "on" if the disk is not in memory. It has "on": "memory" only where the
+ * document would otherwise look like one that leaves its disk at the default. */
 void job_parse_disk(struct job_parse *p, const struct json *v)
 {
     struct run_limits *l = &p->j->limits;
@@ -170,7 +171,7 @@ static void mount_member(struct job_parse *p, const char *field, const struct js
     }
 }
 
-/* What is wrong with the last mount, by itself or beside those before it. */
+/* Checks the most recently added mount, by itself and against the earlier mounts. */
 static void mount_check(struct job_parse *p, const char *field, const struct needs *n)
 {
     const struct needs_mount *m = &n->mounts[n->mounts_len - 1];
@@ -258,7 +259,7 @@ static void w_mount(struct json_w *w, const struct needs_mount *m)
 
 /* ---- "devices" ---- */
 
-/* The job's entry of this kind, a new one if need be. NULL: a problem. */
+/* Finds or adds the job's entry for this kind of device. Returns NULL after recording a problem. */
 static struct needs_device *device_of(struct job_parse *p, const char *field, struct str kind)
 {
     if (!needs_is_kind(kind)) {
@@ -303,7 +304,8 @@ static void device_name(struct job_parse *p, const char *field, struct needs_dev
     }
 }
 
-/* A text of digits means a name to those who know CDI, and a number to all others. */
+/* Adds a device name, but refuses a string of digits as ambiguous: in the Container Device
+ * Interface (CDI) it is a name, but most users would mean a count. */
 static void device_text(struct job_parse *p, const char *field, struct needs_device *d,
                         struct str name)
 {
@@ -347,7 +349,7 @@ static void device_member(struct job_parse *p, const struct json *v)
     }
 }
 
-/* CDI's own form: "nvidia.com/gpu=all". */
+/* Parses a qualified CDI name such as "nvidia.com/gpu=all". */
 static void device_qualified(struct job_parse *p, const struct json *v)
 {
     struct str name;
@@ -397,7 +399,7 @@ static void w_device(struct json_w *w, const struct needs_device *d)
     json_w_end(w);
 }
 
-/* ---- "files", and all together ---- */
+/* ---- "files", and checks across fields ---- */
 
 void job_parse_files(struct job_parse *p, const struct json *v)
 {

@@ -1,4 +1,4 @@
-/* The document and the cause of a debug run. */
+/* Builds the document and the cause of a debug run. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -26,7 +26,8 @@ static int set_command(struct job *j, const struct job_debug_args *d, struct err
     return job_problems_say(&problems, e);
 }
 
-/* A worker hears the variables of a web hook or an event with each payload. */
+/* Removes the worker from the document. A worker gets the variables of a web hook or an event with
+ * each payload, so they move to the environment. */
 static int drop_worker(struct job *j)
 {
     int rc = 0;
@@ -42,7 +43,7 @@ static int drop_worker(struct job *j)
     return rc;
 }
 
-/* Volumes and caches are the node's own. */
+/* Prefers the given node, because volumes and caches are local to a node. */
 static int prefer_node(struct job *j, const char *node)
 {
     char wish[16 + RUN_NODE_CAP];
@@ -73,7 +74,8 @@ int job_make_debug(struct job *j, const struct job_debug_args *d, struct err *e)
     return set_command(j, d, e);
 }
 
-/* with_old: with those members of the run's own cause that become variables. */
+/* with_old: also copy those members of the original run's cause that become environment variables.
+ */
 static void write_cause(const struct run *of, const char *token, bool with_old, struct buf *out)
 {
     AUTO_JSON struct json_doc *old = NULL;

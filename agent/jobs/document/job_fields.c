@@ -1,5 +1,5 @@
-/* The table of a job's document. The parser (job_parse.c), the writer, copying, freeing, the run's
- * first record and the check for older members come from it. */
+/* The field table of a job's document. It drives the parser (job_parse.c), the writer, copying,
+ * freeing, the initial record of a run, and the check for cluster members of older releases. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -52,7 +52,8 @@ static void w_rates(struct json_w *w, const struct fields_row *f, const void *s)
     job_w_rates(w, s);
 }
 
-/* As a number; as a text where that tells what was asked for from a default of the same size. */
+/* Writes "memory" as a number, or as a string if it was set explicitly. The string distinguishes an
+ * explicit value from a default of the same size. */
 static void w_memory(struct json_w *w, const struct run_limits *l)
 {
     enum { MIB = 1024 * 1024 };
@@ -69,7 +70,8 @@ static void w_memory(struct json_w *w, const struct run_limits *l)
     }
 }
 
-/* Equal documents are equal texts in all releases: these three are the first. */
+/* These three limits are written first, because equal documents must give equal text in all
+ * releases. */
 static const char *const first_limits[] = { "network", "timeout", "grace" };
 
 static bool is_first(const char *field)
@@ -146,7 +148,8 @@ const struct job_field job_fields[] = {
       .read = job_parse_secrets },
     { JOB(secrets, "secrets", CUSTOM, .flags = FIELDS_OMIT | FIELDS_EXTERNAL, .write = w_secrets),
       .modes = 0 },
-    /* Stored documents have these two beside "secrets"; people write them inside it. */
+    /* Stored documents have these two fields next to "secrets". Users write the values inside
+     * "secrets". */
     { LIST(secret_modes, "secrets.mode", .flags = FIELDS_OMIT | FIELDS_INTERNAL,
            .write = job_w_env),
       .modes = 0, .read = job_parse_secret_modes, .since = PROTOCOL_0_4 },
@@ -183,10 +186,10 @@ const struct job_field job_fields[] = {
     { LIST_IF(callers, "callers", has_callers), M_JOB, .read = job_parse_callers },
     { JSON(callbacks, "callbacks"), M_DEFINES, .read = job_parse_callbacks },
     { JSON(iron, "iron"), M_JOB, .read = job_parse_iron },
-    /* Of one run, and only in stored documents. */
+    /* This field belongs to one run, and appears only in stored documents. */
     { JOB(delivery, "delivery", CUSTOM, .flags = FIELDS_OMIT | FIELDS_INTERNAL, .write = w_json),
       .modes = 0, .read = job_parse_delivery, .owns = JOB_OWNS_STRING },
-    /* Of one run; never written. */
+    /* These fields are options of one run, and are never written. */
     { FIELD_KEY("args", CUSTOM), M_OVER, .read = job_parse_args },
     { JOB(delay_ms, "delay", CUSTOM), M_RUN, .read = job_parse_delay },
     { JOB(at_us, "at", CUSTOM), M_RUN, .read = job_parse_at },
@@ -222,7 +225,8 @@ struct job *job_free(struct job *j)
     return NULL;
 }
 
-/* Replaces the pointers that j shares with another job by copies, or by NULL without memory. */
+/* Replaces the pointers that j shares with another job by copies. If memory runs out, returns false
+ * and leaves NULL in place of the missing copies. */
 static bool make_own(const struct job_field *table, struct job *j)
 {
     bool ok = true;
@@ -297,7 +301,7 @@ void job_to_wire(const struct job *j, struct buf *out)
     old.has_callers = false;
     old.rate = old.rate_per_key = (struct job_rate){ 0 };
     if (old.profile_key == NULL) {
-        old.policy.concurrency_per_key = 0; /* the run's record has it */
+        old.policy.concurrency_per_key = 0; /* the run's record carries this limit */
     }
     if (old.policy.concurrency_per_key == 0) {
         old.profile_key = NULL;
@@ -305,7 +309,7 @@ void job_to_wire(const struct job *j, struct buf *out)
     job_to_text(&old, out);
 }
 
-/* --- older members --- */
+/* --- the protocol level that a document needs --- */
 
 static void raise_level(const struct job_field *table, struct job_level *l, const struct job *j,
                         const struct job *base)
@@ -326,10 +330,10 @@ void job_level_raise(struct job_level *l, const struct job *j, const struct job 
     raise_level(job_fields, l, j, base);
 }
 
-/* --- a run of it --- */
+/* --- creating a run of the job --- */
 
-/* The arguments as a JSON array of less than RUN_COMMAND_CAP bytes, whole or with "…" at its end.
- */
+/* Writes the arguments as a JSON array of less than RUN_COMMAND_CAP bytes. If they do not all fit,
+ * the array ends with "…". */
 static void make_command(const struct job_list *command, char dst[RUN_COMMAND_CAP])
 {
     static const char more[] = ",\"\xe2\x80\xa6\"]";
@@ -338,8 +342,7 @@ static void make_command(const struct job_list *command, char dst[RUN_COMMAND_CA
 
     dst[0] = '\0';
     for (size_t i = 0; i < command->n; i++) {
-        /* Six bytes are the most that one byte becomes. An argument that is cut is left out whole.
-         */
+        /* An argument that does not fit after escaping is left out completely. */
         AUTO_BUF struct buf b = BUF_INIT(RUN_COMMAND_CAP);
         struct json_w w;
         json_w_init(&w, &b, false);
@@ -367,7 +370,7 @@ static void make_command(const struct job_list *command, char dst[RUN_COMMAND_CA
     }
 }
 
-/* The smallest requirement that sorts behind `after`, or NULL. */
+/* Returns the smallest requirement that sorts after `after`, or NULL. */
 static const char *next_requirement(const struct job_list *require, const char *after)
 {
     const char *next = NULL;
@@ -380,11 +383,11 @@ static const char *next_requirement(const struct job_list *require, const char *
     return next;
 }
 
-/* `require` in sorted order, then services and kinds of devices, with commas between; cut to fit.
- */
+/* Joins `require` in sorted order, the services and the kinds of devices with commas. The result is
+ * truncated to fit. */
 static void make_requirement(const struct job *j, char dst[RUN_REQUIREMENT_CAP])
 {
-    char text[2 * RUN_REQUIREMENT_CAP] = ""; /* longer, so that dst ends at a whole character */
+    char text[2 * RUN_REQUIREMENT_CAP] = ""; /* larger than dst, so that no character is split */
     size_t n = 0;
 
     for (const char *r = next_requirement(&j->require, ""); r != NULL;

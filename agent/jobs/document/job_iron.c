@@ -1,3 +1,4 @@
+/* Parses and reads the member "iron" of a job document (job_iron.h). */
 #include "agent/jobs/job_iron.h"
 
 #include <errno.h>
@@ -6,7 +7,7 @@
 #include "agent/jobs/document/job_parse_internal.h"
 #include "common/mem.h"
 
-/* In the order of the normal form. */
+/* The members of "iron" and their size limits, in the order of the normalised form. */
 static const struct {
     const char *name;
     size_t max;
@@ -101,7 +102,7 @@ int job_iron_read(const struct job *j, struct job_iron *ret)
     struct json_doc *doc = NULL;
 
     if (j->iron != NULL && json_parse(j->iron, strlen(j->iron), NULL, &doc, NULL) != 0) {
-        return -ENOMEM; /* it was read before */
+        return -ENOMEM; /* the text was parsed before, so only memory can be lacking */
     }
     const struct json *root = doc != NULL ? json_root(doc) : NULL;
     *ret = (struct job_iron){ .doc = doc,
@@ -122,7 +123,8 @@ void job_iron_release(struct job_iron *iron)
     iron->doc = json_free(iron->doc);
 }
 
-/* Both look into normal forms, where a quote inside a text has a backslash before it. */
+/* The next two functions may search with strstr(): in normalised JSON a quote inside a string is
+ * escaped, so string contents cannot match. */
 bool job_iron_has_config(const struct job *j)
 {
     return j->iron != NULL && j->worker.speaks == JOB_NO_WORKER &&

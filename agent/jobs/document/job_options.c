@@ -1,7 +1,5 @@
-/*
- * The options of a run, recovered from its document, so that they can go on top of a newer
- * revision. A run stores only its whole document: its options are what differs from its job's
- * revision.
+/* Recovers the options of a run from its document, so that they can be applied to a newer revision.
+ * A run stores only its whole document, so its options are the differences from its job's revision.
  */
 #include <errno.h>
 #include <inttypes.h>
@@ -37,7 +35,7 @@ static void close_if(struct json_w *w, bool open)
     }
 }
 
-/* Words behind the job's command are "args"; any other command has replaced the job's. */
+/* Writes "args" if the run's command extends the job's command, and "command" if it replaces it. */
 static void w_command(struct json_w *w, const struct job_list *base, const struct job_list *run)
 {
     size_t same = 0;
@@ -71,14 +69,15 @@ static void w_variables(struct json_w *w, const struct job_list *base, const str
     }
 }
 
-/* NULL for an empty text, and without memory, which then is an error of out. */
+/* Parses stored JSON. Returns NULL for an empty text, or after setting the error of `out` if memory
+ * runs out. */
 static const struct json *parsed(const char *text, struct json_doc **ret, struct buf *out)
 {
     if (text == NULL || text[0] == '\0') {
         return NULL;
     }
     if (json_parse(text, strlen(text), NULL, ret, NULL) != 0) {
-        out->error = -ENOMEM; /* the text was read before */
+        out->error = -ENOMEM; /* the text was parsed before, so only memory can be lacking */
         return NULL;
     }
     return json_root(*ret);
@@ -171,7 +170,8 @@ void job_options_of_trigger(const struct job *j, const struct run *r, struct buf
     json_w_end(&w);
 }
 
-/* A submit's own call-back stands behind those of its job. */
+/* Appends to `to` the call-back that was given at submission. In the run's document it follows the
+ * job's call-backs. */
 static int copy_callbacks(const struct job *base, const struct job *run, struct job *to)
 {
     AUTO_BUF struct buf text = BUF_INIT(2 * JOB_TRIGGERS_MAX);

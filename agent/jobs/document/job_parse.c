@@ -1,4 +1,4 @@
-/* Reads a job document as a whole, by the table of job_fields.c. */
+/* Parses a whole job document, using the field table in job_fields.c. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -9,9 +9,9 @@
 #include "common/map.h"
 #include "common/mem.h"
 
-enum { JOB_RETRIES_ASKED = 3 }; /* for exit code 75, when the document does not speak of retries */
+enum { JOB_RETRIES_ASKED = 3 }; /* retries for exit code 75 if the document has no retries.max */
 
-/* --- what it is called --- */
+/* --- name, labels and profile key --- */
 
 void job_parse_name(struct job_parse *p, const struct json *v)
 {
@@ -80,7 +80,8 @@ static bool has_member(const struct json *o, struct str name)
     return found;
 }
 
-/* Those of the job stay beside the ones of its run, but for those with the same name. */
+/* For an override, adds the job's labels to the run's labels. Where both have the same name, the
+ * run's label wins. */
 static void add_job_labels(struct job_parse *p, const struct json *v, struct labels *l,
                            struct json_doc **ret)
 {
@@ -157,9 +158,10 @@ void job_parse_profile(struct job_parse *p, const struct json *v)
     }
 }
 
-/* --- what sets it off, and who is told --- */
+/* --- triggers and call-backs --- */
 
-/* As compact JSON, which `write` writes; agent/triggers reads what is in it. */
+/* Checks the value's type and keeps it in *dst as compact JSON, formatted by `write`.
+ * agent/triggers interprets the content. */
 static void get_raw(struct job_parse *p, const char *field, const struct json *v,
                     enum json_type type, void (*write)(struct json_w *w, const struct json *v),
                     char **dst)
@@ -278,8 +280,8 @@ static void unknown_field(struct job_parse *p, struct str name, const struct job
     }
 }
 
-/* Does an answer say this beside a registered document? It is not read, so that what was read can
- * be changed and put back. */
+/* Is this a member that API responses add to a registered document? Such members are ignored, so
+ * that a client can fetch a document, edit it and put it back. */
 static bool is_reported(struct str member)
 {
     return str_eqs(member, "revision") || str_eqs(member, "created_at") ||
@@ -292,7 +294,7 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
     JSON_EACH (v, o) {
         const struct job_field *f = find_field(p, v->key, table);
         if (f == NULL && (p->stored || (p->mode == JOB_REGISTERED && is_reported(v->key)))) {
-            continue; /* of a newer agent, or of an answer that is put back */
+            continue; /* a field of a newer agent, or one that an API response added */
         } else if (f == NULL) {
             unknown_field(p, v->key, table);
         } else if (f->modes != 0 && (f->modes & BIT(p->mode)) == 0) {
@@ -304,7 +306,7 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
                           : p->mode == JOB_ONE_OFF ? "means nothing for a one-off"
                                                    : "belongs to a submit, not to the job");
         } else if (v->type == JSON_NULL || p->r != 0) {
-            continue; /* null is as if it were not there */
+            continue; /* null counts as absent */
         } else if (f->read != NULL) {
             f->read(p, v);
         } else {
@@ -330,7 +332,7 @@ static void defaults(struct job *j, const struct settings_sandbox *s)
     }
 }
 
-/* The most that a document may ask for here. */
+/* Returns the upper bounds that this node's settings put on a document. */
 static struct run_limits most_of(const struct settings *s)
 {
     return (struct run_limits){
@@ -361,7 +363,7 @@ static void check_whole(struct job_parse *p)
         job_parse_bad(p, "egress", "is only for \"network\": \"nat\"");
     }
     if (!p->stored && p->j->policy.concurrency_per_key != 0 && p->j->profile_key == NULL &&
-        p->problems->n == 0) { /* release 0.2.0 left the key out of what it told other nodes */
+        p->problems->n == 0) { /* release 0.2.0 sent documents without the profile_key */
         job_parse_bad(p, "concurrency_per_key", "needs a profile_key: what tells the runs apart");
     }
     if (p->j->rate_per_key.starts != 0 && p->j->profile_key == NULL && p->problems->n == 0) {
@@ -373,7 +375,7 @@ static void check_whole(struct job_parse *p)
     }
 }
 
-/* Does its normal form leave room in JOB_TEXT_MAX? */
+/* Checks that the normalised form takes at most half of JOB_TEXT_MAX. */
 static int check_length(const struct job *j, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX / 2);
@@ -406,7 +408,7 @@ static int parse_tree(struct job_parse *p, const struct json *root, struct err *
     return r != 0 || p->stored ? r : check_length(p->j, e);
 }
 
-/* j is the parser's from here on: *ret_job or freed. */
+/* Hashes the entrypoint, command, environment and `cpus` for job.variant. The result is never 0. */
 static uint32_t variant_of(const struct job *j)
 {
     const struct job_list *const lists[] = { &j->entrypoint, &j->command, &j->env };
@@ -487,7 +489,7 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
         defaults(j, &settings->sandbox);
     } else {
         name = str_of(base->name);
-        j->triggers = mem_free(j->triggers); /* the job's, not the run's */
+        j->triggers = mem_free(j->triggers); /* triggers belong to the job, not to a run */
         j->trigger_options = mem_free(j->trigger_options);
         job_list_release(&j->callers);
         j->has_callers = false;

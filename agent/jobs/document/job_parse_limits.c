@@ -1,4 +1,4 @@
-/* What a job's runs may use, by the table of common/limits.h, and what they may reach. */
+/* Parses a job's resource limits, using the table in common/limits.h, and its network access. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -7,7 +7,7 @@
 #include "common/document.h"
 #include "common/egress.h"
 
-/* 0 is no limit; else there is a least one. */
+/* Parses `cpus`. 0 means no limit; any other value must be at least row->min. */
 static void parse_cpus(struct job_parse *p, const struct limits_row *row, const struct json *v,
                        uint64_t *ret)
 {
@@ -55,7 +55,7 @@ void job_parse_limit(struct job_parse *p, const struct json *v)
         break;
     case LIMITS_TIME:
         if (most == 0 && json_int(v, &i) && i == 0) {
-            value = 0; /* no limit, as the node has none either */
+            value = 0; /* 0 means no limit, which is allowed because the node sets no maximum */
         } else {
             job_parse_duration(p, row->document, v, min, max, &value);
         }
@@ -71,8 +71,8 @@ void job_parse_limit(struct job_parse *p, const struct json *v)
     limits_set(&p->j->limits, row, value);
 }
 
-/* Normal forms have the default as a number: only as a text was it asked for. What a call says of
- * its run is always asked for. */
+/* Also notes whether the memory was set explicitly. Normalised documents write a default as a
+ * number, so only a string counts as explicit. A value in a run's options is always explicit. */
 void job_parse_memory(struct job_parse *p, const struct json *v)
 {
     struct run_limits *l = &p->j->limits;

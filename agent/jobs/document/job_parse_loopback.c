@@ -1,4 +1,5 @@
-/* What a run finds on its own loopback: "submits" and "services"; and its "hostname". */
+/* Parses "submits" and "services", which a run reaches on its own loopback interface, and
+ * "hostname". */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -61,7 +62,7 @@ void job_parse_services(struct job_parse *p, const struct json *v)
     struct job_list names = { 0 };
     char text[sizeof NEEDS_SERVICE + NEEDS_NAME_CAP];
 
-    if (v->type == JSON_OBJECT) { /* a file of Compose's */
+    if (v->type == JSON_OBJECT) { /* probably a Docker Compose file */
         job_parse_bad(p, "services", "must be a list of names; %s", docker_hint(STR("services")));
         return;
     }

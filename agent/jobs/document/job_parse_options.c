@@ -1,4 +1,4 @@
-/* What a call says of its one run: words behind the command, its size, and when it may begin. */
+/* Parses options of a single run: extra arguments, the input's size, and the start time. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -38,10 +38,10 @@ void job_parse_input_size(struct job_parse *p, const struct json *v)
     job_parse_size(p, "size", v, 0, INT64_MAX, &p->j->size);
 }
 
-/* A time with its offset. People leave the seconds away: 2027-01-01T08:00Z. */
+/* Parses a time with its UTC offset. The seconds may be left out, as in 2027-01-01T08:00Z. */
 static int read_time(struct str s, int64_t *ret_us)
 {
-    enum { SECONDS_AT = 16 }; /* behind "2027-01-01T08:00" */
+    enum { SECONDS_AT = 16 }; /* the length of "2027-01-01T08:00" */
     char text[64];
     int n = 0;
 

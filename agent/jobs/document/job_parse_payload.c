@@ -1,4 +1,4 @@
-/* "payload" and "payload_base64" of a one-off's document. */
+/* Parses "payload" and "payload_base64" of a single run, and a job's "output_type". */
 #include <errno.h>
 
 #include "agent/jobs/document/job_parse_internal.h"

@@ -1,4 +1,4 @@
-/* Where the queue lets a job's runs go, and how often it tries. */
+/* Parses a job's retry policy, and its node requirements and preferences. */
 #include <stdio.h>
 
 #include "agent/jobs/document/job_parse_internal.h"
@@ -59,9 +59,9 @@ void job_parse_retries(struct job_parse *p, const struct json *v)
     p->within = "";
 }
 
-/* --- where it may run --- */
+/* --- node requirements --- */
 
-/* "zone in (a, b)" is the one form with spaces. */
+/* Checks a requirement's syntax roughly. Only the form "zone in (a, b)" may contain spaces. */
 static bool requirement_ok(const char *text)
 {
     return text[0] != '\0' && text[0] != '=' &&

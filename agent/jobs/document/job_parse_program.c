@@ -1,4 +1,4 @@
-/* What a job runs: image, arguments, environment, user, and how its first process is treated. */
+/* Parses what a job runs: image, arguments, environment, user, stop signal and init. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -35,7 +35,7 @@ void job_parse_entrypoint(struct job_parse *p, const struct json *v)
     if (job_parse_list(p, "entrypoint", v, JOB_ARGS_MAX, JOB_ARG_BYTES_MAX, l)) {
         p->j->has_entrypoint = true;
         if (l->n == 1 && l->v[0][0] == '\0') {
-            job_list_release(l); /* [""] clears the image's, as in Docker's and GitLab's files */
+            job_list_release(l); /* [""] clears the image's entrypoint, as in Docker and GitLab */
         }
     }
 }
@@ -65,7 +65,7 @@ bool job_parse_env_name(struct job_parse *p, const char *where, struct str name)
     return !taken;
 }
 
-/* Where a variable of the document's "env" goes; NULL: a problem. */
+/* Returns the list that a variable of "env" belongs in, or NULL after recording a problem. */
 static struct job_list *env_list(struct job_parse *p, const char *where, struct str name)
 {
     if (p->mode != JOB_OVERRIDE || p->j->worker.speaks == JOB_NO_WORKER) {
@@ -79,8 +79,8 @@ static struct job_list *env_list(struct job_parse *p, const char *where, struct 
     return NULL;
 }
 
-/* A variable of 1.10 is not "1.1". All other real numbers are stored in their shortest form, so the
- * document is parsed a second time for these. */
+/* A variable written as 1.10 must not become "1.1". The JSON parser normally keeps only a number's
+ * value, so the document is parsed again, keeping the text, if "env" has a real number. */
 static const struct json *env_as_written(struct job_parse *p, const struct json *env,
                                          struct json_doc **doc)
 {

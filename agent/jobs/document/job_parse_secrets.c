@@ -1,7 +1,7 @@
-/* "secrets" of a job document: ["name", …], or an object whose members are "file", {"env":
- * "VARIABLE"} or {"at": "~/.pgpass", "mode": "0600"}. Kept as "name=file", sorted by name. One that
- * is a variable has a file of a name that says so: releases before 0.3.0, which know files only,
- * keep it and pass it on. */
+/* Parses "secrets" of a job document: either ["name", …], or an object whose values are "file",
+ * {"env": "VARIABLE"} or {"at": "~/.pgpass", "mode": "0600"}. Entries are kept as "name=file",
+ * sorted by name. A secret for a variable gets the file name "agent.env.VARIABLE", so that releases
+ * before 0.3.0, which only know files, keep it and pass it on. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -29,7 +29,7 @@ struct str job_secret_env(const char *entry)
                                         : (struct str){ 0 };
 }
 
-/* The value for an entry's secret in a list of "name=value"; empty: there is none. */
+/* Looks up the entry's secret in a list of "name=value". Returns the value, or an empty string. */
 static struct str value_for(const struct job_list *l, const char *entry)
 {
     struct str wanted;
@@ -50,7 +50,8 @@ struct str job_secret_place(const struct job *j, const char *entry)
     return value_for(&j->secret_places, entry);
 }
 
-/* 0: it is not three octal digits, perhaps behind a 0, that let the owner read. */
+/* Parses three octal digits, with an optional leading 0. Returns 0 if the text is invalid or the
+ * mode does not let the owner read. */
 static uint16_t mode_parse(struct str text)
 {
     unsigned mode = 0;
@@ -65,7 +66,8 @@ static uint16_t mode_parse(struct str text)
     return text.n == 3 && (mode & 0400) != 0 ? (uint16_t)mode : 0;
 }
 
-/* Programs that read a file in the home directory, such as libpq, want it closed to others. */
+/* A secret in the home directory defaults to mode 0400, because programs such as libpq refuse a
+ * file that others can read. */
 uint16_t job_secret_mode(const struct job *j, const char *entry)
 {
     const uint16_t mode = mode_parse(value_for(&j->secret_modes, entry));
@@ -84,7 +86,7 @@ static bool file_taken(const struct job_list *l, struct str file)
     return false;
 }
 
-/* What is wrong with one of them, or NULL. */
+/* Returns a message if the secret's name or file name is invalid or taken, otherwise NULL. */
 static const char *secret_problem(const struct job_list *l, struct str name, struct str file)
 {
     if (!job_name_ok(name) || !job_name_ok(file)) {
@@ -94,7 +96,8 @@ static const char *secret_problem(const struct job_list *l, struct str name, str
     return file_taken(l, file) ? "its file's name, or its variable's, is there twice" : NULL;
 }
 
-/* {"env": "DB_PASSWORD"}: the file's name for it into dst. NULL: fine, or what is wrong. */
+/* Parses {"env": "DB_PASSWORD"} and writes the matching file name to dst. Returns NULL on success,
+ * otherwise a message, or "" if the problem was recorded already. */
 static const char *secret_env(struct job_parse *p, const char *field, const struct json *v,
                               char dst[JOB_NAME_MAX + 1], struct str *ret_file)
 {
@@ -116,7 +119,7 @@ static const char *secret_env(struct job_parse *p, const char *field, const stru
     return job_parse_env_name(p, field, name) ? NULL : "";
 }
 
-/* YAML reads 0600 as the number 600, so a number counts by its decimal digits. */
+/* YAML reads 0600 as the number 600, so a number's decimal digits are taken as octal digits. */
 static void secret_mode(struct job_parse *p, const char *field, struct str name,
                         const struct json *v)
 {
@@ -153,7 +156,7 @@ static void secret_place(struct job_parse *p, const char *field, struct str name
     }
 }
 
-/* {"at": …, "mode": …}. False: v is something else. */
+/* Parses {"at": …, "mode": …}. Returns false if v has another form. */
 static bool secret_as_file(struct job_parse *p, const char *field, const struct json *v)
 {
     const struct json *at = json_get(v, "at");
@@ -217,7 +220,7 @@ void job_parse_secrets(struct job_parse *p, const struct json *v)
         }
         why = why == NULL ? secret_problem(l, map ? item->key : file, file) : why;
         if (why != NULL) {
-            if (why[0] != '\0') { /* else it was said */
+            if (why[0] != '\0') { /* "" means that the problem was recorded already */
                 job_parse_bad(p, field, "%s", why);
             }
         } else if (job_env_set(l, map ? item->key : file, file) != 0) {
@@ -227,7 +230,7 @@ void job_parse_secrets(struct job_parse *p, const struct json *v)
     }
 }
 
-/* False: the secret has neither a place nor a mode. */
+/* Writes the secret's "at" and "mode". Returns false, and writes nothing, if it has neither. */
 static bool w_file_options(struct json_w *w, const struct job *j, const char *entry)
 {
     const struct str at = job_secret_place(j, entry);

@@ -1,4 +1,4 @@
-/* The values of a job document's fields. */
+/* Parsers for the single values of a job document's fields. */
 #include <errno.h>
 #include <math.h>
 #include <stdarg.h>
@@ -128,7 +128,7 @@ void job_parse_duration(struct job_parse *p, const char *field, const struct jso
     char low[32], high[32];
 
     if (json_real(v, &d)) {
-        /* What does not fit fails the range below. */
+        /* A negative or huge value becomes UINT64_MAX, which fails the range check below. */
         ms = d >= 0 && d < 1e15 ? (uint64_t)llround(d * 1e3) : UINT64_MAX;
     } else if (!json_str(v, &s)) {
         job_parse_bad(p, field, "must be a duration (seconds, or a text such as \"90s\"), not %s",

@@ -1,4 +1,5 @@
-/* "profile_key": by what of its input a job's runs are told apart when they are learned from. */
+/* The field "profile_key": the payload field or request header by which a job's runs are grouped in
+ * its profile. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -10,7 +11,7 @@ static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 
 enum { HASH_HEX = 8, DEPTH_MAX = 16 };
 
-/* RFC 6901: "~" is only the beginning of "~0" and "~1". */
+/* Checks a JSON pointer's escapes (RFC 6901): "~" may appear only in "~0" and "~1". */
 static bool pointer_ok(struct str s)
 {
     for (size_t i = 0; i < s.n; i++) {
@@ -88,7 +89,7 @@ bool job_profile_header(const struct job *j, struct str *ret_name)
     return true;
 }
 
-/* One step of a pointer: a member, or an element by its number. */
+/* Follows one token of a JSON pointer: an object's member, or an array's element by index. */
 static const struct json *step(const struct json *v, struct str token)
 {
     char name[JOB_PROFILE_KEY_MAX + 1];
@@ -120,7 +121,7 @@ static const struct json *pointed(const struct json *v, struct str pointer)
 {
     struct str token;
 
-    (void)str_split(&pointer, '/', &token); /* what is before the first one: nothing */
+    (void)str_split(&pointer, '/', &token); /* skip the empty text before the first '/' */
     while (v != NULL && str_split(&pointer, '/', &token)) {
         v = step(v, token);
     }
@@ -130,7 +131,7 @@ static const struct json *pointed(const struct json *v, struct str pointer)
 void job_profile_text(struct str value, char dst[RUN_PROFILE_CAP])
 {
     enum { ROOM = RUN_PROFILE_CAP - 1 };
-    uint32_t hash = 2166136261U; /* FNV-1a: only to tell long values apart */
+    uint32_t hash = 2166136261U; /* FNV-1a; it only has to keep altered values distinct */
     bool same = value.n <= ROOM;
     size_t n = 0;
 

@@ -1,4 +1,5 @@
-/* "rate" and "rate_per_key" of a job's document: so many starts in any time of that length. */
+/* The fields "rate" and "rate_per_key" of a job's document: a number of starts in any interval of a
+ * given length. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -12,7 +13,7 @@ static bool is_letter(char c)
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
 }
 
-/* "m" is "1m". */
+/* Parses the period after the '/'. A bare unit such as "m" means "1m". */
 static int read_period(struct str s, uint64_t *ret_ms)
 {
     char text[32];
@@ -104,7 +105,7 @@ void job_take_rates(struct job *j, const struct json *row)
 {
     struct str s;
 
-    /* What makes no sense is passed over: it is of a newer agent. */
+    /* A rate that cannot be parsed comes from a newer agent, and is ignored. */
     if (json_str(json_get(row, "rate"), &s)) {
         (void)job_rate_parse(s, &j->rate, NULL);
     }

@@ -1,4 +1,5 @@
-/* The field "worker" of a job document, and what a job with it may not say. */
+/* Parses the field "worker" of a job document, and refuses other fields that conflict with a
+ * worker. */
 #include <errno.h>
 
 #include "agent/jobs/document/job_parse_internal.h"
@@ -6,7 +7,7 @@
 
 enum { IDLE_MS = 5 * 60 * 1000, INIT_MS = 60 * 1000, PORT = 8080 };
 
-static const char *const speaks_words[] = { "lambda", "http", NULL }; /* as job_speaks_name() */
+static const char *const speaks_words[] = { "lambda", "http", NULL }; /* in enum job_speaks order */
 
 static void read_speaks(struct job_parse *p, const char *field, const struct json *v)
 {
@@ -74,7 +75,7 @@ const struct job_field job_worker_fields[] = {
     { .modes = 0 },
 };
 
-/* Only the stored document of one run has a context. */
+/* Parses "context", which only the stored document of a single run has. */
 static void read_context(struct job_parse *p, const struct json *context)
 {
     struct str value;

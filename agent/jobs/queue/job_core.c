@@ -1,3 +1,4 @@
+/* The queue's event handlers, and job_step(), which drives them (jobs_core.h). */
 #include <errno.h>
 #include <string.h>
 
@@ -5,20 +6,21 @@
 #include "common/insist.h"
 #include "common/mem.h"
 
-/* Attempts that count for nothing (no node took it, the node went) come at once at first. */
+/* Uncharged retries (no node took the run, or the node was lost) start
+ * at once up to attempt FREE_TRIES, and after FREE_DELAY_MS from then on. */
 enum { FREE_TRIES = 8, FREE_DELAY_MS = 1000 };
 
 /*
- * Phases, and what leads from one to the next (job_core_internal.h says what each waits for):
+ * The phases and their transitions (job_core_internal.h says what each phase waits for):
  *
  *   SUBMIT, RETRY -> STORING -> WAITING <-> DELAYED
  *   RECOVER -> LIMBO ----------> |
  *                                v
- *             .--------------- PLACING -> PREPARING -> LAUNCHING -> RUNNING
- *             | no room          |            |            |           |
- *             '-> WAITING        '------------+-----+------+-----------'
+ *             .--------------- PLACING -> LAUNCHING -> RUNNING
+ *             | no capacity      |            |           |
+ *             '-> WAITING        '------------+-----+-----'
  *                                                   v
- *                      tried again: WAITING     ENDING <-> END_AGAIN, then forgotten
+ *                          retried: WAITING     ENDING <-> END_AGAIN, then forgotten
  */
 
 static bool is_phase(const struct job_entry *e, enum job_phase ph)
@@ -26,13 +28,13 @@ static bool is_phase(const struct job_entry *e, enum job_phase ph)
     return e->phase == ph;
 }
 
-/* PLACING to RUNNING. */
+/* An entry is active in the phases PLACING to RUNNING. */
 static bool is_active(const struct job_entry *e)
 {
     return e->phase >= JOB_PH_PLACING && e->phase <= JOB_PH_RUNNING;
 }
 
-/* Out of PLACING … RUNNING, with the counts that go with it. */
+/* Removes an active entry from the counters, lists and timers of active entries. */
 void job_core_leave_active(struct job_core *c, struct job_entry *e)
 {
     if (!is_active(e)) {
@@ -99,7 +101,7 @@ static void changed(struct job_core *c, const struct job_entry *e, const struct 
 
 /* --- ends --- */
 
-/* r is in an end state: make that durable, then tell. */
+/* Starts the durable write of the ended record r. The end is reported once it is stored. */
 static void finish(struct job_core *c, struct job_entry *e, struct run *r)
 {
     job_core_pack(e, r);
@@ -120,7 +122,7 @@ static void end_waiting(struct job_core *c, struct job_entry *e, enum run_reason
     finish(c, e, r);
 }
 
-/* *r has just ended and shall be tried again: that attempt's record goes along as former. */
+/* Requeues *r, whose attempt has just ended. The ended attempt's record is stored as `former`. */
 static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, bool is_free,
                         const struct job_result *res)
 {
@@ -141,7 +143,7 @@ static void queue_again(struct job_core *c, struct job_entry *e, struct run *r, 
         delay = res->retry_after_ms != 0 ? res->retry_after_ms
                                          : job_retry_backoff_ms(&r->policy, r->retries, &c->rng);
     } else if (r->attempt > FREE_TRIES) {
-        delay = FREE_DELAY_MS; /* a node that breaks whatever is offered would be asked for ever */
+        delay = FREE_DELAY_MS; /* avoids a busy loop with a node that fails every attempt */
     }
     r->retry_at_us = delay != 0 ? c->now_us + (int64_t)(delay * 1000) : 0;
     e->queue_deadline_ms = r->policy.queue_timeout_ms != 0
@@ -171,7 +173,7 @@ static enum run_reason reason_of(const struct job_entry *e, const struct run *r,
     return e->overtime ? RUN_REASON_TIMEOUT : RUN_REASON_NODE_LOST;
 }
 
-/* The attempt is over. r is the entry's record in this step's memory. */
+/* Ends the attempt, then retries or finishes the run. r is the entry's unpacked record. */
 void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *r,
                            const struct job_result *res)
 {
@@ -179,7 +181,7 @@ void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *
 
     if (!is_phase(e, JOB_PH_RUNNING) &&
         (res->started_us != 0 || (is_phase(e, JOB_PH_LAUNCHING) && why == RUN_REASON_NODE_LOST))) {
-        job_core_permit_notify(c, e, JOB_PERMIT_STARTED); /* it began, or may have */
+        job_core_permit_notify(c, e, JOB_PERMIT_STARTED); /* the attempt may have started */
     }
     job_core_leave_active(c, e);
     job_core_permit_notify(c, e, JOB_PERMIT_ENDED);
@@ -192,7 +194,7 @@ void job_core_attempt_over(struct job_core *c, struct job_entry *e, struct run *
     }
 }
 
-/* Before the start: back to the same attempt's turn, or to its end when somebody asked for that. */
+/* Requeues an attempt that has not started, or ends it if a cancel was requested. */
 static void back_to_queue(struct job_core *c, struct job_entry *e, struct run *r)
 {
     if (r->cancel_asked) {
@@ -204,7 +206,7 @@ static void back_to_queue(struct job_core *c, struct job_entry *e, struct run *r
     if (r->state != RUN_QUEUED) {
         int64_t queued_us = r->queued_us;
         run_move(r, RUN_QUEUED, c->now_us);
-        r->queued_us = queued_us; /* it is still the same wait */
+        r->queued_us = queued_us; /* keep the original time of queueing */
         job_core_pack(e, r);
         (void)job_core_store(c, e, r, false);
         changed(c, e, r);
@@ -212,20 +214,21 @@ static void back_to_queue(struct job_core *c, struct job_entry *e, struct run *r
     job_core_wait(c, e, r);
 }
 
-/* --- events: the way in --- */
+/* --- events: new runs --- */
 
 size_t job_core_queue_len(const struct job_core *c)
 {
     return c->n_waiting + c->n_storing + c->n_placing;
 }
 
-/* No job fills the queue: the fewer places are free, the fewer one job may hold (a dynamic
- * threshold, as switches share their buffers). Alone it gets seven eighths. */
+/* Keeps one job from filling the queue: the fewer places are free, the fewer one job may hold (a
+ * dynamic threshold, as in the shared buffers of network switches). A job alone gets seven eighths.
+ */
 static int may_enter(const struct job_core *c, const struct run *r)
 {
     const struct job_queue *q = job_core_queue(c, str_of(r->job));
 
-    /* The runs of a batch were accepted with it; other nodes take them. */
+    /* A batch's runs were accepted with the batch, so a drain forwards them to other nodes. */
     if (c->draining && !(c->drain_forward && run_is_of_batch(r))) {
         return -ESHUTDOWN;
     }
@@ -294,10 +297,10 @@ static void on_retry(struct job_core *c, const struct job_event *ev)
     *former = ev->former != NULL ? *ev->former : *ev->run;
     *r = *ev->run;
     run_move(r, RUN_QUEUED, c->now_us);
-    r->epoch++; /* in one epoch an end stays an end, wherever copies are */
+    r->epoch++; /* replicas rely on an end being final within one epoch */
     r->attempt++;
     r->user_retries++;
-    r->retries = 0; /* what somebody asks for is not counted against the policy */
+    r->retries = 0; /* a user's retry starts the policy's count anew */
     r->cancel_asked = 0;
     enter(c, ev, r, former);
 }
@@ -312,7 +315,7 @@ static void on_recover(struct job_core *c, const struct job_event *ev)
         answer(c, ev->token, err, NULL);
         return;
     }
-    /* The delay of a retry is no waiting. */
+    /* A retry's delay does not count against queue_timeout. */
     int64_t since =
         ev->run->queued_us > ev->run->retry_at_us ? ev->run->queued_us : ev->run->retry_at_us;
     uint64_t waited = since != 0 && c->now_us > since ? (uint64_t)(c->now_us - since) / 1000 : 0;
@@ -324,12 +327,14 @@ static void on_recover(struct job_core *c, const struct job_event *ev)
     e->phase = JOB_PH_LIMBO;
     list_push_back(&c->limbo, &e->link);
     if (ev->run->state == RUN_QUEUED) {
-        /* Now: once the whole queue is loaded, the freed blocks would stay as holes in the heap. */
+        /* Shrink now: if the whole queue were loaded first, the freed blocks would fragment the
+         * heap. */
         job_core_fold(e, ev->run);
     }
 }
 
-/* What became of one run while nobody looked, now that the launcher has told all. */
+/* Resolves a recovered run that the launcher did not report: a running run is lost, and any other
+ * run is requeued. */
 static void settle(struct job_core *c, struct job_entry *e)
 {
     struct run *r = job_core_unpack(c, e);
@@ -392,7 +397,8 @@ static void on_stored(struct job_core *c, const struct job_event *ev)
     }
     if (ev->seq == e->answer_seq && ev->seq != e->end_seq) {
         if (e->phase >= JOB_PH_ENDING) {
-            e->answer_seq = e->end_seq; /* it has ended meanwhile: told when that is durable */
+            /* the run has ended meanwhile: respond once that is durable */
+            e->answer_seq = e->end_seq;
             return;
         }
         e->cancel_stored = ev->status == 0;
@@ -420,7 +426,7 @@ static void stop(struct job_core *c, struct job_entry *e, const struct run *r)
 static void watch_overtime(struct job_core *c, struct job_entry *e, const struct run *r)
 {
     if (r->limits.timeout_ms != 0) {
-        /* init keeps the time; this is for the case that it does not. */
+        /* The sandbox's init enforces the timeout. This timer is a fallback in case it fails to. */
         job_core_set_timer(c, e,
                            c->now_ms + r->limits.timeout_ms + r->limits.grace_ms + JOB_OVERTIME_MS);
     }
@@ -428,7 +434,8 @@ static void watch_overtime(struct job_core *c, struct job_entry *e, const struct
 
 /* --- events: placing, launching --- */
 
-/* The entry that this answer is for, when it waits for it. */
+/* Returns the event's entry if it has the event's attempt and is in one of `phases`; otherwise
+ * NULL. */
 static struct job_entry *expect(const struct job_core *c, const struct job_event *ev,
                                 uint32_t phases)
 {
@@ -456,7 +463,8 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
     e->queue->yielded = false;
     job_core_ready(c, e->queue);
     if (e->permit == JOB_NO_PERMIT) {
-        job_core_permit_notify(c, e, JOB_PERMIT_HOLD); /* if the limits came while it was placed */
+        /* The job may have got limits while the run was being placed. */
+        job_core_permit_notify(c, e, JOB_PERMIT_HOLD);
     }
     run_set_text(r->node, sizeof r->node, str_of(ev->node));
     run_move(r, RUN_PLACED, c->now_us);
@@ -475,7 +483,7 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
     }
 }
 
-/* It was at work before this life of the node. */
+/* Counts an entry as active whose attempt began before a restart or a failover. */
 static void enter_active(struct job_core *c, struct job_entry *e)
 {
     struct run r;
@@ -488,7 +496,8 @@ static void enter_active(struct job_core *c, struct job_entry *e)
     list_push_back(&c->active, &e->link);
 }
 
-/* Before RECOVERED: another node has it, as far as the store knows. Or it was taken over alive. */
+/* Resumes tracking an attempt that is still active: during recovery, if the store says that another
+ * node has it, or after a failover. */
 void job_core_held(struct job_core *c, const struct job_event *ev)
 {
     struct job_entry *e = expect(c, ev, BIT(JOB_PH_LIMBO));
@@ -545,7 +554,8 @@ static void on_refused(struct job_core *c, const struct job_event *ev)
 
 /* --- events: running --- */
 
-/* The record that a restart has found may be from before the attempt was placed. */
+/* Fills in the executor's name. A record found after a restart may date from before the placement.
+ */
 static void name_node(struct run *r, const struct job_event *ev)
 {
     if (r->node[0] == '\0') {
@@ -559,7 +569,7 @@ static void run_started(struct job_core *c, struct job_entry *e, const struct jo
     struct run *r = job_core_unpack(c, e);
 
     if (is_phase(e, JOB_PH_LIMBO)) {
-        (void)job_core_unfold(e, r); /* if this fails, job_core_pack() asks for memory again */
+        (void)job_core_unfold(e, r); /* on failure, job_core_pack() tries to allocate again */
         enter_active(c, e);
     }
     if (r->state != RUN_RUNNING) {
@@ -605,9 +615,9 @@ static void on_started(struct job_core *c, const struct job_event *ev)
         return;
     }
     if (e != NULL && is_phase(e, JOB_PH_RUNNING) && e->attempt == ev->attempt) {
-        return; /* told twice */
+        return; /* a duplicate event */
     }
-    /* Something lives that should not. */
+    /* An attempt is running that should not be: stop it. */
     struct job_effect *fx = job_core_fx(c, JOB_FX_STOP, NULL, NULL);
     fx->id = ev->id;
     fx->attempt = ev->attempt;
@@ -653,7 +663,7 @@ static void on_cancel(struct job_core *c, const struct job_event *ev)
     }
     struct run *r = job_core_unpack(c, e);
     if (e->cancel_stored) {
-        answer(c, ev->token, 0, r); /* twice is once */
+        answer(c, ev->token, 0, r); /* a repeated cancel changes nothing */
         return;
     }
     if (e->askers == JOB_ASKERS_MAX) {
@@ -663,7 +673,7 @@ static void on_cancel(struct job_core *c, const struct job_event *ev)
     r->cancel_asked = 1;
     job_core_pack(e, r);
     if (e->answer_seq != 0) {
-        ask(e, ev->token, e->answer_seq); /* somebody else's is on its way to the disk */
+        ask(e, ev->token, e->answer_seq); /* an earlier cancel is being stored already */
         return;
     }
     ask(e, ev->token, job_core_store(c, e, r, true));
@@ -672,7 +682,7 @@ static void on_cancel(struct job_core *c, const struct job_event *ev)
     }
 }
 
-/* --- events: the whole --- */
+/* --- events: whole jobs, and the whole queue --- */
 
 static void on_drain(struct job_core *c, const struct job_event *ev)
 {
@@ -870,7 +880,7 @@ void job_step(struct job_core *c, const struct job_event *ev, struct job_effects
     c->more = false;
     c->limits = ev->limits;
     on_event(c, ev);
-    if (ev->run != NULL) { /* its queue may have begun with it */
+    if (ev->run != NULL) { /* the event may have just created the job's queue */
         set_paused(c, ev->run->job, ev->paused);
     }
     run_recovery(c);

@@ -1,4 +1,4 @@
-/* Is an attempt that has ended tried again? */
+/* Decides whether an attempt that has ended is retried. */
 #include "agent/jobs/queue/job_core_internal.h"
 
 enum { SIGNAL_ILLEGAL = 4, SHELL_SIGNAL_BASE = 128, CLASSES_TRIED_MAX = 4 };
@@ -29,7 +29,8 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     if (e->other_class && r->reason == res->reason && job_result_is_illegal(res) &&
         r->policy.retries_asked_max != 0 && r->attempt <= CLASSES_TRIED_MAX &&
         job_exit_means(&r->policy, r->exit_code) != RUN_EXIT_FAILS) {
-        return JOB_AGAIN_FREE; /* the node was our choice */
+        /* placement chose an unsuitable processor, so the run is not charged */
+        return JOB_AGAIN_FREE;
     }
     switch ((enum run_reason)r->reason) {
     case RUN_REASON_EXIT:
@@ -46,7 +47,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
         break;
     case RUN_REASON_OOM:
         if (res->grow_bytes != 0 && r->policy.retries_asked_max != 0) {
-            return JOB_AGAIN_FREE; /* a document with "retries": {"max": 0} means once */
+            return JOB_AGAIN_FREE; /* unless the document forbids retries: "retries": {"max": 0} */
         }
         break;
     case RUN_REASON_SIGNAL:
@@ -57,9 +58,10 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     case RUN_REASON_NODE_LOST:
         if (res->uncharged || res->reason == RUN_REASON_CANCELLED ||
             (c->draining && e->stop_sent)) {
-            return JOB_AGAIN_FREE; /* we stopped it: not its fault */
+            return JOB_AGAIN_FREE; /* not the run's fault, so it is not charged */
         }
-        /* A cluster goes on when a node dies: unless the document speaks of retries. */
+        /* A run that was lost on another node is retried by default, unless the document sets
+         * retries.max. */
         if (e->elsewhere && r->policy.retries_asked_max > most) {
             most = r->policy.retries_asked_max;
         }
@@ -68,7 +70,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
         if (!res->uncharged) {
             return JOB_AGAIN_NO;
         }
-        most = r->policy.retries_asked_max; /* never less than the other */
+        most = r->policy.retries_asked_max; /* never less than retries_max */
         break;
     case RUN_REASON_NONE:
     case RUN_REASON_NO_MATCH:
@@ -82,7 +84,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     return r->retries < most ? JOB_AGAIN_RETRY : JOB_AGAIN_NO;
 }
 
-/* The same, with the job's budget of retries counted in. */
+/* Like may_again(), but also applies the job's retry budget. */
 enum job_again job_core_again(struct job_core *c, const struct job_entry *e, struct run *r,
                               const struct job_result *res)
 {

@@ -1,4 +1,4 @@
-/* What runs take of a quota, and what each job's active runs take together. */
+/* How much of a quota one run uses, and the sums over each job's active runs. */
 #include "agent/jobs/queue/job_core_internal.h"
 
 enum { MIB_SHIFT = 20 };

@@ -1,5 +1,5 @@
-/* The sums behind job_demand.h. Each queue has two for each requirement: of all its entries in the
- * phase WAITING, and of those among them that have a permit. So a pause, or a change of the job's
+/* Maintains the sums of job_demand.h. Each queue has two sums for each requirement: one of all its
+ * WAITING entries, and one of those that have a permit. So a pause, or a change of the job's
  * limits, only changes which sum is read. */
 #include <errno.h>
 #include <string.h>
@@ -7,10 +7,11 @@
 #include "agent/jobs/queue/job_core_internal.h"
 #include "common/mem.h"
 
-/* job_entry.demand_group */
+/* Values of job_entry.demand_group. */
 enum { GROUP_NONE, GROUP_PLAIN, GROUP_OTHER, GROUP_FIRST };
 
-/* What a node holds for so many runs like r. Keep it in step with agent/executor/capacity.c. */
+/* Returns what a node reserves for `runs` runs like r. Keep this consistent with
+ * agent/executor/capacity.c. */
 static struct job_demand_sum sum_of(const struct run *r, uint64_t runs)
 {
     const struct run_limits *l = &r->limits;
@@ -53,7 +54,8 @@ static struct job_demand_pair *pair_of(struct job_queue_demand *d, unsigned grou
                                   : &d->groups[group - GROUP_FIRST].sums;
 }
 
-/* A group without runs is used again. Without memory or a free group the run counts as other. */
+/* Finds or creates the group for a requirement; an empty group is reused. Returns GROUP_OTHER if
+ * there is no memory or no free group. */
 static uint8_t group_for(struct job_queue_demand *d, const char *requirement)
 {
     size_t unused = d->len;
@@ -146,7 +148,7 @@ void job_demand_subtract(struct job_demand *d, const struct run *r)
     subtract(row_for(d, r->requirement), sum_of(r, 1));
 }
 
-/* A batch needs no room itself. */
+/* Does the queue count as demand? A paused job does not, and a batch needs no capacity itself. */
 static bool counts(const struct job_queue *q)
 {
     return !q->paused && strcmp(q->name, JOB_QUEUE_BATCHES) != 0;

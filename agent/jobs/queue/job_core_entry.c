@@ -4,16 +4,17 @@
 #include "agent/jobs/queue/job_core_internal.h"
 #include "common/mem.h"
 
-/* A record in memory: a bit for each 8 bytes of the numbers, those that are not 0 (of a run that
- * waits most are), then each text with its NUL. The texts are the rows of run_fields from
- * PACKED_HEAD on. */
+/* Entries, job queues and packed records. A packed record has a bitmap with one bit for each 8-byte
+ * word of struct run's numbers, then the words that are not 0 (most are 0 while a run waits), then
+ * each text with its NUL. The texts are the rows of run_fields from PACKED_HEAD on. */
 enum {
     PACKED_WORD = 8,
     PACKED_HEAD = offsetof(struct run, job),
     PACKED_WORDS = PACKED_HEAD / PACKED_WORD,
-    PACKED_BITS = (PACKED_WORDS + 7) / 8, /* bytes of them */
+    PACKED_BITS = (PACKED_WORDS + 7) / 8, /* bytes of the bitmap */
     PACKED_SPARE = RUN_NODE_CAP,
-    /* What may become more of a run that waits: its state, its end's time, its holders. */
+    /* Spare bytes for what can still change in a waiting run: its state, end time and replica
+     * nodes. */
     PACKED_WAIT_SPARE = (2 + (RUN_REPLICA_NODES_MAX + 1) / 2 + 1) * PACKED_WORD,
 };
 
@@ -65,7 +66,7 @@ static size_t packed_size(const struct run *r)
     return n;
 }
 
-/* With every number, and the name of a node. */
+/* Returns the packed size of r if every number were set and a node name were added. */
 static size_t packed_most(const struct run *r)
 {
     return PACKED_BITS + PACKED_HEAD + texts_size(r) + PACKED_SPARE;
@@ -109,7 +110,7 @@ void job_core_pack(struct job_entry *e, const struct run *r)
 {
     size_t need = packed_size(r);
     size_t detail_cut = 0;
-    const bool is_demand = job_core_demand_leave(e); /* with the size of the former record */
+    const bool is_demand = job_core_demand_leave(e); /* subtracts the old record's size */
 
     if (need > e->packed_cap) {
         uint8_t *p = mem_realloc(e->packed, need);
@@ -137,7 +138,7 @@ void job_core_pack(struct job_entry *e, const struct run *r)
         const char *text = (const char *)r + f->at;
         size_t n = strlen(text);
         if (text == r->detail) {
-            /* There is room for all else that may grow. */
+            /* Only the detail can fail to fit: space for everything else was reserved. */
             INSIST(n >= detail_cut);
             n -= detail_cut;
         }
@@ -160,7 +161,7 @@ static bool move_packed(struct job_entry *e, size_t used, size_t cap)
     if (p == NULL) {
         return cap <= e->packed_cap;
     }
-    /* Not resized in place: the large one is the next run's. */
+    /* Copy instead of resizing in place, so that the next run can reuse the large block. */
     memcpy(p, e->packed, used);
     mem_free(e->packed);
     e->packed = p;
@@ -214,7 +215,7 @@ static uint64_t budget_key(const struct job_core *c, const struct job_queue *q)
     return map_hash(c->cfg.k0, c->cfg.k1, q->name, strlen(q->name)) | 1;
 }
 
-/* The job's last run here is over: its retries count on, should another one come soon. */
+/* Saves the retry budget when the job's last run here is gone, in case another run comes soon. */
 static void budget_keep(struct job_core *c, const struct job_queue *q)
 {
     if (q->budget.again[0] != 0 || q->budget.again[1] != 0) {
@@ -292,7 +293,7 @@ int job_core_enter(struct job_core *c, const struct run *r, struct job_entry **r
     e->packed_cap = (uint32_t)packed_most(r);
     e->packed = mem_alloc(e->packed_cap);
     e->id = r->id;
-    /* A batch waits for no room and takes no place of its job. */
+    /* A batch needs no capacity and no permit of its job, so batches have a queue of their own. */
     const char *name = run_is_batch(r) ? JOB_QUEUE_BATCHES : r->job;
     int err = e->packed == NULL ? -ENOMEM : queue_get(c, name, &q);
     if (err == 0) {
@@ -364,7 +365,7 @@ void job_core_release(struct job_core *c)
 
 bool job_core_has_room(const struct job_core *c)
 {
-    /* The most that one entry's event brings: see job_core.c. */
+    /* 10 effects and 5 records are the most that one entry's event needs (job_core.c). */
     return c->fx->n + 10 <= JOB_EFFECTS_MAX && c->runs_n + 5 <= JOB_EFFECTS_MAX;
 }
 

@@ -5,7 +5,8 @@
 #include "agent/jobs/queue/job_core_internal.h"
 #include "common/insist.h"
 
-/* What the dead owner's attempt came to: the same as when an executor is lost. */
+/* Handles a taken-over run that has no live attempt, in the same way as when an executor is lost.
+ */
 static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_over)
 {
     struct run *r = job_core_unpack(c, e);
@@ -18,11 +19,12 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
     };
 
     list_remove(&e->link);
-    e->elsewhere = true; /* for the policy: it did run on another node */
+    e->elsewhere = true; /* the retry policy must see that the attempt ran on another node */
     if (r->state != RUN_QUEUED || r->cancel_asked) {
         job_core_attempt_over(c, e, r, &lost);
     } else {
-        /* The copy may be behind by a placement: whoever has that attempt is not met again. */
+        /* The replica may have missed a placement. Skip that attempt number, so that it is never
+         * used twice. */
         r->attempt += !handed_over && r->attempt < RUN_ATTEMPT_MAX ? 1 : 0;
         job_core_pack(e, r);
         (void)job_core_store(c, e, r, false);
@@ -38,7 +40,7 @@ static void on_take(struct job_core *c, const struct job_event *ev)
 
     REQUIRE(!run_is_ended(ev->run));
     if (job_core_find(c, &ev->run->id) != NULL || job_core_enter(c, ev->run, &e) != 0) {
-        return; /* no room in memory: the store has it, and the next start takes it up */
+        return; /* if memory ran out, the run stays in the store until the next restart */
     }
     job_core_set_deadline(c, e, ev->run);
     e->cancel_stored = ev->run->cancel_asked != 0;
@@ -93,7 +95,7 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
     job_core_forget(c, e);
 }
 
-/* HOLDERS and PROGRESS change one part of a record, and not the run's state. */
+/* REPLICA_NODES and PROGRESS change one part of a record, but not the run's state. */
 static void on_amend(struct job_core *c, const struct job_event *ev)
 {
     struct job_entry *e = job_core_find(c, &ev->id);
@@ -104,7 +106,7 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
     struct run *r = job_core_unpack(c, e);
     if (ev->type == JOB_EV_REPLICA_NODES) {
         run_set_replica_nodes(r, ev->run->replica_nodes, ev->run->replica_nodes_len);
-    } else if (job_core_unfold(e, r)) { /* a waiting run's record has no room for the text */
+    } else if (job_core_unfold(e, r)) { /* a waiting run's buffer has no space for the text */
         r->progress = ev->run->progress;
     }
     job_core_pack(e, r);

@@ -1,15 +1,16 @@
 /*
  * Jobs with limits: each attempt needs a permit, which the caller gets from agent/lease. The queue
- * does not know the limits. It asks for the first runs of the job, and places those that have one.
+ * does not know the limits. It requests permits for the job's first runs, and places the runs that
+ * have one. An entry moves through these heaps:
  *
  *   line ── ASK ──> asked ── granted ──> wait ── its turn ──> active ── ENDED
  *    │ ^                                  ^                      │
  *    v │                                  └────── NO_ROOM ───────┘
- *   beside its key
+ *   job_key.beside
  *
- * A run keeps its permit while it finds no room, or else jobs without limits would take each place
- * that becomes free while this one asks again. Runs that wait for their key do not count against
- * the job's window, so a busy key holds up no other.
+ * A run keeps its permit while it finds no capacity. Otherwise jobs without limits would take all
+ * freed capacity while the run requests a new permit. Runs that wait for their key do not count
+ * against the job's window, so a busy key does not block other keys.
  */
 #include <string.h>
 
@@ -18,18 +19,20 @@
 #include "common/mem.h"
 
 enum {
-    WINDOW = 64,    /* runs of a job that have asked and are not placed yet */
-    KEY_WINDOW = 4, /* runs of one key that have asked and have no permit yet */
-    YIELD_MS = 2000 /* a job that finds no room for so long lets the others of its quota go */
+    WINDOW = 64,    /* the most runs of a job that have requested a permit and are not placed yet */
+    KEY_WINDOW = 4, /* the most runs of one key that have a permit request pending */
+    /* After finding no capacity for this long, a job lets the other jobs of its quota go first. */
+    YIELD_MS = 2000
 };
 
-/* Runs of a job with one profile_key, while any of them has asked or waits beside it. */
+/* The runs of a job that share one profile_key value. Exists while any of them has a permit request
+ * pending or waits in `beside`. */
 struct job_key {
-    uint64_t hash; /* of job and key */
+    uint64_t hash; /* a hash of the job and the key */
     size_t asked;
     uint64_t last_rank;
     struct pq beside;
-    uint8_t waits_for; /* of the last answer */
+    uint8_t waits_for; /* enum run_waits: the last permit response for this key */
 };
 
 static struct job_entry *first_of(const struct pq *heap)
@@ -56,7 +59,8 @@ static struct job_key *key_find(const struct job_core *c, const struct job_entry
     return e->key != 0 ? map_get(&c->keys, key_of(&e->key)) : NULL;
 }
 
-/* NULL: the key does not count, or there is no memory; the run then asks like any other. */
+/* Finds or creates the entry's key. Returns NULL if no limit applies per key or memory runs out;
+ * the run then requests its permit like a run without a key. */
 static struct job_key *key_get(struct job_core *c, const struct job_entry *e)
 {
     struct job_key *k = key_find(c, e);
@@ -86,8 +90,9 @@ static struct pq *heap_of(const struct job_core *c, const struct job_entry *e)
     return q->limits != 0 && e->permit != JOB_GRANTED ? &q->line : &q->wait;
 }
 
-/* A run of this key has stopped asking or waiting. So while runs wait beside a key, another run of
- * that key is always in its queue. */
+/* Called when a run of this key stops requesting or waiting. Moves the next run from `beside` into
+ * the queue, so that a key with runs in `beside` always has a run in the queue. Frees a key that is
+ * unused. */
 static void key_next(struct job_core *c, struct job_key *k)
 {
     if (k != NULL && k->beside.root != NULL) {
@@ -109,7 +114,7 @@ static bool waits_for_key(uint8_t waits_for)
     return waits_for == RUN_WAITS_KEY_CONCURRENCY || waits_for == RUN_WAITS_KEY_RATE;
 }
 
-/* Takes the entry out of its heap, and out of the counts of those that have asked. */
+/* Removes the entry from its heap, and from the counts of requested permits. */
 static void take_out(struct job_core *c, struct job_entry *e)
 {
     if (e->wait.in) {
@@ -163,7 +168,7 @@ void job_core_permit_notify(struct job_core *c, struct job_entry *e, enum job_pe
 
 void job_core_permit_wait(struct job_core *c, struct job_entry *e)
 {
-    if (e->wait.in) { /* it has asked while it was stored */
+    if (e->wait.in) { /* the entry requested its permit while it was being stored */
         pq_remove(&e->queue->asked, &e->wait);
         pq_add(heap_of(c, e), &e->wait);
         return;
@@ -183,9 +188,10 @@ void job_core_permit_unwait(struct job_core *c, struct job_entry *e, bool keeps)
     }
 }
 
-/* ---- asking ---- */
+/* ---- requesting permits ---- */
 
-/* A run that goes before one that has asked asks at once, or the order would not hold. */
+/* May the entry request a permit now? A run that ranks before an earlier requester may do so even
+ * if the window is full, so that the order holds. */
 static bool is_in_window(const struct job_queue *q, const struct job_entry *e)
 {
     return !q->paused && (q->window < (q->yielded ? 1U : WINDOW) || e->wait.key < q->last_rank);
@@ -201,7 +207,7 @@ static void ask(struct job_core *c, struct job_entry *e, struct job_key *k)
     if (k != NULL && e->wait.key > k->last_rank) {
         k->last_rank = e->wait.key;
     }
-    list_remove(&e->link); /* a permit that was still to be returned is given up by asking */
+    list_remove(&e->link); /* the new request replaces a pending return of the old permit */
     e->permit = JOB_ASKED;
     e->waits_for = RUN_WAITS_COORDINATOR;
     put_in(c, e, k);
@@ -297,7 +303,7 @@ void job_core_permit_answered(struct job_core *c, const struct job_event *ev)
     put_in(c, e, k);
     if (granted) {
         key_next(c, k);
-        pq_remove(&c->ready, &q->ready); /* its first run may be another */
+        pq_remove(&c->ready, &q->ready); /* the queue's first run may have changed */
     }
     job_core_ready(c, q);
 }
@@ -346,7 +352,7 @@ void job_core_permit_missed(struct job_core *c, struct job_queue *q)
     }
 }
 
-/* ---- for people ---- */
+/* ---- what a run waits for, as shown to users ---- */
 
 enum run_waits job_core_waits_for(const struct job_core *c, struct ulid id)
 {
@@ -365,7 +371,7 @@ enum run_waits job_core_waits_for(const struct job_core *c, struct ulid id)
     if (e->phase == JOB_PH_PLACING || e->permit == JOB_ASKED) {
         return (enum run_waits)e->waits_for;
     }
-    /* A run behind others waits for what they wait for. */
+    /* A run that is behind other runs reports the reason for which they wait. */
     const struct job_key *k = key_find(c, e);
     if (e->beside_key && waits_for_key(k->waits_for)) {
         return (enum run_waits)k->waits_for;

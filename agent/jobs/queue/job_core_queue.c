@@ -1,14 +1,16 @@
+/* Decides which waiting run goes next, and keeps the timers of delays and deadlines. */
 #include "agent/jobs/queue/job_core_internal.h"
 
-/* One start costs a job STRIDE / (1 + priority) of virtual time. */
+/* Stride scheduling: one start costs a job STRIDE / (1 + priority)
+ * of virtual time. */
 #define STRIDE (UINT64_C(1) << 20)
 
-/* A run that was put off looks at the wall clock so often: that may be set meanwhile, and stands
- * still for no sleeping machine. */
+/* A delayed run checks the wall clock at this interval, because that clock may be set, and keeps
+ * running while the machine is suspended. */
 enum { CLOCK_MS = 60 * 1000 };
 
-/* Of what waits for other nodes so much is asked for with each wake: others have their turn, too.
- */
+/* Each wake retries only this many jobs and one-offs that wait for other nodes, so that the
+ * remaining jobs get a turn too. */
 enum { AWAY_BACK = JOB_MISSES_MAX / 2 };
 
 static void timer_for_wait(struct job_core *c, struct job_entry *e)
@@ -47,7 +49,8 @@ enum job_waits job_core_waits(const struct job_core *c, struct ulid id)
     if (e->phase == JOB_PH_PLACING) {
         return JOB_WAITS_ROOM;
     }
-    /* One-offs have nothing to do with each other: their order holds none of them back. */
+    /* One-offs (the queue without a name) are independent, so their order holds none of them back.
+     */
     const struct job_queue *q = e->queue;
     if (e->phase != JOB_PH_WAITING || q->paused) {
         return JOB_WAITS_NOT;
@@ -86,7 +89,7 @@ void job_core_ready(struct job_core *c, struct job_queue *q)
         pq_remove(&c->ready, &q->ready);
         return;
     }
-    /* Who was away has no claim on the time before. */
+    /* A job earns no credit for the time in which it was not ready. */
     if (q->pass < c->vtime) {
         q->pass = c->vtime;
     }
@@ -99,8 +102,8 @@ uint64_t job_core_delay_ms(const struct job_core *c, const struct run *r)
     if (r->retry_at_us <= c->now_us) {
         return 0;
     }
-    /* The wall clock may have been set back meanwhile, or be another node's: a retry waits no
-     * longer than its whole delay. */
+    /* The wall clock may have been set back, or the record may come from another node's clock. So a
+     * retry never waits longer than its whole delay. */
     const int64_t from_us =
         !run_is_put_off(r) && r->queued_us > c->now_us ? r->queued_us : c->now_us;
     uint64_t most = run_is_put_off(r) ? RUN_DELAY_MAX_MS : job_retry_longest_ms(&r->policy);
@@ -164,7 +167,7 @@ static void unwait(struct job_core *c, struct job_entry *e, bool keeps_permit)
     (void)job_core_demand_leave(e);
     job_core_permit_unwait(c, e, keeps_permit && e->permit == JOB_GRANTED);
     pq_remove(&c->timers, &e->timer);
-    list_remove(&e->link); /* aside, returning */
+    list_remove(&e->link); /* from job_core.aside or job_core.returning */
     job_core_ready(c, e->queue);
 }
 
@@ -184,7 +187,7 @@ void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms)
     timer_for_wait(c, e);
 }
 
-/* Where it waits: among the others, or aside until a later wake. */
+/* Sets a waiting entry aside until a later wake, or puts it back into its queue. */
 static void put(struct job_core *c, struct job_entry *e, bool aside)
 {
     struct job_queue *q = e->queue;
@@ -196,11 +199,12 @@ static void put(struct job_core *c, struct job_entry *e, bool aside)
         list_remove(&e->link);
         pq_add(&q->wait, &e->wait);
     }
-    pq_remove(&c->ready, &q->ready); /* its first one may be another */
+    pq_remove(&c->ready, &q->ready); /* the queue's first run may have changed */
     job_core_ready(c, q);
 }
 
-/* Its queue rests, but one-offs have nothing to do with each other: the next one is asked for. */
+/* Skips the entry's queue until the next wake. One-offs are independent, so up to JOB_MISSES_MAX
+ * times only the entry is set aside and the next one-off is tried. */
 static void rest(struct job_core *c, struct job_entry *e)
 {
     struct job_queue *q = e->queue;
@@ -212,7 +216,8 @@ static void rest(struct job_core *c, struct job_entry *e)
     }
 }
 
-/* What is free here is nothing to it, and nobody waits for it. */
+/* The run waits for another node's capacity. Free capacity here does not help it, and it must not
+ * block other runs. */
 static void missed_elsewhere(struct job_core *c, struct job_entry *e)
 {
     struct job_queue *q = e->queue;
@@ -260,7 +265,7 @@ static void wake_queue(struct job_core *c, struct job_queue *q)
     job_core_ready(c, q);
 }
 
-/* Of what waits for other nodes the first n jobs and one-offs take part again. */
+/* Wakes up to n jobs that wait for other nodes, and up to n one-offs that were set aside. */
 static void wake_away(struct job_core *c, int n)
 {
     for (int i = 0; i < n && !list_empty(&c->away); i++) {
@@ -284,7 +289,7 @@ void job_core_hit(struct job_core *c, bool elsewhere)
         c->placing_max++;
     }
     if (elsewhere) {
-        wake_away(c, 1); /* there may be room for the next one, too */
+        wake_away(c, 1); /* the next run may find capacity, too */
     }
 }
 
@@ -295,7 +300,7 @@ void job_core_wake(struct job_core *c)
         if (!c->first->wait.in) {
             put(c, c->first, false);
         }
-        pq_remove(&c->ready, &c->first->queue->ready); /* it gets a new key */
+        pq_remove(&c->ready, &c->first->queue->ready); /* it is added again with a new sort key */
         wake_queue(c, c->first->queue);
     }
     LIST_EACH_SAFE (l, &c->resting) {
@@ -312,7 +317,7 @@ static void place(struct job_core *c, struct job_queue *q)
     struct run *r = job_core_unpack(c, e);
 
     if (!job_core_unfold(e, r)) {
-        job_core_missed(c, e, false); /* no memory for its record */
+        job_core_missed(c, e, false); /* no memory for the run's record */
         return;
     }
     if (q->pass > c->vtime) {
@@ -325,7 +330,7 @@ static void place(struct job_core *c, struct job_queue *q)
     q->active++;
     c->n_placing++;
     c->place_ms = c->now_ms;
-    /* Its key has changed. */
+    /* The queue's pass has changed, so it must be sorted in again. */
     pq_remove(&c->ready, &q->ready);
     job_core_ready(c, q);
     (void)job_core_fx(c, JOB_FX_PLACE, e, r);
@@ -337,8 +342,8 @@ static bool may_place(const struct job_core *c)
            c->ready.root != NULL && c->n_placing < JOB_PLACING_MAX;
 }
 
-/* After a NO_ROOM the next ones are asked for one after the other: when nothing is free, or one
- * place, most of many questions would be in vain. */
+/* After a NO_ROOM, runs are placed one at a time. With little or no free capacity, most parallel
+ * placements would fail. */
 static bool is_turn(const struct job_core *c)
 {
     return c->n_placing < c->placing_max || c->now_ms >= c->place_ms + JOB_PLACE_SLOW_MS;

@@ -1,4 +1,4 @@
-/* A queue is made and freed, and looked into between its steps. */
+/* Creating and freeing the queue, and read-only queries between its steps. */
 #include <errno.h>
 
 #include "agent/jobs/queue/job_core_internal.h"
@@ -139,7 +139,7 @@ bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret)
     const struct job_entry *e = job_core_find(c, &id);
 
     if (e == NULL || e->phase == JOB_PH_STORING) {
-        return false; /* what is not durable is not told */
+        return false; /* a run is not visible before it is durable */
     }
     job_core_read(e, ret);
     return true;

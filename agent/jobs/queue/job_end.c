@@ -1,4 +1,4 @@
-/* How what became of an attempt reads in the record of its run. */
+/* Writes the outcome of an attempt into the record of its run. */
 #include "agent/jobs/jobs_core.h"
 #include "common/insist.h"
 

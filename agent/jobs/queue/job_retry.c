@@ -1,3 +1,4 @@
+/* The retry budget, the rules for exit codes, and retry delays (job_retry.h). */
 #include "agent/jobs/job_retry.h"
 
 #include <errno.h>
@@ -29,7 +30,8 @@ void job_budget_first(struct job_budget *b, uint64_t now_ms)
     b->first[0]++;
 }
 
-/* The part of the window before that still lies within a minute of now. */
+/* Counts a sliding window: the current window, plus the part of the previous window that lies
+ * within a minute of now. */
 static uint64_t sliding(const uint32_t v[2], uint64_t left_ms)
 {
     return v[0] + v[1] * left_ms / JOB_BUDGET_WINDOW_MS;
@@ -66,7 +68,7 @@ enum run_exit_means job_exit_means(const struct run_policy *p, int exit_code)
     return (enum run_exit_means)means;
 }
 
-/* "75", "1-9" or "*". */
+/* Parses a range of exit codes: "75", "1-9" or "*". */
 static bool range_read(struct str s, struct run_exit_rule *r)
 {
     uint64_t first = 1;
@@ -181,9 +183,10 @@ int job_exit_rules_read(struct str text, struct run_policy *p)
     return 0;
 }
 
-/* ---- when ---- */
+/* ---- delays ---- */
 
-/* Documents may ask for 7 days at most; the rest keeps the sums below far from overflow. */
+/* Documents may ask for 7 days at most. This cap only keeps the arithmetic below from overflowing.
+ */
 #define DELAY_MAX_MS (UINT64_C(30) * 24 * 3600 * 1000)
 
 static uint64_t delay_most(const struct run_policy *p)

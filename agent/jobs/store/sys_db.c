@@ -1,3 +1,4 @@
+/* The database's schema, migrations and SQL statements, and opening and transactions. */
 #include <errno.h>
 #include <stdio.h>
 #include <sys/stat.h>
@@ -8,12 +9,13 @@
 
 enum {
     DB_APPLICATION_ID = 0x61676e74, /* "agnt" */
-    DB_TEXT_MAX = 4 * 1024 * 1024,  /* of one value; the largest of ours is a document */
+    DB_TEXT_MAX = 4 * 1024 * 1024,  /* size limit of one value; our largest is a document */
 };
 
-/* Version n is what the first n of these make. Never change one that was released: add the next.
- * Counts per (job, revision, state) and the sum of kept bytes are written along, so that asking for
- * them costs nothing; a job's row outlives its deletion, so that its revisions only grow. */
+/* Schema version n is the result of the first n migrations. Never change a released migration; add
+ * a new one. The counts per (job, revision, state) and the sum of kept bytes are updated with each
+ * write, so that reading them is cheap. A job's row outlives its deletion, so that its revision
+ * numbers only grow. */
 static const char *const migrations[JOB_STORE_VERSION] = {
     "CREATE TABLE run("
     " id BLOB NOT NULL PRIMARY KEY,"
@@ -40,11 +42,11 @@ static const char *const migrations[JOB_STORE_VERSION] = {
     " key TEXT NOT NULL PRIMARY KEY, hash BLOB NOT NULL, run BLOB NOT NULL,"
     " created INTEGER NOT NULL) WITHOUT ROWID;"
     "CREATE INDEX request_key_age ON request_key(created);",
-    /* 2: what became of a run's earlier attempts. */
+    /* Version 2: the records of a run's earlier attempts. */
     "CREATE TABLE run_attempt("
     " id BLOB NOT NULL, attempt INTEGER NOT NULL, record TEXT NOT NULL,"
     " PRIMARY KEY(id, attempt));",
-    /* 3: copies of other nodes' runs, records that did not stand, claims. */
+    /* Version 3: replicas of other nodes' runs (`copy`), records that lost a merge, and claims. */
     "CREATE TABLE copy("
     " id BLOB NOT NULL PRIMARY KEY, owner INTEGER NOT NULL, ended INTEGER NOT NULL,"
     " bytes INTEGER NOT NULL, record TEXT NOT NULL, spec TEXT NOT NULL, payload BLOB);"
@@ -57,26 +59,27 @@ static const char *const migrations[JOB_STORE_VERSION] = {
     " key TEXT NOT NULL PRIMARY KEY, hash BLOB NOT NULL, run BLOB NOT NULL,"
     " created INTEGER NOT NULL) WITHOUT ROWID;"
     "CREATE INDEX claim_age ON claim(created);",
-    /* 4: small payloads, outputs and samples (sys_db_body.c); copy.payload stays empty. */
+    /* Version 4: small payloads, outputs and samples (sys_db_body.c); copy.payload stays empty. */
     "CREATE TABLE body("
     " id BLOB NOT NULL, kind INTEGER NOT NULL, attempt INTEGER NOT NULL, alone INTEGER NOT NULL,"
     " bytes BLOB NOT NULL, PRIMARY KEY(id, kind, attempt));"
     "CREATE INDEX body_alone ON body(alone) WHERE alone > 0;"
     "INSERT INTO body SELECT id, 0, 0, 0, payload FROM copy WHERE payload IS NOT NULL;"
     "UPDATE copy SET payload = NULL WHERE payload IS NOT NULL;",
-    /* 5: how far the outbox in a record is (enum job_outbox_level). */
+    /* Version 5: the state of each record's outbox (enum job_outbox_level). */
     "ALTER TABLE run ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
     "ALTER TABLE copy ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
-    /* Release 0.3.0 has kept the records of upgraded owners as they came. */
+    /* Release 0.3.0 stored the records of upgraded owners unchanged, so its replicas may have open
+     * outboxes. */
     "UPDATE copy SET outbox = 2 WHERE record GLOB '*\"outbox\":{\"version\":*\"state\":\"waiting\"*';"
     "CREATE INDEX run_outbox ON run(outbox, ended, id) WHERE outbox > 0;"
     "CREATE INDEX copy_outbox ON copy(owner, id) WHERE outbox = 2;",
-    /* 6: who applied a revision. */
+    /* Version 6: the name of the token that applied a revision. */
     "ALTER TABLE job_revision ADD COLUMN applied_by TEXT NOT NULL DEFAULT '';",
 };
 
-/* What a binary that does not know it passes over: it needs no version, and the release before this
- * one still takes the file. card: sys_db_index.c. */
+/* Tables that an older binary simply ignores. They need no schema version, so the previous release
+ * can still open the file. `card` holds the index rows (sys_db_index.c). */
 static const char beside[] =
     "CREATE TABLE IF NOT EXISTS card("
     " owner INTEGER NOT NULL, id BLOB NOT NULL, state TEXT, batch BLOB, job TEXT, node TEXT,"

@@ -1,9 +1,10 @@
+/* Lists the runs of a batch, whose ids follow the batch's id. */
 #include <errno.h>
 #include <string.h>
 
 #include "agent/jobs/store/sys_db_internal.h"
 
-/* The runs whose ids follow the batch's, by a statement that begins with their ids' range. */
+/* Prepares a statement whose first two parameters are the range of the batch's run ids. */
 static struct sys_sqlite_use use(struct job_db *db, enum job_db_statement which,
                                  const struct ulid *batch, const struct ulid *last)
 {
@@ -44,7 +45,8 @@ static int own(struct job_db *db, const struct ulid *batch, const struct ulid *l
     return end != 0 ? end : r;
 }
 
-/* Of a batch that was another node's: who has a copy of it has copies of its runs. */
+/* Lists the replicas of the batch's runs. If another node owned the batch, a node with a replica of
+ * the batch also has replicas of its runs. */
 static int copies(struct job_db *db, const struct ulid *batch, const struct ulid *last,
                   uint32_t len, struct job_store_batched *v, size_t *n)
 {

@@ -1,7 +1,5 @@
-/*
- * Small payloads, outputs and samples. They have a table of their own, so that lists and changes of
- * state neither read nor rewrite them. A row serves a run of this node and a copy alike.
- */
+/* Small payloads, outputs and samples. They have a table of their own, so that lists and state
+ * changes neither read nor rewrite them. Own runs and replicas use the same rows. */
 #include <errno.h>
 
 #include "agent/jobs/store/sys_db_internal.h"

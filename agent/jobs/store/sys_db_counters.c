@@ -1,7 +1,5 @@
-/*
- * What is counted along with every write, added up in memory and written once a transaction: a
- * thousand runs of one job move two or three numbers.
- */
+/* Counters that are updated with every write. Changes are summed in memory and written once per
+ * transaction, so a thousand runs of one job update only two or three rows. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>

@@ -1,9 +1,10 @@
 /*
- * Which ended runs go when they take more than store.retention_bytes, on a node with tenants: the
- * oldest of the prefix that holds most. Jobs of no tenant count as one prefix.
+ * Chooses the ended runs to delete when they exceed store.retention_bytes on a node with tenants:
+ * the oldest runs of the prefix that holds the most bytes. All jobs without a tenant count as one
+ * prefix.
  *
- * The bytes of each prefix are counted once, when they are first needed or the tenants have
- * changed, and follow the writes from then on. Own runs and replicas are two pools.
+ * The bytes of each prefix are counted when they are first needed or the tenants have changed, and
+ * are then updated with each write. Own runs and replicas are two separate pools.
  */
 #include <errno.h>
 #include <string.h>
@@ -14,15 +15,15 @@
 struct share {
     struct str prefix;
     int64_t bytes;
-    int64_t passed_us; /* its runs that ended up to then are gone, or have to stay */
-    bool is_stuck;     /* in this round it has nothing to give */
+    int64_t passed_us; /* the prefix's runs that ended up to this time are deleted, or must stay */
+    bool is_stuck;     /* none of the prefix's runs can be deleted in this round */
 };
 
 struct job_db_shares {
-    char *tenants; /* what the prefixes point into */
+    char *tenants; /* a copy of the tenant list, which the prefixes point into */
     int64_t total;
     size_t len;
-    struct share v[]; /* the first one has the empty prefix */
+    struct share v[]; /* v[0] has the empty prefix, for jobs without a tenant */
 };
 
 static struct share *share_of(struct job_db_shares *s, struct str job)
@@ -108,14 +109,16 @@ static int count(struct job_db *db, enum job_db_total_name pool, struct str tena
     return r;
 }
 
-/* One round. What is chosen stays in the table, and in the shares, until the round has ended. */
+/* One round of eviction. The chosen runs stay in the table, and in the shares' byte counts, until
+ * the round has ended. */
 struct choice {
     struct job_store_gone *gone;
     size_t len, limit;
     int64_t over;
 };
 
-/* Chooses the prefix's oldest runs, until it has given `bytes`. Returns what it has given. */
+/* Chooses the oldest runs of the prefix `of` until they add up to `bytes`. Returns the bytes of the
+ * chosen runs. */
 static int64_t choose(struct sys_sqlite_use *u, struct job_db_shares *s, struct share *of,
                       int64_t bytes, struct choice *c)
 {
@@ -134,7 +137,8 @@ static int64_t choose(struct sys_sqlite_use *u, struct job_db_shares *s, struct 
     return given;
 }
 
-/* *ret_lead: by how many bytes it holds more than the next one. NULL: all are stuck. */
+/* Returns the share with the most bytes, or NULL if all are stuck. *ret_lead is its lead in bytes
+ * over the second largest. */
 static struct share *largest(struct job_db_shares *s, int64_t *ret_lead)
 {
     struct share *first = NULL;
@@ -158,7 +162,8 @@ int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tena
 {
     struct job_db_shares *s = db->shares[pool];
     struct choice c = { .gone = gone, .limit = limit, .over = total - most };
-    /* A transaction that was rolled back has changed the shares, but not the total. */
+    /* A rolled-back transaction has changed the shares but not the total. Recount if they have
+     * drifted apart. */
     const bool is_right = s != NULL && str_eqs(tenants, s->tenants) &&
                           s->total - total <= most / 16 && total - s->total <= most / 16;
     int r = is_right ? 0 : count(db, pool, tenants, total);
@@ -179,7 +184,8 @@ int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tena
         struct sys_sqlite_use u = ended_after(db, pool, of->passed_us);
         const int64_t given = choose(&u, s, of, lead < c.over ? lead + 1 : c.over, &c);
         r = sys_sqlite_end(&u);
-        /* Runs whose call-backs wait have to stay, and cost the other prefixes nothing. */
+        /* Runs with pending call-backs must stay. The other prefixes do not have to make up for
+         * their bytes. */
         of->is_stuck = c.len == len;
         c.over -= of->is_stuck ? of->bytes : given;
         of->bytes -= given;

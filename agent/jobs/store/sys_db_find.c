@@ -1,7 +1,5 @@
-/*
- * Lists and counts of runs. A list by job and state goes by the indexes of the records; every other
- * question reads the cards (sys_db_index.c).
- */
+/* Lists and counts of runs. A list filtered only by job and state uses the indexes of the table
+ * `run`. Every other query reads the index rows (sys_db_index.c). */
 #include <errno.h>
 
 #include "agent/jobs/store/sys_db_internal.h"
@@ -14,7 +12,7 @@ struct search {
     const struct run_filter *f;
     const struct job_store_members *members;
     struct ulid before;
-    struct job_store_found *found; /* its runs are the newest so far, in order */
+    struct job_store_found *found; /* holds the newest runs found so far, newest first */
 };
 
 static struct sys_sqlite_use prepare(struct job_db *db, const struct buf *sql)
@@ -35,7 +33,8 @@ static int finalize(struct sys_sqlite_use *u, int r)
     return end != 0 ? end : r;
 }
 
-/* Is the page full of newer runs than this one? Then there are more. */
+/* Is the page already full of runs that are newer than `id`? Sets `more` whenever the page is full.
+ */
 static bool is_beyond(const struct search *s, struct ulid id)
 {
     struct job_store_found *x = s->found;
@@ -55,7 +54,7 @@ static void insert(const struct search *s, const struct run *run)
     x->runs[at] = *run;
 }
 
-/* ---- by the records' indexes ---- */
+/* ---- using the indexes of the table `run` ---- */
 
 static bool is_by_prefix(const struct run_filter *f)
 {
@@ -112,7 +111,7 @@ static int list_records(const struct search *s)
     while (sys_sqlite_row(&u) && (r = job_db_read_run(&u, 0, &one)) == 0) {
         bool other = f->batched == RUN_FILTER_ONE_BATCH && !ulid_eq(run_batch(&one), f->batch);
         if (run_is_of_batch(&one) && (other || f->batched == RUN_FILTER_NO_BATCHED)) {
-            /* The ids of a batch's runs stand together: the list goes on below all of them. */
+            /* The ids of a batch's runs are consecutive, so restart the query below all of them. */
             u = (struct sys_sqlite_use){ .db = u.db, .st = u.st, .rc = sqlite3_reset(u.st) };
             before = ulid_plus(run_batch(&one), 1);
             records_from(&u, f, &before);
@@ -126,7 +125,7 @@ static int list_records(const struct search *s)
     return finalize(&u, r);
 }
 
-/* ---- by the cards ---- */
+/* ---- using the index rows ---- */
 
 struct terms {
     struct buf *sql;
@@ -154,7 +153,8 @@ static void id_term(struct terms *t, const char *sql, const struct ulid *id)
     }
 }
 
-/* Rows: state, id, holders; the newest first. */
+/* Prepares the query for one owner's matching index rows, newest first. Columns: state, id,
+ * holders. */
 static struct sys_sqlite_use index_rows_of(const struct search *s, uint32_t owner,
                                            const struct ulid *before)
 {
@@ -199,7 +199,7 @@ static bool is_alive(const struct job_store_members *m, uint32_t id)
     return false;
 }
 
-/* Of all holders of a copy the first that lives answers for it. */
+/* Should this node list the replica? Of a run's replica nodes, only the first live one does. */
 static bool answers_for(const struct job_store_members *m, struct str replica_nodes)
 {
     struct cur c;
@@ -274,7 +274,7 @@ static int search_of(const struct search *s, uint32_t owner)
     return r != 0 || !s->f->counts ? r : count_index_rows(s, owner);
 }
 
-/* Moves *owner to the next one that has cards here; JOB_DB_OWN: there is none. */
+/* Advances *owner to the next owner that has index rows here, or to JOB_DB_OWN if there is none. */
 static int next_owner(struct job_db *db, uint32_t *owner)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_INDEX_ROW_OWNER);

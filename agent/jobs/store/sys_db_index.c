@@ -1,9 +1,10 @@
 /*
- * Cards: one narrow row for each run of this node and for each ended copy, with what people look
- * for. A search reads a million of them in the time that ten thousand records take.
+ * Index rows (the table `card`): one narrow row with the searchable fields for each run of this
+ * node and each ended replica. A search reads a million index rows in the time that ten thousand
+ * records take.
  *
- * Release 0.2.0 opens the same file and keeps no cards. The writer notices that when it opens the
- * file, and makes them again, a few at a time and the newest first.
+ * Release 0.2.0 opens the same file but writes no index rows. The writer detects that when it opens
+ * the file, and rebuilds the rows, a few at a time and the newest first.
  */
 #include <errno.h>
 
@@ -27,11 +28,11 @@ int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *ru
     const size_t replica_nodes_n = 4 * (size_t)run->replica_nodes_len;
 
     if (owner != JOB_DB_OWN && !run_is_ended(run)) {
-        return 0; /* should its owner die, it becomes somebody's own run */
+        return 0; /* not needed yet: if the owner dies, a successor adopts and lists the run */
     }
     if (run->cause[0] != '\0') {
         if (json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0) {
-            return -ENOMEM; /* it was read before */
+            return -ENOMEM; /* the cause was parsed before, so only memory can be lacking */
         }
         (void)json_str(json_get(json_root(cause), "trigger"), &name);
         if (!run_is_of_batch(run) && json_str(json_get(json_root(cause), "run"), &text)) {
@@ -76,11 +77,12 @@ int job_db_index_row_is_batch(struct job_db *db, const struct ulid *id, bool *re
     return sys_sqlite_end(&u);
 }
 
-/* ---- behind a release that keeps none ---- */
+/* ---- rebuilding after a release that writes no index rows ---- */
 
 int job_db_index_rows_check(struct job_db *db)
 {
-    /* Whoever wrote without cards has added a run or ended one, or has forgotten the oldest. */
+    /* A release without index rows leaves traces: it has added a run, ended a run, or deleted the
+     * oldest runs. */
     static const char stale[] =
         "SELECT EXISTS(SELECT 1 FROM run r WHERE rowid IN ((SELECT max(rowid) FROM run),"
         "   (SELECT rowid FROM run WHERE ended > 0 ORDER BY ended DESC LIMIT 1)) AND NOT EXISTS"
@@ -101,7 +103,8 @@ int job_db_index_rows_check(struct job_db *db)
     return rc != 0 || is_stale == 0 ? rc : sys_sqlite_exec(&db->sql, anew);
 }
 
-/* The total says up to which rowid records may lack their cards. */
+/* Creates some missing index rows. The counter `total` holds the highest rowid whose record may
+ * lack its index row. */
 static int fill(struct job_db *db, enum job_db_total_name total, enum job_db_statement records,
                 bool *ret_more)
 {

@@ -1,22 +1,24 @@
 /*
- * sys_db_internal - the store's database, one connection at a time, synchronously. For the store's
- * own threads: a connection belongs to one thread.
+ * sys_db_internal - synchronous access to the store's database, for the store's own threads. Only
+ * one thread at a time may use a connection.
  *
- *   sys_db.c       schema, statements, opening, transactions
- *   sys_db_counters.c what is counted: runs by state, bytes that are kept
- *   sys_db_run.c   runs and idempotency keys
- *   sys_db_body.c  small payloads, outputs and samples
- *   sys_db_job.c   job documents, statistics, retention
- *   sys_db_replica.c  copies of other nodes' runs, claims of keys
- *   sys_db_outbox.c, sys_db_outbox_import.c  the outboxes of runs; those of release 0.3.0
- *   sys_db_keys.c  pages of claims and keys
- *   sys_db_index.c  a narrow row for each run, to search by
- *   sys_db_placement.c  which nodes keep each ended run
- *   sys_db_find.c  lists and counts
- *   sys_db_batch.c the runs of a batch
- *   sys_db_start.c when runs of a job have started
+ *   sys_db.c                schema, statements, opening, transactions
+ *   sys_db_counters.c       counters: runs by state, and bytes that are kept
+ *   sys_db_run.c            runs and idempotency keys
+ *   sys_db_body.c           small payloads, outputs and samples
+ *   sys_db_job.c            job documents, statistics, retention
+ *   sys_db_evict.c          which runs retention deletes first on a node with tenants
+ *   sys_db_replica.c        replicas of other nodes' runs, claims of keys
+ *   sys_db_outbox.c         the outboxes of runs
+ *   sys_db_outbox_import.c  imports the pending work of release 0.3.0 into outboxes
+ *   sys_db_keys.c           pages of claims and keys
+ *   sys_db_index.c          a narrow index row for each run, for searches
+ *   sys_db_placement.c      which nodes keep each ended run
+ *   sys_db_find.c           lists and counts
+ *   sys_db_batch.c          the runs of a batch
+ *   sys_db_start.c          the start times of a job's runs
  *
- * Everything returns 0 or -Exxx: -ENOSPC, -ENOMEM, -EBADMSG (damaged), -EROFS, -EBUSY, -EIO.
+ * The functions return 0 or -Exxx: -ENOSPC, -ENOMEM, -EBADMSG (damaged), -EROFS, -EBUSY, -EIO.
  */
 #ifndef AGENT_JOBS_STORE_SYS_DB_INTERNAL_H
 #define AGENT_JOBS_STORE_SYS_DB_INTERNAL_H
@@ -123,18 +125,18 @@ enum job_db_statement {
 
 enum { JOB_DB_TALLIES = 64 };
 
-/* The record of a batch counts twice: as any record, and with this before the state's name. Release
- * 0.2.0 passes over such a line. */
+/* The record of a batch is counted twice in run_count: under its state like any record, and under
+ * the state's name with this prefix. Release 0.2.0 ignores the prefixed rows. */
 #define JOB_DB_BATCHES "batch:"
 
-/* What a transaction has moved so far of one line of run_count. */
+/* The change that the current transaction has accumulated for one row of run_count. */
 struct job_db_counters {
     char job[RUN_JOB_CAP];
     uint32_t revision;
     enum run_state state;
-    bool batches; /* the line with JOB_DB_BATCHES before its state */
+    bool batches; /* this is the row whose state has the prefix JOB_DB_BATCHES */
     int64_t n;
-    int64_t newest_us; /* created, of those that came */
+    int64_t newest_us; /* the latest created_us of the runs that were added */
 };
 
 enum job_db_total_name {
@@ -150,25 +152,27 @@ struct job_db {
     struct sys_sqlite sql;
     sqlite3_stmt *st[JOB_ST_COUNT_];
     struct log_limit bad_log;
-    /* sys_db_counters.c */
+    /* Changes to the counters that are not written yet (sys_db_counters.c). */
     struct job_db_counters tallies[JOB_DB_TALLIES];
     size_t tallies_n;
     int64_t totals[JOB_DB_TOTALS];
-    uint64_t counted; /* how often, ever */
-    /* retention, sys_db_job.c */
-    int64_t rest_us;   /* when what is not about single runs was last looked at */
-    int64_t passed_us; /* what ended before and is still there has failed */
-    bool has_shrunk;   /* the file becomes shorter with the next checkpoint */
-    struct job_db_shares *shares[JOB_DB_TOTALS]; /* sys_db_evict.c; NULL: not counted */
+    uint64_t counted; /* number of counter changes since opening, for job_db_changes() */
+    /* State of retention (sys_db_job.c). */
+    int64_t rest_us;   /* when old revisions, deleted jobs and empty counters were last purged */
+    int64_t passed_us; /* all remaining runs that ended before this time are failed runs */
+    bool has_shrunk;   /* pages were freed, so the next checkpoint shortens the file */
+    /* Bytes for each tenant (sys_db_evict.c); NULL: not counted yet. */
+    struct job_db_shares *shares[JOB_DB_TOTALS];
 };
 
 /* --- sys_db.c --- */
 
-/* writer: creates, migrates. The others are query-only. max_pages: 0: no bound. */
+/* Opens a connection. The writer creates and migrates the file; other connections are query-only.
+ * max_pages: 0 for no limit. */
 int job_db_open(const char *dir, bool writer, uint64_t max_pages, struct job_db **ret,
                 struct err *e);
 struct job_db *job_db_close(struct job_db *db); /* NULL is fine; returns NULL */
-/* A transaction that writes; nothing is counted yet. */
+/* Begins a write transaction, with no counter changes pending. */
 int job_db_begin_write(struct job_db *db);
 int job_db_commit(struct job_db *db);
 /* The statements between these two see one state of the database, whatever is written meanwhile. */
@@ -185,32 +189,34 @@ static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *i
 
 /* --- sys_db_evict.c: pool is JOB_DB_KEPT or JOB_DB_REPLICAS --- */
 
-/* job_db_add_total() for the bytes of a job's ended run. */
+/* Like job_db_add_total(), and also counts the bytes for the job's tenant. */
 void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
                       int64_t bytes);
-/* Chooses runs whose deletion brings the pool from `total` bytes to `most`. tenants: as for
- * job_store_retain(). The attempts of a replica are not filled in. */
+/* Chooses runs whose deletion shrinks the pool from `total` bytes to `most`. tenants: as for
+ * job_store_retain(). For replicas, gone[].attempts is not filled in. */
 int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total,
                  int64_t most, struct job_store_gone *gone, size_t limit, size_t *ret_n);
-/* The next choice looks again at runs that had to stay. */
+/* Makes the next eviction reconsider the runs that could not be deleted earlier. */
 void job_db_shares_rewind(struct job_db *db);
 void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool);
 
 /* --- sys_db_counters.c --- */
 
-/* Adds n runs (or takes -n away) to what is counted of a job's revision in this state. created_us:
- * of a run that comes. */
+/* Adds n, which may be negative, to the count of runs for this job, revision and state. created_us:
+ * the creation time of a run that is added. */
 int job_db_count(struct job_db *db, const char *job, uint32_t revision, enum run_state state,
                  bool is_batch, int n, int64_t created_us);
-/* Sets JOB_DB_JOBS when the file is opened: release 0.2.0 does not keep it. */
+/* Recounts JOB_DB_JOBS when the file is opened, because release 0.2.0 does not maintain that total.
+ */
 int job_db_count_jobs(struct job_db *db);
 void job_db_add_total(struct job_db *db, enum job_db_total_name which, int64_t bytes);
 int job_db_total(struct job_db *db, enum job_db_total_name which, int64_t *ret);
-/* Writes what was counted: before the COMMIT, and before anything that reads run_count. */
+/* Writes the pending counter changes. Call it before COMMIT, and before anything that reads
+ * run_count. */
 int job_db_settle(struct job_db *db);
-/* Forgets it: what it was counted for is undone. */
+/* Discards the pending counter changes, for example after a rollback. */
 void job_db_unsettle(struct job_db *db);
-/* Grows with each row that is written and with all that is counted. */
+/* Returns a number that grows with each written row and each counter change. */
 uint64_t job_db_changes(const struct job_db *db);
 
 /* --- sys_db_run.c --- */
@@ -220,11 +226,13 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
 int job_db_put(struct job_db *db, const struct run *run, const struct run *former);
 /* Gives a stored run the revision of this record, and spec as its own document. */
 int job_db_revise(struct job_db *db, const struct run *run, struct str spec);
-/* *ret_spec is the caller's, NULL when there is none; ret_spec NULL: it is not read. */
+/* Reads a run and its document. The caller frees *ret_spec, which is NULL if there is no document.
+ * If ret_spec is NULL, the document is not read. */
 int job_db_get(struct job_db *db, const struct ulid *id, struct run *ret, struct job **ret_spec);
 int job_db_live(struct job_db *db, const struct ulid *after, size_t limit, struct run *runs,
                 size_t *ret_n, bool *ret_more);
-/* All attempts of the job that started since then; not in order. */
+/* The result of job_db_starts(): the attempts that started since the given time, in no particular
+ * order. */
 struct job_starts {
     struct job_start *v;
     size_t n, cap;
@@ -233,56 +241,59 @@ int job_db_starts(struct job_db *db, struct str jobs, int64_t since_us, struct j
 int job_db_attempts(struct job_db *db, const struct ulid *id, size_t limit, struct run *runs,
                     size_t *ret_n);
 int job_db_delete_run(struct job_db *db, const struct ulid *id);
-/* Replaces *outbox by the stored one, if that is newer. */
+/* Replaces *outbox with the run's stored outbox, if that is newer. */
 int job_db_outbox_get(struct job_db *db, const struct ulid *id, struct run_outbox *outbox);
 enum job_outbox_level job_db_outbox_level(const struct run *r);
 enum { JOB_DB_RECORD_MAX = 64 * 1024 };
-/* As it is stored, into out. */
+/* Appends the run's record to `out`, in its stored form. */
 int job_db_record(const struct run *r, struct buf *out);
 /* Parses the record in this column of a row. -EBADMSG. */
 int job_db_read_run(struct sys_sqlite_use *u, int column, struct run *ret);
-/* The records in the first column of up to `limit` rows, and the end of the use. *ret_more (may be
- * NULL): there was a row more. */
+/* Parses the records in the first column of up to `limit` rows, then ends the statement. *ret_more
+ * (may be NULL) is set if there was another row. */
 int job_db_read_runs(struct sys_sqlite_use *u, size_t limit, struct run *runs, size_t *ret_n,
                      bool *ret_more);
 
 /* --- sys_db_body.c --- */
 
-/* alone_us not 0: no record is written with it. Unless the run is this node's or a copy has brought
- * the same body, the row is then marked with this time, and goes by the next two functions. */
+/* Writes a body. A non-zero alone_us means that no record is written with it. The row is then
+ * marked with that time, unless this node owns the run or a replica has brought the same body. The
+ * next two functions delete such marked rows. */
 int job_db_body_put(struct job_db *db, const struct job_body_key *key, struct str bytes,
                     int64_t alone_us);
 int job_db_body_drop_alone(struct job_db *db, const struct job_body_key *key);
 int job_db_bodies_retain(struct job_db *db, int64_t cutoff_us);
-/* ret NULL: is there such a row? -ENOENT. */
+/* Reads a body. With ret NULL it only tests whether the row exists. -ENOENT. */
 int job_db_body_get(struct job_db *db, const struct job_body_key *key, struct body *ret);
-/* Outputs and samples from this attempt on, which came with a record that does not stand. */
+/* Deletes the outputs and samples from this attempt on, because they came with a record that lost a
+ * merge. */
 int job_db_bodies_drop_from(struct job_db *db, const struct ulid *id, uint32_t attempt);
-/* All of a run, unless the run or a copy of it is still here. */
+/* Deletes all bodies of a run, unless the run or its replica is still stored here. */
 int job_db_bodies_delete(struct job_db *db, const struct ulid *id);
 
 /* --- sys_db_index.c, sys_db_find.c --- */
 
-enum { JOB_DB_OWN = 0 }; /* as the owner on a card: the run is this node's, not a copy */
+enum { JOB_DB_OWN = 0 }; /* the owner in an index row of this node's own run */
 int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *run);
 int job_db_index_row_is_batch(struct job_db *db, const struct ulid *id,
-                              bool *ret); /* of an own run */
+                              bool *ret); /* Only looks at this node's own runs. */
 int job_db_index_row_delete(struct job_db *db, uint32_t owner, const struct ulid *id);
-/* When the writer has opened the file: drops all cards if somebody wrote without them. */
+/* Called when the writer opens the file. Deletes all index rows if an older release has written
+ * runs without them. */
 int job_db_index_rows_check(struct job_db *db);
-/* Makes some of the missing cards; sets *ret_more when others are missing still. */
+/* Creates some of the missing index rows. Sets *ret_more if more are missing. */
 int job_db_index_rows_fill(struct job_db *db, bool *ret_more);
-/* ret->runs has room for f->limit. */
+/* ret->runs must have space for f->limit runs. */
 int job_db_find(struct job_db *db, const struct run_filter *f,
                 const struct job_store_members *members, struct job_store_found *ret);
 
 /* --- sys_db_replica.c --- */
 
-/* The record in the first column of a statement that takes an id. -ENOENT. */
+/* Runs a statement that takes an id, and parses the record in its first column. -ENOENT. */
 int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct ulid *id,
                     struct run *ret);
 
-/* Fills in what came of it. */
+/* Stores one incoming record, and fills in the result members of *v. */
 int job_db_replicate(struct job_db *db, struct job_replica *v);
 int job_db_replica(struct job_db *db, const struct ulid *id, struct run *ret,
                    struct job **ret_spec);
@@ -290,9 +301,10 @@ int job_db_replicas(struct job_db *db, enum job_db_statement which, uint32_t own
                     const struct ulid *after, size_t limit, struct run *runs, size_t *ret_n,
                     bool *ret_more);
 int job_db_adopt(struct job_db *db, const struct run *run);
-/* Forgets the copy of this run, if there is one: the run is made anew here. */
+/* Deletes the replica of this run, if there is one, because the run is being created anew on this
+ * node. */
 int job_db_drop_replica(struct job_db *db, const struct ulid *id);
-/* How many records of this run did not stand. */
+/* Counts the records of this run that lost a merge. */
 int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret);
 int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
 /* Appends a page of struct job_store_key. which: JOB_ST_CLAIMS or JOB_ST_RUN_KEYS. */
@@ -301,7 +313,7 @@ int job_db_keys(struct job_db *db, enum job_db_statement which, struct str after
 int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
                            struct job_store_gone *gone, size_t limit, size_t *ret_n);
 
-/* --- sys_db_placement.c: as in uv_store_replicas.h --- */
+/* --- sys_db_placement.c: uv_store_replicas.h describes these operations --- */
 
 int job_db_placements(struct job_db *db, struct job_placements *page);
 int job_db_set_replica_nodes(struct job_db *db, const struct run *run);
@@ -311,13 +323,13 @@ int job_db_note_adoption(struct job_db *db, uint32_t former_owner);
 
 /* --- sys_db_batch.c --- */
 
-/* v has room for len. */
+/* v must have space for len elements. */
 int job_db_batched(struct job_db *db, const struct ulid *batch, uint32_t len,
                    struct job_store_batched *v, size_t *ret_n);
 
 /* --- sys_db_outbox.c, sys_db_outbox_import.c --- */
 
-/* *ret: the record as it is stored afterwards. */
+/* Adds or updates outbox entries. *ret gets the record as it is stored afterwards. */
 int job_db_outbox_change(struct job_db *db, const struct ulid *id, enum job_outbox_change how,
                          const struct run_outbox_entry *entries, size_t n, struct run *ret);
 int job_db_outboxes(struct job_db *db, enum job_outbox_level level, int64_t ended_us,
@@ -325,13 +337,15 @@ int job_db_outboxes(struct job_db *db, enum job_outbox_level level, int64_t ende
                     bool *ret_more);
 int job_db_open_replicas(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
                          struct run *runs, size_t *ret_n, bool *ret_more);
-/* When the writer has opened the file in dir. After a failure the caller closes db. */
+/* Imports the pending work of release 0.3.0 when the writer has opened the file in `dir`. After a
+ * failure the caller must close db. */
 int job_db_outbox_import(struct job_db *db, const char *dir);
 
 /* --- sys_db_job.c --- */
 
 int job_db_last_revision(struct job_db *db, struct str name, uint32_t *ret);
-/* A revision as the shared table has it: it is the newest here from then on. */
+/* A revision's metadata from the shared table. job_db_take_job() makes that revision the newest on
+ * this node. */
 struct job_db_version {
     uint32_t revision;
     int64_t created_us, updated_us;

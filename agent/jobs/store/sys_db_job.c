@@ -1,3 +1,4 @@
+/* Job documents in the database, retention, and statistics. */
 #include <errno.h>
 
 #include "agent/jobs/jobs_internal.h"
@@ -5,12 +6,12 @@
 #include "common/mem.h"
 #include "common/sys/sys_clock.h"
 
-/* How long a deleted job's last revision is remembered, so that an old ETag does not fit a new job.
- */
+/* How long a deleted job's last revision number is remembered, so that an old ETag does not match a
+ * new job of the same name. */
 #define TOMBSTONE_US ((int64_t)30 * 24 * 3600 * 1000000)
 
 struct job_head {
-    bool known; /* there is a row, though perhaps a deleted one's */
+    bool known; /* the job has a row, even if it is deleted */
     bool deleted;
     int64_t revision;
     int64_t created_us;
@@ -89,7 +90,7 @@ static int revision_put(struct job_db *db, struct str name, const struct job_db_
     enum { LARGE = 16 * 1024 };
 
     if (document.n > LARGE) {
-        db->rest_us = 0; /* a minute of such revisions could fill the disk */
+        db->rest_us = 0; /* purge early: a minute of such large revisions could fill the disk */
     }
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_PUT);
     sys_sqlite_bind_text(&u, name);
@@ -147,7 +148,8 @@ int job_db_take_job(struct job_db *db, struct str key, const struct job_db_versi
     return r != 0 ? r : job_db_get_job(db, key, 0, ret);
 }
 
-/* A job that a newer version wrote, say, leaves the others in the list. */
+/* Logs a job whose document cannot be read, such as one from a newer version. The other jobs are
+ * still listed. */
 static void skip_job(struct job_db *db, const struct sys_sqlite_use *u)
 {
     unsigned dropped;
@@ -178,7 +180,7 @@ int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct j
         }
     }
     int end = sys_sqlite_end(&u);
-    *ret_n = n; /* the caller frees them in any case */
+    *ret_n = n; /* the caller frees the jobs, even after an error */
     return end != 0 ? end : r;
 }
 
@@ -199,17 +201,18 @@ int job_db_delete_job(struct job_db *db, struct str name)
 
 /* --- retention --- */
 
-/* What is not about single runs is looked at this often, and at once again after so many rows. */
+/* delete_rest() runs at this interval, and again at once if it deleted REST_MANY revisions. */
 #define REST_US ((int64_t)60 * 1000000)
 enum { REST_MANY = 1000 };
 
 struct old {
-    int64_t over;   /* bytes that are too much: the oldest runs go, whatever became of them */
-    int64_t cutoff; /* older ones go, but for what failed; */
-    int64_t failed; /* that goes when it is older than this, which is never later */
+    int64_t over;   /* bytes above the limit; the oldest runs are deleted, whatever their state */
+    int64_t cutoff; /* runs that ended before this time are deleted, unless they failed */
+    int64_t failed; /* the cutoff for failed runs; never later than `cutoff` */
 };
 
-/* Rows: id, ended, bytes, attempts. Until one is neither too old nor too much. */
+/* Collects runs from rows of (id, ended, bytes, attempts). Stops at the first run that ended after
+ * until_us once `over` bytes are covered. */
 static int take_old(struct sys_sqlite_use *u, int64_t until_us, int64_t over,
                     struct job_store_gone *gone, size_t limit, size_t *ret_n)
 {
@@ -230,8 +233,8 @@ static int take_old(struct sys_sqlite_use *u, int64_t until_us, int64_t over,
     return sys_sqlite_end(u);
 }
 
-/* The oldest runs, then those between them that did not fail. What failed and stays is walked over
- * once a minute only: there may be a lot of it. */
+/* Finds runs to delete: first the oldest of any state, then newer expired runs that did not fail.
+ * Failed runs that stay are scanned only once a minute, because there may be many. */
 static int find_old(struct job_db *db, const struct old *o, struct job_store_gone *gone,
                     size_t limit, size_t *ret_n, bool *ret_more)
 {
@@ -282,7 +285,8 @@ static int delete_rest(struct job_db *db, int64_t now_us)
     return r;
 }
 
-/* Some free pages stay for the next runs: giving a page back may move another one. */
+/* Returns free pages to the file system. Some are kept for the next runs, because returning a page
+ * may move another page. */
 static int give_pages_back(struct job_db *db, bool *ret_more)
 {
     enum { SPARE_PAGES = 256, SPARE_PART = 32 };
@@ -303,7 +307,7 @@ static int give_pages_back(struct job_db *db, bool *ret_more)
     return r;
 }
 
-/* Idempotency keys, or claims. */
+/* Deletes expired idempotency keys or claims, depending on the statement. */
 static int delete_keys(struct job_db *db, enum job_db_statement which, int64_t now_us, size_t limit,
                        bool *ret_more)
 {
@@ -382,7 +386,8 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
 
 /* --- statistics --- */
 
-/* Rows of (state, count). The records of batches are taken out of by_state: their runs count. */
+/* Reads rows of (state, count). The records of batches are subtracted from by_state, because their
+ * runs are counted there. */
 static void read_states(struct sys_sqlite_use *u, uint64_t by_state[RUN_STATE_COUNT],
                         uint64_t batches[RUN_STATE_COUNT])
 {

@@ -1,4 +1,4 @@
-/* Pages of the claims, and of the keys of this node's runs. */
+/* Reads pages of claims, and of the idempotency keys of this node's runs. */
 #include <string.h>
 
 #include "agent/jobs/store/sys_db_internal.h"

@@ -1,4 +1,4 @@
-/* The outboxes in the records of this node's runs: changing them, and finding them. */
+/* Changes the outboxes in run records, and finds runs by the state of their outbox. */
 #include "agent/jobs/jobs_internal.h"
 #include "agent/jobs/store/sys_db_internal.h"
 

@@ -1,8 +1,7 @@
-/*
- * Release 0.3.0 kept what ends set off beside the runs: in the table `owed` of agent.db, and in
- * callbacks.db. The first start moves both into the outboxes of the runs, and removes them. A start
- * that is cut off repeats this, and adds no entry twice.
- */
+/* Release 0.3.0 kept pending job starts and call-backs outside the runs' records: in the table
+ * `owed` of agent.db, and in callbacks.db. The first start after an upgrade moves both into the
+ * runs' outboxes, and removes them. An interrupted import is repeated at the next start, and adds
+ * no entry twice. */
 #include <errno.h>
 #include <limits.h>
 #include <stdio.h>
@@ -14,13 +13,13 @@
 enum {
     CALLBACKS_APPLICATION_ID = 0x61676362, /* "agcb" */
     CALLBACKS_VALUE_MAX = 1024 * 1024,
-    RECEIVERS_MAX = 8, /* of one document */
+    RECEIVERS_MAX = 8, /* the most call-backs in one document */
 };
 
 enum { ST_HAS_STARTS, ST_STARTS, ST_CALLERS, ST_DELIVERIES, ST_RECEIVER, ST_SEEN, ST_COUNT_ };
 
 static const char *const statements[ST_COUNT_] = {
-    /* Of agent.db. */
+    /* Statements for agent.db. */
     [ST_HAS_STARTS] = "SELECT 1 FROM sqlite_master WHERE name = 'owed'",
     [ST_STARTS] = "SELECT run, attempt, succeeded, job, place, key = together FROM owed"
                   " ORDER BY key = together, seq",
@@ -28,7 +27,7 @@ static const char *const statements[ST_COUNT_] = {
         "SELECT record FROM run r WHERE ended > 0 AND ended >= ? AND"
         " (spec LIKE '%\"callbacks\":%' OR EXISTS (SELECT 1 FROM job_revision d WHERE"
         " d.name = r.job AND d.revision = r.revision AND d.document LIKE '%\"callbacks\":%'))",
-    /* Of callbacks.db. */
+    /* Statements for callbacks.db. */
     [ST_DELIVERIES] = "SELECT id, type, state, tries, status, created, due, done, body"
                       " FROM delivery ORDER BY created, id",
     [ST_RECEIVER] = "SELECT url, secret FROM delivery WHERE id > ?1 AND id < ?1 || '/'"
@@ -39,10 +38,10 @@ static const char *const statements[ST_COUNT_] = {
 struct import {
     struct job_db *db;
     struct sys_sqlite store;     /* the connection of db, with the statements above */
-    struct sys_sqlite callbacks; /* c is NULL when there is no such file */
+    struct sys_sqlite callbacks; /* callbacks.db; its connection is NULL if the file is absent */
     sqlite3_stmt *store_st[ST_COUNT_];
     sqlite3_stmt *callbacks_st[ST_COUNT_];
-    size_t without_run; /* rows that still waited, but whose run is gone */
+    size_t without_run; /* pending rows whose run no longer exists */
 };
 
 static int add(struct import *x, struct ulid id, const struct run_outbox_entry *entry)
@@ -52,7 +51,7 @@ static int add(struct import *x, struct ulid id, const struct run_outbox_entry *
     return job_db_outbox_change(x->db, &id, JOB_OUTBOX_ADD, entry, 1, &run);
 }
 
-/* ---- jobs after jobs ---- */
+/* ---- starts of follower jobs ---- */
 
 static int import_start(struct import *x, const struct sys_sqlite_use *u)
 {
@@ -123,8 +122,8 @@ static int write_receivers(struct import *x, struct str run_id, struct json_w *w
     return r;
 }
 
-/* Retention has removed the run of a call-back that still waits. The body of the call-back has the
- * record, so the run comes back, without its output. -ENOENT: the body has none. */
+/* Restores a run that retention deleted while its call-back was pending. The call-back's body
+ * contains the record, but not the output. -ENOENT: the body has no usable record. */
 static int restore_run(struct import *x, struct str run_id, struct ulid id, struct str body)
 {
     AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
@@ -167,7 +166,7 @@ static int import_delivery(struct import *x, const struct sys_sqlite_use *u)
         attempt > RUN_ATTEMPT_MAX || str_u64(rest, &place) != 0 || place >= RECEIVERS_MAX ||
         state < 0 || state >= RUN_OUTBOX_STATES || !str_starts(type, prefix) ||
         run_state_parse(str_slice(type, sizeof prefix - 1, type.n), &end) != 0) {
-        return 0; /* no release writes such a row */
+        return 0; /* skip a malformed row; no release writes one */
     }
     const struct run_outbox_entry entry = {
         .kind = RUN_OUTBOX_CALLBACK,
@@ -201,7 +200,8 @@ static int import_deliveries(struct import *x)
     return r != 0 ? r : end;
 }
 
-/* Ends after the time `seen` may lack their rows: the process died between the two writes. */
+/* Runs that ended after the time `seen` may have no rows in callbacks.db, if the process died
+ * between the two writes. Adds a RECEIVERS entry for each. */
 static int import_unseen(struct import *x)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&x->callbacks, ST_SEEN);
@@ -222,7 +222,7 @@ static int import_unseen(struct import *x)
     return r != 0 ? r : end;
 }
 
-/* ---- both ---- */
+/* ---- the whole import ---- */
 
 static int import_all(struct import *x)
 {
@@ -236,7 +236,8 @@ static int import_all(struct import *x)
     r = job_db_begin_write(x->db);
     r = r != 0 || !has_starts ? r : import_starts(x);
     if (x->callbacks.c != NULL) {
-        r = r != 0 ? r : import_unseen(x); /* before runs come back with made-up documents */
+        /* This must come before import_deliveries(), which restores runs with made-up documents. */
+        r = r != 0 ? r : import_unseen(x);
         r = r != 0 ? r : import_deliveries(x);
     }
     r = r != 0 ? r : job_db_settle(x->db);

@@ -1,14 +1,13 @@
-/*
- * Which nodes keep each ended run. A card's `holders` has four bytes for each node; on the card of
- * a replica, a single byte says that the run's owner has lost its disk.
- */
+/* Records which nodes keep each ended run. The column `holders` of an index row has four bytes for
+ * each replica node. In a replica's index row, a single byte instead means that the run's owner has
+ * lost its disk. */
 #include <errno.h>
 #include <string.h>
 
 #include "agent/jobs/store/sys_db_internal.h"
 #include "common/cur.h"
 
-enum { DISKS_MAX = 65536 }; /* nodes whose disks are remembered: the ones that came last */
+enum { DISKS_MAX = 65536 }; /* disk ids are kept for this many nodes, the most recent ones */
 
 static bool read_id(struct sys_sqlite_use *u, int column, struct ulid *ret)
 {
@@ -21,7 +20,7 @@ static bool read_id(struct sys_sqlite_use *u, int column, struct ulid *ret)
     return true;
 }
 
-/* False: the run has not ended, or the card is damaged. */
+/* Parses an index row. Returns false if the run has not ended or the row is damaged. */
 static bool read_placement(struct sys_sqlite_use *u, struct job_placement *ret)
 {
     const struct str replica_nodes = sys_sqlite_column(u, 4);

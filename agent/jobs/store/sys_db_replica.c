@@ -1,4 +1,4 @@
-/* Copies of other nodes' runs, the records that did not stand, and claims of keys. */
+/* Replicas of other nodes' runs, records that lost a merge, and claims of idempotency keys. */
 #include <errno.h>
 #include <string.h>
 
@@ -13,7 +13,7 @@ static int64_t bytes_of(const struct run *r)
                      INT64_MAX);
 }
 
-/* ---- what is here ---- */
+/* ---- stored replicas ---- */
 
 int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct ulid *id,
                     struct run *ret)
@@ -46,7 +46,7 @@ static int replica_delete(struct job_db *db, const struct run *have)
     return r != 0 ? r : index_row_delete(db, have);
 }
 
-/* The other record of a run, once per owner and epoch. */
+/* Saves a record that lost a merge, at most once per owner and epoch. */
 static int merged_put(struct job_db *db, const struct run *other)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
@@ -101,7 +101,7 @@ static int replica_put(struct job_db *db, const struct run *have, const struct j
     return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
 }
 
-/* What came with a record that stands. */
+/* Stores the payload and output that came with a winning record. */
 static int bodies_put(struct job_db *db, const struct job_replica *v)
 {
     const struct job_body_key payload = { v->run.id, JOB_BODY_PAYLOAD, 0 };
@@ -111,9 +111,10 @@ static int bodies_put(struct job_db *db, const struct job_replica *v)
     return r != 0 || v->output.n == 0 ? r : job_db_body_put(db, &output, v->output, 0);
 }
 
-/* ---- taking copies in ---- */
+/* ---- incoming records ---- */
 
-/* Our own record does not stand: it becomes a copy of the newcomer's. */
+/* This node's own record has lost the merge: replace the run with a replica of the incoming record.
+ */
 static int demote(struct job_db *db, const struct run *own, const struct job_replica *v)
 {
     AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
@@ -132,7 +133,8 @@ static int demote(struct job_db *db, const struct run *own, const struct job_rep
     return r != 0 ? r : replica_add(db, v, v->full ? v->spec : buf_str(&spec));
 }
 
-/* The owner repeats an end when the run has other holders. */
+/* Updates a replica's list of replica nodes. The owner sends an ended record again when that list
+ * changes. */
 static int renew_replica_nodes(struct job_db *db, const struct run *have,
                                const struct job_replica *v)
 {
@@ -159,7 +161,7 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
         v->said = JOB_REPLICA_REFUSED;
         break;
     case JOB_REPLICA_TAKE:
-        if (have->revision != v->run.revision && !v->full) { /* a retry has changed its document */
+        if (have->revision != v->run.revision && !v->full) { /* a retry changed the document */
             v->said = JOB_REPLICA_WANTED;
             return 0;
         }
@@ -182,7 +184,8 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     return r != 0 || is_other ? r : bodies_put(db, v);
 }
 
-/* A holder gives back an end that this node told before its disk was restored from a backup. */
+/* A replica node sends back an end that this node reported before its disk was restored from a
+ * backup. */
 static int restore_end(struct job_db *db, struct job_replica *v)
 {
     struct run have;
@@ -213,8 +216,8 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
     if (v->gone && run_is_ended(&v->run) &&
         (r != 0 || have.epoch > v->run.epoch ||
          (have.epoch == v->run.epoch && run_owner(&have) != run_owner(&v->run)))) {
-        /* What is here is not the surplus replica that the sender means. If the run has been
-         * adopted, this may be the sender's only chance to hear of it. */
+        /* This node does not have the surplus replica that the sender wants deleted. If the run has
+         * been adopted, this response may be the sender's only chance to learn of it. */
         r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
         const bool stands = r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_STALE;
         v->said = stands ? JOB_REPLICA_REFUSED : JOB_REPLICA_KEPT;
@@ -223,8 +226,8 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         }
         return r == -ENOENT ? 0 : r;
     }
-    /* A former owner's order to drop the replica does not apply after a failover. An order without
-     * a record has epoch 0, and always applies. */
+    /* A former owner's request to delete the replica does not apply after a failover. A request
+     * without a record has epoch 0, and always applies. */
     if (v->gone && r == 0 && v->run.epoch != 0 && have.epoch > v->run.epoch) {
         v->said = JOB_REPLICA_KEPT;
         return 0;
@@ -306,7 +309,7 @@ int job_db_adopt(struct job_db *db, const struct run *run)
     r = end != 0 ? end : !found ? -ENOENT : r;
     if (r == 0 && (have.epoch >= run->epoch || ((run_is_ended(&have) || run_is_ended(run)) &&
                                                 !job_replica_is_same_end(&have, run)))) {
-        return -ESTALE; /* somebody else spoke meanwhile, or its owner told its end */
+        return -ESTALE; /* meanwhile another node took over, or the owner reported an end */
     }
     bool replayed = false;
     r = r != 0 || !run_is_ended(run) ? r : job_db_note_adoption(db, run_owner(&have));

@@ -1,3 +1,4 @@
+/* This node's own runs and their idempotency keys in the database. */
 #include <errno.h>
 
 #include "agent/jobs/jobs_internal.h"
@@ -6,7 +7,7 @@
 
 enum { RECORD_USUAL = 2560 };
 
-/* What of the stored row the writes need. */
+/* The columns of a stored run that writes need. */
 struct head {
     char job[RUN_JOB_CAP];
     uint32_t revision;
@@ -43,7 +44,8 @@ static int head_get(struct job_db *db, const struct ulid *id, struct head *ret)
     return !found ? -ENOENT : bad ? err_say(&db->sql.error, -EBADMSG, "store: a run's row") : 0;
 }
 
-/* Of an ended run. Totals rest on what was stored with each row, so this may change. */
+/* Estimates the disk space of an ended run; 0 for any other run. The formula may change, because
+ * totals use the value that was stored with each row. */
 static int64_t kept_bytes(const struct run *r)
 {
     uint64_t started = r->started_us != 0 || r->attempt == 0 ? r->attempt : r->attempt - 1;
@@ -219,7 +221,8 @@ int job_db_outbox_get(struct job_db *db, const struct ulid *id, struct run_outbo
     return r == -ENOENT ? 0 : r;
 }
 
-/* The queue knows the outbox of a retried run only as it was at the retry. */
+/* Writes the run but keeps a newer stored outbox. The queue knows a retried run's outbox only as it
+ * was at the retry. */
 static int run_put_keeping_outbox(struct job_db *db, const struct run *run)
 {
     struct run merged = *run;

@@ -1,5 +1,5 @@
-/* When runs of jobs have started, for their rates: starts count on after a restart or a failover.
- */
+/* Reads when the runs of jobs started, so that rate limits still count those starts after a restart
+ * or a failover. */
 #include <errno.h>
 
 #include "agent/jobs/store/sys_db_internal.h"
@@ -39,7 +39,7 @@ static int add_from(struct job_db *db, enum job_db_statement which, struct str j
         if (rc == 0 && r->started_us >= since_us && !run_is_batch(r)) {
             rc = start_add(ret, r);
         }
-        rc = rc == -EBADMSG ? 0 : rc; /* one that cannot be read holds up no other */
+        rc = rc == -EBADMSG ? 0 : rc; /* an unreadable record is skipped */
     }
     int end = sys_sqlite_end(&u);
     return end != 0 ? end : rc;

@@ -13,10 +13,9 @@
 #include "common/sys/sys_file.h"
 #include "common/sys/sys_random.h"
 
-/*
- * A lane is a thread with its connection, the requests that wait for it and those that it has done.
- * The loop's side of a request is q->done(), the thread's side q->work().
- */
+/* The store's threads. A lane is one thread with its database connection, its waiting requests and
+ * its completed requests. For each request, q->work() runs on the lane's thread and q->done() on
+ * the loop. */
 
 /* --- on the threads --- */
 
@@ -42,7 +41,7 @@ static void free_request(struct store_request *q)
     mem_free(q);
 }
 
-/* A second run of work() starts from nothing. */
+/* Clears the results of an earlier call of work(), so that it can run again. */
 static void forget_results(struct store_request *q)
 {
     q->job = job_free(q->job);
@@ -53,7 +52,8 @@ static void forget_results(struct store_request *q)
     q->n = 0;
 }
 
-/* One request inside the open transaction: all of it or nothing. */
+/* Runs one request inside the open transaction, in a savepoint, so that a failure leaves nothing
+ * behind. */
 static int work_in_savepoint(struct job_db *db, struct store_request *q)
 {
     int r = sys_sqlite_exec(&db->sql, "SAVEPOINT request");
@@ -72,8 +72,8 @@ static int work_in_savepoint(struct job_db *db, struct store_request *q)
     return r != 0 ? r : sys_sqlite_exec(&db->sql, "RELEASE request");
 }
 
-/* The same without a savepoint, which would copy every page that the request writes. One that
- * fails has written nothing, as a rule; *ret_undo: it has. */
+/* Runs one request without a savepoint, which would copy every page that the request writes. A
+ * failed request has usually written nothing; *ret_undo is set if it has. */
 static int work_at_once(struct job_db *db, struct store_request *q, bool *ret_undo)
 {
     uint64_t before = job_db_changes(db);
@@ -89,9 +89,10 @@ static bool refused_by_floor(const struct store_lane *l, const struct store_requ
     return q->takes_work && atomic_load(&l->store->is_full);
 }
 
-enum { REDO = 1 }; /* besides 0 and -Exxx: a request left something behind that must be undone */
+/* a result besides 0 and -Exxx: a failed request wrote something, so roll back */
+enum { REDO = 1 };
 
-/* The requests of a transaction that is open. */
+/* Runs the batch's requests in the open transaction. */
 static int work_each(struct store_lane *l, struct list *batch, bool savepoints)
 {
     struct job_db *db = l->db;
@@ -116,7 +117,8 @@ static int work_each(struct store_lane *l, struct list *batch, bool savepoints)
     return job_db_settle(db);
 }
 
-/* All of them in one transaction. 0, or what made the transaction as a whole fail. */
+/* Runs the whole batch in one transaction. Returns 0, or the error that made the whole transaction
+ * fail. */
 static int work_together(struct store_lane *l, struct list *batch, bool savepoints)
 {
     struct job_db *db = l->db;
@@ -145,7 +147,8 @@ static int work_together(struct store_lane *l, struct list *batch, bool savepoin
     return r;
 }
 
-/* A transaction that failed as a whole says little about its requests: each gets one of its own. */
+/* Runs each request in a transaction of its own. After a whole transaction has failed, this shows
+ * which requests are to blame. */
 static void work_apart(struct store_lane *l, struct list *batch)
 {
     LIST_EACH_SAFE (i, batch) {
@@ -186,7 +189,8 @@ static void write_batch(struct store_lane *l, struct list *batch)
     }
 }
 
-/* Each request in a transaction: a run that moves between two tables is found in exactly one. */
+/* Runs each read in a transaction, so that a run that moves between two tables is found in exactly
+ * one of them. */
 static void read_batch(struct store_lane *l, struct list *batch)
 {
     LIST_EACH (i, batch) {
@@ -197,7 +201,8 @@ static void read_batch(struct store_lane *l, struct list *batch)
     }
 }
 
-/* Waits for work; false: closing, and nothing is left. The mutex is held. */
+/* Waits for a request. Returns false if the lane is closing and no request is left. The caller
+ * holds the mutex. */
 static bool await_work(struct store_lane *l)
 {
     while (list_empty(&l->in) && !l->closing) {
@@ -206,9 +211,9 @@ static bool await_work(struct store_lane *l)
     return !list_empty(&l->in);
 }
 
-/* Waits a moment when the last transaction was a large one, and for as long as all requests have
- * patience. With more requests in a transaction there are fewer commits, and pages that several of
- * them write are written once. The mutex is held. */
+/* Waits for more requests: briefly after a large transaction, and as long as the wait limits of all
+ * queued requests allow. Larger transactions mean fewer commits, and a page that several requests
+ * change is written once. The caller holds the mutex. */
 static void gather(struct store_lane *l)
 {
     const uint64_t least = l->crowded ? sys_mono_us() + STORE_GATHER_US : 0;
@@ -235,7 +240,7 @@ static void take_batch(struct store_lane *l, struct list *batch)
         n++;
     }
     l->crowded = l->writes && n >= STORE_CROWD;
-    l->wait_limit_us = 0; /* of those that are left */
+    l->wait_limit_us = 0; /* requests that are left in the list do not wait any longer */
 }
 
 static void lane_main(void *arg)
@@ -293,7 +298,8 @@ struct store_request *job_store_request_new(struct scope *scope, store_work_fn *
     return q;
 }
 
-/* A request that never reached its thread is answered from the loop, in the order of failure. */
+/* Fails a request that never reached its thread. The callbacks run later on the loop, in the order
+ * of the failures. */
 static void fail_soon(struct job_store *s, struct store_request *q, int status)
 {
     q->status = status;
@@ -312,7 +318,7 @@ static int take_request(struct job_store *s, const struct store_request *q)
     return s->pending >= s->max_pending ? -ENOBUFS : 0;
 }
 
-/* Undone by answer() and free_request(). */
+/* Counts the request as pending and holds its scope. answer() and free_request() undo this. */
 static void count_pending(struct job_store *s, const struct store_request *q)
 {
     s->pending++;
@@ -321,7 +327,7 @@ static void count_pending(struct job_store *s, const struct store_request *q)
     }
 }
 
-/* These, in their order, to the thread. */
+/* Moves the requests to the lane's thread, in order. */
 static void hand_over(struct store_lane *l, struct list *requests)
 {
     uv_mutex_lock(&l->mutex);
@@ -357,7 +363,7 @@ void job_store_send(struct job_store *s, struct store_lane *l, struct store_requ
     hand_over(l, &alone);
 }
 
-/* --- on the loop: writes that nobody waits for --- */
+/* --- on the loop: lazy writes, which have no callback --- */
 
 static void lazy_flush(struct job_store *s)
 {
@@ -387,7 +393,8 @@ void job_store_send_lazily(struct job_store *s, struct store_request *q)
     int err = take_request(s, q);
 
     if (err == 0 && map_add(&s->lazy_of, ulid_key(&q->runs[0].id), q) != 0) {
-        job_store_send(s, &s->lanes[STORE_WRITER], q); /* no memory to let it wait */
+        /* No memory to hold the put back, so send it now. */
+        job_store_send(s, &s->lanes[STORE_WRITER], q);
         return;
     }
     count_pending(s, q);
@@ -429,7 +436,7 @@ bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool laz
         return false;
     }
     if (lazily) {
-        q->runs[0] = *run; /* its turn stays */
+        q->runs[0] = *run; /* the put keeps its position in the list */
         return true;
     }
     (void)map_remove(&s->lazy_of, ulid_key(&run->id));
@@ -561,7 +568,7 @@ static void lane_stop(struct store_lane *l)
     uv_mutex_unlock(&l->mutex);
 }
 
-/* The handle and the thread; from here on only the loop can undo it. */
+/* Creates the async handle and starts the thread. From here on, closing the lane needs the loop. */
 static int lane_start(struct store_lane *l, struct err *e)
 {
     struct loop_owner *o = &l->store->owner;
@@ -608,13 +615,13 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
         mem_free(s);
         return r;
     }
-    s->cfg.dir = NULL; /* the caller's */
+    s->cfg.dir = NULL; /* the string belongs to the caller */
     check_space(&s->lanes[STORE_WRITER]);
     loop_owner_init(&s->owner, loop, store_closed);
     loop_timer_init(&s->lazy_timer, &s->owner, lazy_due);
     loop_timer_init(&s->bodies_timer, &s->owner, job_store_bodies_due);
     r = lane_start(&s->lanes[STORE_WRITER], e);
-    s->lanes[STORE_READER].joined = r != 0; /* not started */
+    s->lanes[STORE_READER].joined = r != 0; /* if the writer failed, the reader is never started */
     r = r != 0 ? r : lane_start(&s->lanes[STORE_READER], e);
     if (r != 0) {
         job_store_close(s, NULL, NULL);
@@ -642,7 +649,7 @@ void job_store_close(struct job_store *s, void (*on_closed)(void *arg), void *ar
     }
 }
 
-/* --- looking in --- */
+/* --- settings and status --- */
 
 void job_store_set_retention(struct job_store *s, const struct job_retention *keep)
 {
@@ -666,7 +673,8 @@ bool job_store_is_full(struct job_store *s)
 {
     struct sys_space space;
 
-    /* The writer looks when it has work, and whoever asks here may be about to refuse all work. */
+    /* Check again here. The writer checks only when it has work, and a caller that sees a full disk
+     * may refuse all new work. */
     if (atomic_load(&s->is_full) && sys_space(s->dirfd, &space) == 0) {
         atomic_store(&s->is_full, space.free_bytes < atomic_load(&s->min_free_bytes));
     }

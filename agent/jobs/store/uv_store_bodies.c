@@ -1,6 +1,5 @@
-/*
- * Bodies on their way into the store, and the newest of those that have arrived. Only the loop
- * changes entries; other threads look them up under the lock, and copy their bytes.
+/* Keeps in memory the bodies that are not written yet, and a cache of the newest written bodies.
+ * Only the loop changes entries. Other threads look them up under the lock, and copy their bytes.
  */
 #include <errno.h>
 #include <string.h>
@@ -14,7 +13,9 @@ enum {
     UNWRITTEN_BYTES_MAX = 64 * 1024 * 1024,
     CACHED_BYTES_MAX = 2 * 1024 * 1024,
     CACHED_MAX = 512,
-    AGAIN_MS = 30000, /* after a failed write; the queue repeats the write of an end much sooner */
+    /* Delay before a failed write is repeated. The queue repeats the write of an end much sooner.
+     */
+    AGAIN_MS = 30000,
 };
 
 _Static_assert(sizeof(struct job_body_key) == sizeof(struct ulid) + 8, "a key has no padding");
@@ -26,8 +27,8 @@ struct entry {
     struct job_body_key key;
     enum entry_state state;
     bool report;
-    bool dropped;    /* while it was being written: the map does not have it any more */
-    uint64_t due_ms; /* staged: it is written alone then */
+    bool dropped;    /* removed from the map while it was being written */
+    uint64_t due_ms; /* while staged: when the body is written without a record */
     size_t len;
     char bytes[];
 };
@@ -37,7 +38,7 @@ struct job_bodies {
     struct map by_key;
     uv_mutex_t db_lock;
     struct job_db *db; /* NULL: the store is closed */
-    /* the loop's */
+    /* Only the loop's thread uses the members below. */
     unsigned refs;
     struct list staged, cached; /* the oldest first */
     size_t unwritten_bytes, cached_bytes, cached_len;
@@ -65,7 +66,8 @@ int job_bodies_peek(struct job_bodies *b, struct job_body_key key, struct body *
     return r;
 }
 
-/* An entry leaves the map only after its commit, so no body is missed between the two looks. */
+/* An entry leaves the map only after its commit, so a body cannot be missed between the two
+ * lookups. */
 int job_bodies_read(struct job_bodies *b, struct job_body_key key, struct body *ret)
 {
     int r = job_bodies_peek(b, key, ret);
@@ -92,7 +94,7 @@ static void entry_free(struct job_bodies *b, struct entry *x)
     mem_free(x);
 }
 
-/* True: the body may have a row, or get one. */
+/* Removes a body from memory. Returns true if the body has a row or may still get one. */
 static bool forget(struct job_bodies *b, struct job_body_key key)
 {
     uv_mutex_lock(&b->lock);
@@ -146,7 +148,7 @@ int job_store_stage_body(struct job_store *s, struct job_body_key key, struct st
         return -ECANCELED;
     }
     if (key.kind != JOB_BODY_PAYLOAD && b->unwritten_bytes + bytes.n > UNWRITTEN_BYTES_MAX) {
-        return -ENOBUFS; /* payloads are limited by the requests that wait for their answer */
+        return -ENOBUFS; /* payloads are exempt: the number of pending requests limits them */
     }
     struct entry *x = mem_alloc(sizeof *x + bytes.n);
     if (x == NULL) {
@@ -184,7 +186,7 @@ void job_store_forget_bodies(struct job_store *s, struct ulid id, uint32_t attem
     }
 }
 
-/* ---- with a record ---- */
+/* ---- bodies that are written with a record ---- */
 
 bool job_store_has_staged(const struct job_store *s, const struct ulid *id)
 {
@@ -294,7 +296,7 @@ void job_store_drop_body(struct job_store *s, struct job_body_key key)
     struct store_request *q =
         forget(s->bodies, key) ? job_store_request_new(NULL, drop_work, count_failure, NULL) : NULL;
 
-    if (q != NULL) { /* without memory the row stays until retention finds it */
+    if (q != NULL) { /* if memory ran out, the row stays until retention deletes it */
         q->body_key = key;
         job_store_send(s, &s->lanes[STORE_WRITER], q);
     }

@@ -1,3 +1,4 @@
+/* The store's operation that lists idempotency keys (uv_store_claims.h). */
 #include "agent/jobs/uv_store_claims.h"
 
 #include <errno.h>

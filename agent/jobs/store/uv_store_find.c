@@ -1,4 +1,4 @@
-/* Lists and counts of runs, on the store's reader. */
+/* Lists and counts of runs, executed on the store's reader thread. */
 #include <errno.h>
 
 #include "agent/jobs/store/uv_store_internal.h"

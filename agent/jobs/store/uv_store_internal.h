@@ -1,8 +1,8 @@
 /*
  * uv_store_internal - the store's threads and requests.
  *
- *   uv_store.c     threads, group commit, opening and closing
- *   uv_store_ops.c one pair of functions per operation: on the thread, on the loop
+ *   uv_store.c      threads, group commit, opening and closing
+ *   uv_store_ops.c  two functions for each operation: one runs on a store thread, one on the loop
  */
 #ifndef AGENT_JOBS_STORE_UV_STORE_INTERNAL_H
 #define AGENT_JOBS_STORE_UV_STORE_INTERNAL_H
@@ -22,24 +22,27 @@
 #include "common/map.h"
 
 enum {
-    STORE_LAZY_MS = 50, /* a lazy write waits no longer */
-    STORE_CROWD = 4,    /* requests of a transaction, from which on the next one gathers */
+    STORE_LAZY_MS = 50, /* the longest that a lazy write is held back */
+    /* After a transaction with this many requests, the writer waits STORE_GATHER_US to gather more.
+     */
+    STORE_CROWD = 4,
     STORE_GATHER_US = 2000,
-    STORE_WAIT_LIMIT_US = 10000, /* an end waits no longer for others, */
-    STORE_WAIT_LIMIT_PART = 16,  /* nor for more than this part of its run's age */
-    STORE_BATCH_MAX = 1024,      /* requests of one transaction */
-    STORE_SPACE_MS = 1000,       /* between looks at the free space */
-    STORE_CHUNK = 256,           /* runs per call of load_unfinished's each() */
-    STORE_OUTBOXES = 64,         /* runs of a page of job_store_outboxes() */
-    STORE_RETAIN_MAX = 128,      /* runs: some milliseconds */
+    STORE_WAIT_LIMIT_US = 10000, /* the longest that the write of an end waits for other requests */
+    STORE_WAIT_LIMIT_PART = 16, /* that wait is also at most the run's age divided by this number */
+    STORE_BATCH_MAX = 1024,     /* the most requests in one transaction */
+    STORE_SPACE_MS = 1000,      /* interval between checks of the free disk space */
+    STORE_CHUNK = 256,          /* runs per call of load_unfinished's each() */
+    STORE_OUTBOXES = 64,        /* runs in one page of job_store_outboxes() */
+    STORE_RETAIN_MAX = 128,     /* runs deleted by one request, which takes a few milliseconds */
     STORE_ATTEMPTS_MAX = 1000,
     STORE_STATS_JOBS_MAX = 1000,
 };
 
 struct store_request;
-/* On the thread: fills in q's results; 0 or -Exxx. May be called twice for one request. */
+/* Runs on a store thread and fills in q's results. Returns 0 or -Exxx. May be called more than once
+ * for the same request. */
 typedef int store_work_fn(struct job_db *db, struct store_request *q);
-/* On the loop: calls the caller's callback. q is freed afterwards. */
+/* Runs on the loop and calls the caller's callback. q is freed afterwards. */
 typedef void store_done_fn(struct job_store *s, struct store_request *q);
 
 struct store_request {
@@ -47,8 +50,9 @@ struct store_request {
     struct scope *scope; /* NULL: none */
     store_work_fn *work;
     store_done_fn *done;
-    bool takes_work;        /* refused while the disk is too full */
-    uint32_t wait_limit_us; /* its transaction may begin so long after the last one ended */
+    bool takes_work; /* the request adds new work, so it is refused while the disk is too full */
+    /* How long after the previous transaction this request may wait for others to join it. */
+    uint32_t wait_limit_us;
     int status;
     void *arg;
     union {
@@ -70,11 +74,11 @@ struct store_request {
         job_store_starts_fn *starts;
     } fn;
     job_store_runs_fn *each;
-    /* what is asked for */
+    /* The request's arguments. */
     struct ulid id;
     struct buf text;                  /* a document */
-    struct job_db_version version;    /* of a document that is taken */
-    char name[JOB_STORE_KEY_MAX + 1]; /* a job, an idempotency key */
+    struct job_db_version version;    /* for job_store_take_job() */
+    char name[JOB_STORE_KEY_MAX + 1]; /* a job name or an idempotency key */
     uint32_t name_n;
     uint32_t revision;
     struct store_search *search;
@@ -85,21 +89,23 @@ struct store_request {
     bool has_former;
     uint32_t owner;
     struct job_claim claim;
-    struct job_replica *copies; /* the caller's */
+    struct job_replica *copies; /* owned by the caller */
     union {
         struct job_placements *page;
         const struct run *runs;
         struct job_disk *disks;
-    } replicas; /* the caller's, too */
+    } replicas; /* owned by the caller */
     enum job_outbox_level level;
     enum job_outbox_change change;
     struct run_outbox_entry *entries;
     size_t entries_n;
-    struct list bodies; /* to be written; they stay the loop's, and the thread only reads them */
-    int64_t alone_us;   /* not 0: they are written without a record, at this time */
+    struct list bodies; /* bodies to write; the loop owns them, and the thread only reads them */
+    int64_t alone_us;   /* if not 0: the bodies are written without a record, at this time */
     struct job_body_key body_key;
-    /* what came of it, too */
-    struct run *runs; /* accept: the run, the known one; put: the run, its former attempt */
+    /* The request's results. Some also carry arguments. */
+    /* For accept: the new run, then the run known by its key. For put: the run, then its former
+     * attempt. */
+    struct run *runs;
     struct job *job;
     struct body payload;
     struct job_starts starts;
@@ -110,7 +116,7 @@ struct store_request {
     bool created;
     bool changed;
     bool replayed;
-    bool own; /* the run is no copy */
+    bool own; /* the run is this node's own, not a replica */
     struct job_store_gone *gone;
     struct job_store_batched *batched;
     struct job_store_job_stats *job_stats;
@@ -121,16 +127,16 @@ struct store_lane {
     struct job_store *store;
     struct job_db *db;
     bool writes;
-    bool joined; /* there is no thread (any more) */
+    bool joined; /* the thread was joined, or never started */
     uv_thread_t thread;
     uv_async_t async;
-    uint64_t space_ms; /* the next look */
-    uv_mutex_t mutex;  /* guards what follows */
+    uint64_t space_ms; /* when to check the free disk space next */
+    uv_mutex_t mutex;  /* guards the members below */
     uv_cond_t cond;
     struct list in;
     struct list out;
     bool closing;
-    uint32_t wait_limit_us; /* the least of those in `in` */
+    uint32_t wait_limit_us; /* the smallest wait limit among the requests in `in` */
     uint64_t done_us;       /* when the last transaction ended */
     bool crowded;           /* the last transaction had many requests */
     bool ended;
@@ -146,14 +152,14 @@ struct job_store {
     struct store_lane lanes[2];
     _Atomic bool is_full;
     _Atomic uint64_t min_free_bytes;
-    /* the loop's */
+    /* Only the loop's thread uses the members below. */
     bool closing;
     size_t pending;
     size_t max_pending;
-    struct list failed; /* requests that no thread took */
+    struct list failed; /* requests that failed before they reached a thread */
     struct loop_defer fail_defer;
-    struct list lazy;   /* puts that nobody waits for, one for each run, until they are due */
-    struct map lazy_of; /* run's id -> its request in lazy */
+    struct list lazy;   /* lazy puts that are not due yet, at most one for each run */
+    struct map lazy_of; /* maps a run's id to its request in `lazy` */
     struct loop_timer lazy_timer;
     struct job_bodies *bodies;
     struct loop_timer bodies_timer;
@@ -164,33 +170,36 @@ struct job_store {
     void *closed_arg;
 };
 
-/* NULL: no memory. */
+/* Allocates a request. Returns NULL if memory runs out. */
 struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work,
                                             store_done_fn *done, void *arg);
-/* The request is the store's from here on. */
+/* Queues the request for the lane's thread. Ownership of q passes to the store. */
 void job_store_send(struct job_store *s, struct store_lane *l, struct store_request *q);
-/* A put (runs[0] is what is put): to the writer after STORE_LAZY_MS, unless a later put of the same
- * run takes its place. No other put of that run may wait. */
+/* Holds a put of q->runs[0] back for up to STORE_LAZY_MS, so that a later put of the same run can
+ * replace it. No other put of that run may be held back. */
 void job_store_send_lazily(struct job_store *s, struct store_request *q);
-/* What waits for this run goes to the writer before a request that looks at its record. */
+/* Sends the run's held-back put to the writer now. Call it before a request that reads the run's
+ * record. */
 void job_store_lazy_first(struct job_store *s, const struct ulid *id);
-/* Before a put of this run: the one that waits becomes this one (lazily: true, all is done), or is
- * dropped for it, or goes first where it has something to tell that this one has not. */
+/* Call before a new put of this run. A held-back put is sent first if it has data that the new put
+ * lacks. Otherwise it is dropped, or, if `lazily` is set, updated in place. Returns true in that
+ * last case, in which the caller has nothing more to do. */
 bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool lazily);
 
 /* --- uv_store_bodies.c --- */
 
 int job_store_bodies_open(const char *dir, struct job_bodies **ret, struct err *e);
-void job_store_bodies_close(struct job_bodies *b); /* and gives up the store's reference */
+void job_store_bodies_close(struct job_bodies *b); /* also drops the store's reference */
 bool job_store_has_staged(const struct job_store *s, const struct ulid *id);
-/* Moves the staged bodies of q->runs[0] into q. The other two write them, and take them back. */
+/* Moves the staged bodies of q->runs[0] into q. The next two functions write them on the store's
+ * thread, and take them back on the loop. */
 void job_store_take_staged(struct job_store *s, struct store_request *q);
 int job_store_write_bodies(struct job_db *db, struct store_request *q);
 void job_store_bodies_written(struct job_store *s, struct store_request *q);
-/* Writes staged bodies that are due by then without their records. */
+/* Writes the staged bodies that are due by until_ms, without their records. */
 void job_store_flush_bodies(struct job_store *s, uint64_t until_ms);
 void job_store_bodies_due(struct loop_timer *t);
-/* Rows of this run are deleted: memory has none of its bodies any more. */
+/* Removes a run's bodies from memory, because its rows are deleted. */
 void job_store_forget_bodies(struct job_store *s, struct ulid id, uint32_t attempts);
 
 #endif

@@ -5,8 +5,8 @@
 #include "common/insist.h"
 #include "common/mem.h"
 
-/* Every operation: X_work() on the thread, X_done() on the loop, and the call that makes the
- * request. */
+/* The store's operations. Each has X_work(), which runs on a store thread, X_done(), which runs on
+ * the loop, and the public function that creates the request. */
 
 static int send_write(struct job_store *s, struct store_request *q)
 {
@@ -34,7 +34,7 @@ static struct str name_of(const struct store_request *q)
     return (struct str){ q->name, q->name_n };
 }
 
-/* Room for n runs; q is freed when there is no memory. */
+/* Allocates n records in q->runs. On -ENOMEM the caller frees q with no_memory(). */
 static int with_runs(struct store_request *q, size_t n)
 {
     q->runs = mem_calloc(n, sizeof q->runs[0]);
@@ -189,8 +189,8 @@ static int end_work(struct job_db *db, struct store_request *q)
     return r != 0 ? r : put_work(db, q);
 }
 
-/* Nobody notices a delay that is small beside what the run has taken already, and its slot is free
- * for the next one meanwhile. */
+/* Returns how long the write of this end may wait for other requests. A delay that is small
+ * compared to the run's age goes unnoticed, and the run's slot is already free for the next run. */
 static uint32_t wait_limit_of(const struct run *run)
 {
     const int64_t part = run->ended_us > run->created_us && run->created_us > 0
@@ -234,7 +234,7 @@ int job_store_change_outbox(struct job_store *s, struct scope *scope, struct uli
     q->id = id;
     q->change = how;
     q->fn.run = fn;
-    q->wait_limit_us = STORE_WAIT_LIMIT_US; /* no client waits for it */
+    q->wait_limit_us = STORE_WAIT_LIMIT_US; /* no client waits for this write */
     return send_write(s, q);
 }
 
@@ -416,7 +416,7 @@ int job_store_starts(struct job_store *s, struct scope *scope, struct str jobs, 
     return send_read(s, q);
 }
 
-/* --- unfinished runs, piece by piece --- */
+/* --- unfinished runs, in chunks --- */
 
 static int live_work(struct job_db *db, struct store_request *q)
 {
@@ -531,7 +531,7 @@ int job_store_get_job(struct job_store *s, struct scope *scope, struct str name,
     if (q == NULL) {
         return -ENOMEM;
     }
-    /* A longer name is nobody's. */
+    /* No job has a name that is too long, so look up "", which finds nothing. */
     set_name(q, name.n <= JOB_NAME_MAX ? name : STR(""));
     q->revision = revision;
     q->fn.job = fn;

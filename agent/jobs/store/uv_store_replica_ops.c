@@ -1,4 +1,4 @@
-/* Operations on copies of other nodes' runs and on claims. */
+/* The store's operations on replicas of other nodes' runs, and on claims. */
 #include <errno.h>
 
 #include "agent/jobs/jobs_internal.h"
@@ -11,7 +11,7 @@ static void done(struct job_store *s, struct store_request *q)
     q->fn.done(q->arg, q->status);
 }
 
-/* A request with room for n runs. NULL: no memory. */
+/* Allocates a request with space for n records. Returns NULL if memory runs out. */
 static struct store_request *request_with_runs(struct scope *scope, store_work_fn *work,
                                                store_done_fn *on_done, void *arg, size_t n)
 {
@@ -23,7 +23,7 @@ static struct store_request *request_with_runs(struct scope *scope, store_work_f
     return q;
 }
 
-/* --- records on their way in --- */
+/* --- incoming records --- */
 
 static int replicate_work(struct job_db *db, struct store_request *q)
 {
@@ -197,7 +197,7 @@ int job_store_all_replicas(struct job_store *s, struct scope *scope, uint32_t af
     return read_replicas(s, scope, all_replicas_work, after_owner, after, limit, fn, arg);
 }
 
-/* --- taking over, giving up --- */
+/* --- adopting and deleting runs --- */
 
 static int adopt_work(struct job_db *db, struct store_request *q)
 {

@@ -1,3 +1,4 @@
+/* The store's operations on the replica nodes of ended runs (uv_store_replicas.h). */
 #include "agent/jobs/uv_store_replicas.h"
 
 #include <errno.h>
@@ -9,7 +10,7 @@ static void done(struct job_store *s, struct store_request *q)
     q->fn.done(q->arg, q->status);
 }
 
-/* NULL: no memory. */
+/* Allocates a request for `len` items. Returns NULL if memory runs out. */
 static struct store_request *request(struct scope *scope, store_work_fn *work, size_t len,
                                      job_store_done_fn *fn, void *arg)
 {
