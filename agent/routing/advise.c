@@ -10,7 +10,8 @@
 
 /* Weights decay, so N recent runs weigh a little less than N. */
 static const double decayed = 0.9;
-/* A job is oversized when it asks for so many times what it uses, and for so much more. */
+/* A job is oversized if it asks for at least this factor times what it uses, and the excess is at
+ * least one of the next two amounts. */
 static const double oversized_factor = 3;
 static const double oversized_bytes = 128 * 1024 * 1024;
 static const double oversized_processors = 0.5;
@@ -27,7 +28,7 @@ static size_t class_find(const struct route_advice *a, struct str id)
     return k;
 }
 
-/* NULL when there is no room for a new class. */
+/* Finds or adds the node's class. Returns NULL if the table of classes is full. */
 static struct route_advice_class *class_of(struct route_advice *a,
                                            const struct route_advice_node *n)
 {
@@ -85,7 +86,7 @@ struct route_advice *route_advice_free(struct route_advice *a)
 
 /* ---- processor time ---- */
 
-/* Processor seconds of a run of the usual size on the row's class. */
+/* Returns the expected processor seconds of a run of the usual size on the row's class. */
 static double expected_s(const struct route_posterior *m, const struct route_row *r)
 {
     struct route_point at = { .unseen = 0 };
@@ -96,11 +97,12 @@ static double expected_s(const struct route_posterior *m, const struct route_row
 
 /* The runs of one job. */
 struct work {
-    const struct route_row *row[ROUTE_ADVICE_CLASSES]; /* one of the class; NULL: too few runs */
+    /* any row of the class; NULL: too few runs */
+    const struct route_row *row[ROUTE_ADVICE_CLASSES];
     double class_cpu_s[ROUTE_ADVICE_CLASSES];
     uint64_t runs;
     double cpu_s;
-    double expected_s; /* of the same runs on the same classes, had all been of the usual size */
+    double expected_s; /* expected time of the same runs on the same classes, at the usual size */
 };
 
 static void work_of(const struct route_advice *a, const struct route_known *known,
@@ -165,7 +167,7 @@ static void add_work(struct route_advice *a, const struct route_known *known)
 
 enum record { UNTRIED, WORKS, FAILS };
 
-/* By the newest variant that was tried on the class. */
+/* Does the job work on this class? The newest variant that was tried there decides. */
 static enum record record_on(const struct route_known *known, const char *class_id)
 {
     for (size_t v = known != NULL ? known->len : 0; v-- > 0;) {
@@ -253,7 +255,8 @@ static void add_oversized(struct route_advice *a, struct str job, struct route_o
     }
 }
 
-/* Returns the memory that the job's runs need; 0 when that is not known. */
+/* Adds the job to the oversized list if it asks for too much. Returns the memory that its runs
+ * need, or 0 if that is unknown. */
 static uint64_t add_sizes(struct route_advice *a, const struct route_advice_job *job,
                           const struct route_profile *newest)
 {
@@ -265,7 +268,7 @@ static uint64_t add_sizes(struct route_advice *a, const struct route_advice_job 
         return 0;
     }
     route_size_decide(&t, &ask, &size);
-    /* A document that was edited since the latest run may be of another program. */
+    /* If the document was edited since the latest run, it may describe another program. */
     if (newest->revision != job->revision || t.runs < ROUTE_ADVICE_RUNS) {
         return size.p99_bytes;
     }

@@ -1,8 +1,8 @@
 /*
  * advise - what this cluster's jobs cost on each node class, and what to change. Pure.
  *
- * The caller names the living nodes, adds every registered job, and writes the answer. Whatever the
- * runs do not show clearly is left out; README.md has the rules.
+ * The caller passes the live nodes, adds every registered job, and then writes the result as JSON.
+ * Anything that the runs do not show clearly is left out; README.md has the rules.
  */
 #ifndef AGENT_ROUTING_ADVISE_H
 #define AGENT_ROUTING_ADVISE_H
@@ -11,17 +11,17 @@
 #include "common/json.h"
 
 enum {
-    ROUTE_ADVICE_RUNS = 20,      /* a job counts from so many runs on */
-    ROUTE_ADVICE_CLASS_RUNS = 5, /* and on a class from so many there */
-    ROUTE_ADVICE_CLASSES = 32,   /* nodes of further classes are counted as left out */
-    ROUTE_ADVICE_OVERSIZED = 50, /* the same for entries in the list of oversized jobs */
+    ROUTE_ADVICE_RUNS = 20,      /* runs that a job needs before it is counted */
+    ROUTE_ADVICE_CLASS_RUNS = 5, /* runs that a job needs on a class to count for that class */
+    ROUTE_ADVICE_CLASSES = 32,   /* the most classes; nodes of further classes count as left out */
+    ROUTE_ADVICE_OVERSIZED = 50, /* the most entries in the list of oversized jobs */
 };
 
 struct route_advice_node {
     struct str name, class_id, brand;
     uint32_t cpu_milli;
     uint64_t memory_bytes;
-    uint64_t price_milli; /* of an hour; 0: not said */
+    uint64_t price_milli; /* price of one hour, in thousandths; 0: not set */
     const struct route_fact *facts;
     size_t facts_len;
 };
@@ -30,22 +30,26 @@ struct route_advice_node {
 struct route_advice_job {
     struct str name;
     uint32_t revision;
-    uint64_t memory_bytes; /* 0: not fixed */
-    uint64_t cpus_milli;   /* 0: not fixed */
+    uint64_t memory_bytes; /* 0: the document sets no memory */
+    uint64_t cpus_milli;   /* 0: the document sets no cpus */
     const struct str *require;
     size_t require_len;
-    bool needs_more; /* mounts, devices or isolation: only a success shows that a class has them */
+    /* The job needs mounts, devices or isolation, so only a successful run shows that a class suits
+     * it. */
+    bool needs_more;
 };
 
 struct route_advice;
 
-/* The learner and the nodes, with their texts, must outlive the advice unchanged. -ENOMEM. */
+/* Creates empty advice. The learner and the nodes, including their texts, must outlive it and stay
+ * unchanged. -ENOMEM. */
 int route_advice_new(const struct route_learn *l, const struct route_advice_node *nodes,
                      size_t nodes_len, struct route_advice **ret);
 struct route_advice *route_advice_free(struct route_advice *a); /* NULL is fine; returns NULL */
-/* Also for a job that never ran: its requirements may keep a class from being retired. */
+/* Adds a job. Call it even for a job that never ran, because its requirements may keep a class from
+ * being retired. */
 void route_advice_add(struct route_advice *a, const struct route_advice_job *job);
-/* One object: the answer of GET /v1/advice. */
+/* Writes the response of GET /v1/advice, as one object. */
 void route_advice_to_json(const struct route_advice *a, struct json_w *w);
 
 #endif

@@ -6,26 +6,27 @@
 
 struct route_advice_class {
     char id[ROUTE_CLASS_CAP];
-    const struct route_advice_node *first; /* by name */
+    const struct route_advice_node *first; /* the class's first node in the order of names */
     uint64_t nodes, priced_nodes;
     double processors, priced_processors;
-    double price; /* of an hour of all priced nodes */
-    double cpu_s; /* that the jobs took here */
+    double price; /* the hourly prices of all priced nodes, summed */
+    double cpu_s; /* processor seconds that the jobs used on this class */
 };
 
-/* Class A beside class B. The sums are over the jobs that have enough runs on both. */
+/* Compares class A with class B, for route_advice.pair[A][B]. The sums are over the jobs that have
+ * enough runs on both. */
 struct route_advice_pair {
-    double runs, cpu_s; /* of these jobs, wherever they ran */
-    double on_a_s;      /* their processor time if all runs were on A */
-    double error_s;     /* each job's part of on_a_s, times the standard deviation of ln(A / B) */
-    uint64_t stranded;  /* jobs that can use A and cannot use B */
+    double runs, cpu_s; /* totals of these jobs, on whichever class they ran */
+    double on_a_s;      /* the jobs' processor time if all their runs had been on A */
+    double error_s; /* sum of each job's part of on_a_s times the standard deviation of ln(A / B) */
+    uint64_t stranded; /* jobs that can use A and cannot use B */
     char first_stranded[ROUTE_JOB_CAP];
 };
 
 struct route_oversized {
     char job[ROUTE_JOB_CAP];
-    bool memory;        /* false: processors */
-    double asked, used; /* bytes or processors */
+    bool memory;        /* true: oversized in memory; false: in processors */
+    double asked, used; /* in bytes or in processors */
     double runs;
 };
 
@@ -37,9 +38,10 @@ struct route_advice {
     size_t classes;
     struct route_advice_class class[ROUTE_ADVICE_CLASSES]; /* ascending by id */
     struct route_advice_pair pair[ROUTE_ADVICE_CLASSES][ROUTE_ADVICE_CLASSES];
-    uint64_t jobs, runs; /* that count */
+    uint64_t jobs, runs; /* totals over the jobs with enough runs */
     double cpu_s;
-    struct route_oversized oversized[ROUTE_ADVICE_OVERSIZED]; /* the largest factor first */
+    /* the largest ratio of asked to used first */
+    struct route_oversized oversized[ROUTE_ADVICE_OVERSIZED];
     size_t oversized_len;
     uint64_t oversized_left_out;
 };

@@ -1,11 +1,13 @@
-/* Draws the conclusions from the sums of advise.c, and writes them with their sentences. */
+/* Draws conclusions from the sums of advise.c, and writes them as JSON with a sentence for each. */
 #include <math.h>
 
 #include "agent/routing/advise_internal.h"
 
-static const double errors = 2;         /* standard deviations to each side: 95 % */
-static const double coverage_min = 0.5; /* of the jobs' processor time, behind a comparison */
-static const double dearer_min = 1.1;   /* the low end of a cost ratio that is worth a change */
+static const double errors = 2; /* standard deviations to each side, for a 95 % interval */
+/* the share of processor time that a comparison must cover */
+static const double coverage_min = 0.5;
+/* advise a change only if the cost ratio's low end reaches this */
+static const double dearer_min = 1.1;
 enum { TEXT_MAX = 2048 };
 
 struct ratio {
@@ -17,15 +19,15 @@ static double coverage(const struct route_advice *a, size_t k, size_t other)
     return a->cpu_s > 0 ? a->pair[k][other].cpu_s / a->cpu_s : 0;
 }
 
-/* Of an hour of one processor; 0: not said. */
+/* Returns the price of one processor for one hour, or 0 if no node of the class has a price. */
 static double price_of(const struct route_advice_class *c)
 {
     return c->priced_nodes != 0 ? c->price / c->priced_processors : 0;
 }
 
-/* Processor time on class k over that on the other, times `factor`. The jobs' errors are added in
- * full, because they do not cancel: all jobs share the model's priors, and placement avoids a class
- * whose first runs were slow by chance. */
+/* Computes the processor time on class k divided by that on `other`, times `factor`. The jobs'
+ * errors are added linearly, because they do not cancel: all jobs share the model's priors, and
+ * placement avoids a class whose first runs were slow by chance. */
 static bool cpu_ratio(const struct route_advice *a, size_t k, size_t other, double factor,
                       struct ratio *ret)
 {
@@ -49,7 +51,8 @@ static bool cost_ratio(const struct route_advice *a, size_t k, size_t other, str
     return here > 0 && there > 0 && cpu_ratio(a, k, other, here / there, ret);
 }
 
-/* How many times as much the jobs cost on class k as on the other; 0 unless it is clearly more. */
+/* Returns the cost on class k divided by the cost on `other`, or 0 unless k is clearly more
+ * expensive. */
 static double dearer(const struct route_advice *a, size_t k, size_t other)
 {
     struct ratio r;
@@ -68,7 +71,8 @@ static void ratio_to_json(struct json_w *w, const char *key, const struct ratio 
 
 /* ---- classes ---- */
 
-/* The class that can be compared with the most others, then the busiest; a->classes: none. */
+/* Chooses the reference class: the one that can be compared with the most others, and among those
+ * the busiest. Returns a->classes if there is none. */
 static size_t reference_of(const struct route_advice *a)
 {
     size_t best = a->classes;
@@ -88,7 +92,7 @@ static size_t reference_of(const struct route_advice *a)
     return best;
 }
 
-/* False when the class has no figures. */
+/* Writes one class. Returns false if it has too few runs to be compared with the reference. */
 static bool class_to_json(const struct route_advice *a, size_t k, size_t reference,
                           struct json_w *w)
 {
@@ -162,7 +166,7 @@ static void change_to_json(const struct route_advice *a, enum action action, siz
     json_w_end(w);
 }
 
-/* Writes the change for class k, if there is any. */
+/* Writes the recommended change for class k, if there is one. */
 static void conclude(const struct route_advice *a, size_t k, struct json_w *w)
 {
     struct {
@@ -194,7 +198,7 @@ static void conclude(const struct route_advice *a, size_t k, struct json_w *w)
 static void oversized_to_json(const struct route_oversized *o, struct json_w *w)
 {
     const double mib = 1024 * 1024;
-    /* The next run exceeds the largest of n with a chance of 1 in n + 1. */
+    /* The next run exceeds the largest of n earlier runs with a probability of 1 / (n + 1). */
     const double exceeded = fmax(o->memory ? 0.01 : 0.05, 1 / (o->runs + 1));
     AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
 

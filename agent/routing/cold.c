@@ -1,11 +1,13 @@
+/* Fits and evaluates a node's line of cold start time over image size (cold.h). */
 #include "agent/routing/cold.h"
 
 #include <math.h>
 
 static const double mib = 1024 * 1024;
-static const double decay = 0.95; /* about the last twenty count */
-/* The guess counts as half a point each at these sizes and fades as any; but for a rest, which
- * keeps the line determined where all images are of one size. */
+static const double decay = 0.95; /* roughly the last twenty measurements count */
+/* The default guess counts as half a point at each size in guess_mib, and decays like a
+ * measurement. A small weight remains, which keeps the line determined if all images have the same
+ * size. */
 static const double guess_first = 0.5;
 static const double guess_rest = 0.02;
 static const double guess_mib[] = { 1, 64 };
@@ -35,7 +37,7 @@ struct route_cold_line route_cold_fit(const struct route_cold *c, enum route_col
 {
     const struct route_cold_line guess = route_cold_guess(kind);
     struct route_cold s = *c;
-    /* decay^runs, since n = (1 - decay^runs) / (1 - decay). */
+    /* The factor in parentheses is decay^runs, since n = (1 - decay^runs) / (1 - decay). */
     double guess_weight = guess_first * (1 - c->n * (1 - decay));
 
     guess_weight = guess_weight > guess_rest ? guess_weight : guess_rest;
@@ -54,7 +56,7 @@ struct route_cold_line route_cold_fit(const struct route_cold *c, enum route_col
     double slope = (s.n * s.xy - s.x * s.y) / (s.n * s.xx - s.x * s.x);
     slope = slope > 0 ? slope : 0;
     double base = (s.y - slope * s.x) / s.n;
-    if (base < 0) { /* then the best line through the origin */
+    if (base < 0) { /* use the best line through the origin instead */
         base = 0;
         slope = s.xy / s.xx;
     }

@@ -1,3 +1,4 @@
+/* Judges and scores a node's disk, volumes, caches and devices for a run (data.h). */
 #include "agent/routing/data.h"
 
 #include <stdio.h>
@@ -5,10 +6,10 @@
 #include "common/insist.h"
 
 enum {
-    CACHE_GUESS_US = 1000000, /* what a cache saves, until a run has measured it */
+    CACHE_GUESS_US = 1000000, /* assumed saving of a cache until a run has measured it */
     IO_HEAVY_BYTES = 32 << 20,
-    /* What a run without devices costs on a node that has some, whose slots and memory the runs
-     * that need them may then wait for: a constant, and a part of its time. */
+    /* The penalty for placing a run that needs no devices on a node that has some, where it may
+     * delay runs that need them: DEVICES_US plus 1 / DEVICES_PART of the run's time. */
     DEVICES_US = 5000,
     DEVICES_PART = 10,
     FACT_NAME_CAP = 16 + 2 * NEEDS_NAME_CAP,
@@ -44,7 +45,8 @@ bool route_stock_grew(const struct route_stock *before, const struct route_stock
     return grew;
 }
 
-/* The value of the fact PREFIX + NAME, or PREFIX + NAME + "/" + PART; empty: there is none. */
+/* Returns the value of the fact PREFIX + NAME, or PREFIX + NAME + "/" + PART; empty if the node has
+ * no such fact. */
 static struct str fact_of(const struct route_candidate *c, const char *prefix, struct str name,
                           struct str part)
 {
@@ -70,8 +72,8 @@ static bool has_volume(const struct route_candidate *c, struct str name, struct 
            (jobs.n == 0 || (job.n != 0 && str_matches(job, jobs)));
 }
 
-/* How many of the node's devices the run would take at least; 0: the node has not what it asks
- * for. Two names may be one device's. */
+/* Returns the least number of the node's devices that the run would take, or 0 if the node cannot
+ * satisfy the request. It is a lower bound, because two names may refer to the same device. */
 static uint64_t devices_taken(const struct route_candidate *c, const struct needs_device *d)
 {
     struct str rest = str_of(d->names);
@@ -97,7 +99,8 @@ static void lacks(struct route_verdict *v, enum route_verdict_kind kind, size_t 
     v->require_index = index;
 }
 
-/* Of several things that a node lacks the verdict names the one that will take longest to come. */
+/* If a node lacks several things, the verdict names the one that will take longest to become
+ * available. */
 void route_data_judge(const struct route_request *req, const struct route_candidate *c,
                       struct route_verdict *v)
 {
@@ -160,9 +163,10 @@ bool route_data_lack(const struct route_request *req, const struct route_verdict
     return true;
 }
 
-/* ---- what it costs there ---- */
+/* ---- the cost of a run's data on a node ---- */
 
-/* The most that the job's caches save on any node; 0: no node has them, or they save nothing. */
+/* Marks each candidate's caches as warm or cold. Returns the most time that the job's caches save
+ * on any node, or 0 if no node has them. */
 static uint64_t mark_caches(const struct route_request *req, const struct route_candidate *c,
                             size_t n, struct route_verdict *v)
 {
@@ -178,13 +182,13 @@ static uint64_t mark_caches(const struct route_request *req, const struct route_
     return most_us;
 }
 
-/* 0 when the speed is not known. */
+/* Returns the time to transfer `bytes`, or 0 if the speed is unknown. */
 static uint64_t io_us(uint64_t bytes, uint32_t mib_per_s)
 {
     return mib_per_s != 0 ? (bytes >> 20) * 1000000 / mib_per_s : 0;
 }
 
-/* A disk whose speed nobody knows is taken to be as fast as the fastest. */
+/* A disk of unknown speed is assumed to be as fast as the fastest disk. */
 void route_data_weigh(const struct route_request *req, const struct route_candidate *c, size_t n,
                       struct route_verdict *v)
 {
@@ -208,7 +212,7 @@ void route_data_weigh(const struct route_request *req, const struct route_candid
             v[i].data_us +=
                 io_us(req->io_bytes, c[i].disk_mib_per_s) - io_us(req->io_bytes, fastest);
         }
-        if (spare_devices && c[i].has_devices) { /* a run that needs some has no such choice */
+        if (spare_devices && c[i].has_devices) { /* never true for a run that needs devices */
             v[i].data_us += DEVICES_US + c[i].learned.mean_us / DEVICES_PART;
         }
     }

@@ -1,3 +1,4 @@
+/* Writes a placement decision as JSON, with the verdict on each candidate. */
 #include <errno.h>
 
 #include "agent/routing/data.h"
@@ -77,8 +78,8 @@ static void learned_to_json(struct json_w *w, const struct route_candidate *c)
     }
     json_w_obj(w);
     seconds(w, "seconds", l->mean_us);
-    /* As a factor: the mean lies between seconds / spread and seconds * spread, two times in three.
-     */
+    /* The spread is a factor: with a probability of two thirds, the mean lies between seconds /
+     * spread and seconds * spread. */
     json_kv_real(w, "spread", route_exp(l->spread), 3);
     json_kv_real(w, "runs", l->runs, 1);
     json_kv_real(w, "class_runs", l->class_runs, 1);
@@ -94,7 +95,8 @@ static void level(struct json_w *w, const char *key, uint8_t isa)
     json_kv_cstr(w, key, text);
 }
 
-/* What the image is for: "arm64", or of an index "arm64, s390x". */
+/* Writes the image's architecture as "needs": "arm64", or for an image index a list such as "arm64,
+ * s390x". */
 static void architectures(struct json_w *w, const struct route_request *req)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
@@ -213,7 +215,8 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     json_w_end(w);
 }
 
-/* Instructions that the image has nowhere: a node that has them is taken to be no faster for it. */
+/* Writes the instruction sets that the image does not use. A node is not assumed to be faster for
+ * having them. */
 static void absent_to_json(struct json_w *w, unsigned absent)
 {
     static const struct {

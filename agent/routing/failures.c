@@ -1,3 +1,4 @@
+/* Finds the nodes and classes on which a job keeps failing (failures.h). */
 #include "agent/routing/failures.h"
 
 #include <math.h>
@@ -7,10 +8,11 @@
 
 enum {
     STREAK_MIN = 3,      /* failures in a row that make a node suspect without any other evidence */
-    STREAK_COUNTED = 64, /* longer streaks say no more */
-    EVERYWHERE_NODES = 3, /* a job without a success that failed on so many nodes blames none */
+    STREAK_COUNTED = 64, /* a longer streak adds no more evidence */
+    /* if a job never succeeded and failed on this many nodes, no node is blamed */
+    EVERYWHERE_NODES = 3,
     RUNS_PER_FAILURE = 6, /* runs elsewhere, for each failure, before a node is tried again */
-    SCATTERED_MAX = 8,    /* of failures between successes no more count for that */
+    SCATTERED_MAX = 8,    /* the most non-consecutive failures that count for RUNS_PER_FAILURE */
     BROKEN_JOBS = 3,
 };
 #define SECOND_US INT64_C(1000000)
@@ -22,7 +24,7 @@ static const double impossible = 1e-4;
 
 struct tally {
     double tries, fails;
-    unsigned nodes_failed; /* with a failure as their last attempt */
+    unsigned nodes_failed; /* nodes whose last attempt failed */
 };
 
 static void counters_add(struct tally *t, const struct route_row *r, uint64_t tick, int sign)
@@ -39,11 +41,12 @@ static bool has_success(const struct tally *t)
     return t->tries - t->fails > 0.01;
 }
 
-/* What the rows of one variant say of all nodes. */
+/* The attempts and failures of one variant, summed over all nodes. */
 struct evidence {
     const struct route_profile *profile;
     struct tally all;
-    struct tally sound; /* without the nodes that keep failing: they are no excuse for each other */
+    /* without the nodes that keep failing, so that they do not excuse each other */
+    struct tally sound;
 };
 
 static struct evidence evidence_of(const struct route_profile *p)
@@ -60,8 +63,8 @@ static struct evidence evidence_of(const struct route_profile *p)
     return e;
 }
 
-/* How probable the row's streak is for a job that fails as it did elsewhere (beta-binomial), when
- * each of the row's attempts could have begun one. */
+/* Returns the probability of the row's streak of failures if the job fails here as often as
+ * elsewhere (beta-binomial). Each of the row's attempts could have begun such a streak. */
 static double streak_chance(const struct route_row *r, const struct tally *elsewhere)
 {
     double chance = 1 + fmax(0, (double)r->tries - r->streak);
@@ -80,8 +83,8 @@ static double log_likelihood(const struct tally *t)
            (good > 0 ? good * route_ln(good / t->tries) : 0);
 }
 
-/* How probable a share of failures as high as this is when the place makes no difference: the
- * likelihood ratio, times ten since the question is asked again after each run. */
+/* Estimates the probability of so high a share of failures if the node makes no difference. This is
+ * the likelihood ratio, times ten because the test is repeated after each run. */
 static double share_chance(const struct tally *here, const struct tally *elsewhere)
 {
     const struct tally both = { here->tries + elsewhere->tries, here->fails + elsewhere->fails, 0 };
@@ -92,7 +95,7 @@ static double share_chance(const struct tally *here, const struct tally *elsewhe
     return 10 * route_exp(log_likelihood(&both) - log_likelihood(here) - log_likelihood(elsewhere));
 }
 
-/* What the failures of one node say, however long ago they were. */
+/* Judges one node by its failures, regardless of how long ago they were. */
 static enum route_fails judge_node(const struct evidence *e, const struct route_row *r)
 {
     struct tally elsewhere = e->sound;
@@ -113,9 +116,9 @@ static enum route_fails judge_node(const struct evidence *e, const struct route_
                                                                                : ROUTE_FAILS_NONE;
 }
 
-/* Nodes get repaired. After a pause that doubles with each further failure nobody waits for other
- * nodes any more, and when the job has also run elsewhere for a while the node is tried again.
- * r: the row with the latest of the failures. */
+/* Softens a verdict over time, because nodes get repaired. After a pause that doubles with each
+ * further failure, runs stop waiting for other nodes. Once the job has also run elsewhere for a
+ * while, the node is tried again. r: the row with the latest failure. */
 static enum route_fails lapsed(enum route_fails fails, const struct evidence *e,
                                const struct route_row *r, double failures, int64_t now_us)
 {
@@ -133,7 +136,7 @@ static enum route_fails lapsed(enum route_fails fails, const struct evidence *e,
                : ROUTE_FAILS_NONE;
 }
 
-/* Of the class whose rows are rows[from] to rows[to - 1]. */
+/* Judges the class whose rows are rows[from] to rows[to - 1]. */
 static enum route_fails judge_class(const struct evidence *e, size_t from, size_t to,
                                     int64_t now_us, bool *ret_illegal)
 {
@@ -152,7 +155,8 @@ static enum route_fails judge_class(const struct evidence *e, size_t from, size_
     }
     *ret_illegal = illegal;
     if (illegal) {
-        /* Beside successes it may have been a trap for bad input, which any class would raise. */
+        /* If the class also has successes, the SIGILL may have been a trap for bad input, which any
+         * class would raise. */
         return has_success(&here) ? lapsed(ROUTE_FAILS_SOME, e, latest, here.fails, now_us)
                                   : ROUTE_FAILS_ALL;
     }
@@ -182,7 +186,8 @@ static void mark_node(const struct evidence *e, const struct route_row *r,
     }
 }
 
-/* When the last attempts of several nodes failed, the newest is most likely the retried run's. */
+/* Marks the node with the newest failure. If several nodes' last attempts failed, that failure is
+ * most likely the retried run's. */
 static void mark_newest(const struct route_profile *p, struct route_candidate *candidates,
                         size_t len)
 {

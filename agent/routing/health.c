@@ -1,8 +1,9 @@
 /*
- * How much slower than its class a node is: a Kalman filter over a value that drifts back to 0.
+ * Estimates how much slower than its class this node is, with a Kalman filter over a value that
+ * drifts back to 0.
  *
- * The drift goes by the runs of the whole cluster. So the health of a node that is avoided fades
- * until the node is tried again, and by then it is so uncertain that one or two runs settle it.
+ * The drift is driven by the runs of the whole cluster. So the estimate for an avoided node fades
+ * until the node is tried again, and by then it is so uncertain that one or two runs determine it.
  */
 #include <math.h>
 
@@ -35,7 +36,8 @@ void route_health_measure(struct route_learn *l, double residual, double sd)
     const double run_sd = fmax(sd, run_sd_min);
     const double surprise = fabs(residual - l->health_self);
 
-    /* Nodes recover at once: the noisy neighbour goes, or the fan is mended. */
+    /* Nodes recover suddenly (a noisy neighbour leaves, or a fan is repaired), so restart the
+     * estimate. */
     if (surprise > recovered_sds * run_sd && surprise > 2 * fabs(residual)) {
         l->health_self = l->health_known = 0;
     }
@@ -63,7 +65,7 @@ void route_learn_health_put(struct route_learn *l, struct str node, double healt
         e = mem_zalloc(sizeof *e);
         if (e == NULL || str_copy(e->node, sizeof e->node, node) != 0 ||
             map_add(&l->health, str_of(e->node), e) != 0) {
-            mem_free(e); /* unknown health is none */
+            mem_free(e); /* a node with unknown health counts as normal */
             return;
         }
     }

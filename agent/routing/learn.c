@@ -1,3 +1,4 @@
+/* Keeps the learner's rows, organised by job and variant (learn.h). */
 #include "agent/routing/learn.h"
 
 #include <errno.h>
@@ -60,7 +61,7 @@ struct route_learn *route_learn_free(struct route_learn *l)
 
 /* ---- the tree: jobs, variants, rows ---- */
 
-/* Room for one more pointer, and a hole at `at`. */
+/* Inserts `value` at index `at` of a growing array of pointers. */
 static int array_insert(void *array_ptr, size_t *len, size_t *cap, size_t at, void *value)
 {
     void **v;
@@ -171,7 +172,8 @@ static int row_order(const struct route_row *a, const struct route_row *b)
     return c != 0 ? c : strcmp(a->origin, b->origin);
 }
 
-/* Jobs come and go for ever: what another node said longest ago makes room. */
+/* Drops the least recently updated row of another node if the learner is full. New jobs keep
+ * coming, so old rows must go. */
 static void make_room(struct route_learn *l)
 {
     if (l->rows.len >= l->rows_max && !list_empty(&l->others)) {
@@ -180,7 +182,7 @@ static void make_room(struct route_learn *l)
     }
 }
 
-/* A new, empty row under its key. */
+/* Creates an empty row with the key fields of `keyed`. */
 static int entry_make(struct route_learn *l, const struct route_row *keyed,
                       struct route_entry **ret)
 {
@@ -238,7 +240,7 @@ static int entry_make(struct route_learn *l, const struct route_row *keyed,
 
 static const char part_mark = '#';
 
-/* Of a name: is it of a part of the job? */
+/* Is `name` the name of a part of this job, "JOB#VALUE"? */
 static bool is_part(const char *name, struct str job)
 {
     return strncmp(name, job.p, job.n) == 0 && name[job.n] == part_mark;
@@ -289,7 +291,7 @@ static bool is_older(const struct route_profile *a, const struct route_profile *
     return a->revision != b->revision ? a->revision < b->revision : a->variant < b->variant;
 }
 
-/* Sums up the rows of p again, and keeps its job's profiles in order. */
+/* Recomputes the summary of p from its rows, and keeps the job's profiles sorted by age. */
 static void profile_changed(struct route_learn *l, struct route_profile *p)
 {
     struct route_known *j = p->job;
@@ -298,7 +300,7 @@ static void profile_changed(struct route_learn *l, struct route_profile *p)
     p->failed = false;
     for (size_t i = 0; i < p->len; i++) {
         const struct route_row *r = &p->rows[i]->row;
-        p->tick += r->runs; /* each at most 2^48 */
+        p->tick += r->runs; /* no overflow: each count is at most 2^48 */
         p->failed = p->failed || r->fails > 0 || r->illegal != 0;
         if (i == 0 || r->created_us > p->created_us) {
             p->created_us = r->created_us;
@@ -315,7 +317,7 @@ static void profile_changed(struct route_learn *l, struct route_profile *p)
         j->profiles[at] = moved;
     }
     j->fresh = false;
-    /* Its parts lean on it. */
+    /* The models of the job's parts depend on the whole job's profile, so they are stale too. */
     for (size_t at = job_place(l, str_of(j->name)) + 1;
          at < l->jobs_len && is_part(l->jobs[at]->name, str_of(j->name)); at++) {
         l->jobs[at]->fresh = false;

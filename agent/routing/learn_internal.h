@@ -1,4 +1,5 @@
-/* learn_internal - the rows of a learner by job and variant; for the files of routing/. */
+/* learn_internal - the learner's rows, organised by job and variant. Only for the files of
+ * routing/. */
 #ifndef AGENT_ROUTING_LEARN_INTERNAL_H
 #define AGENT_ROUTING_LEARN_INTERNAL_H
 
@@ -7,17 +8,17 @@
 
 enum {
     ROUTE_HEALTH_MAX = 4096,
-    ROUTE_RELATIVES_MAX = 64, /* variants of one job that are looked at */
-    ROUTE_CELLS_MAX = 256,    /* and their classes, over all of them */
+    ROUTE_RELATIVES_MAX = 64, /* the most variants of one job that a model uses */
+    ROUTE_CELLS_MAX = 256,    /* the most pairs of variant and class that a model uses */
 };
 
 struct route_entry {
-    struct list link; /* in route_learn.others; this node's own is in none */
+    struct list link; /* in route_learn.others, unless it is this node's own row */
     char key[ROUTE_KEY_MAX];
     size_t key_len;
     struct route_profile *profile;
     int64_t published_us; /* ended_us of the latest row that came from the table */
-    bool ahead;           /* ends were added here that no row from the table has had */
+    bool ahead; /* attempts were added locally that the shared table's row does not have yet */
     struct route_row row;
 };
 
@@ -27,9 +28,9 @@ struct route_profile {
     uint32_t variant;
     struct route_entry **rows; /* ascending by class, then origin */
     size_t len, cap;
-    uint64_t tick;      /* the variant's clock: its attempts over all origins */
-    bool failed;        /* some attempt did */
-    int64_t created_us; /* these three are of the run that was accepted last */
+    uint64_t tick;      /* the variant's logical clock: the number of its attempts on all nodes */
+    bool failed;        /* some attempt has failed */
+    int64_t created_us; /* this and the next two members describe the most recently accepted run */
     uint32_t revision;
     uint64_t image;
 };
@@ -39,9 +40,11 @@ struct route_known {
     struct route_profile **profiles; /* the newest last */
     size_t len, cap;
     char trial_class[ROUTE_CLASS_CAP];
-    unsigned trial_left; /* changes of the job's rows until the trial counts as lost; 0: none */
-    bool fresh;          /* model is of the rows as they are, for model_variant without absent */
-    uint8_t absent;      /* enum route_feature_bit */
+    /* The pending trial counts as lost after this many more changes of the job's rows. 0: no trial
+     * is pending. */
+    unsigned trial_left;
+    bool fresh;     /* `model` matches the current rows, for model_variant and `absent` */
+    uint8_t absent; /* enum route_feature_bit: the instruction sets that `model` assumes unused */
     uint32_t model_variant;
     struct route_posterior model;
 };
@@ -57,30 +60,32 @@ struct route_learn {
     struct route_features features;
     size_t rows_max;
     struct map rows;           /* struct route_entry by key */
-    struct list others;        /* of them those of other nodes, the one said longest ago first */
+    struct list others;        /* other nodes' rows, the least recently updated first */
     struct map by_name;        /* struct route_known by name */
     struct route_known **jobs; /* ascending by name */
     size_t jobs_len, jobs_cap;
-    struct map health; /* struct route_health by node; this node's is health_self */
+    struct map health; /* struct route_health of other nodes, by name; see health_self */
     double health_self;
-    double health_known;  /* 0 to 1: the share of its prior variance that measurements removed */
-    bool health_measured; /* in this life: what the table has of it is older */
+    /* 0 to 1: the share of the prior variance that measurements have removed */
+    double health_known;
+    bool health_measured; /* this process has measured its health, so the table's value is older */
     size_t nodes;
-    struct route_posterior stranger; /* of a job without rows */
+    struct route_posterior stranger; /* scratch model for a job without rows */
 };
 
 /* -- learn.c -- */
 struct route_profile *route_learn_find(const struct route_learn *l, struct str job,
                                        uint32_t variant);
-/* The row with the key fields of `keyed`; a new one is empty. -ENOBUFS, -ENOMEM. */
+/* Finds the row with the same key fields as `keyed`, or creates an empty one. -ENOBUFS, -ENOMEM. */
 int route_learn_entry(struct route_learn *l, const struct route_row *keyed,
                       struct route_entry **ret);
-/* The entry's row has changed. */
+/* Updates the profile's sums and marks its model as stale. Call it after the entry's row has
+ * changed. */
 void route_learn_changed(struct route_learn *l, struct route_entry *e);
 
-/* The profiles that say something of a variant, and by how much the runs since have aged each. Its
- * own comes first, and is NULL when it has no rows; then the job's others, the newest first; then,
- * of a part, the whole job's. */
+/* The profiles that bear on a variant, each with the factor by which later runs have decayed it.
+ * The variant's own profile comes first, and is NULL if it has no rows. Then come the job's other
+ * variants, newest first, and last, for a part, the whole job's profile. */
 struct route_relatives {
     size_t len;
     struct {
@@ -93,14 +98,15 @@ void route_learn_relatives(const struct route_learn *l, struct str job, uint32_t
 
 /* -- learn_model.c -- */
 enum route_response { ROUTE_TIME, ROUTE_CPU };
-/* One cell of level 0 for each class of p, at most `max`; how many. */
+/* Writes one cell of level 0 for each class of p, at most `max`. Returns their number. */
 size_t route_profile_cells(const struct route_profile *p, enum route_response response,
                            struct route_cell *ret, size_t max);
 
 /* -- health.c -- */
-/* So many attempts have ended in the cluster. */
+/* Fades this node's health estimate, because `runs` attempts have ended in the cluster. */
 void route_health_pass(struct route_learn *l, uint64_t runs);
-/* A run here took so much longer than expected on this class, in ln(seconds), give or take sd. */
+/* Updates this node's health with one run. residual: how much longer the run took than expected for
+ * this class, in ln(seconds). sd: the standard deviation of that value. */
 void route_health_measure(struct route_learn *l, double residual, double sd);
 
 #endif

@@ -1,3 +1,4 @@
+/* Writes a job's profile as JSON for the API (learn_json.h). */
 #include "agent/routing/learn_json.h"
 
 #include <inttypes.h>
@@ -66,7 +67,7 @@ static void nodes_to_json(struct json_w *w, const struct route_profile *p, const
     json_kv_u64(w, "illegal_instructions", illegal);
 }
 
-/* p: the variant that the cell is of. */
+/* Writes one entry of "classes". p is the profile of the variant that the cell comes from. */
 static void class_to_json(struct json_w *w, const struct route_posterior *m,
                           const struct route_cell *c, const struct route_profile *p,
                           const struct route_brands *brands)
@@ -82,7 +83,8 @@ static void class_to_json(struct json_w *w, const struct route_posterior *m,
     }
     features_to_json(w, &c->features);
     json_kv_real(w, "runs", seen != NULL ? seen->runs : c->sums.n, 1);
-    /* What was seen, at whatever sizes; and what is expected at the job's usual size. */
+    /* "seen_seconds" is the measured mean over all sizes; "seconds" is the expected time at the
+     * job's usual size. */
     if (c->sums.n > 0) {
         json_kv_real(w, "seen_seconds", route_exp(c->sums.y / c->sums.n), 6);
     }
@@ -118,7 +120,8 @@ static void usage_to_json(struct json_w *w, const struct route_totals *t,
     json_kv_obj(w, "io");
     json_kv_real(w, "read_bytes", per(t->read_bytes, t->weight), 0);
     json_kv_real(w, "write_bytes", per(t->write_bytes, t->weight), 0);
-    if (t->io_ops > 0 || t->read_bytes + t->write_bytes <= 0) { /* else they were not counted */
+    /* bytes but no operations: they were not counted */
+    if (t->io_ops > 0 || t->read_bytes + t->write_bytes <= 0) {
         json_kv_real(w, "operations", per(t->io_ops, t->weight), 1);
     }
     json_w_end(w);
@@ -134,7 +137,8 @@ static void usage_to_json(struct json_w *w, const struct route_totals *t,
     route_cache_decide(t, &use);
     json_kv_real(w, "bandwidth_per_cpu_second", use.per_cpu_s, 0);
     json_kv_real(w, "runs", use.runs, 1);
-    json_w_key(w, "elasticity"); /* no run tells it: larger payloads hold more cache, too */
+    /* unknown: the runs cannot show it, as larger payloads also hold more cache */
+    json_w_key(w, "elasticity");
     json_w_null(w);
     json_kv_null(w, "elasticity_error");
     json_kv_cstr(w, "class", route_cache_name(use.class));
@@ -167,7 +171,7 @@ void route_summary_to_json(const struct route_summary *s, int decimals, struct j
     json_kv_u64(w, "oom_kills", s->newest.oom);
 }
 
-/* What is known of each value of the job's profile_key. */
+/* Writes "keys", with a summary for each value of the job's profile_key. */
 static void parts_to_json(struct route_learn *l, struct str job, const struct route_size_ask *ask,
                           struct json_w *w)
 {
@@ -200,7 +204,7 @@ static int class_order(const void *a, const void *b)
                   ((const struct route_cell *)b)->class_id);
 }
 
-/* Each class by the newest variant that ran there. */
+/* Each class is described by the newest variant that ran on it. */
 void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t variant,
                                  const struct route_brands *brands, struct json_w *w)
 {

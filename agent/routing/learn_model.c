@@ -1,12 +1,12 @@
-/* The rows of a job become its model, and the model becomes predictions. */
+/* Fits a job's model to its rows, and makes predictions from the model. */
 #include <math.h>
 #include <string.h>
 
 #include "agent/routing/learn_internal.h"
 
-/* A class that three or more origins know: one whose mean is this far (in ln) from their median,
- * beyond what its sizes can explain, is taken as that far. Health has been taken off before, so
- * honest nodes of a class agree. */
+/* Bounds the influence of one origin. If three or more origins have rows for a class, each mean is
+ * clamped to within this distance (in ln) of their median, plus what different sizes can explain.
+ * Health has been subtracted already, so correct nodes of a class agree. */
 static const double origin_slack = 1.0;
 static const double slope_max = 2;
 enum { ORIGINS_MIN = 3, ORIGINS_MAX = 256 };
@@ -16,7 +16,8 @@ static const struct route_sums *sums_of(const struct route_row *r, enum route_re
     return response == ROUTE_TIME ? &r->time : &r->cpu;
 }
 
-/* The sums of the origin with the middle mean (the lower of two); NULL with too few origins. */
+/* Returns the sums of the origin with the median mean (the lower one for an even number), or NULL
+ * if there are too few origins. */
 static const struct route_sums *median_of(struct route_entry *const *rows, size_t n,
                                           enum route_response response)
 {
@@ -48,7 +49,7 @@ static void pull_in(struct route_sums *s, const struct route_sums *median)
     s->y += shift * s->n;
 }
 
-/* The rows of one class as one cell. */
+/* Combines the rows of one class into one cell. */
 static struct route_cell cell_of(struct route_entry *const *rows, size_t n, uint64_t tick,
                                  enum route_response response)
 {
@@ -147,14 +148,15 @@ bool route_learn_cpu_model(const struct route_learn *l, struct str job, uint32_t
     return fit(l, job, variant, 0, ROUTE_CPU, ret);
 }
 
-/* Classes of one call: few, so each is worked out once. */
+/* Caches the prediction for each class during one call. There are few classes, so each is computed
+ * only once. */
 enum { MEMO_MAX = 32 };
 struct memo {
     struct str class_id;
-    char last; /* of class_id: it tells most hashes apart at once */
+    char last; /* the last character of class_id, for a quick comparison */
     struct route_estimate y;
     double seconds;
-    double drawn; /* the draw over the mean, as a factor */
+    double drawn; /* the drawn time divided by the mean time */
     const struct route_model_class *seen;
 };
 struct prediction {
@@ -188,7 +190,7 @@ static const struct memo *class_predict(struct prediction *p, const struct route
     return m;
 }
 
-/* Whole microseconds, at least 1. */
+/* Converts seconds to whole microseconds, at least 1. */
 static uint64_t to_us(double seconds)
 {
     const double us = seconds * 1e6;
@@ -223,7 +225,8 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
         const struct memo *m = class_predict(&p, c);
         const double h = route_learn_health(l, c->node);
         const double seconds = h != 0 ? m->seconds * route_exp(h) : m->seconds;
-        /* Only how the classes compare is drawn: a drawn level would teach nothing. */
+        /* Use the draw only for how the classes compare. Drawing the overall level would explore
+         * nothing. */
         c->run_us = to_us(seconds * (m->drawn / fastest.drawn));
         c->learned = (struct route_learned){
             .mean_us = to_us(seconds),

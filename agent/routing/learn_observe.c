@@ -1,12 +1,12 @@
-/* The end of an attempt goes into a row: this node's own, or its copy of a peer's. */
+/* Adds an ended attempt to a row: this node's own row, or its local copy of a peer's row. */
 #include <errno.h>
 #include <math.h>
 
 #include "agent/routing/learn_internal.h"
 #include "agent/routing/size.h"
 
-static const double health_runs = 8;  /* a job with fewer says nothing of a node */
-static const double settled_runs = 3; /* of the variant on a class */
+static const double health_runs = 8;  /* runs that a job needs before it affects a node's health */
+static const double settled_runs = 3; /* runs of a variant on a class for route_expected.settled */
 
 static struct route_candidate self_of(const struct route_learn *l)
 {
@@ -15,7 +15,8 @@ static struct route_candidate self_of(const struct route_learn *l)
                                      .features = l->features };
 }
 
-/* The key fields of a node's row of a job; -EINVAL: no such name. */
+/* Fills in the key fields of a node's row for a job. -EINVAL: the job's name is empty, or a name is
+ * too long. */
 static int key_fields(struct str job, uint32_t variant, const struct route_candidate *at,
                       struct route_row *ret)
 {
@@ -42,7 +43,8 @@ const struct route_row *route_learn_own(const struct route_learn *l, struct str 
     return e != NULL ? &e->row : NULL;
 }
 
-/* ret_runs: that the expectation rests on. */
+/* Returns what the model expected of the attempt. *ret_runs gets the number of runs behind that
+ * expectation. */
 static struct route_expected expect(struct route_learn *l, const struct route_row *r,
                                     const struct route_observation *o, double *ret_runs)
 {

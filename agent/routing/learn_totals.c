@@ -4,7 +4,8 @@
 
 #include "agent/routing/learn_internal.h"
 
-/* Other variants fill the needs of a young one up to so many runs. */
+/* A variant with few runs borrows memory and processor needs from other variants, up to this many
+ * runs in total. */
 static const double filled_runs = 20;
 
 static double hist_decay(const struct route_row *r, uint64_t tick)
@@ -31,7 +32,7 @@ static void add_usage(struct route_totals *t, const struct route_profile *p)
     }
 }
 
-/* The runs of p whose needs are known, decayed. */
+/* Returns the decayed number of p's runs whose memory or processor needs were measured. */
 static double needs_known(const struct route_profile *p)
 {
     double sum = 0;

@@ -1,3 +1,4 @@
+/* Fits and queries the Bayesian regression of a job's cost (model.h). */
 #include "agent/routing/model.h"
 
 #include <errno.h>
@@ -6,7 +7,8 @@
 
 enum { LEVEL = 0, SIZE = 7, VARIANT = 8 };
 
-/* The prior of each weight. The level's holds only while the job has no run: one second. */
+/* The prior of each weight. The prior of the level, one second, applies only while the job has no
+ * runs. */
 static const struct {
     double mean, sd;
     unsigned bit;
@@ -16,17 +18,18 @@ static const struct {
     { -0.15, 0.25, ROUTE_HAS_SHA },
     { -0.1, 0.2, ROUTE_HAS_AVX512 },
     { -0.15, 0.2, ROUTE_HAS_AVX2 },
-    { -0.1, 0.15, 0 }, /* cache */
-    { -0.8, 0.2, 0 },  /* frequency */
+    { -0.1, 0.15, 0 }, /* last-level cache size */
+    { -0.8, 0.2, 0 },  /* clock frequency */
     [SIZE] = { 0.5, 0.5, 0 },
     [VARIANT] = { 0, 0.25, 0 },
 };
 static const double free_sd = 100;
 static const double absent_sd = 0.05;
-static const double class_sd = 0.2;   /* of what the features do not explain */
-static const double variant_sd = 0.1; /* between what a class is worth to two variants */
-static const double noise_sd = 0.3;   /* of one run, before any */
-static const double noise_runs = 5;   /* how many runs that guess is worth */
+static const double class_sd = 0.2; /* of a class's residual, which the features do not explain */
+/* of the difference in a class's effect between two variants */
+static const double variant_sd = 0.1;
+static const double noise_sd = 0.3; /* the prior guess for the noise of one run */
+static const double noise_runs = 5; /* how many runs that guess is worth */
 static const double thompson = 0.8;
 
 static double between(double x, double low, double high)
@@ -62,7 +65,7 @@ void route_point_add(struct route_point *to, const struct route_posterior *p, co
     for (size_t i = 0; i < ROUTE_BASE_DIM; i++) {
         to->v[i] += (f->bits & priors[i].bit) != 0 ? factor : 0;
     }
-    /* What is not known is taken as average. */
+    /* An unknown cache size or frequency counts as average. */
     if (f->llc_mib > 0) {
         to->v[5] += factor * between(route_ln((double)f->llc_mib / 16) / route_ln(2), -6, 6);
     }
@@ -114,8 +117,8 @@ static void count_classes(const struct route_cell *cells, size_t len, struct rou
     p->dim = ROUTE_BASE_DIM + p->classes;
 }
 
-/* The runs about the means of their own cells. They tell the noise and the slope over sizes,
- * whatever the levels and the classes are. */
+/* Fits the deviations of runs from the means of their own cells. These give the noise and the slope
+ * over sizes, independently of levels and classes. */
 static void fit_within(const struct route_cell *cells, size_t len, struct route_posterior *p)
 {
     double xx = 0;
@@ -154,7 +157,7 @@ static void fit_point(struct route_posterior *p, const double *v, double y, doub
     }
 }
 
-/* The means of one variant's cells. */
+/* Adds the means of one variant's cells to the normal equations. */
 static void fit_level(const struct route_cell *cells, size_t len, struct route_posterior *p)
 {
     const bool other = cells[0].level != 0;
@@ -184,8 +187,9 @@ static void fit_level(const struct route_cell *cells, size_t len, struct route_p
     }
 }
 
-/* How far the runs of the variant that is asked for lie from those of the others. Most edits change
- * little, but some make a job a hundred times as slow, and no class is to be blamed for that. */
+/* Returns the distance between the mean y of the queried variant and that of the other variants.
+ * Most edits change little, but some make a job a hundred times slower, and that must not be blamed
+ * on a class. */
 static double variant_distance(const struct route_cell *cells, size_t len)
 {
     struct route_sums own = { .n = 0 };
@@ -238,7 +242,7 @@ int route_posterior_make(const struct route_cell *cells, size_t cells_len, unsig
     return 0;
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 struct route_estimate route_posterior_at(const struct route_posterior *p,
                                          const struct route_point *at)

@@ -1,18 +1,20 @@
 /*
- * model - what a job costs on a node class, for a payload's size: a Bayesian linear regression.
+ * model - a Bayesian linear regression that predicts what a job costs on a node class, for a given
+ * payload size.
  *
  * Pure. y = w . v, where y is ln(seconds) or ln(processor seconds) and
  *
  *   v = [1, aes, sha, avx512, avx2, log2(LLC MiB / 16), ln(GHz / 3), size, variant, one-hot class]
  *
- * The first weight is the job's level, and has no prior. What the features do not explain, a
- * class's own residual does. Each variant has an offset of its own, so the runs of other variants
- * tell how classes and sizes compare, and hardly how long the job takes now. Only the offset of the
- * variant that is asked for is a weight; the others are integrated out. Other jobs have no say.
+ * The first weight is the job's overall level, and has a flat prior. Each class has a residual
+ * weight for what the features do not explain. Each variant has its own offset, so the runs of
+ * other variants show how classes and sizes compare, but say little about how long the job takes
+ * now. Only the offset of the queried variant is a weight; the other offsets are integrated out.
+ * Other jobs do not influence the model.
  *
  * The posterior is N(m, A^-1) with A = L Lt, from one Cholesky factorisation of at most 25 x 25. A
- * draw for Thompson sampling is m + 0.8 L^-t z (Agrawal and Goyal 2013, with a smaller step, since
- * a wrong choice is paid by somebody's run).
+ * draw for Thompson sampling is m + 0.8 L^-t z (Agrawal and Goyal 2013, with a smaller step,
+ * because a wrong choice slows down a user's run).
  */
 #ifndef AGENT_ROUTING_MODEL_H
 #define AGENT_ROUTING_MODEL_H
@@ -28,13 +30,13 @@ enum {
     ROUTE_DIM_MAX = ROUTE_BASE_DIM + ROUTE_MODEL_CLASSES,
 };
 
-/* What was seen of one variant on one class. */
+/* The measurements of one variant on one class. */
 struct route_cell {
     const char *class_id;
     struct route_features features;
-    unsigned level; /* 0: the variant that is asked for; the cells of one level stand together */
-    bool sized;     /* false: the sums of x are missing */
-    double tries;   /* attempts, also those without a time */
+    unsigned level; /* 0: the queried variant; cells of the same level must be adjacent */
+    bool sized;     /* false: the sums over x (the sizes) are missing */
+    double tries;   /* attempts, including those without a measured time */
     struct route_sums sums;
 };
 
@@ -43,47 +45,50 @@ struct route_posterior {
     size_t classes;
     struct route_model_class {
         char id[ROUTE_CLASS_CAP];
-        double runs;     /* of all variants */
-        double own_runs; /* of the variant that is asked for */
-        double tries;    /* its attempts, and one for each other variant that ran there */
+        double runs;     /* runs of all variants on this class */
+        double own_runs; /* runs of the queried variant on this class */
+        double tries;    /* attempts of the queried variant, plus one for each other variant */
     } class[ROUTE_MODEL_CLASSES];
     double n;         /* runs on all classes, of all variants */
-    double mean_x;    /* of their sizes; -1: none had a size */
+    double mean_x;    /* the mean of route_size_x() over these runs; -1: no run had a size */
     double noise_var; /* sigma^2 of one run */
     double m[ROUTE_DIM_MAX];
     double l[ROUTE_PACKED(ROUTE_DIM_MAX)];
 };
 
-/* absent: enum route_feature_bit of instructions that the job's code has nowhere; they are taken to
- * be worth 0 +- 0.05 until measurements say otherwise. Of more than 16 classes the first in `cells`
- * get a residual. -EDOM when the numbers do not make a distribution. */
+/* Fits the model. absent: enum route_feature_bit, the instruction sets that the job's code does not
+ * use; their weights get a prior of 0 +- 0.05. If there are more than 16 classes, only the first 16
+ * in `cells` get a residual. -EDOM: the numbers do not form a distribution. */
 int route_posterior_make(const struct route_cell *cells, size_t cells_len, unsigned absent,
                          struct route_posterior *ret);
-/* NULL when the job has no runs there. */
+/* Returns the model's entry for a class, or NULL if the job has no runs on it. */
 const struct route_model_class *route_posterior_class(const struct route_posterior *p,
                                                       const char *class_id);
 
-/* A linear combination of the weights: a class with a size, or a difference of such. */
+/* A point at which to evaluate the model: the vector v of a class and a size, or a linear
+ * combination of such vectors. */
 struct route_point {
     double v[ROUTE_DIM_MAX];
-    double unseen; /* how much of it lies on classes without runs */
+    double unseen; /* the coefficient for classes without runs, which have no weight */
 };
-/* Adds `factor` times the point of a class and of x = route_size_x(). *to begins zeroed. */
+/* Adds `factor` times the point for a class and the size x = route_size_x(). Start with a zeroed
+ * *to. */
 void route_point_add(struct route_point *to, const struct route_posterior *p, const char *class_id,
                      const struct route_features *f, double x, double factor);
 
-/* What is expected at a point, and the standard deviation of that (not of a single run). */
+/* The expected y at a point, and the standard deviation of that estimate (not of a single run). */
 struct route_estimate {
     double mean, sd;
 };
 struct route_estimate route_posterior_at(const struct route_posterior *p,
                                          const struct route_point *at);
-/* The same of y on the class of row `to` less y on that of row `from`, at equal size. */
+/* Estimates y on the class of the row `to` minus y on the class of the row `from`, at equal size.
+ */
 struct route_estimate route_posterior_between(const struct route_posterior *p,
                                               const struct route_row *from,
                                               const struct route_row *to);
 
-/* One Thompson draw of the weights, as their distance from the mean. */
+/* Draws the weights once for Thompson sampling, and returns their difference from the mean. */
 void route_posterior_draw(const struct route_posterior *p, struct rng *rng,
                           struct route_point *ret);
 double route_point_dot(const struct route_point *a, const struct route_point *b);

@@ -1,10 +1,11 @@
+/* Adds ended attempts to a row, and decays the row's sums (profile.h). */
 #include "agent/routing/profile.h"
 
 #include <math.h>
 
 #include "agent/routing/real.h"
 
-/* What one attempt may add at most, so that a counter gone wild stays a bounded lie. */
+/* The most that one attempt may add, so that a faulty counter does limited harm. */
 static const double cpu_s_max = 1e8;
 static const double bytes_max = 1e15;
 static const double outlier_sds = 4;
@@ -13,7 +14,7 @@ static const double mib = 1024 * 1024;
 static double held(double x, double low, double high)
 {
     if (!(x > low)) {
-        return low; /* NaN too */
+        return low; /* also for NaN */
     }
     return x < high ? x : high;
 }
@@ -104,7 +105,7 @@ void route_memory_point(struct route_sums *line, uint64_t size_bytes, uint64_t n
 {
     const double need = held((double)need_bytes, mib, bytes_max) / mib;
 
-    /* With this weight the line's errors count as shares of the need. */
+    /* This weight makes the fit minimise errors relative to the need. */
     sums_point(line, held((double)size_bytes, 0, bytes_max) / mib, need, 1 / (need * need));
 }
 
@@ -148,7 +149,8 @@ static void add_usage(struct route_row *r, const struct route_observation *o)
     }
 }
 
-/* The mean of a normal distribution's part above `least`, within a fifth of sd. */
+/* Approximates the mean of the expected normal distribution's tail above `least`, to within a fifth
+ * of sd. */
 static double mean_above(double least, const struct route_expected *e)
 {
     const double z = (least - e->y) / e->sd;
@@ -176,8 +178,8 @@ static void add_time(struct route_row *r, const struct route_observation *o,
     const double x = route_size_x(o->size_bytes);
     double excess = route_observed_excess(o, e);
 
-    /* A run that hangs until its timeout of an hour does not make its class a thousand times as
-     * slow. */
+    /* Clamp outliers, so that a run that hangs until a one-hour timeout does not make its class
+     * look a thousand times slower. */
     if (e->sd > 0 && (e->settled || cut_off)) {
         excess = held(excess, -outlier_sds * e->sd, outlier_sds * e->sd);
     }
@@ -207,8 +209,8 @@ static void add_try(struct route_row *r, const struct route_observation *o, uint
     r->streak += r->streak < UINT32_MAX;
 }
 
-/* Rows that went took their runs out of the job's clock: this one goes on from where it stands now,
- * or it would not fade until the clock had come so far again. */
+/* The logical clock goes back when rows are removed. Set the row's ticks back too, or the row would
+ * not decay until the clock had caught up. */
 static void clock_follow(struct route_row *r, uint64_t tick)
 {
     if (r->tick >= tick && tick > 0) {

@@ -3,21 +3,22 @@
  *
  * Pure. A *variant* of a job is one program: an image digest with a command and an environment. An
  * edit that changes none of these, such as a label, keeps the variant; a moved tag makes a new one.
- * A *row* is what one node (the origin) measured of one variant on one node class: decayed sums,
- * published by the origin alone and carried by the table as opaque bytes. A *profile* is the sum
- * over the rows of all origins; rows are added in the order of their keys, so that every node gets
- * the same bits from the same rows, whatever order they came in.
+ * A *row* is what one node (the origin) measured of one variant on one node class. It holds decayed
+ * sums. Only the origin publishes it, and the shared table carries it as opaque bytes. A *profile*
+ * is the sum over the rows of all origins. Rows are added in the order of their keys, so every node
+ * computes the same bits from the same rows, in whatever order they arrived.
  *
- * Time of the decay is not the clock's but the job's: one tick per attempt of the variant, counted
- * over the whole cluster (the sum of the rows' `runs`). A row says at which tick its sums were last
- * brought up to date (`tick`); a reader ages them by the ticks since then. A clock that jumps, or a
- * job that rests for a month, changes nothing; every class ages at the same pace, as if one node
- * had seen all runs. (Forward decay, Cormode et al. 2009, with a logical clock.)
+ * Decay follows a logical clock, not wall time: one tick per attempt of the variant, counted over
+ * the whole cluster (the sum of the rows' `runs`). A row records the tick at which its sums were
+ * last decayed (`tick`), and a reader decays them by the ticks since then. So a clock that jumps,
+ * or a job that is idle for a month, changes nothing, and every class ages at the same pace, as if
+ * one node had seen all runs. (Forward decay, Cormode et al. 2009, with a logical clock.)
  *
- * No single report and no single origin can do much harm: values are clipped, a row's weight is
- * bounded by its decay (at most 1 / (1 - 0.998) = 500 runs), ageing by one origin's ticks stops at
- * 1/32, and where three or more origins know a class, one that is far from their median is pulled
- * in (see learn_model.c). Text and numbers that no honest node writes are refused by the decoder.
+ * No single report or origin can do much harm. Values are clipped. A row's weight is bounded by its
+ * decay (at most 1 / (1 - 0.998) = 500 runs). One origin's ticks decay the other rows to no less
+ * than 1/32. Where three or more origins have rows for a class, a row that is far from their median
+ * is pulled towards it (see learn_model.c). The decoder refuses text and numbers that no correct
+ * node writes.
  */
 #ifndef AGENT_ROUTING_PROFILE_H
 #define AGENT_ROUTING_PROFILE_H
@@ -32,25 +33,26 @@
 
 enum {
     ROUTE_NODE_CAP = 64,  /* an origin's name and its NUL */
-    ROUTE_JOB_CAP = 129,  /* a job's name (or what stands for it) and its NUL */
+    ROUTE_JOB_CAP = 129,  /* a profile's name, usually the job's, and its NUL */
     ROUTE_CLASS_CAP = 17, /* hardware_class(): 16 hex digits and a NUL */
     ROUTE_KEY_MAX = 224,
     ROUTE_VALUE_MAX = 1024,
 
-    ROUTE_MEMORY_BUCKETS = 284, /* each 5 % wider than the last, from 1 MiB: to 1 TiB */
-    ROUTE_CORES_BUCKETS = 128,  /* each 10 % wider, from 0.01 processors: to 1,900 */
+    ROUTE_MEMORY_BUCKETS = 284, /* each 5 % wider than the last, from 1 MiB to 1 TiB */
+    ROUTE_CORES_BUCKETS = 128,  /* each 10 % wider than the last, from 0.01 to 1,900 processors */
     ROUTE_HIST_SLOTS = 24,      /* different buckets that one row keeps */
 
-    /* Of a run that is over sooner nobody can say how many processors it used: what set it up took
-     * more than itself. */
+    /* The processor use of a shorter run is not learned, because its set-up takes more than the run
+     * itself. */
     ROUTE_CORES_MIN_US = 10000,
 
-    /* A need that equals its prediction is counted as so many bytes in route_row.memory_ratio. */
+    /* route_row.memory_ratio reuses the memory buckets: a ratio of 1 is stored as this many bytes.
+     */
     ROUTE_RATIO_ONE = 64 * 1024 * 1024,
 };
 
-/* What the model knows of a node class beside its name; it travels in each row, so that what was
- * learned on a class outlives the last node of it. */
+/* The hardware features of a node class that the model uses. Each row carries them, so that what
+ * was learned on a class outlives the class's last node. */
 struct route_features {
     uint8_t bits;  /* enum route_feature_bit */
     float llc_mib; /* last level cache; 0: unknown */
@@ -68,8 +70,8 @@ struct route_bucket {
     float weight;
 };
 
-/* A sparse histogram, ascending by bucket. When its slots are used up the two closest neighbours
- * become the upper one: quantiles only ever grow by that. */
+/* A sparse histogram, sorted by bucket. When all slots are used, the two closest buckets are merged
+ * into the upper one, which can only raise the quantiles. */
 struct route_hist {
     uint32_t n;
     struct route_bucket b[ROUTE_HIST_SLOTS];
@@ -84,92 +86,98 @@ struct route_row {
     char job[ROUTE_JOB_CAP];
     char class_id[ROUTE_CLASS_CAP];
     char origin[ROUTE_NODE_CAP];
-    uint32_t variant; /* of a row before version 3: the job's revision */
+    uint32_t variant; /* in a row older than version 3, this is the job's revision */
     struct route_features features;
-    bool sized;        /* false: a row before version 3, which knows no sizes and no failures */
+    bool sized; /* false: the row is older than version 3, and has no sizes and no failures */
     bool files_killed; /* a run was killed because its files filled its memory */
 
-    uint32_t revision;  /* of the job's document, in the run that was accepted last */
+    uint32_t revision;  /* the job's revision in the most recently accepted run */
     uint64_t image;     /* the first 8 bytes of the image's digest, big endian; 0: not known */
-    int64_t created_us; /* when that run was accepted: orders the variants of a job */
+    int64_t created_us; /* when that run was accepted; used to order a job's variants */
     int64_t ended_us;   /* the latest end in this row, by the origin's clock */
-    uint64_t runs;      /* attempts that the origin has seen end, ever */
-    uint64_t oom;       /* of them: killed for memory */
-    uint64_t tick;      /* the job's clock when the sums were last aged */
+    uint64_t runs;      /* all attempts that ended on the origin, not decayed */
+    uint64_t oom;       /* how many of those were killed for lack of memory */
+    uint64_t tick;      /* the variant's logical clock when the sums were last decayed */
 
-    /* Weights halve every 346 ticks (0.998 per run), and those of memory and cores every 200.
-     * x is route_size_x() of the run's size. */
-    struct route_sums time; /* y = ln(seconds alone on the node) less the node's health */
-    struct route_sums cpu;  /* y = ln(processor seconds) */
-    /* All attempts that were measured to their end: */
+    /* Weights halve every 346 ticks (0.998 per run); those of memory and cores halve every 200. In
+     * the next two sums, x is route_size_x() of the run's size. */
+    /* y = ln(seconds that the run would take alone on the node) minus the node's health */
+    struct route_sums time;
+    struct route_sums cpu; /* y = ln(processor seconds) */
+    /* Decayed sums over all attempts that were measured to their end. `weight` is their number. */
     float weight;
     float cpu_s;                   /* processor seconds */
     float read_bytes, write_bytes; /* block I/O */
-    float io_ops;                  /* both directions */
+    float io_ops;                  /* read and write operations */
     float cache_weight;            /* attempts with cache readings */
-    float cache_mean, cache_max;   /* last level cache bytes held */
-    float bandwidth;               /* memory bandwidth bytes */
-    /* Successful runs that no requirement bound to some nodes. Not decayed. */
+    float cache_mean, cache_max;   /* bytes held in the last-level cache */
+    float bandwidth;               /* bytes of memory traffic */
+    /* Successful runs that no requirement tied to certain nodes, and their processor seconds. Not
+     * decayed. */
     uint64_t free_runs;
     double free_cpu_s;
 
-    float tries, fails;   /* attempts that succeeded or failed, and those that failed */
-    uint32_t illegal;     /* attempts that died of an illegal instruction, ever */
+    float tries, fails;   /* attempts that succeeded or failed; attempts that failed */
+    uint32_t illegal;     /* all attempts that died of SIGILL, not decayed */
     uint32_t streak;      /* failures since the last success */
-    int64_t streak_us;    /* when the first of them ended */
+    int64_t streak_us;    /* when the first of those failures ended */
     int64_t failed_us;    /* when the latest failure ended */
-    uint64_t failed_tick; /* and the job's clock then */
+    uint64_t failed_tick; /* the variant's logical clock at the latest failure */
 
-    struct route_hist memory;       /* need of memory */
-    struct route_sums memory_line;  /* x = MiB of size, y = MiB of need, w = 1 / y^2 */
-    struct route_hist memory_ratio; /* need over what the line predicted, times ROUTE_RATIO_ONE */
-    uint64_t largest_size_bytes, largest_need_bytes; /* of the run with the largest size */
-    struct route_hist cores; /* processors used: cpu / time alone, from ROUTE_CORES_MIN_US on */
+    struct route_hist memory; /* the memory that the runs needed */
+    /* regression of need on size: x = MiB of size, y = MiB of need, w = 1 / y^2 */
+    struct route_sums memory_line;
+    /* need divided by the line's prediction, times ROUTE_RATIO_ONE */
+    struct route_hist memory_ratio;
+    /* size and memory need of the run with the largest size */
+    uint64_t largest_size_bytes, largest_need_bytes;
+    /* Processors used (processor time / time alone), for runs of at least ROUTE_CORES_MIN_US. */
+    struct route_hist cores;
 };
 
 enum route_outcome {
     ROUTE_OUTCOME_OK,      /* exit 0 */
-    ROUTE_OUTCOME_FAILED,  /* another exit or a signal, or it could not be started on this node */
+    ROUTE_OUTCOME_FAILED,  /* another exit code, a signal, or a failure to start on this node */
     ROUTE_OUTCOME_ILLEGAL, /* a failure by SIGILL */
-    ROUTE_OUTCOME_TIMEOUT, /* a failure, and a time of at least so much */
-    ROUTE_OUTCOME_OOM,     /* killed for memory: it needs more than it had */
-    ROUTE_OUTCOME_CUT,     /* cancelled or lost: says nothing but that it ran */
+    ROUTE_OUTCOME_TIMEOUT, /* a failure; the measured time is a lower bound */
+    ROUTE_OUTCOME_OOM,     /* killed for lack of memory: the run needs more than it had */
+    ROUTE_OUTCOME_CUT,     /* cancelled or lost: only the attempt itself is counted */
 };
 
 /* One attempt that ended. */
 struct route_observation {
     enum route_outcome outcome;
-    bool mixed;        /* of a job whose profile is split: says nothing of the node's health */
-    bool untimed;      /* a cold cache or a new worker held it back: its time is not learned */
-    bool pinned;       /* its document has requirements, so it may have had no choice of nodes */
-    bool files_killed; /* it was killed because its files filled its memory */
+    bool mixed; /* the job's profile has parts, so this row says nothing about the node's health */
+    bool untimed; /* a cold cache or a new worker slowed the attempt, so its time is not learned */
+    bool pinned;  /* the document has requirements, so placement may have had no choice */
+    bool files_killed; /* the attempt was killed because its files filled its memory */
     uint32_t revision;
     uint64_t image;
     int64_t created_us, ended_us;
-    uint64_t size_bytes; /* what the call stated, else of the payload */
-    uint64_t elapsed_us; /* exec to exit, less the wait for a processor; 0: it never started */
-    uint64_t cpu_us;     /* user and system */
-    uint64_t memory_need_bytes; /* route_memory_need(); 0: not measured */
+    uint64_t size_bytes; /* the input's size as the caller stated it, or else the payload's size */
+    uint64_t elapsed_us; /* from exec to exit, minus waiting for a processor; 0: never started */
+    uint64_t cpu_us;     /* user plus system time */
+    uint64_t memory_need_bytes; /* from route_memory_need(); 0: not measured */
     uint64_t memory_limit_bytes;
     uint64_t read_bytes, write_bytes, io_ops;
     bool has_cache;
     uint64_t cache_mean_bytes, cache_max_bytes, bandwidth_bytes;
 };
 
-/* What was expected of an attempt before it ended. All zero: nothing. */
+/* What the model expected of an attempt before it ended. All zero: there is no expectation. */
 struct route_expected {
-    double y;     /* ln(seconds) on its class, for its size */
-    double sd;    /* of one run about y; 0: y is not known */
-    bool settled; /* the class has runs enough to take a time far from y for an outlier */
+    double y;     /* expected ln(seconds) for the attempt's class and size */
+    double sd;    /* standard deviation of one run around y; 0: y is unknown */
+    bool settled; /* the class has enough runs to treat a time far from y as an outlier */
     double health;
-    uint64_t memory_bytes; /* by the line over sizes; 0: there is no line yet */
+    uint64_t memory_bytes; /* the need predicted from the size; 0: there is no prediction yet */
 };
 
 /* ---- keys ---- */
 
-/* "VARIANT/CLASS/ORIGIN/JOB" into key, which holds ROUTE_KEY_MAX; its length. */
+/* Writes the row's key, "VARIANT/CLASS/ORIGIN/JOB", and returns its length. */
 size_t route_row_key(const struct route_row *r, char key[ROUTE_KEY_MAX]);
-/* Fills job, class_id, origin and variant. -EINVAL when it is no such key. */
+/* Parses a key into job, class_id, origin and variant. -EINVAL: the key is malformed. */
 int route_row_key_parse(struct str key, struct route_row *ret);
 
 /* ---- sums ---- */
@@ -177,58 +185,65 @@ int route_row_key_parse(struct str key, struct route_row *ret);
 void route_sums_add(struct route_sums *to, const struct route_sums *s, double factor);
 /* Adds one run to the sums of route_row.memory_line. */
 void route_memory_point(struct route_sums *line, uint64_t size_bytes, uint64_t need_bytes);
-/* Ages the sums to the given tick of the job's clock; a tick before the row's changes nothing. */
+/* Decays the row's sums up to `tick` of the variant's logical clock. An earlier tick changes
+ * nothing. */
 void route_row_age(struct route_row *r, uint64_t tick);
-/* The factor by which a reader at this tick ages the row's sums. */
+/* Returns the factor by which a reader at `tick` must decay the row's sums. */
 double route_row_decay(const struct route_row *r, uint64_t tick);
-/* Adds one attempt, at the tick that it makes; a clock that went back is followed. The row is aged
- * first. */
+/* Decays the row, then adds one attempt. tick: the logical clock including this attempt. If that
+ * clock has gone back, the row's tick is set back too. */
 void route_row_add(struct route_row *r, const struct route_observation *o, uint64_t tick,
                    const struct route_expected *expected);
-/* ln of the seconds, held within what an attempt can take (1 us to 115 days). */
+/* Returns ln(seconds), with the time clamped to what an attempt can take (1 us to 115 days). */
 double route_observed_y(uint64_t elapsed_us);
-/* ln(1 + bytes / 4 KiB): sizes below a page make no difference to a run's time. */
+/* Returns the model's x for a size: ln(1 + bytes / 4 KiB). Sizes below a page make no difference to
+ * a run's time. */
 double route_size_x(uint64_t bytes);
 uint64_t route_size_of_x(double x); /* the inverse */
-/* The memory that the attempt needed; of one that was killed a little more than it had. 0: not
- * known. */
+/* Returns the memory that the attempt needed, or 0 if that is unknown. After an OOM kill it is
+ * slightly more than the attempt had. */
 uint64_t route_observed_need(const struct route_observation *o);
-/* Is the time of such an attempt learned? */
+/* Is this attempt's time used for learning? */
 bool route_observed_time(const struct route_observation *o);
-/* How much longer than expected on its node it took, in ln(seconds); of a timeout, would have. */
+/* Returns how much longer the attempt took than expected on its node, in ln(seconds). For a
+ * timeout, it estimates how long the attempt would have taken. */
 double route_observed_excess(const struct route_observation *o, const struct route_expected *e);
 
-/* ---- bytes ---- */
+/* ---- encoding ---- */
 
-/* Appends the value (without the key): version 3, little endian, ROUTE_VALUE_MAX at most. */
+/* Appends the row's value, without its key: version 3, little-endian, at most ROUTE_VALUE_MAX
+ * bytes. */
 void route_row_encode(const struct route_row *r, struct buf *out);
-/* Reads a value of version 1 to 3 into *ret, whose key fields stay as they are. -EINVAL, untouched:
- * another version, cut, trailing bytes, not finite, or numbers that cannot be sums of measurements.
- */
+/* Decodes a value of version 1 to 3 into *ret, and keeps the key fields of *ret. Returns -EINVAL,
+ * with *ret unchanged, for another version, a truncated value, trailing bytes, or numbers that are
+ * not finite or cannot be sums of measurements. */
 int route_row_decode(struct str value, struct route_row *ret, struct err *e);
 
 /* ---- histograms ---- */
 
 uint16_t route_memory_bucket(uint64_t bytes);
-uint64_t route_memory_bucket_top(uint16_t bucket); /* bytes: its upper edge */
+uint64_t route_memory_bucket_top(uint16_t bucket); /* the bucket's upper edge in bytes */
 uint16_t route_cores_bucket(uint64_t milli);
-uint64_t route_cores_bucket_top(uint16_t bucket); /* thousandths of a processor */
+/* the upper edge, in thousandths of a processor */
+uint64_t route_cores_bucket_top(uint16_t bucket);
 void route_hist_add(struct route_hist *h, uint16_t bucket, float weight);
-void route_hist_scale(struct route_hist *h, double factor); /* drops what fell below 2^-20 */
+void route_hist_scale(struct route_hist *h, double factor); /* drops weights below 2^-20 */
 double route_hist_total(const struct route_hist *h);
-/* The sum of sparse ones: dense, in order. */
+/* A dense histogram, used for the sum of sparse histograms. */
 struct route_dense {
     double total;
     double w[ROUTE_MEMORY_BUCKETS];
 };
 void route_dense_add(struct route_dense *d, const struct route_hist *h, double factor);
-/* The smallest bucket that leaves at most (1 - q) of the weight above it; 0 when empty. */
+/* Returns the smallest bucket that leaves at most (1 - q) of the weight above it, or 0 if the
+ * histogram is empty. */
 uint16_t route_dense_quantile(const struct route_dense *d, double q);
 
 /* The mean of a histogram of cores, in thousandths of a processor; 0 when empty. */
 uint64_t route_cores_mean(const struct route_dense *d);
 
-/* Ticks' decay factors: 2^-(ticks/346) and 2^-(ticks/200), never below 1/32 in one step. */
+/* The decay factors for a number of ticks: 2^-(ticks/346) for sums, and 2^-(ticks/200) for
+ * histograms. Neither is ever below 1/32. */
 double route_decay(uint64_t ticks);
 double route_decay_hist(uint64_t ticks);
 

@@ -5,24 +5,24 @@
 #include "agent/routing/profile.h"
 #include "common/cur.h"
 
-/* The value, little endian. All versions begin with
+/* Encodes and decodes a row's key and value. The value is little-endian. All versions begin with
  *   u8 version, u8 feature bits, f32 llc_mib, f32 ghz, u64 runs, u64 oom, u64 tick,
  *   f64 n, y, yy of the time,
  *   f32 weight, cpu_s, read, write, ops, cache_weight, cache_mean, cache_max, bandwidth
  * and end with the histograms of memory and cores: u8 count, then count times u16 bucket and f32
- * weight, ascending. Between them stand
- *   version 1   12 bytes that are passed over
- *   version 2   52 bytes that are passed over
+ * weight, ascending. The middle part depends on the version:
+ *   version 1   12 bytes that are skipped
+ *   version 2   52 bytes that are skipped
  *   version 3   f64 x, xx, xy of the time; the sums of cpu and of memory_line (f64 n, x, xx, y, xy,
  *               yy); u8 files_killed, u32 revision, u64 image, created_us, ended_us, free_runs,
  *               f64 free_cpu_s, f32 tries, fails, u32 illegal, streak, u64 streak_us, failed_us,
  *               failed_tick, largest_size_bytes, largest_need_bytes; the histogram memory_ratio */
 enum { VERSION = 3, V1_UNUSED_BYTES = 12, V2_UNUSED_BYTES = 52, FEATURE_BITS_ALL = 15 };
 
-/* 1 / (1 - 0.998) is 500; a little room for roundings. */
+/* The largest decayed weight is 1 / (1 - 0.998) = 500. This adds a margin for rounding. */
 static const double weight_max = 520;
-static const double y_max = 31;         /* |ln| of 1e13 s and more; also of route_size_x() */
-static const double line_mib_max = 1e9; /* x and y of memory_line */
+static const double y_max = 31;         /* bound on |ln(seconds)| and on route_size_x() */
+static const double line_mib_max = 1e9; /* bound on x and y of memory_line */
 static const uint64_t count_max = 1ULL << 48;
 
 static void add_f32(struct buf *out, float v)
@@ -109,7 +109,8 @@ void route_row_encode(const struct route_row *r, struct buf *out)
     add_hist(out, &r->cores);
 }
 
-/* Outside numbers: anything odd fails the cursor. */
+/* Reads an untrusted number. A value that is not finite or is out of range marks the cursor as
+ * failed. */
 static double get_f64(struct cur *c, double low, double high)
 {
     uint64_t bits = cur_le64(c);
@@ -183,8 +184,8 @@ static void get_usage(struct cur *c, struct route_row *r)
     r->bandwidth = get_f32(c, 0, byte_sum_max);
 }
 
-/* Can these be sums over weighted points with |x| and |y| of at most `most`? The last three are
- * Cauchy-Schwarz, with room for roundings. */
+/* Can these be sums over weighted points with |x| and |y| of at most `most`? The last three
+ * conditions are Cauchy-Schwarz inequalities, with a margin for rounding. */
 static bool sums_hold(const struct route_sums *s, double most)
 {
     const double linear = s->n * most + 1e-6;
@@ -197,7 +198,7 @@ static bool sums_hold(const struct route_sums *s, double most)
            s->xy * s->xy <= s->xx * s->yy * (1 + 1e-9) + slack;
 }
 
-/* sums_hold() judges it. */
+/* Reads one sum with loose bounds; sums_hold() checks it properly later. */
 static double get_sum(struct cur *c)
 {
     return get_f64(c, -1e30, 1e30);

@@ -1,3 +1,4 @@
+/* Histograms of memory and processor needs, and the decay factors (profile.h). */
 #include <math.h>
 #include <string.h>
 
@@ -6,10 +7,10 @@
 
 static const uint64_t memory_first = 1024 * 1024;
 static const uint64_t cores_first = 10;
-/* Less than a millionth of a run is nothing. */
+/* A bucket that weighs less than about a millionth of a run is dropped. */
 static const double weight_min = 1.0 / (1 << 20);
 
-/* Edges are integers, so that every node finds the same bucket. */
+/* Bucket edges are computed with integers, so that every node finds the same bucket. */
 static uint64_t memory_next(uint64_t edge)
 {
     return edge + edge / 20;
@@ -60,7 +61,7 @@ uint64_t route_cores_bucket_top(uint16_t bucket)
     return top;
 }
 
-/* Makes one slot free: the closest two neighbours become the upper one. */
+/* Frees one slot by merging the two closest buckets into the upper one. */
 static void hist_join(struct route_hist *h)
 {
     uint32_t at = 0;
@@ -153,14 +154,15 @@ uint64_t route_cores_mean(const struct route_dense *d)
     double sum = 0;
 
     for (size_t i = 0; i < ROUTE_CORES_BUCKETS; i++, below = top, top = cores_next(top)) {
-        /* A run with one busy thread holds one processor, not its bucket's middle. */
+        /* The bucket that contains 1000 counts as exactly one processor, because many runs have one
+         * busy thread. */
         sum += d->w[i] * (below < 1000 && top >= 1000 ? 1000 : (double)(below + top) / 2);
     }
     return d->total > 0 ? (uint64_t)llround(sum / d->total) : 0;
 }
 
-/* per_tick to the power of ticks, by squaring. 1/32 at least: one origin's ticks never wipe out
- * what the others know. */
+/* Computes per_tick to the power of `ticks`, by squaring. The result is at least 1/32, so that one
+ * origin's ticks never wipe out what the other origins know. */
 static double decay(uint64_t ticks, uint64_t half_life, double per_tick)
 {
     double factor = 1;

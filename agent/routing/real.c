@@ -1,3 +1,4 @@
+/* Portable ln, exp, normal draws and Cholesky factorisation (real.h). */
 #include "agent/routing/real.h"
 
 #include <errno.h>
@@ -5,7 +6,7 @@
 
 #include "common/insist.h"
 
-/* ln 2 in two parts: k * LN2_HI is exact for |k| < 2^20. */
+/* ln 2, split in two parts so that k * ln2_hi is exact for |k| < 2^20. */
 static const double ln2_hi = 6.93147180369123816490e-01;
 static const double ln2_lo = 1.90821492927058770002e-10;
 
@@ -23,7 +24,7 @@ double route_ln(double x)
         m *= 2;
         e--;
     }
-    /* ln m = 2 atanh(s): |s| <= 0.1716, so 11 terms leave less than 1e-17. */
+    /* ln m = 2 atanh(s). |s| <= 0.1716, so 11 terms leave an error below 1e-17. */
     double s = (m - 1) / (m + 1);
     double s2 = s * s;
     double sum = 0;
@@ -62,7 +63,7 @@ double route_exp(double x)
     }
     double k = floor(x / 6.93147180559945286227e-01 + 0.5);
     double r = (x - k * ln2_hi) - k * ln2_lo;
-    /* |r| <= 0.3466: 14 terms of the power series leave less than 1e-17. */
+    /* |r| <= 0.3466, so 14 terms of the power series leave an error below 1e-17. */
     double sum = 0;
     for (size_t i = 0; i < ARRAY_LEN(factorial); i++) {
         sum = sum * r + factorial[i];

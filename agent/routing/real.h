@@ -13,7 +13,8 @@
 
 /* Natural logarithm of a finite x > 0, within 2 units in the last place; other x give -745. */
 double route_ln(double x);
-/* e to the x, within 2 units in the last place; x is held within [-700, 700], NaN gives 1. */
+/* Returns e to the power x, within 2 units in the last place. x is clamped to [-700, 700]; NaN
+ * gives 1. */
 double route_exp(double x);
 /* A draw from N(0, 1), by Marsaglia's polar method. */
 double route_normal(struct rng *r);

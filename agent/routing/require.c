@@ -1,3 +1,4 @@
+/* Parses a job's node requirements, and tests them against a node's facts (routing.h). */
 #include <errno.h>
 
 #include "agent/routing/routing.h"
@@ -16,7 +17,8 @@ static bool name_char(char c)
            c == '-' || c == '_' || c == '/';
 }
 
-/* "(a, b)" or "a, b": without the parentheses, at least one value and no empty one. */
+/* Parses "(a, b)" or "a, b", and returns the list without parentheses. It must have at least one
+ * value, and no empty value. */
 static int list_parse(struct str s, struct str *ret)
 {
     struct str list = str_trim(s);
@@ -37,7 +39,7 @@ static int list_parse(struct str s, struct str *ret)
     return 0;
 }
 
-/* Which operator a requirement's rest begins with; its length. 0: none. */
+/* Identifies the operator at the start of `rest`. Returns its length, or 0 if there is none. */
 static size_t operator_of(struct str rest, enum require_op *ret)
 {
     static const struct {

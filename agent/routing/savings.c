@@ -1,3 +1,4 @@
+/* Estimates the processor time that placement has saved (savings.h). */
 #include "agent/routing/savings.h"
 
 #include <math.h>
@@ -6,9 +7,9 @@
 #include "agent/routing/real.h"
 #include "common/insist.h"
 
-static const double ratio_max = 16; /* no class counts as more than so much slower */
-static const double errors = 2; /* standard errors that are taken off what a slower class costs */
-static const double uncertain_max = 0.1; /* of spread_cpu_s; beyond it the figure is "about" */
+static const double ratio_max = 16;      /* no class counts as more than this many times slower */
+static const double errors = 2;          /* standard errors subtracted from a slower class's cost */
+static const double uncertain_max = 0.1; /* if a larger share rests on few runs, `about` is set */
 static const double shown_min = 0.05;
 
 static size_t fleet_find(const struct route_fleet *f, struct str class_id)
@@ -38,13 +39,13 @@ void route_fleet_add(struct route_fleet *f, struct str class_id, uint64_t slots)
 struct job {
     struct route_posterior model;
     struct {
-        const struct route_row *row; /* one of the class; NULL: the job never succeeded there */
-        uint64_t runs;               /* that had a choice */
+        const struct route_row *row; /* any row of the class; NULL: the job never succeeded there */
+        uint64_t runs;               /* runs that no requirement tied to certain nodes */
         double cpu_s;
     } class[ROUTE_SAVINGS_CLASSES];
     uint64_t runs;
     double cpu_s;
-    double slots; /* of the classes on which it ran */
+    double slots; /* total slots of the classes on which the job ran */
 };
 
 static void count_runs(const struct route_known *known, const struct route_fleet *f, struct job *j)
@@ -65,9 +66,9 @@ static void count_runs(const struct route_known *known, const struct route_fleet
     }
 }
 
-/* How many times as much a run costs on class `to` as on class `from`, at equal size. Placement
- * avoids a class whose first runs were slow by chance, and that would look like a saving: so a
- * slower class counts by what it costs at least. */
+/* Returns a run's cost on class `to` divided by its cost on class `from`, at equal size. For a
+ * slower class the lower bound is used: placement avoids a class whose first runs were slow by
+ * chance, and that would look like a saving. */
 static double cost_ratio(const struct job *j, size_t from, size_t to)
 {
     const struct route_estimate d =
@@ -114,7 +115,8 @@ void route_savings_of(const struct route_learn *l, const struct route_fleet *f,
     *ret = (struct route_savings){ .jobs = 0 };
     for (size_t i = 0; f->len > 1 && i < l->jobs_len; i++) {
         const struct route_known *job = l->jobs[i];
-        /* A part's runs are in its job's, too; the one-offs of an image are different programs. */
+        /* Skip parts, whose runs also count in their job, and one-offs, which share an image but
+         * are different programs. */
         if (str_is_name(str_of(job->name))) {
             add_job(l, job, f, ret, &uncertain_s);
         }

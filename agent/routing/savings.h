@@ -1,8 +1,9 @@
 /*
  * savings - how much processor time the choice of nodes has saved. Pure.
  *
- * The runs as they were stand against the same runs spread over the node classes by their slots,
- * which is what placement does when it knows nothing of processors. README.md has the rule.
+ * The actual runs are compared with the same runs spread over the node classes in proportion to
+ * their slots, which is what placement would do without knowing about processors. README.md has the
+ * rule.
  */
 #ifndef AGENT_ROUTING_SAVINGS_H
 #define AGENT_ROUTING_SAVINGS_H
@@ -10,11 +11,12 @@
 #include "agent/routing/learn.h"
 
 enum {
-    ROUTE_SAVINGS_RUNS = 20, /* a job counts from so many on, and a class's cost is certain */
+    /* runs needed for a job to count, and for a class's cost to be certain */
+    ROUTE_SAVINGS_RUNS = 20,
     ROUTE_SAVINGS_CLASSES = 64,
 };
 
-/* The slots of the nodes that live now, by class. It begins zeroed. */
+/* The slots of the live nodes, by class. Start with a zeroed struct. */
 struct route_fleet {
     struct {
         char class_id[ROUTE_CLASS_CAP];
@@ -22,21 +24,22 @@ struct route_fleet {
     } v[ROUTE_SAVINGS_CLASSES];
     size_t len;
 };
-/* Adds a node. Runs on classes beyond the cap do not count. */
+/* Adds a node. Classes beyond ROUTE_SAVINGS_CLASSES are ignored, and so are the runs on them. */
 void route_fleet_add(struct route_fleet *f, struct str class_id, uint64_t slots);
 
 struct route_savings {
-    uint64_t jobs, runs; /* that count */
-    double cpu_s;        /* what they took */
-    double spread_cpu_s; /* what they would have taken */
-    bool about;          /* much of that rests on few runs */
+    uint64_t jobs, runs; /* totals over the jobs with enough runs */
+    double cpu_s;        /* the processor seconds that these runs took */
+    double spread_cpu_s; /* what they would have taken if spread by slots */
+    bool about;          /* the figure is rough, because much of it rests on few runs */
 };
 void route_savings_of(const struct route_learn *l, const struct route_fleet *f,
                       struct route_savings *ret);
 
-/* The share of spread_cpu_s that was saved. It is 0 below 5 %, for chance gives as much. */
+/* Returns the share of spread_cpu_s that was saved. A share below 5 % gives 0, because chance alone
+ * can produce that much. */
 double route_savings_share(const struct route_savings *s);
-/* Writes null when that share is 0. */
+/* Writes the savings as an object, or null if the share is 0. */
 void route_savings_to_json(const struct route_savings *s, struct json_w *w);
 
 #endif

@@ -1,3 +1,4 @@
+/* Decides a run's memory limit, memory reservation and CPU weight (size.h). */
 #include "agent/routing/size.h"
 
 #include <math.h>
@@ -6,16 +7,17 @@
 
 enum {
     SAMPLES_ENOUGH = 8,
-    RESERVE_RUNS_MIN = 20, /* before less than a fixed limit, or a one-off's, is reserved */
+    /* Runs needed before a job with a fixed limit, or a one-off, reserves less than its limit. */
+    RESERVE_RUNS_MIN = 20,
 };
 
 static const double margin = 0.15;
 static const double mib = 1024 * 1024;
-/* Runs from which on there is a line over sizes, and from which on it may be believed. */
+/* Runs needed to fit a line of memory over size, and runs needed to rely on that line. */
 static const double line_runs_min = 3.5;
 static const double line_runs_trusted = 7.5;
 
-/* Of the cache: size.h. */
+/* Thresholds for enum route_cache; see size.h. */
 static const double cache_runs_min = 8;
 static const double polluter_bytes = 1e9;
 
@@ -40,8 +42,8 @@ uint64_t route_size_grow(uint64_t killed_bytes, uint64_t node_max_bytes)
     return at_most(twice, node_max_bytes);
 }
 
-/* Bytes at this size by weighted least squares, with neither a negative slope nor a negative
- * need at size 0. */
+/* Predicts the memory need in bytes for this size, by weighted least squares. Neither the slope nor
+ * the need at size 0 may be negative. */
 static uint64_t line_at(const struct route_sums *s, uint64_t size_bytes)
 {
     if (!(s->n > 0)) {
@@ -63,7 +65,7 @@ uint64_t route_size_line(const struct route_totals *known, uint64_t size_bytes, 
     return known->memory.total + 1 >= line_runs_min ? line_at(&line, size_bytes) : 0;
 }
 
-/* Of the logarithm, in buckets squared. */
+/* Returns the variance of the histogram in bucket indexes, which are a logarithmic scale. */
 static double variance_of(const struct route_dense *d)
 {
     double sum = 0;
@@ -101,7 +103,8 @@ static void memory_learned(const struct route_totals *known, const struct route_
         need = grown_by(line_at(&known->memory_line, ask->size_bytes),
                         (double)quantile_bytes(ratio, 0.99) / ROUTE_RATIO_ONE);
     } else if (d->total < line_runs_trusted && known->largest_size_bytes != 0) {
-        /* Larger than any before: in proportion, but not without bounds. */
+        /* For an input larger than any before, scale the need in proportion to the size, up to a
+         * bound. */
         const double most = fmax(4 * (double)need, (double)first_bytes);
         const double scaled =
             (double)known->largest_need_bytes *
@@ -141,7 +144,8 @@ void route_size_decide(const struct route_totals *known, const struct route_size
         cpu_learned(known, &s);
         s.needs_disk = known->files_killed;
     }
-    /* Caution alone is no reason to insist on a larger node. */
+    /* Use a larger node's maximum only if the need itself exceeds this node's, not just the need
+     * with its margin. */
     const uint64_t bare = grown_by(s.learned_bytes, 1 / ((1 + margin) * (1 + 1 / fmax(1, s.runs))));
     if (max != 0 && (s.by_size ? bare : s.p99_bytes) > max && ask->largest_bytes > max) {
         max = ask->largest_bytes;
@@ -171,7 +175,7 @@ uint64_t route_memory_need(uint64_t peak_bytes, uint64_t fixed_peak_bytes, uint3
     if (filled) {
         return fixed_peak_bytes + fixed_peak_bytes / 4;
     }
-    /* Page cache is worth something too, but not all of it is needed. */
+    /* Count half of the page cache: it helps the run, but not all of it is needed. */
     return fixed_peak_bytes + (peak_bytes - fixed_peak_bytes) / 2;
 }
 

@@ -1,3 +1,4 @@
+/* Compares the run times of a job's two latest images (slower.h). */
 #include "agent/routing/slower.h"
 
 #include <math.h>
@@ -7,20 +8,21 @@
 
 /* Weights decay, so N recent runs weigh a little less than N. */
 static const double runs_min = 0.9 * ROUTE_SLOWER_RUNS;
-/* People look after every run, so 95 % would often raise a false alarm. */
+/* Standard errors needed to report a slowdown. Users may check after every run, so a 95 % test
+ * would often raise a false alarm. */
 static const double errors_to_speak = 3;
-/* Each time is corrected by its node's health, whose error consecutive runs share. So their mean
- * varies about twice as much as that of independent runs. */
+/* Each time is corrected by its node's health, and consecutive runs share the error of that
+ * estimate. So their mean has about twice the variance of independent runs. */
 static const double shared_error = 2;
 static const double low_min = 1.05;
-static const double size_slack = 0.5; /* in route_size_x() */
+static const double size_slack = 0.5; /* in units of route_size_x() */
 
 static double size_spread(const struct route_sums *s)
 {
     return sqrt(fmax(0, s->xx / s->n - (s->x / s->n) * (s->x / s->n)));
 }
 
-/* The model's line over sizes is only trusted within the sizes that both images have seen. */
+/* Did both images run with similar sizes? The model's correction for size is trusted only then. */
 static bool sizes_alike(const struct route_sums *a, const struct route_sums *b)
 {
     const double narrow = fmin(size_spread(a), size_spread(b));
@@ -82,7 +84,7 @@ bool route_slower_image(struct route_learn *l, struct str job, struct route_slow
         return false;
     }
     const struct route_profile *newest = j->profiles[j->len - 1];
-    size_t first = j->len - 1; /* of the variants with the newest image */
+    size_t first = j->len - 1; /* becomes the first variant with the newest image */
     while (first > 0 && j->profiles[first - 1]->image == newest->image) {
         first--;
     }

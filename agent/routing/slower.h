@@ -4,16 +4,16 @@
 
 #include "agent/routing/learn.h"
 
-enum { ROUTE_SLOWER_RUNS = 5 }; /* of each image, on the classes where both ran */
+enum { ROUTE_SLOWER_RUNS = 5 }; /* runs needed of each image, on classes where both ran */
 
 struct route_slower {
     uint64_t image, previous_image; /* as route_row.image */
-    double runs, previous_runs;     /* that were compared, decayed */
-    double ratio, low, high;        /* of the times, with its 95 % interval */
+    double runs, previous_runs;     /* the decayed numbers of runs that were compared */
+    double ratio, low, high;        /* new time divided by previous time, with its 95 % interval */
 };
 
-/* False unless the runs show it clearly: chance, other sizes, other classes and later edits of the
- * document must not explain the difference. */
+/* Returns true only if the runs clearly show that the newest image is slower. Chance, different
+ * sizes, different classes and later edits of the document must not explain the difference. */
 bool route_slower_image(struct route_learn *l, struct str job, struct route_slower *ret);
 
 #endif

@@ -1,3 +1,4 @@
+/* Encodes a node's list of workers, and estimates a run's wait for a worker (warm.h). */
 #include "agent/routing/warm.h"
 
 #include "agent/routing/data.h"
@@ -28,8 +29,8 @@ void route_workers_set_idle(struct route_workers *w, uint32_t job)
 
 /* ---- as text ---- */
 
-/* A time travels as a floating-point number of one byte. It is exact up to 15 ms, and rounded down
- * by less than a ninth above that. */
+/* Packs a time into a floating-point number of one byte. It is exact up to 15 ms; longer times are
+ * rounded down by less than a ninth. */
 static uint8_t time_pack(uint32_t ms)
 {
     unsigned shift = 0;
@@ -86,10 +87,10 @@ void route_workers_parse(struct str text, struct route_workers *ret)
     }
 }
 
-/* ---- in a decision ---- */
+/* ---- in a placement decision ---- */
 
-/* The mean init time that the nodes of this class say, or all nodes when class_id is empty; 0: none
- * of them says one. A node that cannot take the run counts, too. */
+/* Returns the mean init time that the nodes of this class report, or that all nodes report if
+ * class_id is empty; 0 if no node reports one. Nodes that cannot take the run count too. */
 static uint64_t init_mean_us(const struct route_candidate *c, size_t n, uint32_t job,
                              struct str class_id)
 {
@@ -106,7 +107,7 @@ static uint64_t init_mean_us(const struct route_candidate *c, size_t n, uint32_t
     return count != 0 ? sum * 1000 / count : 0;
 }
 
-/* A cluster has few classes, so one decision works out the mean of each only once. */
+/* Caches the mean of each class during one decision. A cluster has few classes. */
 struct class_means {
     size_t len;
     struct {
