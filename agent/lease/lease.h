@@ -6,9 +6,9 @@
  * knows to be running, and reports its tickets to the job's coordinator. As a coordinator it counts
  * what the members report, and grants permits while the limits allow it.
  *
- * Pure. The caller tells the time with lease_tick() before any other call, sends what
- * lease_next_report() gives it, and reads lease_next_news() afterwards. Functions that return int
- * give 0 or -ENOMEM.
+ * Pure. The caller sets the time with lease_tick() before any other call, sends the reports that
+ * lease_next_report() writes, and then reads changed verdicts with lease_next_news(). Functions
+ * that return int give 0 or -ENOMEM.
  */
 #ifndef AGENT_LEASE_LEASE_H
 #define AGENT_LEASE_LEASE_H
@@ -22,16 +22,17 @@
 #include "common/str.h"
 
 enum {
-    LEASE_NAME_CAP = 64,        /* of a job, a key, a schedule or a quota's prefix, with the NUL */
-    LEASE_MESSAGE_MAX = 524288, /* bytes of a report or an answer */
-    LEASE_STARTS_MAX = 1048576, /* starts that a node remembers for rates */
+    LEASE_NAME_CAP = 64,        /* name of a job, key, schedule or quota prefix, with its NUL */
+    LEASE_MESSAGE_MAX = 524288, /* bytes of a report or its response */
+    LEASE_STARTS_MAX = 1048576, /* starts that a node remembers for rate limits */
 };
 
 struct lease_amount {
     uint64_t runs, memory_bytes, disk_bytes;
 };
 
-/* For all runs of a job, or for those with one key. 0 is no limit. */
+/* Limits on all runs of a job, or on the runs with one key: a concurrency, and a rate of `starts`
+ * per period_ms. 0 means no limit. */
 struct lease_limit {
     uint32_t concurrency;
     uint32_t starts, period_ms;
@@ -42,42 +43,45 @@ enum lease_scope { LEASE_PER_KEY, LEASE_PER_JOB, LEASE_SCOPES };
 /* The limits in force for a job. */
 struct lease_job {
     char name[LEASE_NAME_CAP];
-    char quota_prefix[LEASE_NAME_CAP]; /* "": it is under no quota */
+    char quota_prefix[LEASE_NAME_CAP]; /* "": the job is under no quota */
     struct lease_amount quota;
     struct lease_limit limits[LEASE_SCOPES];
-    /* An attempt waits until the run's earlier attempt has ended, or its lease has. False for a job
-     * that has only rates. */
+    /* If set, an attempt waits until the run's earlier attempt has ended or its lease has expired.
+     * False for a job that has only rate limits. */
     bool exclusive;
 };
 
-/* Attempt 0 stands for an unfinished run of a schedule. Its key is the schedule's name, and it
- * counts only against other such runs of that schedule, of which one is allowed. */
+/* Identifies a ticket. Attempt 0 stands for an unfinished run of a schedule. The key of such a
+ * ticket is the schedule's name, and it counts only against other such tickets of that schedule, of
+ * which one is allowed at a time. */
 struct lease_id {
     struct ulid run;
     uint32_t attempt;
 };
 
-/* An attempt, and what it counts for. Everything is copied. */
+/* An attempt, and the limits that it counts against. Functions copy what they need from this
+ * struct. */
 struct lease_use {
     struct lease_id id;
     const struct lease_job *job;
-    const char *key; /* "": none */
+    const char *key; /* the run's profile_key value; "": none */
     struct lease_amount amount;
-    const char *schedule; /* its attempts take turns; NULL or "": none */
+    const char *schedule; /* attempts with the same schedule run one at a time; NULL or "": none */
 };
 
-/* The numbers are sent to other nodes. */
+/* A coordinator's decision on a ticket: granted, or the reason to wait. The numbers are sent to
+ * other nodes. */
 enum lease_verdict {
-    LEASE_PENDING = 0, /* the coordinator has not answered */
+    LEASE_PENDING = 0, /* the coordinator has not responded yet */
     LEASE_GRANTED = 1,
-    LEASE_UNCONFIRMED = 2,     /* the coordinator lacks the report of a member */
-    LEASE_EARLIER_ATTEMPT = 3, /* of the same run, which may still be running */
+    LEASE_UNCONFIRMED = 2,     /* the coordinator still waits for a member's report */
+    LEASE_EARLIER_ATTEMPT = 3, /* an earlier attempt of the run may still be running */
     LEASE_KEY_CONCURRENCY = 4,
     LEASE_KEY_RATE = 5,
     LEASE_CONCURRENCY = 6,
     LEASE_RATE = 7,
     LEASE_QUOTA = 8,
-    LEASE_REPLACED = 9, /* a schedule's run is to be cancelled for the next firing */
+    LEASE_REPLACED = 9, /* the schedule's next firing replaces this run, so cancel it */
     /* The former coordinator is silent, and may still grant permits behind a network split. */
     LEASE_EARLIER_COORDINATOR = 10,
     LEASE_OVERLAP = 11, /* an attempt of another run of the schedule has not ended */
@@ -86,14 +90,14 @@ enum lease_verdict {
 
 struct lease_why {
     enum lease_verdict verdict;
-    uint32_t node;     /* PENDING, UNCONFIRMED, EARLIER_COORDINATOR: the node that is waited for */
-    uint64_t until_ms; /* a rate's next start, or the end of a lease; 0: not known */
+    uint32_t node; /* for PENDING, UNCONFIRMED, EARLIER_COORDINATOR: the node that is waited for */
+    uint64_t until_ms; /* when a rate allows the next start, or a lease expires; 0: unknown */
 };
 
 struct lease_config {
     uint32_t self;
     uint64_t lease_ms;
-    uint64_t boot; /* random, another in each process */
+    uint64_t boot; /* a random number that differs for each agent process */
     uint64_t k0, k1;
 };
 
@@ -102,91 +106,101 @@ struct lease;
 int lease_new(const struct lease_config *cfg, struct lease **ret);
 struct lease *lease_free(struct lease *l); /* NULL is fine; returns NULL */
 void lease_set_length(struct lease *l, uint64_t lease_ms);
-/* now_ms is monotonic, and above 0. */
+/* Sets the time and handles what has expired. now_ms is monotonic, and above 0. */
 void lease_tick(struct lease *l, uint64_t now_ms);
-/* When the last stall of this process ended; 1: there was none. The other members may have given
- * up what was granted or accepted before that time. */
+/* Returns when the last stall of this process ended, or 1 if it never stalled. The other members
+ * may have given up on whatever was granted or accepted before that time. */
 uint64_t lease_resumed_ms(const struct lease *l);
-/* When to tick and ask for reports again; UINT64_MAX: no need. */
+/* Returns when to call lease_tick() and lease_next_report() again; UINT64_MAX: there is no need. */
 uint64_t lease_deadline_ms(const struct lease *l);
 
 /* ---- members ---- */
 
 struct lease_member {
     uint32_t id;
-    bool present;      /* its report is waited for; also true until its runs have failed over */
-    bool draining;     /* it coordinates only when all members drain */
-    bool said_goodbye; /* it stopped in good order, so it starts nothing more */
+    /* Coordinators wait for this member's reports. Stays true after the member is lost, until its
+     * runs have failed over. */
+    bool present;
+    bool draining;     /* the member coordinates only if all members are draining */
+    bool said_goodbye; /* the member shut down cleanly, so it starts nothing more */
 };
-/* All members, this node among them. A member that is not named is not present. Returns
- * how many were present before and are no longer, or -ENOMEM. */
+/* Sets the list of members, including this node. A member that is not listed is not present.
+ * Returns how many members have stopped being present, or -ENOMEM. */
 int lease_set_members(struct lease *l, const struct lease_member *v, size_t len);
-/* Reports are held back until the caller has made tickets for all its attempts and starts. */
+/* No report is sent until ready is true. Set it once there are tickets for all of this node's
+ * attempts and starts. */
 void lease_set_ready(struct lease *l, bool ready);
 uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job);
 
 /* ---- tickets ---- */
 
 enum {
-    LEASE_YIELDS = 1,   /* the job has found no room: other jobs of its quota go first, once */
-    LEASE_REPLACES = 2, /* attempt 0: granted at once; the schedule's other runs get REPLACED */
+    LEASE_YIELDS = 1,   /* the job found no capacity: other jobs of its quota go first, once */
+    LEASE_REPLACES = 2, /* for attempt 0: grant at once; the schedule's other runs get REPLACED */
 };
-/* Asks for a permit, and gives up one that the attempt had. The lowest rank is served first. */
+/* Requests a permit, and gives up any permit that the attempt had. The lowest rank is served first.
+ */
 int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsigned flags);
-/* The attempt takes a permit without asking: it began earlier. */
+/* Takes a permit without a request, for an attempt that is already active. */
 int lease_hold(struct lease *l, const struct lease_use *use);
 /* An ago_ms that is longer than any rate's period. */
 #define LEASE_LONG_AGO_MS UINT32_MAX
-/* The attempt counts in its job's rates. Only the first call for an attempt has an effect. */
+/* Records that the attempt started ago_ms ago, so that it counts in its job's rates. Only the first
+ * call for an attempt has an effect. */
 int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
-/* The same from the attempt's executor. An owner that restarts may place an attempt a second time,
- * so each executor's start counts. */
+/* Like lease_started(), but called on the attempt's executor. An owner that restarts may place an
+ * attempt a second time, so each executor's start counts. */
 int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
-/* The attempt may be running on a node that does not answer. It counts until that node has
- * reported, or until the lease that began ago_ms before now has ended. */
+/* Records that the attempt may be running on `node`, which does not respond. The attempt counts
+ * until that node has reported, or until the lease that began ago_ms ago has expired. */
 int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms);
-/* Doubts the ticket `id` as long as the ticket `like` is doubted, if both exist. */
+/* If the ticket `like` is doubted, doubts the ticket `id` in the same way and for as long. Does
+ * nothing unless both exist. */
 void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like);
-/* Is the attempt's permit from before a stall, and still unused? Then ask for a new permit. */
+/* Is the attempt's permit unused, and from before a stall? If so, the caller must request a new
+ * permit. */
 bool lease_has_lapsed(const struct lease *l, struct lease_id id);
 /* Undoes lease_ask() and lease_hold(). ended: the attempt is over, so other nodes' tickets for it
- * count no longer either; that is ignored after lease_doubt(). */
+ * stop counting too. `ended` is ignored while the ticket is doubted. */
 void lease_release(struct lease *l, struct lease_id id, bool ended);
 
-/* Tells of an attempt that is on this machine, whichever node owns it. It counts until
- * lease_observed_all() is called without a lease_observe() for it since the call before. */
+/* Records an attempt that is on this machine, whichever node owns it. Call lease_observe() for each
+ * such attempt, then lease_observed_all(). An attempt that was left out of a round stops counting.
+ */
 int lease_observe(struct lease *l, const struct lease_use *use, bool running);
 void lease_observed_all(struct lease *l);
-/* Will the next report tell a coordinator that nothing is left out, or go to another node? Then the
- * observations should be fresh. */
+/* Should the caller refresh its observations now? True if the next report goes to another node, or
+ * confirms a new term. */
 bool lease_wants_observations(const struct lease *l);
 
-/* The job has other limits. recheck: members may have attempts of it that they have not reported,
- * so its coordinator asks them all again before it grants. */
+/* Updates a job's limits. recheck: members may have attempts of the job that they have not
+ * reported, so the coordinator needs new reports from all members before it grants. */
 void lease_job_changed(struct lease *l, const struct lease_job *spec, bool recheck);
-/* Walks the names of the jobs that have tickets, in no order: *pos starts at 0. */
+/* Iterates over the names of the jobs that have tickets, in no particular order. Start with *pos 0;
+ * returns NULL at the end. */
 const char *lease_next_job(const struct lease *l, size_t *pos);
-/* The job has no limits any more. */
+/* Drops the tickets of a job's attempts, because the job no longer has limits. */
 void lease_job_drop(struct lease *l, const char *name);
 
-/* A ticket's verdict has changed. False: there is no more news. */
+/* Returns the next ticket whose verdict has changed, or false if there is none. */
 bool lease_next_news(struct lease *l, struct lease_id *ret_id, enum lease_verdict *ret);
-/* Why this attempt has no permit; without a ticket, what the job `name` was told last. */
+/* Returns why this attempt has no permit. If it has no ticket, returns the last verdict that
+ * applied to the whole job `name`. */
 struct lease_why lease_why(const struct lease *l, struct lease_id id, const char *name);
-/* Starts that did not count in a rate, because LEASE_STARTS_MAX was reached; since the last call.
- */
+/* Returns how many starts since the last call were not counted in a rate because LEASE_STARTS_MAX
+ * was reached. */
 uint64_t lease_take_dropped(struct lease *l);
 
 /* ---- messages ---- */
 
-/* Writes a report that is due for the node *ret_to, which may be this one. False: none is due. Each
- * report needs a lease_answered() before that node gets the next. */
+/* Writes a report that is due for the node *ret_to, which may be this node. Returns false if none
+ * is due. That node gets no further report until lease_answered() is called for this one. */
 bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out);
-/* Takes a member's report, and writes the answer. -EINVAL, -ENOMEM. */
+/* As a coordinator, processes a member's report and writes the response. -EINVAL, -ENOMEM. */
 int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf *answer);
-/* answer: empty when none came. */
+/* Processes the response to a report. Pass an empty `answer` if no response came. */
 void lease_answered(struct lease *l, uint32_t to, struct str answer);
-/* Do the coordinators have all changes of this node's tickets? */
+/* Have all changes of this node's tickets reached their coordinators? */
 bool lease_is_flushed(const struct lease *l);
 
 #endif

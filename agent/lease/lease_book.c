@@ -1,7 +1,5 @@
-/*
- * The coordinator's book. Each reported ticket is an entry; the entries of one attempt make a
- * permit; a permit counts in the counters of its run, schedule, key, job and quota.
- */
+/* The coordinator's bookkeeping. Each reported ticket is an entry. The entries of one attempt make
+ * up a permit, and a permit counts in the counters of its run, schedule, key, job and quota. */
 #include <errno.h>
 #include <string.h>
 
@@ -11,7 +9,8 @@
 
 /* ---- counters ---- */
 
-/* A new reference. NULL: no memory. */
+/* Finds or creates a counter, and returns a new reference to it. Returns NULL if memory runs out.
+ */
 static struct lease_counter *counter_get(struct lease *l, char kind, struct str a, struct str b)
 {
     char name[2 + 2 * LEASE_NAME_CAP] = { kind, (char)a.n };
@@ -43,7 +42,7 @@ void lease_counter_unref(struct lease *l, struct lease_counter *c)
     }
 }
 
-/* The counters that a line names, as new references. */
+/* Gets a new reference to each counter that the line's ticket counts in. */
 static int counters_of(struct lease *l, const struct lease_line *line,
                        struct lease_counter *ret[LEASE_COUNTERS])
 {
@@ -113,7 +112,7 @@ static bool may_start(const struct lease_entry *e)
            (e->state & LEASE_LINE_STARTED) == 0;
 }
 
-/* What the entries say together. */
+/* Combines what all entries of the permit say into its amount and its starts. */
 static void sum_entries(struct lease_permit *p)
 {
     uint32_t executors = 0;
@@ -124,7 +123,8 @@ static void sum_entries(struct lease_permit *p)
     LIST_EACH (pos, &p->entries) {
         const struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
         executors += (e->state & LEASE_LINE_HERE) != 0 ? 1 : 0;
-        /* Another member's start may have been that of an earlier placement. */
+        /* Do this even if another member reported a start, which may belong to an earlier
+         * placement. */
         p->unstarted = p->unstarted || may_start(e);
         if (!p->ended &&
             (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS)) != 0) {
@@ -204,7 +204,8 @@ static int permit_bind(struct lease *l, struct lease_permit *p, const struct lea
     if (rc != 0) {
         return rc;
     }
-    /* A start that a member has read from its store names no schedule. */
+    /* A start that a member has read from its store names no schedule, so keep the schedule that is
+     * known. */
     if ((line->state & LEASE_LINE_ALIVE) == LEASE_LINE_STARTED &&
         counters[LEASE_BY_SCHEDULE] == NULL && p->counters[LEASE_BY_SCHEDULE] != NULL) {
         counters[LEASE_BY_SCHEDULE] = p->counters[LEASE_BY_SCHEDULE];
@@ -277,7 +278,8 @@ static void set_start(const struct lease *l, struct lease_entry *e, uint32_t ago
 static void entry_fill(struct lease *l, struct lease_entry *e, const struct lease_line *line)
 {
     const bool wants = (line->state & LEASE_LINE_WANTS) != 0;
-    /* The member has not got the verdict yet, or the line says something else about the ticket. */
+    /* The same request may come again: the member has not received the verdict yet, or something
+     * else about the ticket has changed. */
     const bool is_repeated =
         wants && e->number == line->number && e->session == e->link->in.sessions;
     const bool is_granted = is_repeated && e->why.verdict == LEASE_GRANTED;
@@ -347,7 +349,7 @@ void lease_book_confirmed(struct lease *l, const struct lease_link *link)
     }
 }
 
-/* Which of the entry's states may still be true of a member that is absent. */
+/* Returns the state bits of the entry that may still be true while its member is absent. */
 static unsigned may_be_true(const struct lease *l, const struct lease_entry *e)
 {
     const struct lease_link *link = e->link;
@@ -367,7 +369,8 @@ void lease_book_sweep(struct lease *l, struct lease_link *link)
         lease_judge_leave(l, e);
         e->state &= (uint8_t)may_be_true(l, e);
         if (may_start(e)) {
-            e->state |= LEASE_LINE_STARTED; /* a rate need not wait for the lease */
+            /* count it as started now, so that a rate need not wait for the lease */
+            e->state |= LEASE_LINE_STARTED;
             set_start(l, e, 0);
         }
         if ((e->state & LEASE_LINE_ALIVE & ~LEASE_LINE_STARTED) == 0 &&

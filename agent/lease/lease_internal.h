@@ -1,8 +1,8 @@
 /*
- * lease_internal - what the files of lease/ share.
+ * lease_internal - declarations shared by the files of lease/.
  *
  *   lease_ticket.c  the member: this node's tickets
- *   lease_book.c    the coordinator: what members have reported, and what that counts for
+ *   lease_book.c    the coordinator: the reported tickets, and the counters that they add to
  *   lease_judge.c   the coordinator: which waiting ticket gets a permit
  *   lease_link.c    members, sessions and terms
  */
@@ -16,8 +16,8 @@
 #include "common/pq.h"
 
 enum {
-    LEASE_SLACK_MS = 10, /* a rate's period is longer by this: clocks are read a moment late */
-    LEASE_LAZY_MS = 100, /* a change that no ticket waits for may be reported so late */
+    LEASE_SLACK_MS = 10, /* added to a rate's period, because clocks are read slightly late */
+    LEASE_LAZY_MS = 100, /* the longest delay in reporting a change that no ticket waits for */
 };
 
 /* ---- the coordinator ---- */
@@ -26,33 +26,33 @@ enum {
 struct lease_counter {
     size_t refs; /* how many permits and waiting entries point to this counter */
     struct lease_amount held;
-    uint64_t unstarted;    /* permits whose attempts may start at any moment */
-    struct pq starts;      /* struct lease_start, by the end of the period in which they count */
-    uint64_t starts_len;   /* the sum of their `times` */
-    struct list permits;   /* of a key or a schedule */
-    struct pq parked;      /* struct lease_entry, by rank */
-    struct lease_why why;  /* the first of them waits */
+    uint64_t unstarted;    /* permits whose attempts have not started, but may at any moment */
+    struct pq starts;      /* struct lease_start, ordered by when each stops counting */
+    uint64_t starts_len;   /* the sum of `times` over `starts` */
+    struct list permits;   /* the permits of a key or a schedule */
+    struct pq parked;      /* the waiting struct lease_entry, by rank */
+    struct lease_why why;  /* why the first parked entry waits */
     struct pq_node timer;  /* in lease.wakeups */
-    uint64_t yields_to_ms; /* LEASE_YIELDS: the job gets nothing before this */
-    struct str name;       /* key in lease.counters; empty in a shard's gate and fence */
+    uint64_t yields_to_ms; /* after LEASE_YIELDS: the job gets no permit before this time */
+    struct str name;       /* the key in lease.counters; empty for a shard's `gate` and `fence` */
 };
 
-/* The first two are those of enum lease_scope. */
+/* Indexes into lease_permit.counters. The first two indexes are those of enum lease_scope. */
 enum { LEASE_BY_QUOTA = LEASE_SCOPES, LEASE_BY_RUN, LEASE_BY_SCHEDULE, LEASE_COUNTERS };
 
 struct lease_start {
     struct pq_node node;
-    uint32_t times; /* starts that this attempt counts as in a rate: one for each executor */
+    uint32_t times; /* how many starts this attempt counts as: one for each executor */
 };
 
-/* One attempt. It counts once, however many members report it. */
+/* The coordinator's view of one attempt. It counts once, however many members report it. */
 struct lease_permit {
     struct lease_id id;
     struct list entries;
     struct lease_counter *counters[LEASE_COUNTERS]; /* NULL: none */
     struct list of_key;
     bool ended;
-    /* What the counters have of it. */
+    /* What this permit currently adds to its counters. */
     struct lease_amount held;
     bool unstarted;
     struct lease_start starts[LEASE_SCOPES];
@@ -63,18 +63,19 @@ struct lease_entry {
     struct lease_permit *permit;
     struct lease_link *link;
     struct list of_permit, of_link;
-    struct list untold; /* in the link's: the member has not got the verdict */
+    struct list untold; /* in lease_link.in.untold while the verdict is not sent yet */
     struct list doubt;  /* in lease.doubts */
-    uint64_t session;   /* lease_link.in.sessions when the ticket was reported last */
+    uint64_t session;   /* lease_link.in.sessions when the ticket was last reported */
     uint8_t state, shard, ask_flags;
     uint32_t doubted;
     uint64_t number;
-    uint64_t counts_to_ms[LEASE_SCOPES]; /* of its start; 0: it does not count */
+    /* until when its start counts in each rate; 0: it does not count */
+    uint64_t counts_to_ms[LEASE_SCOPES];
     struct lease_amount amount, quota;
     struct lease_limit limits[LEASE_SCOPES];
     struct lease_why why;
-    /* While it waits: in parked of `counter`, or in lease.turns. There `counter` is the one that
-     * has woken it, or NULL. */
+    /* A waiting entry is either in counter->parked or in lease.turns. In lease.turns, `counter` is
+     * the counter that woke the entry, or NULL. */
     struct pq_node turn;
     struct lease_counter *counter;
     bool parked;
@@ -82,28 +83,28 @@ struct lease_entry {
 
 /* ---- both roles ---- */
 
-/* What this node has to do with one member, itself included. */
+/* This node's state for one member, which may be this node itself. */
 struct lease_link {
     struct list link;
     struct lease_member member;
-    bool named;         /* by the lease_set_members() that is on */
-    uint64_t absent_ms; /* since when it is not present */
-    bool has_lease;     /* it is silent, and its lease has not ended */
-    uint64_t sweep_ms;  /* while it is absent: the next look at its entries */
-    struct {            /* this node reports to it */
+    bool named;         /* listed in the current call of lease_set_members() */
+    uint64_t absent_ms; /* when the member stopped being present */
+    bool has_lease;     /* the member is silent, and its lease has not expired */
+    uint64_t sweep_ms;  /* while the member is absent: when to check its entries next */
+    struct {            /* reports from this node to the member */
         uint64_t shards;
         uint64_t session, seq;
-        uint64_t echo, echoed; /* its term as heard, and as sent back */
-        uint64_t busy_session; /* of the report that has no answer yet; 0: there is none */
+        uint64_t echo, echoed; /* the member's term: as last received, and as last sent back */
+        uint64_t busy_session; /* the session of the report that awaits a response; 0: none */
         uint64_t sent_ms, retry_ms;
         bool due, contended;
     } out;
-    struct { /* it reports to this node */
+    struct { /* reports from the member to this node */
         uint64_t shards;
         uint64_t boot, session, seq; /* seq 0: there is no session */
-        uint64_t sessions;           /* so many have begun */
-        bool syncing;                /* entries of earlier sessions are still there */
-        uint64_t confirmed;          /* the last term in which its report was complete */
+        uint64_t sessions;           /* how many sessions have begun */
+        bool syncing;                /* entries from earlier sessions have not been dropped yet */
+        uint64_t confirmed;          /* the last term in which the member's report was complete */
         uint64_t heard_ms, poll_ms;
         struct list entries, untold;
     } in;
@@ -112,10 +113,11 @@ struct lease_link {
 struct lease_shard {
     struct lease_link *coordinator;
     struct list tickets, changed;
-    size_t asking;             /* tickets that have no permit yet */
-    struct lease_counter gate; /* as a coordinator: entries that wait for members' reports */
-    /* The node that would coordinate it, if it were not silent; and entries that wait for its
-     * lease. */
+    size_t asking; /* tickets that have no permit yet */
+    /* as coordinator: parks the entries that wait for members' reports */
+    struct lease_counter gate;
+    /* `silent` is the node that would coordinate the shard if it were not silent, or NULL. `fence`
+     * parks the entries that wait for that node's lease to expire. */
     struct lease_link *silent;
     struct lease_counter fence;
 };
@@ -123,29 +125,30 @@ struct lease_shard {
 struct lease {
     struct lease_config cfg;
     uint64_t now_ms, resumed_ms;
-    uint64_t serial; /* for sessions, tickets' numbers and ties */
+    uint64_t serial; /* counter for session numbers, ticket numbers and tie-breakers */
     bool ready, draining;
     struct list links;
     uint64_t view, view_ms; /* a hash of the present members, and when it changed */
     uint64_t leases;        /* a hash of the members with has_lease */
     struct lease_shard shards[LEASE_SHARDS];
 
-    /* The member. The masks have a bit for each shard. */
+    /* This node as a member. Each mask (changed, urgent, asking, recheck) has one bit for each
+     * shard. */
     struct map tickets, jobs;
     struct list news, observed, unobserved;
     struct pq expiries;
     uint64_t changed, urgent, asking, recheck;
-    uint64_t lazy_ms; /* when changes that are not urgent are due */
+    uint64_t lazy_ms; /* when to report changes that are not urgent */
     size_t starts;
     uint64_t dropped;
 
-    /* The coordinator. */
+    /* This node as a coordinator. */
     struct map permits, counters;
     struct pq turns, wakeups;
     struct list doubts;
-    size_t waiting; /* entries */
+    size_t waiting; /* entries that wait for a permit */
     uint64_t term;
-    uint64_t open; /* shards in which all members have confirmed the term */
+    uint64_t open; /* mask of the shards in which all members have confirmed the term */
 };
 
 static inline uint64_t lease_bit(size_t shard)
@@ -166,9 +169,9 @@ static inline bool lease_entry_waits(const struct lease_entry *e)
 
 /* -- lease_ticket.c -- */
 uint8_t lease_shard_of(const struct lease_job *job);
-/* A new session: the link's coordinator gets all tickets of its shards again. */
+/* Begins a new session, in which the link's coordinator gets all tickets of its shards again. */
 void lease_tickets_resend(struct lease *l, struct lease_link *link);
-/* Writes changed tickets of these shards, LEASE_LINES_MAX at most. Returns how many. */
+/* Writes the changed tickets of these shards, at most LEASE_LINES_MAX. Returns their number. */
 uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out);
 void lease_ticket_judged(struct lease *l, const struct lease_link *from,
                          const struct lease_wire_verdict *v);
@@ -176,21 +179,25 @@ void lease_tickets_expire(struct lease *l);
 void lease_tickets_release(struct lease *l);
 
 /* -- lease_book.c -- */
-/* 1: the line doubts an attempt on a node, so that node's report is needed. 0, -ENOMEM. */
+/* Applies one line of a report. Returns 1 if the line doubts an attempt on a node, so that a new
+ * report from that node is needed. Otherwise returns 0 or -ENOMEM. */
 int lease_book_take(struct lease *l, struct lease_link *from, const struct lease_line *line);
 void lease_book_drop(struct lease *l, struct lease_entry *e);
-/* After a change of the permit's entries. */
+/* Recomputes what the permit adds to its counters. Call it after the permit's entries have changed.
+ */
 void lease_book_count(struct lease *l, struct lease_permit *p);
-/* The member's report is complete in the present term: doubts about it are settled. */
+/* Called when the member's report is complete in the current term. Clears the doubts about attempts
+ * on that member. */
 void lease_book_confirmed(struct lease *l, const struct lease_link *link);
-/* Of a member that is absent: drops what it cannot be using, and after the lease all but starts. */
+/* Cleans up the entries of an absent member. Drops what the member cannot be using; once its lease
+ * has expired, only starts are kept. */
 void lease_book_sweep(struct lease *l, struct lease_link *link);
 void lease_counter_unref(struct lease *l, struct lease_counter *c); /* NULL is fine */
 
 /* -- lease_judge.c -- */
 void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank);
-void lease_judge_leave(struct lease *l, struct lease_entry *e); /* if it waits */
-/* The counter may have room again: its first parked entry gets a turn. */
+void lease_judge_leave(struct lease *l, struct lease_entry *e); /* does nothing unless e waits */
+/* The counter may be below its limit again, so its first parked entry is judged again. */
 void lease_judge_wake(struct lease *l, struct lease_counter *c);
 void lease_judge(struct lease *l);
 

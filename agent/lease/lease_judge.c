@@ -1,12 +1,10 @@
-/*
- * Which waiting entry gets a permit. Entries are judged in the order of their ranks. An entry that
- * cannot have a permit is parked at the first counter that refuses it, where it costs nothing until
- * that counter changes; younger entries do not pass it there.
- */
+/* Decides which waiting entry gets a permit. Entries are judged in the order of their ranks. An
+ * entry that cannot have a permit is parked at the first counter that refuses it, and costs no work
+ * until that counter changes. Entries of a later rank cannot overtake it at that counter. */
 #include "agent/lease/lease_internal.h"
 #include "common/insist.h"
 
-enum { SAME_TIME_MS = 50 }; /* a next start that moves by less is no news */
+enum { SAME_TIME_MS = 50 }; /* a smaller delay of the next start is not reported */
 
 void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank)
 {
@@ -86,7 +84,8 @@ static struct lease_why judge_shard(const struct lease *l, const struct lease_en
     return (struct lease_why){ .verdict = LEASE_UNCONFIRMED, .node = e->link->member.id };
 }
 
-/* A job with only rates does not wait. Nor does a firing, which would be missed. */
+/* Must the entry wait for a silent coordinator's lease to expire? A job with only rate limits need
+ * not. Nor does a schedule's firing, because it would be missed. */
 static bool needs_lease(const struct lease_entry *e)
 {
     return e->permit->counters[LEASE_BY_RUN] != NULL;
@@ -141,7 +140,7 @@ static struct lease_why judge_at(const struct lease *l, const struct lease_entry
         return verdict(c->held.runs != 0 ? LEASE_OVERLAP : LEASE_GRANTED);
     }
     if (which == LEASE_BY_QUOTA) {
-        /* A run that needs more than the whole quota is ended by its owner. */
+        /* A run that needs more than the whole quota is granted, because its owner will end it. */
         return verdict(fits(&c->held, &e->amount, &e->quota) ||
                                !fits(&nothing, &e->amount, &e->quota)
                            ? LEASE_GRANTED
@@ -154,9 +153,10 @@ static struct lease_why judge_at(const struct lease *l, const struct lease_entry
     return judge_scope(l, c, &e->limits[which], which == LEASE_PER_KEY);
 }
 
-/* ---- turns ---- */
+/* ---- judging the waiting entries ---- */
 
-/* False: the counter lets the entry pass. */
+/* Parks the entry at the counter if the verdict is a refusal, or if an earlier entry waits there.
+ * Returns false if the entry passes. */
 static bool park(struct lease *l, struct lease_entry *e, struct lease_counter *c,
                  struct lease_why why)
 {

@@ -10,12 +10,16 @@
 #include "common/rendezvous.h"
 
 enum {
-    RETRY_MS = 200,      /* after a report has failed, and between two polls */
-    HEARTBEAT_MS = 2000, /* while tickets wait, each side finds out if the other has restarted */
-    VIEW_MS = 5000,      /* after a change, members with another view are waited for so long */
-    KEEP_TURN_MS = 2000, /* an absent member's waiting runs keep their turn for their next owner */
-    STALL_MS = 2000,     /* between two ticks: members may have given this node up meanwhile */
-    SWEEP_MS = 60000,    /* after the lease, only its starts are left to expire */
+    RETRY_MS = 200, /* delay after a failed report, and between two polls */
+    /* while tickets wait, each side checks this often if the other has restarted */
+    HEARTBEAT_MS = 2000,
+    VIEW_MS = 5000, /* how long after a membership change to wait for members whose view differs */
+    /* An absent member's waiting runs keep their turn this long, for their next owner. */
+    KEEP_TURN_MS = 2000,
+    /* A gap this long between two ticks is a stall: the members may have given up on this node. */
+    STALL_MS = 2000,
+    /* interval for dropping an absent member's starts after its lease has expired */
+    SWEEP_MS = 60000,
 };
 
 static uint64_t earlier(uint64_t a, uint64_t b)
@@ -105,7 +109,7 @@ static struct lease_link *first_for(const struct lease *l, size_t shard, bool or
             best_weight = weight;
         }
     }
-    INSIST(best != NULL); /* this node is present */
+    INSIST(best != NULL); /* this node itself is always present */
     return best;
 }
 
@@ -130,7 +134,7 @@ static void choose_coordinators(struct lease *l)
     }
 }
 
-/* True: the member was present, and is no longer. */
+/* Updates a member's state. Returns true if the member was present and no longer is. */
 static bool link_set(struct lease *l, struct lease_link *link, const struct lease_member *m)
 {
     const bool is_lost = link->member.present && !m->present;
@@ -143,7 +147,8 @@ static bool link_set(struct lease *l, struct lease_link *link, const struct leas
     if (is_lost || (!m->present && m->said_goodbye && !link->member.said_goodbye)) {
         link->sweep_ms = l->now_ms + earlier(KEEP_TURN_MS, l->cfg.lease_ms);
     }
-    /* An absent member may still coordinate what it did when it was last heard of. */
+    /* Keep an absent member's last `draining` flag: it may still coordinate the shards that it had
+     * then. */
     link->member.draining = m->present ? m->draining : link->member.draining;
     link->member.present = m->present;
     link->member.said_goodbye = m->said_goodbye;
@@ -175,7 +180,7 @@ static void choose_if_changed(struct lease *l)
 
 int lease_set_members(struct lease *l, const struct lease_member *v, size_t len)
 {
-    struct list *hint = l->links.next; /* the caller's order is mostly that of the last call */
+    struct list *hint = l->links.next; /* the members usually come in the same order as last time */
     int lost = 0;
     int rc = 0;
 
@@ -217,7 +222,7 @@ uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job)
 
 /* ---- the member reports ---- */
 
-/* When this node, as a coordinator, wants a report from the member. */
+/* Returns when this node, as a coordinator, should poll the member for a report. */
 static uint64_t poll_ms(const struct lease *l, const struct lease_link *link)
 {
     if (!list_empty(&link->in.untold) || (l->waiting != 0 && link->in.confirmed != l->term)) {
@@ -298,7 +303,8 @@ bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
     link->out.busy_session = h.session;
     link->out.sent_ms = l->now_ms;
     lease_report_head_write(out, &h);
-    (void)buf_addstr(out, buf_str(&lines)); /* if lines are lost, the report is refused */
+    /* if lines are lost here, the coordinator refuses the report */
+    (void)buf_addstr(out, buf_str(&lines));
     *ret_to = link->member.id;
     return true;
 }
@@ -343,9 +349,10 @@ bool lease_is_flushed(const struct lease *l)
     return l->changed == 0;
 }
 
-/* ---- the coordinator answers ---- */
+/* ---- the coordinator responds ---- */
 
-/* False: the report is not the next of the member's session, and begins no later one. */
+/* Returns true if the report is the next one of the member's session, or begins a newer session. A
+ * new session also begins a new term. */
 static bool follows(struct lease *l, struct lease_link *link, const struct lease_report_head *h)
 {
     const bool same_boot = h->boot == link->in.boot;
@@ -401,7 +408,8 @@ static void confirm(struct lease *l, struct lease_link *link, const struct lease
             }
         }
     }
-    /* A member with another view may still have to take runs over from a node that is gone. */
+    /* A member with a different view of the membership may still have to take over the runs of a
+     * lost node. */
     const bool agrees = was_confirmed || h->view == l->view || l->now_ms >= l->view_ms + VIEW_MS;
     const bool is_confirmed = is_whole && agrees && h->echo == l->term;
     link->in.shards = h->shards;
@@ -470,7 +478,8 @@ int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf 
 
 /* ---- time ---- */
 
-/* New sessions void the answers that have waited in this process's sockets. */
+/* Called after a stall. New sessions invalidate the responses that were queued in this process's
+ * sockets. */
 static void resume(struct lease *l)
 {
     LIST_EACH (pos, &l->links) {
@@ -540,8 +549,10 @@ int lease_new(const struct lease_config *cfg, struct lease **ret)
     }
     l->cfg = *cfg;
     l->resumed_ms = 1;
-    l->term = cfg->boot >> 1 | 1; /* no member echoes a term of an earlier process */
-    /* The queue bounds the tickets that ask or hold, and LEASE_STARTS_MAX the others. */
+    /* random, so that an echo of an earlier process's term cannot match */
+    l->term = cfg->boot >> 1 | 1;
+    /* The maps need no limit: the queue bounds the tickets that want or hold a permit, and
+     * LEASE_STARTS_MAX bounds the others. */
     map_init(&l->tickets, SIZE_MAX, cfg->k0, cfg->k1);
     map_init(&l->jobs, SIZE_MAX, cfg->k0, cfg->k1);
     map_init(&l->permits, SIZE_MAX, cfg->k0, cfg->k1);

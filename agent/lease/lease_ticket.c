@@ -1,4 +1,5 @@
-/* The member's side: a ticket for each attempt that this node wants, holds, observes or doubts. */
+/* The member's side: a ticket for each attempt for which this node wants or holds a permit, that it
+ * observes as the executor, or that may still run on a silent node (a doubt). */
 #include <errno.h>
 #include <string.h>
 
@@ -12,24 +13,24 @@ struct job {
     struct lease_job spec;
     uint8_t shard;
     struct list tickets;
-    struct lease_why why; /* the last verdict that held for the whole job */
+    struct lease_why why; /* the last verdict that applied to the whole job */
 };
 
 struct ticket {
     struct lease_id id;
     struct job *job;
     struct list of_job, of_shard;
-    struct list changed;  /* in its shard's: the coordinator lacks its state */
+    struct list changed;  /* in lease_shard.changed until the new state is reported */
     struct list news;     /* in lease.news */
     struct list observed; /* in lease.observed or .unobserved */
     struct pq_node expiry;
     uint8_t state, ask_flags;
-    bool reported; /* a coordinator may have an entry for it */
-    bool running;  /* when it was observed last */
+    bool reported; /* a coordinator may have an entry for this ticket */
+    bool running;  /* the attempt was running when it was last observed */
     uint32_t doubted;
     uint64_t doubt_to_ms;
-    uint64_t held_ms;   /* since when it has its permit */
-    int64_t started_ms; /* may lie before this machine's start */
+    uint64_t held_ms;   /* when the ticket got its permit */
+    int64_t started_ms; /* negative if the start was before this machine booted */
     uint64_t number, rank;
     struct lease_amount amount;
     struct lease_why why;
@@ -74,7 +75,7 @@ static struct job *job_get(struct lease *l, const struct lease_job *spec)
     return job;
 }
 
-/* True: the ticket had another schedule. */
+/* Sets the ticket's schedule. Returns true if it changed. */
 static bool set_schedule(struct ticket *t, const struct lease_use *use)
 {
     const struct str name =
@@ -83,7 +84,7 @@ static bool set_schedule(struct ticket *t, const struct lease_use *use)
     return !str_eqs(name, t->schedule) && str_copy(t->schedule, sizeof t->schedule, name) == 0;
 }
 
-/* NULL: no memory. */
+/* Finds or creates the attempt's ticket. Returns NULL if memory runs out. */
 static struct ticket *get(struct lease *l, const struct lease_use *use)
 {
     struct ticket *t = find(l, &use->id);
@@ -167,7 +168,8 @@ static void ticket_free(struct lease *l, struct ticket *t)
     job_free_if_unused(l, job);
 }
 
-/* Until when a start at that time counts in a rate of the job; 0: it counts in none. */
+/* Returns until when a start at started_ms counts in any rate of the job; 0 if it counts in none.
+ */
 static uint64_t counts_to_ms(const struct lease_job *job, const char *key, int64_t started_ms)
 {
     int64_t longest = 0;
@@ -179,7 +181,7 @@ static uint64_t counts_to_ms(const struct lease_job *job, const char *key, int64
     return (uint64_t)longest;
 }
 
-/* Sets the state, and has it reported. The ticket may be gone afterwards. */
+/* Sets the ticket's state and marks it for the next report. May free the ticket. */
 static void update(struct lease *l, struct ticket *t, unsigned state)
 {
     const uint64_t start_to_ms = counts_to_ms(&t->job->spec, t->key, t->started_ms);
@@ -208,7 +210,7 @@ static unsigned with(const struct ticket *t, unsigned set, unsigned clear)
     return (t->state & ~clear) | set;
 }
 
-/* ---- what the owner and the executor say ---- */
+/* ---- calls from the run's owner and its executor ---- */
 
 int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsigned flags)
 {
@@ -343,7 +345,8 @@ void lease_observed_all(struct lease *l)
     while (!list_empty(&l->unobserved)) {
         struct ticket *t = LIST_ITEM(l->unobserved.next, struct ticket, observed);
         list_remove(&t->observed);
-        /* An attempt that had not started may be placed on another node next. */
+        /* Report an end only if the attempt was running. An attempt that had not started may be
+         * placed on another node next. */
         update(l, t, with(t, t->running ? LEASE_LINE_ENDED : 0, LEASE_LINE_OBSERVED));
     }
     list_move_all(&l->unobserved, &l->observed);
@@ -383,7 +386,7 @@ static void move_to_shard(struct lease *l, struct job *job, uint8_t to)
         list_remove(&t->of_shard);
         list_push_back(&l->shards[to].tickets, &t->of_shard);
     }
-    lease_tickets_resend(l, former); /* so that it forgets them */
+    lease_tickets_resend(l, former); /* so that the former coordinator forgets these tickets */
 }
 
 void lease_job_changed(struct lease *l, const struct lease_job *spec, bool recheck)
@@ -399,7 +402,7 @@ void lease_job_changed(struct lease *l, const struct lease_job *spec, bool reche
     if (job->shard != shard) {
         move_to_shard(l, job, shard);
     }
-    /* The last update may free the job, so the end of its list is found before. */
+    /* The last update() may free the job, so check for the end of its list before each call. */
     for (struct list *pos = job->tickets.next; pos != NULL;) {
         struct ticket *t = LIST_ITEM(pos, struct ticket, of_job);
         pos = pos->next != &job->tickets ? pos->next : NULL;
@@ -503,7 +506,8 @@ void lease_ticket_judged(struct lease *l, const struct lease_link *from,
     t->why =
         (struct lease_why){ v->verdict, v->node, v->wait_ms != 0 ? l->now_ms + v->wait_ms : 0 };
     if (v->verdict == LEASE_GRANTED) {
-        set_state(l, t, with(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS)); /* the coordinator knows */
+        /* no report is needed: the coordinator knows this already */
+        set_state(l, t, with(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS));
     } else if (v->verdict == LEASE_UNCONFIRMED || v->verdict == LEASE_RATE ||
                v->verdict == LEASE_EARLIER_COORDINATOR) {
         t->job->why = t->why;

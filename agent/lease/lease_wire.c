@@ -1,10 +1,11 @@
+/* Encodes and decodes the messages of the lease protocol (lease_wire.h). */
 #include "agent/lease/lease_wire.h"
 
 #include <string.h>
 
 enum { VERSION = 1 };
 
-/* No sum over the tickets of a cluster can wrap with amounts up to these. */
+/* Upper bounds on a ticket's amounts, so that no sum over a cluster's tickets can overflow. */
 #define RUNS_MAX UINT32_MAX
 #define BYTES_MAX (UINT64_C(1) << 52)
 

@@ -1,12 +1,12 @@
 /*
- * lease_wire - the two messages of the lease protocol, as bytes. Numbers are little-endian, and a
- * text has its length in one byte before it.
+ * lease_wire - the byte format of the lease protocol's two messages. Numbers are little-endian, and
+ * a text is preceded by its length in one byte.
  *
  *   report   member to coordinator: a head, then head.lines lines, one for each changed ticket
- *   answer   a head, then head.verdicts verdicts
+ *   answer   coordinator to member: a head, then head.verdicts verdicts
  *
- * Bytes behind the last line or verdict are ignored. Readers give false for anything else that the
- * writers could not have written.
+ * Bytes after the last line or verdict are ignored. The readers return false for any other input
+ * that the writers could not have written.
  */
 #ifndef AGENT_LEASE_LEASE_WIRE_H
 #define AGENT_LEASE_LEASE_WIRE_H
@@ -19,28 +19,29 @@ enum { LEASE_SHARDS = 64, LEASE_LINES_MAX = 1024 };
 enum {
     LEASE_REPORT_MORE = 1,    /* further lines follow in the next report */
     LEASE_REPORT_RECHECK = 2, /* limits have changed: begin a new term */
-    LEASE_REPORT_POLL = 4,    /* the sender, as a coordinator, wants a report */
+    LEASE_REPORT_POLL = 4,    /* the sender, as a coordinator, requests a report */
 };
 
 struct lease_report_head {
     uint8_t flags;
     uint32_t lines;
     uint64_t boot, session, seq; /* seq 1 begins a session */
-    uint64_t shards;             /* a bit for each shard in which the sender follows the receiver */
-    uint64_t view;               /* a hash of the sender's members */
-    uint64_t echo;               /* the receiver's term, as the sender has heard it */
-    uint64_t term;               /* the sender's own */
+    uint64_t shards; /* mask of the shards that the sender believes the receiver coordinates */
+    uint64_t view;   /* a hash of the members that the sender sees */
+    uint64_t echo;   /* the receiver's term, as the sender last received it */
+    uint64_t term;   /* the sender's own term */
 };
 
-/* What a ticket says. Without any of the first five the ticket is gone. */
+/* The state bits of a ticket. A ticket with none of the first five bits (LEASE_LINE_ALIVE) is
+ * deleted. */
 enum {
     LEASE_LINE_WANTS = 1,
-    LEASE_LINE_HOLDS = 2,    /* as the run's owner */
-    LEASE_LINE_OBSERVED = 4, /* as its executor */
+    LEASE_LINE_HOLDS = 2,    /* the sender has the permit, as the run's owner */
+    LEASE_LINE_OBSERVED = 4, /* the sender sees the attempt, as its executor */
     LEASE_LINE_DOUBTS = 8,
     LEASE_LINE_STARTED = 16,
     LEASE_LINE_ENDED = 32,
-    LEASE_LINE_HERE = 64, /* it has started on the sender's machine */
+    LEASE_LINE_HERE = 64, /* the attempt has started on the sender's machine */
     LEASE_LINE_ALIVE = 31,
 };
 
@@ -49,9 +50,9 @@ struct lease_line {
     uint8_t state;
     uint8_t shard;
     uint8_t ask_flags;
-    uint32_t doubted;        /* DOUBTS: the node */
-    uint32_t started_ago_ms; /* STARTED */
-    uint64_t number, rank;   /* WANTS; each lease_ask() has another number */
+    uint32_t doubted;        /* with DOUBTS: the node on which the attempt may be running */
+    uint32_t started_ago_ms; /* valid with STARTED */
+    uint64_t number, rank;   /* valid with WANTS; each lease_ask() gets a new number */
     struct lease_amount amount;
     char key[LEASE_NAME_CAP];
     char schedule[LEASE_NAME_CAP];
@@ -59,9 +60,9 @@ struct lease_line {
 };
 
 enum {
-    LEASE_ANSWER_REFUSED = 1,   /* the session is not known: begin a new one */
+    LEASE_ANSWER_REFUSED = 1,   /* the session is unknown: begin a new session */
     LEASE_ANSWER_MORE = 2,      /* further verdicts follow in the next answer */
-    LEASE_ANSWER_CONTENDED = 4, /* tickets wait there, so ends should be reported at once */
+    LEASE_ANSWER_CONTENDED = 4, /* tickets are waiting, so report ends at once */
 };
 
 struct lease_answer_head {
