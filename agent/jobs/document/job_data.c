@@ -263,7 +263,7 @@ static void w_mount(struct json_w *w, const struct needs_mount *m)
 static struct needs_device *device_of(struct job_parse *p, const char *field, struct str kind)
 {
     if (!needs_is_kind(kind)) {
-        job_parse_bad(p, field, "'%.*s' is no kind of device, such as \"nvidia.com/gpu\"",
+        job_parse_bad(p, field, "'%.*s' is not a device kind such as \"nvidia.com/gpu\"",
                       SHORT_ARG(kind));
         return NULL;
     }
@@ -295,7 +295,7 @@ static void device_name(struct job_parse *p, const char *field, struct needs_dev
         }
     }
     if (!needs_is_device(name)) {
-        job_parse_bad(p, field, "'%.*s' is no name of a device", SHORT_ARG(name));
+        job_parse_bad(p, field, "'%.*s' is not a valid device name", SHORT_ARG(name));
     } else if (len + name.n + 1 >= sizeof d->names) {
         job_parse_bad(p, field, "has more than %d bytes of names", NEEDS_NAMES_CAP - 1);
     } else {
@@ -356,9 +356,10 @@ static void device_qualified(struct job_parse *p, const struct json *v)
     struct str kind;
 
     if (!json_str(v, &name) || !str_split(&name, '=', &kind) || name.n == 0) {
-        job_parse_bad(p, "devices",
-                      "a list has names such as \"nvidia.com/gpu=all\", as CDI files give them; "
-                      "{\"nvidia.com/gpu\": 1} asks for any one");
+        job_parse_bad(
+            p, "devices",
+            "a list must have names such as \"nvidia.com/gpu=all\", as CDI files give them; "
+            "{\"nvidia.com/gpu\": 1} asks for any one");
         return;
     }
     struct needs_device *d = device_of(p, "devices", kind);

@@ -92,8 +92,10 @@ void job_parse_check_iron(struct job_parse *p)
                                    JOB_IRON_CONFIG_FILE " " JOB_IRON_PAYLOAD_FILE);
     }
     if (taken && p->j->iron != NULL) {
-        job_parse_bad(p, "secrets", "with \"iron\" the files %s and %s are two of the %d",
-                      JOB_IRON_CONFIG_FILE, JOB_IRON_PAYLOAD_FILE, JOB_SECRETS_MAX);
+        job_parse_bad(
+            p, "secrets",
+            "\"iron\" reserves the file names %s and %s, and two of the %d secrets that a job may have",
+            JOB_IRON_CONFIG_FILE, JOB_IRON_PAYLOAD_FILE, JOB_SECRETS_MAX);
     }
 }
 

@@ -15,7 +15,7 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
         .exit_code = -1,
         .uncharged = r->state != RUN_RUNNING,
         .started_us = r->started_us,
-        .detail = "its owner went down, and the attempt with it",
+        .detail = "the attempt was lost when the node that owned the run went down",
     };
 
     list_remove(&e->link);
