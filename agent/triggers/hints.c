@@ -113,7 +113,8 @@ const char *trigger_hint_list(struct str word)
     return list[0] != '\0' ? list : NULL;
 }
 
-/* "UTC+2", "GMT-03:30", "+02:00": whole hours have a zone, whose sign is turned round. */
+/* Appends the hint for an offset such as "UTC+2", "GMT-03:30" or "+02:00". Whole hours have an
+ * Etc/GMT zone, whose sign is inverted. */
 static bool offset(struct str s, struct buf *out)
 {
     uint64_t hours;

@@ -1,7 +1,7 @@
 /*
- * hints - words that people bring along from other tools, and what to write here instead.
+ * hints - recognizes words from other tools in a job document, and suggests what to write instead.
  *
- * Each is the end of a sentence that has said what is wrong: "" or "; …". Pure.
+ * A hint is a suffix for an error message: "; …", or "" when there is no hint. Pure.
  */
 #ifndef AGENT_TRIGGERS_HINTS_H
 #define AGENT_TRIGGERS_HINTS_H
@@ -9,12 +9,14 @@
 #include "common/buf.h"
 #include "common/str.h"
 
-const char *trigger_hint_condition(struct str word); /* AND, body, startsWith */
-const char *trigger_hint_sender(struct str word);    /* gitea, svix: who signs as another does */
-const char *trigger_hint_cron(struct str word);      /* daily, every */
-/* cron, webhooks: the list in `triggers` that is meant, or NULL. */
+const char *trigger_hint_condition(struct str word); /* for AND, body, startsWith, … */
+const char *trigger_hint_sender(struct str word);    /* for gitea, svix, …: the `verify` to use */
+const char *trigger_hint_cron(struct str word);      /* for daily, every, … */
+/* For a word such as "cron" or "webhooks", returns the member of `triggers` that is meant, or NULL.
+ */
 const char *trigger_hint_list(struct str word);
-/* PST, UTC+2. Appends; false: it is none of these. */
+/* Appends a hint for a zone name such as PST or UTC+2. Returns false if there is no hint for the
+ * name. */
 bool trigger_hint_zone(struct str name, struct buf *out);
 
 #endif

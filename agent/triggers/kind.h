@@ -1,9 +1,10 @@
 /*
- * kind - what one kind of trigger is: how a job's document says it, and what a node does with it.
+ * kind - the interface of a kind of trigger: how it is parsed from a job's document, and what a
+ * node does with it.
  *
- * TRIGGER_KINDS (triggers.h) names every kind. The file of a kind has its row, a struct
- * trigger_kind; documents, lists, names, pausing, tests and the index go by the rows alone. So a
- * new kind is a line in TRIGGER_KINDS and a file of its own.
+ * TRIGGER_KINDS (triggers.h) names every kind. Each kind's source file defines a struct
+ * trigger_kind. Parsing, listing, naming, pausing, testing and indexing use only that struct, so
+ * a new kind needs one line in TRIGGER_KINDS and one source file.
  */
 #ifndef AGENT_TRIGGERS_KIND_H
 #define AGENT_TRIGGERS_KIND_H
@@ -23,68 +24,72 @@ struct triggers_input;
 struct trigger_doc;
 struct trigger_entry;
 
-/* Functions may be NULL where a comment says what that means. `item` is the kind's own struct,
- * which begins with struct trigger. */
+/* A function pointer may be NULL only where its comment says so. `item` points to the kind's own
+ * struct, which begins with struct trigger. */
 struct trigger_kind {
-    /* "hook": in lists, in JOB/KIND/NAME and in rows of the shared table. Never renamed. */
+    /* For example "hook". It appears in lists, in JOB/KIND/NAME and in rows of the shared table, so
+     * it must never change. */
     const char *name;
-    size_t size;    /* of the kind's struct */
-    size_t name_at; /* where that has its name, in TRIGGER_NAME_MAX + 1 bytes */
-    bool unnamed;   /* its document has no member "name" */
-    unsigned run;   /* enum run_trigger: what a run says that it was set off by */
+    size_t size;    /* size of the kind's struct */
+    size_t name_at; /* offset of the name (TRIGGER_NAME_MAX + 1 bytes) in that struct */
+    bool unnamed;   /* triggers of this kind have no "name" in the document */
+    unsigned run;   /* the enum run_trigger that is recorded in runs started by this kind */
 
-    /* Reads one from a document. */
+    /* Parses one trigger of a document into item. */
     void (*read)(struct trigger_doc *d, const struct json *v, void *item);
-    /* After all were read, without a problem. False: no memory. NULL: there is nothing to do. */
+    /* Called after all triggers were parsed without a problem. Returns false when out of memory.
+     * May be NULL. */
     bool (*pack)(struct trigger_set *set);
-    /* Frees what read() has allocated. NULL: nothing. */
+    /* Frees what read() has allocated. May be NULL. */
     void (*forget)(void *item);
-    /* Adds what only a node can find wrong with a document. NULL: nothing. */
+    /* Adds the problems of a document that only a running node can detect. May be NULL. */
     void (*check)(struct node *n, const char *job, const struct trigger_set *set,
                   struct job_problems *problems);
 
-    /* The state that the kind has on a node, if any: so many bytes, zeroed; what makes it (0 or
-     * -Exxx), closes its connections, and empties it. Each function may be NULL. */
+    /* The kind's per-node state, if any: own_size zeroed bytes. start() initializes the state (0 or
+     * -Exxx), close() closes its connections, and release() frees its contents. Each function may
+     * be NULL. */
     size_t own_size;
     int (*start)(struct node *n, void *own, struct err *e);
     void (*close)(void *own);
     void (*release)(void *own);
-    /* All documents were read: it may fire. NULL: it needs not know. */
+    /* Called once all job documents are loaded; firing may begin. May be NULL. */
     void (*loaded)(struct node *n);
-    /* A job's triggers were applied or paused, or go on. before: those that were replaced, or NULL;
-     * now: NULL when the job is gone; resumed_us: when each of this kind went on last. NULL: the
-     * kind looks at the documents when something happens. */
+    /* Called when a job's triggers were applied, paused or resumed. before: the replaced triggers,
+     * or NULL. now: NULL when the job was deleted. resumed_us: when each trigger of this kind was
+     * last resumed. May be NULL for a kind that looks its triggers up only when something happens.
+     */
     void (*changed)(struct node *n, const struct trigger_entry *before,
                     const struct trigger_entry *now, const int64_t *resumed_us);
-    /* The k-th text that the index finds it by, which may be a pattern; NULL: there are no more. */
+    /* Returns the trigger's k-th index key (which may be a pattern), or NULL after the last key. */
     const char *(*text)(const void *item, size_t k, bool *ret_pattern);
-    /* Writes its members in a list, behind job, kind and name. */
+    /* Writes the trigger's JSON members for a list, after "job", "kind" and "name". */
     void (*list)(const struct triggers_one *t, struct json_w *w);
-    /* Writes whether this input would set it off: triggers_verdict(). */
+    /* Writes whether the input would fire the trigger, using triggers_verdict(). */
     void (*test)(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w);
 };
 
-/* ---- for read() ---- */
+/* ---- helpers for read() ---- */
 
-/* Something is wrong with that member ("": with the whole). */
+/* Records a problem with a member of the current trigger; "" means the trigger as a whole. */
 void trigger_doc_problem(struct trigger_doc *d, const char *member, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 void trigger_doc_unknown(struct trigger_doc *d, const struct json *m);
-/* Each reads the member m; what is wrong with it becomes a problem. */
+/* Each of these parses the JSON member m, and records a problem if it is invalid. */
 void trigger_doc_name(struct trigger_doc *d, const struct json *m, const char *member,
                       char dst[TRIGGER_NAME_MAX + 1]);
 void trigger_doc_text(struct trigger_doc *d, const struct json *m, const char *member, char *dst,
                       size_t cap);
 void trigger_doc_duration(struct trigger_doc *d, const struct json *m, const char *member,
                           uint64_t min_ms, uint64_t max_ms, uint64_t *ret_ms);
-/* A condition; names: what it may speak of, NULL at the end. */
+/* Compiles a condition. names: the NULL-terminated list of variables that it may use. */
 void trigger_doc_when(struct trigger_doc *d, const struct json *m, const char *member,
                       const char *const *names, struct trigger_when **ret);
 
-/* ---- the kinds that triggers.c reads ---- */
+/* ---- parsers of the kinds, in triggers.c ---- */
 
-/* A schedule while its document is read; trigger_pack_schedules() makes a struct trigger_schedule
- * of it, whose texts are the set's. */
+/* A schedule during parsing. trigger_pack_schedules() turns it into a struct trigger_schedule whose
+ * strings are owned by the set. */
 struct trigger_draft {
     struct trigger_schedule s;
     char name[TRIGGER_NAME_MAX + 1];

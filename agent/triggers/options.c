@@ -67,7 +67,7 @@ static void read_format(struct trigger_doc *d, const struct json *v, struct trig
     o->new_in_0_4 = "format";
 }
 
-/* The headers that a hook hands on have such names. */
+/* Refuses variables named HOOK_…: a hook passes its headers to the run under such names. */
 static void read_env(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
 {
     JSON_EACH (m, v) {
@@ -81,7 +81,7 @@ enum { CALLED = BIT(TRIGGER_SCHEDULES) | BIT(TRIGGER_HOOKS) };
 
 static const struct {
     const char *name;
-    unsigned kinds; /* that have it */
+    unsigned kinds; /* bit mask of the kinds that have this option */
     bool of_run;    /* goes into trigger_options.run */
     void (*read)(struct trigger_doc *d, const struct json *v, struct trigger_options *o);
 } rows[] = {
@@ -99,7 +99,7 @@ static const struct {
     { "wait", BIT(TRIGGER_HOOKS), false, read_wait },
     { "methods", BIT(TRIGGER_HOOKS), false, read_methods },
     { "format", BIT(TRIGGER_HOOKS), false, read_format },
-    { "delay", BIT(TRIGGER_HOOKS), true, NULL }, /* a schedule has times of its own */
+    { "delay", BIT(TRIGGER_HOOKS), true, NULL }, /* hooks only: a schedule sets its own times */
 };
 
 static void read_option(struct trigger_doc *d, size_t kind, const struct json *v,
@@ -125,7 +125,7 @@ static void read_option(struct trigger_doc *d, size_t kind, const struct json *v
     trigger_doc_stranger(d, v, best);
 }
 
-/* All that one trigger has. */
+/* Parses all options of one trigger. */
 static void read_options(struct trigger_doc *d, size_t kind, const struct json *v,
                          struct trigger_options *o)
 {
@@ -153,7 +153,8 @@ static void read_options(struct trigger_doc *d, size_t kind, const struct json *
     d->no_memory = d->no_memory || o->text == NULL;
 }
 
-/* "schedule/nightly"; NULL: the job has no such trigger. */
+/* Finds a trigger by a key such as "schedule/nightly". Returns NULL if the job has no such trigger.
+ */
 static struct trigger *find(const struct trigger_set *set, struct str key, size_t *ret_kind)
 {
     struct str kind;
@@ -173,7 +174,7 @@ static struct trigger *find(const struct trigger_set *set, struct str key, size_
 static void no_such_trigger(struct trigger_doc *d, struct str key)
 {
     enum { NAME_CAP = TRIGGER_NAME_MAX + 16 };
-    char names[2][NAME_CAP]; /* the nearest so far, and the next */
+    char names[2][NAME_CAP]; /* two buffers: the closest name so far, and the next candidate */
     const char *best = NULL;
     size_t next = 0;
 

@@ -25,7 +25,7 @@ const char *trigger_after_on_name(enum trigger_after_on v)
 
 uint64_t trigger_hash(struct str job, struct str name)
 {
-    /* Fixed keys: every node and every version draws the same. */
+    /* The hash keys are fixed, so that every node and every release gets the same value. */
     uint64_t h = map_hash(0x7472696767657273, 0x6a6f626e616d6573, job.p, job.n);
 
     return map_hash(h, 0x7363686564756c65, name.p, name.n);
@@ -47,7 +47,8 @@ void trigger_doc_problem(struct trigger_doc *d, const char *member, const char *
     va_end(ap);
 }
 
-/* A reader's outcome: its sentence becomes a problem. */
+/* Handles a getter's result: an error's message is recorded as a problem. Returns true if rc is 0.
+ */
 static bool took(struct trigger_doc *d, const char *member, int rc, const struct err *e)
 {
     if (rc == -ENOMEM) {
@@ -70,9 +71,9 @@ void trigger_doc_stranger(struct trigger_doc *d, const struct json *m, const cha
     }
 }
 
-/* What each kind has, and what other tools call the same. */
+/* The members of each kind, and other tools' names for them, for "did you mean" suggestions. */
 static const struct {
-    const char *name, *is; /* is NULL: the same */
+    const char *name, *is; /* `is`: our name for a foreign name; NULL if `name` is ours */
 } members[TRIGGER_KINDS_LEN][16] = {
     [TRIGGER_SCHEDULES] = { { "name", NULL },
                             { "cron", NULL },
@@ -163,7 +164,7 @@ void trigger_doc_duration(struct trigger_doc *d, const struct json *m, const cha
     (void)took(d, member, trigger_get_duration(m, member, min, max, ret, &e), &e);
 }
 
-/* The name's index. */
+/* Returns the index of m's value in names. */
 static size_t get_choice(struct trigger_doc *d, const struct json *m, const char *member,
                          const char *const *names, size_t n)
 {
@@ -241,7 +242,7 @@ static void schedule_member(struct trigger_doc *d, const struct json *m, struct 
     }
 }
 
-/* The expression, or Iron's run_every and start_at in its place. */
+/* Parses the schedule's "cron", or builds an expression from IronWorker's run_every or start_at. */
 static void schedule_expression(struct trigger_doc *d, const struct schedule_text *t,
                                 struct trigger_draft *x)
 {
@@ -308,7 +309,8 @@ void trigger_read_schedule(struct trigger_doc *d, const struct json *v, void *it
     }
 }
 
-/* Bytes that a text needs, when the schedule before it may have the same. */
+/* Returns the bytes needed to store text: 0 if it equals `before`, the previous schedule's string.
+ */
 static size_t text_size(const char *text, const char *before)
 {
     return before != NULL && strcmp(text, before) == 0 ? 0 : strlen(text) + 1;
@@ -324,7 +326,7 @@ static const char *text_keep(char **at, const char *text, const char *before)
     return n != 0 ? kept : before;
 }
 
-/* Drafts become schedules. */
+/* Converts the drafts to compact schedules, with all strings in one allocation. */
 bool trigger_pack_schedules(struct trigger_set *set)
 {
     const struct trigger_draft *drafts = set->lists[TRIGGER_SCHEDULES].items;
@@ -443,7 +445,7 @@ void trigger_forget_hook(void *item)
 
 /* ---- sensors ---- */
 
-/* "$share/GROUP/FILTER": the broker gives each message to one of the group. */
+/* Strips the prefix of a shared subscription, "$share/GROUP/FILTER", and returns FILTER. */
 static struct str own_filter(struct str filter)
 {
     const size_t levels = str_starts(filter, "$share/") ? 2 : 0;
@@ -485,7 +487,8 @@ bool trigger_topic_matches(struct str filter, struct str topic)
     if (topic.n != 0 && topic.p[0] == '$' && (filter.n == 0 || filter.p[0] != '$')) {
         return false;
     }
-    /* str_split() gives no empty piece at the end; MQTT has one there. */
+    /* Count the levels first: str_split() drops an empty last piece, which MQTT counts as a level.
+     */
     size_t levels_f = 1;
     size_t levels_t = 1;
     for (size_t i = 0; i < filter.n; i++) {
@@ -572,7 +575,8 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
     }
     s->qos = (unsigned)qos;
     if (s->mqtt[0] != '\0' && s->rearm == NULL && str_eqs(str_trim(when), "true")) {
-        /* It never holds no longer: it is for each message, not for the first one ever. */
+        /* The condition "true" would never rearm the sensor. Use it as `rearm` too, so that the
+         * sensor fires on every message. */
         (void)took(d, "when", trigger_when_new(when, names, &s->rearm, &e), &e);
     }
     s->rule.has_rearm = s->rearm != NULL;
@@ -694,7 +698,7 @@ struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct st
     return NULL;
 }
 
-/* No two of one kind may have one name. */
+/* Records a problem if two triggers of one kind have the same name. */
 static void check_names(struct trigger_doc *d, size_t kind, const char *member)
 {
     const struct trigger_set *s = d->set;
@@ -733,7 +737,7 @@ static void read_list(struct trigger_doc *d, const struct json *v, size_t kind, 
         char *name = (char *)t + k->name_at;
         (void)snprintf(d->where, sizeof d->where, "triggers.%s[%zu]", member, list->len);
         if (!k->unnamed) {
-            /* Its place is its name until it has one. */
+            /* The default name is the trigger's index in its list. */
             (void)snprintf(name, TRIGGER_NAME_MAX + 1, "%zu", list->len);
         }
         t->name = name;

@@ -1,10 +1,11 @@
 /*
- * triggers - what sets a job off besides a direct call, as a job's document says it: schedules, web
- * hooks, sensors, events, other jobs.
+ * triggers - the ways to start a job other than a direct call: schedules, web hooks, sensors,
+ * events, and the end of other jobs.
  *
- * This header is the document: the member "triggers" of a job, checked and compiled. Pure. Beside
- * it: kind.h (what a kind of trigger is), cron.h and zone.h (when), when.h (conditions), sensor.h
- * (edges), hook.h (who is it from), cloudevent.h (events), plan.h (which schedule fires next).
+ * This header has the member "triggers" of a job's document, validated and compiled. Pure. See
+ * also kind.h (the interface of a kind of trigger), cron.h and zone.h (times), when.h (conditions),
+ * sensor.h (edge detection), hook.h (verifying senders), cloudevent.h (events) and plan.h (which
+ * schedule fires next).
  */
 #ifndef AGENT_TRIGGERS_TRIGGERS_H
 #define AGENT_TRIGGERS_TRIGGERS_H
@@ -21,33 +22,34 @@
 #include "common/json.h"
 
 enum {
-    TRIGGER_NAME_MAX = 63,    /* of a trigger within its job, of a secret, of a job */
-    TRIGGER_PER_JOB_MAX = 64, /* of each kind */
+    TRIGGER_NAME_MAX = 63,    /* length of the name of a trigger, secret or job */
+    TRIGGER_PER_JOB_MAX = 64, /* triggers of each kind in one job */
     TRIGGER_TOPIC_MAX = 255,
     TRIGGER_FILTER_MAX = 255, /* bytes of an event filter's text */
-    TRIGGER_HEADERS_MAX = 32, /* headers that a hook hands on */
+    TRIGGER_HEADERS_MAX = 32, /* headers that a hook passes to its run */
     TRIGGER_AFTER_JOBS_MAX = 16,
-    TRIGGER_CATCH_UP_MAX = 100, /* missed firings made up for, with catch_up "all" */
+    TRIGGER_CATCH_UP_MAX = 100, /* most missed firings that catch_up "all" makes up for */
 };
 
 struct trigger_options;
-/* What every trigger begins with. */
+/* The first member of every kind's trigger struct. */
 struct trigger {
-    const char *name; /* given, or its place in the list: "0"; of `after`: the first job's */
-    const struct trigger_options *options; /* of "trigger_options" (options.h); NULL: none */
-    bool paused;             /* it sets nothing off now: its document or somebody since says so */
-    bool paused_by_document; /* (schedules only) */
+    /* from the document, else its index ("0"); for `after`, the first job's name */
+    const char *name;
+    const struct trigger_options *options; /* from "trigger_options" (options.h); NULL: none */
+    bool paused;             /* starts no runs now: paused in the document or through the API */
+    bool paused_by_document; /* the document has "paused"; schedules only */
 };
 
 enum trigger_overlap {
     TRIGGER_OVERLAP_ALLOW,
-    TRIGGER_OVERLAP_FORBID,  /* not while a run of this schedule is unfinished: counted as missed */
-    TRIGGER_OVERLAP_REPLACE, /* the unfinished one is cancelled first */
+    TRIGGER_OVERLAP_FORBID,  /* skip while the previous run is unfinished; counts as missed */
+    TRIGGER_OVERLAP_REPLACE, /* cancel the unfinished previous run first */
 };
 enum trigger_catch_up { TRIGGER_CATCH_UP_NONE, TRIGGER_CATCH_UP_ONE, TRIGGER_CATCH_UP_ALL };
 
-/* There may be a hundred thousand: their texts are of their set, and shared where they are equal.
- */
+/* A node may hold a hundred thousand schedules, so the strings are stored in the trigger_set, where
+ * equal ones are shared. */
 struct trigger_schedule {
     struct trigger common;
     const char *zone; /* "UTC" by default */
@@ -55,20 +57,20 @@ struct trigger_schedule {
     struct trigger_cron cron;
     enum trigger_overlap overlap;
     enum trigger_catch_up catch_up;
-    uint32_t jitter_ms;   /* a firing comes up to this later, the same for all nodes */
-    uint64_t deadline_ms; /* how late a firing may start; 0: any */
+    uint32_t jitter_ms;   /* maximum delay of a firing; all nodes compute the same delay */
+    uint64_t deadline_ms; /* how late a firing may start; 0: TRIGGER_PLAN_LATE_MS */
     int64_t start_us;     /* 0: no bound */
     int64_t end_us;
-    uint64_t times; /* firings in all; 0: no bound */
+    uint64_t times; /* run_times: the total number of firings; 0: no limit */
 };
 
 struct trigger_hook {
     struct trigger common;
     char name[TRIGGER_NAME_MAX + 1];
-    char secret[TRIGGER_NAME_MAX + 1]; /* the secret's name; "" with verify none only */
+    char secret[TRIGGER_NAME_MAX + 1]; /* the secret's name; "" only with verify "none" */
     struct trigger_hook_rule rule;
-    struct trigger_when *when; /* NULL: always. Names: payload, headers, query */
-    char **headers;            /* names handed to the run as HOOK_<NAME> */
+    struct trigger_when *when; /* NULL: always. Its variables: payload, headers, query */
+    char **headers;            /* names of the headers that the run gets as HOOK_<NAME> */
     size_t headers_len;
 };
 
@@ -76,9 +78,9 @@ struct trigger_sensor_def {
     struct trigger common;
     char name[TRIGGER_NAME_MAX + 1];
     char mqtt[TRIGGER_TOPIC_MAX + 1]; /* a topic filter, or "" */
-    char node[TRIGGER_NAME_MAX + 1];  /* a reading of the nodes' own, or "" */
-    struct trigger_when *when;        /* names: payload, value, topic, node */
-    struct trigger_when *rearm;       /* NULL: when `when` holds no longer */
+    char node[TRIGGER_NAME_MAX + 1];  /* name of a node reading, such as "load1", or "" */
+    struct trigger_when *when;        /* its variables: payload, value, topic, node */
+    struct trigger_when *rearm;       /* NULL: rearm once `when` is false */
     struct trigger_sensor_rule rule;
     unsigned qos; /* 0 or 1 */
 };
@@ -86,10 +88,11 @@ struct trigger_sensor_def {
 struct trigger_event {
     struct trigger common;
     char name[TRIGGER_NAME_MAX + 1];
-    char type[TRIGGER_FILTER_MAX + 1]; /* as CloudEvents; `*` at the end: a prefix; "": any */
+    /* the event's type; a trailing `*` makes it a prefix; "": any */
+    char type[TRIGGER_FILTER_MAX + 1];
     char source[TRIGGER_FILTER_MAX + 1];
     char subject[TRIGGER_FILTER_MAX + 1];
-    struct trigger_when *when; /* names: payload, event */
+    struct trigger_when *when; /* its variables: payload, event */
 };
 
 enum trigger_after_on { TRIGGER_AFTER_SUCCEEDED, TRIGGER_AFTER_FAILED, TRIGGER_AFTER_ENDED };
@@ -97,14 +100,15 @@ enum trigger_after_on { TRIGGER_AFTER_SUCCEEDED, TRIGGER_AFTER_FAILED, TRIGGER_A
 struct trigger_after {
     struct trigger common;
     char jobs[TRIGGER_AFTER_JOBS_MAX][TRIGGER_NAME_MAX + 1];
-    size_t jobs_len; /* over 1: fan-in, all of them */
+    size_t jobs_len; /* more than 1 is a fan-in, which waits for all of the jobs */
     enum trigger_after_on on;
-    bool payload; /* the output of the one is the payload of the next */
-    bool files;   /* with that: the tar file of its results is, in place of the output */
+    bool payload; /* the preceding run's output becomes the payload */
+    bool files;   /* with `payload`: pass the tar file of its results instead of the output */
 };
 
-/* Every kind of trigger: its number, its member of "triggers" in a document, the struct of one. A
- * new kind is a line here, and a file of its own that defines its row (kind.h). */
+/* Every kind of trigger, with its enum constant, its member of "triggers" in a document, and its
+ * struct. A new kind needs a line here and a source file that defines its struct trigger_kind
+ * (kind.h). */
 #define TRIGGER_KINDS(KIND) \
     KIND(TRIGGER_SCHEDULES, schedules, trigger_schedule) \
     KIND(TRIGGER_HOOKS, hooks, trigger_hook) \
@@ -121,21 +125,21 @@ enum trigger_kind_number {
 
 struct trigger_kind;
 struct trigger_list {
-    void *items; /* each begins with struct trigger */
+    void *items; /* each item begins with struct trigger */
     size_t len;
-    size_t size; /* of one */
+    size_t size; /* bytes per item */
 };
 
-/* Counted: a document's triggers are looked at in several places, and kept once. */
+/* All triggers of one job document. Reference-counted, because several modules share the set. */
 struct trigger_set {
     unsigned refs;
-    const struct trigger_kind *const *kinds; /* by number */
+    const struct trigger_kind *const *kinds; /* indexed by enum trigger_kind_number */
     char *schedule_texts;
-    struct trigger_options *options; /* of all that have some */
+    struct trigger_options *options; /* an array, for the triggers that have options */
     size_t options_len;
     union {
-        struct trigger_list lists[TRIGGER_KINDS_LEN]; /* by the kind's number */
-        /* The same by name: hooks, hooks_len, and so on. */
+        struct trigger_list lists[TRIGGER_KINDS_LEN]; /* indexed by enum trigger_kind_number */
+        /* The same lists as typed members: hooks, hooks_len, and so on. */
         struct {
 #define LIST(number, list, type) \
     struct type *list; \
@@ -156,22 +160,25 @@ struct trigger_problems {
     struct trigger_problem items[TRIGGER_PROBLEMS_MAX];
 };
 
-/* Reads it. kinds: their rows by number, as long as the set; job: its name, for `H` in cron. 0 and
- * *ret, with one reference; -EINVAL and *problems (never empty then); -ENOMEM. Zones are checked by
- * form only: whoever has the zoneinfo looks them up (sys_zone.h). */
+/* Parses a document's "triggers". kinds is indexed by kind number and must outlive the set. job is
+ * the job's name, which seeds `H` in cron expressions. Returns 0 and *ret with one reference,
+ * -EINVAL with at least one entry in *problems, or -ENOMEM. Zone names are only checked for syntax;
+ * the caller looks them up (sys_zone.h). */
 int trigger_set_parse(const struct trigger_kind *const *kinds, const struct json *triggers,
                       struct str job, struct trigger_set **ret, struct trigger_problems *problems);
-/* A set of this one schedule, which no document has; its texts outlive it. NULL: no memory. */
+/* Makes a set of one schedule that belongs to no document. The schedule's strings must outlive the
+ * set. Returns NULL when out of memory. */
 struct trigger_set *trigger_set_of(const struct trigger_schedule *schedule);
 struct trigger_set *trigger_set_ref(struct trigger_set *s);   /* returns s */
 struct trigger_set *trigger_set_unref(struct trigger_set *s); /* NULL is fine; returns NULL */
 
-/* kind: its number. */
+/* Returns the i-th trigger of a kind (enum trigger_kind_number). */
 struct trigger *trigger_at(const struct trigger_set *s, size_t kind, size_t i);
-/* NULL: there is none of that name; s may be NULL, too. */
+/* Finds a trigger by kind and name. Returns NULL if there is none, or if s is NULL. */
 struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct str name);
 
-/* What `H` of a job's schedules is drawn from; the same on every node. */
+/* The hash of a job's and a schedule's name that seeds `H` in cron expressions. It is the same on
+ * every node. */
 uint64_t trigger_hash(struct str job, struct str name);
 
 const char *trigger_after_on_name(enum trigger_after_on v);
@@ -179,10 +186,10 @@ const char *trigger_after_on_name(enum trigger_after_on v);
 /* Does the topic of a message match an MQTT topic filter ('+' one level, '#' the rest; topics that
  * begin with '$' only match filters that do)? */
 bool trigger_topic_matches(struct str filter, struct str topic);
-/* What stands in the topic where the filter that it matches has '+' or '#'. The number, at most
- * max. */
+/* For a topic that matches the filter, stores the parts of the topic that the filter's '+' and '#'
+ * stand for. Returns their number, at most max. */
 size_t trigger_topic_wildcards(struct str filter, struct str topic, struct str *ret, size_t max);
-/* MQTT 3.1.1 section 4.7: -EINVAL with the reason. */
+/* Validates a topic filter (MQTT 3.1.1, section 4.7). Returns 0, or -EINVAL with the reason. */
 int trigger_topic_check(struct str filter, struct err *e);
 
 #endif

@@ -1,4 +1,4 @@
-/* Triggers as the API sees them: listed, tested, set off by hand. */
+/* The API's operations on triggers: list, test, and fire by hand. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,8 +9,8 @@
 #include "common/sys/sys.h"
 
 enum {
-    LIST_JOBS_MAX = 1000,         /* jobs in one answer */
-    LIST_BYTES = 2 * 1024 * 1024, /* no job is added beyond this */
+    LIST_JOBS_MAX = 1000,         /* jobs in one response */
+    LIST_BYTES = 2 * 1024 * 1024, /* no further job is added to a response of this size */
 };
 
 /* ---- listing ---- */
@@ -89,7 +89,7 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
     query_text(q);
 }
 
-/* ---- set off by hand ---- */
+/* ---- firing by hand ---- */
 
 void triggers_hash(struct str text, uint8_t ret[32])
 {
@@ -133,7 +133,7 @@ void triggers_fire(struct node *n, const struct caller *caller, struct str trigg
     runs_submit(n, &s, fn, arg);
 }
 
-/* ---- would it go off? ---- */
+/* ---- testing ---- */
 
 void triggers_verdict(struct json_w *w, const struct triggers_one *t, bool would, const char *why)
 {

@@ -1,17 +1,18 @@
 /*
- * uv_callbacks - call-backs out: a run that ends here makes a delivery per receiver of its
- * document; each is durable, tried by the schedule of agent/triggers/callback.h, listed, and can be
- * sent again.
+ * uv_callbacks - outgoing call-backs. A run that ends on this node gets one delivery for each
+ * receiver in its document. A delivery is durable, is retried on the schedule in callback.h, can
+ * be listed, and can be sent again.
  *
- *   WAITING ──2xx──> DELIVERED          FAILED: its tries are used up, or its address is closed
- *      │ └──410──> GONE                 OFF: its receiver has answered 410 to this job before
- *      └──no more tries──> FAILED       any end: POST /v1/callbacks/{id}/retry leads back to
- * WAITING
+ *   WAITING ──2xx──> DELIVERED          FAILED: no tries are left, or the address is not allowed
+ *      │ └──410──> GONE                 OFF: the receiver has answered 410 for this job before
+ *      └──no more tries──> FAILED
+ *
+ * POST /v1/callbacks/{id}/retry leads from any final state back to WAITING.
  *
  * A delivery is an entry of its run's outbox (uv_outbox.h), so it is stored and replicated with the
- * end, and sent at least once by whichever node owns the run. Its id is made of the run, the
- * attempt that ended, and the receiver's place in the document: the same at every node and for
- * every try.
+ * run's end, and sent at least once by whichever node owns the run. Its id consists of the run's
+ * id, the attempt that ended, and the receiver's index in the document. So the id is the same on
+ * every node and for every try.
  */
 #ifndef AGENT_TRIGGERS_UV_CALLBACKS_H
 #define AGENT_TRIGGERS_UV_CALLBACKS_H
@@ -22,51 +23,57 @@
 #include "common/loop/tls.h"
 
 enum {
-    CALLBACKS_MAX = 10000, /* deliveries kept, those that are over among them */
-    CALLBACKS_FLYING = 32, /* sent at a time */
-    CALLBACKS_TO_ONE = 4,  /* of those, to one host and port */
+    CALLBACKS_MAX = 10000, /* deliveries in memory, finished ones included */
+    CALLBACKS_FLYING = 32, /* requests in flight at a time */
+    CALLBACKS_TO_ONE = 4,  /* requests in flight to one host and port */
     CALLBACKS_BODY_MAX = 64 * 1024,
-    CALLBACKS_ANSWER_MAX = 64 * 1024, /* bytes read of an answer */
+    CALLBACKS_ANSWER_MAX = 64 * 1024, /* most bytes read of a response */
 };
 
 struct callbacks;
 extern const struct node_part callbacks_part;
 
-/* -E… of callbacks.ca_file. After the table and the store are open. */
+/* Call this after the table and the store are open. Returns -Exxx if callbacks.ca_file cannot be
+ * used. */
 int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
-/* After the node's scope has stopped; done(n) when the last connection has gone. */
+/* Call this after the node's scope has stopped. done(n) is called when the last connection has
+ * closed. */
 void callbacks_close(struct node *n, void (*done)(struct node *n));
 void callbacks_free(struct node *n);
 
-/* Are the document's call-backs sound, and addressed to where this node sends? 0, -EINVAL with a
- * problem and the sentence in e, -ENOMEM. */
+/* Checks that the document's call-backs are valid and that this node may send to their addresses.
+ * Returns 0, -EINVAL (with an entry in problems and a message in e) or -ENOMEM. */
 int callbacks_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
-/* Adds one to a document. url and secret ("": unsigned) are from outside. Errors as above. */
+/* Adds a call-back to a document. url and secret ("": unsigned) are untrusted input. Returns the
+ * same errors as callbacks_check(). */
 int callbacks_add(struct node *n, struct job *job, const char *url, const char *secret,
                   struct job_problems *problems, struct err *e);
-/* Takes up the call-backs in the store; nothing is sent before they are all known. */
+/* Loads the call-backs from the store. Nothing is sent until all of them are loaded. */
 void callbacks_load(struct node *n);
-/* The entries for the outbox of a run that has just ended. Returns how many. */
+/* Fills in the call-back entries for the outbox of a run that has just ended. Returns their number.
+ */
 size_t callbacks_entries(struct node *n, const struct run *run,
                          struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX]);
-/* This node's store has the record: its call-backs are listed and sent here. */
+/* Makes this node list and send the run's call-backs. The run's record must be in this node's
+ * store. */
 void callbacks_take(struct node *n, const struct run *run);
-/* Another node owns the run from now on. */
+/* Forgets the run's deliveries, because another node owns the run from now on. */
 void callbacks_let_go(struct node *n, struct ulid run);
-/* A job was applied here: receivers that had answered 410 are told again. */
+/* A job was applied on this node: turns its receivers that had answered 410 back on. */
 void callbacks_applied(struct node *n, const char *job);
 void callbacks_metrics(struct node *n, struct buf *out);
 
 /* ---- for the API ---- */
 
-/* {"callbacks": [...], "more"}, the newest first; job, state: empty: any. limit: 1 to 1,000. */
+/* Responds with {"callbacks": [...], "more"}, newest first. An empty job or state matches all.
+ * limit is 1 to 1,000. */
 void callbacks_list(struct node *n, struct str job, struct str state, size_t limit,
                     answer_text_fn *fn, void *arg);
 bool callbacks_is_here(const struct node *n, struct str id);
-const char *callbacks_job_of(const struct node *n, struct str id); /* "": of none, or not here */
-bool callbacks_state_ok(struct str state);                         /* "waiting", "delivered", … */
-/* Sends it now, whatever became of it, with all its tries before it. Answers with it.
- * ANSWER_CONFLICT: it is being sent. */
+const char *callbacks_job_of(const struct node *n, struct str id); /* "": unknown id, or no job */
+bool callbacks_state_ok(struct str state); /* is it "waiting", "delivered", …? */
+/* Sends a delivery now, whatever its state, with a fresh count of tries. Responds with the
+ * delivery, or with ANSWER_CONFLICT if it is being sent. */
 void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *arg);
 
 #endif

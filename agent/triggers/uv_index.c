@@ -1,8 +1,8 @@
 /*
- * Which triggers there are: those of a job, by name; and those that a message, a reading, an event
- * or a run's end concerns, by text. Triggers of a kind with the same text are one group, so
- * whatever happens looks up its group instead of walking all jobs. Patterns that have to be
- * compared are groups apart.
+ * The index of triggers. They are found by job and name, or by a key ("text"): a topic filter, a
+ * reading's name, an event type, or a preceding job. Triggers of one kind with the same key form a
+ * group, so a message, an event or a run's end needs one lookup instead of a walk over all jobs.
+ * Keys that are patterns are kept in a separate set of groups, because they have to be matched.
  */
 #include <errno.h>
 #include <string.h>
@@ -25,7 +25,7 @@ void triggers_index_init(struct triggers *t, uint64_t k0, uint64_t k1)
     }
 }
 
-/* Groups go with their last trigger. */
+/* The groups are already gone: each is freed with its last trigger. */
 void triggers_index_release(struct triggers *t)
 {
     map_release(&t->jobs);
@@ -62,7 +62,7 @@ static void ref_add(struct trigger_ref *r, struct trigger_group *g, struct trigg
     if (!list_empty(&g->refs)) {
         const struct trigger_ref *last = LIST_ITEM(g->refs.prev, struct trigger_ref, link);
         if (last->entry == x && last->i == i) {
-            return; /* it has the text twice */
+            return; /* the trigger lists the same key twice */
         }
     }
     r->group = g;
@@ -85,7 +85,8 @@ static void ref_drop(struct trigger_ref *r)
     }
 }
 
-/* How many texts the entry's triggers have. refs: filled in, unless it is NULL. */
+/* Returns the number of index keys of the job's triggers. Also fills in and links refs, unless it
+ * is NULL. */
 static size_t refs_make(struct triggers *t, struct trigger_entry *x, struct trigger_ref *refs)
 {
     size_t len = 0;

@@ -1,7 +1,7 @@
 /*
- * The last run that each trigger set off, for lists of triggers at any node. It is a row of the
- * shared table: "JOB/KIND/NAME", and the run's id, which also says when. Rows are written a few at
- * a time, so that a busy trigger costs no more than a slow one.
+ * Records the last run that each trigger started, so that any node can show it in lists. A row of
+ * the shared table maps "JOB/KIND/NAME" to the run's id, which also contains the time. Rows are
+ * written in periodic batches, so a busy trigger costs no more than a slow one.
  */
 #include <stdio.h>
 
@@ -18,7 +18,7 @@ struct firing {
 };
 
 struct firings {
-    struct list waiting; /* not written yet, the oldest first */
+    struct list waiting; /* struct firing: not written yet, the oldest first */
     struct map by_key;
     struct watch *watch;
     uint64_t write_ms;
@@ -48,7 +48,7 @@ static void on_run(void *arg, const struct run *run)
         f = base_new(sizeof *f, "a trigger's last run");
         memcpy(f->key, key, sizeof f->key);
         if (map_add(&all->by_key, str_of(f->key), f) != 0) {
-            mem_free(f); /* the list shows an earlier run */
+            mem_free(f); /* the map is full: lists keep showing an earlier run */
             return;
         }
         list_push_back(&all->waiting, &f->link);
@@ -56,7 +56,7 @@ static void on_run(void *arg, const struct run *run)
     ulid_format(run->id, f->run);
 }
 
-/* The newer of what the table has and what waits here. */
+/* Returns the id of a trigger's last run: the newer of the table's row and the unwritten firing. */
 static struct str last_of(const struct node *n, struct str key)
 {
     const struct firing *f = map_get(&n->firings->by_key, key);

@@ -5,9 +5,9 @@
 #include "agent/runs/uv_runs.h"
 #include "common/log.h"
 
-enum { AGAIN_MS = 1000 }; /* after the store has failed */
+enum { AGAIN_MS = 1000 }; /* retry delay after a store error */
 
-/* ---- changing ---- */
+/* ---- changing an outbox ---- */
 
 struct change {
     struct node *node;
@@ -65,14 +65,14 @@ void triggers_outbox_change(struct node *n, struct scope *scope, struct ulid id,
     change_write(x);
 }
 
-/* ---- finding ---- */
+/* ---- scanning outboxes ---- */
 
 struct scan {
     struct node *node;
     enum job_outbox_level level;
     triggers_outbox_each_fn *each;
     void (*done)(struct node *n);
-    int64_t ended_us; /* of the last run so far */
+    int64_t ended_us; /* with id, the paging cursor: the last run seen */
     struct ulid id;
     struct scope_timer again;
     bool warned;

@@ -1,12 +1,13 @@
 /*
- * uv_outbox - writing and finding the outboxes of this node's runs (struct run_outbox in
- * agent/jobs/run.h). uv_after.c and uv_callbacks*.c work the entries off.
+ * uv_outbox - writes and scans the outboxes of this node's runs (struct run_outbox in
+ * agent/jobs/run.h). An outbox lists the call-backs and the following jobs that a run's end
+ * triggers. uv_after.c and uv_callbacks*.c process the entries.
  *
- *   end ─ stored with its entries ─> replicas ─ an entry changes ─ stored ─> replicas
- *   start, or a run is adopted ─> its waiting entries are taken up
+ *   a run ends ─ stored with its entries ─> replicas ─ an entry changes ─ stored ─> replicas
+ *   the node starts, or adopts a run ─> the waiting entries are processed
  *
- * An entry is marked after its work, so the work happens at least once. Starts of jobs have keys,
- * and call-backs have ids, by which a repetition is recognised.
+ * An entry is marked as finished after its work, so the work happens at least once. Duplicates are
+ * recognised by the idempotency key of a job's start, and by the id of a call-back.
  */
 #ifndef AGENT_TRIGGERS_UV_OUTBOX_H
 #define AGENT_TRIGGERS_UV_OUTBOX_H
@@ -14,7 +15,7 @@
 #include "agent/base/uv_base.h"
 #include "agent/jobs/uv_store.h"
 
-/* run: the stored record; NULL: this node does not own the run any more. */
+/* run is the stored record, or NULL if this node no longer owns the run. */
 typedef void triggers_outbox_fn(void *arg, const struct run *run);
 /* Changes a run's outbox durably, and sends the record to the replicas. A write that fails is
  * repeated until it succeeds or the scope ends, so callers wait for fn before they change the same
@@ -23,8 +24,9 @@ void triggers_outbox_change(struct node *n, struct scope *scope, struct ulid id,
                             enum job_outbox_change how, const struct run_outbox_entry *entries,
                             size_t len, triggers_outbox_fn *fn, void *arg);
 
-/* Calls each() for this node's runs of that level, in the order of job_store_outboxes(), until it
- * returns false; then done(), which may be NULL. A read that fails is repeated. */
+/* Calls each() for this node's runs whose outbox has that level, in the order of
+ * job_store_outboxes(), until each() returns false. Then calls done(), which may be NULL. A failed
+ * read is retried. */
 typedef bool triggers_outbox_each_fn(struct node *n, const struct run *run);
 void triggers_outbox_scan(struct node *n, enum job_outbox_level level,
                           triggers_outbox_each_fn *each, void (*done)(struct node *n));

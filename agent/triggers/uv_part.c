@@ -1,4 +1,4 @@
-/* What sets jobs off, and who is told of an end, as parts of the node. */
+/* Plugs the triggers and the call-backs into the node (struct node_part). */
 #include "agent/runs/uv_runs.h"
 #include "agent/triggers/hooks/uv_deliveries.h"
 #include "agent/triggers/uv_callbacks.h"
@@ -13,7 +13,7 @@ struct ending {
     void *arg;
 };
 
-/* The entries are taken up first: fn() drops the run's document from memory. */
+/* Processes the outbox before calling fn(), because fn() drops the run's document from memory. */
 static void on_end(void *arg, int status, const struct run *run, const struct job *spec)
 {
     const struct ending *x = arg;
@@ -41,7 +41,8 @@ static void store_end(struct node *n, struct scope *scope, const struct run *run
 
     _Static_assert(ARRAY_LEN(entries) <= RUN_OUTBOX_MAX, "an outbox has room for a whole end");
     *x = (struct ending){ .node = n, .fn = fn, .arg = arg };
-    if (!run_is_of_batch(run) && run->debug == RUN_DEBUG_NONE) { /* a batch is one end */
+    /* the runs of a batch trigger nothing: only the batch's own end does */
+    if (!run_is_of_batch(run) && run->debug == RUN_DEBUG_NONE) {
         len = triggers_after_entries(n, run, entries);
         len += callbacks_entries(n, run, entries + len);
     }
@@ -61,7 +62,8 @@ static void on_let_go_record(void *arg, int status, const struct run *run, const
     }
 }
 
-/* The run may still be this node's: after a restore it gets its end back from a replica. */
+/* Forgets the run's call-backs, and reloads its outbox if the store still has the run: after a
+ * restore, this node may get the run's end back from a replica. */
 static void let_go(struct node *n, struct ulid run)
 {
     callbacks_let_go(n, run);

@@ -1,7 +1,7 @@
 /*
- * Triggers that are paused: a row of the shared table for a job ("report") or one of its triggers
- * ("report/schedule/nightly"), so on every node and over restarts. A row that says they go on again
- * stays, with the time: what a schedule missed meanwhile is not made up for.
+ * Pausing triggers. A pause is a row of the shared table for a job ("report") or one trigger
+ * ("report/schedule/nightly"), so it applies on every node and survives restarts. After a resume
+ * the row stays and has the time, so that a schedule does not make up for the paused period.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -13,10 +13,10 @@
 
 enum {
     KEY_CAP = RUN_JOB_CAP + 16 + TRIGGER_NAME_MAX,
-    KEYS_MAX = 1024 * 1024, /* of one job; the table has no more for all */
+    KEYS_MAX = 1024 * 1024, /* bytes of one job's row keys; the whole table has no more */
 };
 
-/* kind NULL: the job as a whole. */
+/* Builds a row's key. With kind NULL it is the key for the whole job. */
 static char *row_key(char dst[KEY_CAP], const char *job, const char *kind, const char *name)
 {
     if (kind == NULL) {
@@ -27,7 +27,7 @@ static char *row_key(char dst[KEY_CAP], const char *job, const char *kind, const
     return dst;
 }
 
-/* Does the row say so? *resumed_us grows to when it last went on. */
+/* Does the row say "paused"? If it records a resume, *resumed_us is raised to that time. */
 static bool row_pauses(const struct node *n, const char *key, int64_t *resumed_us)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -39,7 +39,7 @@ static bool row_pauses(const struct node *n, const char *key, int64_t *resumed_u
         json_parse(row.value.p, row.value.n, NULL, &doc, NULL) != 0 ||
         !json_bool(json_get(json_root(doc), "paused"), &paused) ||
         !json_int(json_get(json_root(doc), "since_us"), &since)) {
-        return false; /* none, or of a version that we do not know */
+        return false; /* no row, or a row in an unknown format */
     }
     if (!paused && since > *resumed_us) {
         *resumed_us = since;

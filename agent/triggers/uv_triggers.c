@@ -1,4 +1,4 @@
-/* Documents, and the life of all that sets jobs off. */
+/* Validates and loads the triggers of job documents, and starts and stops all kinds of triggers. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -9,8 +9,8 @@
 #include "common/sys/sys.h"
 
 enum {
-    LOAD_PAGE = 500,           /* documents at a time */
-    LOAD_AGAIN_MS = 10 * 1000, /* after they could not be read */
+    LOAD_PAGE = 500,           /* documents per read from the store */
+    LOAD_AGAIN_MS = 10 * 1000, /* retry delay after a failed read */
 };
 
 const struct trigger_kind *const triggers_kinds[TRIGGER_KINDS_LEN] = {
@@ -49,7 +49,7 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
     return rc == 0 ? 0 : err_set(e, rc, "read the triggers");
 }
 
-/* Adds them to the set of the same document. */
+/* Parses the job's "trigger_options" into set, which was parsed from the same document. */
 static int options_of(const struct job *job, struct trigger_set *set,
                       struct trigger_problems *problems)
 {
@@ -60,7 +60,7 @@ static int options_of(const struct job *job, struct trigger_set *set,
     return rc == 0 ? trigger_options_parse(set, json_root(doc), problems) : -ENOMEM;
 }
 
-/* Would its runs be taken with what is said of them? */
+/* Checks that the run overrides in the trigger options would be accepted at submit. */
 static int check_runs(struct node *n, const struct job *job, const struct trigger_set *set,
                       struct job_problems *problems)
 {
@@ -87,7 +87,7 @@ static int check_runs(struct node *n, const struct job *job, const struct trigge
     return rc;
 }
 
-/* A member of an earlier release would serve the trigger as if an option were not there. */
+/* Refuses newer options while the cluster has an older member, which would silently ignore them. */
 static int check_level(const struct node *n, const struct trigger_set *set, struct err *e)
 {
     for (size_t i = 0; i < set->options_len; i++) {
@@ -139,7 +139,7 @@ static void entry_free(struct trigger_entry *x)
     }
 }
 
-/* Tells the kinds; before, now: as in kind.h. */
+/* Applies the pause rows and calls each kind's changed(). before and now are as in kind.h. */
 static void changed(struct node *n, const struct trigger_entry *before, struct trigger_entry *now)
 {
     int64_t resumed_us[TRIGGER_PER_JOB_MAX] = { 0 };
@@ -154,7 +154,8 @@ static void changed(struct node *n, const struct trigger_entry *before, struct t
     }
 }
 
-/* Out of everything but what the kinds know. NULL: there is none. */
+/* Removes a job's entry from the map and the index, without notifying the kinds. Returns NULL if
+ * there is no entry. */
 static struct trigger_entry *entry_take(struct triggers *t, struct str name)
 {
     struct trigger_entry *x = map_remove(&t->jobs, name);
@@ -165,7 +166,8 @@ static struct trigger_entry *entry_take(struct triggers *t, struct str name)
     return x;
 }
 
-/* NULL: they are not sound; they were accepted by an earlier version, or by another node. */
+/* Returns NULL if this release cannot parse the triggers, which an earlier release or another node
+ * has accepted. */
 static struct trigger_entry *entry_new(const struct job *job)
 {
     struct trigger_problems *problems = mem_zalloc(sizeof *problems);
@@ -173,7 +175,7 @@ static struct trigger_entry *entry_new(const struct job *job)
     int rc = problems == NULL || x == NULL ? -ENOMEM : set_of(job, &x->set, problems);
 
     if (rc == 0 && options_of(job, x->set, problems) == -ENOMEM) {
-        rc = -ENOMEM; /* what a newer agent says in them is passed over */
+        rc = -ENOMEM; /* other errors are ignored: the options may be a newer agent's */
     }
     if (rc == -ENOMEM) {
         base_out_of_memory("a job's triggers");
@@ -210,7 +212,8 @@ void triggers_job(struct node *n, const struct job *job)
         triggers_index_add(t, now);
         changed(n, before, now);
     } else if (before != NULL) {
-        /* The ends that a fan-in has counted stay: other nodes may know what to make of them. */
+        /* Only stop the schedules. The ends that a fan-in has counted stay, because other nodes may
+         * be able to parse the document. */
         triggers_kind_schedules.changed(n, before, NULL, NULL);
     }
     entry_free(before);
@@ -227,7 +230,7 @@ void triggers_drop(struct node *n, struct str name)
     }
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 void triggers_ended(struct node *n, const struct run *run)
 {
@@ -253,7 +256,8 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
 
 static void read_jobs(void *arg);
 
-/* Also after a failure: the node takes runs meanwhile. */
+/* Ends the node's loading phase, even after a failed read: the node accepts runs while the read is
+ * retried. */
 static void first_try_over(struct node *n)
 {
     if (n->loading) {

@@ -1,9 +1,10 @@
 /*
- * uv_triggers - what sets runs off on this node besides a direct call: the triggers of all job
- * documents, planned, matched and fired. For the other uv_node files.
+ * uv_triggers - the triggers of all job documents on a running node: it plans schedules, matches
+ * web hooks, events and sensor readings, and submits the runs. This is the interface for node/ and
+ * the API.
  *
- * The plan (agent/triggers/plan.h) says when a schedule fires; a firing is submitted like any other
- * run, with the firing's name as its idempotency key. What has ended sets off what comes after.
+ * The plan (plan.h) says when a schedule fires. A firing is submitted like any other run, with an
+ * idempotency key that names the firing. A run's end starts the jobs that come after it.
  */
 #ifndef AGENT_TRIGGERS_UV_TRIGGERS_H
 #define AGENT_TRIGGERS_UV_TRIGGERS_H
@@ -18,38 +19,45 @@
 struct triggers;
 extern const struct node_part triggers_part, triggers_last_part;
 
-/* With hooks and sensors. -ENOMEM, -EINVAL or -EIO (mqtt.url), -Exxx (its password). */
+/* Creates the node's trigger state, with hooks and sensors. Returns 0, -ENOMEM, -EINVAL or -EIO
+ * (mqtt.url), or -Exxx (the MQTT password file). */
 int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
 /* Reads the triggers of all registered jobs out of the store; firing begins when that is done. */
 void triggers_load(struct node *n);
-void triggers_close(struct node *n); /* ends the sessions with the broker */
+void triggers_close(struct node *n); /* closes the sessions with the MQTT broker */
 void triggers_free(struct node *n);
 
-/* Are the document's triggers sound, its zones known, its chain of jobs without a
- * circle? Schedules are then in the form that every release reads. 0, -EINVAL with a problem for
- * each (as far as they fit) and the first in e, -EBUSY (a member is too old for them), -ENOMEM. */
+/* Checks that the document's triggers are valid, that its time zones exist, and that its `after`
+ * triggers form no cycle. Also rewrites its schedules into the form that every release reads.
+ * Returns 0, -EINVAL (problems has as many as fit, e the first), -EBUSY (a member's release is too
+ * old for these triggers) or -ENOMEM. */
 int triggers_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
-/* The triggers of a document, with one reference; NULL: it has none. -EINVAL, -ENOMEM. */
+/* Parses a document's triggers. *ret has one reference, or is NULL if the job has no triggers.
+ * Returns 0, -EINVAL or -ENOMEM. */
 int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e);
-/* A job's newest revision is in force; it is gone. */
+/* triggers_job() installs the triggers of a job's newest revision; triggers_drop() removes a job's
+ * triggers. */
 void triggers_job(struct node *n, const struct job *job);
 void triggers_drop(struct node *n, struct str name);
-/* This node owns this run from now on: it is of an earlier life, of another owner, or new. */
+/* This node now owns the run, which is new, adopted from another owner, or from before a restart. A
+ * schedule's unfinished run is tracked for `overlap`. */
 void triggers_recovered(struct node *n, const struct run *run);
-/* A run has ended, durably. */
+/* Called when a run's end is durable. */
 void triggers_ended(struct node *n, const struct run *run);
-/* A run is another node's from now on: no schedule waits for its end here. */
+/* Called when another node takes a run over: its schedule no longer waits for the end here. */
 void triggers_let_go(struct node *n, struct ulid run);
-/* What both of these mean for the run's schedule. end: NULL when it is another node's. */
+/* The shared part of the two functions above: stops tracking a schedule's run. end is NULL when the
+ * run went to another node. */
 void triggers_schedule_over(struct node *n, struct ulid run, const struct run *end);
 
-/* The compiled triggers of a job, until the next call of this header; NULL: it has none. */
+/* Returns the compiled triggers of a job, or NULL if it has none. The set is valid until the next
+ * call of a function in this header. */
 const struct trigger_set *triggers_find(const struct node *n, struct str job);
 
 /* ---- for the API ---- */
 
-/* The last and the next firing of each schedule, and how many it has missed. These are figures of
- * the whole cluster: every node writes the same. */
+/* Writes the metrics of each schedule: last firing, next firing and missed count. They describe the
+ * whole cluster, so every node writes the same values. */
 void triggers_schedules_metrics(struct node *n, struct buf *out);
 /* Walks the active schedules whose last run was refused: *pos starts at 0. The texts are valid
  * until the next event. */
@@ -57,90 +65,97 @@ struct triggers_refused {
     struct str job, schedule, reason;
 };
 bool triggers_refused_next(const struct node *n, size_t *pos, struct triggers_refused *ret);
-/* Nothing without a broker. */
+/* Writes the MQTT metrics; nothing if no broker is configured. */
 void triggers_sensors_metrics(struct node *n, struct buf *out);
-/* Is there a topic filter of this node that it hears nothing of? */
+/* Is the broker connection down for any topic filter that this node owns? */
 bool triggers_sensors_deaf(const struct node *n);
-/* Has this node or one that it knows a broker? */
+/* Is a broker configured on this node or on any known member? */
 bool triggers_sensors_heard(const struct node *n);
-bool triggers_sensors_reads(struct node *n, const char *name); /* has this node such a reading? */
+/* does this node have the reading? */
+bool triggers_sensors_reads(struct node *n, const char *name);
 void triggers_next_firing(struct node *n, const char *job,
-                          int64_t *at_us); /* of struct node_part */
-/* Writes what of the job's i-th schedule is hardly meant so: it runs far too often, or never. */
+                          int64_t *at_us); /* see struct node_part */
+/* Appends a warning if the job's i-th schedule is probably a mistake: it runs far too often, or
+ * never. */
 void triggers_schedule_trap(struct node *n, struct str job, size_t i, struct buf *out);
-/* A web hook as it came. */
+/* An incoming web hook request. */
 struct triggers_hook_call {
     struct str job;
     struct str hook;
     struct str method;
-    struct str path; /* what follows the hook's name, still percent-encoded; empty as a rule */
+    struct str path; /* what follows the hook's name, still percent-encoded; usually empty */
     const struct http1_header *headers;
     size_t headers_len;
     struct str query; /* still percent-encoded */
     struct str body;
     const char *from; /* the sender's address */
 };
-/* Verifies it, and triggers the run when it is an event whose condition holds (else ANSWER_IGNORED
- * or ANSWER_ECHO). A delivery that came before gives the run of then. What *call points at is
- * copied as needed. */
+/* Verifies a web hook request, and submits a run if it is an event whose condition holds; otherwise
+ * responds with ANSWER_IGNORED or ANSWER_ECHO. A repeated delivery gets the run of the first one.
+ * The data that *call points to is copied as needed. */
 void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer_run_fn *fn,
                    void *arg);
-/* Does this hook take calls from anybody ("verify": "none")? False for one that does not exist. */
+/* Does this hook accept calls from anybody ("verify": "none")? False if the hook does not exist. */
 bool triggers_hook_unsigned(const struct node *n, struct str job, struct str hook);
-/* Is there such a hook, and does it take the call's method and path? */
+/* Does the hook exist, and does it accept the call's method and path? */
 bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call *call);
 struct triggers_reply {
     uint64_t wait_ms;     /* how long the sender waits for the output; 0: it gets the run's id */
     bool is_function_url; /* the output is a result for trigger_url_response() */
 };
 struct triggers_reply triggers_hook_reply(const struct node *n, struct str job, struct str hook);
-/* One whose body was not read. */
+/* Records the refusal of a call whose body was too large to be read. */
 void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call);
-/* Is there such a hook, and is the token its secret? For handshakes that have no signature. */
+/* Does the hook exist, and is the token its secret? For handshakes that have no signature. */
 bool triggers_hook_token(struct node *n, struct str job, struct str hook, struct str token);
-/* The name of the secret that it is verified with; "": it has none, or does not exist. */
+/* Returns the name of the hook's secret, or "" if the hook has none or does not exist. */
 const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook);
-/* The headers that the sender of this hook would send with the body. -ENOENT: no such hook, or
- * secret. */
+/* Writes the signature headers that the hook's sender would send with this body. Returns -ENOENT if
+ * the hook or its secret does not exist. */
 int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct str body,
                        struct buf *ret_headers, struct err *e);
-/* What came to web hooks in the last days, the newest first: {"deliveries": […], "more": …}. Of one
- * job, or one hook of it (empty: any). */
+/* Lists the web hook deliveries of the last days, newest first: {"deliveries": […], "more": …}. job
+ * and hook filter the list unless they are empty. */
 void triggers_deliveries(struct node *n, struct str job, struct str hook, size_t limit,
                          answer_text_fn *fn, void *arg);
-/* One of them, with its headers and body. ANSWER_UNKNOWN_DELIVERY: it is not on this node. */
+/* Responds with one delivery, including headers and body, or with ANSWER_UNKNOWN_DELIVERY if it is
+ * not on this node. */
 void triggers_delivery(struct node *n, struct str id, answer_text_fn *fn, void *arg);
-/* As if it came once more now: through the hook's condition of today, and never the run of then. */
+/* Processes a stored delivery as if it had just arrived. The hook's current condition applies, and
+ * the delivery is never treated as a duplicate. */
 void triggers_redeliver(struct node *n, const struct caller *caller, struct str id,
                         answer_run_fn *fn, void *arg);
-/* Triggers every job with a trigger that an event matches: {"runs": [{"id", "job", "replayed"} or
- * {"code", "detail"}], "matched": n}, when all of them are durable. Only the wanted jobs hear of
- * them (run_filter_has_job()). */
+/* Submits a run for every trigger that one of the events matches. When all runs are durable,
+ * responds with {"runs": [{"id", "job", "replayed"} or {"code", "detail"}], "matched": n}. Only
+ * jobs that pass the filter `wanted` (run_filter_has_job()) are considered. */
 void triggers_event(struct node *n, const struct caller *caller, struct str wanted,
                     const struct trigger_cloudevent *events, size_t events_len, answer_text_fn *fn,
                     void *arg);
-/* {"triggers": [...]}: of one job, or (job empty) of all: kind, name, next firing, … */
+/* Responds with {"triggers": [...]} for one job, or for all if job is empty: kind, name, next
+ * firing, … */
 void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg);
-/* A trigger is "JOB/NAME", or "JOB/KIND/NAME" (kind: schedule, hook, sensor, event, after), or
- * "JOB" where that is enough: ANSWER_UNKNOWN_TRIGGER, ANSWER_AMBIGUOUS. */
+/* Below, `trigger` is "JOB/NAME", "JOB/KIND/NAME" (KIND: schedule, hook, sensor, event, after), or
+ * "JOB" if that is unambiguous. A failed lookup gives ANSWER_UNKNOWN_TRIGGER or ANSWER_AMBIGUOUS.
+ */
 
-/* All of a job's ("JOB"), or one: nothing of them sets a run off until they are resumed, on any
- * node and over restarts. Firings missed meanwhile are not made up for. Answers {} when it is
- * durable. */
+/* Pauses or resumes one trigger, or all triggers of a job ("JOB"). A pause applies on all nodes and
+ * survives restarts. Firings missed during a pause are not made up for. Responds with {} when the
+ * change is durable. */
 void triggers_pause(struct node *n, const struct caller *caller, struct str trigger, bool paused,
                     answer_text_fn *fn, void *arg);
-/* Sets a run off now, whatever its condition says, paused or not; payload: the run's. */
+/* Submits a run for the trigger now, ignoring its condition and any pause. payload is the run's
+ * payload. */
 void triggers_fire(struct node *n, const struct caller *caller, struct str trigger,
                    struct str payload, answer_run_fn *fn, void *arg);
-/* Would this input set it off? {"would_fire", "paused", "detail", …}; nothing is started and no
- * signature looked at. "parts" is what each part of the condition met, and "payload_problem" why
- * the payload could not be looked into. body: the hook's payload, the sensor's reading, the event
- * (structured, or binary with its headers), or
- * {"job", "state"} of the job before; a schedule takes none and says its next times. */
+/* The input of triggers_test(), a dry run that starts nothing and checks no signature. The response
+ * is {"would_fire", "paused", "detail", …}: "parts" has the values that each comparison saw, and
+ * "payload_problem" says why the payload could not be parsed. body is the hook's payload, the
+ * sensor's reading, the event (structured, or binary with its headers), or {"job", "state"} of the
+ * preceding job. A schedule needs no input and reports its next times. */
 struct triggers_input {
     struct str body;
-    struct str topic; /* of a sensor's message; may be empty */
-    struct str query; /* of a hook's call */
+    struct str topic; /* topic of a sensor's message; may be empty */
+    struct str query; /* query string of a web hook request */
     const struct http1_header *headers;
     size_t headers_len;
 };

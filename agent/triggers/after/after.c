@@ -4,7 +4,7 @@
 
 _Static_assert(TRIGGER_AFTER_JOBS_MAX < 64, "one bit for each job of a fan-in");
 
-/* The job's bits: a document may name it twice. */
+/* Returns the bits of the job's positions in a->jobs. A document may name a job twice. */
 static uint64_t bits_of(const struct trigger_after *a, const char *job)
 {
     uint64_t bits = 0;

@@ -1,13 +1,13 @@
 /*
- * Jobs after jobs. The outbox of an end (uv_outbox.h) has an entry for each job that comes after
- * it. The entry is marked when that job's run is accepted; the run's key keeps it from coming
- * twice.
+ * `after` triggers: starts jobs when other jobs end. The outbox of an ended run (uv_outbox.h) has
+ * an entry for each job that follows it. The entry is marked as finished when that job's run is
+ * accepted. The new run's idempotency key prevents duplicates.
  *
- *   run ends, is adopted, or is found at a start ─> entry ─┬─ alone: the job is submitted ─> mark
+ *   run ends, is adopted, or is found at startup ─> entry ─┬─ single: the job is submitted ─> mark
  *                                                          └─ fan-in: counted (uv_fan.c)
  *
- * One entry RUN_OUTBOX_AFTER stands for all jobs without an entry of their own: when there are too
- * many, or when the run ends before the documents are read.
+ * One entry RUN_OUTBOX_AFTER stands for all jobs without an entry of their own. It is used when
+ * there are too many such jobs, or when the run ends before the job documents are loaded.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -21,31 +21,32 @@
 #include "common/sys/sys.h"
 
 enum {
-    FLYING_MAX = 64,       /* submitted at a time */
-    WAITING_MAX = 100000,  /* more stay in the store until the next start */
-    AGAIN_MS = 2000,       /* after a refusal */
-    AGAIN_AT_ONCE = 1000,  /* that many of those that were refused */
-    RETURN_MS = 20 * 1000, /* after a start: a node hears by then which runs others have adopted */
-    HELD_MS = 250,         /* between two looks at the ends that are held */
-    WAIT_LIMIT = 15,       /* tries while no node is known that has the image, or could run it */
+    FLYING_MAX = 64,       /* submits in flight at a time */
+    WAITING_MAX = 100000,  /* open entries; further ones stay in the store until a restart */
+    AGAIN_MS = 2000,       /* retry delay after a refused submit */
+    AGAIN_AT_ONCE = 1000,  /* refused submits that are retried at a time */
+    RETURN_MS = 20 * 1000, /* by this time after startup, a node knows which runs were adopted */
+    HELD_MS = 250,         /* polling interval while ends are held */
+    WAIT_LIMIT = 15,       /* retries while no known node has the image or could run the job */
 };
 
-/* Jobs that have to start after others. */
+/* The per-node state of `after` triggers. */
 struct triggers_after {
     struct node *node;
-    struct list held;    /* struct following: ends of fan-ins, until the table has caught up */
-    struct list counted; /* struct following: ends of fan-ins whose other ends are missing */
-    struct list waiting; /* struct following */
-    struct list late;    /* refused: again when the timer says */
+    struct list held;    /* struct following: fan-in ends that wait for the table to catch up */
+    struct list counted; /* struct following: fan-in ends that wait for the other jobs */
+    struct list waiting; /* struct following: ready to be submitted */
+    struct list late;    /* struct following: refused, and retried when `timer` fires */
     struct map *entries; /* struct open_entry by its key */
-    size_t flying_len;   /* being submitted */
-    uint64_t files;      /* payloads made so far */
-    uint64_t rows_written, rows_durable; /* of fan-ins */
+    size_t flying_len;   /* submits in flight */
+    uint64_t files;      /* payload files made so far; numbers their names */
+    uint64_t rows_written, rows_durable; /* counts of fan-in row writes */
     struct scope_timer timer;
-    struct scope_timer caught_up; /* runs while ends are held */
-    struct scope_timer returned;  /* runs while old entries are left for a second search */
+    struct scope_timer caught_up; /* active while ends are held */
+    struct scope_timer returned; /* fires to rescan the old entries that the startup scan skipped */
     bool has_returned;
-    bool is_checking; /* the store is asked whether the first held end is still this node's */
+    /* a store read checks whether this node still owns the first held end's run */
+    bool is_checking;
     struct log_limit limit;
 };
 
@@ -54,7 +55,8 @@ static struct triggers_after *own(const struct node *n)
     return n->triggers->own[TRIGGER_AFTER];
 }
 
-/* A waiting entry of an outbox, in a scope of its own, until it is marked. */
+/* A waiting outbox entry that is being processed. It has its own scope, which ends when the entry
+ * is marked as finished. */
 struct open_entry {
     struct node *node;
     struct {
@@ -62,24 +64,25 @@ struct open_entry {
         uint32_t attempt, place, kind;
     } key;
     struct run_outbox_entry entry;
-    size_t users; /* its followings, and writes under way; the last one marks the entry */
+    /* references from struct following and from writes; the last release marks the entry */
+    size_t users;
     bool earlier;
 };
 
-/* A run that follows another, in a scope of its own. */
+/* A pending start of a job after a run's end. It has its own scope. */
 struct following {
-    struct list link; /* after.held, .counted, .waiting or .late */
+    struct list link; /* in triggers_after.held, .counted, .waiting or .late */
     struct node *node;
     struct triggers_follower what;
-    struct open_entry *entry; /* NULL: only the rows of a fan-in know of the end */
+    struct open_entry *entry; /* NULL: the end is known only from a fan-in's rows */
     bool fan_in;
-    uint64_t rows; /* it waits until so many rows are durable, and the members have them */
+    uint64_t rows; /* do not submit before rows_durable reaches this value */
     unsigned tries;
-    unsigned lacks;                   /* those that ended for want of the image, or of a node */
-    struct triggers_payload *payload; /* of this try; NULL: it wants none */
+    unsigned lacks; /* tries that failed for lack of the image or of a suitable node */
+    struct triggers_payload *payload; /* for the current try; NULL: the job gets no payload */
 };
 
-/* ---- entries of outboxes ---- */
+/* ---- outbox entries ---- */
 
 static struct str entry_key(const struct open_entry *x)
 {
@@ -108,8 +111,8 @@ static void on_noted(void *arg, const struct run *run)
     entry_release(arg);
 }
 
-/* The start of a fan-in has to wait, and later rounds may replace the rows that tell of it. So the
- * entry itself says from now on that its end has completed a round. */
+/* Records in the outbox entry that its end has completed a fan-in's round. This is needed when the
+ * start is delayed, because later rounds may overwrite the table's rows. */
 static void note_completed(struct open_entry *x)
 {
     if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.tries == 0) {
@@ -120,10 +123,10 @@ static void note_completed(struct open_entry *x)
     }
 }
 
-/* ---- circles ---- */
+/* ---- cycles ---- */
 
-/* Is `start` the job? If not, what it comes after is to be looked at, unless this walk was there.
- */
+/* Returns true if job is `start`. Also queues the job for the search, unless this search has
+ * visited it. */
 static bool look_behind(struct triggers *t, const char *job, const char *start, struct list *behind)
 {
     struct trigger_entry *x = map_get(&t->jobs, str_of(job));
@@ -135,8 +138,8 @@ static bool look_behind(struct triggers *t, const char *job, const char *start, 
     return strcmp(job, start) == 0;
 }
 
-/* Does any chain of jobs after jobs lead from `job` back to `start`? A walk looks at each job once,
- * however many chains lead there. */
+/* Does a chain of `after` triggers lead from `job` back to `start`? The search visits each job
+ * once, however many chains lead to it. */
 static bool leads_back(struct triggers *t, const char *job, const char *start)
 {
     struct list behind;
@@ -176,7 +179,8 @@ static void check(struct node *n, const char *job, const struct trigger_set *set
     }
 }
 
-/* It would go on for ever. Such a document is refused, but two can be applied at once. */
+/* Would starting job after prior form a cycle that runs for ever? check() refuses such a document,
+ * but two documents can be applied at the same time. */
 static bool in_circle(struct node *n, const char *prior, const char *job)
 {
     unsigned hidden = 0;
@@ -192,7 +196,8 @@ static bool in_circle(struct node *n, const char *prior, const char *job)
     return true;
 }
 
-/* Does that trigger start its job after such an end, as the documents stand? */
+/* Should the trigger r start its job for this end of `prior`, according to the current documents?
+ */
 static bool follows(struct node *n, const struct trigger_ref *r, const char *prior,
                     const struct run_outbox_entry *end)
 {
@@ -207,8 +212,10 @@ static uint32_t follower_of(const struct trigger_ref *r)
     return run_outbox_follower(str_of(r->entry->name), (uint32_t)r->i);
 }
 
-/* rest: the end's entry RUN_OUTBOX_AFTER. Fan-ins come first, since they may wait for weeks: the
- * jobs that share an entry with one would be started again when their keys are forgotten. */
+/* Makes an entry for each job that follows `prior`. rest is the end's RUN_OUTBOX_AFTER entry, which
+ * is added if there are too many jobs. Fan-ins get their own entries first: they may wait for
+ * weeks, and jobs that shared their entry would start again once their idempotency keys have
+ * expired. */
 static size_t entries_for(struct node *n, const char *prior, const struct run_outbox_entry *rest,
                           struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
 {
@@ -258,7 +265,8 @@ static void following_end(struct following *f)
     (void)scope_end(scope_of(f));
 }
 
-/* Ends the counted ends of a fan-in that do not count any more. x NULL: all of them. */
+/* Releases the ends in `counted` that this fan-in no longer counts. With x NULL it releases all
+ * ends of the fan-in. */
 static void fan_sweep(struct node *n, const struct trigger_entry *x, const char *job, size_t place)
 {
     LIST_EACH_SAFE (l, &own(n)->counted) {
@@ -270,7 +278,7 @@ static void fan_sweep(struct node *n, const struct trigger_entry *x, const char 
     }
 }
 
-/* The job has started, or never will. */
+/* Finishes a pending start, because the job has started or never will. */
 static void settled(struct following *f)
 {
     const struct trigger_entry *x = triggers_entry(f->node, str_of(f->what.job));
@@ -281,7 +289,7 @@ static void settled(struct following *f)
     }
 }
 
-/* Its submit was answered, or did not begin. */
+/* Counts a submit as no longer in flight: it has completed, or was abandoned before it began. */
 static void landed(struct following *f)
 {
     own(f->node)->flying_len--;
@@ -293,7 +301,7 @@ static void give_up(struct following *f, const char *why)
     settled(f);
 }
 
-/* Does it help to wait? */
+/* Is the refusal temporary, so that a retry may succeed? */
 static bool may_pass(struct following *f, enum answer_code code)
 {
     if (code == ANSWER_UNKNOWN_IMAGE || code == ANSWER_NO_MATCH) {
@@ -332,7 +340,7 @@ static void on_followed(void *arg, const struct answer_error *error, const struc
     struct node *n = f->node;
 
     if (scope_ended(scope_of(f))) {
-        return; /* the next start finds it in the store */
+        return; /* shutting down: the entry is found in the store after a restart */
     }
     landed(f);
     if (error == NULL) {
@@ -345,7 +353,8 @@ static void on_followed(void *arg, const struct answer_error *error, const struc
     pump(n);
 }
 
-/* The follower's `after`, as the documents stand now; NULL: there is none any more. */
+/* Returns the follower's `after` trigger in the current document, or NULL if it no longer applies.
+ */
 static const struct trigger_after *after_of(const struct node *n, const struct triggers_follower *o)
 {
     const struct trigger_entry *x = triggers_entry(n, str_of(o->job));
@@ -355,7 +364,8 @@ static const struct trigger_after *after_of(const struct node *n, const struct t
     return a != NULL && trigger_after_wants(a, o->prior, o->succeeded) ? a : NULL;
 }
 
-/* prior: the record of the run that it follows; NULL: that has gone on, or is gone. */
+/* Submits the following run. prior is the preceding run's record, or NULL if that run was retried
+ * or deleted. */
 static void submit(struct following *f, const struct run *prior)
 {
     const struct trigger_after *a = after_of(f->node, &f->what);
@@ -380,7 +390,7 @@ static void submit(struct following *f, const struct run *prior)
     triggers_hash(s.idempotency_key, s.request_hash);
     runs_submit(f->node, &s, on_followed, f);
     if (job != NULL) {
-        job->spool[0] = '\0'; /* runs_submit() has it, whatever it answers */
+        job->spool[0] = '\0'; /* runs_submit() owns the file now, even if it fails */
     }
 }
 
@@ -395,19 +405,21 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
         pump(n);
         return;
     }
-    /* Several that were waited for together are known without their attempts. */
+    /* An end that was read from a fan-in's rows has no attempt number (0). */
     bool same = status == 0 && run_is_ended(run) &&
                 (f->what.attempt == 0 || f->what.attempt == run->attempt);
     submit(f, same ? run : NULL);
 }
 
-/* How the run ended that it follows: the new one is told. */
+/* Reads the preceding run's record, so that the new run can be told how it ended, and then submits.
+ */
 static void ask_prior(struct following *f)
 {
     base_asked(job_store_get_record(f->node->store, scope_of(f), f->what.run, on_prior, f));
 }
 
-/* The outputs of a batch, one behind the other, are not of the type that each of them has. */
+/* The payload gets the preceding job's output type. The concatenated outputs of a batch do not have
+ * that type. */
 static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct following *f = arg;
@@ -436,7 +448,7 @@ static void output_read(void *arg)
     if (f->payload->rc == -ENOENT || f->payload->rc == -EFBIG) {
         give_up(f, err_text(&f->payload->error));
     } else {
-        try_again(f, err_text(&f->payload->error)); /* a full disk, for one */
+        try_again(f, err_text(&f->payload->error)); /* for example, the disk is full */
     }
     pump(n);
 }
@@ -460,7 +472,8 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
     begin_reading(f);
 }
 
-/* attempt: the record of the one that the job follows; NULL: there is none any more. */
+/* Starts copying the result files. attempt is the record of the preceding attempt, or NULL if it is
+ * gone. */
 static void begin_results(struct following *f, const struct run *attempt)
 {
     struct node *n = f->node;
@@ -501,7 +514,7 @@ static void on_source(void *arg, int status, const struct run *run, const struct
         return;
     }
     if (f->payload->files && status == 0 &&
-        run->attempt != f->what.attempt) { /* it was retried since */
+        run->attempt != f->what.attempt) { /* the run has been retried since that end */
         base_asked(job_store_attempts(f->node->store, scope_of(f), run->id, on_attempts, f));
         return;
     }
@@ -535,7 +548,7 @@ static void fly(struct following *f, bool wants_output, bool files)
 
     list_remove(&f->link);
     if (wants_output && runs_admits(n, 0, &error) != ANSWER_OK) {
-        try_again(f, error.detail); /* the output is copied when there is room for the run */
+        try_again(f, error.detail); /* do not copy the output until the queue admits the run */
         return;
     }
     a->flying_len++;
@@ -550,7 +563,7 @@ static void fly(struct following *f, bool wants_output, bool files)
     base_asked(job_store_get_record(n->store, scope_of(f), f->what.run, on_source, f));
 }
 
-/* Starts what waits, as far as there is room. */
+/* Submits the waiting jobs, up to FLYING_MAX at a time. */
 static void pump(struct node *n)
 {
     struct triggers_after *a = own(n);
@@ -562,15 +575,15 @@ static void pump(struct node *n)
         }
         const struct trigger_after *now = after_of(n, &f->what);
         if (now == NULL || now->common.paused) {
-            settled(f); /* paused, or gone, while it waited */
+            settled(f); /* the trigger was paused or removed in the meantime */
         } else {
             fly(f, now->payload, now->files);
         }
     }
 }
 
-/* The members have the row: if this node dies after the start, they know that the round is over.
- * A disk that refuses the row holds no job back. */
+/* The members have confirmed a fan-in's row, so they know that the round is over even if this node
+ * dies after starting the job. status is ignored: a disk error must not hold the job back. */
 static void on_row_durable(void *arg, int status)
 {
     struct node *n = arg;
@@ -605,7 +618,7 @@ static void on_time(void *arg)
     pump(n);
 }
 
-/* ---- taking entries up ---- */
+/* ---- processing entries ---- */
 
 static struct following *following_new(struct node *n, const struct triggers_follower *what,
                                        struct open_entry *entry)
@@ -671,7 +684,8 @@ static void on_held_record(void *arg, int status, const struct run *run, const s
     pump(a->node);
 }
 
-/* One end at a time, in order. A run that has failed over meanwhile is counted by its new owner. */
+/* Counts the held ends one at a time, in order, once the table has caught up. A run that has failed
+ * over meanwhile is counted by its new owner. */
 static void count_held(void *arg)
 {
     struct triggers_after *a = arg;
@@ -686,8 +700,8 @@ static void count_held(void *arg)
     }
 }
 
-/* The end of an entry, and one job that comes after it. With old rows a fan-in's end would be
- * counted for a round that is over. */
+/* Handles an entry's end for one following trigger. A fan-in's end is held while the table may be
+ * stale, because it could be counted for a round that is over. */
 static void came(struct open_entry *x, const char *prior, const struct trigger_ref *r)
 {
     struct node *n = x->node;
@@ -712,7 +726,8 @@ static void came(struct open_entry *x, const char *prior, const struct trigger_r
     }
 }
 
-/* Has the end of that attempt an entry for this follower? r NULL: for any. */
+/* Does the outbox have a RUN_OUTBOX_FOLLOWER entry of that attempt for trigger r, or for any
+ * trigger if r is NULL? */
 static bool has_own_entry(const struct run *run, uint32_t attempt, const struct trigger_ref *r)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
@@ -777,7 +792,7 @@ static void entry_take(struct node *n, const struct run *run, const struct run_o
         (void)scope_end(scope_of(x));
         return;
     }
-    /* An end from before the documents were read gets its entries now. */
+    /* A run that ended before the documents were loaded gets its per-job entries now. */
     const size_t len = entry->kind == RUN_OUTBOX_AFTER && !has_own_entry(run, entry->attempt, NULL)
                            ? entries_for(n, run->job, entry, named)
                            : 0;
@@ -792,7 +807,7 @@ static void entry_take(struct node *n, const struct run *run, const struct run_o
 void triggers_after_take(struct node *n, const struct run *run, bool earlier)
 {
     if (!n->triggers->loaded || n->closing) {
-        return; /* take_up() finds it in the store */
+        return; /* take_up() finds the run in the store later */
     }
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *entry = &run->outbox.entries[i];
@@ -804,7 +819,8 @@ void triggers_after_take(struct node *n, const struct run *run, bool earlier)
     pump(n);
 }
 
-/* Another node's row has completed a round, and this node has the latest end of it. */
+/* Starts a fan-in's job when another node's row has completed the round and this node has the
+ * round's latest end. */
 static void fan_start(struct node *n, const struct triggers_follower *start)
 {
     struct following *f = NULL;
@@ -842,7 +858,7 @@ void triggers_after_row(void *arg, const struct table_row_view *row,
 
 /* ---- documents ---- */
 
-/* What was counted for a fan-in goes on counting as long as it waits for the same. */
+/* Discards the counted ends of each fan-in that was removed or now waits for different ends. */
 static void changed(struct node *n, const struct trigger_entry *before,
                     const struct trigger_entry *now, const int64_t *resumed_us)
 {
@@ -899,7 +915,7 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
                                        : "it comes after such an end");
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 static void take_up(struct node *n);
 
@@ -909,9 +925,9 @@ static void on_returned(void *arg)
     take_up(arg);
 }
 
-/* While this node was away, a replica may have adopted the run and started the jobs. Their keys
- * keep them from starting again, unless that was long ago: then this node first waits to be told.
- */
+/* Handles a run of the startup scan. While this node was down, a replica node may have adopted the
+ * run and started its jobs. Idempotency keys prevent a second start, but they expire. So an old end
+ * is put off for RETURN_MS, by when this node has learned of adoptions. */
 static bool on_open(struct node *n, const struct run *run)
 {
     struct triggers_after *a = own(n);

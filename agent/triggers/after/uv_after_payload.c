@@ -10,7 +10,7 @@
 #include "common/ustar.h"
 
 enum {
-    OUTPUT_MAX = 64 * 1024 * 1024, /* bytes of an output that becomes a payload */
+    OUTPUT_MAX = 64 * 1024 * 1024, /* largest output that can become a payload */
     OUTPUT_CHUNK = 64 * 1024,
 };
 
@@ -24,7 +24,7 @@ void triggers_payload_release(void *p)
     mem_free(job->attempts);
 }
 
-/* The whole output into the file. */
+/* Appends the whole stdout of a run to fd. */
 static int copy_output(struct triggers_payload *job, struct sandbox_output *o, int fd,
                        struct err *e)
 {
@@ -57,7 +57,7 @@ static int copy_run(struct triggers_payload *job, struct ulid run, uint32_t atte
     return rc;
 }
 
-/* One after the other, in the order of the batch's lines. */
+/* Concatenates the outputs of a batch's runs, in the order of the batch's lines. */
 static int copy_batch(struct triggers_payload *job, int fd, struct err *e)
 {
     int rc = 0;
@@ -66,12 +66,13 @@ static int copy_batch(struct triggers_payload *job, int fd, struct err *e)
         rc = job->attempts[i] != 0
                  ? copy_run(job, ulid_plus(job->run, (int64_t)i + 1), job->attempts[i], fd, e)
                  : 0;
-        rc = rc == -ENOENT ? 0 : rc; /* it never came so far as to write anything */
+        rc = rc == -ENOENT ? 0 : rc; /* this run never got far enough to write output */
     }
     return rc;
 }
 
-/* A run that left no files hands on a tar file without entries, which every tar can read. */
+/* Copies the tar file of the run's results. A run without result files gives an empty tar archive,
+ * which every tar can read. */
 static int copy_results(struct triggers_payload *job, int fd, struct err *e)
 {
     AUTO_FD int tar = -1;

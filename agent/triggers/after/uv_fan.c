@@ -1,14 +1,14 @@
 /*
- * Jobs that come after several others. Which of those have ended stands in the shared table, a row
- * for each: whoever owns the runs, and whoever of them is gone by then, the last end finds the
- * rest.
+ * Fan-ins: jobs that start after several others have ended. A "round" collects one end of each of
+ * those jobs. Each end is a row of the shared table, so the last end finds the others, whichever
+ * nodes own the runs and even if some have died. PLACE is the trigger's index in `after`.
  *
- *   "JOB/after:PLACE:K"    " RUN NODE": the end of the K-th job that counts, and the run's owner
- *   "JOB/after:PLACE:16"   those that the last start was for, the latest first: they are over
- *   "JOB/after:PLACE:17"   the rounds before that one, the newest first, each behind a ';'
+ *   "JOB/after:PLACE:K"    " RUN NODE": the counted run of the K-th job, and that run's owner
+ *   "JOB/after:PLACE:16"   the runs of the last completed round, the latest first
+ *   "JOB/after:PLACE:17"   the rounds before that one, the newest first, each after a ';'
  *
- * The node of the latest end starts the job. The outbox entry of each end waits until its round is
- * over: a power cut may take its row, and a node may die before it has seen the other rows.
+ * The node with the latest end starts the job. Each end's outbox entry stays open until its round
+ * is over, because a power cut may lose its row, and a node may die before it sees the other rows.
  */
 #include <stdio.h>
 
@@ -20,18 +20,19 @@ enum {
     PAST,
     END_CAP = ULID_TEXT_CAP + 1,
     OVER_CAP = TRIGGER_AFTER_JOBS_MAX * END_CAP,
-    PAST_CAP = 512, /* nine rounds of two jobs */
+    PAST_CAP = 512, /* bytes of the row of past rounds: nine rounds of two jobs */
 };
 _Static_assert(OVER == 16, "a row's key");
 _Static_assert(PAST_CAP > OVER_CAP, "the row of past rounds has room for a whole round");
 
-/* What the rows of one `after` say. */
+/* The state of one fan-in, as read from its rows. */
 struct ends {
-    struct trigger_after_count count; /* those that are not over */
+    struct trigger_after_count count; /* the ends of the current round */
     struct triggers_follower v[TRIGGER_AFTER_JOBS_MAX];
-    bool ours[PAST + 1];            /* told by this node */
-    size_t last;                    /* the latest */
-    char over[OVER_CAP + PAST_CAP]; /* the last round, then the past rounds */
+    bool ours[PAST + 1]; /* per row: this node wrote it */
+    size_t last;         /* index in v of the latest end */
+    /* run ids of the last completed round, then of earlier rounds */
+    char over[OVER_CAP + PAST_CAP];
 };
 
 static char *end_text(struct ulid run, char dst[END_CAP])
@@ -41,7 +42,8 @@ static char *end_text(struct ulid run, char dst[END_CAP])
     return dst;
 }
 
-/* NULL: it is not over. A run counts once, however often it is tried again. */
+/* Finds a run in the completed rounds, or returns NULL. A run counts once, however often it is
+ * retried. */
 static const char *over_at(const struct ends *e, struct ulid run)
 {
     char text[END_CAP];
@@ -49,7 +51,7 @@ static const char *over_at(const struct ends *e, struct ulid run)
     return strstr(e->over, end_text(run, text));
 }
 
-/* The round of an end that is over. at: from over_at(). */
+/* Returns the completed round that contains `at`, a result of over_at(). */
 static struct str round_at(const struct ends *e, const char *at)
 {
     while (at != e->over && at[-1] != ';') {
@@ -138,8 +140,9 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
     }
 }
 
-/* over: the ends of the round. Two nodes may each take theirs for the latest, when one of them was
- * away: both know the run by the same end, the one with the lowest id, so that it comes once. */
+/* Sets the idempotency key of the run that a round starts; over lists the round's runs. After an
+ * outage two nodes may each believe that they have the latest end. Both derive the key from the
+ * lowest run id, so the job starts once. */
 static void name_start(struct str over, struct triggers_follower *f)
 {
     struct str lowest = { 0 };
@@ -153,8 +156,9 @@ static void name_start(struct str over, struct triggers_follower *f)
     (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%.*s", f->job, f->place, STR_ARG(lowest));
 }
 
-/* An end can come again after its round: its node died before it marked the outbox entry, or two
- * nodes have each ended the run. The oldest rounds are forgotten when the row is full. */
+/* Writes the row of past rounds, dropping the oldest if it is full. The row is needed because an
+ * end can recur after its round: its node died before it marked the outbox entry, or two nodes each
+ * ended the run. */
 static void past_put(struct node *n, const struct trigger_entry *x, size_t place,
                      const struct ends *e)
 {
@@ -195,7 +199,7 @@ bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t
     return true;
 }
 
-/* When the rows have forgotten its round, the run is known by this end. */
+/* If the rows no longer have the end's round, f->key stays as it is, derived from this end. */
 void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
                             struct triggers_follower *f)
 {
@@ -236,14 +240,15 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
 
     ends_read(n, x, f->place, &e);
     const char *over = over_at(&e, f->run);
-    /* The last end of a round comes again: its node may have died between the row and the start. */
+    /* The last end of a completed round has recurred. Submit again with the same key: its node may
+     * have died between writing the row and starting the job. */
     if (over != NULL && round_at(&e, over).p == over && (earlier || f->user_retries == 0)) {
         name_start(round_at(&e, over), f);
         return TRIGGERS_FAN_START;
     }
     bool is_late = over != NULL;
     for (size_t k = 0; k < a->jobs_len; k++) {
-        /* The others went on with later runs while this node was away. */
+        /* A later run of the same job was counted while this node was down. */
         is_late = is_late || (earlier && strcmp(a->jobs[k], f->prior) == 0 &&
                               memcmp(e.v[k].run.b, f->run.b, sizeof f->run.b) > 0);
     }

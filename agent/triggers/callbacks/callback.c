@@ -15,7 +15,7 @@ static int bad_url(struct err *e, const char *why)
     return err_say(e, -EINVAL, "url %s", why);
 }
 
-/* host, host:port, [v6], [v6]:port */
+/* Parses host, host:port, [v6] or [v6]:port. */
 static int url_place(struct str place, struct trigger_url *u, struct err *e)
 {
     ptrdiff_t colon = str_find(place, ':');
@@ -276,8 +276,8 @@ static bool public4(const uint8_t *addr)
         { { 10 }, 8 },
         { { 100, 64 }, 10 },
         { { 127 }, 8 },
-        { { 168, 63, 129, 16 }, 32 }, /* Azure's metadata, outside of the private networks */
-        { { 169, 254 }, 16 },         /* link-local: where other clouds have theirs */
+        { { 168, 63, 129, 16 }, 32 }, /* Azure's metadata service, outside the private networks */
+        { { 169, 254 }, 16 },         /* link-local, with other clouds' metadata services */
         { { 172, 16 }, 12 },
         { { 192, 0, 0 }, 24 },
         { { 192, 0, 2 }, 24 },
@@ -295,9 +295,9 @@ static bool public4(const uint8_t *addr)
 
 bool trigger_callback_public(enum egress_kind kind, const uint8_t *addr)
 {
-    static const struct net global = { { 0x20 }, 3 }; /* 2000::/3: all there is */
+    static const struct net global = { { 0x20 }, 3 }; /* 2000::/3: all global unicast addresses */
     static const struct net closed[] = {
-        { { 0x20, 0x01, 0x00 }, 23 }, /* protocols' own, Teredo among them */
+        { { 0x20, 0x01, 0x00 }, 23 }, /* IETF protocol assignments, including Teredo */
         { { 0x20, 0x01, 0x0d, 0xb8 }, 32 },
         { { 0x3f, 0xff }, 20 },
     };

@@ -1,4 +1,4 @@
-/* Call-backs out: what a document says, start and end. */
+/* Outgoing call-backs: validation of a document's "callbacks", startup and shutdown. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -75,7 +75,7 @@ int callbacks_add(struct node *n, struct job *job, const char *url, const char *
         (void)err_say(e, -EINVAL, "must be the name of a secret");
         return refuse(problems, "X-Callback-Secret", e);
     }
-    /* "[…" without its end, then one more. */
+    /* Copy the existing JSON array without its closing bracket, and append the new call-back. */
     (void)buf_add(&text, had > 2 ? job->callbacks : "[", had > 2 ? had - 1 : 1);
     (void)buf_adds(&text, had > 2 ? "," : "");
     json_w_init(&w, &text, false);
@@ -95,7 +95,7 @@ int callbacks_add(struct node *n, struct job *job, const char *url, const char *
     return callbacks_check(n, job, problems, e);
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 static void trust_release(void *p)
 {

@@ -1,4 +1,4 @@
-/* Call-backs out: the deliveries that there are, and the receivers that want no more. */
+/* Outgoing call-backs: the deliveries in memory, and the receivers that are switched off. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,7 +25,8 @@ static const char *state_name(unsigned state)
     return run_outbox_state_name((enum run_outbox_state)state);
 }
 
-/* The outbox keeps no sentence, so after a restart or a failover the status has to tell. */
+/* Writes "detail". The outbox stores no message, so after a restart or a failover it is derived
+ * from the HTTP status. */
 static void detail_json(const struct callbacks_delivery *d, struct json_w *w)
 {
     const struct run_outbox_entry *e = &d->entry;
@@ -102,7 +103,8 @@ void callbacks_off_free(struct callbacks *c, struct callbacks_off *o)
     }
 }
 
-/* Only for registered jobs: others have no later runs. */
+/* Switches off the delivery's receiver. This applies only to registered jobs, because one-off jobs
+ * have no later runs. */
 void callbacks_off_set(struct callbacks *c, const struct callbacks_delivery *d)
 {
     AUTO_BUF struct buf key = BUF_INIT(TRIGGER_URL_MAX + RUN_JOB_CAP + 2);
@@ -171,7 +173,8 @@ void callbacks_delivery_forget(struct callbacks_delivery *d)
     mem_free(d);
 }
 
-/* Makes room for a delivery: the one that ended first is forgotten. */
+/* If the table of deliveries is full, frees the one that finished first. Returns false if none can
+ * be freed. */
 static bool make_room(struct callbacks *c)
 {
     if (c->ids.len < CALLBACKS_MAX) {
@@ -193,7 +196,8 @@ bool callbacks_delivery_admit(struct callbacks *c, struct callbacks_delivery *d)
         return true;
     }
     (void)str_copy(d->tenant, sizeof d->tenant, str_of(base_tenant_of(c->node, str_of(d->job))));
-    /* What the start reads was admitted before, in another order. */
+    /* No limit applies during loading: those deliveries were admitted before the restart, in
+     * another order. */
     return share_take(&c->waiting, c->loaded ? CALLBACKS_MAX : UINT32_MAX, &d->waiting, d->tenant,
                       1);
 }

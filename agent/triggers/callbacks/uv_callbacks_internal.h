@@ -17,43 +17,43 @@
 #include "common/sys/sys.h"
 
 enum {
-    CALLBACKS_DELIVERY_ID_CAP = ULID_TEXT_CAP + 16, /* "<RUN>.<attempt>.<place>" */
+    CALLBACKS_DELIVERY_ID_CAP = ULID_TEXT_CAP + 16, /* "<RUN>.<attempt>.<receiver index>" */
     CALLBACKS_DELIVERY_DETAIL_CAP = 200,
     CALLBACKS_OFFS_MAX = 4096,
 };
 
 /* An entry of a run's outbox, with its receiver. */
 struct callbacks_delivery {
-    struct heap_node due; /* callbacks.due while it waits for its time */
-    struct list link;     /* callbacks.over, or callbacks.blocked */
+    struct heap_node due; /* in callbacks.due while it waits for its next try */
+    struct list link;     /* in callbacks.over or callbacks.blocked */
     struct list siblings; /* a ring of the deliveries of one run */
     struct callbacks *c;
-    struct callbacks_request *flight; /* while it is being sent */
+    struct callbacks_request *flight; /* the request in flight, or NULL */
     struct ulid run;
     struct run_outbox_entry entry;
     char id[CALLBACKS_DELIVERY_ID_CAP];
     char job[RUN_JOB_CAP];
     char secret[TRIGGER_NAME_MAX + 1];
-    char detail[CALLBACKS_DELIVERY_DETAIL_CAP]; /* of the last try in this process */
-    struct share_claim waiting;                 /* in callbacks.waiting */
+    char detail[CALLBACKS_DELIVERY_DETAIL_CAP]; /* why the last try in this process failed */
+    struct share_claim waiting;                 /* its claim on callbacks.waiting */
     char tenant[TOKEN_TENANT_MAX + 1];
     char *url;
-    uint64_t place; /* a hash of host and port */
+    uint64_t place; /* a hash of the receiver's host and port */
     uint32_t revision;
-    struct scope *saving; /* of the write of its entry; NULL: there is none */
+    struct scope *saving; /* scope of the write of `entry` that is under way, or NULL */
     bool dirty;           /* the entry has changed since that write began */
 };
 
-/* A pool job: makes a delivery's body. */
+/* A pool job that builds a delivery's request body. */
 struct callbacks_body {
-    struct run run; /* at the end that is told */
+    struct run run; /* the run's record as of the end being reported */
     char id[CALLBACKS_DELIVERY_ID_CAP];
     struct buf text;
 };
 
-/* One that is being sent, in a scope of its own. */
+/* The request in flight for a delivery. It has its own scope. */
 struct callbacks_request {
-    struct list link; /* callbacks.flights */
+    struct list link; /* in callbacks.flights */
     struct callbacks *c;
     struct callbacks_delivery *d;
     struct callbacks_body *body;
@@ -62,14 +62,14 @@ struct callbacks_request {
     uint64_t retry_after_s;
 };
 
-/* A receiver that has answered 410. */
+/* A receiver that is switched off because it answered 410. */
 struct callbacks_off {
     struct list link;
-    uint32_t revision; /* of the job then */
+    uint32_t revision; /* the job's revision at that time */
     char *key;         /* job, newline, URL */
 };
 
-/* A pool job: reads the system's authorities. */
+/* A pool job that loads the system's CA certificates. */
 struct callbacks_trust {
     char path[SETTINGS_PATH_MAX];
     struct tls_context *tls;
@@ -80,53 +80,56 @@ struct callbacks {
     struct node *node;
     struct http_client *http;
     struct tls_context *tls; /* NULL until it is needed */
-    struct err tls_error;    /* why it could not be made */
+    struct err tls_error;    /* why tls could not be created */
     struct map ids;
     struct map runs; /* one delivery of each run, by the run's id */
     struct map offs; /* struct callbacks_off by key */
     struct list off_list;
     struct heap due;
-    struct share_pool waiting; /* of CALLBACKS_MAX, by the tenants of their jobs */
-    struct list over;          /* ended deliveries, the oldest end first */
-    struct list blocked;       /* due, but their host has enough */
+    struct share_pool waiting; /* waiting deliveries per tenant; CALLBACKS_MAX in total */
+    struct list over;          /* finished deliveries, in the order in which they finished */
+    struct list blocked;       /* due, but their host has CALLBACKS_TO_ONE requests in flight */
     struct list flights;
     unsigned flying;
-    struct scope_timer timer;      /* the next due one */
-    struct scope_queue queue;      /* of all pool jobs */
-    struct callbacks_trust *trust; /* NULL while the pool has it */
+    struct scope_timer timer;      /* fires when the next delivery is due */
+    struct scope_queue queue;      /* serializes all pool jobs */
+    struct callbacks_trust *trust; /* NULL while a pool thread uses it */
     struct list unread;            /* runs whose documents are to be read */
     unsigned reads;                /* documents that are being read */
-    size_t called;                 /* runs with finished call-backs that the start has found */
-    bool scanned;                  /* the start has found all runs with call-backs, */
-    bool loaded;                   /* and has read their documents */
+    size_t called;                 /* runs with finished call-backs found at startup */
+    bool scanned;                  /* the startup scan has found all runs with call-backs */
+    bool loaded;                   /* the documents of those runs have been read, too */
     struct log_limit limit;
     uint64_t ended_total[RUN_OUTBOX_STATES];
     uint64_t dropped_total;
-    uint64_t answers_total[6]; /* by class of status; 0: none came */
+    uint64_t answers_total[6]; /* responses by status class (1xx to 5xx); [0]: no response */
 };
 
 /* -- uv_callbacks_deliveries.c -- */
 
-/* Writes the id of that entry's delivery. NULL: it is not in memory. */
+/* Writes the id of the entry's delivery to `id`, and returns the delivery, or NULL if it is not in
+ * memory. */
 struct callbacks_delivery *callbacks_delivery_find(const struct callbacks *c, struct ulid run,
                                                    const struct run_outbox_entry *entry,
                                                    char id[CALLBACKS_DELIVERY_ID_CAP]);
-/* Counts the delivery among those that wait. False: its job's tenant has its share. */
+/* Counts the delivery as waiting. Returns false if its job's tenant has used up its share. */
 bool callbacks_delivery_admit(struct callbacks *c, struct callbacks_delivery *d);
-/* NULL: there is no room. */
+/* Creates the delivery for an outbox entry. Returns NULL if CALLBACKS_MAX or the tenant's share is
+ * reached. */
 struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const struct run *run,
                                                   const struct run_outbox_entry *entry,
                                                   const struct trigger_callback *to);
-/* Writes its entry to the run's outbox. */
+/* Writes the delivery's entry to the run's outbox. */
 void callbacks_delivery_save(struct callbacks_delivery *d);
 void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us);
 void callbacks_delivery_over(struct callbacks *c, struct callbacks_delivery *d,
                              enum run_outbox_state state);
-/* Takes it out of memory. It must not be in flight. */
+/* Frees the delivery. It must not be in flight. */
 void callbacks_delivery_forget(struct callbacks_delivery *d);
-/* The member "callbacks" of a document. -EINVAL: field says where, e why. */
+/* Parses the text of a document's "callbacks". On -EINVAL, field names the bad member and e has the
+ * reason. */
 int callbacks_parse(const char *text, struct trigger_callbacks *ret, char field[64], struct err *e);
-/* Forgets those that have been over for longer than retention. */
+/* Frees the deliveries that finished longer ago than store.retention. */
 void callbacks_deliveries_retain(struct callbacks *c);
 struct callbacks_off *callbacks_off_find(const struct callbacks *c, const char *job,
                                          const char *url);
@@ -136,7 +139,7 @@ void callbacks_off_free(struct callbacks *c, struct callbacks_off *o); /* NULL i
 /* -- uv_callbacks_send.c -- */
 
 bool callbacks_may_connect(void *arg, const struct sockaddr *to);
-/* Sends what is due, as far as there is room. */
+/* Makes the next loop turn send the due deliveries, as far as the limits allow. */
 void callbacks_pump_soon(struct callbacks *c);
 
 #endif

@@ -1,5 +1,5 @@
-/* Call-backs out: from the entries of outboxes to deliveries in memory. An entry names its receiver
- * by a place in the run's document, so that document is read. */
+/* Outgoing call-backs: turns outbox entries into deliveries in memory. An entry has only the
+ * receiver's index in the run's document, so that document has to be read. */
 #include <errno.h>
 #include <stdlib.h>
 
@@ -10,13 +10,14 @@ enum { READS_MAX = 16, READ_AGAIN_MS = 5000 };
 
 /* A run whose document is to be read. */
 struct reading {
-    struct list link; /* callbacks.unread, until the read begins */
+    struct list link; /* in callbacks.unread until the read begins */
     struct callbacks *c;
     struct ulid id;
     struct scope_timer again;
 };
 
-/* The caller frees the list. It is empty when the document is gone, or cannot be read. */
+/* Parses the document's receivers into a list that the caller frees. The list is empty if the
+ * document is gone or invalid. */
 static struct trigger_callbacks *receivers_of(const struct run *run, const struct job *job)
 {
     struct trigger_callbacks *list = base_new(sizeof *list, "a call-back");
@@ -32,7 +33,8 @@ static struct trigger_callbacks *receivers_of(const struct run *run, const struc
     return list;
 }
 
-/* An entry for each receiver that wants to hear of the end that `end` is an entry of. */
+/* Makes a copy of the entry `end` for each receiver that wants this kind of end reported. Returns
+ * their number. */
 static size_t entries_for(const struct trigger_callbacks *list, const struct run_outbox_entry *end,
                           struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
 {
@@ -68,7 +70,7 @@ size_t callbacks_entries(struct node *n, const struct run *run,
     return len;
 }
 
-/* ---- a run whose document is at hand ---- */
+/* ---- runs whose document is in memory ---- */
 
 static void mark(struct callbacks *c, struct ulid id, struct run_outbox_entry entry,
                  enum run_outbox_state state)
@@ -146,7 +148,7 @@ static void take(struct callbacks *c, const struct run *run, const struct job *j
     callbacks_pump_soon(c);
 }
 
-/* ---- after a start ---- */
+/* ---- after a restart ---- */
 
 static int by_end(const void *a, const void *b)
 {
@@ -240,7 +242,7 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         log_error("a call-back's document could not be read: %s%s", err_name(status),
                   status == -EBADMSG ? "" : "; trying again");
     }
-    if (status == -EBADMSG) { /* its entries are marked as failed */
+    if (status == -EBADMSG) { /* corrupt: read only the record, and mark its entries as failed */
         base_asked(job_store_get_record(c->node->store, scope_of(x), x->id, on_record, x));
     } else {
         scope_timer_start(scope_of(x), &x->again, READ_AGAIN_MS, 0, ask_document, x);
@@ -277,7 +279,8 @@ static void on_added(void *arg, const struct run *run)
     }
 }
 
-/* A finished call-back is only for lists: it takes no other one's room. */
+/* Should the entry be loaded? A finished call-back is needed only for lists, so it never displaces
+ * another delivery. */
 static bool is_wanted(const struct callbacks *c, const struct run_outbox_entry *entry)
 {
     if (entry->state == RUN_OUTBOX_WAITING) {
@@ -317,7 +320,7 @@ static void on_all_scanned(struct node *n)
 
 static bool on_open(struct node *n, const struct run *run)
 {
-    /* The last process may have ended before the replicas had it. */
+    /* Resend the outbox to the replicas: the previous process may have ended before they had it. */
     runs_outbox_changed(n, run, true);
     callbacks_take(n, run);
     return true;

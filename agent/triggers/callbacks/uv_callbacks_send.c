@@ -1,4 +1,4 @@
-/* Call-backs out: sending. */
+/* Outgoing call-backs: sending the requests. */
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
@@ -11,12 +11,12 @@
 #include "common/sys/sys.h"
 
 enum {
-    TICK_MS = 60 * 1000, /* the longest wait of the timer: the wall clock may be set */
+    TICK_MS = 60 * 1000, /* the timer's longest wait, because the wall clock may jump */
 };
 
 static void pump(struct callbacks *c);
 
-/* A host has room again: the next delivery to it may go. */
+/* A request to this host has finished: requeues the next delivery that was blocked on the host. */
 static void unblock(struct callbacks *c, uint64_t place)
 {
     LIST_EACH (l, &c->blocked) {
@@ -71,13 +71,13 @@ void callbacks_let_go(struct node *n, struct ulid run)
         if (d->flight != NULL) {
             request_end(d->flight);
         }
-        unblock(c, d->place); /* d may have been the next one to its host */
+        unblock(c, d->place); /* d may have been the delivery last unblocked for its host */
         callbacks_delivery_forget(d);
         callbacks_pump_soon(c);
     }
 }
 
-/* One try is over. detail: why it did not succeed. */
+/* Finishes one try. final: do not retry. detail: why the try failed. */
 static void landed(struct callbacks_request *f, bool final, const char *detail)
 {
     struct callbacks *c = f->c;
@@ -109,7 +109,7 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     struct callbacks_request *f = arg;
     char detail[CALLBACKS_DELIVERY_DETAIL_CAP];
 
-    f->status = status; /* of an answer that is too long, too */
+    f->status = status; /* set even if the response was too long */
     if (f->status >= 300 && f->status < 400) {
         (void)snprintf(detail, sizeof detail, "it answered %d: redirects are not followed",
                        f->status);
@@ -121,11 +121,11 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     } else {
         (void)snprintf(detail, sizeof detail, "%s", why != NULL ? why : err_name(rc));
     }
-    /* An address that is closed stays closed: no schedule changes that. */
+    /* A forbidden address (-EPERM) is final, because retrying would not help. */
     landed(f, f->status == 0 && rc == -EPERM, detail);
 }
 
-/* What OpenFaaS' receivers read, and the run's trace. */
+/* Adds the headers that receivers written for OpenFaaS expect, and the run's trace context. */
 static void headers_of_run(const struct callbacks_request *f, struct http_call *call)
 {
     const struct run *run = &f->body->run;
@@ -162,7 +162,7 @@ static int sign(struct callbacks_request *f, int64_t now_s, struct buf *out, str
     return rc;
 }
 
-/* Its body is at hand: sent, or the try is over. */
+/* The body is ready: signs and sends the request, or ends the try if that is not possible. */
 static void request_go(void *arg)
 {
     struct callbacks_request *f = arg;
@@ -224,7 +224,8 @@ static void trust_read(void *arg)
     c->tls_error = c->trust->error;
 }
 
-/* Receivers know an event by source and id, so the source is the same at every node that sends. */
+/* Builds the body, a CloudEvent. Receivers identify an event by source and id, so the source is the
+ * run's entry node, whichever node sends. */
 static void body_work(void *p)
 {
     struct callbacks_body *job = p;
@@ -264,7 +265,8 @@ static void body_make(struct callbacks_request *f)
     SCOPE_WORK_IN(&c->queue, &f->body, body_work, request_go, f);
 }
 
-/* Earlier attempts are not replicated: after a failover only the entry tells of such an end. */
+/* Restores the record of the attempt that is being reported. Earlier attempts are not replicated,
+ * so after a failover only the outbox entry describes that end. */
 static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct callbacks_request *f = arg;
@@ -309,7 +311,7 @@ static void on_record(void *arg, int status, const struct run *run, const struct
     }
 }
 
-/* ---- what is due ---- */
+/* ---- due deliveries ---- */
 
 static unsigned flying_to(const struct callbacks *c, uint64_t place)
 {
@@ -330,11 +332,11 @@ static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
     d->flight = f;
     list_push_back(&c->flights, &f->link);
     c->flying++;
-    (void)trigger_callback_url(str_of(d->url), &f->url, NULL); /* the document's parser took it */
+    (void)trigger_callback_url(str_of(d->url), &f->url, NULL); /* validated with the document */
     base_asked(job_store_get_record(c->node->store, scope_of(f), d->run, on_record, f));
 }
 
-/* Has its receiver answered 410 to this revision of the job, or to a later one? */
+/* Has the delivery's receiver answered 410 for this revision of the job, or for a later one? */
 static bool is_off(const struct callbacks *c, const struct callbacks_delivery *d)
 {
     const struct callbacks_off *o =
@@ -366,13 +368,14 @@ static void timer_set(struct callbacks *c, int64_t now_us)
     scope_timer_start(&c->node->scope, &c->timer, ms, 0, on_timer, c);
 }
 
-/* Later than any wait is long: the clock has been set back since. */
+/* A time further ahead than any retry wait also counts as due, because the clock must have been set
+ * back. */
 static bool is_due(int64_t due_us, int64_t now_us)
 {
     return due_us <= now_us || due_us - now_us > INT64_C(2) * TRIGGER_CALLBACK_WAIT_MAX_S * 1000000;
 }
 
-/* Sends what is due, as far as there is room. */
+/* Sends the due deliveries, as far as the limits on requests in flight allow. */
 static void pump(struct callbacks *c)
 {
     int64_t now_us = sys_wall_us();

@@ -14,11 +14,11 @@ struct parse {
     const char *const *names;
     const char *p; /* position in w->text */
     const char *end;
-    char *out; /* where texts without their quotes go, behind the condition */
+    char *out; /* where the next unquoted string goes, after the source text in w->text */
     unsigned depth;
     int rc;
     struct err *e;
-    struct trigger_when_node none; /* written after a failure only, never read */
+    struct trigger_when_node none; /* a dummy that absorbs writes after a failure; never read */
 };
 
 /* ---- compiling ---- */
@@ -40,7 +40,7 @@ static uint16_t too_deep(struct parse *p)
 
 static struct str take_name(struct parse *p);
 
-/* What stands here is a word or sign of another language, perhaps. */
+/* Fails with `expected`, plus a hint if the next token looks like another language's syntax. */
 static uint16_t fail_foreign(struct parse *p, const char *expected)
 {
     struct parse at = *p;
@@ -86,7 +86,7 @@ static bool name_char(char c)
            c == '-';
 }
 
-/* A sign: any run of these characters. */
+/* Consumes `sign` if it comes next, whatever follows it. */
 static bool take_sign(struct parse *p, const char *sign)
 {
     size_t n = strlen(sign);
@@ -99,7 +99,7 @@ static bool take_sign(struct parse *p, const char *sign)
     return true;
 }
 
-/* A word, not the front of a longer one. */
+/* Consumes `word` if it comes next and is not the prefix of a longer name. */
 static bool take_word(struct parse *p, const char *word)
 {
     const char *from = p->p;
@@ -114,7 +114,7 @@ static bool take_word(struct parse *p, const char *word)
     return true;
 }
 
-/* A quoted text, without its quotes and backslashes. */
+/* Consumes a quoted string, and returns it without quotes and escapes. */
 static bool take_text(struct parse *p, struct str *ret)
 {
     skip_blanks(p);
@@ -179,7 +179,8 @@ static uint16_t number(struct parse *p)
         return fail(p, "not a number");
     }
     value = (struct json){ .type = JSON_REAL, .u.d = d };
-    if (str_u64(digits, &whole) == 0) { /* a double would lose its last digits */
+    /* keep the digits as text: a double would lose the last ones */
+    if (str_u64(digits, &whole) == 0) {
         value.u.text = memcpy(p->out, text, n + 1);
         p->out += n + 1;
     }
@@ -195,7 +196,7 @@ static void step_add(struct parse *p, uint16_t *last, enum op op, struct str tex
     *last = i;
 }
 
-/* Does a value stand here, behind a comparison? */
+/* Does `at` follow a comparison operator, or begin a list element? */
 static bool is_compared(const struct parse *p, const char *at)
 {
     while (at > p->w->text && at[-1] == ' ') {
@@ -204,7 +205,7 @@ static bool is_compared(const struct parse *p, const char *at)
     return at > p->w->text && strchr("=<>,[", at[-1]) != NULL;
 }
 
-/* "payload, headers and query are known", under the position of what is not. */
+/* Fails at the column of an unknown variable, and lists the known ones. */
 static uint16_t unknown_name(struct parse *p, struct str name)
 {
     const char *hint = trigger_hint_condition(name);
@@ -227,7 +228,7 @@ static uint16_t unknown_name(struct parse *p, struct str name)
     return NONE;
 }
 
-/* name, .member, ['member'], [0] */
+/* Parses a variable and its steps: .member, ['member'] or [0]. */
 static uint16_t path(struct parse *p)
 {
     struct str name = take_name(p);
@@ -270,7 +271,7 @@ static uint16_t path(struct parse *p)
     return first;
 }
 
-/* /member/0: in a token ~1 is /, and ~0 is ~. */
+/* Parses a JSON pointer such as /member/0. In a token, ~1 stands for / and ~0 for ~. */
 static uint16_t pointer(struct parse *p)
 {
     uint16_t first = node_new(p, OP_PATH, 0, NONE);
@@ -293,7 +294,7 @@ static uint16_t pointer(struct parse *p)
 
 static uint16_t operand(struct parse *p);
 
-/* exists(operand), size(operand) */
+/* Parses the rest of exists(operand) or size(operand). */
 static uint16_t function(struct parse *p, enum op op)
 {
     if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
@@ -352,7 +353,7 @@ static uint16_t operand(struct parse *p)
     return i;
 }
 
-/* [a, b] */
+/* Parses a list: [a, b]. */
 static uint16_t list(struct parse *p)
 {
     uint16_t l = node_new(p, OP_LIST, NONE, NONE);
@@ -363,7 +364,8 @@ static uint16_t list(struct parse *p)
     }
     do {
         uint16_t item = operand(p);
-        /* An element that is a path uses `next` for its steps: it is wrapped. */
+        /* Wrap each element in a node of its own, because a path already uses `next` for its steps.
+         */
         uint16_t wrap = node_new(p, OP_LIST, item, NONE);
         if (last == NONE) {
             at(p, l)->a = wrap;
@@ -485,7 +487,8 @@ int trigger_when_new(struct str text, const char *const *names, struct trigger_w
         return err_say(e, -EINVAL, "a condition has 1 to %d bytes of UTF-8", TRIGGER_WHEN_TEXT_MAX);
     }
     struct trigger_when *w = mem_zalloc(sizeof *w + TRIGGER_WHEN_NODES_MAX * sizeof w->nodes[0]);
-    /* Without their quotes, and with a NUL behind numbers, texts are no longer than before. */
+    /* The second half holds the unquoted strings and NUL-terminated numbers, which need no more
+     * space than the source. */
     char *copy = mem_zalloc(2 * (text.n + 1));
     if (w == NULL || copy == NULL) {
         mem_free(w);
@@ -510,7 +513,7 @@ int trigger_when_new(struct str text, const char *const *names, struct trigger_w
         trigger_when_free(w);
         return p.rc;
     }
-    /* Only what is used is kept: conditions are many and short. */
+    /* Shrink to the nodes in use: there are many conditions, and most are short. */
     struct trigger_when *fit = mem_realloc(w, sizeof *w + w->n * sizeof w->nodes[0]);
     *ret = fit != NULL ? fit : w;
     return 0;

@@ -1,15 +1,16 @@
-/* Conditions: evaluated on what has arrived. */
+/* Evaluates compiled conditions. */
 #include "agent/triggers/conditions/when_internal.h"
 #include "common/insist.h"
 
-/* False: the budget is used up. */
+/* Charges `bytes` plus one step to the budget. Returns false when the budget is used up. */
 static bool spend(struct trigger_when_eval *ev, size_t bytes)
 {
     ev->budget -= ev->budget >= 0 ? (int64_t)(bytes + TRIGGER_WHEN_STEP) : 0;
     return ev->budget >= 0;
 }
 
-/* Pays for comparing two values. A text is read as a number only beside something else. */
+/* Charges the budget for comparing two values. Two strings cost the shorter length; a string beside
+ * another type is parsed as a number and costs its full length. */
 static bool spend_on(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
 {
     const size_t x = a->type == JSON_STRING ? a->u.s.n : 0;
@@ -18,8 +19,8 @@ static bool spend_on(struct trigger_when_eval *ev, const struct json *a, const s
     return spend(ev, a->type != b->type ? x + y : x < y ? x : y);
 }
 
-/* Names of HTTP headers are the same in any case; their keys come out of a parser, so they end with
- * a NUL. */
+/* Looks up a member of an object. In `headers` the lookup ignores case, and relies on the JSON
+ * parser's keys being NUL-terminated. */
 static const struct json *member(struct trigger_when_eval *ev, const struct json *v, struct str key)
 {
     bool any_case = ev->w->headers != NONE && v == ev->values[ev->w->headers];
@@ -100,7 +101,7 @@ const struct json *trigger_when_operand(struct trigger_when_eval *ev, uint16_t i
     case OP_EXISTS: {
         bool missing = ev->missing;
         v = trigger_when_operand(ev, n->a, &inner_made);
-        ev->missing = missing; /* to ask is not to miss */
+        ev->missing = missing; /* a value that exists() does not find does not count as missing */
         *made = (struct json){ .type = JSON_BOOL, .u.b = v != NULL };
         return made;
     }
@@ -133,7 +134,7 @@ const struct json *trigger_when_operand(struct trigger_when_eval *ev, uint16_t i
     case OP_LIST:
         break;
     }
-    INSIST(false); /* the compiler puts no other here */
+    INSIST(false); /* the parser puts no other op in an operand's position */
     return NULL;
 }
 

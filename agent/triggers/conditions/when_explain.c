@@ -1,8 +1,8 @@
-/* Conditions: which part held, and what it met. */
+/* Explains a condition's result: which comparisons held, and which values they saw. */
 #include "agent/triggers/conditions/when_internal.h"
 #include "common/buf.h"
 
-enum { VALUE_SHOWN_MAX = 120 }; /* bytes of a text */
+enum { VALUE_SHOWN_MAX = 120 }; /* most bytes shown of a string value */
 
 static bool is_comparison(enum op op)
 {
@@ -14,7 +14,7 @@ static bool is_looked_up(enum op op)
     return op == OP_PATH || op == OP_EXISTS || op == OP_SIZE;
 }
 
-/* As a condition would have it: 'refs/heads/dev', 12, an array of 3. */
+/* Appends a value for display: 'refs/heads/dev', 12, an array of 3. */
 static void value_text(const struct json *v, struct buf *out)
 {
     struct json_w w;
@@ -23,7 +23,7 @@ static void value_text(const struct json *v, struct buf *out)
         (void)buf_addf(out, "%s of %zu", json_type_name(v->type), v->count);
     } else if (v->type == JSON_STRING) {
         struct str shown = str_slice(v->u.s, 0, VALUE_SHOWN_MAX);
-        shown.n = str_utf8_span(shown); /* no half of a character */
+        shown.n = str_utf8_span(shown); /* do not cut a UTF-8 character in half */
         (void)buf_addf(out, "'%.*s%s'", STR_ARG(shown), shown.n < v->u.s.n ? "…" : "");
     } else {
         json_w_init(&w, out, false);
@@ -31,7 +31,8 @@ static void value_text(const struct json *v, struct buf *out)
     }
 }
 
-/* What one operand is, behind what was said of the other one. alone: the part's text says which. */
+/* Appends a description of one operand's value. alone: the comparison has no other path, so a
+ * missing value needs no name. */
 static void operand_text(struct trigger_when_eval *ev, uint16_t i, bool alone, struct buf *out)
 {
     const struct trigger_when_node *n = &ev->w->nodes[i];
@@ -82,7 +83,7 @@ bool trigger_when_part(const struct trigger_when *w, const struct json *const *v
     return ev.budget >= 0;
 }
 
-/* Are these of kinds that compare in this way? */
+/* Can the operator be applied to values of these types? */
 static bool comparable(enum op op, const struct json *a, const struct json *b)
 {
     bool lists = a->type == JSON_ARRAY || a->type == JSON_OBJECT;

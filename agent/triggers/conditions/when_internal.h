@@ -1,5 +1,5 @@
 /*
- * when_internal - a compiled condition, for the files that make it, evaluate it and compare values.
+ * when_internal - the compiled form of a condition, shared by the when*.c files.
  */
 #ifndef AGENT_TRIGGERS_CONDITIONS_WHEN_INTERNAL_H
 #define AGENT_TRIGGERS_CONDITIONS_WHEN_INTERNAL_H
@@ -26,30 +26,30 @@ enum op {
     OP_ENDS,
     /* operands */
     OP_LITERAL,
-    OP_PATH,   /* a: index of the name; the steps follow as `next` */
-    OP_MEMBER, /* a step: text */
-    OP_INDEX,  /* a step: a */
-    OP_TOKEN,  /* a step of a pointer: text, of an object a member, of an array an index */
-    OP_LIST,   /* its elements follow as `next` from a */
+    OP_PATH,   /* a is the variable's index; the path's steps are chained by `next` */
+    OP_MEMBER, /* a path step: the member named `text` */
+    OP_INDEX,  /* a path step: the array element with index a */
+    OP_TOKEN,  /* a JSON pointer step: `text` is a member's name or an array index */
+    OP_LIST,   /* a is the first element; the others are chained by `next` */
     OP_EXISTS,
     OP_SIZE,
 };
 
-enum { NONE = 0xffff }; /* instead of a node's index */
+enum { NONE = 0xffff }; /* a node index that means "no node" */
 
 struct trigger_when_node {
     uint8_t op;
-    uint16_t a, b;     /* operands; NONE */
-    uint16_t next;     /* the next step or element; NONE */
-    struct json value; /* OP_LITERAL; its text is in the program's copy */
-    struct str text;   /* a step's name; else the operand or comparison as the condition has it */
+    uint16_t a, b;     /* node indexes of the operands, or NONE */
+    uint16_t next;     /* the next path step or list element, or NONE */
+    struct json value; /* for OP_LITERAL; strings point into trigger_when.text */
+    struct str text;   /* a step's name; else the source text of the operand or comparison */
 };
 
 struct trigger_when {
     uint16_t root;
     uint16_t n;
-    uint16_t headers; /* which of the names is `headers`; NONE */
-    char *text;       /* what slices point into: the condition, then its texts without quotes */
+    uint16_t headers; /* index of the variable `headers`, or NONE */
+    char *text;       /* backs all slices: the source text, then its unquoted strings */
     struct trigger_when_node nodes[];
 };
 
@@ -58,23 +58,24 @@ struct trigger_when {
 struct trigger_when_eval {
     const struct trigger_when *w;
     const struct json *const *values;
-    int64_t budget;   /* below 0: nothing is looked at any more */
-    bool missing;     /* an operand was not there */
+    int64_t budget;   /* below 0: used up, and evaluation stops */
+    bool missing;     /* an operand was missing */
     uint16_t decider; /* the first comparison that is responsible for the last result */
 };
 
-/* The operand's value; *made is where a computed one is put. NULL: it is not there. */
+/* Returns the value of operand node i, or NULL if it is missing. *made is storage for a computed
+ * value. */
 const struct json *trigger_when_operand(struct trigger_when_eval *ev, uint16_t i,
                                         struct json *made);
-/* Does that comparison hold, or what `and`, `or` and `not` make of several? */
+/* Evaluates node i, which is a comparison, `and`, `or` or `not`. */
 bool trigger_when_node(struct trigger_when_eval *ev, uint16_t i);
 
 /* ---- comparing values (when_value.c) ---- */
 
-/* Numbers compare with numbers and with texts that are wholly a number, texts with texts, byte by
- * byte. Whole numbers of up to 64 bits are exact. */
+/* Numbers compare with numbers and with strings that are wholly a number. Strings compare with
+ * strings, byte by byte. Integers of up to 64 bits compare exactly. */
 bool trigger_value_equal(const struct json *a, const struct json *b);
-/* Is there an order (-1, 0, 1 in *ret)? */
+/* Sets *ret to -1, 0 or 1. Returns false if the two values have no order. */
 bool trigger_value_order(const struct json *a, const struct json *b, int *ret);
 
 #endif

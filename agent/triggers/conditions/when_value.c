@@ -4,13 +4,13 @@
 
 #include "agent/triggers/conditions/when_internal.h"
 
-enum { NUMBER_MAX = 128 }; /* characters of a text that can be a number */
+enum { NUMBER_MAX = 128 }; /* longest string that is parsed as a number */
 
-/* Whole numbers of up to 64 bits keep all of their digits, which a double does not. */
+/* A number that keeps all digits of an integer of up to 64 bits, which a double does not. */
 struct number {
     double d;
     bool whole;
-    uint64_t size; /* of a whole one, without its sign */
+    uint64_t size; /* the absolute value, if `whole` is set */
 };
 
 static struct number number_of(double d)
@@ -21,7 +21,7 @@ static struct number number_of(double d)
     return (struct number){ .d = d, .whole = whole, .size = whole ? (uint64_t)size : 0 };
 }
 
-/* "19.99", "+85", "085", " 7 ", "-1.5e3": is the text wholly a decimal number? */
+/* Parses a string that is wholly a decimal number: "19.99", "+85", "085", " 7 ", "-1.5e3". */
 static bool number_read(struct str s, struct number *ret)
 {
     char text[NUMBER_MAX + 1];
@@ -30,7 +30,7 @@ static bool number_read(struct str s, struct number *ret)
 
     s = str_trim(s);
     if (s.n == 0 || str_copy(text, sizeof text, s) != 0 ||
-        strspn(text, "0123456789.eE+-") != s.n) { /* strtod() also takes "inf" and "0x1f" */
+        strspn(text, "0123456789.eE+-") != s.n) { /* strtod() would also accept "inf" and "0x1f" */
         return false;
     }
     double d = strtod(text, &end); /* the process never leaves the "C" locale */
@@ -45,7 +45,7 @@ static bool number_read(struct str s, struct number *ret)
     return true;
 }
 
-/* False: it is neither a number nor the text of one. */
+/* Returns false if v is neither a number nor a numeric string. */
 static bool number_from(const struct json *v, struct number *ret)
 {
     if (v->type == JSON_INT) {
@@ -71,7 +71,8 @@ static int number_order(struct number a, struct number b)
     return a.d < b.d ? -1 : a.d > b.d;
 }
 
-/* Two texts are texts, whatever is in them: "1e3" is not "1000". */
+/* Compares two values as numbers, if possible. Two strings are never compared as numbers: "1e3" is
+ * not "1000". */
 static bool numbers(const struct json *a, const struct json *b, int *ret_order)
 {
     struct number x;

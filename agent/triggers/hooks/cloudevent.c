@@ -41,7 +41,7 @@ void trigger_event_release(struct trigger_cloudevent *ev)
     buf_release(&ev->data);
 }
 
-/* NULL: no such attribute. */
+/* Returns the attribute of that name, or NULL. */
 static const struct trigger_attribute *find(const struct trigger_cloudevent *ev, const char *name)
 {
     for (size_t i = 0; i < ev->attributes_len; i++) {
@@ -70,7 +70,7 @@ static bool name_ok(struct str name)
     return name.n != 0 && name.n <= TRIGGER_EVENT_NAME_MAX;
 }
 
-/* CloudEvents 1.0, 2.1: a text has no control characters. */
+/* A string attribute must be UTF-8 without control characters (CloudEvents 1.0, 2.1). */
 static bool value_ok(struct str value)
 {
     for (size_t i = 0; i < value.n; i++) {
@@ -84,7 +84,7 @@ static bool value_ok(struct str value)
 static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct str value,
                          struct err *e)
 {
-    if (str_eqs(name, "data")) { /* as a header: CloudEvents keeps the word for the event's data */
+    if (str_eqs(name, "data")) { /* a ce-data header: the name is reserved for the event's data */
         return err_say(e, -EINVAL, "'data' is not an attribute's name");
     }
     if (!name_ok(name)) {
@@ -151,7 +151,8 @@ static bool type_is_json(const char *type)
     return t.n == 0 || str_ieqs(t, "application/json") || str_ends(t, "+json");
 }
 
-/* The text of an HTTP quoted string; anything else as it is. dst holds value.n bytes. */
+/* Unquotes an HTTP quoted-string into dst, which has space for value.n bytes. Any other value is
+ * returned unchanged. */
 static struct str unquoted(struct str value, char *dst)
 {
     size_t n = 0;
@@ -166,12 +167,12 @@ static struct str unquoted(struct str value, char *dst)
         i += value.p[i] == '\\' && i + 1 < value.n;
         dst[n++] = value.p[i];
     }
-    return value; /* it has no end */
+    return value; /* no closing quote */
 }
 
-/* In headers, values may be quoted, and are percent-encoded (HTTP protocol binding, 3.1.3.2). Some
- * libraries encode nothing: a percent sign without digits stands for itself, and what is not UTF-8
- * is Latin-1, as HTTP once had it. */
+/* Adds an attribute from a header, whose value may be quoted and is percent-encoded (HTTP protocol
+ * binding, 3.1.3.2). Some libraries encode nothing, so a percent sign without hex digits is
+ * literal, and a value that is not UTF-8 is read as Latin-1, as in early HTTP. */
 static int header_add(struct trigger_cloudevent *ev, struct str name, struct str value,
                       struct err *e)
 {
@@ -199,7 +200,8 @@ static int header_add(struct trigger_cloudevent *ev, struct str name, struct str
     return buf_error(&plain) != 0 ? -ENOMEM : attribute_add(ev, name, buf_str(&plain), e);
 }
 
-/* What came without ce-* headers may be an event under the wrong type. */
+/* A request without ce-specversion may be a structured event with the wrong Content-Type. If so,
+ * says that in e. Always returns -EINVAL. */
 static int type_hint(struct str body, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -223,7 +225,8 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
     int rc = begin(&ev);
 
     for (size_t i = 0; rc == 0 && i < n; i++) {
-        char low[sizeof "ce-" + TRIGGER_EVENT_NAME_MAX + 1] = ""; /* one more than is taken */
+        /* one byte extra, to detect a name that is too long */
+        char low[sizeof "ce-" + TRIGGER_EVENT_NAME_MAX + 1] = "";
         struct str name = headers[i].name;
         for (size_t k = 0; k < name.n && k + 1 < sizeof low; k++) {
             low[k] = name.p[k] >= 'A' && name.p[k] <= 'Z' ? (char)(name.p[k] | 0x20) : name.p[k];
@@ -249,7 +252,7 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
     return 0;
 }
 
-/* A member of the JSON form: an attribute, or the data. */
+/* Adds one member of a structured event: an attribute, or the data. */
 static int member(struct trigger_cloudevent *ev, const struct json *m, struct err *e)
 {
     struct str s;
@@ -278,7 +281,7 @@ static int member(struct trigger_cloudevent *ev, const struct json *m, struct er
         return rc == -EINVAL ? err_say(e, rc, "data_base64 is not base64") : rc;
     }
     if (m->type == JSON_NULL || str_eqs(m->key, "datacontenttype")) {
-        return 0; /* read before the rest */
+        return 0; /* null means absent, and the caller has added datacontenttype first */
     }
     if (json_int(m, &i)) {
         (void)snprintf(text, sizeof text, "%lld", (long long)i);
@@ -320,7 +323,7 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
     return 0;
 }
 
-/* `*` at the end stands for anything. */
+/* An empty filter matches any value, and a trailing `*` matches any suffix. */
 static bool fits(const char *filter, const char *value)
 {
     size_t n = strlen(filter);

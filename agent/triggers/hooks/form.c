@@ -27,7 +27,7 @@ bool trigger_form_next(struct str *rest, struct str *ret_name, struct str *ret_v
     return false;
 }
 
-/* What is no escape stays as it is, as browsers have it. */
+/* An invalid percent escape is kept literally, as browsers do. */
 void trigger_form_decode(struct str s, struct buf *out)
 {
     for (size_t i = 0; i < s.n; i++) {
@@ -83,7 +83,7 @@ void trigger_form_to_json(struct str form, struct json_w *w)
 
 int trigger_form_parse(struct str form, const struct json_limits *limits, struct json_doc **ret)
 {
-    /* In JSON a byte may become "\u0001". */
+    /* JSON escaping can turn one byte into six: "\u0001". */
     AUTO_BUF struct buf text = BUF_INIT(6 * form.n + 16 * TRIGGER_FORM_FIELDS_MAX);
     struct json_w w;
 

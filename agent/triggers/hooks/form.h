@@ -1,9 +1,9 @@
 /*
- * form - bodies of the type application/x-www-form-urlencoded, and query strings, as documents for
+ * form - converts application/x-www-form-urlencoded bodies and query strings to JSON documents for
  * conditions. Pure.
  *
- * GitHub, Gitea and Slack put a whole JSON document into the field `payload`: then that is the
- * document. Slack's slash commands and others send fields: they are an object's members, all texts.
+ * GitHub, Gitea and Slack put a whole JSON document into the field `payload`; that becomes the
+ * document. Otherwise, as with Slack's slash commands, each field becomes a string member.
  */
 #ifndef AGENT_TRIGGERS_HOOKS_FORM_H
 #define AGENT_TRIGGERS_HOOKS_FORM_H
@@ -14,19 +14,21 @@
 #include "common/json.h"
 #include "common/str.h"
 
-enum { TRIGGER_FORM_FIELDS_MAX = 256 }; /* further ones are passed over */
+enum { TRIGGER_FORM_FIELDS_MAX = 256 }; /* further fields are ignored */
 
-/* Does a Content-Type name such a form? Parameters (charset) do not count. */
+/* Is the Content-Type that of a URL-encoded form? Parameters such as charset are ignored. */
 bool trigger_form_is(struct str content_type);
 /* Takes the next "name=value" off *rest; both stay encoded. */
 bool trigger_form_next(struct str *rest, struct str *ret_name, struct str *ret_value);
-/* Appends the bytes that an encoded name or value stands for. */
+/* Appends the decoded bytes of a field's name or value. */
 void trigger_form_decode(struct str s, struct buf *out);
-/* Appends the decoded bytes of the first field of that name; -ENOENT, or the buf's error. */
+/* Appends the decoded value of the first field of that name. Returns 0, -ENOENT or the buffer's
+ * error. */
 int trigger_form_field(struct str form, const char *name, struct buf *out);
-/* Writes the fields as one object; of several with one name the first counts. */
+/* Writes the fields as one JSON object. If a name is repeated, the first field wins. */
 void trigger_form_to_json(struct str form, struct json_w *w);
-/* The form's document, as above. limits: of the JSON in it. 0, or as json_parse(). */
+/* Converts a form to a document as described at the top of this file. limits apply to the JSON.
+ * Returns 0 or an error of json_parse(). */
 int trigger_form_parse(struct str form, const struct json_limits *limits, struct json_doc **ret);
 
 #endif

@@ -30,7 +30,7 @@ static bool is_given(const struct trigger_url_args *a, struct str name)
     return !str_starts(name, ":") && (a->with_secrets || !trigger_hook_is_secret(name));
 }
 
-/* Headers of one name are joined with commas. */
+/* Writes "headers". The values of a repeated header are joined with commas. */
 static void w_headers(struct json_w *w, const struct trigger_url_args *a)
 {
     AUTO_BUF struct buf name = BUF_INIT(HTTP1_HEAD_MAX);
@@ -69,8 +69,8 @@ static void w_cookies(struct json_w *w, const struct trigger_url_args *a)
     }
 }
 
-/* Appends the values of all parameters of this name, joined with commas. False: one of them stands
- * before `at`, so the name has been written. */
+/* Appends the values of all parameters named `at`, joined with commas. `at` points into query.
+ * Returns false if the name also occurs before `at`, and so has been written already. */
 static bool parameter_values(struct str query, struct str at, struct buf *out)
 {
     AUTO_BUF struct buf wanted = BUF_INIT(at.n + 1);
@@ -94,7 +94,8 @@ static bool parameter_values(struct str query, struct str at, struct buf *out)
     return true;
 }
 
-/* What is no text, or beyond TRIGGER_FORM_FIELDS_MAX, is only in rawQueryString. */
+/* Writes "queryStringParameters". Parameters that are not UTF-8, or beyond TRIGGER_FORM_FIELDS_MAX,
+ * appear only in rawQueryString. */
 static void w_parameters(struct json_w *w, struct str query)
 {
     AUTO_BUF struct buf key = BUF_INIT(query.n + 1);
@@ -117,7 +118,8 @@ static void w_parameters(struct json_w *w, struct str query)
     json_w_end(w);
 }
 
-/* Of "192.0.2.1:40312" or "[2001:db8::1]:40312", which may go on with " for …". */
+/* Returns the IP address in "192.0.2.1:40312" or "[2001:db8::1]:40312". A suffix " for …" is
+ * ignored. */
 static struct str address_of(struct str from)
 {
     struct str peer = STR("");
@@ -128,7 +130,7 @@ static struct str address_of(struct str from)
     return str_starts(peer, "[") ? str_slice(peer, 1, peer.n - 2) : peer;
 }
 
-/* "12/Mar/2020:19:03:58 +0000" */
+/* Writes "time" in the form "12/Mar/2020:19:03:58 +0000", and "timeEpoch". */
 static void w_time(struct json_w *w, int64_t at_us)
 {
     static const char months[] = "JanFebMarAprMayJunJulAugSepOctNovDec";
@@ -169,7 +171,8 @@ static void w_context(struct json_w *w, const struct trigger_url_args *a, struct
     json_w_end(w);
 }
 
-/* Lambda goes by the type, and encodes forms too. */
+/* Writes the body as text or base64. Like Lambda, it decides by the Content-Type, and encodes forms
+ * as base64 too. */
 static void w_body(struct json_w *w, const struct trigger_hook_request *req)
 {
     AUTO_BUF struct buf text = BUF_INIT(SIZE_MAX / 2);
@@ -210,7 +213,7 @@ void trigger_url_event(const struct trigger_url_args *a, struct buf *out)
     json_w_end(&w);
 }
 
-/* Events and results have their body in the same two members. */
+/* Appends the body of an event or a result. Both have it in "body" and "isBase64Encoded". */
 static int body_read(const struct json *o, struct buf *out, struct err *e)
 {
     const struct json *body = json_given(o, "body");
@@ -269,7 +272,7 @@ static bool is_header_value(struct str value)
     return is;
 }
 
-/* v: a text, a number or a boolean. */
+/* Adds a response header, unless a handler may not set it. v is a string, a number or a boolean. */
 static int header_add(struct trigger_url_response *r, struct str name, const struct json *v,
                       struct str cookie_path, struct err *e)
 {
@@ -297,7 +300,8 @@ static int header_add(struct trigger_url_response *r, struct str name, const str
         return buf_error(&low);
     }
     (void)buf_addf(&r->headers, "%.*s%c%.*s", STR_ARG(name), '\0', STR_ARG(value));
-    if (str_ieqs(name, "Set-Cookie")) { /* the last Path counts: other hooks never get it */
+    /* the last Path wins, so other hooks never get the cookie */
+    if (str_ieqs(name, "Set-Cookie")) {
         (void)buf_addf(&r->headers, "; Path=%.*s", STR_ARG(cookie_path));
     }
     return buf_addc(&r->headers, '\0') == -ENOBUFS
@@ -305,7 +309,8 @@ static int header_add(struct trigger_url_response *r, struct str name, const str
                : buf_error(&r->headers);
 }
 
-/* A member of "headers" may be a list, as Rust's streams have it. */
+/* Reads a result's statusCode, headers and cookies. A header's value may be a list, as in streamed
+ * responses from Rust handlers. */
 static int head_read(const struct json *o, struct str cookie_path, struct trigger_url_response *r,
                      struct err *e)
 {
@@ -374,7 +379,7 @@ int trigger_url_response(struct str result, struct str cookie_path,
         return rc != 0 ? rc : body_read(o, &ret->body, e);
     }
     if (o != NULL && found == NULL) {
-        (void)json_str(o, &result); /* a text goes without its quotes */
+        (void)json_str(o, &result); /* a JSON string is sent without its quotes */
     }
     return buf_addstr(&ret->body, result);
 }

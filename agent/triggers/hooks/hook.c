@@ -12,15 +12,16 @@
 enum {
     SECRET_BYTES_MAX = 512,
     CHUNKS_MAX = TRIGGER_HOOK_PARTS_MAX,
-    SIGNATURES_MAX = 2 * TRIGGER_HOOK_SECRETS_MAX, /* in one header */
+    SIGNATURES_MAX = 2 * TRIGGER_HOOK_SECRETS_MAX, /* most signatures read from one header */
     ED25519_MAX = 4,
 };
 
-/* What one sender signs, and where it puts it. */
+/* A sender's signature scheme: the algorithm, the encoding, and the chunks of text that are signed.
+ */
 struct scheme {
     enum hmac_algo algo;
     bool base64;
-    bool standard; /* the secret is one of Standard Webhooks: keys_of() */
+    bool standard; /* the secret has the Standard Webhooks format; see keys_of() */
     struct str prefix;
     struct str pieces[CHUNKS_MAX];
     size_t chunks_len;
@@ -31,7 +32,7 @@ static int refuse(struct err *e, const char *why)
     return err_say(e, -EACCES, "%s", why);
 }
 
-/* The next line of a secret's text, without what surrounds it. */
+/* Takes the next non-empty line off a secret, trimmed. Returns false at the end. */
 static bool next_secret(struct str *rest, struct str *ret)
 {
     while (str_split(rest, '\n', ret)) {
@@ -43,15 +44,16 @@ static bool next_secret(struct str *rest, struct str *ret)
     return false;
 }
 
-/* The keys that one line of a secret may mean. */
+/* The candidate keys that one line of a secret can stand for. */
 struct keys {
     struct str v[2];
     size_t len;
     uint8_t bytes[SECRET_BYTES_MAX];
 };
 
-/* A Standard Webhooks key is base64, which the libraries decode with `whsec_` before it or without.
- * A text without that may be the key as it stands, too: then both count. */
+/* Derives the keys from a line of the secret. A Standard Webhooks key is base64, with or without
+ * the prefix `whsec_`. A line without the prefix could also be the raw key, so both forms are
+ * returned. */
 static int keys_of(const struct scheme *s, struct str line, struct keys *k)
 {
     struct str text = str_starts(line, "v1,whsec_") ? str_slice(line, 3, line.n) : line;
@@ -77,13 +79,14 @@ static int keys_of(const struct scheme *s, struct str line, struct keys *k)
 
 /* ---- comparing ---- */
 
-/* The signatures that came, decoded: a body may be long, so each key signs it once for all. */
+/* The decoded signatures of a request. They are collected first, so that a long body is hashed only
+ * once per key. */
 struct sent {
     uint8_t macs[SIGNATURES_MAX][HMAC_BYTES_MAX];
     size_t n;
 };
 
-/* What is no signature of the scheme is passed over. */
+/* Decodes and adds one signature. A value that does not have the scheme's format is ignored. */
 static void sent_add(const struct scheme *s, struct str value, struct sent *sent)
 {
     size_t len = hmac_len(s->algo);
@@ -100,8 +103,8 @@ static void sent_add(const struct scheme *s, struct str value, struct sent *sent
     sent->n += ok ? 1 : 0;
 }
 
-/* Is one of them the signature of the scheme's pieces, under one of the secrets? Looks at all of
- * them whatever it finds. */
+/* Sets *ret if any sent signature matches under any line of the secret. Does not stop at the first
+ * match, so the timing reveals nothing. */
 static int mac_matches(const struct scheme *s, struct str secret, const struct sent *sent,
                        bool *ret)
 {
@@ -127,7 +130,8 @@ static int mac_matches(const struct scheme *s, struct str secret, const struct s
     return rc;
 }
 
-/* Equal to one of the secrets? Hashes of both are compared, so that the time tells no length. */
+/* Sets *ret if text equals a line of the secret. It compares hashes, so that the timing does not
+ * reveal the length. */
 static int text_matches(struct str secret, struct str text, bool *ret)
 {
     uint8_t key[32] = "agent: equal?";
@@ -146,7 +150,8 @@ static int text_matches(struct str secret, struct str text, bool *ret)
 
 /* ---- times ---- */
 
-/* A signed time in seconds within the tolerance? -EACCES when it is no time at all. */
+/* Checks a signed Unix time. Returns -ESTALE if it is outside the tolerance, or -EACCES if text is
+ * not a time. */
 static int check_time(const struct trigger_hook_rule *r, const struct trigger_hook_request *req,
                       struct str text, struct err *e)
 {
@@ -188,7 +193,7 @@ static int check_mac(const struct scheme *s, struct str secret, struct str value
         return refuse(e, "no signature came: the sender has no secret set");
     }
     sent_add(s, value, &sent);
-    /* While a secret is being changed some send several: v1=…,v1=… */
+    /* During a key rotation some senders send several signatures: v1=…,v1=… */
     bool several = sent.n == 0 && str_find(s->prefix, ',') < 0;
     while (several && str_split(&value, ',', &one)) {
         sent_add(s, str_trim(one), &sent);
@@ -196,7 +201,7 @@ static int check_mac(const struct scheme *s, struct str secret, struct str value
     return check_sent(s, secret, &sent, e);
 }
 
-/* Gitea signs the JSON that it puts into a form, not the form. */
+/* Verifies the form's `payload` field: Gitea signs the JSON in that field, not the whole form. */
 static int check_form(struct scheme *s, struct str secret, struct str value,
                       const struct trigger_hook_request *req, struct err *e)
 {
@@ -247,8 +252,7 @@ static int verify_slack(const struct trigger_hook_rule *r, struct str secret,
     return rc != 0 ? rc : check_time(r, req, t, e);
 }
 
-/* t=1700000000,v1=<hex>,v1=<hex> */
-/* rest: the header's value. */
+/* rest is the signature header's value: t=1700000000,v1=<hex>,v1=<hex> */
 static int verify_stripe(const struct trigger_hook_rule *r, struct str secret, struct str rest,
                          const struct trigger_hook_request *req, struct err *e)
 {
@@ -270,7 +274,8 @@ static int verify_stripe(const struct trigger_hook_rule *r, struct str secret, s
     return rc != 0 ? rc : check_time(r, req, s.pieces[0], e);
 }
 
-/* v1a,<base64>: Ed25519 over the same text, with a public key whpk_<base64>. */
+/* Verifies one base64 Ed25519 signature ("v1a") of content against the secret's public keys,
+ * whpk_<base64>. */
 static bool ed25519_matches(struct str secret, struct str text, struct str content)
 {
     uint8_t signature[64];
@@ -291,7 +296,7 @@ static bool ed25519_matches(struct str secret, struct str text, struct str conte
     return ok;
 }
 
-/* The first few signatures of that kind in the header. */
+/* Tries the first ED25519_MAX "v1a" signatures in the header. */
 static int check_ed25519(const struct scheme *s, struct str secret, struct str header,
                          struct err *e)
 {
@@ -316,7 +321,8 @@ static int check_ed25519(const struct scheme *s, struct str secret, struct str h
     return ok ? 0 : refuse(e, "the signature does not match");
 }
 
-/* Svix, whose scheme it was, and those who send through it say svix-id and so on. */
+/* Verifies a Standard Webhooks signature. Svix, where the scheme comes from, and its customers name
+ * the headers svix-id and so on. */
 static int verify_standard(const struct trigger_hook_rule *r, struct str secret,
                            const struct trigger_hook_request *req, struct err *e)
 {
@@ -387,7 +393,7 @@ static int verify_text(struct str secret, struct str text, struct err *e)
     return ok ? 0 : refuse(e, "the token does not match");
 }
 
-/* What stands behind "Bearer " or "Basic ". */
+/* Returns what follows the scheme ("Bearer " or "Basic ") in the Authorization header. */
 static struct str credentials(const struct trigger_hook_request *req, const char *scheme)
 {
     struct str value = trigger_hook_header(req, "Authorization");
@@ -398,7 +404,7 @@ static struct str credentials(const struct trigger_hook_request *req, const char
                : (struct str){ 0 };
 }
 
-/* A line of the secret is NAME:PASSWORD, or the password for any name. */
+/* A line of the secret is either NAME:PASSWORD, or only a password that is valid with any name. */
 static int verify_basic(struct str secret, const struct trigger_hook_request *req, struct err *e)
 {
     char text[SECRET_BYTES_MAX];
@@ -421,7 +427,8 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
     return ok ? 0 : refuse(e, "the name and password do not match");
 }
 
-/* GitLab signs as Standard Webhooks do where a signing token is set. */
+/* GitLab sends the secret as a token, or a Standard Webhooks signature if a signing token is
+ * configured. */
 static int verify_gitlab(const struct trigger_hook_rule *r, struct str secret,
                          const struct trigger_hook_request *req, struct err *e)
 {
@@ -432,7 +439,7 @@ static int verify_gitlab(const struct trigger_hook_rule *r, struct str secret,
                : rc;
 }
 
-/* Microsoft Graph says the secret in the body, beside each of its notifications. */
+/* Microsoft Graph sends the secret in the body, as the clientState of each notification. */
 static int verify_graph(struct str secret, const struct trigger_hook_request *req, struct err *e)
 {
     const struct json_limits limits = { .big_numbers = true };
@@ -453,8 +460,8 @@ static int verify_graph(struct str secret, const struct trigger_hook_request *re
     return rc;
 }
 
-/* The senders of these kinds send the secret itself, which no answer of a node may show. So a test
- * call is signed in Stripe's way, in a header of its own. */
+/* GitLab, bearer and basic senders send the secret itself, which a node must never reveal in a
+ * response. So a test call for these kinds is signed with Stripe's scheme, in this header. */
 #define TEST_HEADER "Agent-Signature"
 static bool sends_secret(const struct trigger_hook_rule *r)
 {
@@ -494,7 +501,7 @@ static int verify(const struct trigger_hook_rule *r, struct str secret,
     case TRIGGER_HOOK_GRAPH:
         return verify_graph(secret, req, e);
     }
-    INSIST(false); /* the kinds above are all there are */
+    INSIST(false); /* the switch covers every kind */
     return -EACCES;
 }
 
@@ -518,7 +525,8 @@ int trigger_hook_token(const struct trigger_hook_rule *r, struct str secret, str
 
 /* ---- signing ---- */
 
-/* A signature for each key that the secret's first line may mean. */
+/* Appends a signature for each candidate key of the secret's first line, and ends the header line.
+ */
 static int sign_mac(const struct scheme *s, struct str secret, struct buf *out, struct err *e)
 {
     uint8_t mac[HMAC_BYTES_MAX];
@@ -640,6 +648,6 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
     case TRIGGER_HOOK_HMAC:
         return sign_generic(r, secret, id, str_of(text), body, out, e);
     }
-    INSIST(false); /* the kinds above are all there are */
+    INSIST(false); /* the switch covers every kind */
     return -EINVAL;
 }

@@ -1,11 +1,12 @@
 /*
- * Senders that ask first whether their events may come, each in its own words. What they want back
- * is in the body or made with the secret; who could not sign never gets here.
+ * Handshakes: some senders check an endpoint with a challenge before they send events, each in its
+ * own format. The response is taken from the body or computed with the secret. Only verified
+ * requests get here.
  */
 #include "agent/triggers/hooks/hook.h"
 #include "common/insist.h"
 
-/* {"type":"url_verification","challenge":"3eZb"}: 3eZb */
+/* Slack sends {"type":"url_verification","challenge":"3eZb"} and expects 3eZb back. */
 static void slack(const struct json *root, struct buf *out)
 {
     if (str_eqs(json_slice(root, "type"), "url_verification")) {
@@ -13,7 +14,8 @@ static void slack(const struct json *root, struct buf *out)
     }
 }
 
-/* {"challenge":"pogo","subscription":{…}}, marked by a header: pogo */
+/* Twitch sends {"challenge":"pogo","subscription":{…}}, marked by a header, and expects pogo back.
+ */
 static void twitch(const struct trigger_hook_request *req, const struct json *root, struct buf *out)
 {
     if (str_eqs(trigger_hook_header(req, "Twitch-Eventsub-Message-Type"),
@@ -22,7 +24,8 @@ static void twitch(const struct trigger_hook_request *req, const struct json *ro
     }
 }
 
-/* The line of the secret that signed the request; the first one when its time is over. */
+/* Returns the line of the secret that signed the request, or the first line if the signature has
+ * expired. */
 static struct str line_of(const struct trigger_hook_rule *r, struct str secret,
                           const struct trigger_hook_request *req)
 {
@@ -39,7 +42,8 @@ static struct str line_of(const struct trigger_hook_rule *r, struct str secret,
     return first;
 }
 
-/* {"event":"endpoint.url_validation","payload":{"plainToken":"q"}}: q, and q signed */
+/* Zoom sends {"event":"endpoint.url_validation","payload":{"plainToken":"q"}} and expects q and its
+ * HMAC back. */
 static void zoom(const struct trigger_hook_rule *r, struct str secret,
                  const struct trigger_hook_request *req, const struct json *root, struct buf *out)
 {
@@ -59,7 +63,8 @@ static void zoom(const struct trigger_hook_rule *r, struct str secret,
     json_w_end(&w);
 }
 
-/* [{"eventType":"Microsoft.EventGrid.SubscriptionValidationEvent","data":{"validationCode":"5"}}]
+/* Azure Event Grid expects the code back that it sends in
+ * [{"eventType":"Microsoft.EventGrid.SubscriptionValidationEvent","data":{"validationCode":"5"}}]
  */
 static void event_grid(const struct json *root, struct buf *out)
 {

@@ -94,7 +94,7 @@ static int hmac_member(const struct json *m, struct trigger_hook_rule *r, struct
     return err_say(e, -EINVAL, "'%.*s' is not a member here", STR_ARG(str_slice(m->key, 0, 40)));
 }
 
-/* A time or an id that nobody signed proves nothing. */
+/* Is the header among the signed parts? An unsigned timestamp could be forged. */
 static bool is_signed(const struct trigger_hook_rule *r, const char *header)
 {
     for (size_t i = 0; i < r->parts_len; i++) {

@@ -1,4 +1,5 @@
-/* What a genuine delivery says of itself: which one it is, and whether it is an event at all. */
+/* Examines a verified delivery: its id, the secrets to strip from it, and whether it is only a
+ * ping. */
 #include "agent/triggers/hooks/form.h"
 #include "agent/triggers/hooks/hook.h"
 #include "common/insist.h"
@@ -19,18 +20,20 @@ bool trigger_hook_reads(const struct trigger_hook_rule *r)
            r->kind == TRIGGER_HOOK_BASIC;
 }
 
-/* Ids in headers. Those that a signature covers come first: nobody can hide them behind another. */
+/* Headers that carry a delivery's id. Signed ones come first, so that an added unsigned header
+ * cannot override them. */
 static const struct {
     const char *id;
-    const char *beside; /* NULL: nothing */
+    const char *beside; /* a second header that is part of the identity, or NULL */
 } known_headers[] = {
     { "webhook-id", NULL }, /* Standard Webhooks, GitLab */
     { "svix-id", NULL },
-    { "Idempotency-Key", NULL }, /* GitLab: the same each time that it sends an event */
+    { "Idempotency-Key", NULL }, /* GitLab: stays the same when an event is resent */
     { "X-GitHub-Delivery", NULL },
     { "X-Shopify-Event-Id", "X-Shopify-Topic" },
-    { "X-Request-UUID", NULL },      /* Bitbucket */
-    { "X-Gitlab-Event-UUID", NULL }, /* shared by all events that a web hook's own call sets off */
+    { "X-Request-UUID", NULL }, /* Bitbucket */
+    /* GitLab: shared by all events that a web hook's own call causes */
+    { "X-Gitlab-Event-UUID", NULL },
 };
 
 struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
@@ -56,12 +59,12 @@ struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
     }
     if (k.id.n == 0 && json_get(payload, "notificationId") != NULL &&
         json_get(payload, "publisherId") != NULL) {
-        k.id = json_slice(payload, "id"); /* Azure DevOps */
+        k.id = json_slice(payload, "id"); /* Azure DevOps has the id in the body */
     }
     return k;
 }
 
-/* ---- what is kept of it ---- */
+/* ---- stripping secrets ---- */
 
 static bool holds(struct str name, const char *part)
 {
@@ -108,7 +111,8 @@ void trigger_hook_headers(const struct trigger_hook_request *req, bool all, stru
     json_w_end(w);
 }
 
-/* Headers such as Idempotency-Key and X-Hub-Signature are harmless; such parameters are not. */
+/* Stricter than the rule for headers: the headers Idempotency-Key and X-Hub-Signature are harmless,
+ * but query parameters with such names are secrets. */
 static bool is_secret_parameter(struct str name)
 {
     static const char *const whole[] = { "pass", "pwd", "pw", "pin", "jwt", "otp" };
@@ -156,7 +160,7 @@ void trigger_hook_query(struct str query, struct str secret, struct buf *out)
     }
 }
 
-/* ---- what it wants ---- */
+/* ---- pings ---- */
 
 bool trigger_hook_is_ping(const struct trigger_hook_request *req)
 {

@@ -6,7 +6,7 @@
 #include "agent/triggers/hooks/form.h"
 #include "common/multipart.h"
 
-/* With a byte order mark, or a character of ASCII at the front. */
+/* Detects UTF-16 by a byte order mark, or by an ASCII first character with its NUL byte. */
 static bool is_utf16(struct str s)
 {
     return s.n >= 2 && (memcmp(s.p, "\xff\xfe", 2) == 0 || memcmp(s.p, "\xfe\xff", 2) == 0 ||
@@ -25,7 +25,7 @@ static void add_encoded(struct str s, struct buf *out)
     }
 }
 
-/* Reads the parts that are no files as the fields of a URL-encoded form. */
+/* Parses a multipart form by converting its parts, except files, to a URL-encoded form. */
 static int parse_multipart(struct str body, struct multipart *parts,
                            const struct json_limits *limits, struct json_doc **ret)
 {
@@ -50,7 +50,7 @@ static int parse_multipart(struct str body, struct multipart *parts,
 
 int trigger_payload_parse(struct str body, struct str type, struct json_doc **ret, struct err *e)
 {
-    /* As many values as a long body may have: few take less than 16 bytes. */
+    /* The limit on JSON values grows with the body: few values take less than 16 bytes. */
     const struct json_limits limits = { .depth_max = 128,
                                         .big_numbers = true,
                                         .keep_numbers = true,
@@ -63,7 +63,7 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
     if (is_utf16(body)) {
         return err_say(e, -EINVAL, "the payload is UTF-16: JSON is UTF-8");
     }
-    /* JSON under a wrong type is JSON. */
+    /* Try JSON first, whatever the Content-Type says. */
     struct multipart parts;
     const bool multipart = multipart_init(&parts, type, UINT_MAX, NULL) == 0;
     bool form = trigger_form_is(type);

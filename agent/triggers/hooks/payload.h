@@ -1,6 +1,6 @@
 /*
- * payload - the body of a web hook, or the data of an event, as the document that conditions look
- * into. Pure.
+ * payload - parses the body of a web hook, or the data of an event, into the JSON document that
+ * conditions see as `payload`. Pure.
  */
 #ifndef AGENT_TRIGGERS_HOOKS_PAYLOAD_H
 #define AGENT_TRIGGERS_HOOKS_PAYLOAD_H
@@ -9,9 +9,9 @@
 #include "common/json.h"
 #include "common/str.h"
 
-/* type: its Content-Type, or empty. JSON, with a byte order mark or without, or a form when the
- * type says so, also one in parts. 0; or -EINVAL, -E2BIG, -ENOMEM with e: "the payload is not JSON:
- * line 5, column 3: …". */
+/* Parses JSON (a byte order mark is allowed), or a URL-encoded or multipart form if `type`, the
+ * Content-Type, says so; type may be empty. Returns 0, or -EINVAL, -E2BIG or -ENOMEM with a message
+ * such as "the payload is not JSON: line 5, column 3: …". */
 int trigger_payload_parse(struct str body, struct str type, struct json_doc **ret, struct err *e);
 
 #endif

@@ -8,11 +8,11 @@
 
 enum {
     APPLICATION_ID = 0x61676468,  /* "agdh" */
-    VALUE_MAX = 80 * 1024 * 1024, /* of one row; http.max_event_bytes is 64 MiB at most */
+    VALUE_MAX = 80 * 1024 * 1024, /* bytes of one row; http.max_event_bytes is 64 MiB at most */
 };
 
-/* Version n is what the first n of these make. Never change one that was released: add the next.
- * The body comes last, so that lists need not read through it. */
+/* Schema version n is the result of the first n migrations. Never change a released migration:
+ * append a new one. The body is the last column, so that lists need not read through it. */
 static const char *const migrations[DELIVERIES_DB_VERSION] = {
     "CREATE TABLE delivery("
     " id TEXT NOT NULL PRIMARY KEY, job TEXT NOT NULL, hook TEXT NOT NULL, sender TEXT NOT NULL,"
@@ -65,7 +65,7 @@ int trigger_deliveries_open(const char *dir, struct deliveries_db **ret, struct 
         .name = "deliveries.db", .sql = statements, .st = db->st, .len = ST_COUNT_
     };
     int rc = sys_sqlite_open(dir, &file, true, &db->db.c, e);
-    /* A record of what came is not worth a sync for each. */
+    /* The log of deliveries is not worth an fsync per transaction. */
     if (rc == 0 && (rc = sys_sqlite_exec(&db->db, "PRAGMA synchronous=NORMAL")) != 0) {
         (void)err_say(e, rc, "%s", trigger_deliveries_error(db));
     }

@@ -1,10 +1,10 @@
 /*
- * A web hook that is genuine and wanted becomes a run, unless its run is there already.
+ * Turns a verified web hook whose condition holds into a run, unless that run exists already.
  *
- *   new ───────────────────────> a run
- *   came before ──> its run goes on, or has succeeded ──> that run, "replayed"
- *               └─> its run has failed: who sends it again wants another one, which is known by the
- *                   failed one's id, and so on
+ *   new delivery ──> a new run
+ *   repeat ───┬────> its run is unfinished or has succeeded: that run, as "replayed"
+ *             └────> its run has failed: the sender wants another run. The new run's key includes
+ *                    the failed run's id, and so on for further repeats
  */
 #include <stdio.h>
 
@@ -12,7 +12,8 @@
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 
-/* Runs of one delivery. Each repetition asks for all of them, one after the other. */
+/* Most runs for one delivery. Each repeat walks the chain of earlier runs, with one submit for
+ * each. */
 enum { RUNS_MAX = 16 };
 
 struct str triggers_known_by(char dst[JOB_STORE_KEY_MAX + 1], const char *kind, struct str job,
@@ -29,14 +30,14 @@ struct str triggers_known_by(char dst[JOB_STORE_KEY_MAX + 1], const char *kind, 
     return str_of(dst);
 }
 
-/* In the scope of its query. */
+/* A web hook whose run is being submitted. It lives in the scope of its query. */
 struct arrival {
-    struct query *query; /* who is answered */
-    struct buf known;    /* by which it is known; empty: by nothing */
-    bool automatic;      /* sent again by a program: a failed run is its run, too */
+    struct query *query; /* the request to respond to */
+    struct buf known;    /* the text that is hashed into the idempotency key; empty: no key */
+    bool automatic;      /* an automatic retry: it gets the existing run even if that has failed */
     unsigned runs;
     char *document;
-    char *event; /* the payload in place of the delivery's body; NULL: none */
+    char *event; /* the payload to use instead of the delivery's body; NULL: none */
     struct http1_header *headers;
     size_t headers_len;
     struct delivery *delivery; /* its body is the run's payload */

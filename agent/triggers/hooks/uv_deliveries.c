@@ -10,8 +10,8 @@
 #include "common/sys/sys.h"
 
 enum {
-    WRITE_ROWS_MAX = 64,                  /* of one transaction */
-    WAITING_BYTES_MAX = 64 * 1024 * 1024, /* more is not kept */
+    WRITE_ROWS_MAX = 64,                  /* rows per transaction */
+    WAITING_BYTES_MAX = 64 * 1024 * 1024, /* beyond this backlog, deliveries are dropped */
     WAITING_MAX = 4096,
     HEADERS_MAX = 256 * 1024,
     QUERY_MAX = 16 * 1024,
@@ -20,7 +20,7 @@ enum {
 static const char *const results[DELIVERY_RESULTS] = { "accepted", "replayed", "ignored", "failed",
                                                        "refused" };
 
-/* A pool job: one transaction. */
+/* A pool job that writes one transaction. */
 struct write_job {
     struct deliveries_db *db;
     struct delivery *rows[WRITE_ROWS_MAX];
@@ -34,9 +34,9 @@ struct writing {
     struct write_job *job;
 };
 
-/* A pool job: a list, or one delivery. */
+/* A pool job that reads a list or one delivery. */
 struct read_job {
-    struct deliveries_db *db; /* NULL: nothing is kept */
+    struct deliveries_db *db; /* NULL: the database could not be opened */
     char id[ULID_TEXT_CAP];
     char job[RUN_JOB_CAP];
     char hook[TRIGGER_NAME_MAX + 1];
@@ -50,18 +50,18 @@ struct read_job {
 
 struct reading {
     struct query *query;
-    deliveries_again_fn *again; /* NULL: it is only shown */
+    deliveries_again_fn *again; /* NULL: the delivery is only shown, not redelivered */
     struct read_job *job;
 };
 
 struct deliveries {
     struct node *node;
-    struct deliveries_db *db; /* NULL: nothing is kept */
-    struct scope_queue queue; /* of the database */
+    struct deliveries_db *db; /* NULL: the database could not be opened */
+    struct scope_queue queue; /* serializes the pool jobs that use db */
     struct list waiting;      /* struct delivery: gathered for the next write */
-    size_t unwritten;         /* those, and the ones in the queue */
+    size_t unwritten;         /* deliveries in `waiting` or in queued writes */
     uint64_t unwritten_bytes;
-    unsigned writes; /* in the queue */
+    unsigned writes; /* write jobs in the queue */
     struct scope_hook ended;
     struct log_limit limit;
 };
@@ -78,7 +78,7 @@ static char *copy_of(struct str s)
     return p;
 }
 
-/* The row's texts are the delivery's own. */
+/* Points the strings of d->row at the delivery's own buffers. */
 static void point(struct delivery *d, size_t body_len)
 {
     d->row.id = str_of(d->id);
@@ -185,7 +185,7 @@ struct delivery *triggers_delivery_of(const struct delivery_row *r)
     return d;
 }
 
-/* ---- in JSON ---- */
+/* ---- JSON output ---- */
 
 static void head_json(const struct delivery_row *r, struct json_w *w)
 {
@@ -267,7 +267,7 @@ static void written(void *arg)
     }
 }
 
-/* Queues the writes of all that waits. */
+/* Queues write jobs for all waiting deliveries. */
 static void flush(void *arg)
 {
     struct deliveries *x = arg;
@@ -300,7 +300,8 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
         ulid_format(*run, d->run);
     }
     if (run != NULL && result == DELIVERY_ACCEPTED) {
-        ulid_format(*run, d->id); /* so it is found wherever its run is */
+        /* it takes the run's id, so it is found on any node that has the run */
+        ulid_format(*run, d->id);
     }
     if (detail[0] != '\0') {
         (void)str_copy(d->detail, sizeof d->detail, str_of(detail));
@@ -407,7 +408,7 @@ static struct reading *reading_new(struct deliveries *x, struct query *q)
     r->job->db = x->db;
     buf_init(&r->job->text, QUERY_TEXT_MAX);
     json_w_init(&r->job->w, &r->job->text, false);
-    flush(x); /* what has come is written first */
+    flush(x); /* write the waiting deliveries first, so that the read sees them */
     return r;
 }
 
@@ -429,7 +430,7 @@ static void find(struct deliveries *x, struct query *q, struct str id, deliverie
 
     r->again = again;
     if (str_copy(r->job->id, sizeof r->job->id, id) != 0 || id.n == 0) {
-        (void)str_copy(r->job->id, sizeof r->job->id, STR("-")); /* finds nothing */
+        (void)str_copy(r->job->id, sizeof r->job->id, STR("-")); /* an id that matches no row */
     }
     SCOPE_WORK_IN(&x->queue, &r->job, find_work, was_read, r);
 }
@@ -449,7 +450,7 @@ void triggers_deliveries_again(struct deliveries *x, const struct caller *caller
     find(x, q, id, again);
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 static void deliveries_release(void *p)
 {

@@ -1,9 +1,10 @@
 /*
- * uv_deliveries - what came to this node's web hooks in the last days, and what became of it: for
- * lists, to be looked at, and to be sent again. For uv_hooks.c and uv_arrivals.c.
+ * uv_deliveries - the log of the web hook requests ("deliveries") that this node received in the
+ * last days, with their results. They can be listed, inspected and redelivered. Used by uv_hooks.c
+ * and uv_arrivals.c.
  *
- * A delivery is made when it comes, says its result once, and is written down soon after; nobody
- * waits for that. Writes and reads go through one serial queue, so a read sees what came before.
+ * A delivery is created when the request arrives, gets its result once, and is then written in the
+ * background. Writes and reads go through one serial queue, so a read sees all earlier deliveries.
  */
 #ifndef AGENT_TRIGGERS_HOOKS_UV_DELIVERIES_H
 #define AGENT_TRIGGERS_HOOKS_UV_DELIVERIES_H
@@ -16,10 +17,11 @@ enum {
     DELIVERIES_MAX = 1000,
     DELIVERIES_REFUSED_MAX = 100,
     DELIVERIES_BYTES_MAX = 64 * 1024 * 1024,
-    DELIVERIES_SHOWN_MAX = 1024 * 1024, /* bytes of a body in an answer */
+    DELIVERIES_SHOWN_MAX = 1024 * 1024, /* most bytes of a body shown in a response */
 };
 
-/* Kept among a delivery's headers, as HTTP/2 has them, when they are not POST and empty. */
+/* Pseudo-headers, as in HTTP/2, that store a delivery's method (unless it is POST) and path (unless
+ * it is empty). */
 #define DELIVERY_METHOD ":method"
 #define DELIVERY_PATH ":path"
 
@@ -27,12 +29,12 @@ struct deliveries;
 
 struct delivery {
     struct list link;
-    struct delivery_row row; /* its texts are below */
+    struct delivery_row row; /* its strings point to the members below */
     char id[ULID_TEXT_CAP];
     char job[RUN_JOB_CAP];
     char hook[TRIGGER_NAME_MAX + 1];
     char sender[128];
-    char asked_by[TOKEN_NAME_CAP]; /* the token that has it taken once more; not stored */
+    char asked_by[TOKEN_NAME_CAP]; /* name of the token that asked for a redelivery; not stored */
     char run[ULID_TEXT_CAP];
     char detail[ERR_TEXT_MAX];
     struct buf headers;
@@ -40,33 +42,35 @@ struct delivery {
     char *body;
 };
 
-/* A file that cannot be opened is a warning: then nothing is kept. It ends with the node's scope,
- * and writes what is left. */
+/* Opens the log. If the database cannot be opened, a warning is logged and no deliveries are
+ * stored. The log ends with the node's scope, and then writes what is still waiting. */
 struct deliveries *triggers_deliveries_start(struct node *n);
 
-/* whole: with headers (but for secrets), query and body; the caller has taken the secrets out of
- * the query. */
+/* Creates the delivery for a request. With `whole` it keeps the headers (except secret ones), the
+ * query and the body. The caller must have removed the secrets from the query. */
 struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hook_call *call,
                                        bool whole);
-/* It comes once more: with an id and a time of its own. */
+/* Gives the delivery a new id and time, for a redelivery. */
 void triggers_delivery_renew(struct node *n, struct delivery *d);
-struct delivery *triggers_delivery_of(const struct delivery_row *r); /* a copy */
+struct delivery *triggers_delivery_of(const struct delivery_row *r); /* copies the row */
 void triggers_delivery_free(struct delivery *d);
-/* Takes it over. run: its id, or NULL. */
+/* Sets the result and queues the delivery for writing. Takes ownership of d. run is the run's id,
+ * or NULL. */
 void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum delivery_result result,
                              const struct ulid *run, const char *detail);
 
-/* One that is to be sent again, as it came; d is the callee's. */
+/* Receives the stored delivery that is to be redelivered. Ownership of d passes to the callee. */
 typedef void deliveries_again_fn(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg);
 void triggers_deliveries_again(struct deliveries *x, const struct caller *caller, struct str id,
                                deliveries_again_fn *again, answer_run_fn *fn, void *arg);
 
 /* -- uv_deliveries_run.c -- */
 
-/* What the run's document keeps of it, as a JSON object. is_wrapped: the run's payload is the event
- * of a function URL, with the body in it. */
+/* Appends the JSON object that the run's document keeps about the delivery. is_wrapped: the run's
+ * payload is a function URL event that contains the body. */
 void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out);
-/* This node has adopted the run: the delivery that started it, if any, is listed here soon. */
+/* Called when this node adopts a run. If a web hook started the run, its delivery is added to this
+ * node's log in the background. */
 void triggers_deliveries_adopted(struct node *n, const struct run *run);
 
 #endif

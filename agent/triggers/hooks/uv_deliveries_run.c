@@ -11,7 +11,8 @@
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 
-enum { HEADERS_MAX = 16 * 1024, QUERY_MAX = 4096 }; /* longer ones stay on their node */
+/* longer headers or queries are not replicated */
+enum { HEADERS_MAX = 16 * 1024, QUERY_MAX = 4096 };
 
 void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out)
 {
@@ -33,12 +34,12 @@ void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct
     json_w_end(&w);
 }
 
-/* A pool job: reads a payload. */
+/* A pool job that reads a run's payload. */
 struct payload_job {
     struct node_dirs dirs;
     struct ulid id;
     struct buf bytes;
-    struct delivery *delivery; /* so far without its body */
+    struct delivery *delivery; /* still without its body */
     bool is_wrapped;
     int rc;
 };
@@ -97,7 +98,8 @@ static void on_payload(void *arg)
     read_next(a);
 }
 
-/* NULL: the text is not one of triggers_delivery_for_run(). */
+/* Rebuilds a delivery, without its body. Returns NULL if text is not from
+ * triggers_delivery_for_run(). */
 static struct delivery *delivery_parse(const struct run *run, const char *text, bool *ret_wrapped)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -173,7 +175,7 @@ void triggers_deliveries_adopted(struct node *n, const struct run *run)
         read_next(a);
     } else if (a->len < DELIVERIES_MAX) {
         a->ids[a->len++] = run->id;
-    } else { /* the list keeps only so many, the newest */
+    } else { /* full: the log keeps only DELIVERIES_MAX, so replace the oldest id */
         for (size_t i = 1; i < a->len; i++) {
             oldest = ulid_cmp(a->ids[i], a->ids[oldest]) < 0 ? i : oldest;
         }

@@ -1,4 +1,5 @@
-/* Web hooks and events: who is it from, does it concern a job, then a run like any other. */
+/* Web hooks and events: verifies the sender, evaluates the triggers' conditions, and submits the
+ * runs. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -31,7 +32,7 @@ static struct json_doc *parsed(const struct buf *text)
     return json_parse(buf_cstr(text), text->len, NULL, &doc, NULL) == 0 ? doc : NULL;
 }
 
-/* The body as conditions see it; NULL: e says why there is none. */
+/* Parses the body for conditions. Returns NULL with the reason in e if that fails. */
 static struct json_doc *input_doc(const struct triggers_input *in, struct err *e)
 {
     const struct trigger_hook_request req = { .headers = in->headers,
@@ -64,10 +65,10 @@ static struct json_doc *query_doc(struct str query)
     return parsed(&text);
 }
 
-/* What a condition looks into. */
+/* The values of a condition's variables, and the documents that own them. */
 struct sight {
     struct json_doc *docs[2];
-    const struct json *values[3]; /* in the order of the kind's names */
+    const struct json *values[3]; /* in the order of the kind's variable names */
 };
 
 static const struct json *root_of(const struct json_doc *doc)
@@ -75,7 +76,7 @@ static const struct json *root_of(const struct json_doc *doc)
     return doc != NULL ? json_root(doc) : NULL;
 }
 
-/* payload stays the caller's. */
+/* Builds the variables payload, headers and query. The caller keeps ownership of payload. */
 static struct sight sight_of_hook(const struct json *payload, const struct triggers_input *in)
 {
     struct sight s = { .docs = { headers_doc(in), query_doc(in->query) } };
@@ -110,14 +111,14 @@ static void sight_release(struct sight *s)
     }
 }
 
-/* NULL: no condition, which always holds. */
+/* A NULL condition always holds. */
 static bool holds(const struct trigger_when *when, const struct sight *s)
 {
     return when == NULL || trigger_when_holds(when, s->values, NULL);
 }
 
-/* What a sender may know of a condition that does not hold: which part, but no value; and what is
- * wrong with its own payload. blame: from trigger_when_decide(). */
+/* Writes the message for the sender when a condition is false. It names the deciding path but no
+ * value, or says why the payload could not be parsed. blame comes from trigger_when_decide(). */
 static void refusal(struct str blame, const struct err *payload, char dst[ERR_TEXT_MAX])
 {
     struct str part = str_slice(blame, 0, PART_SHOWN_MAX);
@@ -128,14 +129,14 @@ static void refusal(struct str blame, const struct err *payload, char dst[ERR_TE
         (void)snprintf(dst, ERR_TEXT_MAX, "the condition does not hold: %.300s", err_text(payload));
         return;
     }
-    part.n = str_utf8_span(part); /* no half of a character */
+    part.n = str_utf8_span(part); /* do not cut a UTF-8 character in half */
     (void)snprintf(dst, ERR_TEXT_MAX, "the condition does not hold%s%.*s%s",
                    part.n != 0 ? ": " : "", STR_ARG(part),
                    part.n != 0 ? " is not what it asks for" : "");
 }
 
-/* The same for the job's people: all parts that do not hold, with what they met. payload: what is
- * wrong with it. */
+/* Writes the fuller message for the delivery log, which the job's owners see: every false
+ * comparison with its values. payload is the error from parsing the payload. */
 static void refusal_seen(const struct trigger_when *when, const struct sight *s,
                          const struct err *payload, char dst[ERR_TEXT_MAX])
 {
@@ -163,7 +164,7 @@ static void refusal_seen(const struct trigger_when *when, const struct sight *s,
 /* ---- hooks ---- */
 
 struct hooks {
-    struct log_limit refusals; /* in the log */
+    struct log_limit refusals; /* rate limit for recording refusals */
     struct triggers_arrivals arrivals;
     struct deliveries *deliveries;
 };
@@ -212,13 +213,13 @@ bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call 
            (call->path.n == 0 || trigger_is_function_url(&h->common));
 }
 
-/* The text of the hook's secret; the caller wipes it. */
+/* Appends the text of the hook's secret to out. The caller wipes the buffer. */
 static int hook_secret(struct node *n, const struct trigger_hook *h, struct buf *out, struct err *e)
 {
     return h->secret[0] != '\0' ? cluster_secret_text(n, str_of(h->secret), out, e) : 0;
 }
 
-/* ---- refusals: told to the job's people, never to the sender ---- */
+/* ---- refusals: the reason goes to the job's owners, never to the sender ---- */
 
 static struct str refusal_key(char dst[REFUSAL_KEY_CAP], const char *job, const char *hook)
 {
@@ -226,8 +227,9 @@ static struct str refusal_key(char dst[REFUSAL_KEY_CAP], const char *job, const 
     return str_of(dst);
 }
 
-/* In the log, among what came, and for hooks that there are in the shared table, so that every node
- * can tell the last one. Whoever knocks without end is passed over. */
+/* Records a refused request in the delivery log. If the hook exists, it also goes to the node's log
+ * and to the shared table, so that every node can show the last refusal. Refusals beyond the rate
+ * limit are not recorded. */
 static void refused(struct node *n, const struct trigger_hook *h,
                     const struct triggers_hook_call *call, const char *why)
 {
@@ -270,7 +272,7 @@ static void refusal_json(const struct triggers_one *t, struct json_w *w)
         !json_int(json_get(json_root(doc), "at_us"), &at_us) ||
         !json_str(json_get(json_root(doc), "from"), &from) ||
         !json_str(json_get(json_root(doc), "detail"), &detail)) {
-        return; /* there was none */
+        return; /* no refusal is recorded */
     }
     json_kv_obj(w, "refused");
     json_kv_time(w, "at", at_us);
@@ -279,7 +281,7 @@ static void refusal_json(const struct triggers_one *t, struct json_w *w)
     json_w_end(w);
 }
 
-/* Hooks that are gone have no last refusal. */
+/* Removes the last-refusal rows of hooks that the job no longer has. */
 static void hook_changed(struct node *n, const struct trigger_entry *before,
                          const struct trigger_entry *now, const int64_t *resumed_us)
 {
@@ -294,7 +296,8 @@ static void hook_changed(struct node *n, const struct trigger_entry *before,
     }
 }
 
-/* 0, or the code to answer with. Of a genuine delivery ret_query gets the query without secrets. */
+/* Verifies a request. Returns ANSWER_OK and sets ret_query to the query without secrets, or returns
+ * the error code for the response. */
 static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
                                    const struct triggers_hook_call *call,
                                    const struct trigger_hook_request *req, struct buf *ret_query)
@@ -329,7 +332,8 @@ bool triggers_hook_token(struct node *n, struct str job, struct str hook, struct
     return ok;
 }
 
-/* What a sender wants back that only asks whether its events may come. */
+/* Returns true if the request is a handshake, and puts the expected response in
+ * detail[ERR_TEXT_MAX]. */
 static bool hook_greeted(struct node *n, const struct trigger_hook *h,
                          const struct trigger_hook_request *req, char *detail)
 {
@@ -343,8 +347,9 @@ static bool hook_greeted(struct node *n, const struct trigger_hook *h,
     return is;
 }
 
-/* Does a genuine delivery start a run? ANSWER_OK; else detail[ERR_TEXT_MAX] is the answer, and
- * seen[ERR_TEXT_MAX] what the job's people are told. problem: what is wrong with its payload. */
+/* Returns ANSWER_OK if a verified delivery should start a run. Otherwise detail[ERR_TEXT_MAX] gets
+ * the message for the sender, and seen[ERR_TEXT_MAX] the message for the delivery log. problem is
+ * the error from parsing the payload. */
 static enum answer_code hook_judge(const struct trigger_hook *h, const struct json *payload,
                                    const struct err *problem,
                                    const struct trigger_hook_request *req,
@@ -378,7 +383,8 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
     return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
 }
 
-/* A hook that verifies nothing leaves that to its handler, which needs the headers for it. */
+/* Builds the function URL event. With verify "none" it includes secret headers, because the handler
+ * has to authenticate the caller itself. */
 static void hook_event(const struct trigger_hook *h, const struct triggers_hook_call *call,
                        const struct trigger_hook_request *req, const struct delivery *d,
                        struct buf *out)
@@ -395,7 +401,8 @@ static void hook_event(const struct trigger_hook *h, const struct triggers_hook_
     trigger_url_event(&args, out);
 }
 
-/* A genuine delivery, taken over. known: may it be one that came before? */
+/* Processes a verified delivery, and takes ownership of d. known: detect repeats by the delivery's
+ * id. */
 static void hook_take(struct node *n, const struct trigger_hook *h,
                       const struct triggers_hook_call *call, struct delivery *d, bool known,
                       answer_run_fn *fn, void *arg)
@@ -463,7 +470,7 @@ void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer
     AUTO_BUF struct buf query = BUF_INIT(call->query.n + 1);
     enum answer_code code = ANSWER_OK;
 
-    if (!n->triggers->loaded) { /* its hook may be in a document that was not read yet */
+    if (!n->triggers->loaded) { /* the hook may be in a document that is not loaded yet */
         triggers_refuse(n, ANSWER_STARTING, "this node is starting", fn, arg);
         return;
     }
@@ -481,7 +488,7 @@ void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer
                     fn, arg);
 }
 
-/* What was kept of a delivery, as it came. */
+/* Redelivers: rebuilds the request from a stored delivery, and processes it again. */
 static void again(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg)
 {
     const struct trigger_hook *h = hook_find(n, d->row.job, d->row.hook);
@@ -617,28 +624,29 @@ const struct trigger_kind triggers_kind_hooks = {
 struct spending {
     const char *prefix;
     int64_t bytes;
-    bool is_named; /* the answer says that it has used up its share */
+    bool is_named; /* the response already reports that this tenant's budget is used up */
 };
 
-/* Events on their way: answered when every run that they set off is durable. */
+/* The state of one request with events. The response is sent when all runs that they start are
+ * durable. */
 struct events {
     struct query *query;
     struct node *node;
     size_t waiting;
-    size_t matched; /* those beyond EVENT_RUNS_MAX, too */
+    size_t matched; /* matching triggers, including those beyond EVENT_RUNS_MAX */
     size_t runs;
-    const struct trigger_cloudevent *now; /* while it is matched */
-    struct str wanted;                    /* the jobs that may hear of it, for as long */
+    const struct trigger_cloudevent *now; /* the event that is being matched */
+    struct str wanted; /* filter for the jobs to consider; valid only while matching */
     const struct caller *caller;
-    bool is_seen; /* sight and problem are those of `now` */
+    bool is_seen; /* sight and problem have been computed for `now` */
     struct sight sight;
     struct err problem;
-    int64_t budget;   /* of all conditions */
+    int64_t budget;   /* the evaluation budget left for all conditions */
     struct buf spent; /* struct spending, for each tenant whose conditions were evaluated */
     const char *last_job;
-    size_t last_spending; /* of that job's tenant */
+    size_t last_spending; /* index in `spent` of last_job's tenant */
     struct json_w w;
-    struct buf ignored; /* an array of those whose condition did not hold, in JSON */
+    struct buf ignored; /* JSON array of the triggers whose condition was false */
     struct json_w ignored_w;
     size_t ignored_len;
 };
@@ -705,7 +713,7 @@ static struct spending *spending_of(struct events *x, const char *job)
     return (struct spending *)(void *)x->spent.data + x->last_spending;
 }
 
-/* Evaluates the condition within what its job's tenant may still spend. */
+/* Evaluates the condition within the budget that the job's tenant has left. */
 static bool event_decide(struct events *x, const char *job, const struct trigger_event *t,
                          struct str *ret_blame, bool *ret_is_spent)
 {
@@ -739,7 +747,8 @@ static bool event_decide(struct events *x, const char *job, const struct trigger
     return holds;
 }
 
-/* Does the trigger's condition hold? What the sender may know of one that does not is answered. */
+/* Does the trigger's condition hold? If not, the trigger is added to "ignored" in the response,
+ * with a reason that the sender may see. */
 static bool event_wanted(struct events *x, const char *job, const struct trigger_event *t)
 {
     char detail[ERR_TEXT_MAX];
@@ -770,7 +779,7 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
     char key[JOB_STORE_KEY_MAX + 1];
 
     trigger_variables_of_event(t, ev, &document);
-    /* An event is known by its source and its id (CloudEvents 1.0, 3.1). */
+    /* An event is identified by its source and its id (CloudEvents 1.0, 3.1). */
     (void)buf_adds(&name, trigger_event_get(ev, "source"));
     (void)buf_addc(&name, '\n');
     (void)buf_adds(&name, trigger_event_get(ev, "id"));
@@ -795,7 +804,8 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
     runs_submit(x->node, &s, on_event_run, x);
 }
 
-/* The event that is matched now, and all triggers that have the same text for its type. */
+/* Matches the current event against a group of triggers with the same type filter, and submits
+ * their runs. */
 static void event_meets(struct events *x, const struct trigger_group *g)
 {
     LIST_EACH (l, &g->refs) {
@@ -852,7 +862,7 @@ void triggers_event(struct node *n, const struct caller *caller, struct str want
     buf_init(&x->ignored, EVENT_IGNORED_MAX * 8 * ERR_TEXT_MAX);
     json_w_init(&x->ignored_w, &x->ignored, false);
     json_w_arr(&x->ignored_w);
-    x->waiting = 1; /* nothing is answered before all were looked at */
+    x->waiting = 1; /* hold the response back until all events are matched */
     for (size_t k = 0; k < events_len; k++) {
         x->now = &events[k];
         x->is_seen = false;

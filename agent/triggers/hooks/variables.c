@@ -5,7 +5,7 @@
 
 enum { NAME_CAP = 80 };
 
-/* In JSON a character of an attribute becomes two at most. */
+/* JSON escaping turns a character of an attribute into two at most. */
 _Static_assert(2 * TRIGGER_EVENT_TEXT_MAX + TRIGGER_EVENT_ATTRIBUTES_MAX * NAME_CAP <
                    TRIGGER_VARIABLES_TEXT_MAX,
                "an event's attributes fit");
@@ -30,7 +30,8 @@ static void end(struct variables *v)
     json_w_end(&v->w);
 }
 
-/* "X-GitHub-Event" becomes "HOOK_X_GITHUB_EVENT". Of two with the same result the first counts. */
+/* Adds a variable: "X-GitHub-Event" becomes "HOOK_X_GITHUB_EVENT". If two names give the same
+ * variable, the first wins. */
 static void add(struct variables *v, const char *prefix, struct str name, struct str value)
 {
     char *dst = v->names[v->len];

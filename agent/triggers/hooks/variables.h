@@ -1,6 +1,6 @@
 /*
- * variables - what a web hook or an event tells its run beside the payload, as the options of that
- * run (JOB_OVERRIDE): the trigger's own options, and HOOK_… or CE_… in "env". Pure.
+ * variables - builds the overrides (JOB_OVERRIDE) for a run that a web hook or an event starts: the
+ * trigger's own options, plus HOOK_… or CE_… variables in "env". Pure.
  */
 #ifndef AGENT_TRIGGERS_HOOKS_VARIABLES_H
 #define AGENT_TRIGGERS_HOOKS_VARIABLES_H
@@ -9,12 +9,14 @@
 #include "agent/triggers/triggers.h"
 
 enum {
-    TRIGGER_VARIABLES_TEXT_MAX = 192 * 1024, /* always enough for `out` below */
-    TRIGGER_PARAMETERS_MAX = 64,             /* further ones are only in HOOK_QUERY */
+    /* a buffer limit that always suffices for `out` below */
+    TRIGGER_VARIABLES_TEXT_MAX = 192 * 1024,
+    TRIGGER_PARAMETERS_MAX = 64, /* further query parameters are only in HOOK_QUERY */
 };
 
-/* The headers that the hook names, the query as HOOK_QUERY, and each parameter as HOOK_QUERY_NAME.
- * query: without its secrets. Appends nothing when there is nothing to say. */
+/* Appends overrides with variables for the headers that the hook lists, for the query (HOOK_QUERY),
+ * and for each parameter (HOOK_QUERY_NAME). query must have its secrets removed. Appends nothing if
+ * there are no variables and no options. */
 void trigger_variables_of_hook(const struct trigger_hook *h, const struct trigger_hook_request *req,
                                struct str query, struct buf *out);
 void trigger_variables_of_event(const struct trigger_event *t, const struct trigger_cloudevent *ev,

@@ -7,7 +7,7 @@
 #include "common/ids.h"
 #include "common/insist.h"
 
-/* Steps of the clock from here on are corrections, not daylight saving (cron(8)). */
+/* A clock change of this size or more is a correction, not daylight saving (cron(8)). */
 enum { CORRECTION_S = 3 * 3600 };
 
 static const char *const month_names[] = { "jan", "feb", "mar", "apr", "may", "jun",
@@ -16,8 +16,8 @@ static const char *const weekday_names[] = { "sun", "mon", "tue", "wed", "thu", 
 
 struct field {
     const char *name;
-    int min, max; /* what may be written */
-    int hash_max; /* H draws from min to here: every month has these days */
+    int min, max; /* the allowed values */
+    int hash_max; /* `H` picks from min to this; 28 for days, which every month has */
     const char *const *names;
     int names_len;
 };
@@ -31,7 +31,7 @@ static const struct field fields[TRIGGER_FIELDS] = {
     [TRIGGER_WEEKDAY] = { "day of week", 0, 7, 6, weekday_names, 7 },
 };
 
-/* ---- reading ---- */
+/* ---- parsing ---- */
 
 static int field_error(const struct field *f, struct str part, const char *why, struct err *e)
 {
@@ -87,8 +87,8 @@ static char small(char c)
     return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
 }
 
-/* Days that a month has by its end or its weeks: L, L-3, LW, 15W; FRIL, 5L, FRI#2. False: it is
- * none of these. */
+/* Parses the special days: L, L-3, LW and 15W as day of month; FRIL, 5L and FRI#2 as day of week.
+ * Returns false if part is none of these. */
 static bool special_read(enum trigger_field field, struct str part, struct trigger_cron *c)
 {
     const struct field *f = &fields[field];
@@ -123,7 +123,7 @@ static bool special_read(enum trigger_field field, struct str part, struct trigg
     return false;
 }
 
-/* One element of a list into bits. */
+/* Parses one element of a comma-separated list, and sets its values in *bits. */
 static int part_read(enum trigger_field field, struct str part, uint64_t hash, uint64_t *bits,
                      struct err *e)
 {
@@ -233,7 +233,7 @@ bool trigger_cron_word(struct str *rest, struct str *ret)
 
 static bool next_wall(const struct trigger_cron *c, int64_t after, int64_t *ret);
 
-/* Does it ever come? In a form of words that helps. */
+/* Returns -EINVAL with a helpful message if the expression never matches any date, else 0. */
 static int never(const struct trigger_cron *c, struct err *e)
 {
     int64_t unused;
@@ -251,7 +251,7 @@ static int never(const struct trigger_cron *c, struct err *e)
     return err_say(e, -EINVAL, "never comes: no month named here has such a day");
 }
 
-/* What stands behind the time in a crontab: a user or a program. */
+/* Does the word look like a user name or a program, which follow the time in a crontab line? */
 static bool is_program(struct str s)
 {
     int unused;
@@ -270,7 +270,7 @@ static int whole_line(struct str text, struct err *e)
                    STR_ARG(text));
 }
 
-/* Other tools' forms that mean nothing here, or not one thing. */
+/* Refuses, with a specific message, syntax of other tools that is unsupported or ambiguous here. */
 static int other_form(const struct str *words, size_t n, struct str text, struct err *e)
 {
     if (str_starts(text, "cron(") || str_starts(text, "rate(") || str_starts(text, "at(")) {
@@ -317,7 +317,7 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
     }
     size_t skip = TRIGGER_FIELDS - n;
     for (size_t i = skip; i < TRIGGER_FIELDS; i++) {
-        /* Every field draws another number from the hash. */
+        /* Shift the hash, so that `H` gives a different number in each field. */
         rc = field_read((enum trigger_field)i, words[i - skip], hash >> (8 * i), &c, &bits[i], e);
         if (rc != 0) {
             return rc;
@@ -424,7 +424,7 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
 
 /* ---- the next time ---- */
 
-/* The day from Monday to Friday that is next to this one, in the same month. */
+/* Returns the workday (Monday to Friday) nearest to `day`, within its month of `days` days. */
 static int workday(int day, int weekday, int days)
 {
     if (weekday == 6) {
@@ -460,7 +460,7 @@ static bool day_matches(const struct trigger_cron *c, const struct trigger_civil
     return c->day_star || c->weekday_star ? day && weekday : day || weekday;
 }
 
-/* The lowest bit at or above `from`, or -1. */
+/* Returns the position of the lowest set bit at or above `from`, or -1. */
 static int bit_from(uint64_t bits, int from)
 {
     uint64_t left = from > 63 ? 0 : bits >> from << from;
@@ -480,7 +480,8 @@ static void day_next(struct trigger_civil *t)
     }
 }
 
-/* The time of the day, from *t on. False: none is left on this day. */
+/* Advances *t to the first matching time of day at or after it. Returns false if none is left on
+ * this day. */
 static bool time_in_day(const struct trigger_cron *c, struct trigger_civil *t)
 {
     int hour = bit_from(c->hours, t->hour);
@@ -505,7 +506,7 @@ static bool time_in_day(const struct trigger_cron *c, struct trigger_civil *t)
     return false;
 }
 
-/* The first wall-clock time after `after` that the fields name. */
+/* Finds the first wall-clock time after `after` that matches the fields. */
 static bool next_wall(const struct trigger_cron *c, int64_t after, int64_t *ret)
 {
     struct trigger_civil t = trigger_civil_of(after + 1);
@@ -525,7 +526,8 @@ static bool next_wall(const struct trigger_cron *c, int64_t after, int64_t *ret)
     return false;
 }
 
-/* An interval: stretch by stretch of equal offset, whatever the clock shows counts. */
+/* Finds the next time of an interval schedule. It searches each period of constant UTC offset in
+ * turn, so every matching time that the clock shows counts. */
 static bool next_wild(const struct trigger_cron *c, const struct trigger_zone *z, int64_t after,
                       int64_t *ret)
 {
@@ -548,7 +550,8 @@ static bool next_wild(const struct trigger_cron *c, const struct trigger_zone *z
     return false;
 }
 
-/* Wall-clock times: each comes once, in the order of the calendar. */
+/* Finds the next time of a schedule of fixed wall-clock times. Each fires once, in calendar order.
+ */
 static bool next_fixed(const struct trigger_cron *c, const struct trigger_zone *z, int64_t after,
                        int64_t *ret)
 {
@@ -561,7 +564,8 @@ static bool next_fixed(const struct trigger_cron *c, const struct trigger_zone *
             *ret = l.first;
             return true;
         }
-        /* Skipped for good, or already shown once: go on behind the change. */
+        /* The time was skipped by a correction, or has already occurred once: continue after the
+         * clock change. */
         if (l.n != 1) {
             wall = l.after - 1 > wall ? l.after - 1 : wall;
         }

@@ -1,5 +1,5 @@
 /*
- * cron_internal - what cron.c and plain.c both know of an expression: its words and fields.
+ * cron_internal - the words and fields of an expression, shared by cron.c and plain.c.
  */
 #ifndef AGENT_TRIGGERS_SCHEDULES_CRON_INTERNAL_H
 #define AGENT_TRIGGERS_SCHEDULES_CRON_INTERNAL_H
@@ -8,7 +8,7 @@
 
 #include "common/str.h"
 
-/* In the order of the form with seconds. */
+/* The fields, in the order of a six-field expression. */
 enum trigger_field {
     TRIGGER_SECOND,
     TRIGGER_MINUTE,
@@ -19,13 +19,14 @@ enum trigger_field {
     TRIGGER_FIELDS
 };
 
-/* Without the blanks round it: all that crontabs have, form feeds, too. */
+/* Trims all white space that crontabs may contain, form feeds included. */
 struct str trigger_cron_trim(struct str s);
-/* The next word of *rest; false at the end. */
+/* Takes the next word off *rest. Returns false at the end. */
 bool trigger_cron_word(struct str *rest, struct str *ret);
-/* "a-b" or "a", numbers or names; b may be less than a. False: it is none. */
+/* Parses "a-b" or "a", with numbers or names; b may be less than a. Returns false if s is neither.
+ */
 bool trigger_cron_range(enum trigger_field f, struct str s, int *ret_low, int *ret_high);
-/* The least and the greatest value; of weekdays 0 and 6. */
+/* The least and the greatest value of a field; 0 and 6 for weekdays. */
 int trigger_cron_first(enum trigger_field f);
 int trigger_cron_last(enum trigger_field f);
 

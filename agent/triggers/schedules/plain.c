@@ -10,7 +10,7 @@ enum { WORDS_MAX = TRIGGER_FIELDS + 2 };
 
 bool trigger_plain_time(struct str text, const struct trigger_zone *z, int64_t *ret_us)
 {
-    enum { DATE = 11, MINUTES = 16 }; /* "2027-01-01T", "2027-01-01T10:00" */
+    enum { DATE = 11, MINUTES = 16 }; /* lengths of "2027-01-01T" and "2027-01-01T10:00" */
     AUTO_BUF struct buf b = BUF_INIT(64);
     struct str s = trigger_cron_trim(text);
     size_t at = DATE;
@@ -38,7 +38,8 @@ bool trigger_plain_time(struct str text, const struct trigger_zone *z, int64_t *
 
 /* ---- fields ---- */
 
-/* "SAT-SUN" runs over the week's end; hours and months have such ends, too. */
+/* Rewrites a range that wraps around, such as "SAT-SUN", as a list. Hours and months may wrap too.
+ */
 static void over_the_end(enum trigger_field f, struct str range, uint64_t step, struct buf *out)
 {
     const int first = trigger_cron_first(f);
@@ -68,7 +69,7 @@ static void over_the_end(enum trigger_field f, struct str range, uint64_t step, 
     (void)buf_addstr(out, to);
 }
 
-/* One element of a list. */
+/* Rewrites one element of a comma-separated list. */
 static void plain_part(enum trigger_field f, struct str part, struct buf *out)
 {
     const bool ends = f == TRIGGER_HOUR || f == TRIGGER_MONTH || f == TRIGGER_WEEKDAY;
@@ -90,7 +91,7 @@ static void plain_part(enum trigger_field f, struct str part, struct buf *out)
     }
 }
 
-/* Days of the week from 1 (Sunday) on, as Quartz and AWS count them, by their names. */
+/* Replaces weekday numbers as Quartz and AWS count them (1 is Sunday) with names. */
 static void name_weekdays(struct str word, struct buf *out)
 {
     static const char *const names[] = { "SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT" };
@@ -120,7 +121,7 @@ static void plain_field(enum trigger_field f, struct str word, bool from_one, st
         name_weekdays(word, &named);
         word = buf_str(&named);
     }
-    const bool open = str_ends(word, ","); /* a mistake that stays one */
+    const bool open = str_ends(word, ","); /* keep a trailing comma, for the parser to refuse */
     for (bool more = false; str_split(&word, ',', &part); more = true) {
         (void)buf_adds(out, more ? "," : "");
         plain_part(f, part, out);
@@ -134,7 +135,7 @@ struct line {
     struct str words[WORDS_MAX];
     size_t n;
     enum trigger_field first;
-    bool from_one; /* Sunday is 1 */
+    bool from_one; /* weekday numbers count from Sunday as 1 */
 };
 
 static void line_split(struct str text, struct line *l)
@@ -150,22 +151,24 @@ static bool any(struct str s, char c)
     return s.n == 1 && (s.p[0] == c || s.p[0] == '*');
 }
 
-/* What the words are. False: no fields that need a change. */
+/* Determines which fields the words are, and drops a year field. Returns false if the line cannot
+ * be rewritten field by field. */
 static bool line_fields(struct line *l, bool aws)
 {
     l->first = l->n == TRIGGER_FIELDS - 1 || aws ? TRIGGER_MINUTE : TRIGGER_SECOND;
     l->from_one = aws;
     if (aws) {
-        l->n--; /* the year */
+        l->n--; /* drop the year */
         return true;
     }
     if (l->n == TRIGGER_FIELDS + 1 && any(l->words[TRIGGER_FIELDS], '*') &&
         (str_eqs(l->words[TRIGGER_DAY], "?") || str_eqs(l->words[TRIGGER_WEEKDAY], "?"))) {
-        l->n--; /* only Quartz has a year there */
+        l->n--; /* drop the year; only Quartz has one in this position */
         l->from_one = true;
     }
     if (l->n == TRIGGER_FIELDS && !l->from_one && str_eqs(l->words[TRIGGER_DAY], "?")) {
-        /* Quartz or not? A number would be another day. */
+        /* The line may or may not be Quartz syntax, so a weekday number is ambiguous: leave the
+         * line alone. */
         const struct str w = l->words[TRIGGER_WEEKDAY];
         for (size_t i = 0; i < w.n; i++) {
             if (w.p[i] >= '0' && w.p[i] <= '9' && (i == 0 || strchr("#/", w.p[i - 1]) == NULL)) {
@@ -176,7 +179,7 @@ static bool line_fields(struct line *l, bool aws)
     return l->n == TRIGGER_FIELDS || l->n == TRIGGER_FIELDS - 1;
 }
 
-/* The inside of "cron(…)", "rate(…)", "at(…)". */
+/* Extracts the text inside "cron(…)", "rate(…)" or "at(…)". */
 static bool inside(struct str s, const char *name, struct str *ret)
 {
     const size_t n = strlen(name);
@@ -223,7 +226,7 @@ static bool plain_at(struct str s, const struct trigger_zone *z, struct buf *out
     return true;
 }
 
-/* The words, with one blank between them. */
+/* Appends the words of s, separated by single spaces. */
 static void as_words(struct str s, struct buf *out)
 {
     struct str w;
@@ -257,7 +260,7 @@ static void plain_line(struct str s, const struct trigger_zone *z, struct buf *o
     }
 }
 
-/* Lines that are copied from web pages and documents have no-break spaces. */
+/* Replaces no-break spaces, which lines copied from web pages and documents often contain. */
 static void with_plain_spaces(struct str s, struct buf *out)
 {
     while (s.n != 0) {
@@ -287,7 +290,8 @@ static void plain_cron(struct str text, const struct trigger_zone *z, struct buf
     for (size_t i = 0; i < text.n; i++) {
         blank = blank && (unsigned char)text.p[i] >= ' ';
     }
-    /* Equal documents stay equal texts. */
+    /* If only the number of spaces would change, keep the original, so that an unchanged document
+     * keeps its text. */
     const bool same = blank && str_eq(buf_str(&before), buf_str(&after));
     (void)buf_addstr(out, same ? text : buf_str(&after));
     if (out->error == 0) {
@@ -306,9 +310,10 @@ void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct bu
     }
 }
 
-/* ---- traps ---- */
+/* ---- warnings about likely mistakes ---- */
 
-/* A step of 90 minutes is the first minute of each hour. */
+/* Warns of a step larger than the field's range: a step of 90 minutes fires in the first minute of
+ * each hour. */
 static void trap_step(enum trigger_field f, struct str word, struct buf *out)
 {
     static const struct {
@@ -331,7 +336,8 @@ static void trap_step(enum trigger_field f, struct str word, struct buf *out)
     }
 }
 
-/* "The first Monday" as many write it, 1-7 * MON, is seven days and all Mondays. */
+/* Warns when both day fields are restricted. `1-7 * MON`, often meant as "the first Monday", fires
+ * on seven days and on all Mondays. */
 static void trap_days(const struct line *l, struct buf *out)
 {
     struct str day = l->words[TRIGGER_DAY - l->first];

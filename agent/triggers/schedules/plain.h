@@ -1,8 +1,8 @@
 /*
- * plain - schedules as people bring them along, in the form that every release reads.
+ * plain - rewrites schedule syntax from other tools into the form that every release reads.
  *
- * Release 0.2.0 switches a job's triggers off when it meets a line that it cannot read. So a line
- * that means the same in the older form is stored and sent in that form:
+ * Release 0.2.0 disables a job's triggers when it cannot parse an expression. So an expression
+ * that has an equivalent in the older syntax is stored and sent as that equivalent:
  *
  *   `0 12 ? * MON`, tabs, a CR at the end    `0 12 * * MON`
  *   `0/5`, `SAT-SUN`, `FRI-MON`              `0-59/5`, `SAT,SUN`, `FRI-6,0-MON`
@@ -19,14 +19,15 @@
 #include "common/buf.h"
 #include "common/str.h"
 
-/* Writes the line; one that needs no change, or makes no sense, as it is. z: where its `@at` is
- * meant; NULL: not known. */
+/* Appends the rewritten expression, or the original if it needs no change or is invalid. z is the
+ * zone of an `@at` time without an offset; NULL if unknown. */
 void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct buf *out);
-/* Writes what a line does, when that is hardly what was meant: 60 runs a minute, or every 90
- * minutes as every hour. Nothing: it seems to be meant. */
+/* Appends a warning if the expression probably does not do what was meant: it runs 60 times a
+ * minute, or "every 90 minutes" runs hourly. Otherwise appends nothing. */
 void trigger_cron_trap(struct str text, struct buf *out);
 
-/* A time with an offset, or by the clock of the zone. False: it is none. */
+/* Parses a time that has a UTC offset, or else is local time in zone z. Returns false if text is no
+ * such time. */
 bool trigger_plain_time(struct str text, const struct trigger_zone *z, int64_t *ret_us);
 
 #endif

@@ -12,24 +12,24 @@
 
 /* One schedule. */
 struct entry {
-    struct heap_node due; /* key: biased microseconds at which it is looked at */
+    struct heap_node due; /* the key is the time of the next check, from key_of() */
     struct plan_job *job;
     const struct trigger_zone *zone;
-    const struct trigger_schedule *s; /* of the job's set */
-    uint64_t hash;                    /* of (job, schedule): for owner and jitter */
-    int64_t last_us;                  /* the last fired, or given up; the anchor at first */
-    int64_t planned_us;               /* the next one; INT64_MAX: none */
+    const struct trigger_schedule *s; /* points into job->set */
+    uint64_t hash;                    /* hash of (job, schedule): picks the owner and the jitter */
+    int64_t last_us;                  /* last time fired or skipped; initially the anchor */
+    int64_t planned_us;               /* the next time; INT64_MAX: none */
     uint64_t count;                   /* firings so far */
     uint64_t missed;
-    uint16_t tries; /* at the planned one, in vain */
-    bool asked;     /* FIRE without its answer */
+    uint16_t tries; /* failed tries for planned_us */
+    bool asked;     /* FIRE was emitted, and FIRED has not arrived yet */
 };
 
 struct plan_job {
-    struct list link;                /* only for walking at the end */
+    struct list link;                /* in trigger_plan.all */
     char name[TRIGGER_NAME_MAX + 1]; /* the map's key */
     int64_t anchor_us;
-    struct trigger_set *set; /* a reference of our own */
+    struct trigger_set *set; /* holds a reference */
     size_t n;
     struct entry entries[];
 };
@@ -45,7 +45,8 @@ struct trigger_plan {
     int64_t tick_us; /* when the last TICK came */
 };
 
-/* Wall-clock times can lie before 1970; heap keys are unsigned. */
+/* Maps a time to a heap key of the same order. Times can be negative, but heap keys are unsigned.
+ */
 static uint64_t key_of(int64_t us)
 {
     return (uint64_t)us ^ UINT64_C(1) << 63;
@@ -72,7 +73,7 @@ int trigger_plan_new(const struct trigger_plan_config *cfg, struct trigger_plan 
     }
     p->cfg = *cfg;
     map_init(&p->jobs, cfg->max, cfg->k0, cfg->k1);
-    /* A job's new schedules are there before its old ones go. */
+    /* Leave extra capacity: a job's new schedules are added before its old ones are removed. */
     heap_init(&p->heap, cfg->max + TRIGGER_PER_JOB_MAX);
     list_init(&p->all);
     *ret = p;
@@ -118,14 +119,15 @@ bool trigger_schedule_next(const struct trigger_schedule *s, const struct trigge
     int64_t next_s;
     int64_t anchor = s->start_us != 0 ? s->start_us : anchor_us;
 
-    /* The moment of start_at itself counts. */
+    /* start_at itself may be a firing time. */
     if (s->start_us != 0 && after_us < s->start_us) {
         after_us = s->start_us - 1;
     }
     int64_t after_s = after_us / 1000000 - (after_us % 1000000 < 0 ? 1 : 0);
     int64_t anchor_s = anchor / 1000000;
     if (s->start_us == 0 && s->cron.kind == TRIGGER_CRON_EVERY && after_s < anchor_s) {
-        /* A clock that was ahead has set it: the interval does not wait for that time. */
+        /* The anchor is in the future, set by a clock that was ahead. Move it back by whole
+         * intervals instead of waiting for it. */
         anchor_s -= ((anchor_s - after_s - 1) / s->cron.every_s + 1) * s->cron.every_s;
     }
     if (!trigger_cron_next(&s->cron, z, anchor_s, after_s, &next_s)) {
@@ -142,7 +144,7 @@ static uint64_t jitter_us(const struct entry *e, int64_t planned_us)
     return map_hash(e->hash, 0x6a6974746572, &planned_us, sizeof planned_us) % span;
 }
 
-/* When a firing is to be made. */
+/* Returns the time at which a firing is due: its planned time plus jitter. */
 static int64_t due_us(const struct entry *e, int64_t planned_us)
 {
     return planned_us + (int64_t)jitter_us(e, planned_us);
@@ -156,7 +158,7 @@ static bool too_late(const struct entry *e, int64_t planned_us, int64_t now_us)
     return now_us > add_us(due_us(e, planned_us), late_ms);
 }
 
-/* Looked at next at this time. */
+/* Sets the time at which the entry is checked next; INT64_MAX: never. */
 static void look_at(struct trigger_plan *p, struct entry *e, int64_t at_us)
 {
     if (at_us == INT64_MAX) {
@@ -164,12 +166,12 @@ static void look_at(struct trigger_plan *p, struct entry *e, int64_t at_us)
     } else if (e->due.index != SIZE_MAX) {
         heap_update(&p->heap, &e->due, key_of(at_us));
     } else {
-        /* Room was made when the job came. */
+        /* Cannot fail: job_new() has grown the heap. */
         INSIST(heap_push(&p->heap, &e->due, key_of(at_us)) == 0);
     }
 }
 
-/* Plans the first time after the last fired one. */
+/* Plans the schedule's first time after its last firing. */
 static void plan_next(struct trigger_plan *p, struct entry *e)
 {
     int64_t next;
@@ -183,13 +185,13 @@ static void plan_next(struct trigger_plan *p, struct entry *e)
     look_at(p, e, e->planned_us == INT64_MAX ? INT64_MAX : due_us(e, e->planned_us));
 }
 
-/* What was fired in a future that a wrong clock showed does not count. */
+/* Returns last_us, or now_us if last_us is so far in the future that it came from a wrong clock. */
 static int64_t sane_last(int64_t last_us, int64_t now_us)
 {
     return last_us > add_us(now_us, TRIGGER_PLAN_AHEAD_MS) ? now_us : last_us;
 }
 
-/* The clock was set back by more than daylight saving ever does. */
+/* Replans after the clock was set back by more than daylight saving ever does. */
 static void clock_back(struct trigger_plan *p, int64_t now_us)
 {
     LIST_EACH (l, &p->all) {
@@ -225,7 +227,8 @@ static struct trigger_plan_effect *effect(struct trigger_plan_effects *fx, const
     return f;
 }
 
-/* Firings up to and including `until` will not be made. */
+/* Skips the n firings up to and including `until`, records them as missed, and plans the next one.
+ */
 static void give_up(struct trigger_plan *p, struct entry *e, int64_t until, uint64_t n,
                     enum trigger_plan_reason reason, struct trigger_plan_effects *fx)
 {
@@ -239,15 +242,17 @@ static void give_up(struct trigger_plan *p, struct entry *e, int64_t until, uint
     plan_next(p, e);
 }
 
-/* ---- what was missed ---- */
+/* ---- missed firings ---- */
 
-/* The last time at or before `until` that comes after the last fired one; there is one. */
+/* Returns the schedule's latest time at or before `until`. The caller ensures that there is one
+ * after the last firing. */
 static int64_t last_before(const struct entry *e, int64_t until)
 {
     int64_t best = e->planned_us;
     int64_t next;
 
-    /* From ever further back, so that a year of seconds is not walked. */
+    /* Search growing windows back from `until`, to avoid walking a year of firings one second
+     * apart. */
     for (int64_t back = 120 * INT64_C(1000000); best == e->planned_us; back *= 4) {
         int64_t from = until - back > e->last_us ? until - back : e->last_us;
         int64_t t = from;
@@ -265,7 +270,8 @@ static int64_t last_before(const struct entry *e, int64_t until)
     return best;
 }
 
-/* How many times lie from the planned one up to `until`, at most the limit. */
+/* Counts the schedule's times from planned_us up to `until`, to TRIGGER_PLAN_MISSED_COUNT_MAX at
+ * most. */
 static uint64_t count_until(const struct entry *e, int64_t until)
 {
     uint64_t n = 0;
@@ -278,8 +284,8 @@ static uint64_t count_until(const struct entry *e, int64_t until)
     return n;
 }
 
-/* The planned time is too long ago. Passes over what is not made up for; true: what is planned now
- * is to be fired. */
+/* Handles a planned time that is past its deadline: skips the firings that catch_up does not make
+ * up for. Returns true if the time that is now planned should be fired. */
 static bool catch_up(struct trigger_plan *p, struct entry *e, int64_t now,
                      struct trigger_plan_effects *fx)
 {
@@ -290,7 +296,8 @@ static bool catch_up(struct trigger_plan *p, struct entry *e, int64_t now,
         return true;
     }
     if (!too_late(e, last, now) || e->s->catch_up != TRIGGER_CATCH_UP_NONE) {
-        /* The last one is made (again in time, or made up for); those before it are not. */
+        /* Fire only the latest time, which is within its deadline or is made up for. Skip the
+         * earlier ones. */
         if (missed > 1) {
             give_up(p, e, last - 1, missed - 1, TRIGGER_PLAN_LATE, fx);
         }
@@ -326,7 +333,7 @@ static void consider(struct trigger_plan *p, struct entry *e, int64_t now,
     look_at(p, e, add_us(now, TRIGGER_PLAN_RECHECK_MS));
 }
 
-/* Each look at an entry has up to three effects. */
+/* Checks the due entries while fx has space; one entry causes up to three effects. */
 static void tick(struct trigger_plan *p, int64_t now, struct trigger_plan_effects *fx)
 {
     struct heap_node *n;
@@ -357,7 +364,7 @@ static void fired(struct trigger_plan *p, struct entry *e, const struct trigger_
                   struct trigger_plan_effects *fx)
 {
     if (!e->asked || e->planned_us != ev->planned_us) {
-        return; /* another revision, or another node, was there meanwhile */
+        return; /* a new revision, or another node's firing, came in between */
     }
     e->asked = false;
     if (ev->status == 0) {
@@ -409,7 +416,8 @@ static void entry_init(struct entry *e, struct plan_job *j, size_t i,
     e->planned_us = INT64_MAX;
 }
 
-/* A new revision's schedule of the same name goes on where the old one was. */
+/* A schedule keeps its counters and last firing when a new revision of the job has one of the same
+ * name. */
 static void entry_inherit(struct entry *e, const struct entry *old)
 {
     e->count = old->count;
@@ -419,7 +427,7 @@ static void entry_inherit(struct entry *e, const struct entry *old)
     }
 }
 
-/* Its entries, not planned yet. 0 or -ENOMEM. */
+/* Creates a job and its entries, without planning them. Returns 0 or -ENOMEM. */
 static int job_new(struct trigger_plan *p, const struct trigger_plan_event *ev,
                    struct plan_job **ret)
 {
@@ -441,7 +449,7 @@ static int job_new(struct trigger_plan *p, const struct trigger_plan_event *ev,
         if (before != NULL) {
             entry_inherit(&j->entries[i], before);
         }
-        /* Memory for the heap is asked for now: planning never fails. */
+        /* Allocate the heap slot now, so that planning cannot fail later. */
         rc = heap_push(&p->heap, &j->entries[i].due, UINT64_MAX);
     }
     if (rc != 0) {
@@ -526,7 +534,7 @@ int trigger_plan_step(struct trigger_plan *p, const struct trigger_plan_event *e
         tick(p, ev->now_us, fx);
         return 0;
     }
-    INSIST(false); /* the types above are all there are */
+    INSIST(false); /* the switch covers every event type */
     return 0;
 }
 

@@ -16,7 +16,7 @@
 
 enum { ZONES_MAX = 1024, PACK_MAX = 4 * 1024 * 1024, NEAR_MAX = 5, VERSION_CAP = 48 };
 
-/* What packaging/gen-zoneinfo.c made; its format is described there. */
+/* The built-in zone data. packaging/gen-zoneinfo.c generates it and describes the format. */
 extern const uint8_t zoneinfo_pack[];
 extern const size_t zoneinfo_pack_len;
 
@@ -26,8 +26,8 @@ static const char *const directories[] = { "/usr/share/zoneinfo", "/usr/lib/zone
 /* A zone in use, and the file that it was read from. */
 struct kept {
     struct trigger_zone *zone;
-    struct trigger_zone *former; /* before its file changed: somebody may still have it */
-    struct stat file;            /* st_ino 0: built in */
+    struct trigger_zone *former; /* the version before the file changed; it may still be in use */
+    struct stat file;            /* st_ino is 0 for a built-in zone */
     uint64_t content;            /* a hash of the file */
     char name[TRIGGER_ZONE_NAME_MAX + 1];
 };
@@ -55,7 +55,7 @@ static int unpack(char **ret, size_t *ret_n)
     return 0;
 }
 
-/* The next zone of the pack; false at its end. */
+/* Takes the next zone off the built-in data. Returns false at the end. */
 static bool pack_next(struct str *rest, struct str *ret_name, struct str *ret_bytes)
 {
     struct str line;
@@ -74,7 +74,7 @@ static bool pack_next(struct str *rest, struct str *ret_name, struct str *ret_by
     return true;
 }
 
-/* The names most like the one that is not there. */
+/* Sets the error for an unknown zone, and suggests the most similar names. */
 static void near_names(struct str name, struct str pack, struct err *e)
 {
     struct {
@@ -147,7 +147,7 @@ static int from_pack(struct str name, struct trigger_zone **ret, struct err *e)
     return -ENOENT;
 }
 
-/* The version line of tzdata.zi, where the distribution ships it. */
+/* Sets `version` from the first line of tzdata.zi, if the distribution ships that file. */
 static void host_version(int dirfd)
 {
     AUTO_FD int fd = openat(dirfd, "tzdata.zi", O_RDONLY | O_CLOEXEC);
@@ -171,8 +171,8 @@ static bool same_file(const struct stat *a, const struct stat *b)
            a->st_mtim.tv_sec == b->st_mtim.tv_sec && a->st_mtim.tv_nsec == b->st_mtim.tv_nsec;
 }
 
-/* The zone's file in the first of the host's directories that has one: a descriptor of that
- * directory, or -1. */
+/* Finds the first of the host's directories that has the zone's file, and stats the file. Returns a
+ * descriptor of that directory, or -1. */
 static int host_file(const char *name, struct stat *ret)
 {
     for (size_t i = 0; i < ARRAY_LEN(directories); i++) {
@@ -187,7 +187,7 @@ static int host_file(const char *name, struct stat *ret)
     return -1;
 }
 
-/* -ENOENT: no host directory has it. */
+/* Loads a zone from the host. Returns -ENOENT if no directory has it. */
 static int from_host(const char *name, struct kept *ret, struct err *e)
 {
     AUTO_BUF struct buf bytes = BUF_INIT(TRIGGER_ZONE_FILE_MAX);
@@ -211,7 +211,7 @@ static int load(struct kept *k, struct err *e)
                        k->name, k->name + sizeof "right/" - 1);
     }
     int rc = from_host(k->name, k, e);
-    /* A broken file of the host is no reason to be without the zone. */
+    /* Fall back to the built-in data if the host's file is missing or broken. */
     if (rc == -ENOENT || rc == -EBADMSG || rc == -E2BIG) {
         k->file = (struct stat){ 0 };
         rc = from_pack(str_of(k->name), &k->zone, e);
@@ -252,13 +252,13 @@ int trigger_zone_find(struct str name, const struct trigger_zone **ret, struct e
     return 0;
 }
 
-/* Its file is another one: reads that. True: with other rules. */
+/* Reloads a zone whose file has changed. Returns true if the content is different. */
 static bool read_again(struct kept *k)
 {
     struct kept now = { .zone = NULL };
 
     if (k->former != NULL || from_host(k->name, &now, NULL) != 0) {
-        return false; /* the next look may find it whole */
+        return false; /* the next refresh tries again */
     }
     const bool same = k->file.st_ino != 0 && now.content == k->content;
     k->file = now.file;

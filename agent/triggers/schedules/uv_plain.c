@@ -1,4 +1,5 @@
-/* A document's schedules in the form that every release reads (plain.h), as far as there is one. */
+/* Rewrites a document's schedules into the form that every release reads (plain.h), where one
+ * exists. */
 #include <errno.h>
 
 #include "agent/triggers/schedules/plain.h"
@@ -7,7 +8,7 @@
 #include "common/ids.h"
 #include "common/mem.h"
 
-/* Where its times without an offset are meant; NULL: not known here. */
+/* Returns the schedule's time zone, or NULL if this node does not know it. */
 static const struct trigger_zone *zone_of(const struct json *schedule)
 {
     const struct trigger_zone *z = NULL;
@@ -75,7 +76,7 @@ int triggers_plain(struct job *job)
     if (job->triggers == NULL ||
         json_parse(job->triggers, strlen(job->triggers), NULL, &doc, NULL) != 0 ||
         json_root(doc)->type != JSON_OBJECT) {
-        return 0; /* for whoever reads them */
+        return 0; /* leave the error for the triggers' parser to report */
     }
     json_w_begin(&w, &text);
     JSON_EACH (m, json_root(doc)) {

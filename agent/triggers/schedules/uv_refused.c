@@ -10,7 +10,7 @@
 enum {
     KEY_CAP = TABLE_KEY_MAX + 1,
     REASON_MAX = 256,
-    PASSING_TRIES = 5, /* a refusal that asks for a retry is reported after so many */
+    PASSING_TRIES = 5, /* a temporary refusal is reported only after this many tries */
 };
 #define INFIX "/refused:"
 

@@ -1,6 +1,6 @@
 /*
- * Schedules. The plan (agent/triggers/plan.h) says when one fires; a firing is submitted like any
- * other run, with the firing's name as its idempotency key.
+ * Runs the schedules on the event loop. The plan (plan.h) says when a schedule fires. A firing is
+ * submitted like any other run, with trigger_firing_key() as its idempotency key.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -16,11 +16,11 @@
 enum {
     SCHEDULES_MAX = 1000000,
     ROW_KEY_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 2,
-    ZONES_MS = 3600 * 1000,  /* so often the host's time zones are looked at */
-    TICK_MAX_MS = 10 * 1000, /* the clock may be set: looked at so often at least */
-    TICK_US = 10 * 1000,     /* firings go on for so long before others have a turn */
+    ZONES_MS = 3600 * 1000,  /* interval for checking the host's time zone files */
+    TICK_MAX_MS = 10 * 1000, /* longest timer wait, because the wall clock may jump */
+    TICK_US = 10 * 1000,     /* time spent firing before yielding to the loop */
     NEXT_SHOWN = 5,
-    METRICS_MAX = 1000, /* further schedules have no series */
+    METRICS_MAX = 1000, /* most schedules that get metric series */
 };
 
 /* A run that a schedule fired and that has not ended. */
@@ -28,7 +28,7 @@ struct active {
     struct list link;
     struct ulid id; /* the map's key */
     char job[RUN_JOB_CAP];
-    char schedule[TRIGGER_NAME_MAX + 1]; /* "": not found yet */
+    char schedule[TRIGGER_NAME_MAX + 1]; /* "": not identified yet */
 };
 
 struct triggers_schedules {
@@ -36,9 +36,9 @@ struct triggers_schedules {
     struct trigger_plan *plan;
     struct scope_timer timer;
     struct scope_timer zones_timer;
-    struct map active; /* struct active */
+    struct map active; /* struct active by run id */
     struct list actives;
-    uint32_t members[MEMBERS_MAX]; /* what the plan was told last */
+    uint32_t members[MEMBERS_MAX]; /* the member ids last given to the plan */
     size_t members_len;
 };
 
@@ -49,7 +49,8 @@ static struct triggers_schedules *own(const struct node *n)
 
 /* ---- the plan on the loop ---- */
 
-/* The cluster's time: whose turn it is to fire may have a clock that is wrong. */
+/* Returns the cluster's time rather than the local clock's, because the node that has to fire may
+ * have a wrong clock. */
 static int64_t wall_us(const struct triggers_schedules *t)
 {
     return sys_wall_us() + table_clock_off_ms(table_core(t->node->table)) * 1000;
@@ -89,7 +90,7 @@ static int step(struct triggers_schedules *t, struct trigger_plan_event *ev)
     return rc;
 }
 
-/* Who is alive decides whose turn it is to fire. */
+/* Passes changes of the live members to the plan, which picks each schedule's owner from them. */
 static void members_notify(struct triggers_schedules *t)
 {
     uint32_t ids[MEMBERS_MAX];
@@ -116,13 +117,13 @@ static void on_time(void *arg)
     uint64_t until_us = sys_mono_us() + TICK_US;
 
     members_notify(t);
-    /* Thousands may be due at a full minute; each step takes some. */
+    /* Thousands of schedules may be due at a full minute, and one step handles only some. */
     do {
         (void)step(t, &ev);
     } while (trigger_plan_deadline_us(t->plan) <= ev.now_us && sys_mono_us() < until_us);
 }
 
-/* ---- last firings, which everybody knows from the table ---- */
+/* ---- last firings, published in the shared table ---- */
 
 static void row_key(char dst[ROW_KEY_CAP], struct str job, struct str schedule)
 {
@@ -156,7 +157,7 @@ static void record(struct triggers_schedules *t, const struct trigger_plan_effec
     }
 }
 
-/* Reads a row into planned_us, count and missed. False: it is of a version that we do not know. */
+/* Parses a row into planned_us, count and missed. Returns false if its format is unknown. */
 static bool row_read(struct str value, struct trigger_plan_event *ev)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -204,7 +205,7 @@ struct firing {
     char job[RUN_JOB_CAP];
     char schedule[TRIGGER_NAME_MAX + 1];
     int64_t planned_us;
-    unsigned tries; /* before this one */
+    unsigned tries; /* earlier tries that failed */
 };
 
 static void active_drop(struct triggers_schedules *t, struct active *a)
@@ -214,7 +215,8 @@ static void active_drop(struct triggers_schedules *t, struct active *a)
     mem_free(a);
 }
 
-/* Which schedule has fired this run? The one whose firing has its hash. */
+/* Identifies the schedule that fired the run: the hash of its firing key equals the run's request
+ * hash. */
 static void active_find(struct node *n, struct active *a, const struct trigger_set *set)
 {
     struct run run;
@@ -244,7 +246,7 @@ static enum trigger_overlap overlap_of(const struct trigger_set *set, const char
     return TRIGGER_OVERLAP_ALLOW;
 }
 
-/* Lets the job's coordinator know of the run, if its schedule has an `overlap`. */
+/* Reports the run to the job's coordinator, if its schedule restricts `overlap`. */
 static void active_notify(struct node *n, struct active *a, const struct trigger_set *set)
 {
     if (set != NULL) {
@@ -425,7 +427,8 @@ static void check(struct node *n, const char *job, const struct trigger_set *set
     }
 }
 
-/* A document of release 0.2.0 may have one that counts leap seconds. */
+/* Finds a zone, and falls back to UTC. A document of release 0.2.0 may name a leap-second zone
+ * ("right/…"); its ordinary twin is used then. */
 static const struct trigger_zone *zone_of(const char *job, const char *name)
 {
     static const char right[] = "right/";
@@ -471,7 +474,7 @@ static void plan_job(struct triggers_schedules *t, const struct trigger_entry *x
     }
 }
 
-/* The distribution has brought other rules: they hold from now on. */
+/* Replans all schedules if the host's time zone rules have changed. */
 void triggers_zones_tick(struct node *n)
 {
     const struct trigger_entry *x;
@@ -495,7 +498,7 @@ static void check_zones(void *n)
     triggers_zones_tick(n);
 }
 
-/* Plans the job anew, and removes the last firings of schedules that it has no longer. */
+/* Replans the job, and removes the last-firing rows of schedules that it no longer has. */
 static void changed(struct node *n, const struct trigger_entry *before,
                     const struct trigger_entry *now, const int64_t *resumed_us)
 {
@@ -531,7 +534,7 @@ void triggers_next_firing(struct node *n, const char *job, int64_t *at_us)
 
 /* ---- for the API ---- */
 
-/* The next times, on both clocks. */
+/* Writes the schedule's next times, both in UTC and in its own zone. */
 static void write_next(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_schedule *s = t->item;
@@ -598,7 +601,7 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
 
 /* ---- metrics ---- */
 
-/* What the metrics say of one schedule. A time that it does not have is 0. */
+/* The metric values of one schedule. A time is 0 if there is none. */
 struct figures {
     struct telemetry_label labels[TELEMETRY_JOB_LABELS + 1];
     int64_t last_us;
@@ -665,7 +668,7 @@ void triggers_schedules_metrics(struct node *n, struct buf *out)
     }
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 static int start(struct node *n, void *arg, struct err *e)
 {
@@ -683,7 +686,7 @@ static int start(struct node *n, void *arg, struct err *e)
         return err_set(e, rc, "the plan of schedules");
     }
     t->node = n;
-    map_init(&t->active, SIZE_MAX, k0, k1); /* the queue bounds them */
+    map_init(&t->active, SIZE_MAX, k0, k1); /* no limit here: the run queue bounds them */
     list_init(&t->actives);
     scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, check_zones, n);
     return 0;

@@ -7,12 +7,13 @@
 #include "common/mem.h"
 
 #define DAY_S INT64_C(86400)
-/* An offset plus the longest step between two: how far a wall clock may be from an instant. */
+/* Bounds the distance between a wall-clock time and its instant: the largest offset plus the
+ * largest clock change. */
 #define SPAN_S (2 * DAY_S)
 
 enum { NAME_CAP = TRIGGER_ZONE_NAME_MAX + 1, OFFSET_MAX_S = 26 * 3600, TRANSITIONS_MAX = 8192 };
 
-/* One end of daylight-saving time: when in a year, in seconds of that year's wall clock. */
+/* The date and local time at which daylight saving starts or ends each year. */
 struct rule_date {
     enum { RULE_MONTH, RULE_JULIAN, RULE_DAY } kind;
     int month, week, weekday; /* RULE_MONTH: the week-th weekday, 5 is the last */
@@ -21,8 +22,8 @@ struct rule_date {
 };
 
 struct rule {
-    bool any; /* there is one */
-    bool dst; /* it has daylight-saving time */
+    bool any; /* the zone has a rule */
+    bool dst; /* the rule has daylight-saving time */
     int32_t std_s, dst_s;
     struct rule_date start, end;
 };
@@ -36,10 +37,10 @@ struct change {
 struct trigger_zone {
     char name[NAME_CAP];
     struct rule rule;
-    int32_t first_s; /* before the first change */
+    int32_t first_s; /* the offset before the first change */
     bool first_dst;
     size_t n;
-    struct change changes[]; /* ascending */
+    struct change changes[]; /* in ascending order of time */
 };
 
 /* ---- the calendar ---- */
@@ -65,7 +66,8 @@ static int64_t floor_div(int64_t a, int64_t b)
     return a % b != 0 && (a < 0) != (b < 0) ? q - 1 : q;
 }
 
-/* Days since 1970 of the first of a month; years count from March, so that February is the last. */
+/* Returns the days from 1970-01-01 to a date. The calculation starts years in March, so that the
+ * leap day comes last. */
 static int64_t days_of(int64_t year, int month, int day)
 {
     int64_t y = month <= 2 ? year - 1 : year;
@@ -148,7 +150,7 @@ static bool take_number(struct str *s, int max, int *ret)
     return true;
 }
 
-/* "CET", "<+0330>": only passed over. */
+/* Skips a zone abbreviation such as "CET" or "<+0330>". */
 static bool take_abbreviation(struct str *s)
 {
     size_t i = 0;
@@ -168,7 +170,7 @@ static bool take_abbreviation(struct str *s)
     return i >= 3;
 }
 
-/* [+-]hh[:mm[:ss]] */
+/* Parses [+-]hh[:mm[:ss]] into seconds. */
 static bool take_time(struct str *s, int hours_max, int32_t *ret)
 {
     int hour = 0;
@@ -240,7 +242,7 @@ static int rule_parse(struct str s, struct rule *ret, struct err *e)
     return 0;
 }
 
-/* The wall-clock second at which a rule's date comes in a year. */
+/* Returns a rule's date in the given year, in local seconds. */
 static int64_t rule_local(const struct rule_date *d, int64_t year)
 {
     int64_t days;
@@ -276,7 +278,7 @@ static struct trigger_offset rule_offset(const struct rule *r, int64_t instant)
         return o;
     }
     int64_t year = trigger_civil_of(instant + r->std_s).year;
-    /* The changes of three years, in order: whichever comes first within a year. */
+    /* Walk the changes of three years in time order. Within a year, start or end may come first. */
     for (int64_t y = year - 1; y <= year + 1; y++) {
         struct change c[2] = {
             { rule_local(&r->start, y) - r->std_s, r->dst_s, true },
@@ -325,14 +327,15 @@ static bool counts_ok(const struct tzif_head *h)
            h->charcnt <= 4096 && h->leapcnt <= 1024 && h->isutcnt <= 256 && h->isstdcnt <= 256;
 }
 
-/* Bytes of a data block whose times have `size` bytes. */
+/* Returns the size of a data block whose times have `size` bytes each. */
 static size_t block_size(const struct tzif_head *h, size_t size)
 {
     return (size_t)h->timecnt * (size + 1) + (size_t)h->typecnt * 6 + h->charcnt +
            (size_t)h->leapcnt * (size + 4) + h->isstdcnt + h->isutcnt;
 }
 
-/* The changes and the first type of one data block, whose counts were checked. */
+/* Reads the changes and the initial offset from one data block. The caller has checked the header's
+ * counts. */
 static int block_read(struct cur *c, const struct tzif_head *h, size_t size, struct trigger_zone *z,
                       struct err *e)
 {
@@ -351,7 +354,7 @@ static int block_read(struct cur *c, const struct tzif_head *h, size_t size, str
     for (uint32_t i = 0; i < h->typecnt; i++) {
         types[i].seconds = (int32_t)cur_be32(c);
         types[i].dst = cur_u8(c) != 0;
-        (void)cur_u8(c); /* its name */
+        (void)cur_u8(c); /* skip the index of the abbreviation */
         ok = ok && types[i].seconds >= -OFFSET_MAX_S && types[i].seconds <= OFFSET_MAX_S;
     }
     cur_skip(c, h->charcnt + (size_t)h->leapcnt * (size + 4) + h->isstdcnt + h->isutcnt);
@@ -373,7 +376,7 @@ static int block_read(struct cur *c, const struct tzif_head *h, size_t size, str
     return 0;
 }
 
-/* Changes that set nothing (a new name, another law) are no changes to a clock. */
+/* Drops the transitions that leave the offset as it is, such as a new abbreviation. */
 static void drop_idle_changes(struct trigger_zone *z)
 {
     size_t kept = 0;
@@ -429,7 +432,8 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
         return broken(name, "it counts leap seconds, and the clock does not", e);
     }
     if (h.version >= '2') {
-        /* The first block is for readers of 32-bit times; the second has it all. */
+        /* Skip the first block, which is for readers of 32-bit times. The second block has all the
+         * data. */
         cur_skip(&c, block_size(&h, 4));
         if (!head_read(&c, &h) || !counts_ok(&h)) {
             return broken(name, "a broken TZif file", e);
@@ -502,7 +506,7 @@ struct trigger_offset trigger_zone_offset(const struct trigger_zone *z, int64_t 
         .since = INT64_MIN,
         .until = z->n != 0 ? z->changes[0].at : INT64_MAX,
     };
-    size_t low = 0; /* changes before this one have happened */
+    size_t low = 0; /* binary search: the changes before index low are at or before the instant */
     size_t high = z->n;
 
     while (low < high) {
@@ -521,7 +525,7 @@ struct trigger_offset trigger_zone_offset(const struct trigger_zone *z, int64_t 
     }
     if (low == z->n && z->rule.any) {
         struct trigger_offset r = rule_offset(&z->rule, instant);
-        /* The list ends where the rule has begun to hold. */
+        /* The rule applies only from the last listed change on. */
         if (r.since < o.since) {
             r.since = o.since;
         }
@@ -536,7 +540,8 @@ struct trigger_local trigger_zone_local(const struct trigger_zone *z, int64_t lo
     int64_t at = local_s - SPAN_S;
     struct trigger_offset o = trigger_zone_offset(z, at);
 
-    /* Every stretch of one offset that could show this time; there are a handful at most. */
+    /* Walk the periods of constant offset that could contain this local time; there are only a few.
+     */
     for (;;) {
         int64_t instant = local_s - o.seconds;
         if (instant < o.until && instant >= o.since) {
@@ -554,7 +559,7 @@ struct trigger_local trigger_zone_local(const struct trigger_zone *z, int64_t lo
         }
         struct trigger_offset next = trigger_zone_offset(z, o.until);
         if (l.n == 0 && local_s >= o.until + o.seconds && local_s < o.until + next.seconds) {
-            /* Between the last second before the change and the first one after it. */
+            /* The local time falls into the gap that the change skips. */
             l.first = o.until;
             l.last = o.until;
             l.step = next.seconds - o.seconds;

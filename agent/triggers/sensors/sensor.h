@@ -1,22 +1,23 @@
 /*
- * sensor - when a stream of readings sets a job off: once per crossing, not once per reading.
+ * sensor - edge detection on a stream of readings: a sensor fires once when its condition becomes
+ * true (a "crossing"), not once per reading.
  *
- * A sensor is idle until its condition holds; then, after it has held for `for_ms` without a
- * break, it goes off once and is spent. It is armed again when the `rearm` condition holds (without
- * one: when the condition no longer does). `every_ms` is the least time between two firings: a
- * crossing that comes sooner is counted as limited and waits for the next one. `debounce_ms`:
- * readings within this time of the last accepted one are passed over.
+ * A sensor is idle until its condition holds. After it has held for `for_ms` without a break, the
+ * sensor fires once and is spent. It is armed again when the `rearm` condition holds, or without
+ * one when the condition is false. `every_ms` is the least time between two firings: a crossing
+ * that comes sooner does not fire and is counted as limited. Readings within `debounce_ms` of the
+ * last accepted reading are ignored.
  *
  *            holds                  for_ms passed          rearm
  *   IDLE ------------> PENDING ------------------> SPENT --------> IDLE
  *     ^    (for_ms 0: straight to SPENT, firing)     |
- *     +------ no longer holds ------+                +-- stays while neither
+ *     +------ no longer holds ------+                +-- stays until rearmed
  *
- * A reading that holds and rearms at once sets it off each time: with a `rearm` that always holds a
- * sensor goes off at each message.
+ * A reading that satisfies both conditions fires and rearms at once. So with a `rearm` that always
+ * holds, a sensor fires on each message.
  *
- * A reading of which an operand is missing changes nothing. Pure: time is a parameter; a reading
- * may be late but time never goes back here (an earlier time counts as the last one).
+ * A reading with a missing operand changes nothing. Pure: time is a parameter. Time never goes back
+ * here: a reading with an earlier time gets the time of the last reading.
  */
 #ifndef AGENT_TRIGGERS_SENSORS_SENSOR_H
 #define AGENT_TRIGGERS_SENSORS_SENSOR_H
@@ -37,30 +38,30 @@ enum trigger_sensor_state {
     TRIGGER_SENSOR_SPENT,
 };
 
-/* Zeroed is a new one. */
+/* A sensor's state for one stream. All zeroes is the initial state. */
 struct trigger_sensor {
     enum trigger_sensor_state state;
-    bool seen;           /* last_ms means something */
-    bool fired;          /* fired_ms means something */
-    uint64_t last_ms;    /* the last accepted reading */
-    uint64_t pending_ms; /* since when it holds */
+    bool seen;           /* last_ms is valid */
+    bool fired;          /* fired_ms is valid */
+    uint64_t last_ms;    /* time of the last accepted reading */
+    uint64_t pending_ms; /* when the condition became true */
     uint64_t fired_ms;
-    uint64_t limited;   /* firings that every_ms held back */
-    uint64_t debounced; /* readings passed over */
+    uint64_t limited;   /* firings suppressed by every_ms */
+    uint64_t debounced; /* readings ignored because of debounce_ms */
 };
 
-/* One reading: does the condition hold, does the rearm condition? missing: an operand was not
- * there. True: it goes off now. */
+/* Feeds one reading, given as the results of the condition (holds) and the rearm condition.
+ * missing: an operand was missing. Returns true if the sensor fires. */
 bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_sensor_rule *r,
                             uint64_t now_ms, bool holds, bool rearm, bool missing);
-/* A reading from before anybody listened: the sensor may have gone off with it already, so it is
- * taken for a state, not for a crossing. */
+/* Feeds a reading from before the subscription began. The sensor may have fired for it already, so
+ * it updates the state but never fires. */
 void trigger_sensor_learn(struct trigger_sensor *s, const struct trigger_sensor_rule *r, bool holds,
                           bool rearm, bool missing);
-/* Time has passed without a reading. True: it goes off now. */
+/* Advances time without a reading. Returns true if the sensor fires because for_ms has passed. */
 bool trigger_sensor_tick(struct trigger_sensor *s, const struct trigger_sensor_rule *r,
                          uint64_t now_ms);
-/* Is it as a new one is? Then it may be forgotten. */
+/* Is the state equivalent to the initial state? Then it may be discarded. */
 bool trigger_sensor_is_new(const struct trigger_sensor *s, const struct trigger_sensor_rule *r,
                            uint64_t now_ms);
 

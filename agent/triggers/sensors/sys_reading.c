@@ -8,7 +8,8 @@
 #include "common/str.h"
 #include "common/sys/sys.h"
 
-/* "some avg10=0.12 avg60=…": the number behind `name` in the line that begins with `line`. */
+/* Reads a /proc/pressure file ("some avg10=0.12 avg60=…"): the number after `name` in the line that
+ * begins with `line`. */
 static bool pressure(const char *file, const char *line, const char *name, double *ret)
 {
     char text[512];
@@ -72,7 +73,7 @@ bool trigger_reading(const char *name, double *ret)
     if (strcmp(name, "temperature.celsius") == 0) {
         return temperature(ret);
     }
-    /* memory.pressure_some_avg10: file, line, average. */
+    /* A name such as memory.pressure_some_avg10 gives the file, the line and the average. */
     if (dot > 0 && str_starts(str_slice(s, (size_t)dot, s.n), ".pressure_")) {
         char file[16];
         bool some = strstr(name, "_some_") != NULL;

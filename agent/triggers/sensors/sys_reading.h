@@ -1,5 +1,5 @@
 /*
- * sys_reading - what this machine says of itself, for sensors: "load1", "memory.available_bytes",
+ * sys_reading - this machine's own measurements, for sensors: "load1", "memory.available_bytes",
  * "temperature.celsius", "memory.pressure_some_avg10", …
  */
 #ifndef AGENT_TRIGGERS_SENSORS_SYS_READING_H
@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 
-/* False: there is no such reading here. */
+/* Returns false if this machine has no such reading. */
 bool trigger_reading(const char *name, double *ret);
 
 #endif

@@ -18,21 +18,21 @@ enum {
     KEEP_ALIVE_S = 30,
     AGAIN_MIN_MS = 1000,
     AGAIN_MAX_MS = 30 * 1000,
-    STEADY_MS = 10 * 1000, /* a connection that has lasted so long stays */
-    SHORT_MAX = 3,         /* after so many that did not, somebody is ending them */
+    STEADY_MS = 10 * 1000, /* a connection that lasts this long counts as stable */
+    SHORT_MAX = 3,         /* this many short connections in a row suggest a duplicate client id */
     DISCONNECT_MS = 200,
     WAIT_LIMIT_MS = 100,
     SUBACK_FAILURE = 0x80, /* MQTT 3.1.1, 3.9.3 */
-    PACKETS_MAX = 256,     /* that a broker may send again; it has 20 on their way as a rule */
+    PACKETS_MAX = 256, /* packets remembered to detect resends; brokers usually have 20 in flight */
 };
 
-/* A message at QoS 1, known by its packet. */
+/* Identifies a received QoS 1 message: its packet id, and a hash of topic and payload. */
 struct packet {
     int id;
     uint64_t hash;
 };
 
-/* Why there is no connection, when the broker has not said so itself. */
+/* The TLS reason why a connect failed, for when the broker gave no reason itself. */
 enum fault { FAULT_NONE, FAULT_TLS, FAULT_CERTIFICATE, FAULT_CLIENT };
 
 struct message {
@@ -52,45 +52,46 @@ struct trigger_mqtt {
     struct loop_owner owner;
     struct trigger_mqtt_options opt;
     uv_async_t wake;
-    struct loop_timer again; /* the next try to connect */
+    struct loop_timer again; /* fires for the next try to connect */
     uint64_t again_ms;
-    struct loop_timer steady; /* this connection will have lasted */
-    unsigned shorts;          /* connections in a row that were lost before that */
+    struct loop_timer steady; /* fires when the connection has lasted STEADY_MS */
+    unsigned shorts;          /* consecutive connections lost before STEADY_MS */
     uv_getaddrinfo_t lookup;
     bool looking, tls;
-    char *host;       /* that is connected to: the broker or the proxy */
-    struct buf proxy; /* as paho reads it; empty: none */
+    char *host;       /* the host to connect to: the broker or the proxy */
+    struct buf proxy; /* the proxy in paho's syntax; empty: none */
     MQTTAsync client;
     MQTTAsync_SSLOptions ssl;
-    struct list topics; /* of the loop */
+    struct list topics; /* struct topic; used only on the loop */
     size_t topics_len;
-    unsigned asked; /* subscriptions since the session at the broker began, or we did */
-    bool renewed;   /* all topics were subscribed to before, and the broker had forgotten it */
+    unsigned asked; /* subscribe requests sent by this process in the broker's current session */
+    bool renewed;   /* we have resubscribed to all topics because the broker lost the session */
     bool said, said_connected;
     const char *said_why;
     void (*on_closed)(void *arg);
     void *closed_arg;
 
-    pthread_mutex_t lock; /* the rest is shared with paho's threads */
+    pthread_mutex_t lock; /* guards the members below, which paho's threads share */
     struct list queue;
     size_t queue_len, queue_bytes;
-    unsigned
-        wait_limit_ms; /* for so long a full queue may hold paho up until the loop's next turn */
-    bool connected, fresh, over; /* fresh: just connected; over: connect again */
-    bool session;                /* the broker still had ours at the last connection */
-    unsigned granted;            /* of those that were asked */
-    bool denied;                 /* one of them was refused */
+    /* how long paho may still wait for queue space; reset on each loop wake-up */
+    unsigned wait_limit_ms;
+    bool connected, fresh, over; /* fresh: just connected; over: needs a reconnect */
+    bool session;                /* the broker still had our session at the last connect */
+    unsigned granted;            /* subscribe requests that the broker granted */
+    bool denied;                 /* the broker refused a subscription */
     int refusal;                 /* CONNACK's return code, or paho's */
-    enum fault fault;            /* of the last try to connect */
+    enum fault fault;            /* from the last try to connect */
     struct trigger_mqtt_counters counters;
-    struct packet packets[PACKETS_MAX]; /* the latest */
-    size_t packets_len;                 /* in all */
+    struct packet packets[PACKETS_MAX]; /* ring buffer of the latest packets */
+    size_t packets_len;                 /* total number ever added to the ring */
 };
 
 /* ---- on paho's threads ---- */
 
-/* Under the lock. A message that paho keeps comes back only with the next one, and all later ones
- * behind it: so the loop gets a moment to make room, once in each turn. */
+/* Waits briefly for queue space; the lock must be held. Refusing the message is no option: paho
+ * would retry it only when the next one arrives, and delay all later ones. So the loop gets
+ * WAIT_LIMIT_MS per wake-up to drain the queue. */
 static bool has_room(struct trigger_mqtt *m, size_t payload_n)
 {
     while (m->queue_len >= TRIGGER_MQTT_QUEUE_MAX ||
@@ -106,8 +107,8 @@ static bool has_room(struct trigger_mqtt *m, size_t payload_n)
     return true;
 }
 
-/* Under the lock. Has it come before? A broker that has not heard that it did sends it again, with
- * DUP (MQTT 3.1.1, 4.4). */
+/* Is the message a duplicate? A broker that missed the acknowledgement resends it with DUP set
+ * (MQTT 3.1.1, 4.4). The lock must be held. */
 static bool is_repeated(struct trigger_mqtt *m, const MQTTAsync_message *msg, const char *topic,
                         size_t topic_n, size_t payload_n)
 {
@@ -145,7 +146,7 @@ static int arrived(void *arg, char *topic, int topic_len, MQTTAsync_message *msg
     }
     (void)pthread_mutex_lock(&m->lock);
     if (copy != NULL && is_repeated(m, msg, topic, topic_n, payload_n)) {
-        /* The sensors have seen it. */
+        /* Drop the duplicate: the sensors have seen this message. */
     } else if (copy != NULL && has_room(m, payload_n)) {
         list_push_back(&m->queue, &copy->link);
         m->queue_len++;
@@ -207,7 +208,7 @@ static void denied(void *arg, MQTTAsync_failureData *why)
     (void)uv_async_send(&m->wake);
 }
 
-/* OpenSSL's lines about a try that has failed. */
+/* Classifies an OpenSSL error line from a failed connect. */
 static int tls_failed(const char *text, size_t len, void *arg)
 {
     static const char untrusted[] = "certificate verify failed";
@@ -251,12 +252,13 @@ static void subscribe(struct trigger_mqtt *m, const struct topic *t)
     opt.onFailure = denied;
     opt.context = m;
     m->asked++;
-    /* While there is no connection it is done by the next one. */
+    /* Without a connection this fails, and subscribe_all() repeats it after the next connect. */
     (void)MQTTAsync_subscribe(m->client, t->filter, (int)t->qos, &opt);
 }
 
-/* To subscribe again makes a broker send all retained messages again (MQTT 3.1.1, 3.8.4). So that
- * is left alone while it has the session, and in it all that this process has asked for. */
+/* Subscribes to all filters after a connect. That makes the broker resend all retained messages
+ * (MQTT 3.1.1, 3.8.4), so it is skipped if the broker kept the session and has granted all our
+ * requests. */
 static void subscribe_all(struct trigger_mqtt *m, bool session, unsigned granted_len)
 {
     bool whole = granted_len >= m->asked;
@@ -282,7 +284,7 @@ static bool awaits_suback(struct trigger_mqtt *m)
     return awaits;
 }
 
-/* Why there is nothing to hear. A broker's word counts more than that we hear nothing. */
+/* Returns the reason why no messages can arrive. A reason given by the broker takes precedence. */
 static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int refusal,
                            enum fault fault)
 {
@@ -324,8 +326,9 @@ static void say_state(struct trigger_mqtt *m, bool is_connected, const char *why
     }
 }
 
-/* Two clients with one id end each other's connections, for ever. Such a connection is not said to
- * be there before it has lasted, and both try more and more seldom. */
+/* Counts short-lived connections. Two clients with the same id keep disconnecting each other. After
+ * SHORT_MAX short connections, a new one is reported only once it has lasted, and the reconnect
+ * delay keeps growing. */
 static void count_shorts(struct trigger_mqtt *m, bool fresh, bool over)
 {
     if (fresh) {
@@ -456,7 +459,7 @@ static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
     uv_freeaddrinfo(res);
     m->looking = false;
     if (m->owner.closing) {
-        /* Nobody waits for it. */
+        /* The connection is closing, so the result is not needed. */
     } else if (status != 0) {
         state(m, false);
     } else {
@@ -465,8 +468,8 @@ static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
     loop_drop(&m->owner);
 }
 
-/* paho looks the name up under the lock that all its calls take, and would hold up the loop for as
- * long as no name server answers: so it is not asked to connect before the name is known. */
+/* Resolves the host name before paho is asked to connect. paho resolves names under a lock that all
+ * its calls take, so an unresponsive name server would block the loop. */
 static void look_up(struct loop_timer *t)
 {
     struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, again);
@@ -478,7 +481,7 @@ static void look_up(struct loop_timer *t)
     bool is_denied = m->denied && m->connected;
     m->denied = false;
     (void)pthread_mutex_unlock(&m->lock);
-    if (is_denied) { /* the broker may have been told otherwise */
+    if (is_denied) { /* retry the subscriptions: the broker's permissions may have changed */
         subscribe_all(m, false, 0);
         return;
     }
@@ -490,7 +493,7 @@ static void look_up(struct loop_timer *t)
     loop_hold(&m->owner);
 }
 
-/* paho's word for the schemes, and the port when there is none. */
+/* Converts the URL to paho's form: tcp:// or ssl://, with the default port if none is given. */
 static int broker_url(const char *url, char dst[URL_CAP], struct err *e)
 {
     bool tls = strncmp(url, "mqtts://", 8) == 0;
@@ -516,7 +519,8 @@ int trigger_mqtt_check(const char *url, struct err *e)
     return broker_url(url, text, e);
 }
 
-/* paho takes "USER:PASSWORD@HOST:PORT", and decodes the percent signs of the account. */
+/* Sets m->proxy and m->host if a proxy applies. paho expects "USER:PASSWORD@HOST:PORT", and
+ * percent-decodes the account. */
 static void choose_proxy(struct trigger_mqtt *m, const char *url)
 {
     uint64_t port = 0;

@@ -1,15 +1,15 @@
 /*
- * uv_mqtt - one connection to an MQTT 3.1.1 broker, over paho's MQTTAsync: messages of the topics
- * that are subscribed to, on the loop.
+ * uv_mqtt - one connection to an MQTT 3.1.1 broker, using paho's MQTTAsync. Messages of the
+ * subscribed topics are delivered on the event loop.
  *
- * paho runs threads of its own and calls back on them: a message is copied into a bounded queue and
- * the loop is woken; nothing else is touched there. The session is kept by the broker (clean
- * session off, a fixed client id), so what is published at QoS 1 while the connection is gone comes
- * later, here or wherever the next connection with this client id is: the broker then ends the
- * older one. While the broker has the session nothing is subscribed to twice, for that would bring
- * all retained messages again. Reconnects by itself, for ever. A message that finds the queue full,
- * and full for a moment longer, is dropped. paho acknowledges what it has read, before it is looked
- * at: what is in the queues of a process that is killed is gone.
+ * paho calls back on its own threads. There a message is only copied into a bounded queue, and the
+ * loop is woken. A message is dropped if the queue stays full for a moment. paho acknowledges a
+ * message before it is processed, so a killed process loses what was in its queues.
+ *
+ * The broker keeps the session (clean session off, a fixed client id). So messages published at
+ * QoS 1 while disconnected arrive later, at whichever node next connects with this client id; the
+ * broker then ends the older connection. While the broker has the session, no filter is subscribed
+ * to twice, because that would resend all retained messages. The connection reconnects for ever.
  */
 #ifndef AGENT_TRIGGERS_SENSORS_UV_MQTT_H
 #define AGENT_TRIGGERS_SENSORS_UV_MQTT_H
@@ -35,37 +35,38 @@ struct trigger_mqtt_options {
     struct loop *loop;
     const char *url; /* mqtt://HOST[:PORT], mqtts://HOST[:PORT] */
     const char *client_id;
-    const char *username; /* "": none; lives as long as the connection, as does password */
+    const char *username; /* "": none. Must outlive the connection, as must password */
     const char *password;
-    /* These live as long as the connection, too. */
+    /* These must outlive the connection, too. */
     const struct outbound *outbound;
-    const char *ca_file;   /* mqtts: whom to trust (PEM); "": the system's */
+    const char *ca_file;   /* mqtts: the trusted CAs (PEM); "": the system's */
     const char *cert_file; /* mqtts: the client's certificate; "": none */
     const char *key_file;  /* "": the key is in cert_file */
-    /* On the loop; valid during the call. old: the broker had retained it since before this
-     * connection object first subscribed, so it is a state and no news. */
+    /* Called on the loop; topic and payload are valid only during the call. old: the message was
+     * retained before this connection object first subscribed, so it reports a state, not a change.
+     */
     void (*on_message)(void *arg, struct str topic, struct str payload, bool old);
-    /* connected: comes when the broker has granted the subscriptions, so that later messages
-     * arrive. why: one of few texts, which last. */
+    /* Reports a change of the connection's state. connected is true only once the broker has
+     * granted the subscriptions, so that later messages arrive. why is a static string. */
     void (*on_state)(void *arg, bool connected, const char *why);
     void *arg;
 };
 
 struct trigger_mqtt_counters {
-    uint64_t received, dropped, refused; /* dropped: too long; refused: no room */
+    uint64_t received, dropped, refused; /* dropped: too long; refused: queue full */
     bool connected;
 };
 
-/* Is it mqtt://HOST[:PORT] or mqtts://HOST[:PORT]? -EINVAL. */
+/* Returns 0 if url is mqtt://HOST[:PORT] or mqtts://HOST[:PORT], else -EINVAL. */
 int trigger_mqtt_check(const char *url, struct err *e);
-/* Begins to connect. -EINVAL (the url), -ENOMEM, -EIO. */
+/* Begins to connect. Returns 0, -EINVAL (bad url), -ENOMEM or -EIO. */
 int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mqtt **ret,
                        struct err *e);
-/* Disconnects (the broker keeps the session) and is gone; blocks for some milliseconds. on_closed
- * comes from the loop. */
+/* Disconnects and frees m; the broker keeps the session. Blocks for some milliseconds. on_closed is
+ * called later from the loop. */
 void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), void *arg);
-/* From now on and after every reconnect. -ENOBUFS: too many; -ENOMEM. One that is there keeps its
- * place. */
+/* Subscribes to a filter, now and after reconnects. Repeating a filter can only raise its QoS.
+ * Returns 0, -ENOBUFS (too many filters) or -ENOMEM. */
 int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos);
 void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter);
 void trigger_mqtt_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret);

@@ -1,12 +1,11 @@
-/* Sensors: messages of an MQTT broker, and this node's own readings, against the conditions of
- * jobs.
+/* Sensors: evaluates the jobs' conditions on MQTT messages and on this node's own readings.
  *
- * A topic filter belongs to one node of the cluster, the first live one in rendezvous order of the
- * filter; a node's own readings are looked at by that node. Each filter is a session of its own at
- * the broker, whose client id is made of the filter alone: whoever is the owner connects with it,
- * so what the broker kept since the last owner died comes to the next one, and a session that two
- * nodes hold for a moment gives each message to one of them. A message belongs to the session that
- * it comes by: filters that overlap do not double. */
+ * A topic filter is owned by one node, the first live member in rendezvous order of the filter.
+ * Each node evaluates its own readings. Each filter has its own session at the broker, with a
+ * client id that does not depend on the node. So after an owner dies, the next owner gets the
+ * messages that the broker has kept, and if two nodes use a session for a moment, each message goes
+ * to only one of them. A message is given only to the sensors of the session that received it, so
+ * overlapping filters do not fire a sensor twice. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -25,27 +24,27 @@
 #include "common/text.h"
 
 enum {
-    TICK_MS = 1000,      /* own readings, `for`, and whose filters are whose */
-    REPORTED_MAX = 2000, /* states that one look tells */
-    OLD_DAYS = 7,        /* so long the state of a sensor stays that no job has any more */
+    TICK_MS = 1000,      /* interval for own readings, `for` timers and filter ownership */
+    REPORTED_MAX = 2000, /* most sensor states published per tick */
+    OLD_DAYS = 7,        /* days after which the row of a deleted sensor is removed */
     OLD_BYTES = 1024 * 1024,
     PASSWORD_MAX = 4096,
-    SESSIONS_MAX = 1024, /* filters of this node */
+    SESSIONS_MAX = 1024, /* most topic filters on this node */
     CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
-    LATE_BYTES_MAX = 16 * 1024 * 1024, /* of runs that wait to be started */
-    ALONE_LOOKS =
-        4, /* a node that is to join others looks so often before it believes to be alone */
+    LATE_BYTES_MAX = 16 * 1024 * 1024, /* memory for runs that wait to be resubmitted */
+    /* Ticks that a node with gossip.join waits for members before assuming that it is alone. */
+    ALONE_LOOKS = 4,
 };
 
 /* A run on its way through runs_submit(). */
 struct going {
-    struct list link; /* triggers_sensors.going */
+    struct list link; /* in triggers_sensors.going */
     struct triggers_sensors *s;
     char job[RUN_JOB_CAP];
     char sensor[TRIGGER_NAME_MAX + 1];
-    bool late;         /* there was no room for it: again at the next look */
-    struct str topic;  /* of the message, in bytes; empty: it was this node's own reading */
-    struct str filter; /* the sensor's */
+    bool late;         /* refused for now; resubmitted at a later tick */
+    struct str topic;  /* the message's topic, stored in `bytes`; empty for a node reading */
+    struct str filter; /* the sensor's topic filter */
     struct str payload;
     size_t size;
     char bytes[];
@@ -56,30 +55,30 @@ struct triggers_sensors {
     struct scope_timer timer;
     struct trigger_streams streams;
     struct list going;   /* struct going */
-    size_t late_bytes;   /* of those that are late */
+    size_t late_bytes;   /* total size of the entries of `going` that are late */
     struct list filters; /* struct filter */
     size_t filters_len;
-    struct trigger_mqtt_counters past; /* of sessions that were closed */
-    struct map mine;                   /* struct filter by text, but those that are leaving */
-    struct map unparsable;             /* uv_unparsable.c */
+    struct trigger_mqtt_counters past; /* totals of the sessions that were closed */
+    struct map mine;                   /* struct filter by text, except those that are leaving */
+    struct map unparsable;             /* see uv_unparsable.c */
     struct log_limit limit;
     unsigned looks;
-    bool newly; /* filters became ours: others may have told their sensors' states */
+    bool newly; /* this node has gained filters, and has to load their sensors' published states */
     char password[PASSWORD_MAX];
 };
 
-/* A topic filter that is ours, and its session. */
+/* A topic filter that this node owns, and its session at the broker. */
 struct filter {
     struct list link;
     struct triggers_sensors *s;
     struct trigger_mqtt *mqtt; /* NULL: closing */
-    bool ours, used;           /* used: some job has it, whoever's it is */
-    bool leaving;              /* unsubscribed: closed at the next look */
-    const char *why;           /* nothing is heard; NULL: no reason is known */
+    bool ours, used;           /* ours: this node owns it; used: some job still has it */
+    bool leaving;              /* unsubscribed, and closed at the next tick */
+    const char *why;           /* why no messages can arrive; NULL: no known problem */
     char text[TRIGGER_TOPIC_MAX + 1];
 };
 
-/* Logs now and then that this node has no room for more of them. */
+/* Logs, rate-limited, that something is ignored because this node has reached a limit. */
 static void over_cap(struct triggers_sensors *s, const char *what, const char *name, size_t max)
 {
     unsigned hidden = 0;
@@ -89,7 +88,7 @@ static void over_cap(struct triggers_sensors *s, const char *what, const char *n
     }
 }
 
-/* ---- going off ---- */
+/* ---- firing ---- */
 
 static const struct trigger_sensor_def *def_of(const struct triggers_sensors *s, const char *job,
                                                const char *sensor)
@@ -105,8 +104,8 @@ static void going_free(struct going *g)
     (void)scope_end(scope_of(g));
 }
 
-/* A sensor goes off once per crossing: a run that the queue has no room for is kept, and submitted
- * later. */
+/* A sensor fires only once per crossing, so a run that is refused temporarily is kept and
+ * resubmitted later. */
 static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
 {
@@ -179,7 +178,7 @@ static void go_off(struct triggers_sensors *s, const struct trigger_stream *x,
     going_submit(g);
 }
 
-/* Submits the runs that the queue had no room for, as long as it has some now. */
+/* Resubmits the runs that were refused earlier, as long as the queue admits them. */
 static void late_again(struct triggers_sensors *s)
 {
     LIST_EACH_SAFE (l, &s->going) {
@@ -194,20 +193,20 @@ static void late_again(struct triggers_sensors *s)
         g->late = false;
         s->late_bytes -= g->size;
         if (def == NULL || def->common.paused) {
-            going_free(g); /* paused, or gone, while it waited */
+            going_free(g); /* the sensor was paused or deleted while the run waited */
         } else {
             going_submit(g);
         }
     }
 }
 
-/* One message, or one own reading, on its way through the sensors that it concerns. */
+/* A message or a node reading, as it is passed to the sensors that watch it. */
 struct passing {
     struct triggers_sensors *s;
     struct str place;
     struct str payload;
     const struct json *const *values; /* payload, value, topic, node */
-    bool old;                         /* a state from before anybody here listened */
+    bool old;                         /* a retained message from before this node subscribed */
 };
 
 static void reading(struct str job, const struct trigger_sensor_def *def, const struct passing *p)
@@ -240,7 +239,7 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
     }
 }
 
-/* Are these readings looked at by this node? */
+/* Does this node evaluate the sensor for this place (a topic or a node)? */
 static bool is_ours(const struct triggers_sensors *s, const struct trigger_sensor_def *def,
                     struct str place)
 {
@@ -248,9 +247,9 @@ static bool is_ours(const struct triggers_sensors *s, const struct trigger_senso
                                 : str_eqs(place, s->node->settings.node.name);
 }
 
-/* A sensor whose `for` is over goes off without another reading. Streams are forgotten when their
- * sensor is gone or another node's, or when they know no more than a new one. False: nothing was
- * told. */
+/* Fires a pending sensor whose `for` has elapsed, and publishes the stream's state. Frees the
+ * stream if its sensor is gone or belongs to another node, or if it is back in the initial state.
+ * Returns true if a row was written or removed. */
 static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
 {
     const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
@@ -272,7 +271,8 @@ static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
     return reported;
 }
 
-/* Those that are left when there is much to tell come first in a second. */
+/* Checks the streams round-robin. Those not reached because of REPORTED_MAX come first at the next
+ * tick. */
 static void check_streams(struct triggers_sensors *s)
 {
     size_t reported = 0;
@@ -285,7 +285,7 @@ static void check_streams(struct triggers_sensors *s)
     }
 }
 
-/* ---- what other processes have told ---- */
+/* ---- states published by other processes ---- */
 
 static void learn(struct triggers_sensors *s, struct str key, const struct table_row_view *row)
 {
@@ -307,7 +307,8 @@ static void learn(struct triggers_sensors *s, struct str key, const struct table
     }
 }
 
-/* The last owner of a topic filter may tell its last changes when this node has it already. */
+/* Watches the rows of other nodes: a filter's previous owner may publish its last changes after
+ * this node has taken the filter over. */
 static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
 {
     struct node *n = arg;
@@ -319,8 +320,8 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
     }
 }
 
-/* Goes on with the states of all sensors that are this node's now. Rows that nobody has removed
- * with their sensor go after some days. */
+/* Loads the published states of all sensors that this node now owns. Also removes rows of deleted
+ * sensors that are older than OLD_DAYS. */
 static void learn_all(struct triggers_sensors *s)
 {
     struct table_shell *table = s->node->table;
@@ -374,7 +375,8 @@ struct heard {
     const struct json *values[4]; /* payload, value, topic, node */
 };
 
-/* payload: a number, a JSON document, or a text. json_free(h->doc) ends it. */
+/* Builds the condition's variables. The payload is parsed as JSON, or else used as a string. The
+ * caller frees h->doc with json_free(). */
 static void heard_make(struct heard *h, const struct node *n, struct str topic, struct str payload)
 {
     static const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
@@ -421,7 +423,7 @@ static void on_state(void *arg, bool connected, const char *why)
     }
 }
 
-/* ---- whose filter is it? ---- */
+/* ---- ownership of topic filters ---- */
 
 static void filter_closed(void *arg)
 {
@@ -464,7 +466,7 @@ static void filter_open(struct triggers_sensors *s, const char *text, unsigned q
 
     if (f == NULL) {
         over_cap(s, "topic filter", text, s->filters_len);
-        return; /* looked at again in a second */
+        return; /* tried again at the next tick */
     }
     (void)snprintf(client_id, sizeof client_id, "%s-%016llx", m->session,
                    (unsigned long long)rendezvous_key(str_of(text)));
@@ -526,7 +528,8 @@ bool triggers_sensors_heard(const struct node *n)
     return heard;
 }
 
-/* Keeps the members that have a broker: another one would own a filter and hear nothing. */
+/* Removes the members without a broker from ids, because they could own a filter but receive
+ * nothing. Returns the new length. */
 static size_t with_broker(const struct node *n, uint32_t *ids, size_t len)
 {
     size_t kept = 0;
@@ -540,13 +543,14 @@ static size_t with_broker(const struct node *n, uint32_t *ids, size_t len)
     return kept;
 }
 
-/* A topic filter that sensors have; ids: the members that could listen to it. */
+/* Decides whether this node owns the group's topic filter, and if so subscribes to it. ids: the
+ * members that could own it. */
 static void look_at(struct triggers_sensors *s, const struct trigger_group *g, const uint32_t *ids,
                     size_t len)
 {
     bool own = ours(g->text, s->node, ids, len);
     struct filter *f = map_get(&s->mine, str_of(g->text));
-    unsigned qos = 0; /* the highest that any asks for */
+    unsigned qos = 0; /* the highest QoS that any sensor of the group asks for */
 
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
@@ -568,7 +572,7 @@ static void subscriptions(struct triggers_sensors *s)
     size_t len = member_ids(s->node, ids, MEMBERS_MAX);
 
     if (len == 1 && s->node->settings.gossip.join[0] != '\0' && s->looks < ALONE_LOOKS) {
-        s->looks++; /* others may not be known yet: it would take their sessions from them */
+        s->looks++; /* members may be unknown yet, and this node would take their sessions */
         return;
     }
     s->looks = ALONE_LOOKS;
@@ -588,7 +592,8 @@ static void subscriptions(struct triggers_sensors *s)
             (void)map_remove(&s->mine, str_of(f->text));
         }
         if (!f->used && !f->leaving) {
-            /* No job has it any more: the broker shall keep nothing for it. */
+            /* No job has the filter any more. Unsubscribe, so that the broker stops queueing for
+             * it. */
             trigger_mqtt_unsubscribe(f->mqtt, f->text);
             f->leaving = true;
             log_info("no longer subscribed to '%s'", f->text);
@@ -611,8 +616,8 @@ static bool has_session(const struct triggers_sensors *s, const char *text)
     return false;
 }
 
-/* New filters are subscribed to at once: whoever applies a job may publish in the next moment. All
- * else can wait for the next look. */
+/* Subscribes to new filters at once, because a user may publish right after applying the job. Other
+ * changes wait for the next tick. */
 static void changed(struct node *n, const struct trigger_entry *before,
                     const struct trigger_entry *now, const int64_t *resumed_us)
 {
@@ -641,7 +646,7 @@ static void changed(struct node *n, const struct trigger_entry *before,
 
 /* ---- this node's own readings ---- */
 
-/* False: there is no such reading here. */
+/* Returns false if this node has no such reading. */
 static bool own_reading(struct node *n, const char *name, double *ret)
 {
     struct job_counts counts;
@@ -661,7 +666,7 @@ bool triggers_sensors_reads(struct node *n, const char *name)
     return own_reading(n, name, &value);
 }
 
-/* One of this node's readings, and the sensors that look at it. */
+/* Takes one of this node's readings, and passes it to the group of sensors that watch it. */
 static void own_look(struct triggers_sensors *s, const struct trigger_group *g)
 {
     const char *name = g->text;
@@ -706,7 +711,7 @@ static void on_look(void *arg)
     }
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 static int client_certificate_check(const struct settings_mqtt *m, struct err *e)
 {
@@ -723,7 +728,7 @@ static int client_certificate_check(const struct settings_mqtt *m, struct err *e
     return rc != 0 ? err_prefix(e, "mqtt.cert_file '%s'", m->cert_file) : 0;
 }
 
-/* The broker's address and the account's password. */
+/* Reads the broker's password file, and checks the TLS files and the URL. */
 static int mqtt_read(struct triggers_sensors *s, struct err *e)
 {
     const struct settings_mqtt *m = &s->node->settings.mqtt;

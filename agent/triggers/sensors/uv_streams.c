@@ -7,11 +7,11 @@
 
 enum {
     STREAMS_MAX = 100000,
-    ROW_MAX = 2048,     /* bytes of its value: as the table's */
-    PAYLOAD_MAX = 1024, /* of a pending sensor's reading, in its row */
+    ROW_MAX = 2048,     /* most bytes of a row's value, the table's limit */
+    PAYLOAD_MAX = 1024, /* longest pending reading that is stored in a row */
 };
 
-/* Longer than any duration of a sensor. */
+/* The offset of the streams' clock. It is longer than any duration that a sensor may have. */
 #define PAST_MS (UINT64_C(400) * 24 * 3600 * 1000)
 
 static const char *const states[] = {
@@ -50,7 +50,7 @@ void trigger_stream_free(struct trigger_streams *ss, struct trigger_stream *x)
     mem_free(x);
 }
 
-/* Logs now and then what has no room. */
+/* Logs, rate-limited, that a stream or its row did not fit. */
 static void no_room(struct trigger_streams *ss, const char *what, const char *key, const char *why)
 {
     unsigned hidden = 0;
@@ -96,7 +96,7 @@ static int64_t wall_of(const struct trigger_streams *ss, uint64_t ms)
     return sys_wall_us() - (int64_t)(trigger_streams_now_ms(ss) - ms) * 1000;
 }
 
-/* What lies in the future by this machine's clock is now. */
+/* Converts a wall-clock time to the streams' clock. A time in the future becomes now. */
 static uint64_t time_of(const struct trigger_streams *ss, int64_t wall_us)
 {
     int64_t ago_ms = (sys_wall_us() - wall_us) / 1000;

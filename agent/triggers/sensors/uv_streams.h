@@ -1,12 +1,11 @@
 /*
- * uv_streams - what sensors remember: the state of each for each place that it has readings of (a
- * topic, a node).
+ * uv_streams - the states of sensors. A "stream" is one sensor's state for one "place" that its
+ * readings come from: an MQTT topic or a node.
  *
- * A state that a new stream does not have is told to all nodes, as the row "JOB/SENSOR/PLACE" of
- * the shared table. So it outlives the process, and the next owner of a topic filter goes on with
- * it. Rows are written when a state changes, not with each reading, and there is room for some
- * 20,000 in a cluster. What finds none, or has a longer key than the table takes, begins anew with
- * the next process.
+ * Any state but the initial one is published as the row "JOB/SENSOR/PLACE" of the shared table. So
+ * it survives a restart, and the next owner of a topic filter continues with it. Rows are written
+ * when a state changes, not for each reading, and a cluster has space for some 20,000. A stream
+ * whose row does not fit, or whose key is too long for the table, starts anew after a restart.
  */
 #ifndef AGENT_TRIGGERS_SENSORS_UV_STREAMS_H
 #define AGENT_TRIGGERS_SENSORS_UV_STREAMS_H
@@ -31,37 +30,39 @@ struct trigger_streams {
 struct trigger_stream {
     struct list link;
     char *key;        /* "JOB/SENSOR/PLACE": the map's key, owned */
-    struct str place; /* in it */
+    struct str place; /* points into key */
     char job[TRIGGER_NAME_MAX + 1];
     char sensor[TRIGGER_NAME_MAX + 1];
     struct trigger_sensor state;
-    struct trigger_sensor reported; /* what its row says */
+    struct trigger_sensor reported; /* the state last published in the row */
     bool has_row;
-    bool heard;      /* this node had a reading of it: others' rows count no more */
-    struct buf last; /* while it is pending: the reading that it would go off with */
+    bool heard;      /* this node has had a reading, so it ignores other nodes' rows from now on */
+    struct buf last; /* while pending: the reading that becomes the run's payload */
 };
 
 void trigger_streams_init(struct trigger_streams *ss, struct node *n, uint64_t k0, uint64_t k1);
 void trigger_streams_release(struct trigger_streams *ss);
-/* Their clock: monotonic, and far enough from 0 for all that began before the process. */
+/* The streams' clock. It is monotonic, and offset from 0 so that times before the process started
+ * are positive. */
 uint64_t trigger_streams_now_ms(const struct trigger_streams *ss);
 
-/* A new one when there is none. NULL: this node has too many. */
+/* Finds or creates a stream. Returns NULL if this node has too many streams. */
 struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str job,
                                           struct str sensor, struct str place);
-/* Its row stays. */
+/* Frees the stream, but leaves its row in the table. */
 void trigger_stream_free(struct trigger_streams *ss, struct trigger_stream *x);
-/* Tells its state when the row says another one. rule NULL: its sensor is gone, and the row goes.
- * False: there was nothing to tell. */
+/* Writes the stream's row if the state has changed. With rule NULL (the sensor is gone) it removes
+ * the row. Returns false if there was nothing to publish. */
 bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x,
                             const struct trigger_sensor_rule *rule);
 
-/* What a row's key names. False: nothing of ours. */
+/* The parts of a row's key. trigger_stream_name() returns false if the key has another form. */
 struct trigger_stream_name {
     struct str job, sensor, place;
 };
 bool trigger_stream_name(struct str key, struct trigger_stream_name *ret);
-/* Takes over what another process has told. row NULL: that it is as a new one. */
+/* Sets the stream's state from a row that another process published. With row NULL it resets the
+ * state. */
 void trigger_stream_learn(struct trigger_streams *ss, struct trigger_stream *x,
                           const struct table_row_view *row);
 

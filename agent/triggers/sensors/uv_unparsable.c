@@ -1,7 +1,7 @@
 /*
- * Sensors whose condition can make nothing of what comes: `value > 80`, and it is {"value": 85}.
- * They would be silent for ever, so all nodes are told of the first such message, until one comes
- * that can be compared.
+ * Detects sensors whose condition cannot be applied to their messages, such as `value > 80` with
+ * the message {"value": 85}. Such a sensor would never fire. So the first such message is reported
+ * in a row of the shared table, which is removed when a comparable message arrives.
  */
 #include <stdio.h>
 
@@ -17,7 +17,7 @@ enum {
 
 struct unparsable {
     bool judged, reported;
-    char key[KEY_CAP]; /* of its row, too: a schedule's name has no colon */
+    char key[KEY_CAP]; /* also the row's key; the colon keeps it apart from schedules' rows */
 };
 
 static struct str key_of(char dst[KEY_CAP], const char *job, const char *sensor)
