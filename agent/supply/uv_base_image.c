@@ -1,8 +1,8 @@
 /*
- * The base image of `agent push --from`: brought to this node, and shown to the client.
+ * The base image of `agent push --from`: fetches it to this node and describes it to the client.
  *
- *   its upstream is asked whether the tag has moved -> the name becomes a digest
- *     -> the store reads its documents and mounts its layers -> the answer
+ *   check at the upstream whether the tag has moved -> resolve the name to a digest
+ *     -> the store reads the image's documents and mounts its layers -> respond
  *               |        ^
  *               v        |
  *        a missing manifest is fetched, from a member or from the upstream
@@ -18,7 +18,7 @@ struct base_image {
     struct query *query;
     struct image_ref ref;
     struct image_base_request request;
-    struct digest fetched; /* what was fetched last */
+    struct digest fetched; /* the manifest that was fetched last */
     unsigned fetches;
 };
 
@@ -44,7 +44,8 @@ static void platform_add(struct image_base_request *r, struct str arch, unsigned
             return;
         }
     }
-    if (r->platforms_len < IMAGE_BASE_PLATFORMS_MAX) { /* nodes have five at most */
+    /* nodes have at most five different platforms */
+    if (r->platforms_len < IMAGE_BASE_PLATFORMS_MAX) {
         r->platforms[r->platforms_len++] = p;
     }
 }
@@ -83,7 +84,8 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     }
 }
 
-/* No member says which platforms of an upstream's index it has, so the upstream gives those. */
+/* Fetches a missing manifest. Members do not publish which platforms of an upstream's index they
+ * have, so those are pulled from the upstream. */
 static void fetch(struct base_image *x, const struct digest *d)
 {
     struct node *n = x->query->node;
@@ -131,7 +133,8 @@ static void read_base(struct base_image *x)
 
 /* ---- from the name to the digest ---- */
 
-/* A tag is known everywhere before the member that holds its image has said so. */
+/* Does the cluster know the image? For a tag its row is enough, because the row arrives before the
+ * member that holds the image has said so. */
 static bool is_elsewhere(struct base_image *x)
 {
     struct node *n = x->query->node;
@@ -144,7 +147,7 @@ static bool is_elsewhere(struct base_image *x)
 static void on_resolved(void *arg, int status, struct image_resolved *image, const struct err *e)
 {
     struct base_image *x = arg;
-    const bool here = image != NULL; /* also if it is only for other nodes' processors */
+    const bool here = image != NULL; /* even if the image is only for other nodes' processors */
 
     if (here) {
         x->request.digest = image->digest;

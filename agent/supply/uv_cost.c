@@ -1,8 +1,8 @@
-/* How large images are, and what cold starts cost: for placement. */
+/* Image sizes and cold-start costs, for placement. */
 #include "agent/supply/uv_supply_internal.h"
 #include "common/mem.h"
 
-enum { SIZE_AGAIN_MS = 5000 }; /* an image of which nobody said its size */
+enum { SIZE_AGAIN_MS = 5000 }; /* how long an unknown size is cached */
 
 struct route_cold_line supply_cold(const struct node *n, enum route_cold_kind kind)
 {
@@ -16,7 +16,7 @@ bool supply_is_warm(struct node *n, const struct digest *d)
     return img != NULL && img->state == SUPPLY_READY;
 }
 
-/* As members' rows have it; 0: none says it. */
+/* Returns the image's size from the members' rows, or 0 if no row has it. */
 static uint64_t published_bytes(const struct node *n, const struct digest *d)
 {
     struct table_walk walk = { .type = TABLE_IMAGE };

@@ -1,4 +1,5 @@
-/* Finds an image among those that this node remembers; the list is in the order of their use. */
+/* Looks an image up in this node's cache, and moves it to the end of the list, which is in LRU
+ * order. */
 #include "agent/supply/uv_supply_internal.h"
 
 struct supply_image *supply_find(struct node *n, const struct digest *d)

@@ -1,9 +1,9 @@
 /*
- * Which node holds which image. The registry serves an image by repository and digest, so an image
- * is known here by the hash of "repository@digest".
+ * Which node holds which image. The registry serves an image by repository and digest, so here an
+ * image is identified by the hash of "repository@digest".
  *
- * This node's images are read from its store. The members' are in their TABLE_HELD rows: one row
- * for each value of a hash's first six bits, with the hashes as row_ready_write() writes them.
+ * This node's images are read from its store. Other members publish theirs in TABLE_HELD rows: one
+ * row for each value of a hash's first six bits, with the hashes in row_ready_write()'s format.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -18,11 +18,11 @@
 enum { ROWS = 64, ROW_SHIFT = 58, ROW_KEY_CAP = 4, HASH_DIGITS = 16, AGAIN_MS = 10 * 1000 };
 
 struct supply_held {
-    char *text;        /* as image_store_holds() gave it; NULL: not read yet */
+    char *text;        /* the output of image_store_holds(); NULL: not read yet */
     struct map images; /* from "repository@digest" to the rest of its line in text */
-    uint64_t stamp;    /* of the store, when text was asked for */
+    uint64_t stamp;    /* the store's change counter when text was requested */
     uint64_t reading_stamp;
-    uint64_t again_ms; /* after a failure */
+    uint64_t again_ms; /* after a failed read: no retry before this time */
     bool reading;
     void (*done)(struct node *n);
 };
@@ -119,7 +119,7 @@ bool supply_held_here(const struct node *n, const struct image_ref *ref, struct 
     return rest != NULL;
 }
 
-/* ---- the rows ---- */
+/* ---- the TABLE_HELD rows ---- */
 
 static struct str row_key(char dst[ROW_KEY_CAP], uint64_t row)
 {
@@ -183,7 +183,7 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len)
     }
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
 {

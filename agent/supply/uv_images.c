@@ -1,10 +1,10 @@
-/* The images of this node, for the API. */
+/* The API's operations on this node's images: list, fetch, delete and prune. */
 #include <errno.h>
 #include <stdio.h>
 
 #include "agent/supply/uv_supply_internal.h"
 
-enum { LIST_MORE = 64 * 1024 * 1024 }; /* beside the list: what is known of programs */
+enum { LIST_MORE = 64 * 1024 * 1024 }; /* extra bytes for the "programs" members of a list */
 
 static void answer(struct query *q, int status, const struct err *e, struct str text)
 {
@@ -92,7 +92,8 @@ struct deleting {
     struct image_pruned pruned;
 };
 
-/* Also when the disk is full: the deletion holds, and the table tries again to write it. */
+/* Reports success even if the disk is full: the deletion is in effect, and the table retries the
+ * write. */
 static void on_tags_deleted(void *arg, int status)
 {
     struct deleting *x = arg;
@@ -100,7 +101,8 @@ static void on_tags_deleted(void *arg, int status)
     on_pruned(x->query, 0, &x->pruned, NULL);
 }
 
-/* The cluster's tags go after the store's, or the store would drop the tag and keep the image. */
+/* Deletes the cluster's tags only after the store's. In the other order the store would drop just
+ * the tag and keep the image. */
 static void on_deleted(void *arg, int status, const struct image_pruned *pruned,
                        const struct err *e)
 {
@@ -121,16 +123,16 @@ static void on_deleted(void *arg, int status, const struct image_pruned *pruned,
     }
 }
 
-/* An image that nothing is running and nobody waits for gives its pin back, so that it can go. */
+/* Unpins the images that no attempt uses or waits for, so that the store can delete them. */
 static void unpin_idle(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->supply->images) {
         struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
         bool busy = img->state == SUPPLY_UNPACKING || img->state == SUPPLY_READING;
-        if (img->refs == 0 && !busy) { /* one that is only looked at, too */
+        if (img->refs == 0 && !busy) { /* including images that were only scanned */
             supply_forget(n, img);
         } else if (img->refs == 0 && img->pinned) {
-            /* Whoever looks at it has to hear that it is unpacked. */
+            /* Keep the busy image cached: its scan still needs the result of the unpacking. */
             image_store_unpin(n->images, &img->resolved->digest);
             img->pinned = false;
         }
@@ -153,7 +155,8 @@ void supply_delete(struct node *n, struct str repository, struct str reference, 
                                            : str_copy(ref.tag, sizeof(ref.tag), reference);
     }
     if (rc != 0) {
-        /* No image can have this name: what the store would say, from the loop. */
+        /* The name is invalid. Use a name that matches nothing, so that the store reports "not
+         * found" asynchronously. */
         ref = (struct image_ref){ .repository = "-" };
     }
     unpin_idle(n);

@@ -20,7 +20,8 @@ static void each_tag(struct node *n, supply_named_fn *fn, void *arg)
     }
 }
 
-/* Members of release 0.3.0 write no TABLE_TAG rows; their tags stand in their own rows. */
+/* Members of release 0.3.0 write no TABLE_TAG rows, so their tags are read from their TABLE_IMAGE
+ * rows. */
 static void each_older_tag(struct node *n, const struct member *m, supply_named_fn *fn, void *arg)
 {
     struct table_walk walk = { .type = TABLE_IMAGE, .owner = str_of(m->name) };
@@ -37,7 +38,8 @@ static void each_older_tag(struct node *n, const struct member *m, supply_named_
     }
 }
 
-/* Does the document name its image by repository and digest? *ret gets no tag. */
+/* Does the job's document name its image by repository and digest? If so, *ret gets that reference,
+ * without a tag. */
 static bool names_digest(const struct table_row_view *row, struct image_ref *ret)
 {
     struct job *job = NULL;

@@ -1,13 +1,13 @@
 /*
- * What the programs of images need of a processor.
+ * Scans images to find out which CPU features their programs need. The result is called "facts".
  *
- *   an image is pushed, or a run of it comes ─> its layers are unpacked (by the launcher's confined
- *   children, which leave an index of each) ─> the indexes are read on a pool thread ─> facts, in
- *   memory, in db/programs and in the image's rows of the table ─> filters and prior of placement
+ *   an image is pushed, or a run needs it ─> the launcher's confined children unpack its layers and
+ *   leave an index of each ─> the indexes are read on a pool thread ─> the facts are kept in
+ *   memory, in db/programs and in the image's rows of the table ─> placement uses them
  *
- * A run of an image that is being looked at waits for that, not for ever; what is then still not
- * known filters nothing, and the node that runs it looks again before it starts it: what can not
- * run there is placed anew. An image that was looked at is unpacked: it counts as warm.
+ * A run waits a limited time for the scan of its image. Facts that are still unknown then exclude
+ * no node, and the executor checks again before the start: a run that cannot run there is placed
+ * anew. A scanned image is unpacked, so it counts as warm.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -24,16 +24,16 @@ enum { NOTE_MAX = 8 * 1024, PROGRAMS_MAX = 4096, PEER_MS = 3000 };
 
 struct supply_programs {
     struct list known;      /* struct entry: the oldest first */
-    struct map digests;     /* the same, by digest */
+    struct map digests;     /* the same entries, by digest */
     struct list waits;      /* struct supply_wait */
-    struct digest scanning; /* the image that is looked at without a run of it */
+    struct digest scanning; /* while busy: the image that is being scanned without a run */
     bool busy;
 };
 
 struct entry {
     struct list link;
     struct digest digest; /* the map's key */
-    bool own;             /* looked at here: in db/programs */
+    bool own;             /* scanned on this node, so it has a file in db/programs */
     struct image_programs facts;
 };
 
@@ -42,7 +42,8 @@ static struct str digest_key(const struct digest *d)
     return (struct str){ (const char *)d, sizeof(*d) };
 }
 
-/* Digests as keys: all bytes count, also those that an algorithm does not use. */
+/* Returns a copy of the digest with its unused bytes zeroed, because the whole struct is the map's
+ * key. */
 static struct digest clean(const struct digest *d)
 {
     struct digest c;
@@ -77,7 +78,7 @@ static void put(struct node *n, const struct digest *d, const struct image_progr
         }
         p = mem_zalloc(sizeof(*p));
         if (p == NULL) {
-            return; /* it is not known, then */
+            return; /* out of memory: the facts stay unknown */
         }
         p->digest = key;
         list_push_back(&n->supply->programs->known, &p->link);
@@ -91,7 +92,7 @@ static void put(struct node *n, const struct digest *d, const struct image_progr
     p->facts = *facts;
 }
 
-/* ---- what is remembered ---- */
+/* ---- loading db/programs ---- */
 
 static void note_came(void *arg, const char *name, struct str text)
 {
@@ -135,9 +136,10 @@ void supply_programs_free(struct node *n)
     n->supply->programs = mem_free(v);
 }
 
-/* ---- asking ---- */
+/* ---- lookups ---- */
 
-/* Its facts as a live member's row has them. pending: such a row says nothing of them yet. */
+/* Looks for the image's facts in other members' rows. *ret_pending is set if a member has the image
+ * but no facts yet. */
 static bool table_has(const struct node *n, const struct digest *d, struct image_programs *ret,
                       bool *ret_pending)
 {
@@ -176,7 +178,8 @@ const struct image_programs *supply_programs_known(const struct node *n, const s
     return known(n, d);
 }
 
-/* Rows that wait for these facts find them by themselves; rows with earlier facts do not. */
+/* Stores a scan's result. If it replaces earlier facts, all rows are republished; rows without
+ * facts are completed anyway (uv_publish.c). */
 static void put_found(struct node *n, const struct digest *d, const struct image_programs *facts,
                       bool own)
 {
@@ -230,7 +233,7 @@ bool supply_programs_pending(struct node *n, const struct digest *d, uint64_t mo
     return now < *until_ms;
 }
 
-/* ---- looking at an image that no run has asked for (yet) ---- */
+/* ---- scanning an image that no run has asked for yet ---- */
 
 static void scan_over(struct node *n)
 {
@@ -238,8 +241,8 @@ static void scan_over(struct node *n)
     supply_programs_tick(n);
 }
 
-/* It can not be told: nobody waits for it any more. Not written down: the next start tries again.
- */
+/* The scan failed: stores empty facts, so that nobody keeps waiting. They are not written to disk,
+ * so the scan is retried after a restart. */
 static void scan_failed(struct node *n, const struct digest *d)
 {
     const struct image_programs nothing = { .features = IMAGE_FEATURES_ALL };
@@ -250,7 +253,8 @@ static void scan_failed(struct node *n, const struct digest *d)
     scan_over(n);
 }
 
-/* Nothing of it runs here; on other nodes it may. */
+/* The image has no platform that runs on this node. Records its platforms, because other nodes may
+ * be able to run it. */
 static void scan_foreign(struct node *n, struct image_resolved *image)
 {
     const struct image_programs facts = { .known = true,
@@ -263,8 +267,8 @@ static void scan_foreign(struct node *n, struct image_resolved *image)
     scan_over(n);
 }
 
-/* Nobody runs it (yet). With all its layers here it could start at once: it stays, and others are
- * told. */
+/* After a scan, drops an unused image from the cache if it is not unpacked. An unpacked image
+ * stays, and is published as ready. */
 static void looked_at(struct node *n, struct supply_image *img)
 {
     if (img != NULL && img->refs == 0 && !img->pinned && img->state == SUPPLY_COLD) {
@@ -310,7 +314,7 @@ static void on_scan_resolved(void *arg, int status, struct image_resolved *image
         scan_failed(n, &d); /* no layers, a blob is missing, or the launcher is busy */
         looked_at(n, img);
     } else if (img->state == SUPPLY_READY) {
-        supply_programs_read(n, img); /* it was unpacked by an agent that did not look */
+        supply_programs_read(n, img); /* unpacked earlier without a scan */
     }
 }
 
@@ -320,11 +324,11 @@ void supply_programs_want(struct node *n, const struct digest *d)
     struct supply_image *img = supply_find(n, d);
 
     if (n->supply->programs->busy && known(n, &n->supply->programs->scanning) != NULL) {
-        n->supply->programs->busy = false; /* it was found out in another way */
+        n->supply->programs->busy = false; /* the facts have come from elsewhere */
     }
     if (!n->ready || known(n, d) != NULL || n->supply->programs->busy ||
         (img != NULL && img->state != SUPPLY_COLD && img->state != SUPPLY_READY)) {
-        return; /* one at a time: it is asked again */
+        return; /* only one scan at a time; callers ask again later */
     }
     n->supply->programs->scanning = *d;
     n->supply->programs->busy =
@@ -333,16 +337,16 @@ void supply_programs_want(struct node *n, const struct digest *d)
 
 /* ---- reading the indexes ---- */
 
-/* What the pool thread gets. */
+/* The pool job that reads an image's layer indexes. */
 struct reading {
-    int dir; /* db/programs */
+    int dir; /* descriptor of db/programs */
     struct digest digest;
     bool is_index;
-    struct image_platforms platforms; /* of an index: what it is for, one of which is read here */
-    uint8_t platform;                 /* its place there */
+    struct image_platforms platforms; /* for a multi-platform index: all its platforms */
+    uint8_t platform;                 /* position in `platforms` of the one scanned here */
     int *fds;
     size_t n;
-    struct image_config config; /* what decides which program is started; a copy */
+    struct image_config config; /* a copy of the parts that decide which program is started */
     uint64_t k0, k1;
     int rc;
     struct image_programs facts;
@@ -411,7 +415,7 @@ static void read_work(void *job)
         return;
     }
     if (r->is_index) {
-        r->facts.arch[0] = '\0'; /* agents of release 0.1.0 would take it for the index's */
+        r->facts.arch[0] = '\0'; /* release 0.1.0 would apply this arch to the whole index */
         r->facts.platforms = r->platforms;
         r->facts.platform = r->platform;
     }
@@ -419,7 +423,7 @@ static void read_work(void *job)
     image_programs_write(&json, &r->facts, false);
     if (buf_error(&note) == 0) {
         (void)files_write(r->dir, digest_hex(&r->digest, hex), note.data,
-                          note.len); /* lost, it is found out again */
+                          note.len); /* if this write fails, the scan is repeated after a restart */
     }
 }
 
@@ -446,7 +450,7 @@ static void read_done(void *arg)
     (void)scope_end(scope_of(scan));
 }
 
-/* The place of what this node runs of an index; 0 when nothing is said of platforms. */
+/* Returns the position of the platform that this node would run, or 0 if none is listed for it. */
 static size_t own_platform(const struct node *n, const struct image_platforms *p)
 {
     struct str arch = n->facts.arch == HARDWARE_ARCH_ARM64 ? STR("arm64") : STR("amd64");
@@ -456,7 +460,7 @@ static size_t own_platform(const struct node *n, const struct image_platforms *p
     return i >= 0 ? (size_t)i : 0;
 }
 
-/* The parts of the configuration that say what is started. */
+/* Copies the parts of the image's configuration that decide which program is started. */
 static int config_copy(const struct image_config *from, struct image_config *to)
 {
     static const struct image_strv none = { NULL, 0 };
@@ -475,7 +479,8 @@ void supply_programs_read(struct node *n, struct supply_image *img)
     const struct image_programs *p = known(n, &image->digest);
     size_t own = own_platform(n, &image->platforms);
 
-    /* Of an index somebody may have looked at the image for another platform. */
+    /* Skip the scan if the facts are known. For a multi-platform index they must be for this node's
+     * platform. */
     if (p != NULL && p->known && (p->platforms.n == 0 || p->platform == own)) {
         for (size_t i = 0; i < image->layers_len; i++) {
             img->index[i] = fd_close(img->index[i]);
@@ -514,7 +519,7 @@ void supply_programs_read(struct node *n, struct supply_image *img)
     looked_at(n, img);
 }
 
-/* ---- who waits ---- */
+/* ---- waiters ---- */
 
 void supply_programs_wait(struct node *n, struct supply_wait *w)
 {
@@ -535,9 +540,9 @@ void supply_programs_tick(struct node *n)
     }
 }
 
-/* ---- what a run asks of a node ---- */
+/* ---- a run's requirements ---- */
 
-/* What the job starts in place of the image's own program; empty: nothing. */
+/* Returns the program that the job starts in place of the image's own, or an empty string. */
 static struct str program_of(const struct image_programs *p, const struct job *job)
 {
     if (job->has_entrypoint && job->entrypoint.n != 0) {
@@ -615,7 +620,7 @@ bool supply_programs_fit(struct node *n, const struct run *run, const struct job
     return true;
 }
 
-/* ---- showing ---- */
+/* ---- listing ---- */
 
 int supply_list_parse(struct str list, struct json_doc **ret, struct err *e)
 {
@@ -654,7 +659,8 @@ void supply_programs_list(struct node *n, struct str list, struct buf *out)
                     digest_parse(text, &d, NULL) == 0) {
                     p = known(n, &d);
                     if (p == NULL) {
-                        supply_programs_want(n, &d); /* somebody waits for it: one at a time */
+                        /* a client is interested, so start a scan if none is under way */
+                        supply_programs_want(n, &d);
                     }
                 }
             }

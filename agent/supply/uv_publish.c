@@ -1,5 +1,5 @@
-/* What this node tells the cluster of its images: which could start at once, and each tag that
- * it holds an image for. */
+/* Publishes this node's images in the shared table: which could start at once, and each tag for
+ * which it holds an image. */
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
 #include "common/mem.h"
@@ -8,17 +8,18 @@
 enum {
     READY_MAX = 4 * 1024,
     TAG_MAX = 4 * 1024,
-    /* Between two looks at all tags. With more tags they are rarer, and cost the same in all. */
+    /* The interval between full scans of the tags. It grows by AGAIN_TAG_MS per tag, which keeps
+     * the total cost constant. */
     AGAIN_MS = 30 * 1000,
     AGAIN_TAG_MS = 30,
-    ASKED_MAX = 4, /* images whose programs one look asks for */
+    ASKED_MAX = 4, /* images whose programs are looked up per tick */
 };
 
 struct supply_published {
     bool listing;
-    uint64_t stamp;     /* of the store, when it was told last */
-    uint64_t again_ms;  /* the next look at all tags */
-    struct list unread; /* struct published_tag: their rows say nothing of programs yet */
+    uint64_t stamp;     /* the store's state when it was last published */
+    uint64_t again_ms;  /* time of the next full scan of the tags */
+    struct list unread; /* struct published_tag: tags whose rows have no facts about programs yet */
     struct map unread_keys;
 };
 
@@ -29,7 +30,7 @@ struct published_tag {
     int64_t pushed_us;
 };
 
-/* Which images could start at once. */
+/* Publishes the list of images that could start at once. */
 static void publish_ready(struct node *n)
 {
     AUTO_BUF struct buf out = BUF_INIT(READY_MAX);
@@ -42,7 +43,7 @@ static void publish_ready(struct node *n)
             continue;
         }
         if (!img->pinned && img->refs == 0 && !supply_has(n, &img->resolved->digest)) {
-            supply_forget(n, img); /* it has left the store */
+            supply_forget(n, img); /* the image has left the store */
         } else if (len < ARRAY_LEN(images)) {
             images[len++] = row_image_hash(&img->resolved->digest);
         }
@@ -51,7 +52,8 @@ static void publish_ready(struct node *n)
     cluster_write(n, TABLE_IMAGE, STR(""), buf_str(&out));
 }
 
-/* The key of a tag's row. False: it has none, or one too long. */
+/* Builds the row key of an image in the store's list. Returns false if the image has no tag, or the
+ * key is too long. */
 static bool tag_key(const struct json *image, char dst[TABLE_KEY_MAX + 1])
 {
     struct str repository;
@@ -63,7 +65,8 @@ static bool tag_key(const struct json *image, char dst[TABLE_KEY_MAX + 1])
            snprintf(dst, TABLE_KEY_MAX + 1, "%.*s:%.*s", STR_ARG(repository), STR_ARG(tag)) > 0;
 }
 
-/* The tags of all images, for looking up; *ret_tags holds them. */
+/* Fills the map `here` with the tags of all images. Its values point into *ret_tags, which the
+ * caller frees. */
 static int tags_find(const struct json *images, struct map *here, struct supply_tag **ret_tags)
 {
     struct supply_tag *tags = mem_calloc(images->count + 1, sizeof(*tags));
@@ -83,7 +86,7 @@ static int tags_find(const struct json *images, struct map *here, struct supply_
     return rc;
 }
 
-/* Own rows of tags that are not here any more. */
+/* Removes this node's rows of tags that are no longer in its store. */
 static void rows_forget(struct node *n, const struct map *here)
 {
     struct table_walk walk = { .type = TABLE_IMAGE, .owner = str_of(n->settings.node.name) };
@@ -102,11 +105,11 @@ static void rows_forget(struct node *n, const struct map *here)
         removed += table_remove(n->table, TABLE_IMAGE, str_of(gone[i]), NULL, NULL, NULL) == 0;
     }
     if (removed == ARRAY_LEN(gone)) {
-        supply_published_again(n); /* there may be more */
+        supply_published_again(n); /* there may be more to remove */
     }
 }
 
-/* What depends on the tags that are here. */
+/* After a full scan, updates everything that depends on the store's tags. */
 static void tags_tick(struct node *n, const struct json *images)
 {
     struct supply_tag *tags = NULL;
@@ -122,12 +125,12 @@ static void tags_tick(struct node *n, const struct json *images)
     mem_free(tags);
 }
 
-/* programs: NULL while they are not known. */
+/* Writes a tag's row. programs is NULL while the image has not been scanned. */
 static void row_write(struct node *n, const struct published_tag *x,
                       const struct image_programs *programs)
 {
     AUTO_BUF struct buf out = BUF_INIT(TAG_MAX);
-    /* Of an index what this node would unpack, when that is known. */
+    /* For a multi-platform index, prefer the size of the platform that this node would unpack. */
     const struct supply_image *img = supply_find(n, &x->tag.digest);
     struct row_tag t = { .digest = x->tag.digest,
                          .bytes = img != NULL ? img->resolved->size : x->bytes,
@@ -157,7 +160,8 @@ static void unread_drop_all(struct supply_published *reported)
     }
 }
 
-/* Without memory the tag waits for the next look at all tags. */
+/* Remembers a tag whose row lacks facts. If memory runs out, the tag waits for the next full scan.
+ */
 static void unread_add(struct supply_published *reported, const struct published_tag *tag)
 {
     struct published_tag *x = mem_dup(tag, sizeof *tag);
@@ -170,7 +174,7 @@ static void unread_add(struct supply_published *reported, const struct published
     list_push_back(&reported->unread, &x->link);
 }
 
-/* Completes the rows whose programs have become known, and asks for those of the next images. */
+/* Completes the rows whose facts have become known, and requests scans of the next images. */
 static void unread_look(struct node *n)
 {
     struct supply_published *reported = n->supply->reported;
@@ -190,7 +194,8 @@ static void unread_look(struct node *n)
     }
 }
 
-/* One member of the store's list. pushed: jobs that name the tag have not heard of it. */
+/* Publishes one image of the store's list. pushed: the tag has just changed, so the jobs that name
+ * it must move their pins. */
 static void tag_notify(struct node *n, const struct json *image, bool pushed)
 {
     struct supply_published *reported = n->supply->reported;

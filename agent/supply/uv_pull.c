@@ -72,8 +72,9 @@ static void source_add(const struct node *n, struct sources *s, const struct mem
     }
 }
 
-/* Who offered the run first, then whoever says that it has the image. When nobody does, a row may
- * still be on its way here, or the image has lost its tag: then any member is asked. */
+/* Chooses the members to fetch from: `first` (which offered the run), then all that report having
+ * the image. If none does, a row may still be on its way or the image may have lost its tag, so any
+ * member is tried. */
 static void sources_find(const struct node *n, const char *first, const char *repository,
                          const struct digest *d, struct sources *s)
 {
@@ -167,7 +168,7 @@ void supply_fetched(struct node *n, const struct image_ref *ref)
     }
 }
 
-/* ---- for runs that wait ---- */
+/* ---- images of waiting runs ---- */
 
 struct keeping {
     struct node *node;
@@ -191,7 +192,7 @@ static void on_used(void *arg, int status, struct image_resolved *image, const s
     struct digest named;
 
     image_resolved_free(image);
-    /* While its tag names the image, the nodes that hold it keep it. */
+    /* No fetch is needed while the tag names the image, because the nodes that hold it keep it. */
     if (status != -ENOENT ||
         (supply_tag(n, k->ref.repository, k->ref.tag, &named) &&
          digest_eq(&named, &k->ref.digest)) ||

@@ -1,14 +1,14 @@
 /*
- * Images for attempts: what is wanted is looked up, fetched, unpacked, read, in this order, as far
- * as that is needed.
+ * Provides the image for an attempt. It is looked up, fetched, unpacked and scanned, in this order,
+ * as far as each step is needed.
  *
- *   want ─ remembered? ─ in the store? ─┬─────────────────────> layers unpacked ─> read ─> ready
- *                                       └─ no: from a member ──────^
+ *   reference ─ cached? ─ in the store? ─┬────────────────────> layers unpacked ─> scanned ─> ready
+ *                                        └─ no: from a member ─────^
  *
- * A layer that comes before the rest of its image is unpacked at once.
+ * A layer that arrives before the rest of its image is unpacked at once.
  *
- * Many can want the same image: the launcher joins what is asked for twice. Who only waits for
- * another one's fetch or unpacking teaches nothing of what a cold start costs.
+ * Many references can wait for the same image; the launcher merges duplicate requests. A reference
+ * that only waits for another one's fetch or unpacking is not counted in the cold-start costs.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -19,7 +19,7 @@
 #include "common/sys/sys.h"
 
 struct supply_reference {
-    struct list link; /* supply.wants while its image is being unpacked */
+    struct list link; /* in supply.wants while its image is being unpacked */
     struct node *node;
     supply_reference_fn *fn;
     void *arg;
@@ -27,18 +27,18 @@ struct supply_reference {
     struct digest digest;
     char first[RUN_NODE_CAP];
     struct supply_image *image;
-    struct scope *scope; /* of its look-ups and its fetch; NULL: there are none, or the node ends */
+    struct scope *scope; /* for its lookups and fetch; NULL: none begun, or the node is stopping */
     struct scope_hook ended;
-    bool fetched; /* what is missing now stays missing */
-    bool is_new;  /* supply_reference_new() has not returned: the answer comes later */
+    bool fetched; /* the image was fetched once; it is not fetched again */
+    bool is_new;  /* supply_reference_new() has not returned, so the result is deferred */
     int rc;
     char why[ERR_TEXT_MAX];
     struct loop_defer later;
     uint64_t since_us;
-    uint64_t cold_bytes; /* of the image that it has fetched or unpacked; 0: it has not */
+    uint64_t cold_bytes; /* the image's size if this reference caused a cold start; else 0 */
 };
 
-/* ---- the images that are remembered ---- */
+/* ---- the cache of images ---- */
 
 void supply_forget(struct node *n, struct supply_image *img)
 {
@@ -94,7 +94,7 @@ struct supply_image *supply_add(struct node *n, struct image_resolved *resolved)
     return img;
 }
 
-/* ---- answers ---- */
+/* ---- reporting results ---- */
 
 static void let_image_go(struct supply_reference *w)
 {
@@ -126,7 +126,7 @@ static void scope_gone(void *arg)
 static void say(struct supply_reference *w, int rc, const char *why)
 {
     if (!w->is_new) {
-        w->fn(w->arg, rc, why); /* w may be gone */
+        w->fn(w->arg, rc, why); /* this may free w */
         return;
     }
     w->rc = rc;
@@ -141,7 +141,7 @@ static void say_later(struct loop_defer *d)
     w->fn(w->arg, w->rc, w->why);
 }
 
-/* Those that wait for this image, which is ready (rc 0) or can not be unpacked. */
+/* Notifies the references that wait for this image: it is ready (rc 0), or cannot be unpacked. */
 static void report(struct node *n, const struct supply_image *img, int rc, const char *why)
 {
     struct list now;
@@ -169,7 +169,8 @@ void supply_ready(struct node *n, struct supply_image *img)
     report(n, img, 0, "");
 }
 
-/* Nobody waits for the answer: supply_unpack() asks for the layer again, and hears of failures. */
+/* The launcher's result is ignored: supply_unpack() asks for the layer again later, and sees any
+ * failure. */
 void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id)
 {
     struct node *n = node;
@@ -190,7 +191,8 @@ void supply_unpack(struct node *n, struct supply_image *img)
     for (size_t i = 0; i < img->resolved->layers_len; i++) {
         const struct image_resolved_layer *layer = &img->resolved->layers[i];
         img->done[i] = false;
-        supply_sweep_spare(n, &layer->diff_id, 0); /* the store has its image */
+        /* the image is stored now, so end the layer's extra protection */
+        supply_sweep_spare(n, &layer->diff_id, 0);
         AUTO_FD int fd = image_store_blob_open(n->images, &layer->digest, NULL);
         int rc = fd < 0 ? fd : sandbox_client_unpack(n->launcher, &layer->diff_id, fd);
         if (rc != 0) {
@@ -213,7 +215,7 @@ static bool all_done(const struct supply_image *img)
     return true;
 }
 
-/* Is the layer one of this image's? Notes what came of it. */
+/* Records the result of unpacking a layer. Returns false if the layer is not part of this image. */
 static bool layer_done(struct supply_image *img, const struct digest *diff_id, bool good, int index)
 {
     bool here = false;
@@ -255,7 +257,8 @@ void supply_unpacked(struct node *n, const struct digest *diff_id, int rc, const
 
 /* ---- from the name to the image ---- */
 
-/* 1: it can be started. 0: the answer comes. */
+/* Attaches the reference to the image and pins it. Returns 1 if the image is ready, or 0 if the
+ * result is reported later. */
 static int use(struct supply_reference *w, struct supply_image *img)
 {
     struct node *n = w->node;
@@ -298,7 +301,7 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     resolve(w);
 }
 
-/* The image is not here, or not all of it. */
+/* Fetches an image from the members, because it is missing or incomplete here. */
 static void fetch(struct supply_reference *w, const struct err *missing)
 {
     struct image_ref ref;
@@ -349,7 +352,8 @@ static void resolve(struct supply_reference *w)
 {
     struct image_ref ref;
 
-    /* The name says where it can be had again, should it have gone; the digest says what. */
+    /* Look the image up by its digest. The repository is kept so that a missing image can be pulled
+     * again. */
     if (image_ref_parse(str_of(w->name), &ref, NULL) != 0) {
         ref = (struct image_ref){ .tag = "" };
     }
@@ -382,7 +386,8 @@ struct supply_reference *supply_reference_new(struct node *n, const struct run *
     (void)str_copy(w->name, sizeof w->name, str_of(run->image));
     (void)str_copy(w->first, sizeof w->first, str_of(first));
     *ret_ready = false;
-    /* One that was only looked at may have left the store since. */
+    /* A ready image that is not pinned may have left the store since its scan, so it is resolved
+     * again. */
     if (img != NULL && (img->pinned || img->state != SUPPLY_READY)) {
         *ret_ready = use(w, img) == 1;
     } else {
@@ -392,7 +397,7 @@ struct supply_reference *supply_reference_new(struct node *n, const struct run *
     return w;
 }
 
-/* ---- what is wanted runs ---- */
+/* ---- using a ready image ---- */
 
 const struct image_config *supply_config(const struct supply_reference *w)
 {

@@ -12,13 +12,13 @@
 
 enum {
     REFRESHES_MAX = 256,
-    WAIT_LIMIT_MS = 500, /* how long after its start anybody waits for a refresh */
+    WAIT_LIMIT_MS = 500, /* how long after its start a refresh is waited for */
     TICK_MS = 5,
     FAILURE_KEPT_MS = 10000,
 };
 
 struct refresh {
-    struct list link; /* supply.refreshes */
+    struct list link; /* in supply.refreshes */
     struct node *node;
     struct image_ref ref;
     char key[TABLE_KEY_MAX + 1];
@@ -48,7 +48,7 @@ static void refresh_end(void *arg)
     (void)scope_end(scope_of(r));
 }
 
-/* The failure stays for a while, so that supply_refresh_wait() can tell it. */
+/* The failure is kept for a while, so that supply_refresh_wait() can report it. */
 static void refresh_fail(struct refresh *r, int rc, const char *why)
 {
     (void)err_say(&r->failure, rc, "%s", why);
@@ -112,7 +112,7 @@ void supply_refresh(struct node *n, const struct image_ref *ref)
     }
     struct refresh *r = find(n, key);
     if (r != NULL && r->failure.code == 0) {
-        return; /* it is under way */
+        return; /* a refresh of this tag is already under way */
     }
     if (r != NULL) {
         refresh_end(r);

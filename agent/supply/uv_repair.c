@@ -14,16 +14,16 @@
 enum {
     AGAIN_MIN_MS = 1000,
     AGAIN_DOUBLINGS_MAX = 7,
-    UNPACKED = 4, /* an image with its unpacked layers takes about so many times its size */
+    UNPACKED = 4, /* an image with its unpacked layers takes about this many times its size */
 };
 
-/* There are no more of them than the table has tags and jobs, with their platforms. */
+/* An image to fetch. Their number is bounded by the table's tags and jobs, with their platforms. */
 struct wanted {
     struct list link;
-    struct supply_repair_wish wish; /* its source points to the member below */
+    struct supply_repair_wish wish; /* wish.source points to `source` below */
     char source[RUN_NODE_CAP];
-    bool renewed;     /* by the present walk */
-    bool index_alone; /* this node's platform could not be had */
+    bool renewed;     /* requested again by the current walk */
+    bool index_alone; /* this node's platform was unavailable: fetch only the index */
     unsigned failures;
     uint64_t again_ms;
 };
@@ -32,9 +32,9 @@ struct supply_repair {
     struct list wanted;
     struct map by_hash;
     bool busy;
-    struct supply_repair_wish fetching; /* while busy; without its source */
-    uint64_t began_ms;                  /* of that fetch */
-    uint64_t next_ms;                   /* when cluster.repair_bytes_per_s allows the next one */
+    struct supply_repair_wish fetching; /* the fetch under way while busy; its source is NULL */
+    uint64_t began_ms;                  /* when that fetch began */
+    uint64_t next_ms;                   /* when cluster.repair_bytes_per_s allows the next fetch */
 };
 
 static struct wanted *wanted_find(const struct supply_repair *r, uint64_t hash)
@@ -49,7 +49,7 @@ static void wanted_free(struct supply_repair *r, struct wanted *x)
     mem_free(x);
 }
 
-/* ---- what a walk asks for ---- */
+/* ---- requests from the walk in uv_replicas.c ---- */
 
 void supply_repair_begin(struct node *n)
 {
@@ -103,7 +103,7 @@ static void failed(struct node *n, struct wanted *x, const char *why)
     x->failures += x->failures < AGAIN_DOUBLINGS_MAX;
 }
 
-/* An unpacked image can start at once, and the other nodes hear of that. */
+/* Unpacks a fetched replica, so that it can start at once and is published as ready. */
 static void on_resolved(void *arg, int status, struct image_resolved *image, const struct err *e)
 {
     struct node *n = arg;
@@ -148,7 +148,8 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     supply_repair_tick(n);
 }
 
-/* Runs need the disk more than a replica does. An optional copy also evicts nothing. */
+/* Checks that there is disk space for a replica; runs have priority. An optional replica must also
+ * not make the store evict other images. */
 static int check_room(struct node *n, const struct supply_repair_wish *wish, struct err *e)
 {
     const uint64_t bytes = supply_bytes(n, &wish->ref.digest);
@@ -191,7 +192,7 @@ static void fetch(struct node *n, struct wanted *x)
 
 void supply_repair_tick(struct node *n)
 {
-    enum { TRIES_MAX = 16 }; /* that fail at once, in one look */
+    enum { TRIES_MAX = 16 }; /* fetches that may fail immediately in one tick */
     struct supply_repair *r = n->supply->repair;
     const uint64_t now_ms = loop_now_ms(n->loop);
     unsigned tries = 0;

@@ -2,14 +2,15 @@
  * The replicas of images. Each image of uv_named.c belongs on the store.replicas nodes that the
  * roster names for its digest. The platforms of an index are images too, on the nodes of the index.
  *
- * When the roster, the set of these images or any node's store has changed, each node walks them:
+ * When the roster, the set of these images or any node's store has changed, each node goes through
+ * all of them (a "walk"):
  *
- *   this node is a replica and lacks the image   -> it is fetched (uv_repair.c)
+ *   this node is a replica and lacks the image    -> it is fetched (uv_repair.c)
  *   this node is a replica, or a replica lacks it -> the store does not evict it
- *   a replica lacks it                           -> it is counted, at one of the nodes that hold it
+ *   a replica lacks it                            -> one node that holds it counts it as lacking
  *
- * So a surplus copy becomes an ordinary entry of the store when all replicas have said that they
- * hold the image. An image that was pulled from an upstream may always be evicted.
+ * So a surplus copy may be evicted once all replica nodes have reported that they hold the image.
+ * An image that was pulled from an upstream may always be evicted.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -26,9 +27,9 @@ enum {
 };
 
 struct supply_replicas {
-    uint64_t version; /* of the roster at the last walk */
+    uint64_t version; /* the roster's version at the last walk */
     uint64_t lacking;
-    uint64_t next_ms; /* no walk before */
+    uint64_t next_ms; /* earliest time of the next walk */
     uint64_t pause_ms;
     uint64_t *tagged; /* sorted hashes of the images that had a pushed tag at the last walk */
     size_t tagged_len;
@@ -38,11 +39,11 @@ struct item {
     struct list link;
     struct {
         uint64_t hash;  /* supply_held_hash() */
-        uint64_t place; /* its key for the roster */
+        uint64_t place; /* the key by which the roster picks its replica nodes */
     } id;
     struct image_ref ref;     /* with one of its tags, if it has any */
-    const struct item *index; /* the named image that it is a platform of; else itself */
-    bool can_be_pulled;       /* every name that it has came from an upstream */
+    const struct item *index; /* the index that this image is a platform of; else the item itself */
+    bool can_be_pulled;       /* all of its tags were pulled from an upstream */
     bool here;
 };
 
@@ -56,7 +57,7 @@ struct walk {
 
 /* ---- the images ---- */
 
-/* The key by which release 0.3.0 orders the nodes for an image, too. */
+/* Returns the image's key for the roster. Release 0.3.0 orders the nodes by the same key. */
 static uint64_t place_of(const struct digest *d)
 {
     return rendezvous_key((struct str){ (const char *)d->b, 16 });
@@ -119,7 +120,7 @@ static bool is_older(const struct member *m)
     return m != NULL && m->level < PROTOCOL_0_4;
 }
 
-/* A member of release 0.3.0 tells only its tags. */
+/* Does the member hold the image? A member of release 0.3.0 publishes only its tags. */
 static bool member_holds(const struct node *n, const struct member *m, const struct item *x)
 {
     char key[TABLE_KEY_MAX + 1];
@@ -132,10 +133,10 @@ static bool member_holds(const struct node *n, const struct member *m, const str
 }
 
 struct replica_nodes {
-    size_t counted;              /* those whose copy counts, with this node */
-    size_t live;                 /* of these, the ones that answer */
-    uint32_t first;              /* the lowest id among the live ones of these; 0: none */
-    bool at_leaving;             /* a live member whose copy does not count holds the image */
+    size_t counted;  /* nodes that hold the image and count in the roster, this one included */
+    size_t live;     /* how many of those are alive */
+    uint32_t first;  /* the lowest id among the live ones; 0: none */
+    bool at_leaving; /* a live member that is leaving the roster holds the image */
     const struct member *source; /* any live member that holds the image; NULL: none */
 };
 
@@ -162,9 +163,9 @@ static struct replica_nodes holders_find(const struct node *n, const struct item
 }
 
 struct verdict {
-    bool is_replica; /* this node is one */
-    bool is_first;   /* and no live replica comes before it */
-    bool lacks;      /* some replica lacks the image */
+    bool is_replica; /* this node is a replica node of the image */
+    bool is_first;   /* this node is the first live replica node */
+    bool lacks;      /* some replica node lacks the image */
 };
 
 static struct verdict judge(const struct node *n, const struct item *x,
@@ -178,7 +179,7 @@ static struct verdict judge(const struct node *n, const struct item *x,
     bool live_before = false;
 
     if (wanted == 1 && h->first != 0) {
-        ids[0] = h->first; /* no copy is asked for, so the image stays where it is */
+        ids[0] = h->first; /* a single replica suffices, so the image stays where it is */
     }
     for (size_t i = 0; i < len; i++) {
         const struct member *m = member_by_id(n, ids[i]);
@@ -195,8 +196,9 @@ static struct verdict judge(const struct node *n, const struct item *x,
     return v;
 }
 
-/* The figures of all nodes are added up, so one node counts an image; but a node that is leaving
- * counts all that depends on it. */
+/* Should this node count the image as lacking replicas? The counts of all nodes are added up, so
+ * only one node counts each image. But a leaving node counts every image that still depends on it.
+ */
 static bool counts_here(const struct node *n, const struct item *x, const struct replica_nodes *h,
                         const struct verdict *v)
 {
@@ -330,7 +332,7 @@ void supply_replicas_tick(struct node *n)
     } else if (may_walk && is_due(n)) {
         walk_if_due(n);
     }
-    /* A node that is leaving must not end on a figure from before the last push. */
+    /* A leaving node must not finish on the strength of a count from before the last push. */
     const bool outdated = (!current || n->supply->replicas_due) && !roster_counts(n, n->id32);
     roster_report(n, ROSTER_IMAGES, outdated ? 0 : r->version, r->lacking);
     supply_repair_tick(n);

@@ -1,6 +1,6 @@
 /*
- * The store's tags follow the cluster's. So the registry serves no older push, and a copy of an
- * image has its tag, which keeps it from being pruned.
+ * Updates the store's tags to match the cluster's. So the registry never serves an older push, and
+ * a fetched copy of an image gets its tag, which keeps it from being pruned.
  */
 #include "agent/supply/uv_supply_internal.h"
 #include "common/log.h"
@@ -15,9 +15,9 @@ struct waiting {
 };
 
 struct supply_retags {
-    struct list waiting; /* each key once, so no more than the table has rows */
+    struct list waiting; /* each key at most once, so bounded by the table's rows */
     struct map by_key;
-    bool busy; /* the store is at work on some */
+    bool busy; /* the store is processing a batch */
 };
 
 static void waiting_free(struct supply_retags *r, struct waiting *w)
@@ -27,7 +27,7 @@ static void waiting_free(struct supply_retags *r, struct waiting *w)
     mem_free(w);
 }
 
-/* What failed is found again by the next look at all tags. */
+/* A failed change is found again by the next full scan of the tags. */
 static void on_retagged(void *arg, int status, const struct err *e)
 {
     struct node *n = arg;
@@ -74,7 +74,7 @@ void supply_retag(struct node *n, struct str key)
     }
     struct waiting *w = base_new(sizeof *w, "a change of a tag");
     if (str_copy(w->key, sizeof w->key, key) != 0 || map_add(&r->by_key, str_of(w->key), w) != 0) {
-        mem_free(w); /* the next look at all tags finds it */
+        mem_free(w); /* the next full scan of the tags finds it */
         return;
     }
     list_push_back(&r->waiting, &w->link);

@@ -1,4 +1,4 @@
-/* The start and the end of what provides images. */
+/* Plugs the image supply into the node (struct node_part): startup, ticks and shutdown. */
 #include "agent/supply/uv_supply.h"
 
 #include "agent/supply/uv_supply_internal.h"
@@ -30,7 +30,8 @@ static int start(struct node *n, struct err *e)
     s->sweep = supply_sweep_new(n);
     s->reported = supply_published_new();
     s->retags = supply_retags_new();
-    /* Of an index what suits this node best: by what its jobs see, so with the mask. */
+    /* The platform to pick from an index. Its CPU level is the one that jobs see, with any CPU mask
+     * applied. */
     image_platform_host(&opt.platform);
     image_platform_level(&opt.platform, n->facts.microarch_level);
     int rc = image_store_open(&n->scope, &opt, &n->images, e);
@@ -68,7 +69,7 @@ static void release(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->supply->images) {
         struct supply_image *img = LIST_ITEM(pos, struct supply_image, link);
-        img->pinned = false; /* the store has gone with the node's scope */
+        img->pinned = false; /* do not unpin: the store was closed with the node's scope */
         supply_forget(n, img);
     }
     supply_programs_free(n);

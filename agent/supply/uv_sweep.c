@@ -1,7 +1,7 @@
 /*
  * The sweep of unpacked layers: the launcher gets a list of layers to keep, and removes the others.
- * The list has the layers of the store's images, and *recent* layers, which the store's answer can
- * lack: their image is still being fetched, or was stored while the store made its answer.
+ * The list has the layers of the store's images, plus *recent* layers that the store's listing may
+ * lack, because their image is still being fetched or was stored during the listing.
  */
 #include <errno.h>
 
@@ -13,11 +13,11 @@ enum { RECENT_MAX = 1024 };
 
 struct recent_layer {
     struct digest diff_id;
-    uint64_t until_ms; /* a sweep that begins later goes by the store alone */
+    uint64_t until_ms; /* sweeps that begin after this time no longer spare the layer */
 };
 
 struct supply_sweep {
-    bool listing; /* the store is making its answer */
+    bool listing; /* the store is listing its layers */
     size_t len;
     struct recent_layer recent[RECENT_MAX];
 };
@@ -27,7 +27,8 @@ struct supply_sweep *supply_sweep_new(struct node *n)
     return base_alloc(&n->scope, sizeof(struct supply_sweep), NULL);
 }
 
-/* Not while the store is listing: its answer can be older than the layers. */
+/* Forgets expired recent layers, except during a listing, whose result may be older than those
+ * layers. */
 static void forget_expired(struct supply_sweep *s, uint64_t now_ms)
 {
     size_t kept = 0;

@@ -2,8 +2,8 @@
  * The cluster's tags: one TABLE_TAG row for each, with a digest or a deletion (tag_state.h).
  *
  * A push or a deletion writes the row. So does a node whose store has a later tag than the row:
- * one that was pulled from an upstream, stored by release 0.3.0, or pushed just before a crash.
- * Such a write can replace a later row that its node had not heard of yet; every node that sees
+ * a tag that was pulled from an upstream, stored by release 0.3.0, or pushed just before a crash.
+ * Such a write can replace a later row that its node had not received yet; every node that sees
  * this happen writes the later row again.
  *
  * Members of release 0.3.0 write no such rows. Their pushes and deletions are read from their own
@@ -19,7 +19,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* Keys, each ended by a NUL: the table takes no write during a walk. */
+/* A buffer of NUL-terminated keys. They are collected first, because the table must not be written
+ * during a walk. */
 #define KEYS_INIT BUF_INIT(256 * 1024 * 1024)
 
 static void keys_add(struct buf *keys, struct str key)
@@ -132,7 +133,7 @@ uint64_t supply_tag_count(const struct node *n)
 
 /* ---- writing ---- */
 
-/* True: written, and done comes. */
+/* Returns true if the row was written; only then is done called. */
 static bool row_write(struct node *n, struct str key, const struct tag_state *s,
                       table_done_fn *done, void *arg)
 {
@@ -150,7 +151,8 @@ static bool row_write(struct node *n, struct str key, const struct tag_state *s,
     return rc == 0;
 }
 
-/* The time of a change that is made now: later than all that is known, whatever the clocks say. */
+/* Returns the timestamp for a change made now. It is later than the tag's known state, even if
+ * clocks disagree. */
 static int64_t next_us(const struct node *n, struct str key)
 {
     const int64_t now_us = sys_wall_us();
@@ -206,7 +208,7 @@ void supply_tag_pulled(struct node *n, const struct image_ref *ref, const struct
     }
 }
 
-/* The keys of the repository, from the cluster's rows and from the members' own. */
+/* Collects the repository's tag keys, from the cluster's rows and from the members' own rows. */
 static void repository_keys(const struct node *n, const char *repository, struct buf *keys)
 {
     static const unsigned types[] = { TABLE_TAG, TABLE_IMAGE };
@@ -284,7 +286,8 @@ static void confirming_forget(void *arg)
     }
 }
 
-/* Also when the disk is full: the change holds, and the table tries again to write it. */
+/* status is ignored: even if the disk is full, the change is in effect and the table retries the
+ * write. */
 static void on_confirmed(void *arg, int status)
 {
     const struct confirming *x = arg;
@@ -329,9 +332,9 @@ void supply_tag_stored(struct node *n, const struct supply_tag *tag, int64_t pus
     }
 }
 
-/* A deletion is forgotten after table.tombstone, and so is a tag whose image every node has given
- * up. The row's writer sees to that, or every node once the writer is gone. A node that still has
- * such a tag writes the row anew. */
+/* Should the row be removed? A deletion expires after table.tombstone, and so does a tag whose
+ * image no node has any more. The row's writer removes it, or any node once the writer is gone. A
+ * node that still has such a tag writes the row anew. */
 static bool has_expired(const struct node *n, const struct table_row_view *row,
                         const struct tag_state *s)
 {
@@ -342,7 +345,8 @@ static bool has_expired(const struct node *n, const struct table_row_view *row,
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct tag_state held;
-        /* A deletion also stays while it overrules a member's tag. */
+        /* Keep the row while a member holds its image, or while it is a deletion that overrules a
+         * member's tag. */
         if (held_read(n, m->name, row->key, &held) &&
             (s->digest.algo == DIGEST_NONE || digest_eq(&held.digest, &s->digest))) {
             return false;
@@ -363,7 +367,7 @@ void supply_tags_tick(struct node *n, const struct map *here)
             continue;
         }
         if (s.digest.algo != DIGEST_NONE && supply_has(n, &s.digest)) {
-            supply_retag(n, row.key); /* a copy that has no tag yet */
+            supply_retag(n, row.key); /* the store has the image, but not yet its tag */
         } else if (has_expired(n, &row, &s)) {
             keys_add(&expired, row.key);
         }
@@ -375,9 +379,10 @@ void supply_tags_tick(struct node *n, const struct map *here)
     }
 }
 
-/* ---- what other nodes write ---- */
+/* ---- watching rows ---- */
 
-/* Does the row only give one more name to an image that has its replicas looked after? */
+/* Does the row only add a tag to an image whose replicas are already maintained? Then no new walk
+ * is needed. */
 static bool is_alias(const struct node *n, const struct table_row_view *row,
                      const struct table_row_view *old)
 {
@@ -415,8 +420,8 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
 }
 
-/* A member of release 0.3.0 has pushed or deleted a tag. Its rows also go when it restarts or is
- * forgotten, but then they leave no tombstones. */
+/* Handles a push or deletion by a member of release 0.3.0. That member's rows also vanish when it
+ * restarts or is forgotten, but only a real deletion leaves a tombstone. */
 static void held_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
 {
     const struct table_row_view *any = row != NULL ? row : old;

@@ -1,4 +1,5 @@
-/* Images from upstream registries: looked up here first, then pulled, then looked up again. */
+/* Images from upstream registries: an image is looked up in the store, pulled if it is missing, and
+ * looked up again. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -59,7 +60,7 @@ bool supply_has_upstream(const struct node *n, const char *repository)
 
 /* ---- names with a registry's host ---- */
 
-/* Is it the host of "host:port", or of one in "a,b:port"? */
+/* Is `host` in the comma-separated list? The entries' ports are ignored. */
 static bool among(const char *list, const char *host)
 {
     struct str rest = str_of(list);
@@ -75,9 +76,9 @@ static bool among(const char *list, const char *host)
     return false;
 }
 
-/* Does "host:port" reach the cluster itself? Ports do not count, for there are tunnels and proxies;
- * but an address that is nobody's here is ours with our own port: a node that listens everywhere
- * has addresses that it does not know. */
+/* Does "host:port" address the cluster itself? For known hosts the port is ignored, because of
+ * tunnels and proxies. An unknown IPv4 address counts if it has this node's port: a node that
+ * listens on all interfaces does not know all its addresses. */
 static bool reaches_us(const struct node *n, const char *authority, const char *host, uint16_t port)
 {
     const struct settings *s = &n->settings;
@@ -133,11 +134,11 @@ int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], 
 struct resolving {
     struct node *node;
     struct image_ref ref;
-    image_resolve_fn *fn; /* NULL: the caller has gone */
+    image_resolve_fn *fn; /* NULL: the caller's scope has ended */
     void *arg;
     struct scope_hook caller_gone;
     bool may_pull;
-    bool by_digest; /* the second look: for what the cluster's tag names */
+    bool by_digest; /* this is the second lookup, by the digest that the cluster's tag names */
 };
 
 static void caller_gone(void *arg)
@@ -196,8 +197,8 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
     }
 }
 
-/* Has the cluster moved or deleted the tag since `here` got it? here may be NULL. If the tag names
- * another image, e says which. */
+/* Has the cluster moved or deleted the tag since the stored image `here` got it? here may be NULL.
+ * If so, e gets a message for the user. */
 static bool is_superseded(const struct node *n, const struct image_ref *ref,
                           const struct image_resolved *here, struct err *e)
 {
@@ -242,7 +243,8 @@ static void on_looked(void *arg, int status, struct image_resolved *image, const
         status = -ENOENT;
         e = &why;
     }
-    /* Another member's copy is nearer: whoever runs it fetches it from there. */
+    /* Do not pull an image that a member has: the executor fetches it from that member, which is
+     * nearer. */
     if (status != -ENOENT || !x->may_pull ||
         !image_puller_knows(n->supply->puller, x->ref.repository) ||
         supply_in_cluster(n, &x->ref, &theirs)) {

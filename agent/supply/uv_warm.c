@@ -1,5 +1,5 @@
-/* Images of registered jobs are kept: pulled when they are not here and have an upstream, and
- * pinned as long as the job names them, whatever else the store has to give up. */
+/* Keeps the images of registered jobs. A missing image is pulled if it has an upstream, and an
+ * image stays pinned in the store as long as a job names it. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -14,8 +14,8 @@ enum { WARM_MAX = 10000, TAG_LISTS = 512 };
 struct supply_kept {
     struct list jobs; /* struct kept */
     size_t len;
-    struct map by_job;             /* those that are not gone */
-    struct list by_tag[TAG_LISTS]; /* those that name a tag, by its hash */
+    struct map by_job;             /* struct kept by job name */
+    struct list by_tag[TAG_LISTS]; /* the jobs that name a tag, in buckets by the tag's hash */
 };
 
 struct kept {
@@ -24,10 +24,10 @@ struct kept {
     struct node *node;
     char *job;
     char *image;
-    bool pulls;           /* from an upstream; else the image is only kept if it is here */
-    bool asking;          /* an answer is on its way */
-    bool again;           /* the image changed meanwhile */
-    struct digest digest; /* pinned; DIGEST_NONE: nothing (yet) */
+    bool pulls;           /* pull a missing image; otherwise only pin an image that is here */
+    bool asking;          /* a lookup is in flight */
+    bool again;           /* the image changed during that lookup, so repeat it */
+    struct digest digest; /* the pinned image; DIGEST_NONE: none yet */
 };
 
 static void warm_unpin(struct kept *w)
@@ -71,7 +71,8 @@ static void on_warm(void *arg, int status, struct image_resolved *image, const s
     image_resolved_free(image);
 }
 
-/* Without an answer nothing is pinned: the first run will say what is wrong. */
+/* Resolves the job's image in order to pin it. On failure nothing is pinned, and the job's first
+ * run reports the error. */
 static void warm_ask(struct kept *w)
 {
     struct image_ref ref;
@@ -88,7 +89,8 @@ static struct kept *warm_find(struct node *n, const char *job)
     return map_get(&n->supply->kept->by_job, str_of(job));
 }
 
-/* "repository:tag". False: the job names its image by digest. */
+/* Writes "repository:tag" of the job's image. Returns false if the job names its image by digest.
+ */
 static bool tag_of(const struct kept *w, char dst[IMAGE_REF_CAP])
 {
     struct image_ref ref;
@@ -132,7 +134,7 @@ static void keep(struct node *n, const struct job *job, bool pulls)
         w = warm_add(n, job->name);
     }
     if (w == NULL || image == NULL) {
-        mem_free(image); /* no memory, or very many jobs: then its image is as any other */
+        mem_free(image); /* out of memory, or too many jobs: the image is not pinned */
         return;
     }
     mem_free(w->image);
@@ -176,7 +178,7 @@ void supply_kept_job_gone(struct node *n, const char *job)
     }
 }
 
-/* Is it the tag, the repository (neither tag nor digest) or the digest that ref means? */
+/* Does ref cover the job's image? ref names a digest, a tag, or with neither a whole repository. */
 static bool is_meant(const struct kept *w, const struct image_ref *ref)
 {
     struct image_ref own;
@@ -227,7 +229,7 @@ void supply_kept_pushed(struct node *n, const struct supply_tag *tag)
             continue;
         }
         if (w->asking) {
-            w->again = true; /* the answer may be from before the push */
+            w->again = true; /* the lookup in flight may return the image from before the push */
         } else {
             warm_pin(w, &tag->digest);
         }
