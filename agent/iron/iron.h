@@ -1,9 +1,10 @@
 /*
- * iron - the pure half of /2: IronWorker's names, ids and objects in this product's, and back.
+ * iron - the pure half of /2: converts between IronWorker's names, ids and objects and this
+ * product's. IronWorker's "code" is a job here, and its "task" is a run.
  *
- * What comes is read generously: unknown members are passed over, and null, "" and 0 mean "not
- * set". What goes out is strict, for the clients break on small things (README.md). Errors are
- * -EINVAL with a sentence that names the member, or -ENOMEM.
+ * Input is read leniently: unknown members are ignored, and null, "" and 0 mean "not set". Output
+ * is strict, because the clients break on small differences (README.md). Errors are -EINVAL with a
+ * message that names the member, or -ENOMEM.
  */
 #ifndef AGENT_IRON_IRON_H
 #define AGENT_IRON_IRON_H
@@ -25,76 +26,85 @@ enum {
 
 /* ---- iron_names.c ---- */
 
-/* Whose codes a request is about. */
+/* The project that a request is about. */
 struct iron_project {
-    char id[JOB_IRON_PROJECT_MAX + 1]; /* of the path */
-    char prefix[TOKEN_PREFIX_CAP];     /* of the token */
-    bool of_task;                      /* a task asks: it sees only what has "iron" like its own */
+    char id[JOB_IRON_PROJECT_MAX + 1]; /* from the request's path */
+    char prefix[TOKEN_PREFIX_CAP];     /* the token's prefix for job names */
+    /* the caller is a task, which sees only jobs uploaded to its own project and prefix */
+    bool of_task;
 };
 
-/* Is the job with this name one of the project's? job: its document; NULL when it was deleted. */
+/* Does the job with this name belong to the project? job is its document, or NULL if it was
+ * deleted. */
 bool iron_project_has(const struct iron_project *p, const char *name, const struct job *job);
-/* The job that a code's name means. */
+/* Converts a code's name to the name of its job. */
 int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JOB_CAP],
                   struct err *e);
-/* The other way; job as above. */
+/* Converts a job's name back to the name of its code. job is its document, or NULL if it was
+ * deleted. */
 void iron_code_name(const struct iron_project *p, const char *name, const struct job *job,
                     char dst[IRON_NAME_CAP]);
 /* The id of a code (revision 0) or of one of its revisions. The first IRON_ID_NAME_LEN digits
  * depend on the name alone. */
 enum { IRON_ID_NAME_LEN = 8 };
 void iron_code_id(struct str name, int64_t created_us, uint32_t revision, char dst[IRON_ID_CAP]);
-/* Writes a command as an array of words. */
+/* Writes a command line as a JSON array of words, or as a call of /bin/sh -c if it needs a shell.
+ */
 int iron_command_write(struct json_w *w, struct str command, struct err *e);
-/* Appends s with all but unreserved characters as %XX. */
+/* Appends s percent-encoded: all but letters, digits, '.', '_' and '-' become %XX. */
 void iron_escape(struct buf *out, struct str s);
 
 /* ---- iron_values.c ---- */
 
-/* A member that is a text. *ret stays when it is not set. */
+/* Reads a string member. *ret is unchanged if the member is not set. */
 int iron_read_text(const struct json *o, const char *key, size_t max, struct str *ret,
                    struct err *e);
-/* A number, or its text, rounded up. *ret stays when it is not there; below 0 it is 0. */
+/* Reads a number or a numeric string, rounded up; a negative value gives 0. *ret is unchanged if
+ * the member is not set. */
 int iron_read_count(const struct json *o, const char *key, uint64_t max, uint64_t *ret,
                     struct err *e);
-/* 0 to 2. *ret stays for anything else. */
+/* Reads a priority from 0 to 2. *ret is unchanged for any other value. */
 void iron_read_priority(const struct json *o, const char *key, int *ret);
-/* Microseconds since 1970; 0 for the times that mean "never". *ret stays when it is not there. */
+/* Reads a time as microseconds since 1970; times that mean "never" give 0. *ret_us is unchanged if
+ * the member is not set. */
 int iron_read_time(const struct json *o, const char *key, int64_t *ret_us, struct err *e);
-/* Appends a text as it is, and any other value as JSON. -EINVAL: over the buf's cap. */
+/* Appends a string member as it is, and any other value as JSON. Returns -EINVAL if it exceeds the
+ * buffer's limit. */
 int iron_read_blob(const struct json *o, const char *key, struct buf *out, struct err *e);
-/* With milliseconds; 0 is the year 1. */
+/* Writes a time with milliseconds. 0 is written as the year 1, which means "not set". */
 void iron_write_time(struct json_w *w, const char *key, int64_t us);
 
 /* ---- iron_code.c ---- */
 
-/* The name that an upload gives its code. */
+/* Gets the code's name from an upload: its "name", or else its image without tag and digest. */
 int iron_upload_name(const struct json *data, struct str *ret, struct err *e);
-/* Appends the job's document. old: the job as it is, or NULL; what an upload cannot say stays.
- * image: what runs in place of the upload's own; empty: that. */
+/* Appends the job document for an upload. old is the existing job, or NULL; its members that an
+ * upload cannot set are kept. image replaces the upload's own image, unless it is empty. */
 int iron_upload_document(const struct iron_project *p, const struct json *data, struct str image,
                          const struct job *old, const struct settings *settings, struct buf *out,
                          struct err *e);
-/* A code; with `newest`, one revision of that. -ENOMEM. */
+/* Writes a job as a code object. If `newest` (the job's newest revision) is given, writes `job` as
+ * a revision object instead. Returns 0 or -ENOMEM. */
 int iron_code_write(struct json_w *w, const struct iron_project *p, const struct job *job,
                     const struct job *newest);
 
 /* ---- iron_image.c: a code that comes as a zip ---- */
 
-enum { IRON_LAYERS = 2 }; /* on top of its base: the files, and the zip itself */
+enum { IRON_LAYERS = 2 }; /* layers added to the base: the files, and the zip itself */
 
-/* The image under it: the upload's own, or the one that stacks (iron.stacks) has for it. */
+/* Finds the base image for a zip: the upload's "image", or the entry for its stack or runtime in
+ * stacks (the setting iron.stacks). */
 int iron_package_base(const struct json *data, const char *stacks, struct str *ret, struct err *e);
-/* image_extend() with what the upload's data says. */
+/* Calls image_extend() with the working directory, environment and command for this upload. */
 int iron_package_image(const struct json *base_manifest, const struct json *base_config,
                        const struct json *data, const struct image_blob layers[IRON_LAYERS],
                        struct image_extended *ret, struct err *e);
 
 /* ---- iron_task.c ---- */
 
-/* What a request says of one task. */
+/* The options that a request sets for one task. */
 struct iron_options {
-    int priority; /* -1: the code's */
+    int priority; /* -1: use the code's priority */
     uint64_t timeout_s, delay_s;
     char label[IRON_LABEL_CAP];
     char cluster[IRON_LABEL_CAP]; /* "": any node */
@@ -102,13 +112,15 @@ struct iron_options {
 
 #define IRON_OPTIONS_INIT ((struct iron_options){ .priority = -1 })
 
-/* Changes those that the object has. */
+/* Updates the options that the JSON object o has, and leaves the others. */
 int iron_options_read(const struct json *o, struct iron_options *options, struct err *e);
-/* Appends them as the options of a run of this job. schedule: its id, or NULL. */
+/* Appends the options as the JSON overrides for a run of this job. schedule is the id of the
+ * schedule that fires, or NULL. */
 void iron_options_spec(const struct iron_options *o, const struct job *job, const char *schedule,
                        struct buf *out);
 const char *iron_task_status(const struct run *run);
-/* A task's members, into an object that is open. job: NULL when it was deleted. -ENOMEM. */
+/* Writes a task's members into an open JSON object. job is NULL if it was deleted. Returns 0 or
+ * -ENOMEM. */
 int iron_task_write(struct json_w *w, const struct iron_project *p, const struct run *run,
                     const struct job *job);
 
@@ -119,27 +131,29 @@ struct iron_schedule {
     char job[RUN_JOB_CAP];
     char project[JOB_IRON_PROJECT_MAX + 1];
     char name[IRON_NAME_CAP];
-    struct iron_options options; /* of its tasks; without a delay */
+    struct iron_options options; /* for its tasks; delay_s is always 0 */
     int64_t start_us;            /* a whole second */
     int64_t end_us;              /* 0: never */
     uint64_t every_s;            /* 0: once */
-    uint64_t times;              /* 0: no end */
+    uint64_t times;              /* number of firings; 0: no limit */
     int64_t created_us, updated_us;
     bool cancelled;
     char deleted_code[IRON_NAME_CAP]; /* its code's name, once that code is deleted; else "" */
 };
 
-/* How far a schedule is. */
+/* A schedule's progress. */
 struct iron_firings {
     uint64_t count;
     int64_t last_us; /* when it last queued a task; 0: never */
     int64_t next_us; /* 0: never again */
 };
 
-/* Changes what the object says, but for the payload. A new schedule has start_us 0. */
+/* Updates the schedule from the members of o, except "payload". For a new schedule, s->start_us
+ * must be 0. */
 int iron_schedule_read(const struct json *o, int64_t now_us, struct iron_schedule *s,
                        struct err *e);
-/* Its row in the shared table, which has the id as its key; and back, without the payload. */
+/* Convert a schedule to and from its row in the shared table, whose key is the id. Parsing leaves
+ * the payload out. */
 void iron_schedule_row(const struct iron_schedule *s, struct str payload, struct buf *out);
 int iron_schedule_parse(struct str id, const struct json *row, struct iron_schedule *ret);
 void iron_schedule_write(struct json_w *w, const struct iron_project *p,

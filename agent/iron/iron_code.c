@@ -1,4 +1,4 @@
-/* A code as a job's document, and back. */
+/* Converts an uploaded code to a job document, and a job document back to a code object. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -25,7 +25,8 @@ int iron_upload_name(const struct json *data, struct str *ret, struct err *e)
     return rc;
 }
 
-/* What somebody has added with `agent apply`: memory, secrets, triggers. */
+/* Copies the old job's members that an upload cannot set, such as memory, secrets or triggers added
+ * with `agent apply`. */
 static int keep_members(struct json_w *w, const struct job *old, struct err *e)
 {
     static const char uploaded[] = "image command env retries concurrency priority iron";
@@ -158,7 +159,7 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
     return rc == 0 && buf_error(out) != 0 ? err_set(e, -ENOMEM, "the job's document") : rc;
 }
 
-/* ---- back ---- */
+/* ---- from a job to a code ---- */
 
 static void write_count(struct json_w *w, const char *key, uint64_t n)
 {

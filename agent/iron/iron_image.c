@@ -1,11 +1,11 @@
-/* The image of a code that came as a zip: which image lies under it, and what it runs. */
+/* The image of a code that was uploaded as a zip: chooses its base image and its command. */
 #include <errno.h>
 #include <stdio.h>
 
 #include "agent/iron/iron.h"
 #include "agent/iron/iron_zip.h"
 
-/* The image that iron.stacks has under this name; empty: none. */
+/* Returns the image that the setting iron.stacks has under this name, or an empty string. */
 static struct str stack_image(const char *stacks, struct str wanted)
 {
     struct str entry;
@@ -54,7 +54,7 @@ int iron_package_image(const struct json *base_manifest, const struct json *base
                        const struct json *data, const struct image_blob layers[IRON_LAYERS],
                        struct image_extended *ret, struct err *e)
 {
-    /* Old packages read their task from their arguments. */
+    /* Old packages expect the task's directory, payload and id as command-line arguments. */
     static const char script[] =
         "exec \"$0\" \"./$1\" -d \"$TASK_DIR\" -payload \"$PAYLOAD_FILE\" -id \"$TASK_ID\" "
         "${CONFIG_FILE:+-config \"$CONFIG_FILE\"} -e production "

@@ -71,7 +71,8 @@ void iron_code_name(const struct iron_project *p, const char *name, const struct
     AUTO_JOB_IRON struct job_iron iron = { 0 };
     char means[RUN_JOB_CAP];
 
-    /* To a token with another prefix the name that was given means another job. */
+    /* Use the uploaded name only if it maps back to this job. For a token with another prefix it
+     * does not. */
     if (job != NULL && job_iron_read(job, &iron) == 0 &&
         iron_job_name(p, str_of(iron.name), means, NULL) == 0 && strcmp(means, name) == 0) {
         (void)str_copy(dst, IRON_NAME_CAP, str_of(iron.name));
@@ -89,7 +90,8 @@ void iron_code_id(struct str name, int64_t created_us, uint32_t revision, char d
 
 /* ---- commands ---- */
 
-/* Splits as a shell does; each word gets a NUL behind it. 1: only a shell can do what it says. */
+/* Splits a command as a shell does, and appends each word with a NUL. Returns 1 if the command
+ * needs a real shell. */
 static int split(struct str command, struct buf *words, struct err *e)
 {
     char quote = '\0';

@@ -1,4 +1,4 @@
-/* A schedule as it is sent, as a row of the shared table, and as it is shown. */
+/* Converts a schedule between a client's request, its row in the shared table, and a response. */
 #include <errno.h>
 
 #include "agent/iron/iron.h"
@@ -6,7 +6,8 @@
 enum { SECOND_US = 1000000, PRIORITY_STEP = 50 };
 #define EVERY_MAX_S (UINT64_C(100) * 366 * 86400)
 
-/* The planner knows whole seconds: this one for "at once", else the next. */
+/* Sets the start time in whole seconds, as the planner needs it. A future time is rounded up, and
+ * "at once" is the current second. */
 static int read_start(const struct json *o, int64_t now_us, struct iron_schedule *s, struct err *e)
 {
     int64_t at_us = 0;
@@ -17,7 +18,7 @@ static int read_start(const struct json *o, int64_t now_us, struct iron_schedule
     }
     s->options.delay_s = 0;
     if (at_us == s->start_us && at_us != 0) {
-        return rc; /* a client puts back what it has read */
+        return rc; /* unchanged: the client has sent back the time that it read */
     }
     if (at_us > now_us) {
         s->start_us = (at_us + SECOND_US - 1) / SECOND_US * SECOND_US;
@@ -75,7 +76,8 @@ void iron_schedule_row(const struct iron_schedule *s, struct str payload, struct
     json_w_end(&w);
 }
 
-/* A time that the planner can add an interval to. */
+/* Reads a time from the row. Returns 0 for a value so large that adding an interval could overflow.
+ */
 static int64_t time_of(const struct json *row, const char *key)
 {
     const uint64_t us = json_count(row, key);

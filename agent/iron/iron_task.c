@@ -1,4 +1,5 @@
-/* A task as a run, and back. What a run's record does not show stands in its labels. */
+/* Converts a task's options to a run's, and a run to a task object. Values that a run's record
+ * lacks are kept in its labels. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -8,7 +9,7 @@
 
 enum { PRIORITY_STEP = 50, TIMEOUT_MAX_S = 366 * 86400 };
 
-/* Unlike other members these two can be unset again, with "". */
+/* Reads "label" or "cluster". Unlike other members, these two are cleared by "". */
 static int read_label(const struct json *o, const char *key, char dst[IRON_LABEL_CAP],
                       struct err *e)
 {
@@ -47,7 +48,8 @@ static void write_labels(struct json_w *w, const struct iron_options *o, const s
     if (o->cluster[0] != '\0') {
         json_kv_cstr(w, "cluster", o->cluster);
     }
-    /* The client has not asked for these: they must not be why it is refused. */
+    /* The client has not asked for these labels, so leave them out if they would get the run
+     * refused. */
     if (may_label && o->priority >= 0) {
         json_kv_str(w, LABEL_PRIORITY, str_slice(STR("012"), (size_t)o->priority, 1));
     }
@@ -86,10 +88,10 @@ void iron_options_spec(const struct iron_options *o, const struct job *job, cons
     json_w_end(&w);
 }
 
-/* ---- back ---- */
+/* ---- from a run to a task ---- */
 
-/* Clients stop waiting when they see "preparing", and look for "cancelled" right after they asked
- * for it. */
+/* Never reports "preparing", because clients stop waiting when they see it. Reports "cancelled" as
+ * soon as a cancel was requested, because clients check right afterwards. */
 const char *iron_task_status(const struct run *run)
 {
     static const char *const words[RUN_STATE_COUNT] = {
@@ -171,7 +173,7 @@ int iron_task_write(struct json_w *w, const struct iron_project *p, const struct
     char id[ULID_SHORT_CAP];
 
     if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
-        return -ENOMEM; /* it was read before */
+        return -ENOMEM; /* the labels were valid JSON before, so only memory can fail */
     }
     const struct json *labels = json_root(doc);
     const char *cluster = json_text(labels, "cluster");

@@ -1,10 +1,10 @@
-/* Single values, as IronWorker's clients send them and as they can read them. */
+/* Reads and writes single JSON values in the forms that IronWorker's clients use. */
 #include <errno.h>
 #include <stdio.h>
 
 #include "agent/iron/iron.h"
 
-/* NULL: it is not there, null or "". */
+/* Returns the member, or NULL if it is missing, null or "". */
 static const struct json *member(const struct json *o, const char *key)
 {
     const struct json *v = json_get(o, key);
@@ -73,7 +73,7 @@ void iron_read_priority(const struct json *o, const char *key, int *ret)
 
 int iron_read_time(const struct json *o, const char *key, int64_t *ret_us, struct err *e)
 {
-    enum { FIRST_YEAR = 1970, NEVER_YEAR = 2262 }; /* where Go's nanoseconds end */
+    enum { FIRST_YEAR = 1970, NEVER_YEAR = 2262 }; /* Go's nanosecond times end in 2262 */
     const struct json *v = member(o, key);
     struct str text = STR("");
     char in_utc[48];
@@ -115,7 +115,7 @@ int iron_read_blob(const struct json *o, const char *key, struct buf *out, struc
 
 void iron_write_time(struct json_w *w, const char *key, int64_t us)
 {
-    enum { MILLISECONDS_END = 23 }; /* behind "2027-01-05T08:00:00.000" */
+    enum { MILLISECONDS_END = 23 }; /* length of "2027-01-05T08:00:00.000" */
     char text[TIME_TEXT_CAP] = "0001-01-01T00:00:00Z";
 
     if (us > 0) {

@@ -22,13 +22,13 @@ enum {
     EXTRA_ZIP64 = 1,
     NAME_BYTES_MAX = 1024,
     CHUNK = 32 * 1024,
-    MTIME_S = 315532800, /* 1980: equal zips give equal layers, and a zip can hold this time */
+    MTIME_S = 315532800, /* 1980, the zip epoch. A fixed time makes equal zips give equal layers */
 };
 
 struct entry {
     struct str name;
     uint16_t flags, method;
-    uint32_t crc, mode; /* mode 0: the zip has none */
+    uint32_t crc, mode; /* mode is 0 if the zip has no Unix mode */
     uint64_t packed, size, at;
 };
 
@@ -40,7 +40,7 @@ static int refuse(const struct entry *x, const char *why, struct err *e)
                    why);
 }
 
-/* The central directory, and how many entries it has. */
+/* Finds the central directory and its number of entries. */
 static int find_directory(struct str zip, struct cur *ret, size_t *ret_len, struct err *e)
 {
     for (size_t back = END_BYTES; back <= zip.n && back <= END_BYTES + COMMENT_MAX; back++) {
@@ -69,7 +69,8 @@ static int find_directory(struct str zip, struct cur *ret, size_t *ret_len, stru
                        : "");
 }
 
-/* Numbers that did not fit, or that the writer did not know yet. */
+/* Reads the Zip64 extra field, which has the sizes and offset that did not fit in 32 bits or were
+ * not known in advance. */
 static void read_extra(struct str extra, struct entry *x)
 {
     struct cur c;
@@ -112,7 +113,7 @@ static bool read_entry(struct cur *c, struct entry *x)
     return sign == SIGN_CENTRAL && cur_ok(c);
 }
 
-/* The entry's bytes as they stand in the zip. */
+/* Finds the entry's data in the zip, still compressed. */
 static bool find_data(struct str zip, const struct entry *x, struct str *ret)
 {
     struct cur c;
@@ -127,7 +128,7 @@ static bool find_data(struct str zip, const struct entry *x, struct str *ret)
     return sign == SIGN_LOCAL && cur_ok(&c);
 }
 
-/* Its name in the layer, without "." and empty parts. */
+/* Appends the entry's path in the layer, without "." and empty components. */
 static int make_path(const struct entry *x, struct buf *out, struct err *e)
 {
     struct str part;
@@ -159,7 +160,8 @@ static int write_head(const struct iron_zip_options *opt, struct ustar_entry ent
     return buf_error(&head) != 0 ? -ENOMEM : opt->write(opt->arg, buf_str(&head));
 }
 
-/* Never more than the entry has said. -EBADMSG. */
+/* Inflates an entry, and never writes more than its declared size. Returns -EBADMSG if the data is
+ * corrupt. */
 static int write_inflated(const struct entry *x, struct str data,
                           const struct iron_zip_options *opt)
 {
@@ -229,7 +231,8 @@ static int write_entry(struct str zip, const struct entry *x, const struct iron_
     return rc == -EBADMSG ? refuse(x, "is damaged", e) : rc;
 }
 
-/* Before anything is unpacked. Entries may share their bytes: what is read counts, too. */
+/* Checks the total sizes before anything is unpacked. The compressed sizes are added up too,
+ * because entries of a zip bomb can share their data. */
 static int check_sizes(struct str zip, struct cur directory, size_t len, uint64_t bytes_max,
                        struct err *e)
 {

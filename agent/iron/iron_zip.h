@@ -1,9 +1,9 @@
 /*
- * iron_zip - the zip of an upload as the tar stream of an image's layer. Pure.
+ * iron_zip - converts an uploaded zip to the tar stream of an image layer. Pure.
  *
- * It goes by the central directory: the `iron` command writes sizes and checksums behind the data.
- * Files and directories are taken, stored or deflated. Links, names that are absolute or have "..",
- * and encrypted entries are refused.
+ * It reads the central directory, because the `iron` command writes sizes and checksums after the
+ * data. Files and directories are accepted, stored or deflated. Links, names that are absolute or
+ * contain "..", and encrypted entries are refused.
  */
 #ifndef AGENT_IRON_ZIP_H
 #define AGENT_IRON_ZIP_H
@@ -11,18 +11,19 @@
 #include "common/err.h"
 #include "common/str.h"
 
-#define IRON_ZIP_DIR "task/" /* where the files lie in the layer */
+#define IRON_ZIP_DIR "task/" /* the directory of the files in the layer */
 
 struct iron_zip_options {
-    uint64_t bytes_max; /* of all files, unpacked */
-    /* The entries belong to root. For an image with another user all may write to them. */
+    uint64_t bytes_max; /* limit for the unpacked size of all files */
+    /* Make the entries writable for everyone. They belong to root, so an image that runs as another
+     * user needs this. */
     bool for_all;
-    /* Takes the next piece of the tar stream. 0, or -Exxx to stop. */
+    /* Receives the next chunk of the tar stream. Returns 0, or -Exxx to stop. */
     int (*write)(void *arg, struct str bytes);
     void *arg;
 };
 
-/* -EINVAL: e says what is wrong with the zip. -ENOMEM, or write's error. */
+/* Returns 0, -EINVAL (e says what is wrong with the zip), -ENOMEM, or the error of opt->write. */
 int iron_zip_to_tar(struct str zip, const struct iron_zip_options *opt, struct err *e);
 
 #endif

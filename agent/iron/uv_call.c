@@ -1,4 +1,4 @@
-/* One request: what it says, how it is answered, and what it asks of /v1. */
+/* One request to /2: parsing it, responding to it, and the requests to /v1 that it makes. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -49,7 +49,7 @@ struct iron_call *iron_call_new(struct iron *x, struct http_req *req)
     return c;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 void iron_headers(struct iron_call *c)
 {
@@ -109,7 +109,7 @@ bool iron_ok(struct iron_call *c, int rc, const struct err *e)
     return rc == 0;
 }
 
-/* ---- what the request says ---- */
+/* ---- parsing the request ---- */
 
 bool iron_body_ok(struct iron_call *c, int status, uint64_t max)
 {
@@ -190,7 +190,7 @@ bool iron_page_takes(struct iron_call *c)
     return true;
 }
 
-/* ---- questions to /v1 ---- */
+/* ---- requests to /v1 ---- */
 
 void iron_ask_data(void *arg, struct http_call *up, struct str data)
 {
@@ -278,8 +278,9 @@ const char *iron_reply_detail(const struct iron_call *c)
     return detail[0] != '\0' ? detail : "the node did not answer";
 }
 
-/* Clients try again after 503, which suits any read, and none does after 429. Some do after 500 and
- * 504, when nobody knows whether a task was taken in. */
+/* Maps /v1's status to suit the clients' retries. They retry after 503, which is safe for any read,
+ * but never after 429. Some retry after 500 and 504, when a task may already have been accepted, so
+ * those become 502. */
 bool iron_agreed(struct iron_call *c)
 {
     const bool reads = str_eqs(c->head->method, "GET");

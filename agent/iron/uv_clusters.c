@@ -1,4 +1,4 @@
-/* What is not a project's: clusters, stacks, logins for registries. */
+/* The operations on clusters, stacks and registry logins, which do not belong to a project. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -43,7 +43,8 @@ static void machines_write(struct iron_call *c, const char *key, const char *clu
     json_w_end(&c->w);
 }
 
-/* Its members, into an object that is open. Returns how many runs wait at its nodes. */
+/* Writes the cluster's members into an open JSON object. Returns how many runs are queued on its
+ * nodes. */
 static uint64_t members_write(struct iron_call *c, const char *cluster)
 {
     const struct settings_sandbox *sandbox = &c->node->settings.sandbox;
@@ -71,7 +72,7 @@ static uint64_t members_write(struct iron_call *c, const char *cluster)
     return queued;
 }
 
-/* The first node with this label; NULL: there is none. */
+/* Returns the first node with the label cluster=NAME, or NULL. */
 static const struct json *first_of(const struct iron_call *c, const char *cluster)
 {
     const struct json *n = json_first(iron_reply(c), "nodes");
@@ -172,7 +173,7 @@ void iron_stack_list(struct iron_call *c)
 
 /* ---- credentials: a secret that the puller reads (agent/image/image_pull.h) ---- */
 
-/* "" is Docker Hub; else HOST, HOST:PORT or a URL. */
+/* Parses a registry's address: HOST, HOST:PORT or a URL. "" means Docker Hub. */
 static int server_read(struct str address, struct image_url *ret, struct err *e)
 {
     char url[IRON_NAME_CAP + 16];
@@ -183,7 +184,7 @@ static int server_read(struct str address, struct image_url *ret, struct err *e)
     return image_url_parse(str_of(url), ret, e) != 0 ? err_prefix(e, "auth: serveraddress") : 0;
 }
 
-/* Appends USER:PASSWORD. */
+/* Decodes the request's "auth": appends USER:PASSWORD to out, and sets the registry's url. */
 static int login_read(const struct json *body, struct image_url *url, struct buf *out,
                       struct err *e)
 {

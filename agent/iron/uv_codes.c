@@ -1,11 +1,12 @@
-/* Projects and their codes. Every node has every job in the shared table: reading asks nobody. */
+/* The operations on projects and codes. Every node has every job in the shared table, so reads need
+ * no other node. */
 #include <errno.h>
 #include <stdlib.h>
 
 #include "agent/cluster/rows.h"
 #include "agent/iron/uv_iron_internal.h"
 
-/* Both gems look a code up over pages, and stop at one that has fewer than so many. */
+/* Both Ruby gems search for a code page by page, and stop at a page with fewer than 100 codes. */
 enum { CODES_PER_PAGE = 100, REVISIONS_PER_PAGE = 30 };
 
 struct job *iron_job(const struct node *n, struct str name)
@@ -15,12 +16,12 @@ struct job *iron_job(const struct node *n, struct str name)
 
     if (table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row) &&
         row_job_parse(row.key, row.value, &job, NULL) == -ENOMEM) {
-        base_out_of_memory("a job document"); /* NULL would say that it is nobody's */
+        base_out_of_memory("a job document"); /* returning NULL would mean that the name is free */
     }
     return job;
 }
 
-/* Makes it c->job if it is the project's. */
+/* Loads the job into c->job. Returns false, with c->job NULL, unless it belongs to the project. */
 static bool take_job(struct iron_call *c, struct str name)
 {
     job_free(c->job);
@@ -66,8 +67,8 @@ static int by_name(const void *a, const void *b)
     return str_cmp(*(const struct str *)a, *(const struct str *)b);
 }
 
-/* The names of the jobs below the project's prefix, in order, as c->state; valid until the table
- * changes. */
+/* Sets c->state to the sorted names of the jobs under the project's prefix, and returns their
+ * number. The names are valid until the table changes. */
 static size_t job_names(struct iron_call *c)
 {
     const struct table *table = table_core(c->node->table);
@@ -102,7 +103,7 @@ void iron_project_get(struct iron_call *c)
     iron_send(c);
 }
 
-/* A project exists by its codes. */
+/* Projects are not stored: the list is derived from the project ids of the codes. */
 void iron_project_list(struct iron_call *c)
 {
     AUTO_BUF struct buf ids = BUF_INIT(IRON_ITEMS_MAX * sizeof c->project.id);
@@ -174,7 +175,7 @@ void iron_code_delete(struct iron_call *c)
     iron_ask(c, IRON_AS_CALLER, "DELETE", deleted, "/v1/jobs/%s", c->job->name);
 }
 
-/* ---- revisions: the newest first; a node that was away may lack some ---- */
+/* ---- revisions, newest first; a node that was down may lack some ---- */
 
 static void next_revision(struct iron_call *c);
 

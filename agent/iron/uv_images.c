@@ -1,17 +1,18 @@
-/* Images for packages: brought to this node, pushed to its registry, and the zip read back. */
+/* The images of packages: fetches a base image, pushes the built image to this node's registry, and
+ * reads the zip back for a download. */
 #include <errno.h>
 #include <stdio.h>
 
 #include "agent/iron/uv_package.h"
 #include "common/ustar.h"
 
-/* ---- bringing one here ---- */
+/* ---- fetching an image ---- */
 
 struct iron_wanted {
     struct iron_call *call;
     iron_step_fn *then;
     struct image_ref ref;
-    struct run run;                /* only its image */
+    struct run run;                /* a dummy: only image and image_digest are set */
     struct supply_reference *want; /* holds the image while the request lasts */
     struct scope_hook end;
 };
@@ -37,7 +38,7 @@ static void resolved(void *arg, int status, struct image_resolved *image, const 
 
     if (x->want == NULL && status == -ENOENT &&
         supply_in_cluster(c->node, &x->ref, &x->run.image_digest)) {
-        x->ref.digest = x->run.image_digest; /* a member has it */
+        x->ref.digest = x->run.image_digest; /* a member has the image, so fetch it from there */
         x->want = supply_reference_new(c->node, &x->run, "", fetched, x, &ready);
         if (ready) {
             resolve(x);
@@ -81,8 +82,7 @@ void iron_image_get(struct iron_call *c, const char *name, iron_step_fn *then)
     }
 }
 
-/* ---- pushing: the base's layers are mounted, then come ours, the configuration, the manifest ----
- */
+/* ---- pushing: mount the base's layers, then upload ours, the config and the manifest ---- */
 
 struct iron_pushing {
     struct iron_package_job *package;
@@ -112,7 +112,7 @@ static void push_next(struct iron_call *c)
     struct iron_package_job *p = x->package;
     const size_t below = c->image->layers_len;
     const size_t step = x->step++;
-    const size_t own = step - below; /* from `below` on */
+    const size_t own = step - below; /* step number after the mounts; valid once step >= below */
     char target[IRON_TARGET_MAX];
     char digest[DIGEST_TEXT_CAP];
 
@@ -144,8 +144,9 @@ static void push_next(struct iron_call *c)
     }
 }
 
-/* The tag says what the image is: an upload that changes nothing makes no new revision, and one
- * that is refused later changes no image that a job runs. */
+/* Builds the image's manifest, configuration and name. The tag contains the manifest's digest. So
+ * an identical upload makes no new revision, and an upload that is refused later does not replace a
+ * job's image. */
 static int make_documents(struct iron_call *c, const char *job, char dst[RUN_IMAGE_CAP],
                           struct err *e)
 {
@@ -186,11 +187,11 @@ void iron_image_push(struct iron_call *c, struct iron_package *p, const char *jo
     }
 }
 
-/* ---- download: the one entry of the image's last layer ---- */
+/* ---- download: the zip is the only entry of the image's last layer ---- */
 
 static void send_zip(struct iron_call *c)
 {
-    enum { SIZE_AT = 124, SIZE_DIGITS = 11 }; /* in a tar file's head; octal */
+    enum { SIZE_AT = 124, SIZE_DIGITS = 11 }; /* the octal size field of a tar header */
     const size_t layers = c->image->layers_len;
     char head[USTAR_BLOCK] = "";
     uint64_t layer_bytes = 0;

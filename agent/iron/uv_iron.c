@@ -1,4 +1,4 @@
-/* Start and end. */
+/* Startup and shutdown of the /2 API. */
 #include <errno.h>
 
 #include "agent/iron/uv_iron_internal.h"
@@ -18,8 +18,9 @@ static void all_closed(struct loop_owner *o)
 int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e)
 {
     struct iron *x = base_new(sizeof *x, "IronWorker's API");
-    /* Each request has one connection at most, so none waits for another one's. An idle one is
-     * closed before the server would close it under a request. */
+    /* Each request uses at most one inner connection, so with this limit no request waits for a
+     * connection. The short idle timeout closes a connection before the server could close it
+     * during a request. */
     const struct http_client_options inner = {
         .per_host_max = (unsigned)n->settings.http.max_connections,
         .idle_max = 16,
@@ -33,7 +34,7 @@ int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e
     x->api = api;
     loop_owner_init(&x->owner, n->loop, all_closed);
     scope_init(&x->scope, &x->owner);
-    *ret = x; /* after a failure the process ends */
+    *ret = x; /* no cleanup is needed on failure, because the process then ends */
     const int rc = http_client_start(n->loop, &inner, &x->inner, e);
     return rc == 0 ? iron_plan_start(x, e) : rc;
 }

@@ -12,15 +12,17 @@
 
 struct iron;
 
-/* Before the loop runs. -ENOMEM, -ENOBUFS. */
+/* Call this before the loop runs. Returns 0, -ENOMEM or -ENOBUFS. */
 int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e);
-/* Owns the request from then on. caller: NULL at the node's own port. */
+/* Handles a request, and takes ownership of it. caller is the task whose socket received the
+ * request, or NULL for the node's own port. */
 void iron_handle(struct iron *x, struct http_req *req, const struct api_run_caller *caller);
-/* The end has three steps. Before api_close(): no more firings. */
+/* Shutdown has three steps. Step 1, before api_close(): stops firing schedules. */
 void iron_stop(struct iron *x);
-/* When the API has gone; on_closed fires from the loop. */
+/* Step 2, after the API has closed. on_closed is called from the loop. */
 void iron_close(struct iron *x, void (*on_closed)(void *arg), void *arg);
-/* When the node has gone, whose table tells it of rows until then. Returns NULL. */
+/* Step 3, after the node has been freed, because the node's table calls into x until then. Returns
+ * NULL. */
 struct iron *iron_free(struct iron *x);
 
 #endif

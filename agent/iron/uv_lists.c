@@ -1,4 +1,4 @@
-/* Many tasks: listed, counted, cancelled. All three go through pages of GET /v1/runs. */
+/* Operations on many tasks: list, count and cancel all. All three use GET /v1/runs. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -9,9 +9,9 @@ enum { TASKS_PER_PAGE = 30, RUNS_PER_ASK = 500, ASKS_MAX = 40, TIME_MAX_S = INT3
 #define LIVE "queued,placed,preparing,running"
 
 static const struct {
-    const char *filter; /* the query's parameter */
-    const char *status; /* of the tasks that it finds */
-    const char *states; /* that their runs can have */
+    const char *filter; /* name of the query parameter */
+    const char *status; /* the task status that it selects */
+    const char *states; /* the run states that such tasks can have */
 } statuses[] = {
     { "queued", "queued", "queued,placed,preparing" },
     { "preparing", "queued", "placed,preparing" },
@@ -26,9 +26,9 @@ static const struct {
 /* ---- the list ---- */
 
 struct listing {
-    char filter[IRON_TARGET_MAX / 2]; /* for /v1 */
-    unsigned statuses;                /* bits by the table above; 0: any */
-    bool no_cluster;                  /* only tasks of "default" */
+    char filter[IRON_TARGET_MAX / 2]; /* query parameters for /v1/runs */
+    unsigned statuses;                /* bit i selects statuses[i]; 0: any status */
+    bool no_cluster;                  /* only tasks of the cluster "default" */
     bool partial;
 };
 
@@ -88,7 +88,8 @@ static void page_came(struct iron_call *c)
     iron_send(c);
 }
 
-/* The first question is for just enough runs: as a rule all of them pass. */
+/* Requests a page of runs. The first request asks for just enough runs, because usually all of them
+ * pass the filter. */
 static void ask_page(struct iron_call *c, const char *after)
 {
     const struct listing *l = c->state;
@@ -99,7 +100,7 @@ static void ask_page(struct iron_call *c, const char *after)
              l->filter);
 }
 
-/* Appends &name=TIME for a parameter in seconds since 1970. */
+/* If the query has `key`, in seconds since 1970, appends it as &name=TIME. */
 static int filter_time(const struct json *query, const char *key, const char *name, uint64_t plus_s,
                        struct buf *out, struct err *e)
 {
@@ -187,7 +188,7 @@ static void counts_came(struct iron_call *c)
     }
 }
 
-/* Seconds since 1970, or a day or a time as /v1 reads them. */
+/* Appends a date filter, given as seconds since 1970 or as a date or time that /v1 accepts. */
 static void filter_date(const struct json *query, const char *key, const char *name,
                         struct buf *out)
 {
@@ -209,7 +210,7 @@ void iron_code_stats(struct iron_call *c)
     }
 }
 
-/* ---- cancel all: from the newest to the oldest, so that it ends while others queue ---- */
+/* ---- cancel all: from newest to oldest, so that it ends even while new tasks are queued ---- */
 
 struct cancelling {
     struct ulid ids[RUNS_PER_ASK];
@@ -248,7 +249,8 @@ static void cancel_next(struct iron_call *c)
     }
 }
 
-/* The runs of a missing node are listed, and cancelled, at their replicas. */
+/* Did a live node fail to respond? Missing nodes do not count, because their runs are listed and
+ * cancelled at their replicas. */
 static bool lacks_live_node(const struct json *list)
 {
     const struct json *partial = json_get(list, "partial");

@@ -24,7 +24,8 @@ static int open_layer(struct iron_package_job *p, size_t i)
     return p->fds[i] < 0 ? p->fds[i] : 0;
 }
 
-/* Looks at the disk once for each PIECE: others write to it, too. */
+/* Writes to a layer's file. Checks the free space once per CHUNK, because others write to the disk
+ * too. */
 static int write_at(const struct iron_package_job *p, size_t i, struct str bytes, uint64_t at)
 {
     struct sys_space space;
@@ -36,7 +37,8 @@ static int write_at(const struct iron_package_job *p, size_t i, struct str bytes
     return bytes.n != 0 ? sys_pwrite_full(p->fds[i], bytes.p, bytes.n, at) : 0;
 }
 
-/* The zip lies where the content of a tar file's first entry does. */
+/* Appends the buffered bytes to the zip. It starts at offset USTAR_BLOCK, so that a tar header can
+ * later turn the file into a layer. */
 static void write_chunk(void *job)
 {
     struct iron_package_job *p = job;

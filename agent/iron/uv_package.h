@@ -1,55 +1,59 @@
 /*
- * uv_package - a zip on its way into an image: two layers on top of the code's own image, one with
- * the files and one with the zip as it came. It lives in this node's registry like any other.
+ * uv_package - turns an uploaded zip (a "package") into an image. Two layers go on top of the base
+ * image: one with the unpacked files, and one with the original zip. The image is stored in this
+ * node's registry like any other.
  *
  * A package belongs to its request's scope. Pool threads do its work, one step at a time, on two
- * files without names.
+ * unlinked temporary files.
  */
 #ifndef AGENT_IRON_UV_PACKAGE_H
 #define AGENT_IRON_UV_PACKAGE_H
 
 #include "agent/iron/uv_iron_internal.h"
 
-#define IRON_PACKAGE_ZIP ".iron.zip" /* the one entry of the last layer */
+#define IRON_PACKAGE_ZIP ".iron.zip" /* name of the only entry in the last layer */
 
 enum { IRON_PACKAGE_BYTES_MAX = 256 * 1024 * 1024, IRON_PACKAGES_MAX = 16 /* at a time */ };
 
-/* The pool job. */
+/* The part of a package that pool threads work on. */
 struct iron_package_job {
     struct buf flush;
     uint64_t zip_bytes, bytes_max, min_free;
     int spool;
     int fds[IRON_LAYERS];
     struct image_blob layers[IRON_LAYERS];
-    bool for_all; /* the base image runs as another user than root */
-    int blob;     /* the base's manifest, then its configuration */
+    bool for_all; /* the base image runs as a user other than root */
+    int blob;     /* descriptor of the base's manifest, later of its configuration */
     uint64_t blob_bytes;
     struct json_doc *base_manifest, *base_config;
-    struct err e; /* what went wrong; code 0: nothing */
+    struct err e; /* the first error; code 0: none */
 };
 
 struct iron_package {
     struct iron_call *call;
-    iron_step_fn *then; /* NULL: the body has not ended */
+    iron_step_fn *then; /* NULL until the request's body has ended */
     struct buf fill;
     struct iron_package_job *job;
 };
 
-/* NULL: there are too many. */
+/* Returns NULL if IRON_PACKAGES_MAX uploads are already under way. */
 struct iron_package *iron_package_new(struct iron_call *c);
 void iron_package_add(struct iron_package *p, struct str bytes);
-/* Behind each piece of the request's body: pauses the request while enough is written. */
+/* Call this after each chunk of the request's body. Once enough bytes are buffered, it pauses the
+ * request and writes them out. */
 void iron_package_flush(struct iron_package *p);
-/* The body has ended. Makes the layers on top of c->image; `then` finds them, or
- * p->job->e. */
+/* Call this when the body has ended. It builds the layers on top of c->image and then calls `then`,
+ * which finds the layers or an error in p->job. */
 void iron_package_build(struct iron_package *p, iron_step_fn *then);
 
 /* ---- uv_images.c ---- */
 
-/* Brings the image to this node, and goes on with c->image; or answers. */
+/* Fetches the image to this node, sets c->image and calls `then`. On failure it sends an error
+ * response instead. */
 void iron_image_get(struct iron_call *c, const char *name, iron_step_fn *then);
-/* Puts the built package into the registry as the image of this job, and goes on with its name in
- * dst, which lives as long as the request; or answers. */
+/* Pushes the built package to the registry as this job's image, writes the image's name to dst and
+ * calls `then`. dst must live as long as the request. On failure it sends an error response
+ * instead. */
 void iron_image_push(struct iron_call *c, struct iron_package *p, const char *job,
                      char dst[RUN_IMAGE_CAP], iron_step_fn *then);
 

@@ -1,10 +1,10 @@
 /*
- * The schedules of all projects, fired by the planner that fires those of documents
- * (agent/triggers/plan.h): every node plans every schedule, the first live member in its order
- * fires it, and a firing's idempotency key makes one run of two nodes' attempts.
+ * Fires the schedules of all projects, with the same planner as the schedules of job documents
+ * (agent/triggers/plan.h). Every node plans every schedule, the first live member in rendezvous
+ * order fires it, and the firing's idempotency key prevents a duplicate run.
  *
- * To the planner each is a job of its own, named by the id. Its last firing is a second row, so
- * that a firing never undoes a cancel that was written at another node at the same time.
+ * The planner sees each schedule as a job of its own, named by the id. A schedule's last firing is
+ * a separate row, so that a firing never undoes a cancel written on another node at the same time.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -13,8 +13,8 @@
 #include "agent/iron/uv_iron_internal.h"
 #include "agent/triggers/plan.h"
 
-#define NAME "iron"  /* of the one schedule of such a job, and of its runs' trigger */
-#define LAST "iron:" /* and the id: a key of TABLE_SCHEDULE, where all others have a '/' */
+#define NAME "iron"  /* name of that job's only schedule, and of its runs' trigger */
+#define LAST "iron:" /* key prefix of last firings in TABLE_SCHEDULE; other keys have a '/' */
 
 enum {
     SCHEDULES_MAX = 200000, /* more than the table's budget holds */
@@ -40,9 +40,9 @@ struct firing {
 struct iron_plan {
     struct trigger_plan *plan;
     struct map entries;
-    struct scope scope; /* of the timers and the firings; iron_stop() ends it */
+    struct scope scope; /* owns the timers and the firings; iron_stop() ends it */
     struct scope_timer timer, sweep;
-    bool recording; /* this node writes a last firing: the planner knows it */
+    bool recording; /* this node is writing a last firing, so its own watch skips the row */
 };
 
 int64_t iron_plan_now_us(const struct node *n)
@@ -58,7 +58,7 @@ static struct str last_key(char dst[sizeof LAST + IRON_ID_LEN], const char *id)
     return str_of(dst);
 }
 
-/* NULL: there is no such row. */
+/* Parses a row as JSON. Returns NULL if there is no such row. */
 static struct json_doc *read_row(const struct iron *x, unsigned type, struct str key)
 {
     struct table_row_view row;
@@ -215,7 +215,7 @@ static void step(struct iron *x, struct trigger_plan_event *ev)
     }
     const int64_t at_us = trigger_plan_deadline_us(x->plan->plan);
     const uint64_t ms = at_us <= ev->now_us ? 0 : (uint64_t)(at_us - ev->now_us) / 1000 + 1;
-    if (at_us != INT64_MAX) { /* the clock may be set meanwhile */
+    if (at_us != INT64_MAX) { /* limit the wait, because the wall clock may jump */
         tick_after(x, ms < TICK_MAX_MS ? ms : TICK_MAX_MS);
     }
 }
@@ -238,7 +238,7 @@ static void on_time(void *arg)
     }
 }
 
-/* ---- what the table says ---- */
+/* ---- watching the table ---- */
 
 static void hear_last(struct iron *x, const char *id)
 {
@@ -255,8 +255,8 @@ static void hear_last(struct iron *x, const char *id)
     }
 }
 
-/* A time that nobody was there for is made up for once. So is the time of a schedule without an
- * interval: it is tried each minute until it has fired. */
+/* Gives a schedule to the planner. Missed times are made up for with one firing. A one-time
+ * schedule is planned as "every minute, one run", so it is tried until it has fired. */
 static void plan(struct iron *x, const struct iron_schedule *s)
 {
     const struct trigger_zone *zone = trigger_zone_utc();
@@ -319,9 +319,10 @@ static void last_came(void *arg, const struct table_row_view *row, const struct 
     }
 }
 
-/* ---- schedules that go ---- */
+/* ---- removing schedules ---- */
 
-/* Has it ended longer ago than runs are kept, or did its row come after its code's deletion? */
+/* Should the schedule be removed? Yes if it ended more than store.retention ago, or if its row
+ * arrived after its code was deleted. */
 static bool is_over(const struct iron *x, const struct iron_schedule *s)
 {
     const int64_t kept_us = (int64_t)x->node->settings.store.retention_ms * 1000;
@@ -349,7 +350,8 @@ static void schedule_remove(struct iron *x, const char *id)
     (void)table_remove(x->node->table, TABLE_SCHEDULE, last_key(key, id), NULL, NULL, NULL);
 }
 
-/* Clients ask for the schedule of a deleted code, and expect "cancelled". Its payload goes. */
+/* Cancels the schedule of a deleted code, and drops its payload. The row stays, because clients ask
+ * for the schedule and expect "cancelled". */
 static void schedule_cancel(struct iron *x, const char *id, const struct job *deleted)
 {
     AUTO_JOB_IRON struct job_iron iron = { 0 };
@@ -364,11 +366,12 @@ static void schedule_cancel(struct iron *x, const char *id, const struct job *de
     iron_schedule_row(&s, STR(""), &row);
     if (buf_error(&row) != 0 ||
         table_write(x->node->table, TABLE_IRON, str_of(id), buf_str(&row), NULL, NULL, NULL) != 0) {
-        schedule_remove(x, id); /* it must not fire for a new code of that name */
+        schedule_remove(x, id); /* it must not fire for a new code of the same name */
     }
 }
 
-/* Appends the ids of this job's schedules; with an empty name, of those that are over. */
+/* Appends the ids of this job's schedules. With an empty job name, appends those for which
+ * is_over() is true. */
 static void ids_find(const struct iron *x, struct str job, struct buf *ids)
 {
     const struct entry *e;
@@ -410,7 +413,7 @@ static void on_sweep(void *arg)
     }
 }
 
-/* ---- start and end ---- */
+/* ---- startup and shutdown ---- */
 
 int iron_plan_start(struct iron *x, struct err *e)
 {

@@ -1,9 +1,9 @@
 /*
- * New tasks: queued, by a web hook, once more.
+ * Creates tasks: by POST tasks, by a web hook, or as a retry.
  *
- * Clients send a request again after 503, so 503 must mean that nothing was taken in. All tasks of
- * a request are checked before the first is submitted; when a later one is refused all the same,
- * the answer is 409 and names those that are queued.
+ * Clients resend a request after 503, so 503 must mean that no task was accepted. All tasks of a
+ * request are checked before the first is submitted. If a later task is still refused, the response
+ * is 409 and lists the tasks that were queued.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -66,7 +66,8 @@ static void submit(struct iron_call *c, const struct iron_options *options, stru
 
     iron_options_spec(options, c->job, NULL, &spec);
     (void)buf_addf(&target, "/v1/jobs/%s/runs", c->job->name);
-    if (!str_eqs(buf_str(&spec), "{\"labels\":{}}")) { /* else the run needs no document */
+    /* without options, the run needs no document of its own */
+    if (!str_eqs(buf_str(&spec), "{\"labels\":{}}")) {
         (void)buf_adds(&target, "?spec=");
         iron_escape(&target, buf_str(&spec));
     }
@@ -79,7 +80,7 @@ static void submit(struct iron_call *c, const struct iron_options *options, stru
     }
 }
 
-/* The run that /v1 has answered with. */
+/* Writes the short id of the run in /v1's response. */
 static void write_id(struct iron_call *c)
 {
     struct ulid run = { { 0 } };
@@ -92,7 +93,8 @@ static void write_id(struct iron_call *c)
 
 /* ---- POST tasks ---- */
 
-/* Makes its code c->job. False: answered. */
+/* Reads one task's options and payload, and sets c->job to its code. Returns false after it has
+ * sent an error response. */
 static bool task_read(struct iron_call *c, const struct json *task, struct iron_options *options,
                       struct buf *payload)
 {

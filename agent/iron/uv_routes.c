@@ -1,5 +1,6 @@
 /*
- * The way of a request. Whether the id in a path is the project's is decided here, for all routes.
+ * Routes a request to /2. The check that an id in the path belongs to the project is made here, for
+ * all routes. The numbers are the error statuses of each step:
  *
  *   token ─401─> route ─404, 405─> scope ─403─> body ─400, 406─> the id's object ─404─> operation
  */
@@ -7,18 +8,18 @@
 
 #include "agent/iron/uv_iron_internal.h"
 
-enum names { NOTHING, CODE, TASK, SCHEDULE }; /* what the id of the path names */
+enum names { NOTHING, CODE, TASK, SCHEDULE }; /* the kind of object that the path's id names */
 
 enum route_body {
     DROPPED,
-    ANY_JSON,   /* whatever its type says */
-    TYPED_JSON, /* 406 for another type */
-    OWN,        /* the operation reads it */
+    ANY_JSON,   /* parsed as JSON, whatever the Content-Type */
+    TYPED_JSON, /* JSON; any other Content-Type gets 406 */
+    OWN,        /* the operation reads the body itself */
 };
 
 struct iron_route {
     const char *method;
-    const char *pattern; /* behind "/2/"; "{p}" is the project's id, "{}" another one */
+    const char *pattern; /* the path after "/2/"; "{p}" is the project's id, "{}" an object's id */
     unsigned scope;
     enum names names;
     enum route_body body;
@@ -29,7 +30,8 @@ struct iron_route {
 
 static const struct iron_route routes[] = {
     { "GET", "projects", TOKEN_READ, NOTHING, DROPPED, iron_project_list },
-    { "GET", P, 0, NOTHING, DROPPED, iron_project_get }, /* `iron` asks before every command */
+    /* no scope: the `iron` command calls this before every command */
+    { "GET", P, 0, NOTHING, DROPPED, iron_project_get },
     { "GET", P "/codes", TOKEN_READ, NOTHING, DROPPED, iron_code_list },
     { "POST", P "/codes", TOKEN_APPLY, NOTHING, OWN, iron_code_upload },
     { "GET", P "/codes/{}", TOKEN_READ, CODE, DROPPED, iron_code_get },
@@ -63,7 +65,7 @@ static const struct iron_route routes[] = {
 
 static const struct iron_route cluster_change = { .op = iron_cluster_change };
 
-/* ---- which route ---- */
+/* ---- finding the route ---- */
 
 static bool pattern_fits(const char *pattern, struct str path, struct str *ret_project,
                          struct str *ret_id)
@@ -86,7 +88,8 @@ static bool pattern_fits(const char *pattern, struct str path, struct str *ret_p
     return path.n == 0;
 }
 
-/* False: answered. */
+/* Validates the path's ids and copies them into c. Returns false after it has sent an error
+ * response. */
 static bool take_ids(struct iron_call *c, struct str project, struct str id)
 {
     size_t n = 0;
@@ -104,7 +107,7 @@ static bool take_ids(struct iron_call *c, struct str project, struct str id)
     return false;
 }
 
-/* False: answered. */
+/* Sets c->route. Returns false after it has sent an error response. */
 static bool find_route(struct iron_call *c)
 {
     const struct str path = str_slice(c->head->path, strlen("/2/"), SIZE_MAX);
@@ -137,9 +140,10 @@ static bool find_route(struct iron_call *c)
     return false;
 }
 
-/* ---- who asks ---- */
+/* ---- authentication ---- */
 
-/* The header's, else the query's; "" when there is none. */
+/* Copies the token from the Authorization header, or else from the query. dst is "" if there is
+ * none. */
 static void token_text(const struct http1_head *head, char *dst, size_t cap)
 {
     struct str rest = http1_header(head, "Authorization");
@@ -173,7 +177,7 @@ static int task_token(struct iron_call *c, struct str text, const struct api_run
     return 0;
 }
 
-/* False: answered. */
+/* Authenticates the request. Returns false after it has sent an error response. */
 static bool find_token(struct iron_call *c, const struct api_run_caller *caller)
 {
     char text[256];
@@ -210,7 +214,7 @@ static bool scope_may(struct iron_call *c)
     return false;
 }
 
-/* ---- on to the operation ---- */
+/* ---- calling the operation ---- */
 
 static void find_object(struct iron_call *c)
 {

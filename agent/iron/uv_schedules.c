@@ -1,4 +1,5 @@
-/* Schedules as clients make, read and change them. uv_plan.c hears of each row and fires them. */
+/* The operations that create, read and change schedules. They write rows of the shared table, and
+ * uv_plan.c fires the schedules. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,13 +12,13 @@ enum {
     ROW_MAX = 160 * 1024,
 };
 
-/* Makes its code c->job if it is the project's. */
+/* Does the schedule belong to the project? Also loads its code into c->job. */
 static bool is_ours(struct iron_call *c, const struct iron_schedule *s)
 {
     if (!str_starts(str_of(s->job), c->project.prefix) || strcmp(s->project, c->project.id) != 0) {
         return false;
     }
-    if (s->deleted_code[0] != '\0') { /* a new code of that name is not its code */
+    if (s->deleted_code[0] != '\0') { /* a new code of the same name is not this schedule's code */
         c->job = job_free(c->job);
         return iron_project_has(&c->project, s->job, NULL);
     }
@@ -99,7 +100,8 @@ void iron_schedule_list(struct iron_call *c)
 
 /* ---- writing ---- */
 
-/* May the project's rows grow by so much? False: answered, with Iron's status for limits. */
+/* May the project's rows grow by `more` bytes? If not, it sends 403, IronWorker's status for
+ * limits, and returns false. */
 static bool has_room(struct iron_call *c, size_t more)
 {
     const struct iron_schedule *s;
@@ -136,7 +138,7 @@ static void written(void *arg, int status)
     }
 }
 
-/* False: answered. */
+/* Writes a schedule's row. Returns false after it has sent an error response. */
 static bool write_row(struct iron_call *c, const char *id, struct str row)
 {
     struct err e = { 0 };
@@ -150,7 +152,8 @@ static bool write_row(struct iron_call *c, const char *id, struct str row)
     return rc == 0;
 }
 
-/* Changes c->schedule as the object says, and appends its row. False: answered. */
+/* Updates c->schedule from the JSON object o, and appends its row. Returns false after it has sent
+ * an error response. */
 static bool make_row(struct iron_call *c, const struct json *o, int64_t now_us, struct buf *row)
 {
     AUTO_BUF struct buf payload = BUF_INIT(IRON_SCHEDULE_PAYLOAD_MAX);
@@ -170,8 +173,9 @@ static bool make_row(struct iron_call *c, const struct json *o, int64_t now_us, 
     return iron_ok(c, rc, &e);
 }
 
-/* A firing has no token that /v1 could judge, and the operator may have given a tenant's job more
- * than the tenant could. False: answered. */
+/* Checks the schedule's options now, because a firing has no token for /v1 to check. A tenant may
+ * override only what the job allows its callers, since the operator may have given the job more
+ * than the tenant could. Returns false after it has sent an error response. */
 static bool options_ok(struct iron_call *c)
 {
     AUTO_BUF struct buf spec = BUF_INIT(2048);
@@ -185,8 +189,8 @@ static bool options_ok(struct iron_call *c)
     return iron_options_ok(c, &c->schedule.options);
 }
 
-/* make_row() for a new one. An id begins with its time, so that ids have the order of their making.
- */
+/* Like make_row(), for a new schedule. The id begins with the time, so ids sort in order of
+ * creation. */
 static bool make_new(struct iron_call *c, const struct json *o, int64_t now_us, uint64_t number,
                      struct buf *row)
 {
@@ -206,7 +210,8 @@ static bool make_new(struct iron_call *c, const struct json *o, int64_t now_us, 
 
 void iron_schedule_create(struct iron_call *c)
 {
-    AUTO_BUF struct buf rows = BUF_INIT((size_t)2 * IRON_BODY_MAX); /* each behind its id */
+    /* id, NUL, row, NUL, and so on */
+    AUTO_BUF struct buf rows = BUF_INIT((size_t)2 * IRON_BODY_MAX);
     const struct json *items = iron_items(c, "schedules");
     const int64_t now_us = iron_plan_now_us(c->node);
     uint64_t number = sys_random_u64() >> 17;
@@ -232,7 +237,7 @@ void iron_schedule_create(struct iron_call *c)
         json_kv_cstr(&c->w, "id", rows.data + at);
         json_w_end(&c->w);
         if (!write_row(c, rows.data + at, str_of(rows.data + at + IRON_ID_CAP))) {
-            /* All or none; nothing has fired yet. */
+            /* Create all or none: remove the rows written so far. None of them has fired yet. */
             for (size_t i = 0; i < at; i += IRON_ID_CAP + strlen(rows.data + i + IRON_ID_CAP) + 1) {
                 (void)table_remove(table, TABLE_IRON, str_of(rows.data + i), NULL, NULL, NULL);
             }

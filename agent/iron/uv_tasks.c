@@ -1,4 +1,4 @@
-/* One task: found, shown, its log, cancelled, how far it is. */
+/* The operations on one task: get, logs, cancel and progress. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -6,7 +6,7 @@
 
 enum { TARGET_CAP = 96 };
 
-/* "/v1/runs/ID" and more. */
+/* Builds the target "/v1/runs/ID" followed by `more`. */
 static const char *run_target(const struct iron_call *c, const char *more, char dst[TARGET_CAP])
 {
     char id[ULID_TEXT_CAP];
@@ -31,7 +31,7 @@ static void run_came(struct iron_call *c)
             return;
         }
     }
-    iron_say(c, 404, "Task not found"); /* also what is not theirs */
+    iron_say(c, 404, "Task not found"); /* also for another project's task */
 }
 
 void iron_find_task(struct iron_call *c, iron_step_fn *then)
@@ -41,7 +41,7 @@ void iron_find_task(struct iron_call *c, iron_step_fn *then)
     if (ulid_parse_any(str_of(c->id), &c->run.id) != 0) {
         iron_say(c, 404, "Task not found");
     } else if (then == iron_task_progress && ulid_eq(c->run.id, c->caller)) {
-        then(c); /* it runs here, whether or not its owner can be asked */
+        then(c); /* the task runs on this node, so skip the lookup: its owner may be unreachable */
     } else {
         c->state = base_alloc(scope_of(c), sizeof then, NULL);
         memcpy(c->state, &then, sizeof then);
@@ -70,7 +70,7 @@ void iron_task_get(struct iron_call *c)
     if (!iron_ok(c, iron_task_write(&c->w, &c->project, &c->run, c->job), NULL)) {
         return;
     }
-    /* As under /v1, a payload is shown only to who may submit one. */
+    /* As in /v1, the payload is shown only to tokens with the submit scope. */
     if (c->run.payload_bytes == 0 || c->run.payload_bytes > IRON_PAYLOAD_MAX ||
         !token_has(&c->token, TOKEN_SUBMIT)) {
         json_kv_cstr(&c->w, "payload", "");
@@ -80,7 +80,7 @@ void iron_task_get(struct iron_call *c)
     }
 }
 
-/* ---- logs: streamed through ---- */
+/* ---- logs, streamed from /v1 to the client ---- */
 
 static void log_drained(void *arg, struct http_req *req)
 {
@@ -132,7 +132,8 @@ static void send_log(struct iron_call *c, const char *which)
     char target[TARGET_CAP];
 
     if (c->run.started_us == 0 && !run_is_ended(&c->run)) {
-        iron_say(c, 404, "Log not found"); /* npm's client waits as long as it reads "log" */
+        /* npm's client keeps waiting while the message has the word "log" */
+        iron_say(c, 404, "Log not found");
     } else if (iron_ask_new(c, IRON_AS_READER, "GET", run_target(c, which, target), log_ended,
                             &events) != NULL) {
         http_call_send(c->up);
@@ -153,7 +154,7 @@ void iron_task_outlog(struct iron_call *c)
 
 static void cancelled(struct iron_call *c)
 {
-    if (c->status == 409 || iron_agreed(c)) { /* it has ended meanwhile */
+    if (c->status == 409 || iron_agreed(c)) { /* 409: the task has ended meanwhile */
         iron_say(c, 200, "Cancelled");
     }
 }
@@ -169,7 +170,7 @@ void iron_task_cancel(struct iron_call *c)
     }
 }
 
-/* ---- progress: it goes to the node that runs the task, or else to the run's owner ---- */
+/* ---- progress: forwarded to the node that runs the task, or else to the run's owner ---- */
 
 static void progress_passed(struct iron_call *c)
 {
@@ -182,7 +183,8 @@ static void progress_passed(struct iron_call *c)
     }
 }
 
-/* False: that node cannot be asked. */
+/* Forwards the progress to another node. Returns false if that node is unreachable or the request
+ * has had two hops. */
 static bool pass_progress(struct iron_call *c, struct str node)
 {
     const struct run_progress *progress = c->state;
@@ -265,7 +267,8 @@ void iron_task_progress(struct iron_call *c)
     } else if (executor_set_progress(c->node, c->run.id, &progress)) {
         iron_say(c, 200, "Progress set");
     } else if (c->project.of_task) {
-        /* Its token is good at this node only. No error: the task cannot know when it ends. */
+        /* A task's token is valid only on this node, so do not forward. This is no error, because a
+         * task cannot know when its run ends. */
         iron_say(c, 200, "Progress not set: the task is not running");
     } else {
         progress_forward(c, &progress);

@@ -1,8 +1,9 @@
 /*
- * An upload: a form or JSON becomes a job's document.
+ * Uploads of codes: a multipart form or a JSON body becomes a job document.
  *
- *   body ─> whose name is it? ─> PUT /v1/jobs/JOB ─> what does it lack? ─> 200
- *                   └─ with a zip ─> may the caller run its image? ─> build ─> push ─┘ (to the PUT)
+ *   without a zip:  body ─> check the name's project ─> PUT /v1/jobs/JOB ─> find what is
+ *                   missing for a run ─> 200
+ *   with a zip:     the same, but before the PUT: check the base image ─> build ─> push
  */
 #include <errno.h>
 #include <stdio.h>
@@ -10,16 +11,16 @@
 #include "agent/iron/uv_package.h"
 #include "common/multipart.h"
 
-enum { PARTS_MAX = 16 }; /* of a form */
+enum { PARTS_MAX = 16 }; /* most parts of a form */
 
 struct upload {
     struct multipart form;
     struct buf data;
-    enum { OTHER, DATA, ZIP } part; /* whose bytes come */
-    struct iron_package *package;   /* NULL: no zip has come */
+    enum { OTHER, DATA, ZIP } part; /* the part of the form that is being received */
+    struct iron_package *package;   /* NULL: the upload has no zip so far */
     struct err e;                   /* what is wrong with the form */
     char job[RUN_JOB_CAP];
-    char image[RUN_IMAGE_CAP]; /* with a zip: first the base, then the package's */
+    char image[RUN_IMAGE_CAP]; /* with a zip: first the base image, then the built image */
 };
 
 static void upload_release(void *arg)
@@ -137,8 +138,9 @@ static void base_came(struct iron_call *c)
     iron_package_build(u->package, built);
 }
 
-/* The package's image is the caller's own. So /v1 has first judged the document with the base as
- * its image, and has said what that is called here. */
+/* /v1 has checked the document with the base as its image, and has returned the base's local name.
+ * The check comes first because the built image is the caller's own, which would hide a base that
+ * the caller may not use. */
 static void base_checked(struct iron_call *c)
 {
     if (document_agreed(c)) {
