@@ -71,7 +71,7 @@ static void on_holds(void *arg, int status, struct str text, const struct err *e
 
     h->reading = false;
     if (status != 0) {
-        log_warn("the replicas of images are not looked after: %s", err_text(e));
+        log_warn("cannot list the stored images to maintain their replicas: %s", err_text(e));
         h->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
         return;
     }

@@ -232,8 +232,7 @@ static void on_images(void *arg, int status, struct str text, const struct err *
     n->supply->reported->listing = false;
     if (status != 0 || supply_list_parse(text, &doc, &bad) != 0) {
         if (base_may_warn(n)) {
-            log_warn("the cluster is not told which images are here: %s",
-                     err_text(status != 0 ? e : &bad));
+            log_warn("cannot publish this node's images: %s", err_text(status != 0 ? e : &bad));
         }
         n->supply->reported->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
         return;

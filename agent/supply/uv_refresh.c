@@ -52,7 +52,7 @@ static void refresh_end(void *arg)
 static void refresh_fail(struct refresh *r, int rc, const char *why)
 {
     (void)err_say(&r->failure, rc, "%s", why);
-    log_warn("the upstream's present image for %s was not pulled: %s", r->key, why);
+    log_warn("the upstream's current image for %s could not be pulled: %s", r->key, why);
     scope_timer_start(scope_of(r), &r->forget, FAILURE_KEPT_MS, 0, refresh_end, r);
 }
 
@@ -118,8 +118,7 @@ void supply_refresh(struct node *n, const struct image_ref *ref)
         refresh_end(r);
     }
     if (n->supply->refreshes_len == REFRESHES_MAX) {
-        log_warn("the upstream is not asked for %s: %d tags are being asked for", key,
-                 REFRESHES_MAX);
+        log_warn("%s is not refreshed: %d refreshes are already under way", key, REFRESHES_MAX);
         return;
     }
     r = base_open(&n->scope, sizeof *r, NULL);

@@ -83,7 +83,8 @@ static void on_diff_ids(void *arg, int status, const struct digest *diff_ids, si
 
     n->supply->sweep->listing = false;
     if (rc != 0) {
-        log_warn("unused layers stay: %s", status != 0 && e != NULL ? err_text(e) : err_name(rc));
+        log_warn("unused layers could not be removed: %s",
+                 status != 0 && e != NULL ? err_text(e) : err_name(rc));
     }
 }
 

@@ -146,7 +146,7 @@ static bool row_write(struct node *n, struct str key, const struct tag_state *s,
     }
     int rc = table_write(n->table, TABLE_TAG, key, buf_str(&value), done, arg, &e);
     if (rc != 0 && base_may_warn(n)) {
-        log_warn("the cluster is not told of a tag: %s", err_text(&e));
+        log_warn("cannot publish a tag to the cluster: %s", err_text(&e));
     }
     return rc == 0;
 }

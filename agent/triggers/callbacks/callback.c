@@ -45,7 +45,7 @@ static int url_place(struct str place, struct trigger_url *u, struct err *e)
         return str_copy(u->host, sizeof u->host, host) == 0 ? 0 : bad_url(e, "is too long");
     }
     if (egress_name_parse(host, u->host, NULL) != 0) {
-        return bad_url(e, "has no host name or address behind its scheme");
+        return bad_url(e, "has no host name or address after its scheme");
     }
     return 0;
 }

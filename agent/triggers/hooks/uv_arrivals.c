@@ -130,7 +130,7 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
 
     if (!share_take(&all->bytes, TRIGGERS_ARRIVALS_BYTES_MAX, &claim, tenant,
                     in->event.n != 0 ? in->event.n : in->delivery->row.body.n)) {
-        static const char why[] = "too many long web hooks are on their way already";
+        static const char why[] = "too many large web hooks are in progress; try again later";
         triggers_deliveries_add(triggers_hooks_deliveries(n), in->delivery, DELIVERY_FAILED, NULL,
                                 why);
         triggers_refuse(n, ANSWER_QUEUE_FULL, why, fn, arg);

@@ -255,7 +255,7 @@ static void written(void *arg)
     unsigned hidden = 0;
 
     if (w->job->rc != 0 && log_limit_ok(&x->limit, loop_now_ms(x->node->loop), &hidden)) {
-        log_warn("web hooks that came are not kept: %s", trigger_deliveries_error(x->db));
+        log_warn("received web hooks could not be recorded: %s", trigger_deliveries_error(x->db));
     }
     for (size_t i = 0; i < w->job->len; i++) {
         x->unwritten--;
@@ -469,7 +469,7 @@ struct deliveries *triggers_deliveries_start(struct node *n)
     scope_hook_add(scope_of(x), &x->ended, flush, x);
     (void)snprintf(dir, sizeof dir, "%s/db", n->settings.node.data_dir);
     if (trigger_deliveries_open(dir, &x->db, &e) != 0) {
-        log_warn("web hooks that come are not kept: %s", err_text(&e));
+        log_warn("incoming web hooks will not be recorded: %s", err_text(&e));
         x->db = NULL;
     }
     return x;

@@ -483,7 +483,7 @@ void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer
     }
     triggers_refuse(n, code,
                     code == ANSWER_REPLAYED
-                        ? "its time is not now: sent again, or a clock is wrong"
+                        ? "the signed time is too far from now: a replay, or a clock is wrong"
                         : "there is no such hook, or it is not from who it says",
                     fn, arg);
 }
@@ -590,7 +590,7 @@ static void hook_test(const struct triggers_one *t, const struct triggers_input 
 
     triggers_verdict(w, t, wanted,
                      wanted ? "its condition holds (the signature was not checked)"
-                     : ping ? "a ping sets nothing off"
+                     : ping ? "a ping starts no run"
                             : "its condition does not hold");
     triggers_parts(w, h->when, s.values, wanted ? NULL : &e);
     sight_release(&s);
@@ -871,7 +871,7 @@ void triggers_event(struct node *n, const struct caller *caller, struct str want
         sight_release(&x->sight);
     }
     if (x->matched > x->runs) {
-        log_warn("events set off %zu runs: %zu of them are not made", x->matched,
+        log_warn("events matched %zu triggers: %zu over the limit start no run", x->matched,
                  x->matched - x->runs);
     }
     x->waiting--;

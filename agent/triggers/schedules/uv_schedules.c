@@ -352,7 +352,7 @@ static void fire(struct triggers_schedules *t, const struct trigger_plan_effect 
 static void carry_out(struct triggers_schedules *t, const struct trigger_plan_effects *fx)
 {
     static const char *const reasons[] = {
-        [TRIGGER_PLAN_LATE] = "nobody was there in time",
+        [TRIGGER_PLAN_LATE] = "no node was available in time",
         [TRIGGER_PLAN_OVERLAP] = "the run before has not ended",
         [TRIGGER_PLAN_FAILED] = "they could not be submitted",
     };
@@ -364,7 +364,7 @@ static void carry_out(struct triggers_schedules *t, const struct trigger_plan_ef
             fire(t, one);
             break;
         case TRIGGER_PLAN_FX_MISSED:
-            log_warn("schedule '%s' of job '%s': %llu firings are not made: %s", one->schedule,
+            log_warn("schedule '%s' of job '%s': %llu firings were skipped: %s", one->schedule,
                      one->job, (unsigned long long)one->missed, reasons[one->reason]);
             break;
         case TRIGGER_PLAN_FX_RECORD:
@@ -437,7 +437,7 @@ static const struct trigger_zone *zone_of(const char *job, const char *name)
     if (trigger_zone_find(str_of(name), &zone, NULL) != 0 &&
         (!str_starts(str_of(name), right) ||
          trigger_zone_find(str_of(name + sizeof right - 1), &zone, NULL) != 0)) {
-        log_error("job '%s': time zone '%s' is not known here: its schedule goes by UTC", job,
+        log_error("job '%s': time zone '%s' is not known here: its schedule uses UTC instead", job,
                   name);
     }
     return zone;
@@ -490,7 +490,8 @@ void triggers_zones_tick(struct node *n)
         }
     }
     trigger_zones_settle();
-    log_info("%zu time zones have other rules; time zones: %s", changed, trigger_zone_version());
+    log_info("the rules of %zu time zones have changed; time zones: %s", changed,
+             trigger_zone_version());
 }
 
 static void check_zones(void *n)

@@ -289,7 +289,7 @@ static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int ref
                            enum fault fault)
 {
     static const char *const faults[] = {
-        [FAULT_TLS] = "it does not speak TLS as we do (mqtts://)",
+        [FAULT_TLS] = "the TLS handshake failed (mqtts://)",
         [FAULT_CERTIFICATE] = "its certificate is not trusted (mqtt.ca_file), or for another name",
         [FAULT_CLIENT] = "it wants a client certificate that it trusts (mqtt.cert_file)",
     };
