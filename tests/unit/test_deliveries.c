@@ -26,7 +26,7 @@ static void add(struct deliveries_db *db, unsigned n, unsigned result, size_t by
         .result = result,
         .headers = STR("{}"),
         .query = STR("a=1"),
-        .body = { body, bytes },
+        .body = { body, result == DELIVERY_REFUSED ? 0 : bytes },
         .bytes = bytes,
     };
 
@@ -70,7 +70,7 @@ TEST(the_newest_stay)
     limits.count = 4;
     limits.refused = 2;
     for (unsigned i = 6; i <= 9; i++) {
-        add(db, i, DELIVERY_REFUSED, 0, &limits);
+        add(db, i, DELIVERY_REFUSED, 25 << 20, &limits);
     }
     expect(db, "", 9, "009:0 008:0 005:0 004:0 003:0 002:0 ");
     /* By their bodies, by age. */

@@ -33,7 +33,7 @@ static const char *const statements[ST_COUNT_] = {
     [ST_REFUSED] = "DELETE FROM delivery WHERE result = 4 AND id <="
                    " (SELECT id FROM delivery WHERE result = 4 ORDER BY id DESC LIMIT 1 OFFSET ?)",
     [ST_LARGE] = "DELETE FROM delivery WHERE id <= (SELECT max(id) FROM (SELECT id,"
-                 " sum(bytes) OVER (ORDER BY id DESC) AS sum FROM delivery) WHERE sum > ?)",
+                 " sum(length(body)) OVER (ORDER BY id DESC) AS sum FROM delivery) WHERE sum > ?)",
     [ST_LIST] = "SELECT " HEAD " FROM delivery WHERE (?1 = '' OR job GLOB ?1)"
                 " AND (?2 = '' OR hook = ?2) ORDER BY id DESC LIMIT ?3",
     [ST_GET] = "SELECT " HEAD ", headers, query, body FROM delivery WHERE id = ?",
