@@ -203,7 +203,8 @@ void hardware_mask_openssl(const struct hardware_caps *mask, char dst[HARDWARE_M
     if (one != 0) {
         n = snprintf(dst, HARDWARE_MASK_ENV_MAX, "~0x%llx", (unsigned long long)one);
     }
-    if (seven != 0) {
+    /* Without the part behind the colon, OpenSSL clears every capability of leaf 7. */
+    if (one != 0 || seven != 0) {
         (void)snprintf(dst + n, (size_t)(HARDWARE_MASK_ENV_MAX - n), ":~0x%llx",
                        (unsigned long long)seven);
     }

@@ -289,6 +289,10 @@ TEST(masks)
     hardware_caps_hex(&m, hex);
     assert_int_equal(strlen(hex), 48);
 
+    assert_int_equal(hardware_mask_parse(STR("-POPCNT"), &m, &e), 0);
+    hardware_mask_openssl(&m, env);
+    assert_string_equal(env, "~0x80000000000000:~0x0");
+
     assert_int_equal(hardware_mask_parse(STR("-AVX512F"), &m, &e), 0);
     hardware_mask_openssl(&m, env);
     assert_true(strncmp(env, ":~0x", 4) == 0);
