@@ -34,7 +34,7 @@ static const struct cli_option submit_options[] = {
     { "payload", 'p', "FILE", false, "send FILE as the payload ('-': stdin)" },
     { "data", 'd', "TEXT|@FILE", false, "send TEXT, or FILE's content, as the payload" },
     { "payload-name", 0, "NAME", false, "the payload's file name (default: that of FILE)" },
-    { "payload-type", 0, "TYPE", false, "the payload's Content-Type: text/csv" },
+    { "payload-type", 0, "MEDIA-TYPE", false, "the payload's Content-Type: text/csv" },
     { "each", 0, NULL, false, "a run for each line of stdin, or of --payload" },
     { "count", 0, "N", false, "N runs, which find their number in AGENT_INDEX" },
     { "concurrency", 'j', "N", false, "with --each or --count: run at most N at a time" },
@@ -250,7 +250,7 @@ static const struct cli_example resume_examples[] = {
 static const struct cli_option cancel_options[] = {
     { "all", 0, NULL, false, "all runs and batches of a job, on all nodes" },
     { "job", 'j', "JOB", false, "with --all: the job whose runs are cancelled" },
-    { "state", 's', "STATE", false,
+    { "state", 's', "queued", false,
       "with --all: 'queued' cancels only runs that have not started" },
 };
 static const struct cli_example cancel_examples[] = {
@@ -415,7 +415,8 @@ static const struct cli_example quota_examples[] = {
 
 static const struct cli_option token_options[] = {
     { "name", 0, "NAME", false, "the token's name, which the audit trail shows" },
-    { "scope", 0, "SCOPE,...", false, "what it may do: read, submit, apply, push, admin, join" },
+    { "scope", 0, "SCOPE,...", false,
+      "what it may do: read, call, submit, apply, push, admin, join" },
     { "prefix", 0, "PREFIX", false,
       "make a tenant's token, limited to names that begin with PREFIX" },
     { "no-tenant", 0, NULL, false,

@@ -3,6 +3,7 @@ import base64
 import hashlib
 import hmac
 import json
+import re
 import subprocess
 import time
 import urllib.parse
@@ -363,7 +364,8 @@ def test_what_came_is_listed_and_taken_again(hooked):
     assert len(deliveries(hooked)) == 4
     table = hooked.cli("hook", "deliveries", "job/github").stdout.decode()
     assert first["id"] in table and "ignored" in table
-    assert good in hooked.cli("hook", "show", first["id"]).stdout
+    shown = hooked.cli("hook", "show", first["id"]).stdout
+    assert good in shown and re.search(rb"(?im)^(headers)? +X-GitHub-Event=\w+$", shown), shown
     wait_until("the job's triggers are read", lambda: hooked.http(
         "GET", "/v1/triggers?job=job").json()["triggers"])
     once_more = hooked.cli("hook", "redeliver", first["id"]).stdout.decode().strip()

@@ -20,7 +20,6 @@
 
 enum {
     TARGET_MAX = 256,
-    REFUSAL_MAX = 64 * 1024,
     RETRY_MIN_MS = 20, /* back-off range for reopening a stream */
     RETRY_MAX_MS = 500,
     LOST_MS = 30 * 1000, /* give up after this long without a response from the node */
@@ -42,8 +41,7 @@ struct follow {
     uint64_t skip; /* bytes at the start of this response that were already written */
     uint64_t retry_ms;
     unsigned pause_ms;
-    bool after_end;     /* the run had already ended when the stream was requested */
-    struct buf refusal; /* the body of a response other than 200 */
+    bool after_end; /* the run had already ended when the stream was requested */
 };
 
 struct wait {
@@ -68,7 +66,6 @@ static int write_stream(void *arg, struct str data, struct err *e)
     struct follow *f = arg;
     f->w->contact_ms = sys_mono_ms();
     if (cli_http_status(f->h) != 200) {
-        (void)buf_addstr(&f->refusal, str_slice(data, 0, f->refusal.max - f->refusal.len));
         return 0;
     }
     if (f->skip >= data.n) {
@@ -106,7 +103,6 @@ static void follow_open(struct follow *f)
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
     f->skip = f->seen;
     f->after_end = f->w->run != NULL && cli_run_ended(json_root(f->w->run));
-    buf_reset(&f->refusal);
     if (cli_http_begin(f->h, &req, &e) == 0) {
         f->state = FOLLOW_OPEN;
     } else {
@@ -400,7 +396,6 @@ static int prepare(struct wait *w, struct err *e)
         f->path = paths[i];
         f->fd = i == 0 ? STDOUT_FILENO : STDERR_FILENO;
         f->pause_ms = RETRY_MIN_MS;
-        buf_init(&f->refusal, REFUSAL_MAX);
         rc = cli_http_new(w->ctx, &f->h, e);
     }
     return rc;
@@ -421,7 +416,6 @@ int cli_wait_run(struct cli_ctx *ctx, const char *id, struct cli_progress *progr
     int code = rc == 0 ? follow_to_end(&w) : cli_fail(CLI_EXIT_AGENT, "%s", e.text);
     for (size_t i = 0; i < 2; i++) {
         w.streams[i].h = cli_http_free(w.streams[i].h);
-        buf_release(&w.streams[i].refusal);
     }
     cli_http_stop_on(ctx->http, -1);
     w.run = json_free(w.run);

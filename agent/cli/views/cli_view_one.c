@@ -855,7 +855,18 @@ void cli_view_delivery(struct cli_view *v, const struct json *d)
     }
     row_time(v, "at", d, "at");
     row_if(v, "query", cli_json_str(d, "query"));
-    row_words(v, "headers", json_get(d, "headers"), "\n                ");
+    const struct json *headers = json_get(d, "headers");
+    const char *name = "headers";
+    if (headers != NULL && headers->type == JSON_OBJECT) {
+        JSON_EACH (header, headers) {
+            AUTO_BUF struct buf line = BUF_INIT(1024 * 1024);
+            struct str value = STR("");
+            (void)json_str(header, &value);
+            (void)buf_addf(&line, "%.*s=%.*s", STR_ARG(header->key), STR_ARG(value));
+            row(v, name, buf_str(&line));
+            name = "";
+        }
+    }
     (void)buf_addc(v->out, '\n');
     for (struct str line; str_split(&body, '\n', &line);) {
         cli_text_safe(v->out, line);
