@@ -36,10 +36,11 @@ static int write_new(int spool_fd, const char *name, const void *data, size_t n)
 int files_new(int dirfd, const char *name)
 {
     (void)unlinkat(dirfd, name, 0);
-    int fd = openat(dirfd, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0444);
+    AUTO_FD int fd =
+        openat(dirfd, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0444);
 
     /* Jobs read their payload as other users; the directory lets only the agent in. */
-    return fd < 0 || fchmod(fd, 0444) != 0 ? -errno : fd;
+    return fd < 0 || fchmod(fd, 0444) != 0 ? -errno : fd_take(&fd);
 }
 
 int files_write(int dirfd, const char *name, const void *data, size_t n)

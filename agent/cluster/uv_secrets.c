@@ -348,8 +348,11 @@ void cluster_secret_delete(struct node *n, struct str name, answer_text_fn *fn, 
     int rc = table_remove(n->table, TABLE_SECRET, name, on_secret, x, &e);
     if (rc != 0) {
         mem_free(x);
-        query_refuse(q, rc == -ENOENT ? ANSWER_UNKNOWN_SECRET : ANSWER_INTERNAL,
-                     "there is no secret '%.*s'", STR_ARG(name));
+        if (rc == -ENOENT) {
+            query_refuse(q, ANSWER_UNKNOWN_SECRET, "there is no secret '%.*s'", STR_ARG(name));
+        } else {
+            query_refuse(q, ANSWER_INTERNAL, "the secret was not deleted: %s", err_name(rc));
+        }
         return;
     }
     log_info("secret '%.*s' is deleted", STR_ARG(name));
