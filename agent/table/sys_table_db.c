@@ -1,3 +1,4 @@
+/* The SQLite schema and statements of table.db. */
 #include "agent/table/sys_table_db.h"
 
 #include <errno.h>
@@ -10,10 +11,11 @@
 
 enum {
     APPLICATION_ID = 0x61677462, /* "agtb" */
-    VALUE_MAX = 1024 * 1024,     /* of one value; the largest of ours is a document */
+    VALUE_MAX = 1024 * 1024,     /* largest value; the largest that is stored is a job document */
 };
 
-/* Version n is what the first n of these make. Never change one that was released: add the next. */
+/* Schema version n is the result of the first n migrations. Never change a released one: add
+ * another. */
 static const char *const migrations[TABLE_DB_VERSION] = {
     "CREATE TABLE stream("
     " id INTEGER NOT NULL PRIMARY KEY, version INTEGER NOT NULL, kind INTEGER NOT NULL,"

@@ -1,9 +1,9 @@
 /*
- * sys_table_db - table.db: the cluster-owned part of the shared table, synchronously. For one
- * thread at a time.
+ * sys_table_db - synchronous access to table.db, which stores the cluster-owned part of the shared
+ * table. Only one thread may use it at a time.
  *
- * Everything returns 0 or -Exxx: -ENOSPC, -ENOMEM, -EBADMSG (damaged, or not ours), -EROFS, -EBUSY,
- * -EIO; db_error() has the sentence.
+ * Functions return 0 or -Exxx: -ENOSPC, -ENOMEM, -EBADMSG (the file is damaged, or is not a
+ * table.db), -EROFS, -EBUSY, -EIO. table_db_error() returns the message.
  */
 #ifndef AGENT_TABLE_SYS_TABLE_DB_H
 #define AGENT_TABLE_SYS_TABLE_DB_H
@@ -18,26 +18,29 @@ enum { TABLE_DB_VERSION = 1 };
 
 struct table_db;
 
-/* What the database says of the node's last life. */
+/* What the database records about this node before its restart. */
 struct table_db_incarnation {
-    int64_t alive_ms;   /* Unix time when it last knew the cluster; 0: never */
-    int64_t created_ms; /* when the file began; with alive_ms, the cluster's table. 0: long ago */
-    bool alone;         /* it had no other member at alive_ms */
-    bool has_documents; /* table_has_documents(); once written, it stays */
-    bool is_empty;      /* read only: nothing was ever written */
+    int64_t alive_ms; /* Unix time when the node was last in sync with the cluster; 0: never */
+    /* When the file was created; if alive_ms is set, when the cluster's table was. 0: long ago */
+    int64_t created_ms;
+    bool alone;         /* the node was the only member at alive_ms */
+    bool has_documents; /* see table_has_documents(); never cleared once written */
+    bool is_empty;      /* output only: nothing was ever written to the file */
 };
 
-/* dir/table.db, made when it is not there. -EPROTONOSUPPORT: written by a newer version. */
+/* Opens dir/table.db, and creates it if it is missing. -EPROTONOSUPPORT: a newer version wrote
+ * it. */
 int table_db_open(const char *dir, struct table_db **ret, struct err *e);
 struct table_db *table_db_close(struct table_db *db); /* NULL is fine; returns NULL */
 
-/* All streams, then all rows in the order of their versions. each() returns 0 or what ends it. */
+/* table_db_load() calls each() for all streams, then for all rows in the order of their versions.
+ * each() returns 0 to continue, or an error that stops the load. */
 typedef int table_db_each_fn(void *arg, const struct table_record *record);
 int table_db_load(struct table_db *db, table_db_each_fn *each, void *arg);
 int table_db_incarnation(struct table_db *db, struct table_db_incarnation *ret);
 
-/* All of them in one transaction, durable when it returns 0; nothing otherwise. life may be NULL;
- * with both of its times 0 it is not written either. */
+/* Writes all records in one transaction: they are durable if this returns 0, and nothing is written
+ * otherwise. `life` may be NULL; its times are not written if both are 0. */
 int table_db_apply(struct table_db *db, const struct table_record *const *records, size_t n,
                    const struct table_db_incarnation *life);
 const char *table_db_error(const struct table_db *db);

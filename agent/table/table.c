@@ -1,3 +1,4 @@
+/* The table's core: effects, creation, steps and lookups. */
 #include "agent/table/table.h"
 
 #include <errno.h>
@@ -39,15 +40,14 @@ bool table_fx_room(struct table *t, size_t n)
     return ok;
 }
 
-/* Without room it is leaked into the next step's hands: freed at once only when nobody can see it.
- */
+/* Defers the free to the next step, because this step's effects may still point into p. */
 void table_garbage(struct table *t, void *p)
 {
     if (p == NULL) {
         return;
     }
     if (t->garbage_len == t->garbage_cap && !table_fx_room(t, 1)) {
-        /* No memory for remembering it: no effect of this step may refer to it any more. */
+        /* Out of memory: free p now, and drop this step's effects, which may point into it. */
         t->fx_len = 0;
         mem_free(p);
         return;
@@ -137,15 +137,15 @@ void table_end(struct table *t, struct table_effects *fx)
     *fx = (struct table_effects){ .v = t->fx, .n = t->fx_len, .persist_seq = t->persist_seq };
 }
 
-/* --- making --- */
+/* --- creation --- */
 
 static uint64_t or_default(uint64_t v, uint64_t otherwise)
 {
     return v != 0 ? v : otherwise;
 }
 
-/* In any five seconds no more than was asked for, with the burst and the debt that comparing may
- * make. */
+/* Sets up the token bucket for ordinary traffic. Its rate is below bytes_per_s, so that any five
+ * seconds stay within the limit, including the burst and the debt that comparisons may cause. */
 static void set_small(struct table *t)
 {
     t->small.per_s = t->cfg.bytes_per_s / 10 * 9;
@@ -266,7 +266,7 @@ static void on_message(struct table *t, struct str name, struct str bytes)
     struct cur body;
     enum table_part part;
     uint64_t progress = t->progress;
-    uint64_t created_ms = 0; /* 0.3.0 does not say */
+    uint64_t created_ms = 0; /* release 0.3.0 does not send it */
     bool had_delta = false;
 
     t->counters.received_messages++;
@@ -291,7 +291,8 @@ static void on_message(struct table *t, struct str name, struct str bytes)
             table_confirm_heard(t, from);
             break;
         case TABLE_PART_BUCKETS:
-            /* Going on at once after a piece that brought nothing would never end. */
+            /* Continue a cut delta only if it brought something new; otherwise this would never
+             * end. */
             if (!had_delta || t->progress != progress) {
                 table_on_buckets(t, from, &body, bytes.n <= TABLE_DIRECT_MAX);
             }
@@ -399,7 +400,7 @@ uint64_t table_deadline_ms(const struct table *t)
     return at;
 }
 
-/* --- looking in --- */
+/* --- lookups and statistics --- */
 
 bool table_get(const struct table *t, unsigned type, struct str owner, struct str key,
                struct table_row_view *ret)

@@ -4,15 +4,16 @@
 #include "common/mem.h"
 
 /*
- * Taking rows in. The message was checked as a whole; what is decided here is what is news.
+ * Merging received rows. The message has been validated already; this file decides which rows are
+ * new.
  *
- * A section (base, to] counts when the stream is known without a gap up to base. Rows up to what is
- * known are passed over, so that a repeated or late message changes nothing. Of two rows with one
- * key the later one of a stream stands, and between streams the one with the greater clock, then
- * with the greater stream id: a total order, so that the order of arrival decides nothing.
+ * A section with the versions (base, to] is applied if the stream is known without a gap up to
+ * base. Rows up to the known version are skipped, so a repeated or late message changes nothing. Of
+ * two rows with the same key, the later one wins within a stream. Between streams the greater clock
+ * wins, then the greater stream id. This is a total order, so the order of arrival does not matter.
  */
 
-/* --- ids that are not wanted for a while --- */
+/* --- stream ids that are refused for a while --- */
 
 bool table_is_refused(const struct table *t, uint64_t id)
 {
@@ -33,7 +34,7 @@ static void refuse(struct table *t, uint64_t id)
 
 enum took { TOOK_NEWS, TOOK_KNOWN, TOOK_REFUSED };
 
-/* Does a row of stream s with this clock stand against old, which is of another stream? */
+/* Returns true if a row of stream s with this clock wins over `old`, a row of another stream. */
 static bool stands(const struct table *t, const struct table_stream *s, uint64_t clock,
                    const struct table_row *old)
 {
@@ -41,7 +42,7 @@ static bool stands(const struct table *t, const struct table_stream *s, uint64_t
         return clock >= old->clock;
     }
     if ((s->kind & TABLE_KIND_CLUSTER) == 0) {
-        return true; /* the owner's newer life */
+        return true; /* s belongs to a newer incarnation of the owner */
     }
     return clock != old->clock ? clock > old->clock || table_is_ahead(t, old->clock)
                                : s->id > old->stream->id;
@@ -52,7 +53,7 @@ static bool over_budget(const struct table *t, const struct table_stream *s,
 {
     const struct table_type_info *i = table_limits(r->type);
     uint64_t more = r->key.n + r->value.n;
-    /* Profiles of many nodes leave room for what the cluster cannot do without. */
+    /* Profiles get only half of the memory, to leave space for the rows that are essential. */
     uint64_t most = i->forgets ? t->cfg.memory_max / 2 : t->cfg.memory_max;
 
     if (t->bytes + more + sizeof(struct table_row) > most) {
@@ -61,12 +62,12 @@ static bool over_budget(const struct table *t, const struct table_stream *s,
     if (i->ownership != TABLE_OF_CLUSTER) {
         return s->bytes + more > 2 * table_stream_budget(s->kind);
     }
-    /* Two writers may have filled the same last bytes. */
+    /* Allow twice the budget: two writers may have used its last bytes at the same time. */
     return t->types[r->type].bytes + more > 2ULL * i->rows_bytes;
 }
 
-/* A number that was used twice (a restored disk): one row stands, the same on every node. False:
- * not this one. */
+/* After a disk restore, two rows of a stream can have the same version. This picks the same winner
+ * on every node, and removes the other row if r wins. Returns false if r loses. */
 static bool number_is_free(struct table *t, struct table_stream *s, const struct table_wire_row *r,
                            const struct table_row *old)
 {
@@ -85,8 +86,8 @@ static bool number_is_free(struct table *t, struct table_stream *s, const struct
     return true;
 }
 
-/* Is this what is here, or older? Of one number that was used twice for one key (a restored disk)
- * the later write stands, the same on every node. */
+/* Returns true if r is the same as `old`, or older. If a disk restore gave both the same version,
+ * the later write wins on every node. */
 static bool is_known(const struct table_row *old, const struct table_wire_row *r)
 {
     if (old->version != r->version) {
@@ -143,10 +144,10 @@ static enum took take_row(struct table *t, struct table_stream *s, const struct 
     return TOOK_NEWS;
 }
 
-/* --- which stream --- */
+/* --- finding a section's stream --- */
 
-/* The member tells of a former life of a node: it hears that there is a newer one, even when that
- * has not written anything yet. */
+/* The member sent a stream from before a node's restart. Send it the header of the newer stream s,
+ * even if s has no rows yet. */
 static void report_incarnation(struct table *t, struct table_peer *to, const struct table_stream *s)
 {
     AUTO_BUF struct buf body = BUF_INIT(TABLE_DIRECT_MAX);
@@ -160,7 +161,8 @@ static void report_incarnation(struct table *t, struct table_peer *to, const str
     table_send(t, (struct str){ to->name, to->name_len }, &message, false);
 }
 
-/* A node-owned stream of a member. NULL: not wanted (now). *ret_old is its former life's. */
+/* Creates a member's node-owned stream, or returns NULL if the stream is refused for now. *ret_old
+ * is the stream that it replaces, from before the member's restart. */
 static struct table_stream *new_node_stream(struct table *t, struct table_peer *from,
                                             const struct table_section *sec,
                                             struct table_stream **ret_old)
@@ -191,7 +193,7 @@ static struct table_stream *new_node_stream(struct table *t, struct table_peer *
     struct table_stream *other = p->streams[of ^ TABLE_KIND_VOLATILE];
     if (s != NULL && other != NULL && other->epoch < sec->epoch) {
         p->streams[of ^ TABLE_KIND_VOLATILE] = NULL;
-        table_stream_drop(t, other); /* of that former life, too */
+        table_stream_drop(t, other); /* it is from before the restart, too */
     }
     if (s != NULL) {
         s->epoch = sec->epoch;
@@ -213,12 +215,12 @@ static struct table_stream *stream_of(struct table *t, struct table_peer *from,
     if ((sec->kind & TABLE_KIND_CLUSTER) == 0) {
         return new_node_stream(t, from, sec, ret_old);
     }
-    /* Without rows there is nothing to know of it. */
+    /* Do not create a stream that has no rows. */
     if (sec->rows != 0 && table_fx_room(t, 4)) {
         s = table_stream_new(t, sec->id, sec->kind, sec->name);
     }
     if (s != NULL) {
-        table_fx_stream(t, s, false); /* on disk before its rows */
+        table_fx_stream(t, s, false); /* store the stream before its rows */
     }
     return s;
 }
@@ -226,7 +228,7 @@ static struct table_stream *stream_of(struct table *t, struct table_peer *from,
 /* --- a section --- */
 
 struct take {
-    uint64_t to; /* known without a gap after the rows so far */
+    uint64_t to; /* the stream is known without a gap up to this version */
     uint64_t newest_ms;
     size_t news;
     bool stopped;
@@ -296,14 +298,15 @@ static void settle(struct table *t, struct table_stream *s, const struct table_s
         s->asked_ms = 0;
     }
     if (s->version > known) {
-        table_differs(t); /* whoever has not heard it differs from us */
+        table_differs(t); /* members that lack these rows now differ from us */
     }
     if (k->news != 0 && direct && k->newest_ms + TABLE_FRESH_MS > (uint64_t)t->wall_ms) {
         table_hot(t, s, known);
     }
 }
 
-/* Who is told of rows after a gap, or of a stream without its name, asks for the rest. */
+/* Requests the missing rows when a section follows a gap, or belongs to an unknown stream and lacks
+ * the writer's name. */
 static void ask_for(struct table *t, struct table_peer *from, const struct table_section *sec,
                     const struct table_stream *s)
 {
@@ -338,7 +341,7 @@ static void take_section(struct table *t, struct table_peer *from, const struct 
     take_rows(t, s, sec, c, &k);
     settle(t, s, sec, &k, direct);
     if (former != NULL) {
-        table_stream_drop(t, former); /* what the newer life did not write again */
+        table_stream_drop(t, former); /* drop the rows that were not rewritten after the restart */
     }
 }
 

@@ -2,13 +2,13 @@
  * Confirming this node's writes with the members.
  *
  *   the writer                              each member
- *   delta (if it fits), confirm  ------->   asks for what it lacks (want, delta)
+ *   delta (if it fits), confirm  ------->   requests the rows that it lacks (want, delta)
  *                                <-------   ack, when it has the stream up to that version
  *
- * One round runs at a time and covers all of the writer's stable cluster-owned rows. The question
- * is repeated until the round's deadline. A member that misses the deadline is late: it is still
- * asked, but no round waits for it until it has acknowledged one. So a stalled member, or a member
- * of a release that does not know the question, delays one write and not every write.
+ * One round runs at a time and covers all of the writer's stable cluster-owned rows. The request is
+ * repeated until the round's deadline. A member that misses the deadline is marked late: it still
+ * gets requests, but no round waits for it until it has acknowledged one. So a stalled member, or a
+ * member of a release without confirmations, delays one write and not every write.
  *
  * A round asks every live member, but only a window of them at a time, so that the acknowledgements
  * of a large cluster fit into the writer's socket buffer. The window doubles at each repetition, so
@@ -16,7 +16,7 @@
  */
 #include "agent/table/table_internal.h"
 
-enum { REPEAT_MS = 250 }; /* between questions to a member that has not acknowledged */
+enum { REPEAT_MS = 250 }; /* time between requests to a member that has not acknowledged */
 
 static void put_mark(struct buf *message, enum table_part part, const struct table_entry *mark)
 {
@@ -29,7 +29,8 @@ static void put_mark(struct buf *message, enum table_part part, const struct tab
 
 /* --- the writer --- */
 
-/* Counted as bulk: a series of writes must not use up what load and comparisons may send. */
+/* Sends a confirm request. It counts as bulk traffic, so that a series of writes does not use up
+ * the send rate for load rows and comparisons. */
 static void ask(struct table *t, const struct table_peer *p, bool with_rows)
 {
     const struct table_stream *s = table_stream_find(t, t->round.mark.id);
@@ -46,7 +47,7 @@ static void ask(struct table *t, const struct table_peer *p, bool with_rows)
     table_send(t, table_peer_name(p), &message, true);
 }
 
-/* Fills the window once it is half empty. The deadline counts from the last member's question. */
+/* Refills the window once it is half empty. The deadline counts from the last member's request. */
 static void ask_more(struct table *t)
 {
     struct table_round *r = &t->round;

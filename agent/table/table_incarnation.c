@@ -4,18 +4,19 @@
 #include "common/mem.h"
 
 /*
- * Restarts, old disks, wrong clocks, absence, and what expires.
+ * Restarts, restored disks, wrong clocks, long absences, and expiry.
  *
- * A disk that went back (a restored backup): the others know more of our own stream than we do. It
- * becomes a stream like any other, to be fetched, and what this life wrote moves to a new one.
+ * After a restore from a backup, other nodes know more of our own stream than we do. We then fetch
+ * that stream like any other, and move the rows written since this process started to a new stream.
  *
- * Away for longer than tombstones live: what the disk holds may have been deleted meanwhile. Such
- * rows are doubtful: readable, but not told. When a member that was not away has given us all it
- * knows, those that it does not know go. They count again when everybody was away as long, and when
- * the members' table began only after this node went away: they never had the rows to delete.
+ * If the node was down for longer than tombstones live, rows on its disk may have been deleted
+ * meanwhile. Such rows are doubtful: readable, but not published. Once we are in sync with a member
+ * that was not away, the rows which that member lacks are dropped. The rows become valid again if
+ * all members were away as long, or if the members' table began only after this node went down, so
+ * that they never had the rows to delete.
  *
- * A new disk lacks what the cluster deleted, too, until it has compared with such a member. But its
- * rows are no older than the disk, so a restart does not make them doubtful.
+ * A node with a new disk also does not know what the cluster deleted until it has synchronized with
+ * such a member. But its rows are no older than the disk, so a restart does not make them doubtful.
  */
 
 enum { ALL_STALE_MS = 60 * 1000, SWEEP_STREAMS = 256 };
@@ -62,12 +63,12 @@ static void restream(struct table *t, unsigned kind, bool restamp)
     t->own[kind] = NULL;
     struct table_stream *s = table_own_stream(t, kind);
     if (s == NULL || !table_durable_room(t)) {
-        t->own[kind] = old; /* no memory: it will be noticed again */
+        t->own[kind] = old; /* out of memory: a later step tries again */
         return;
     }
     struct table_row *r;
     while ((r = table_stream_after(old, old->boot_version)) != NULL) {
-        /* A little later than what others may hold of it under the old number. */
+        /* Date the row slightly later than the copies that others have from the old stream. */
         move_row(t, r, s, restamp && table_clock_ms(r->clock) > (uint64_t)t->wall_ms, 1);
     }
     old->version = old->boot_version;
@@ -116,8 +117,8 @@ void table_epoch_jump(struct table *t, uint64_t seen)
     }
 }
 
-/* The latest of all that was dated by a right clock, but no time that deletions are not remembered
- * from. */
+/* Returns the latest clock of any row that is not dated in the future, but at least now minus half
+ * a tombstone's lifetime. */
 static uint64_t right_clock(const struct table *t)
 {
     int64_t since_ms = t->wall_ms - (int64_t)(t->cfg.tombstone_ms / 2);
@@ -132,9 +133,9 @@ static uint64_t right_clock(const struct table *t)
     return latest;
 }
 
-/* The clock was set back, and a member's clock says that it is right now: what this node dated into
- * the future is dated anew, or nobody would take it before then; before now, since others may have
- * written the same since. */
+/* Handles a clock that was set back and now agrees with a member's. Rows that this node dated in
+ * the future get new dates, because no member would accept them yet. The new dates lie in the past,
+ * because others may have written the same keys since. */
 void table_check_clock(struct table *t)
 {
     if (!table_is_ahead(t, t->clock)) {
@@ -156,15 +157,15 @@ void table_check_clock(struct table *t)
             s->boot_version =
                 first->version <= s->boot_version ? first->version - 1 : s->boot_version;
             restream(t, kind, true);
-            t->clock = t->own[kind] == s ? clock : t->clock; /* no memory: noticed again */
+            t->clock = t->own[kind] == s ? clock : t->clock; /* out of memory: retry later */
         }
     }
 }
 
-/* --- what expires --- */
+/* --- expiry --- */
 
-/* How long such a row is kept after it was written; 0: for good. What forgets are profiles: they
- * outlive their node, but not for ever. */
+/* Returns how long such a row is kept after it was written; 0: forever. The rows with `forgets` are
+ * profiles, which outlive their node for a limited time. */
 static uint64_t life_ms(const struct table *t, unsigned type, unsigned flags)
 {
     if ((flags & TABLE_ROW_DELETED) != 0) {
@@ -180,8 +181,8 @@ bool table_expired(const struct table *t, unsigned type, unsigned flags, uint64_
     return life != 0 && table_clock_ms(clock) + life <= (uint64_t)t->wall_ms;
 }
 
-/* All nodes let a row go at the same time: by its own clock. What this node learned is not over
- * with it. */
+/* Removes expired rows. Expiry depends on the row's clock, so all nodes remove a row at the same
+ * time. This node's own profiles are renewed instead. */
 static void sweep_rows(struct table *t, struct table_rows *a)
 {
     a->oldest = UINT64_MAX;
@@ -216,7 +217,7 @@ static void sweep_streams(struct table *t)
     size_t n = 0;
 
     if (t->now_ms <= t->empty_ms) {
-        return; /* thousands of streams: they are looked at when one may have been empty so long */
+        return; /* there are thousands of streams: scan them only when one may have expired */
     }
     t->empty_ms = UINT64_MAX;
     for (size_t i = 0; (s = map_next(&t->streams, &i)) != NULL;) {
@@ -232,7 +233,7 @@ static void sweep_streams(struct table *t)
     }
     for (size_t i = 0; i < n; i++) {
         if (!table_fx_room(t, 4)) {
-            t->empty_ms = 0; /* they are looked at again */
+            t->empty_ms = 0; /* out of memory: scan again at the next sweep */
             break;
         }
         table_fx_stream(t, gone[i], true);
@@ -255,7 +256,7 @@ void table_sweep(struct table *t)
     sweep_streams(t);
 }
 
-/* --- what the disk holds --- */
+/* --- loading from disk --- */
 
 static int load_stream(struct table *t, const struct table_record *rec)
 {
@@ -332,7 +333,7 @@ int table_load(struct table *t, int64_t wall_ms, const struct table_record *reco
 
 /* --- absence --- */
 
-/* Doubtful streams leave the map, so that they are fetched as if never known. */
+/* Takes doubtful streams out of the map, so that they are fetched as if they were unknown. */
 static void set_doubtful_aside(struct table *t)
 {
     struct table_stream *s;
@@ -344,7 +345,7 @@ static void set_doubtful_aside(struct table *t)
             list_remove(&s->bucket);
             list_remove(&s->recent);
             list_push_back(&t->doubtful, &s->bucket);
-            i = 0; /* removing moves entries */
+            i = 0; /* restart the scan: a removal moves entries */
         }
     }
 }
@@ -369,7 +370,8 @@ static void doubt_was_right(struct table *t, struct table_stream *s)
     }
 }
 
-/* The rows count again: in the stream of this id that was begun meanwhile, or in this one. */
+/* Makes a doubtful stream valid again and publishes its rows, unless a member has sent the same
+ * stream meanwhile. */
 static void doubt_was_wrong(struct table *t, struct table_stream *s)
 {
     struct table_stream *now = table_stream_find(t, s->id);
@@ -384,7 +386,7 @@ static void doubt_was_wrong(struct table *t, struct table_stream *s)
         table_hot(t, s, 0);
         return;
     }
-    doubt_was_right(t, s); /* a member gave this stream: its word counts */
+    doubt_was_right(t, s); /* a member sent this stream, and its version wins */
 }
 
 /* Drops the doubtful rows if a member has confirmed that the cluster deleted them, and otherwise
@@ -424,14 +426,15 @@ void table_in_step(struct table *t, uint64_t created_ms)
     }
 }
 
-/* A member said whether it was away, too. */
+/* Called when a member reports whether it is stale. If only stale members are heard for
+ * ALL_STALE_MS, this node's doubtful rows become valid again. */
 void table_heard(struct table *t, bool is_stale)
 {
     if (!t->stale) {
         return;
     }
     if (!is_stale) {
-        t->stale_ms = UINT64_MAX; /* somebody knows: comparing decides */
+        t->stale_ms = UINT64_MAX; /* this member missed nothing: comparing with it decides */
     } else if (t->stale_ms == 0) {
         t->stale_ms = t->now_ms;
     } else if (t->stale_ms != UINT64_MAX && t->now_ms - t->stale_ms >= ALL_STALE_MS) {

@@ -1,18 +1,18 @@
 /*
- * table_internal - what the core's files share.
+ * table_internal - declarations that the files of the table's core share.
  *
- *   table_types.c   the types' rules and budgets
- *   table_rows.c    rows: memory, the index, the arrays by type
- *   table_stream.c  streams: versions, what is told of them, hashes; merging one row
- *   table_wire.c    messages as bytes: read and written, without deciding anything
- *   table_sync.c    comparing with a member, answering
- *   table_push.c    telling news; partners; what may be sent now
- *   table_confirm.c asking the members to acknowledge writes; acknowledging
- *   table_catch_up.c  checking with members that no confirmed write is missing here
- *   table_apply.c   taking rows in
- *   table_write.c   this node's own writes
- *   table_incarnation.c    restarts, old disks, wrong clocks, absence; what expires; loading
- *   table.c         making, stepping, reading, effects
+ *   table_types.c        the types' rules and budgets
+ *   table_rows.c         rows: memory, the index, the arrays by type
+ *   table_stream.c       streams: versions, hashes, inserting and removing a row
+ *   table_wire.c         encoding and decoding of messages
+ *   table_sync.c         comparing the table with a member's
+ *   table_push.c         pushing new rows; choosing partners; rate limits
+ *   table_confirm.c      requesting and sending acknowledgements of writes
+ *   table_catch_up.c     checking with members that no confirmed write is missing here
+ *   table_apply.c        merging received rows
+ *   table_write.c        this node's own writes
+ *   table_incarnation.c  restarts, restored disks, wrong clocks, absence, expiry, loading
+ *   table.c              creation, steps, lookups, effects
  */
 #ifndef AGENT_TABLE_TABLE_INTERNAL_H
 #define AGENT_TABLE_TABLE_INTERNAL_H
@@ -31,27 +31,27 @@ enum {
     TABLE_KIND_VOLATILE = 1,
     TABLE_KIND_CLUSTER = 2,
     TABLE_KINDS = 4,
-    TABLE_PLANES = 2, /* what is compared apart: kind & TABLE_KIND_VOLATILE */
+    TABLE_PLANES = 2, /* stable and volatile streams are compared separately, as two planes */
     TABLE_BUCKETS = 64,
     TABLE_FANOUT = 3,            /* members per push */
-    TABLE_PUSH_MS = 200,         /* between pushes */
-    TABLE_SYNC_MS = 500,         /* between comparisons while something differs */
-    TABLE_SYNC_IDLE_MS = 5000,   /* and when nothing did for long */
-    TABLE_ACTIVE_MS = 6000,      /* how long a difference keeps us comparing often */
-    TABLE_ASK_MS = 1000,         /* a stream is asked for once in this time */
-    TABLE_RECENT = 4,            /* streams that changed last are named with each comparison */
-    TABLE_FRESH_MS = 30 * 1000,  /* a row written so recently is news */
-    TABLE_SWEEP_MS = 5 * 1000,   /* between looks for what has expired */
-    TABLE_EMPTY_MS = 600 * 1000, /* a stream without rows is remembered so long */
+    TABLE_PUSH_MS = 200,         /* time between pushes */
+    TABLE_SYNC_MS = 500,         /* time between comparisons while something differs */
+    TABLE_SYNC_IDLE_MS = 5000,   /* time between comparisons when nothing has differed for long */
+    TABLE_ACTIVE_MS = 6000,      /* how long comparisons stay frequent after a difference */
+    TABLE_ASK_MS = 1000,         /* a stream is requested at most once in this time */
+    TABLE_RECENT = 4,            /* recently changed streams listed in each sync message */
+    TABLE_FRESH_MS = 30 * 1000,  /* a received row younger than this is pushed on */
+    TABLE_SWEEP_MS = 5 * 1000,   /* time between scans for expired rows */
+    TABLE_EMPTY_MS = 600 * 1000, /* how long a stream without rows is remembered */
     TABLE_REFUSED_MS = 5 * 1000,
-    TABLE_FORGET = 8,               /* what forgets lives so many times as long as a tombstone */
-    TABLE_REFUSED_LEN = 1024,       /* a power of two */
-    TABLE_ODD_TIMES = 3,            /* equal versions with different rows, so often and … */
-    TABLE_ODD_MS = 10 * 1000,       /* … for so long: fetched anew */
-    TABLE_REPLY_BYTES = 256 * 1024, /* of one message to a member that is far behind */
+    TABLE_FORGET = 8,         /* rows of types with `forgets` live this many tombstone lifetimes */
+    TABLE_REFUSED_LEN = 1024, /* a power of two */
+    TABLE_ODD_TIMES = 3,      /* a stream is fetched again after this many content mismatches … */
+    TABLE_ODD_MS = 10 * 1000, /* … that last at least this long */
+    TABLE_REPLY_BYTES = 256 * 1024, /* size of one message to a member that is far behind */
     TABLE_DIGEST_BYTES = 64 * 1024,
-    TABLE_ROW_OVERHEAD = 16,                   /* the allocator's, of one row */
-    TABLE_DIRECT_ROOM = TABLE_DIRECT_MAX - 64, /* bytes of a datagram without the parts' heads */
+    TABLE_ROW_OVERHEAD = 16,                   /* the allocator's overhead per row */
+    TABLE_DIRECT_ROOM = TABLE_DIRECT_MAX - 64, /* bytes of a datagram, less the part headers */
 };
 
 enum { TABLE_ROW_DELETED = 1, TABLE_ROW_OWNED = 2 };
@@ -64,7 +64,7 @@ struct table_row {
     uint64_t version;
     uint64_t clock;
     uint32_t hash;
-    uint32_t at; /* in the array of its type */
+    uint32_t at; /* index in the array of its type */
     uint32_t value_len;
     uint8_t key_len;
     uint8_t type;
@@ -75,23 +75,24 @@ _Static_assert(sizeof(struct table_row) <= 64, "200,000 of them fit");
 
 struct table_stream {
     uint64_t id;
-    uint64_t version;      /* known without a gap up to here; own: the last one written */
-    uint64_t report;       /* what others are told: own: the durable part; else version */
-    uint64_t boot_version; /* own: where this life began */
-    uint64_t epoch;        /* of node-owned ones: the owner's */
-    uint64_t content;      /* of its rows, tombstones too: the sum of their hashes */
-    uint64_t held;         /* of that: what own writes that are not durable yet changed */
-    uint64_t hashed;       /* what this stream put into root and bucket; 0: nothing */
+    uint64_t version; /* known without a gap up to here; own stream: last version written */
+    /* The version that other nodes see: the last durable one in an own stream, else `version`. */
+    uint64_t report;
+    uint64_t boot_version; /* own stream: the version when this process started */
+    uint64_t epoch;        /* node-owned stream: the owner's epoch */
+    uint64_t content;      /* sum of the hashes of its rows and tombstones */
+    uint64_t held;         /* the part of `content` due to own writes that are not durable yet */
+    uint64_t hashed;       /* this stream's share in the root and bucket hashes; 0: none */
     struct list rows;      /* ascending versions, tombstones too */
     size_t rows_len;
     uint64_t bytes; /* keys and values */
     uint64_t asked_ms, changed_ms, odd_ms;
     struct list bucket; /* table_plane.buckets */
-    struct list recent; /* table_plane.recent: the last one changed first */
-    struct list hot;    /* table_plane.hot while there is news to tell */
-    uint64_t hot_base;  /* rows above this are news */
-    unsigned hot_left;  /* members still to be told */
-    uint8_t odd;        /* times in a row */
+    struct list recent; /* table_plane.recent: most recently changed first */
+    struct list hot;    /* table_plane.hot, while there are new rows to push */
+    uint64_t hot_base;  /* rows above this version are to be pushed */
+    unsigned hot_left;  /* members that have yet to get the push */
+    uint8_t odd;        /* consecutive comparisons with equal version but different content */
     uint8_t kind;
     bool own, repair, doubtful;
     uint8_t name_len;
@@ -106,7 +107,7 @@ struct table_plane {
     struct list recent;
     struct str busy_with; /* the member that we compare with */
     char busy_name[TABLE_NAME_MAX];
-    uint64_t busy_ms; /* until then */
+    uint64_t busy_ms; /* busy_with is valid until this time */
 };
 
 /* A stream and a version of it, as digest, want, confirm and ack messages carry them. */
@@ -122,19 +123,19 @@ struct table_round {
     uint64_t repeat_ms, deadline_ms;
     size_t awaited; /* members that have not acknowledged yet */
     size_t unasked; /* those of them that have not been asked yet */
-    size_t window;  /* how many of them may have an open question */
+    size_t window;  /* how many of them may have a request outstanding */
 };
 
 struct table_peer {
-    struct table_stream *streams[2]; /* node-owned ones, by TABLE_KIND_VOLATILE */
-    size_t up_at;                    /* in table.up; SIZE_MAX: not there */
-    int64_t off_ms;                  /* its clock is ahead of ours by this … */
-    bool said;                       /* … as it said itself */
+    struct table_stream *streams[2]; /* its node-owned streams, indexed by TABLE_KIND_VOLATILE */
+    size_t up_at;                    /* index in table.up; SIZE_MAX: the peer is down */
+    int64_t off_ms;                  /* how far the peer's clock is ahead of ours */
+    bool said;                       /* the peer has reported its time, so off_ms is valid */
     struct table_entry ack_due; /* what this peer asked us to acknowledge; version 0: nothing */
-    uint64_t agreed_ms;         /* when the last check was sent that this peer agreed with */
-    bool awaited;               /* our round waits for this peer's ack */
-    bool unasked; /* awaited, but the round's window has had no room for this peer yet */
-    bool late;    /* this peer missed a round's deadline: rounds do not wait for it */
+    uint64_t agreed_ms; /* send time of the last catch-up check that this peer agreed with */
+    bool awaited;       /* our round waits for this peer's ack */
+    bool unasked;       /* awaited, but the round's window has had no room for this peer yet */
+    bool late;          /* this peer missed a round's deadline: rounds do not wait for it */
     uint8_t name_len;
     char name[];
 };
@@ -143,24 +144,24 @@ struct table_rows {
     struct table_row **v;
     size_t n, cap;
     size_t deleted;
-    uint64_t bytes; /* keys and values of all */
+    uint64_t bytes; /* keys and values of all rows */
     uint64_t own_bytes;
-    uint64_t oldest; /* no row that stands has an earlier clock */
+    uint64_t oldest; /* no current row has an earlier clock */
 };
 
-/* A value that waits for its interval, or the wait of one that was just published. */
+/* Rate limit of one row: it holds the value that waits for the row's interval, if there is one. */
 struct table_staged {
-    struct heap_node node; /* key: when it may be published */
-    uint64_t since_ms;     /* waits: since then */
+    struct heap_node node; /* key: when the row may next be published */
+    uint64_t since_ms;     /* if `waits`: since when a value has been waiting */
     uint8_t type;
     bool waits;
-    uint8_t key_len; /* the map's key: type, key */
+    uint8_t key_len; /* length of the row's key in `name` */
     char *value;
     size_t value_len;
-    char name[]; /* type, key */
+    char name[]; /* the key in table.staged: type byte, then the row's key */
 };
 
-struct table_bucket { /* of tokens: bytes that may be sent */
+struct table_bucket { /* a token bucket of bytes that may be sent */
     uint64_t per_s;
     int64_t most;
     int64_t left; /* below 0: a debt */
@@ -168,12 +169,12 @@ struct table_bucket { /* of tokens: bytes that may be sent */
     uint64_t rest; /* thousandths of a byte */
 };
 
-struct table_durable { /* own versions that wait for the disk */
+struct table_durable { /* an own write that is not durable yet */
     uint64_t seq;
     uint64_t stream;
     uint64_t version;
     uint64_t put;         /* the new row's hash */
-    uint64_t from, taken; /* the stream of the row that it replaced, and that one's hash */
+    uint64_t from, taken; /* the replaced row's stream id and hash */
 };
 
 struct table {
@@ -183,8 +184,8 @@ struct table {
     uint64_t clock;
     uint64_t streams_made;
     uint64_t now_ms;
-    int64_t wall_ms; /* this machine's clock, and off_ms */
-    int64_t off_ms;  /* by how much most members say that it is behind; 0: it is right */
+    int64_t wall_ms; /* this machine's clock plus off_ms */
+    int64_t off_ms;  /* how far this machine's clock is behind most members; 0: it is right */
     struct rng rng;
 
     struct table_row **index;
@@ -195,10 +196,12 @@ struct table {
     struct map streams; /* by id */
     struct table_stream *own[TABLE_KINDS];
     struct table_plane planes[TABLE_PLANES];
-    struct list doubtful; /* table_stream.bucket: loaded, but perhaps deleted since */
+    /* Streams loaded after a long absence, whose rows may have been deleted meanwhile. Linked by
+     * table_stream.bucket. */
+    struct list doubtful;
 
     struct map peers;
-    struct table_peer **up; /* those to talk to */
+    struct table_peer **up; /* live peers that use the table's protocol */
     size_t up_len, up_cap;
     size_t up_next;
     struct table_round round;
@@ -213,21 +216,23 @@ struct table {
     struct {
         uint64_t id, until_ms;
     } refused[TABLE_REFUSED_LEN];
-    uint64_t progress; /* sections that brought something new */
-    uint64_t busy_ms;  /* when much was told last */
-    uint64_t empty_ms; /* no stream has been empty for TABLE_EMPTY_MS before */
+    uint64_t progress; /* count of received sections that had something new */
+    uint64_t busy_ms;  /* when publishing traffic was last high */
+    uint64_t empty_ms; /* earliest time when an empty stream can expire */
     uint64_t next_push_ms, last_push_ms, next_sync_ms, next_sweep_ms;
     uint64_t differ_ms; /* when a difference was last seen */
-    uint64_t sync_ms;   /* the present interval */
+    uint64_t sync_ms;   /* the current interval between comparisons */
     uint64_t in_step_ms;
-    uint64_t equal_ms; /* the last comparison that found no difference */
+    uint64_t equal_ms; /* when a comparison last found no difference */
     uint64_t away_until_ms, caught_up_ms;
     bool is_rewriting; /* within table_put_again() */
     bool has_matched;
     bool begun;        /* loading is over */
-    bool clock_agrees; /* the last member that said its time has the same as we */
-    bool stale;        /* away too long to know what was deleted */
-    uint64_t stale_ms; /* since when only such members were heard; UINT64_MAX: another one was */
+    bool clock_agrees; /* the last member that reported its time agrees with ours */
+    bool stale;        /* down for so long that deletes may have been missed */
+    /* Since when only stale members have been heard; UINT64_MAX: a member that is not stale was
+     * heard. */
+    uint64_t stale_ms;
 
     struct table_effect *fx;
     size_t fx_len, fx_cap;
@@ -256,7 +261,7 @@ static inline struct str table_row_owner(const struct table_row *r)
 {
     return (r->flags & TABLE_ROW_OWNED) != 0 ? table_stream_name(r->stream) : (struct str){ "", 0 };
 }
-/* The content that nodes compare: without what nobody may know yet. */
+/* Returns the content hash that nodes compare. It excludes own writes that are not durable yet. */
 static inline uint32_t table_stream_reported(const struct table_stream *s)
 {
     return (uint32_t)(s->content - s->held);
@@ -266,7 +271,8 @@ static inline uint64_t table_clock_ms(uint64_t clock)
     return clock >> 16;
 }
 
-/* Was it dated by a clock that was ahead, when ours is right? Then any other write is later. */
+/* Returns true if our clock is known to be right and `clock` lies too far in the future. Any other
+ * write wins over a row with such a clock. */
 static inline bool table_is_ahead(const struct table *t, uint64_t clock)
 {
     return t->clock_agrees && table_clock_ms(clock) > (uint64_t)t->wall_ms + t->cfg.skew_max_ms;
@@ -280,36 +286,39 @@ uint64_t table_stream_budget(unsigned kind);
 /* --- table_rows.c --- */
 struct table_row *table_row_find(const struct table *t, unsigned type, struct str owner,
                                  struct str key);
-/* Not yet in anything. NULL: no memory. */
+/* Allocates a row that is in no stream or index yet. Returns NULL if out of memory. */
 struct table_row *table_row_new(struct table *t, unsigned type, unsigned flags, struct str key,
                                 struct str value);
-/* Room for one more row in index and array. -ENOMEM. */
+/* Reserves space for one more row in the index and in the type's array. Returns 0 or -ENOMEM. */
 int table_row_reserve(struct table *t, unsigned type);
-void table_row_index(struct table *t, struct table_row *r); /* its stream is set; room is there */
+/* Adds a row to the index. r->stream must be set, and table_row_reserve() must have succeeded. */
+void table_row_index(struct table *t, struct table_row *r);
 void table_row_unindex(struct table *t, struct table_row *r);
 uint64_t table_row_hash(const struct table_row *r); /* the same on every node */
 void table_row_view(const struct table_row *r, struct table_row_view *ret);
 
 /* --- table_stream.c --- */
-uint64_t table_stream_id(struct str name, uint64_t epoch, unsigned kind); /* node-owned */
+/* Returns the id of a node-owned stream. */
+uint64_t table_stream_id(struct str name, uint64_t epoch, unsigned kind);
 struct table_stream *table_stream_find(const struct table *t, uint64_t id);
-/* It may be empty: then it is looked at when it has been for long. */
+/* If the stream is cluster-owned and has no rows, schedules the check for its expiry. */
 void table_stream_empty(struct table *t, const struct table_stream *s);
-/* Known and empty. NULL: no memory, or too many. */
+/* Creates and registers an empty stream. Returns NULL if out of memory or there are too many. */
 struct table_stream *table_stream_new(struct table *t, uint64_t id, unsigned kind, struct str name);
-/* Drops the rows that are left (as changes) and the stream. */
+/* Drops the stream and its remaining rows, with a CHANGED effect for each row. */
 void table_stream_drop(struct table *t, struct table_stream *s);
-void table_stream_changed(struct table *t, struct table_stream *s); /* just now */
-/* What is told of it changed: hashes follow. */
+/* Records that the stream changed just now. */
+void table_stream_changed(struct table *t, struct table_stream *s);
+/* Updates the root and bucket hashes after the stream's reported version or content has changed. */
 void table_stream_rehash(struct table *t, struct table_stream *s);
 static inline bool table_stream_listed(const struct table_stream *s)
 {
     return s->hashed != 0;
 }
-/* Puts the row at the end of the stream (or, loading, in its place), in the stead of old. */
+/* Inserts the row into the stream in version order, and removes `old` unless that is NULL. */
 void table_row_place(struct table *t, struct table_stream *s, struct table_row *r,
                      struct table_row *old);
-/* Takes it out of everything; it stays readable until the next step. */
+/* Removes the row from its stream and the index. It stays readable until the next step. */
 void table_row_remove(struct table *t, struct table_row *r);
 /* The first row above the version, or NULL. */
 struct table_row *table_stream_after(const struct table_stream *s, uint64_t version);
@@ -323,13 +332,13 @@ enum table_part {
     TABLE_PART_DELTA = 5,
     TABLE_PART_CONFIRM = 6,
     TABLE_PART_ACK = 7,
-    TABLE_PART_CREATED = 8, /* before a sync: the sender's created_ms */
+    TABLE_PART_CREATED = 8, /* precedes a sync part: the sender's created_ms */
     TABLE_PART_CHECK = 9,
     TABLE_PART_AGREE = 10,
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
-struct table_section { /* of a delta */
+struct table_section { /* the header of one stream's rows in a delta */
     unsigned kind;
     bool named;
     uint64_t id, epoch, base, to;
@@ -344,16 +353,16 @@ struct table_wire_row {
 
 void table_put_varint(struct buf *b, uint64_t v);
 uint64_t table_cur_varint(struct cur *c);
-/* Starts a message. */
+/* Initializes b with the header of a message. */
 void table_message_begin(struct buf *b);
-/* A part's body goes into the message. */
+/* Appends a part with this body to the message. */
 void table_part_add(struct buf *b, enum table_part part, const struct buf *body);
 void table_put_row(struct buf *b, const struct table_row *r, uint64_t before);
 size_t table_row_wire_max(const struct table_row *r);
 void table_put_section(struct buf *b, const struct table_stream *s, bool named, uint64_t base,
                        uint64_t to, size_t rows);
 size_t table_section_wire_max(const struct table_stream *s);
-/* Readers: c->failed says that it was malformed. */
+/* These readers set c->failed if the input is malformed. */
 void table_read_section(struct cur *c, struct table_section *ret);
 void table_read_row(struct cur *c, const struct table_section *s, uint64_t before,
                     struct table_wire_row *ret);
@@ -370,33 +379,35 @@ void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint
 void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, bool direct);
 void table_on_digest(struct table *t, struct table_peer *from, struct cur *c);
 void table_on_want(struct table *t, struct table_peer *from, struct cur *c);
-/* Asks for what is above `from_version`, unless somebody was asked just now. */
+/* Requests the rows above each entry's version, except for streams that were requested just now. */
 void table_ask(struct table *t, struct table_peer *peer, const struct table_entry *entries,
                size_t n);
 void table_differs(struct table *t);
 
-/* This machine's clock says so, and so much time has passed since the last step. */
+/* Sets the table's time. wall_ms is this machine's clock; passed_ms is the monotonic time since the
+ * last step. */
 void table_take_time(struct table *t, int64_t wall_ms, int64_t passed_ms);
 
 /* --- table_push.c --- */
 void table_hot(struct table *t, struct table_stream *s, uint64_t base);
 void table_cold(struct table_stream *s);
-/* A section with the newest rows above `above` that fit. False: not even the newest does. */
+/* Writes a section with as many of the newest rows above version `above` as fit in `room` bytes.
+ * Returns false if no row was written. */
 bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above, size_t room);
 void table_push_tick(struct table *t);
 struct table_peer *table_partner(struct table *t);
-/* May be NULL. */
+/* Returns NULL if the peer is unknown. */
 struct table_peer *table_peer_find(const struct table *t, struct str name);
 int table_peer_up(struct table *t, struct str name, bool speaks);
 void table_peer_down(struct table *t, struct table_peer *p);
 void table_peer_reap(struct table *t, struct table_peer *p);
 void table_bucket_refill(struct table_bucket *b, uint64_t now_ms);
-/* Notes when much is being told. At the end of each step. */
+/* Updates busy_ms if publishing traffic is high. Called at the end of each step. */
 void table_look_busy(struct table *t);
-/* Little has been told for a while: what can wait may be told now. */
+/* Returns true if traffic has been low for a while, so that low-priority rows may be published. */
 bool table_has_spare(struct table *t);
 uint64_t table_interval_ms(const struct table *t, const struct table_type_info *i);
-/* Takes the bytes over. */
+/* Emits a SEND effect. Ownership of the buffer passes to the table. */
 void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk);
 
 /* --- table_confirm.c --- */
@@ -421,32 +432,35 @@ void table_on_delta(struct table *t, struct table_peer *from, struct cur *c, boo
 bool table_is_refused(const struct table *t, uint64_t id);
 
 /* --- table_write.c --- */
-/* The stream that a write of this kind goes to; made when there is none. NULL: no memory. */
+/* Returns this node's stream of the kind, and creates it if needed. NULL: out of memory. */
 struct table_stream *table_own_stream(struct table *t, unsigned kind);
 bool table_durable_room(struct table *t);
-/* The last write is told when it is durable. Room is there. */
+/* Publishes the stream's last write once it is durable. table_durable_room() must have
+ * succeeded. */
 void table_await_disk(struct table *t, struct table_stream *s, const struct table_durable *change);
 void table_notify_up_to(struct table *t, struct table_stream *s, uint64_t version);
 void table_clock_seen(struct table *t, uint64_t clock);
-int table_own_nodes(struct table *t); /* makes the streams of node-owned rows */
-/* The row's value, as if written now: in the own stream, whichever it was in. */
+int table_own_nodes(struct table *t); /* creates this node's node-owned streams */
+/* Writes the row's value again with the current time, into this node's own stream. */
 void table_renew(struct table *t, const struct table_row *r);
 void table_staged_tick(struct table *t);
 void table_staged_free(struct table *t);
 void table_on_persisted(struct table *t, uint64_t seq);
 
 /* --- table_incarnation.c --- */
-/* The old stream of this kind is somebody else's from now on; what this life wrote moves to a new
- * one. */
+/* Stops writing to the own stream of this kind, and treats it like another node's from now on. The
+ * rows written since this process started move to a new stream. */
 void table_restream(struct table *t, unsigned kind);
-/* Another life of this node wrote with this epoch. */
+/* Moves to an epoch above `seen`, which another incarnation of this node has used. */
 void table_epoch_jump(struct table *t, uint64_t seen);
 void table_check_clock(struct table *t);
 void table_sweep(struct table *t);
-/* Is it over, at this clock, with a row that has these flags? Deletions, and what forgets. */
+/* Returns true if a row with these flags and this clock has expired. Only tombstones and rows of
+ * types with `forgets` expire. */
 bool table_expired(const struct table *t, unsigned type, unsigned flags, uint64_t clock);
-void table_begin_incarnation(struct table *t); /* loading is over */
-/* A member that was not away has the same stable rows. Its table began at created_ms. */
+void table_begin_incarnation(struct table *t); /* ends the loading phase */
+/* Called when a member that is not stale has the same stable rows. Its table began at
+ * created_ms. */
 void table_in_step(struct table *t, uint64_t created_ms);
 void table_heard(struct table *t, bool is_stale);
 
@@ -454,8 +468,9 @@ void table_heard(struct table *t, bool is_stale);
 /* Every call that fills effects begins and ends with these. */
 void table_begin(struct table *t, uint64_t now_ms, int64_t wall_ms);
 void table_end(struct table *t, struct table_effects *fx);
-bool table_fx_room(struct table *t, size_t n); /* false: no memory */
-void table_garbage(struct table *t, void *p);  /* freed at the next step; room is there */
+bool table_fx_room(struct table *t, size_t n); /* reserves n effects; false: out of memory */
+/* Frees p at the next step. The caller should have called table_fx_room(). */
+void table_garbage(struct table *t, void *p);
 void table_fx_changed(struct table *t, const struct table_row *r, const struct table_row *old);
 void table_fx_row(struct table *t, const struct table_row *r, bool drop);
 void table_fx_stream(struct table *t, const struct table_stream *s, bool drop);

@@ -4,24 +4,24 @@
 #include "common/mem.h"
 
 /*
- * What a node has just written or learned is told to a few members at once, and again until enough
- * have been told: ln n + 6 for what matters, fewer for what changes all the time. Who misses it
- * all finds out by comparing.
+ * Pushing. Rows that a node has just written or received are sent to a few members at once, and
+ * again until enough members have them: ln n + 6 for stable rows, fewer for volatile rows. A member
+ * that misses all pushes gets the rows from a comparison.
  */
 
 enum {
-    LEAST_VOLATILE = 3, /* members told of a volatile row, at least in small clusters */
-    VOLATILE_WIRE = 72, /* bytes of a volatile row on the way, about */
-    /* A row that yields is about 400 with what goes along with it; when there is no room for it, it
-     * is published so seldom that it takes an eighth of what volatile rows have. */
+    LEAST_VOLATILE = 3, /* members that a volatile row is pushed to */
+    VOLATILE_WIRE = 72, /* approximate bytes of a volatile row on the wire */
+    /* A low-priority row (`yields`) takes about 400 bytes on the wire. It is counted as eight times
+     * that, so that under load it uses an eighth of the volatile rows' send rate. */
     YIELDING_WIRE = 3200,
-    SPARE_MS = 2,  /* for each member: so long it must have been quiet */
-    SPARE_HOT = 4, /* streams with news: above it there is much to tell */
+    SPARE_MS = 2,  /* quiet time, per member, before low-priority rows are published */
+    SPARE_HOT = 4, /* with more streams than this to push, traffic counts as high */
     SECTION_MIN = 32,
-    PACKET_HEAD = 28, /* of IP and UDP */
+    PACKET_HEAD = 28, /* bytes of the IP and UDP headers */
 };
 
-/* --- what may be sent --- */
+/* --- sending and rate limits --- */
 
 void table_bucket_refill(struct table_bucket *b, uint64_t now_ms)
 {
@@ -45,7 +45,7 @@ void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk)
 
     if (buf_error(bytes) != 0 || !table_fx_room(t, 2)) {
         buf_release(bytes);
-        return; /* no memory: it comes again */
+        return; /* out of memory: drop the message; the protocol recovers */
     }
     size_t n = bytes->len;
     char *p = buf_take(bytes);
@@ -113,7 +113,8 @@ int table_peer_up(struct table *t, struct str name, bool speaks)
         t->up = up;
         t->up_cap = cap;
     }
-    /* Somewhere in the present round, so that nobody waits for a whole one. */
+    /* Insert the peer at a random position, so that it need not wait for a whole round of
+     * partners. */
     size_t at = (size_t)rng_below(&t->rng, t->up_len + 1);
     if (at < t->up_len) {
         t->up[t->up_len] = t->up[at];
@@ -152,10 +153,10 @@ void table_peer_reap(struct table *t, struct table_peer *p)
         }
     }
     (void)map_remove(&t->peers, table_peer_name(p));
-    table_garbage(t, p); /* effects may name it */
+    table_garbage(t, p); /* this step's effects may point to its name */
 }
 
-/* Everybody once per round, each round in another order. */
+/* Returns the next gossip partner: each live peer once per round, in a new order each round. */
 struct table_peer *table_partner(struct table *t)
 {
     if (t->up_len == 0) {
@@ -175,7 +176,7 @@ struct table_peer *table_partner(struct table *t)
     return t->up[t->up_next++];
 }
 
-/* --- news --- */
+/* --- pushing new rows --- */
 
 static unsigned reported_enough(const struct table *t, unsigned kind)
 {
@@ -191,9 +192,9 @@ static unsigned reported_enough(const struct table *t, unsigned kind)
     return 6 + (log2 * 7 + 9) / 10; /* ln n is 0.7 of log2 n */
 }
 
-/* How often a row may be published, so that all of the cluster's volatile rows together cost each
- * member no more than half of what it may send. Rows that yield are published so often at least,
- * however much else there is to tell. */
+/* Returns the interval between publications of a row, chosen so that the cluster's volatile rows
+ * use at most half of each member's send rate. For low-priority rows (`yields`) this is the longest
+ * delay, however high the other traffic is. */
 uint64_t table_interval_ms(const struct table *t, const struct table_type_info *i)
 {
     uint64_t wire = i->yields ? YIELDING_WIRE : VOLATILE_WIRE;
@@ -217,7 +218,7 @@ void table_look_busy(struct table *t)
     }
 }
 
-/* One quiet moment says little in a large cluster: what others have to tell is on its way. */
+/* The quiet time grows with the cluster, because other members' rows may still be on their way. */
 bool table_has_spare(struct table *t)
 {
     table_look_busy(t);
@@ -271,8 +272,8 @@ bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above,
     if (n == 0) {
         return false;
     }
-    /* With the name when who hears it may never have heard of the writer. Of what changes all the
-     * time seldom: who needs it asks. */
+    /* Include the writer's name if the receiver may not know the stream. Volatile streams include
+     * it only now and then: a receiver that needs it requests it. */
     bool named = base == 0 && ((s->kind & TABLE_KIND_VOLATILE) == 0 || s->report % 8 < 2);
     table_put_section(b, s, named, base, s->report, n);
     uint64_t before = base;
@@ -284,7 +285,8 @@ bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above,
     return true;
 }
 
-/* Too large for a datagram: who lacks it asks for it. */
+/* Announces only the stream's version, for rows too large for a datagram. A member that lacks the
+ * rows requests them. */
 static void put_hint(struct buf *b, const struct table_stream *s)
 {
     (void)buf_add_le64(b, s->id);
@@ -299,7 +301,7 @@ struct news {
     size_t room;
 };
 
-/* False: no room for another one. */
+/* Adds one stream's new rows to the push. Returns false if the datagram is full. */
 static bool gather_one(struct news *w, struct table_stream *s)
 {
     if (w->room < table_section_wire_max(s) + SECTION_MIN) {
@@ -312,7 +314,7 @@ static bool gather_one(struct news *w, struct table_stream *s)
         put_hint(&w->hints, s);
         w->hints_n++;
     } else {
-        s->hot_left = 0; /* what was news is gone */
+        s->hot_left = 0; /* the new rows no longer exist */
     }
     w->room -= w->sections.len + w->hints.len - before;
     return true;
@@ -323,7 +325,7 @@ static void gather(struct table *t, struct news *w)
     struct list *hot = &t->planes[w->plane].hot;
     struct list later;
 
-    /* Those that were told go to the end, so that the others get their turn. */
+    /* Streams that were pushed move to the end of the list, so that the others get their turn. */
     list_init(&later);
     while (!list_empty(hot)) {
         struct table_stream *s = LIST_ITEM(hot->next, struct table_stream, hot);
@@ -397,7 +399,7 @@ void table_push_tick(struct table *t)
     if (t->small.left > 0) {
         push_plane(t, 0);
     }
-    /* What changes all the time leaves the rest its half. */
+    /* Volatile rows leave half of the token bucket to the stable rows. */
     if (t->small.left > t->small.most / 2) {
         push_plane(t, 1);
     }

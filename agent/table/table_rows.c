@@ -4,8 +4,9 @@
 #include "common/mem.h"
 
 /*
- * The index is open addressing over pointers: a slot costs eight bytes, so that 200,000 rows with
- * their index stay far below 64 MiB. Keys live in the rows.
+ * Rows and their index. The index is an open-addressing hash table of row pointers, and the keys
+ * live in the rows. A slot costs eight bytes, so 200,000 rows with their index stay far below 64
+ * MiB.
  */
 
 enum { INDEX_FIRST = 64, ARRAY_FIRST = 16 };
@@ -23,7 +24,7 @@ static uint32_t key_hash(const struct table *t, unsigned type, struct str owner,
     return (uint32_t)map_hash(t->cfg.hash_k0 ^ type, t->cfg.hash_k1, text, n);
 }
 
-/* The slot of the row, or the free one where it would go. */
+/* Returns the row's slot, or the free slot where the row would go. */
 static size_t index_slot(const struct table *t, uint32_t hash, unsigned type, struct str owner,
                          struct str key)
 {
@@ -147,7 +148,8 @@ void table_row_unindex(struct table *t, struct table_row *r)
         INSIST(t->index[gap] != NULL);
         gap = (gap + 1) & mask;
     }
-    /* Every later row of the cluster that may live at the gap moves there. */
+    /* Backward-shift deletion: move later rows of the probe sequence into the gap where
+     * possible. */
     for (size_t i = (gap + 1) & mask; t->index[i] != NULL; i = (i + 1) & mask) {
         size_t home = t->index[i]->hash & mask;
         if (((i - home) & mask) >= ((i - gap) & mask)) {

@@ -3,8 +3,8 @@
 #include "agent/table/table_internal.h"
 #include "common/mem.h"
 
-/* Keys of the hashes that nodes compare: the same everywhere. They tell differences apart; they do
- * not keep anybody out (the gossip's key does). */
+/* Keys of the hashes that nodes compare, so they are the same everywhere. The hashes only detect
+ * differences; authentication is the job of the gossip key. */
 static const uint64_t WIRE_K0 = 0x7461626c65207631U;
 static const uint64_t WIRE_K1 = 0x73637574746c6562U;
 
@@ -69,7 +69,7 @@ void table_stream_rehash(struct table *t, struct table_stream *s)
     uint64_t all[3] = { s->id, s->report, s->content - s->held };
     uint64_t now = 0;
 
-    /* Without rows there is nothing that anybody could lack. */
+    /* A stream without rows is left out of the hashes: no member can lack anything of it. */
     if ((!list_empty(&s->rows) || s->held != 0) && s->report != 0 && !s->doubtful) {
         now = map_hash(WIRE_K0, WIRE_K1, all, sizeof all) | 1;
     }
@@ -101,14 +101,14 @@ void table_stream_drop(struct table *t, struct table_stream *s)
             t->own[kind] = NULL;
         }
     }
-    table_garbage(t, s); /* rows in effects still name it */
+    table_garbage(t, s); /* rows in this step's effects still point to its name */
 }
 
 struct table_row *table_stream_after(const struct table_stream *s, uint64_t version)
 {
     struct list *at = s->rows.prev;
 
-    /* Mostly all that is asked for, or the last few. */
+    /* Callers usually want all rows or the last few: check the first row, then search backwards. */
     if (!list_empty(&s->rows) &&
         LIST_ITEM(s->rows.next, struct table_row, link)->version > version) {
         return LIST_ITEM(s->rows.next, struct table_row, link);

@@ -5,6 +5,8 @@
 #include "common/mem.h"
 
 /*
+ * Comparing the table with a member's (anti-entropy).
+ *
  *   we                                 the member
  *   sync: roots          ---------->   equal: nothing. Else
  *                        <----------   buckets: 64 hashes
@@ -12,16 +14,16 @@
  *   buckets that differ  <----------   delta: what we lack; want: what it lacks
  *   delta                ---------->
  *
- * Each answer follows from the message alone. A delta that was cut ends with the sender's buckets,
- * so that a member far behind goes on at once. With one member at a time per plane: who is far
- * behind does not fetch everything twice.
+ * Each response depends only on the message that it answers. A delta that was cut short ends with
+ * the sender's buckets, so that a member that is far behind continues at once. Large differences
+ * are fetched from one member at a time per plane, so that nothing is fetched twice.
  */
 
 enum {
     ENTRY_MAX = 8 + 9 + 4,
     BUSY_MS = 1000,
     FEW_BUCKETS = 4,
-    FAR_BYTES = 32 * 1024, /* who lacks so much is far behind: it gets large pieces */
+    FAR_BYTES = 32 * 1024, /* a member that lacks this much is far behind, and gets large chunks */
     WANTS_MAX = 4096,
 };
 
@@ -35,8 +37,9 @@ void table_differs(struct table *t)
     }
 }
 
-/* Comparing may go into debt, that pushing then waits for: when there is more news than may be
- * told, comparing is the better way. What changes all the time comes after the rest. */
+/* Comparisons may overdraw the token bucket, which delays pushes: when there are more new rows than
+ * the rate allows, comparing is more efficient. The volatile plane may overdraw only half as
+ * much. */
 static bool may_compare(const struct table *t, unsigned plane)
 {
     return t->small.left > (plane == 0 ? -t->small.most : -t->small.most / 2);
@@ -60,7 +63,8 @@ static void put_entry(struct buf *b, const struct table_stream *s)
     (void)buf_add_le32(b, table_stream_reported(s));
 }
 
-/* The streams that changed last: who missed that asks at once. */
+/* Adds a digest of the most recently changed streams, so that a member that missed a change
+ * requests it at once. */
 static void put_recent(struct table *t, struct buf *message)
 {
     AUTO_BUF struct buf entries = BUF_INIT(256);
@@ -123,7 +127,8 @@ static bool is_near(const struct table *t, int64_t a, int64_t b)
     return (uint64_t)(a > b ? a - b : b - a) <= t->cfg.skew_max_ms;
 }
 
-/* A clock that is set goes on as before until a member was heard: it may have been right before. */
+/* When the machine's clock jumps, the table keeps its previous time until members report theirs,
+ * because the clock may have been right before the jump. */
 void table_take_time(struct table *t, int64_t wall_ms, int64_t passed_ms)
 {
     int64_t set = wall_ms - (t->wall_ms - t->off_ms + passed_ms);
@@ -144,8 +149,8 @@ int64_t table_clock_off_ms(const struct table *t)
     return t->off_ms;
 }
 
-/* A member says its time. What most say is the table's: a clock that is wrong for good would keep
- * this node's writes from the others, or theirs from it. */
+/* Records the time that a member reports. The table uses the majority's time: otherwise a node with
+ * a wrong clock would have its writes refused by the others, or would refuse theirs. */
 static void hear_time(struct table *t, struct table_peer *from, uint64_t wall)
 {
     int64_t said = wall < INT64_MAX / 4 ? (int64_t)wall : INT64_MAX / 4;
@@ -214,8 +219,8 @@ static int by_id(const void *a, const void *b)
     return (x->id > y->id) - (x->id < y->id);
 }
 
-/* Streams that are not wanted (of nodes that are no members, of former lives) are named with
- * version 0: or they would be given again each time. */
+/* Lists refused streams (of non-members, or from before a node's restart) with version 0, so that
+ * the member does not send them again each time. */
 static size_t put_refused(const struct table *t, struct buf *b, uint64_t covered)
 {
     size_t n = 0;
@@ -233,7 +238,8 @@ static size_t put_refused(const struct table *t, struct buf *b, uint64_t covered
     return n;
 }
 
-/* The streams of as many of the buckets as fit, and a bit for each of those. */
+/* Writes the streams of as many of the buckets as fit. Returns a bit mask of the buckets
+ * written. */
 static uint64_t put_digest(struct table *t, struct buf *b, unsigned plane, uint64_t buckets,
                            size_t room, size_t *ret_n)
 {
@@ -306,7 +312,7 @@ void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, b
         return;
     }
     table_differs(t);
-    /* What is small may come from several at once. */
+    /* Small differences may be fetched from several members at once. */
     bool much = n > FEW_BUCKETS || !direct;
     if ((with_another && much) || !may_compare(t, plane)) {
         return;
@@ -314,14 +320,14 @@ void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, b
     memcpy(p->busy_name, from->name, from->name_len);
     p->busy_with = (struct str){ p->busy_name, from->name_len };
     p->busy_ms = t->now_ms + BUSY_MS;
-    /* After a large piece the next one: this node is far behind. */
+    /* A large chunk (not a datagram) means that this node is far behind: request bulk again. */
     send_digest(t, from, plane, differ, plane == 0 || !direct);
 }
 
-/* --- what is wanted, in both directions --- */
+/* --- streams to request or to send --- */
 
 struct wants {
-    struct table_entry *v; /* version: known up to there */
+    struct table_entry *v; /* each `version` is the last one that the receiver has */
     size_t n, cap;
 };
 
@@ -372,12 +378,12 @@ void table_ask(struct table *t, struct table_peer *peer, const struct table_entr
     table_send(t, table_peer_name(peer), &message, false);
 }
 
-/* Equal versions with different rows. While news is on its way that is nothing strange; when it
- * stays, the stream is fetched anew. */
+/* Handles equal versions with different rows. That is normal while new rows are in transit. If it
+ * persists, the stream is fetched again. */
 static void odd(struct table *t, struct table_stream *s, struct wants *w)
 {
     if (s->own && (s->kind & TABLE_KIND_CLUSTER) == 0) {
-        return; /* the others have it from us: they fetch it */
+        return; /* this node is the only source, so the other nodes fetch the stream */
     }
     if (s->odd == 0) {
         s->odd_ms = t->now_ms;
@@ -388,7 +394,7 @@ static void odd(struct table *t, struct table_stream *s, struct wants *w)
         s->repair = true;
         t->counters.repairs++;
         if (s->own) {
-            /* Numbers were used twice: the disk came back from before the others' knowledge. */
+            /* Versions were used twice: this node's disk was restored to an older state. */
             table_restream(t, s->kind);
         }
         want_add(w, s->id, 0);
@@ -401,7 +407,7 @@ static void compare_entry(struct table *t, const struct table_entry *e, struct w
     struct table_stream *s = table_stream_find(t, e->id);
 
     if (e->version == 0) {
-        return; /* not wanted there */
+        return; /* the member refuses this stream */
     }
     if (s == NULL) {
         if (!table_is_refused(t, e->id)) {
@@ -436,7 +442,7 @@ static uint64_t behind(const struct table *t, const struct table_entry *e)
     return s != NULL && s->report > e->version ? s->report - e->version : 0;
 }
 
-/* Bytes that the member lacks, at least up to FAR_BYTES. */
+/* Returns how many bytes of rows the member lacks. Counting stops at FAR_BYTES. */
 static uint64_t lacks(const struct table *t, const struct wants *w)
 {
     uint64_t bytes = 0;
@@ -472,7 +478,7 @@ static int most_behind(const void *a, const void *b)
     return by_id(&x->entry, &y->entry);
 }
 
-/* The rows above `from`, oldest first, as many as fit. Returns whether all did. */
+/* Writes as many of the rows above version `from` as fit, oldest first. Returns true if all fit. */
 static bool put_rows(struct buf *b, struct table_stream *s, uint64_t from, size_t room, bool any)
 {
     struct table_row *first = table_stream_after(s, from);
@@ -509,7 +515,7 @@ static bool put_rows(struct buf *b, struct table_stream *s, uint64_t from, size_
     return whole;
 }
 
-/* How large the answer may become: a datagram, or much over a connection. */
+/* Returns the size limit of a response: one datagram, or a bulk message over a connection. */
 static size_t answer_room(const struct table *t, bool bulk)
 {
     if (bulk && t->bulk.left > 0) {
@@ -534,7 +540,7 @@ static size_t put_sections(struct table *t, struct buf *b, struct order *o, size
             *ret_whole = false;
             break;
         }
-        /* A first row is sent however long it is: over a connection. */
+        /* The first row is sent whatever its size; a large message goes over a connection. */
         bool any = sections == 0 && t->bulk.left > 0;
         bool whole = put_rows(b, s, o[i].entry.version, room - used, any);
         sections += b->len != used;
@@ -593,7 +599,7 @@ static size_t read_entries(struct cur *c, enum table_part part, struct table_ent
     return v != NULL ? len : 0;
 }
 
-/* Streams of covered buckets that the member did not name: it does not know them. */
+/* Adds the streams of covered buckets that the member's digest omits: the member lacks them. */
 static void add_unnamed(struct table *t, unsigned plane, uint64_t covered,
                         const struct table_entry *entries, size_t n, struct wants *give_it)
 {

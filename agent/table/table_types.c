@@ -1,3 +1,4 @@
+/* The rules and size budgets of each row type. */
 #include "agent/table/table_internal.h"
 
 enum { KIB = 1024, MIB = 1024 * 1024 };
@@ -16,8 +17,9 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_IMAGE] = { .name = "image",
                       .ownership = TABLE_OF_NODE,
                       .value_max = 4 * KIB,
-                      .rows_bytes = 1 * MIB }, /* 0.3 writes 256 KiB, and takes 8 MiB */
-    /* rows_bytes: 0.3, which does not know these two types, keeps and passes on 8 MiB of each. */
+                      .rows_bytes = 1 * MIB }, /* release 0.3 writes 256 KiB and accepts 8 MiB */
+    /* Limit on rows_bytes: release 0.3 does not know the next two types, and stores and forwards
+     * only 8 MiB of each. */
     [TABLE_TAG] = { .name = "tag",
                     .ownership = TABLE_OF_CLUSTER,
                     .is_confirmed = true,
@@ -35,7 +37,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_JOB] = { .name = "job",
                     .ownership = TABLE_OF_CLUSTER,
                     .is_confirmed = true,
-                    .value_max = 272 * KIB, /* a document and its head */
+                    .value_max = 272 * KIB, /* a document and its header */
                     .rows_bytes = 64 * MIB },
     [TABLE_TOKEN] = { .name = "token",
                       .ownership = TABLE_OF_CLUSTER,
@@ -47,19 +49,20 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                        .ownership = TABLE_OF_CLUSTER,
                        .is_confirmed = true,
                        .is_private = true,
-                       .value_max = 64 * KIB + 64, /* and what sealing adds */
+                       .value_max = 64 * KIB + 64, /* 64 bytes for the encryption's overhead */
                        .rows_bytes = 16 * MIB },
     [TABLE_SCHEDULE] = { .name = "schedule",
                          .ownership = TABLE_OF_CLUSTER,
                          .is_confirmed = true,
                          .value_max = 1 * KIB,
-                         .rows_bytes = 8 * MIB }, /* 0.1 writes 4 MiB, and takes 8 */
+                         .rows_bytes = 8 * MIB }, /* release 0.1 writes 4 MiB and accepts 8 */
     [TABLE_PAUSE] = { .name = "pause",
                       .ownership = TABLE_OF_CLUSTER,
                       .is_confirmed = true,
                       .value_max = 256,
                       .rows_bytes = 1 * MIB },
-    /* rows_bytes: 0.2, which does not know these three types, takes no more of one. */
+    /* Limit on rows_bytes: release 0.2 does not know the next three types, and accepts no more of
+     * each. */
     [TABLE_HISTORY] = { .name = "history",
                         .ownership = TABLE_OF_CLUSTER,
                         .value_max = 8 * KIB,
@@ -83,14 +86,14 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                           .value_max = 512,
                           .rows_bytes = 256 * KIB,
                           .interval_ms = 300 },
-    /* Nobody writes one while there is a member that does not know the type. */
+    /* No row of this type is written while any member's release does not know the type. */
     [TABLE_IRON] = { .name = "iron",
                      .ownership = TABLE_OF_CLUSTER,
                      .is_confirmed = true,
                      .is_private = true,
                      .value_max = 160 * KIB,
                      .rows_bytes = 32 * MIB },
-    /* rows_bytes: before 0.2 the rows of a type that is not known had 8 MiB together. */
+    /* Limit on rows_bytes: releases before 0.2 allow 8 MiB for all rows of an unknown type. */
     [TABLE_RUNS] = { .name = "runs",
                      .ownership = TABLE_OF_NODE,
                      .is_volatile = true,
@@ -107,7 +110,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                         .forgets = true },
 };
 
-/* What a type that a newer version writes may cost us: it is kept and passed on unseen. */
+/* Limits for types that only a newer release knows. Their rows are stored and forwarded unread. */
 static const struct table_type_info unknown = {
     .name = "unknown", .ownership = TABLE_OF_CLUSTER, .value_max = 64 * KIB, .rows_bytes = 4 * MIB
 };
@@ -140,7 +143,7 @@ unsigned table_kind_of(const struct table_type_info *i)
            (i->ownership != TABLE_OF_NODE ? TABLE_KIND_CLUSTER : 0U);
 }
 
-/* What all types of a node-owned or per-origin kind may hold together in one stream. */
+/* Returns the joint budget of all types in one node-owned or per-origin stream of this kind. */
 uint64_t table_stream_budget(unsigned kind)
 {
     uint64_t sum = (uint64_t)unknown.rows_bytes;

@@ -1,24 +1,24 @@
 #include "agent/table/table_internal.h"
 
 /*
- * A message: version u8, then parts: part u8, length varint, body. Little endian; varints are
- * LEB128.
+ * The wire format. A message is: version u8, then parts: part u8, length varint, body. Numbers are
+ * little endian; varints are LEB128.
  *
  *   sync     flags u8, Unix time in milliseconds u64, root u64 of each plane
  *   buckets  plane u8, 64 hashes u32 (the low halves)
  *   digest   plane u8, flags u8, covered buckets u64 (a bit each), count, entries: id u64, version,
- *            content u32. A stream of a covered bucket that is not there is not known at all;
- *            one with version 0 is not wanted.
+ *            content u32. If a stream of a covered bucket is not listed, the sender lacks it.
+ *            Version 0 means that the sender refuses the stream.
  *   want     flags u8, count, entries: id u64, version
  *   delta    flags u8, count, sections:
  *            head u8 (kind, 4: named), id u64, [name length u8, name, (node-owned:) epoch u64],
- *            base, to, count, rows ascending: type u8, flags u8, version above the one before,
+ *            base, to, count, rows ascending: type u8, flags u8, version minus the previous one,
  *            clock u64, key length u8, key, value length, value
- *            All rows of the stream that stand between base (exclusive) and to are there.
- *   confirm  id u64, version: asks for an ack as soon as the stream is known up to there
+ *            A section has all current rows of the stream with versions in (base, to].
+ *   confirm  id u64, version: requests an ack as soon as the stream is known up to that version
  *   ack      id u64, version
  *
- * A part that a version does not know is passed over.
+ * A receiver skips parts that its release does not know.
  */
 
 enum { SECTION_NAMED = 4, ROW_FLAGS = TABLE_ROW_DELETED | TABLE_ROW_OWNED };
@@ -105,7 +105,7 @@ size_t table_section_wire_max(const struct table_stream *s)
     return 9 + 1 + (size_t)s->name_len + 8 + 9 + 9 + 4;
 }
 
-/* A name as the members' are: printable, no blank. */
+/* Checks that this is a valid member name: printable ASCII without spaces. */
 static bool name_is_fine(struct str name)
 {
     bool fine = name.n >= 1 && name.n <= TABLE_NAME_MAX;
@@ -246,7 +246,7 @@ static bool part_check(enum table_part part, struct cur *c)
         table_read_entry(c, part, &(struct table_entry){ .id = 0 });
         break;
     default:
-        return true; /* a newer version's: passed over */
+        return true; /* a part of a newer release is skipped */
     }
     return cur_done(c);
 }

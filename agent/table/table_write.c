@@ -1,3 +1,4 @@
+/* This node's own writes: clocks, budgets, rate limits, and waiting for the disk. */
 #include <errno.h>
 
 #include "agent/table/table_internal.h"
@@ -5,8 +6,8 @@
 
 enum {
     CLOCK_COUNT_BITS = 16,
-    YIELD_MS = 300,       /* between two looks whether there is room */
-    YIELD_SPREAD_MS = 10, /* for each member: so far apart they begin to look */
+    YIELD_MS = 300,       /* time between checks whether a low-priority row may be published */
+    YIELD_SPREAD_MS = 10, /* random delay of the first such check, per member */
 };
 
 /* --- the clock --- */
@@ -42,7 +43,7 @@ int table_own_nodes(struct table *t)
     return 0;
 }
 
-/* The stream that a write goes to. Those of cluster-owned rows begin with the first one. */
+/* This node's cluster-owned streams are created at their first write. */
 struct table_stream *table_own_stream(struct table *t, unsigned kind)
 {
     if (t->own[kind] == NULL && table_fx_room(t, 4)) {
@@ -52,13 +53,13 @@ struct table_stream *table_own_stream(struct table *t, unsigned kind)
         if (t->own[kind] != NULL) {
             t->own[kind]->own = true;
             t->counters.streams_begun++;
-            table_fx_stream(t, t->own[kind], false); /* on disk before its rows */
+            table_fx_stream(t, t->own[kind], false); /* store the stream before its rows */
         }
     }
     return t->own[kind];
 }
 
-/* Without a disk, or in a stream that no disk holds, a write may be told at once. */
+/* A write is published at once if there is no disk or its stream is not stored. */
 static bool waits_for_disk(const struct table *t, const struct table_stream *s)
 {
     return t->cfg.persist && (s->kind & TABLE_KIND_CLUSTER) != 0;
@@ -92,8 +93,8 @@ void table_notify_up_to(struct table *t, struct table_stream *s, uint64_t versio
     }
 }
 
-/* Others compare as if this write had not been made: it may take a disk long. sign: 1 from now on,
- * -1 no longer. */
+/* Hides a write from the hashes that members compare while it waits for the disk, which may be
+ * slow. sign is 1 to hide the write, and -1 to reveal it. */
 static void hold_back(struct table *t, const struct table_durable *d, int sign)
 {
     struct table_stream *s = table_stream_find(t, d->stream);
@@ -142,7 +143,7 @@ void table_await_disk(struct table *t, struct table_stream *s, const struct tabl
     }
 }
 
-/* Rooms were made: cannot fail. */
+/* Cannot fail: the caller has reserved all the memory. */
 static void publish(struct table *t, struct table_stream *s, struct table_row *r,
                     struct table_row *old)
 {
@@ -264,7 +265,7 @@ static struct table_staged *staged_find(const struct table *t, unsigned type, st
     return map_get(&t->staged, (struct str){ name, 1 + key.n });
 }
 
-/* What waits for the row is not written any more. */
+/* Discards the value that waits to be published for this row. */
 static void staged_forget(const struct table *t, unsigned type, struct str key)
 {
     struct table_staged *g = staged_find(t, type, key);
@@ -274,8 +275,9 @@ static void staged_forget(const struct table *t, unsigned type, struct str key)
     }
 }
 
-/* The row written longest ago: a stream has its rows in that order. NULL when what was deleted and
- * is still remembered takes half of the budget: the rest would only follow it. */
+/* Returns the oldest row of the type, other than `key`, for eviction; a stream is in write order.
+ * Returns NULL if live rows use less than half of the budget: tombstones fill the rest, and
+ * evicting more would only add tombstones. */
 static const struct table_row *oldest_but(const struct table_stream *s,
                                           const struct table_type_info *i, unsigned type,
                                           struct str key)
@@ -323,7 +325,7 @@ static void staged_remove(struct table *t, struct table_staged *g)
     mem_free(g);
 }
 
-/* The row waits from now on. NULL: no memory. */
+/* Starts an interval of wait_ms during which the row is not published. NULL: out of memory. */
 static struct table_staged *staged_begin(struct table *t, unsigned type, struct str key,
                                          uint64_t wait_ms)
 {
@@ -347,13 +349,14 @@ static struct table_staged *staged_begin(struct table *t, unsigned type, struct 
     return g;
 }
 
-/* Spread: nodes that were started together do not go on speaking together. */
+/* Adds jitter, so that nodes that started together do not keep publishing at the same moment. */
 static uint64_t spread(struct table *t, uint64_t wait_ms)
 {
     return wait_ms + rng_below(&t->rng, wait_ms / 8 + 1);
 }
 
-/* Until the row may be published again. What yields is held back when it is due, not before. */
+/* Returns the time until the row may be published again. A low-priority row gets its type's plain
+ * interval here; staged_due() delays it further if needed. */
 static uint64_t wait_of(struct table *t, const struct table_type_info *i)
 {
     return spread(t, i->yields ? i->interval_ms : table_interval_ms(t, i));
@@ -374,7 +377,7 @@ static int staged_set(const struct table *t, struct table_staged *g, struct str 
     return 0;
 }
 
-/* Publishes what waits; a row that nothing was written to meanwhile waits no more. */
+/* Ends a row's interval: publishes the waiting value, or removes the entry if there is none. */
 static void staged_due(struct table *t, struct table_staged *g)
 {
     const struct table_type_info *i = table_type_info(g->type);
@@ -407,7 +410,7 @@ void table_staged_free(struct table *t)
 {
     struct table_staged *g;
 
-    heap_release(&t->staged_heap); /* looks at its nodes */
+    heap_release(&t->staged_heap); /* first, because it reads the nodes that are freed below */
     for (size_t i = 0; (g = map_next(&t->staged, &i)) != NULL;) {
         mem_free(g->value);
         mem_free(g);
@@ -432,7 +435,7 @@ int table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_
     return 0;
 }
 
-/* --- the calls --- */
+/* --- public write functions --- */
 
 static int put_owned(struct table *t, unsigned type, struct str key, struct str value,
                      struct err *e)
@@ -444,8 +447,8 @@ static int put_owned(struct table *t, unsigned type, struct str key, struct str 
     }
     struct table_staged *g = i->interval_ms != 0 ? staged_find(t, type, key) : NULL;
     if (g == NULL && i->yields) {
-        /* When many nodes have something to tell at one moment, the first of them take what room
-         * there is, and the others see that. */
+        /* Start after a random delay. If many nodes write at the same moment, the first ones use
+         * the spare bandwidth, and the others see the traffic and wait. */
         g = staged_begin(t, type, key, rng_below(&t->rng, YIELD_SPREAD_MS * t->up_len + 1));
     }
     if (g != NULL) {
@@ -457,7 +460,8 @@ static int put_owned(struct table *t, unsigned type, struct str key, struct str 
     uint64_t before = t->own[table_kind_of(i)] != NULL ? t->own[table_kind_of(i)]->version : 0;
     int rc = write_row(t, i, type, key, value, 0, e);
     if (rc == 0 && i->interval_ms != 0 && t->own[table_kind_of(i)]->version != before) {
-        (void)staged_begin(t, type, key, wait_of(t, i)); /* without memory it just does not wait */
+        /* Out of memory: the next write just does not wait. */
+        (void)staged_begin(t, type, key, wait_of(t, i));
     }
     return rc;
 }

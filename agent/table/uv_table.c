@@ -1,3 +1,4 @@
+/* Runs the table's core on the loop: stores records, sends messages, and calls watches. */
 #include "agent/table/uv_table.h"
 
 #include <errno.h>
@@ -17,7 +18,7 @@ static int64_t wall_ms(void)
 
 static void begin_batch(struct table_shell *s);
 
-/* One transaction. The records are the first of `kept`, which nobody changes meanwhile. */
+/* One transaction. Its records are the first entries of `kept`, which stay unchanged meanwhile. */
 struct table_batch {
     struct table_db *db;
     uint64_t seq;
@@ -78,8 +79,8 @@ static void close_if_over(struct table_shell *s)
 
 static void write_later(struct table_shell *s, const struct table_later *l);
 
-/* All that waits goes into one transaction, so what was said before the last word counts for
- * nothing. */
+/* Drops all but the latest queued record of each row and stream. That is safe because the whole
+ * queue is written in one transaction. */
 static void keep_last_words(struct table_shell *s)
 {
     struct map said[2]; /* rows, streams */
@@ -115,7 +116,7 @@ static void batch_failed(struct table_shell *s, uint64_t seq, int status)
     }
     answer_up_to(s, seq, status);
     if (s->closing) {
-        /* What could not be written is lost with this process; the others have most of it. */
+        /* The unwritten records are lost with this process; other nodes have most of them. */
         LIST_EACH_SAFE (i, &s->kept) {
             list_remove(i);
             mem_free(LIST_ITEM(i, struct table_kept, link));
@@ -157,9 +158,9 @@ static void batch_done(void *arg)
     close_if_over(s);
 }
 
-/* What the next start needs to know: how long this node was away. Said only while it knows what the
- * cluster deleted, or when there is nobody else who could have. A node that was away long and hears
- * nobody yet must not look, after another start, as if it had been there. */
+/* Returns the record from which the next start computes how long this node was down. alive_ms is
+ * written only if the node has missed no delete, or is alone. Otherwise a node that was down for
+ * long and has not synchronized yet would look up to date after another restart. */
 static struct table_db_incarnation life_now(const struct table_shell *s)
 {
     const bool alone = s->was_alone && !s->had_peer;
@@ -219,7 +220,7 @@ static void keep(struct table_shell *s, const struct table_record *r, uint64_t s
         mem_alloc(sizeof *k + 2 + r->owner.n + r->key.n + r->writer.n + r->value.n);
 
     if (k == NULL) {
-        /* Leaving it out would tell the next start that it has what it has not. */
+        /* Abort: skipping the record would let the disk claim rows that it does not have. */
         log_error("no memory to keep the shared table on disk: leaving");
         insist_failed("INSIST", "memory", __FILE__, __LINE__);
     }
@@ -254,7 +255,7 @@ static void notify_watches(struct table_shell *s, const struct table_effect *fx)
     }
 }
 
-/* Writes that came from inside watches, each with its own round of watches. */
+/* Carries out the writes that watch callbacks deferred. Each write calls the watches again. */
 static void catch_up(struct table_shell *s)
 {
     if (s->catching_up) {
@@ -412,7 +413,7 @@ int table_write_node(struct table_shell *s, unsigned type, struct str key, struc
     return rc;
 }
 
-/* Durable already, or when the disk has come so far. */
+/* Queues the waiter until the effects up to seq are durable, which they may be already. */
 static void wait_for_disk(struct table_shell *s, struct table_waiter *w, uint64_t seq)
 {
     w->seq = seq;
@@ -590,7 +591,7 @@ static int load_one(void *arg, const struct table_record *record)
     int rc = table_load(l->s->core, wall_ms(), record);
 
     if (rc == -EBADMSG) {
-        l->bad++; /* left out: it comes again from the others */
+        l->bad++; /* skip the record: other members send it again */
         rc = 0;
     }
     return rc;

@@ -1,9 +1,10 @@
 /*
- * uv_table - the shared table on the loop: a timer that follows the core's deadline, a database
- * (table.db) for what is cluster-owned, and the way out to the members.
+ * uv_table - runs the shared table on the loop: a timer for the core's deadline, a database
+ * (table.db) for cluster-owned rows, and the sending of messages to members.
  *
- * It never sees sockets: whoever runs the gossip gives a `send` and feeds members and messages in.
- * All calls are for the loop's thread; callbacks come later, from the loop, never inside the call.
+ * It uses no sockets: the code that runs the gossip supplies a `send` function, and passes in
+ * membership changes and messages. Call everything on the loop's thread. Callbacks come later, from
+ * the loop, never inside the call.
  */
 #ifndef AGENT_TABLE_UV_TABLE_H
 #define AGENT_TABLE_UV_TABLE_H
@@ -19,89 +20,94 @@
 
 struct table_shell;
 
-/* bytes are valid during the call. reliable: over a connection; else at most TABLE_DIRECT_MAX
- * bytes, one datagram. What cannot be sent is dropped: it comes again. */
+/* Sends a message; bytes are valid during the call. If `reliable`, use a connection; otherwise it
+ * is one datagram of at most TABLE_DIRECT_MAX bytes. A message may be dropped: the protocol
+ * recovers. */
 typedef void table_send_fn(void *arg, struct str peer, struct str bytes, bool reliable);
 
 struct table_options {
     struct loop *loop;
-    const char *dir; /* holds table.db; "" or NULL: nothing is kept */
-    struct str name; /* this node's */
+    const char *dir; /* directory of table.db; "" or NULL: nothing is stored */
+    struct str name; /* this node's name */
     uint32_t node_id;
-    table_send_fn *send; /* NULL: nobody to send to (yet: table_set_send) */
+    table_send_fn *send; /* may be NULL, and set later with table_set_send() */
     void *send_arg;
-    uint64_t tombstone_ms; /* 0: table.h's default; so are the others */
+    uint64_t tombstone_ms; /* 0: the default of table.h, as for bytes_per_s */
     uint64_t bytes_per_s;
     uint64_t seed; /* 0: from the kernel */
 };
 
-/* Opens the database and reads it at once (the loop does not run yet). -EPROTONOSUPPORT: made by a
- * newer version; -EBADMSG: not ours, or damaged; -Exxx. */
+/* Opens the database and loads it synchronously (the loop does not run yet). -EPROTONOSUPPORT: a
+ * newer version wrote it; -EBADMSG: it is damaged or not a table.db; or another -Exxx. */
 int table_start(const struct table_options *opt, struct table_shell **ret, struct err *e);
-/* Writes what waits, closes, then calls on_closed from the loop and is gone. Waiting writes are
- * answered first. */
+/* Writes the pending records, calls back all waiting writers, and frees the shell. Then on_closed
+ * is called from the loop. */
 void table_close(struct table_shell *s, void (*on_closed)(void *arg), void *arg);
 void table_set_send(struct table_shell *s, table_send_fn *send, void *arg);
 
-/* For readers: table_get(), table_next(), … Never step it. */
+/* Returns the core, for reading with table_get(), table_next() and the like. Never step it. */
 const struct table *table_core(const struct table_shell *s);
 void table_reload(struct table_shell *s, uint64_t tombstone_ms, uint64_t bytes_per_s);
 
-/* Does this table.db have all job documents, so that no other file has one that it lacks? Setting
- * that becomes durable with the writes before it. */
+/* A flag that says that table.db has all job documents, so that no other file needs to be read for
+ * them. Once set, it becomes durable together with the writes before it. */
 bool table_has_documents(const struct table_shell *s);
 void table_set_has_documents(struct table_shell *s);
 
-/* A write of this node's own row; memory only (per-origin rows also go to disk, soon). Errors as
- * table_put_node(); -ECANCELED: closing. */
+/* Writes one of this node's own rows in memory; per-origin rows also reach the disk soon. Errors
+ * are those of table_put_node(), and -ECANCELED while the table is closing. */
 int table_write_node(struct table_shell *s, unsigned type, struct str key, struct str value,
                      struct err *e);
-/* Cluster-owned. 0: readers see it now, and done(status) comes when it is durable (0) or could not
- * be made so yet (-EIO, -ENOSPC; it is tried again). For a type that is_confirmed, done(0) also
- * waits until the members have stored and applied the row, or TABLE_CONFIRM_MS have passed.
- * Errors as table_put(): done does not come. done may be NULL. */
+/* table_write() and table_remove() change a cluster-owned row. If they return 0, readers see the
+ * change at once, and done() is called when it is durable (status 0) or the first try to store it
+ * has failed (-EIO, -ENOSPC; it is retried). For a type with is_confirmed, done(0) also waits until
+ * the members have stored and applied the row, or TABLE_CONFIRM_MS have passed. They fail as
+ * table_put() does, and then do not call done(). done may be NULL. */
 typedef void table_done_fn(void *arg, int status);
 int table_write(struct table_shell *s, unsigned type, struct str key, struct str value,
                 table_done_fn *done, void *arg, struct err *e);
 int table_remove(struct table_shell *s, unsigned type, struct str key, table_done_fn *done,
                  void *arg, struct err *e);
-/* table_put_again(). Not from inside a watch. */
+/* Calls table_put_again(). Must not be called from a watch callback. */
 int table_rewrite(struct table_shell *s, unsigned type, struct str key, struct str value,
                   struct err *e);
-/* done() comes as for a confirmed write, and covers all of this node's writes so far. -ENOMEM,
- * -ECANCELED: done does not come. */
+/* Calls done() when all of this node's writes so far are durable and confirmed by the members. If
+ * it returns -ENOMEM or -ECANCELED, done() is not called. */
 int table_confirm(struct table_shell *s, table_done_fn *done, void *arg);
-/* The caller behind arg is gone: no done() with it any more. */
+/* Cancels all pending done() callbacks that have this arg. */
 void table_forget(struct table_shell *s, const void *arg);
 
-/* row: as it is now, NULL when it went; old: as it was, NULL when it is new. Called after the step
- * that changed it: for own writes too. A write from inside is carried out when all watches were
- * called; it answers 0, and what is wrong with it is told to its done() only. */
+/* Called after each step that changed a row, also for this node's own writes. `row` is the new
+ * state, or NULL if the row was removed; `old` is the previous state, or NULL if the row is new. A
+ * write from inside the callback is deferred until all watches have been called: it returns 0, and
+ * reports errors only through its done(). */
 typedef void table_watch_fn(void *arg, const struct table_row_view *row,
                             const struct table_row_view *old);
-/* Every change of rows of this type (0: of all), until the scope ends. The scope is NULL, or a root
- * that outlives the table. -ENOBUFS: 32 watches are the most. */
+/* Calls fn for every change to rows of this type (0: all types) until the scope ends. The scope is
+ * NULL, or a root scope that outlives the table. -ENOBUFS: there are already 32 watches. */
 int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table_watch_fn *fn,
                 void *arg);
-/* A watch that needs a wait to put a row into force brackets that wait with these, so that the
- * writer gets no acknowledgement before. The waits end in the order in which they began. */
+/* A watch that applies a row asynchronously calls these before and after, so that the row is not
+ * acknowledged to its writer too early. Such operations must end in the order in which they
+ * began. */
 void table_apply_begin(struct table_shell *s);
 void table_apply_end(struct table_shell *s);
 
-/* TABLE_EV_CATCH_UP. Not from inside a watch. */
+/* Steps the core with TABLE_EV_CATCH_UP. Must not be called from a watch callback. */
 void table_catch_up(struct table_shell *s, uint64_t away_until_ms);
 
-/* From the gossip. */
+/* The gossip calls these for membership changes and received messages. */
 void table_on_member(struct table_shell *s, struct str name, enum table_member state, bool speaks);
 void table_on_message(struct table_shell *s, struct str from, struct str bytes);
 
-/* GET /v1/table: {"rows": […], "next": …, "counts": {…}, "sizes": {…}}: rows by type, owner and
- * key. type 0: all; after: "" or the "next" of the page before; limit: 1 to 1,000. A value that is
- * JSON is shown as it is, other text as a string, other bytes as {"base64": …} of the first 1,024;
- * those of private types never. -EINVAL: `after` is not one of ours. -ENOMEM. */
+/* Writes the body of GET /v1/table: {"rows": […], "next": …, "counts": {…}, "sizes": {…}}, with
+ * rows sorted by type, owner and key. type 0 means all; `after` is "" or the previous page's
+ * "next"; limit is 1 to 1,000. JSON values are shown as they are, other text as a string, and
+ * binary values as {"base64": …} of the first 1,024 bytes. Values of private types are omitted.
+ * -EINVAL: `after` is not a valid cursor. -ENOMEM. */
 int table_json(const struct table_shell *s, unsigned type, struct str after, size_t limit,
                struct buf *out);
-/* Prometheus text: agent_table_…. */
+/* Appends the agent_table_… metrics in Prometheus text format. */
 void table_metrics(const struct table_shell *s, struct buf *out);
 
 #endif

@@ -9,7 +9,8 @@ enum { ACKS_MAX = 1024 };
 
 struct table_ack {
     struct list link;
-    uint64_t persist_seq, applies; /* it is sent when both have come so far */
+    /* the ack is sent when durable_seq and applies_ended reach these */
+    uint64_t persist_seq, applies;
     size_t peer_n, message_n;
     char bytes[]; /* peer, message */
 };

@@ -1,10 +1,11 @@
 /*
- * uv_table_internal - the shell of the shared table: what its files share.
+ * uv_table_internal - declarations that the files of the table's shell share.
  *
- * PERSIST effects are copied; a pool thread writes all that wait as one transaction, and what came
- * meanwhile is the next one: the order on disk is the order of the effects. A transaction that
- * fails is tried again every second, with what came since. Of each row and stream only the last
- * word waits then: so what waits for a disk that takes nothing grows no larger than the table.
+ * PERSIST effects are copied into a queue. A pool thread writes all queued records in one
+ * transaction, and records that arrive meanwhile form the next, so the disk sees the effects in
+ * order. A failed transaction is retried every second, together with newer records. Only the latest
+ * record of each row and stream is kept then, so the queue for a failing disk grows no larger than
+ * the table.
  */
 #ifndef AGENT_TABLE_UV_TABLE_INTERNAL_H
 #define AGENT_TABLE_UV_TABLE_INTERNAL_H
@@ -16,30 +17,31 @@
 
 enum {
     TABLE_WATCHES_MAX = 32,
-    TABLE_RETRY_MS = 1000,     /* after a transaction that failed */
-    TABLE_LIFE_MS = 60 * 1000, /* how exactly the database knows when this node was alive */
+    TABLE_RETRY_MS = 1000,     /* delay before a failed transaction is retried */
+    TABLE_LIFE_MS = 60 * 1000, /* how often the database records that this node is alive */
 };
 
-/* A copy of a record, in one piece of memory. */
+/* A copy of a record, in one allocation. */
 struct table_kept {
     struct list link;
     struct table_record r;
     uint64_t seq;
-    char bytes[]; /* type, length of the owner, owner, key: what names a row; then the rest */
+    /* The row's identity (type, length of the owner, owner, key), then writer and value. */
+    char bytes[];
 };
 
-struct table_waiter { /* somebody who wrote */
+struct table_waiter { /* a writer that waits for its done() callback */
     struct list link;
     uint64_t seq;
     int status;
-    bool needs_round; /* once it is durable, it waits for the members */
+    bool needs_round; /* once the write is durable, wait for a confirmation round */
     table_done_fn *done;
     void *arg;
 };
 
 enum table_later_op { TABLE_LATER_NODE, TABLE_LATER_PUT, TABLE_LATER_REMOVE };
 
-struct table_later { /* a write from inside a watch */
+struct table_later { /* a write deferred because it came from a watch callback */
     struct list link;
     enum table_later_op op;
     unsigned type;
@@ -61,36 +63,36 @@ struct table_shell {
     struct loop_owner owner;
     struct loop_timer tick, retry, life;
     struct scope scope;
-    struct loop_defer answer; /* waiters whose time has come */
+    struct loop_defer answer; /* calls back the waiters in `answers` */
     struct table *core;
-    struct table_db *db; /* NULL: nothing is kept */
+    struct table_db *db; /* NULL: nothing is stored */
     table_send_fn *send;
     void *send_arg;
     struct table_watcher watches[TABLE_WATCHES_MAX];
     size_t watches_len;
     bool telling; /* effects are being carried out: writes wait in `later` */
     bool catching_up;
-    bool clock_is_off; /* and it was said */
+    bool clock_is_off; /* a warning about the clock was logged */
     struct list later;
     bool closing, had_peer;
     bool has_documents;
     bool documents_due; /* has_documents is not on the disk yet */
-    bool was_alone;     /* at the start: never in a cluster, or the only member of it */
+    bool was_alone;     /* at startup: this node was never in a cluster, or was its only member */
 
-    struct list kept; /* not durable yet */
+    struct list kept; /* table_kept records that are not durable yet */
     size_t kept_len;
     uint64_t persist_seq, durable_seq;
-    /* A table_waiter goes through these in this order. */
+    /* A table_waiter moves through these lists in this order. */
     struct list waiters, next_round, in_round, answers;
-    struct list acks; /* held back, the oldest first */
+    struct list acks; /* acknowledgements not sent yet, oldest first */
     size_t acks_len;
     uint64_t applies_begun, applies_ended;
 
-    bool writing; /* a pool thread has the batch: */
+    bool writing; /* a pool thread is writing `batch` */
     struct table_batch *batch;
 
     bool life_due;
-    int64_t created_ms; /* of a database that was empty at the start, until a batch has stored it */
+    int64_t created_ms; /* creation time of a new database, until a batch has stored it; else 0 */
     struct log_limit fail_limit, late_limit;
     uint64_t commits, commit_failures, records_lost;
     void (*on_closed)(void *arg);
@@ -100,10 +102,10 @@ struct table_shell {
 void table_shell_step(struct table_shell *s, struct table_event *ev);
 
 /* --- uv_table_confirm.c --- */
-/* Answers the writers of a round that is over, and begins the next round. */
+/* Calls back the writers of a finished confirmation round, and begins the next round. */
 void table_rounds_run(struct table_shell *s);
 void table_acks_add(struct table_shell *s, const struct table_effect *fx, uint64_t persist_seq);
-/* Sends those that are due; drops all when the shell is closing. */
+/* Sends the acknowledgements that are due, or drops them all if the shell is closing. */
 void table_acks_send(struct table_shell *s);
 
 #endif

@@ -1,3 +1,4 @@
+/* The table as JSON (GET /v1/table) and as metrics. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -11,8 +12,8 @@
 
 enum {
     PAGE_MAX = 1000,
-    SHOWN_BYTES = 1024,     /* of a value that is not text */
-    SHOWN_TEXT = 64 * 1024, /* of one that is */
+    SHOWN_BYTES = 1024,     /* bytes shown of a binary value */
+    SHOWN_TEXT = 64 * 1024, /* longest value that is shown as text */
     CURSOR_MAX = 8 + TABLE_NAME_MAX + 1 + 2 * TABLE_KEY_MAX + 1,
 };
 
@@ -27,7 +28,7 @@ static int row_cmp(const struct table_row_view *a, const struct table_row_view *
 }
 
 struct page {
-    struct table_row_view *v; /* the first `limit` rows behind `after`, in order */
+    struct table_row_view *v; /* the first `limit` rows after the cursor, in order */
     size_t n, limit;
     bool more;
     bool has_after;
@@ -61,7 +62,7 @@ static void page_add(struct page *p, const struct table_row_view *r)
     p->n += p->n < p->limit;
 }
 
-/* "TYPE/OWNER/KEY in hex". */
+/* Parses a page cursor: "TYPE/OWNER/KEY", with the key in hex. */
 static int read_cursor(struct str text, struct page *p)
 {
     struct str type;
