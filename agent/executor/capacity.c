@@ -1,3 +1,4 @@
+/* Tracks attempts' reservations, and decides whether another attempt fits on this machine. */
 #include "agent/executor/capacity.h"
 
 #include <errno.h>
@@ -25,11 +26,11 @@ struct capacity {
     unsigned slots_used;
     uint64_t memory_used;
     uint64_t cpu_held_milli;
-    unsigned cache_used[RUN_CACHE_COUNT]; /* of slots_used, by their class of cache */
+    unsigned cache_used[RUN_CACHE_COUNT]; /* slots_used, split by CPU cache class */
     struct capacity_queue queue;
     struct inventory *stock;
     struct capacity_claims claims;
-    uint64_t run_us; /* how long attempts take: a moving mean; 0: none has ended */
+    uint64_t run_us; /* moving mean of attempts' durations; 0: none has ended yet */
     struct facts_class class_of;
     struct route_fact facts[FACTS_MAX];
     size_t facts_len;
@@ -223,8 +224,8 @@ bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt)
     return true;
 }
 
-/* One that only another node can take does not count as waiting: nodes whose runs wait for each
- * other would wait for ever. */
+/* Returns true if a queued run is waiting for capacity here. A run that only another node can take
+ * does not count: otherwise nodes whose runs wait for each other would deadlock. */
 static bool is_wanted(const struct capacity *r, uint64_t now_ms)
 {
     return r->queue.wants && now_ms < r->queue.until_ms;
@@ -266,7 +267,7 @@ void capacity_set_queue(struct capacity *r, const struct capacity_queue *q)
 
 void capacity_learn(struct capacity *r, uint64_t run_us)
 {
-    /* The last ones weigh most. */
+    /* An exponential moving average. */
     r->run_us = r->run_us == 0 ? run_us : r->run_us - r->run_us / 8 + run_us / 8;
 }
 

@@ -1,3 +1,4 @@
+/* The claims of runs that have waited long for capacity, sorted by age. */
 #include "agent/executor/capacity_claims.h"
 
 #include <errno.h>
@@ -15,7 +16,7 @@ struct claim {
     struct needs *devices; /* NULL: none */
 };
 
-/* c->len: the run has no claim. */
+/* Returns c->len if the run has no claim. */
 static size_t index_of(const struct capacity_claims *c, struct ulid run)
 {
     size_t i = 0;
@@ -135,7 +136,7 @@ void capacity_claims_release(struct capacity_claims *c)
     }
 }
 
-/* 1 and the index of the first kind of device in `wanted` that the claim needs too; 0: none. */
+/* Returns 1 + the index of the first device kind in `wanted` that the claim needs too, or 0. */
 static uint8_t kind_in_common(const struct claim *claim, const struct needs *wanted)
 {
     for (size_t i = 0; claim->devices != NULL && wanted != NULL && i < wanted->devices_len; i++) {
@@ -165,7 +166,7 @@ static void deduct_one(const struct claim *claim, uint64_t disk_wanted,
     node->slots_free -= node->slots_free != 0 ? 1 : 0;
     if (disk_wanted != 0 && claim->disk_bytes != 0 &&
         disk_wanted + claim->disk_bytes > node->stock->disk_bytes) {
-        node->slots_free = 0; /* the stock is not the candidate's to change */
+        node->slots_free = 0; /* node->stock is shared and read-only, so report no free slot */
     }
 }
 

@@ -1,15 +1,16 @@
 /*
- * capacity_claims - runs that have waited long for room on this machine, whoever owns them.
+ * capacity_claims - claims of runs, of any owner, that have waited long for capacity on this
+ * machine.
  *
- * What the oldest claim needs is not free for any other run, so it is served when the attempts that
- * are here have ended. A run claims on one node only: claims cannot wait for each other in a
- * circle. A claim whose devices are in use keeps only devices of those kinds from others, and the
- * next claim counts as the oldest: a long wait for a device leaves memory and processors in use.
+ * The resources that the oldest claim needs are withheld from all other runs, so its run starts
+ * once the current attempts have ended. A run has a claim on only one node, so claims cannot
+ * deadlock. A claim whose devices are in use withholds only devices of those kinds, and the next
+ * claim counts as the oldest: a long wait for a device must not leave memory and processors idle.
  *
- * A claim of this node's own queue counts only once it has turned out to be large: it did not fit
- * when another run came or went. Among runs of one size the queue's order decides.
+ * A claim from this node's own queue takes effect only once its run has proved to be large: it did
+ * not fit when another run started or ended. Among runs of equal size the queue's order decides.
  *
- * Pure. A part of the room (capacity.h), which passes in what is free.
+ * Pure. This is a part of capacity.h, which passes in what is free.
  */
 #ifndef AGENT_EXECUTOR_CAPACITY_CLAIMS_H
 #define AGENT_EXECUTOR_CAPACITY_CLAIMS_H
@@ -19,33 +20,35 @@
 
 enum { CAPACITY_CLAIMS_MAX = 256 };
 
-/* Embedded in the room; all zero is empty. */
+/* Embedded in struct capacity. All zero means no claims. */
 struct capacity_claims {
     struct claim *v[CAPACITY_CLAIMS_MAX]; /* the oldest first */
     size_t len;
 };
 
-/* Makes, renews or ends the run's claim. own: of this node's queue. When the table is full the
- * youngest claim is lost, perhaps this one: -ENOBUFS. -ENOMEM. */
+/* Creates, renews or (with lease_ms 0) ends the run's claim. `own` says that the run is in this
+ * node's queue. -ENOBUFS: the table was full, and the youngest claim, perhaps this one, was
+ * dropped. -ENOMEM. */
 int capacity_claims_set(struct capacity_claims *c, const struct peer_capacity *claim, bool own,
                         uint64_t now_ms);
 bool capacity_claims_drop(struct capacity_claims *c, struct ulid run); /* false: it had none */
-bool capacity_claims_lapse(struct capacity_claims *c,
-                           uint64_t now_ms); /* true: a lease has run out */
+/* Drops the claims whose lease has expired. Returns true if there were any. */
+bool capacity_claims_lapse(struct capacity_claims *c, uint64_t now_ms);
 uint64_t capacity_claims_deadline_ms(const struct capacity_claims *c);
 void capacity_claims_release(struct capacity_claims *c);
 
-/* Takes from *node, which is this machine, what is claimed before the run. run NULL: of a run
- * without a claim. req may be NULL. */
+/* Subtracts from *node, which describes this machine, what is claimed ahead of `run`. A NULL run
+ * stands for a run without a claim. req may be NULL. */
 void capacity_claims_deduct(const struct capacity_claims *c, const struct inventory *stock,
                             const struct ulid *run, const struct route_request *req,
                             struct route_candidate *node);
-/* A run is about to come, or has gone: own claims that do not fit into *node count from now on. */
+/* Called when a run starts or ends: claims of the local queue that do not fit into *node take
+ * effect from now on. */
 void capacity_claims_note_large(struct capacity_claims *c, const struct inventory *stock,
                                 const struct route_candidate *node);
-/* Does the run have a claim that counts? */
+/* Returns true if the run has a claim that is in effect. */
 bool capacity_claims_counts(const struct capacity_claims *c, struct ulid run);
-/* And does that claim fit into *node, after the older ones? */
+/* Returns true if the run's claim is in effect and fits into *node after the older claims. */
 bool capacity_claims_ready(const struct capacity_claims *c, const struct inventory *stock,
                            struct ulid run, const struct route_candidate *node);
 

@@ -1,4 +1,4 @@
-/* What there is, what attempts hold of it, and what they teach. */
+/* The inventory of disk and devices: its contents, reservations, and learning from ended runs. */
 #include <stdio.h>
 
 #include "agent/executor/inventory_internal.h"
@@ -98,7 +98,7 @@ bool inventory_devices_overlap(const struct inventory *s, struct str devices, st
     return false;
 }
 
-/* The unit of this name, a new one if need be. NULL: there are too many. */
+/* Finds or creates the unit with this id. Returns NULL if there are too many. */
 static struct unit *unit_of(struct inventory *s, struct str id)
 {
     const size_t i = index_of(s, id);
@@ -129,7 +129,8 @@ static struct inventory_kind *kind_of(struct inventory_counts *c, struct str nam
     return &c->kinds[c->kinds_len++];
 }
 
-/* Caches that no run uses make way for a disk: only the others count as held. */
+/* Unused caches are evicted when a run needs the disk space, so only caches in use count as
+ * reserved. */
 void inventory_count(const struct inventory *s, struct inventory_counts *ret)
 {
     *ret = (struct inventory_counts){ .disk_bytes = json_count(inventory_part(s, "disk"), "bytes"),
@@ -167,8 +168,8 @@ const struct route_stock *inventory_free_now(const struct inventory *s)
     return &s->free;
 }
 
-/* A unit that the last inventory did not have either, and that nothing has open, is forgotten. One
- * that is open keeps its overlaps: its CDI file may go while the run lives. */
+/* Drops the units that the previous inventory lacked too, unless they are in use. A unit in use
+ * keeps its overlaps, because its CDI file may be removed while the run lives. */
 static void forget_devices(struct inventory *s)
 {
     size_t from[UNITS_MAX];
@@ -224,14 +225,15 @@ void inventory_set(struct inventory *s, struct json_doc *inventory)
     recount(s);
 }
 
-/* ---- holding ---- */
+/* ---- reservations ---- */
 
 static bool is_of(const struct unit *u, const struct needs_device *d)
 {
     return inventory_unit_is_usable(u) && str_eqs(inventory_unit_kind(u), d->kind);
 }
 
-/* The job's own worker has its model loaded there; another job's would have to end. */
+/* Prefers a device where the job's own worker has its model loaded, then one without a worker.
+ * Another job's worker would have to be stopped. */
 static bool is_better(const struct unit *a, const struct unit *b, struct str job)
 {
     const int rank_a = a->workers == 0 ? 1 : str_eqs(job, a->worker_job) ? 0 : 2;
@@ -352,7 +354,8 @@ void inventory_release(struct inventory *s, uint64_t disk_bytes, struct str devi
 
 /* ---- learning ---- */
 
-/* True: it was the third job in a row. One job that is broken takes no device out. */
+/* Records a failure. Returns true if this is the third different job in a row, so that a single
+ * broken job cannot suspend a device. */
 static bool unit_failed(struct unit *u, const char *job)
 {
     for (unsigned i = 0; i < u->failed_len; i++) {
@@ -404,7 +407,8 @@ bool inventory_wake(struct inventory *s, uint64_t now_ms)
     return changed;
 }
 
-/* A fact that changes is sent to every node: only when it is off by a quarter. */
+/* Updates *reported, and returns true, only if `now` differs by more than a quarter: every changed
+ * fact is sent to all nodes. */
 static bool retell(uint64_t *reported, uint64_t now)
 {
     const bool off = now > *reported + *reported / 4 || now < *reported - *reported / 4;
@@ -423,7 +427,7 @@ const struct lesson *inventory_lesson(const struct inventory *s, struct str job)
     return NULL;
 }
 
-/* When there are too many, they make room in turn. */
+/* Finds or creates the job's entry. When the array is full, entries are overwritten in turn. */
 static struct lesson *lesson_of(struct inventory *s, struct str job)
 {
     const struct lesson *known = inventory_lesson(s, job);
@@ -449,7 +453,7 @@ bool inventory_learn_caches(struct inventory *s, struct str job, bool made, uint
     if (elapsed_us == 0) {
         return false;
     }
-    if (l->cold_us == 0) { /* the run that made them failed, or was of an earlier life */
+    if (l->cold_us == 0) { /* the run that filled the caches failed, or ran before a restart */
         l->cold_us = l->measured ? elapsed_us + l->saved_ms * 1000 : elapsed_us;
         return false;
     }
@@ -481,7 +485,7 @@ bool inventory_learn_disk(struct inventory *s, uint64_t bytes, uint64_t busy_ms)
     enum { TELLS_BYTES = 16 << 20, KEPT_PART = 16 };
 
     if (bytes < TELLS_BYTES || busy_ms == 0) {
-        return false; /* small requests say how far away a disk is, not how fast */
+        return false; /* small requests measure latency, not throughput */
     }
     s->disk_moved_bytes += bytes - s->disk_moved_bytes / KEPT_PART;
     s->disk_busy_ms += busy_ms - s->disk_busy_ms / KEPT_PART;

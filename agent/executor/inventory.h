@@ -1,10 +1,10 @@
 /*
- * inventory - this machine's disk, volumes, caches and devices: what the launcher's inventory says
- * there is (agent/sandbox/DATA.md), what attempts hold of it, and what they have taught. Pure.
+ * inventory - this machine's disk, volumes, caches and devices: what the launcher reports
+ * (agent/sandbox/DATA.md), what attempts have reserved, and what was learned from them. Pure.
  *
- * A device is named "kind=name", by the first of its names; a run's devices are such names with
- * commas between. Holds go by name, so they outlive a new inventory. A hold also takes the devices
- * that the inventory lists as the same card.
+ * A device's id is "kind=name", with the first of its names. A run's devices are a comma-separated
+ * list of such ids. Reservations refer to ids, so they survive a new report from the launcher.
+ * Reserving a device also blocks the devices that the launcher lists as the same card.
  */
 #ifndef AGENT_EXECUTOR_INVENTORY_H
 #define AGENT_EXECUTOR_INVENTORY_H
@@ -19,47 +19,52 @@ struct inventory;
 
 struct inventory *inventory_new(void);                 /* NULL: no memory */
 struct inventory *inventory_free(struct inventory *s); /* NULL is fine; returns NULL */
-/* Takes the document over, in the place of the one before. */
+/* Replaces the launcher's inventory document. Ownership of the document passes to s. */
 void inventory_set(struct inventory *s, struct json_doc *inventory);
-const struct json_doc *inventory_document(const struct inventory *s); /* NULL: none has come */
+/* Returns NULL before the first inventory_set(). */
+const struct json_doc *inventory_document(const struct inventory *s);
 
-/* Appends the facts that routing/data.h describes, as far as they fit. Their texts are the stock's,
- * until the next call. */
+/* Appends as many of the facts described in routing/data.h as fit. Their strings belong to s, and
+ * are valid until the next call. */
 void inventory_facts(struct inventory *s, struct facts *to);
-/* What is free; good until the stock changes. */
+/* Returns the free disk and devices. The result is valid until s changes. */
 const struct route_stock *inventory_free_now(const struct inventory *s);
 
-/* ---- holding ---- */
+/* ---- reservations ---- */
 
-/* Chooses free devices for the needs, first those that the job's workers have, then the longest
- * unused of those without a worker, and appends their names. Returns 0, or 1 and the index of the
- * kind that cannot be had now. Holds nothing. ret may be NULL. */
+/* Chooses free devices for the needs and appends their ids to ret, which may be NULL. It prefers
+ * devices that the job's workers have open, then the longest unused ones without a worker. Returns
+ * 0, or 1 + the index of the kind that is not available now. Reserves nothing. */
 size_t inventory_choose(const struct inventory *s, const struct needs *n, struct str job,
                         struct buf *ret);
-/* A worker of the job has these devices open from now on, or no longer. They stay free for runs. */
+/* Records that a worker of the job has opened (`has`) or closed these devices. They still count as
+ * free for runs. */
 void inventory_worker(struct inventory *s, struct str devices, struct str job, bool has);
 /* Is a device of one list the same card as a device of the other? */
 bool inventory_devices_overlap(const struct inventory *s, struct str devices, struct str others);
-/* Holds, without asking whether it is free; and gives the same back. */
+/* These reserve disk and devices without checking that they are free, and release them again. */
 void inventory_hold(struct inventory *s, uint64_t disk_bytes, struct str devices);
 void inventory_release(struct inventory *s, uint64_t disk_bytes, struct str devices);
 
-/* ---- learning; true: the facts are others now ---- */
+/* ---- learning; a result of true means that the node's facts have changed ---- */
 
-/* A run of this job ("": a one-off) has ended on these devices. One on which runs of three jobs
- * failed in a row rests for ten minutes: its name is appended to `resting`. */
+/* Records that a run of this job ("" for a one-off) has ended on these devices. A device on which
+ * three different jobs failed in a row is suspended for ten minutes, and its id is appended to
+ * `resting`. */
 bool inventory_learn_devices(struct inventory *s, struct str devices, const char *job, bool failed,
                              uint64_t now_ms, struct buf *resting);
-/* Devices whose rest is over are usable again. */
+/* Makes devices usable again whose suspension is over. */
 bool inventory_wake(struct inventory *s, uint64_t now_ms);
-/* A run of this job has ended that made its caches, or found them. elapsed_us 0: it failed. */
+/* Records the duration of a run that created the job's caches (`made`) or found them. elapsed_us is
+ * 0 if the run failed. */
 bool inventory_learn_caches(struct inventory *s, struct str job, bool made, uint64_t elapsed_us);
-/* What an earlier life told of a job's caches. */
+/* Restores a cache or disk-speed measurement from a fact that this node published before a
+ * restart. */
 void inventory_recall(struct inventory *s, const struct route_fact *fact);
-/* The disk moved so many bytes while it was busy for so long. */
+/* Records that the disk transferred `bytes` while it was busy for busy_ms. */
 bool inventory_learn_disk(struct inventory *s, uint64_t bytes, uint64_t busy_ms);
 
-/* ---- looking in ---- */
+/* ---- reporting ---- */
 
 struct inventory_kind {
     struct str name;
@@ -71,8 +76,8 @@ struct inventory_counts {
     struct inventory_kind kinds[NEEDS_KINDS_MAX];
 };
 void inventory_count(const struct inventory *s, struct inventory_counts *ret);
-/* The members "disk", "volumes", "caches", "devices" and "device_problems" for people, into an
- * object that is open. */
+/* Writes the API's members "disk", "volumes", "caches", "devices" and "device_problems" into an
+ * open JSON object. */
 void inventory_to_json(const struct inventory *s, struct json_w *w);
 
 #endif

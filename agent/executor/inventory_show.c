@@ -1,4 +1,4 @@
-/* The stock as others see it: facts for placement, JSON for people. */
+/* Reports the inventory: as facts for placement, and as JSON for users. */
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -9,7 +9,7 @@
 
 struct telling {
     struct facts *to;
-    size_t first; /* of the stock's own among them */
+    size_t first; /* index of the inventory's first fact in `to` */
     char *text;
     size_t len;
 };
@@ -17,7 +17,7 @@ struct telling {
 static bool report(struct telling *t, const char *value, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 
-/* A name is told once. False: there is no room for it. */
+/* Adds a fact unless one with this name exists. Returns false if there is no space for it. */
 static bool report(struct telling *t, const char *value, const char *fmt, ...)
 {
     const size_t capacity = FACTS_TEXT_MAX - t->len;
@@ -48,7 +48,8 @@ static const char *number(char dst[24], uint64_t n)
     return dst;
 }
 
-/* The jobs that may have a volume come first: without that fact it would be everybody's. */
+/* Adds the list of a volume's allowed jobs before the volume: without it, any job could get the
+ * volume. */
 static void report_volumes(const struct inventory *s, struct telling *t)
 {
     for (const struct json *v = json_at(inventory_part(s, "volumes"), 0); v != NULL; v = v->next) {
@@ -88,8 +89,8 @@ static void report_device_names(const struct inventory *s, struct telling *t)
     }
 }
 
-/* In the order of the jobs' names, so that the same caches are the same row. Where room is short
- * the lately used ones are told. */
+/* Sorts the facts by job name, so that the same caches give the same row. If not all fit, the most
+ * recently used caches are reported. */
 static void report_caches(const struct inventory *s, struct telling *t)
 {
     const size_t first = t->to->len;
@@ -131,9 +132,9 @@ void inventory_facts(struct inventory *s, struct facts *to)
     report_caches(s, &t);
 }
 
-/* ---- for people ---- */
+/* ---- JSON ---- */
 
-/* Those members of the object that are there. */
+/* Copies those members of the object `o` that `keys` lists. */
 static void copy_members(struct json_w *w, const struct json *o, const char *keys)
 {
     for (const struct json *m = o != NULL ? o->child : NULL; m != NULL; m = m->next) {

@@ -1,3 +1,4 @@
+/* Converts runs and their results into observations for routing's model. */
 #include "agent/executor/learn.h"
 
 #include <stdio.h>
@@ -22,8 +23,8 @@ struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP])
 
 uint32_t learn_variant(const struct run *run)
 {
-    /* An owner of release 0.3.0 says no variant. The high bit keeps variants apart from the
-     * revisions under which that release keeps its rows. */
+    /* An owner of release 0.3.0 sends no variant. The high bit keeps variants distinct from the
+     * revision numbers under which that release stores its rows. */
     const uint32_t program = run->variant != 0 ? run->variant : run->revision;
 
     return (uint32_t)map_hash(program, 0, run->image_digest.b, sizeof(uint64_t)) | 1U << 31;
@@ -44,8 +45,8 @@ bool learn_has_part(const struct route_learn *l, const struct run *run)
 
 static enum route_outcome outcome_of(const struct run *run, const struct job_result *r)
 {
-    /* The one-offs of an image are different programs: one's instructions say nothing of another.
-     */
+    /* One-offs of an image are different programs, so an illegal instruction in one says nothing
+     * about the others. */
     if (job_result_is_illegal(r)) {
         return run->job[0] != '\0' ? ROUTE_OUTCOME_ILLEGAL : ROUTE_OUTCOME_FAILED;
     }
@@ -61,7 +62,7 @@ static enum route_outcome outcome_of(const struct run *run, const struct job_res
                                            : ROUTE_OUTCOME_CUT;
 }
 
-/* What the attempt would have taken with the node to itself, within its own `cpus`. */
+/* Estimates the attempt's duration on an otherwise idle node, within its own `cpus` limit. */
 static uint64_t alone_us(const struct run *run, const struct job_result *r, uint64_t elapsed_us)
 {
     const uint64_t delayed_us = r->usage.counts[RUN_DELAYED_US];
@@ -90,7 +91,7 @@ void learn_observation_of(const struct run *run, const struct job_result *r,
                                           : 0;
     struct route_observation o = {
         .outcome = outcome_of(run, r),
-        /* Filling a cache is not the machine's doing, nor are a new worker's imports. */
+        /* Filling a cache, or a new worker's imports, says nothing about the machine's speed. */
         .untimed = r->usage.caches > RUN_CACHES_FOUND || (t == NULL && r->usage.worker.number == 1),
         .files_killed = r->files_killed,
         .revision = run->revision,
@@ -106,7 +107,8 @@ void learn_observation_of(const struct run *run, const struct job_result *r,
         .io_ops = r->usage.io_read_ops + r->usage.io_write_ops,
     };
 
-    /* Both or neither: the mean and the bandwidth are divided by the same count of runs. */
+    /* Require both counters: the cache mean and the bandwidth are divided by the same count of
+     * runs. */
     o.has_cache =
         t != NULL && (t->has & TELEMETRY_HAS_LLC) != 0 && (t->has & TELEMETRY_HAS_MBM) != 0;
     if (o.has_cache) {

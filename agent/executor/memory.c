@@ -1,3 +1,4 @@
+/* Computes a sandbox's real memory use, and the growth of a learned limit. */
 #include "agent/executor/memory.h"
 
 #include <string.h>
@@ -48,7 +49,8 @@ void executor_memory_result(const struct run_limits *l, const struct executor_me
     uint64_t reserve = capacity_reserve_of(l);
 
     if (r->reason == RUN_REASON_OOM) {
-        /* The kernel drops page cache before it kills, so its own peak tells of the ceiling. */
+        /* The kernel drops page cache before it kills, so its peak shows whether the ceiling was
+         * reached. */
         const uint64_t charged = r->usage.memory_peak_bytes;
         used = end->out_of_room                    ? lesser(used, nearly)
                : charged == 0 || charged >= nearly ? ceiling

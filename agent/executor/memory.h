@@ -1,8 +1,9 @@
 /*
- * memory - what a sandbox really uses, and how the limit of a job without "memory" follows that.
+ * memory - the memory that a sandbox really uses, and how the limit of a job without a "memory"
+ * field grows with that use.
  *
- * "Use" is everything but page cache: the kernel takes page cache back when it needs the room.
- * ../sandbox/README.md, "Memory", says who enforces what.
+ * "Use" excludes the page cache, which the kernel reclaims when it needs the memory. The section
+ * "Memory" of ../sandbox/README.md says which process enforces which limit.
  *
  * Pure.
  */
@@ -19,22 +20,23 @@ struct executor_memory {
     uint64_t charged_bytes; /* at the last reading, with page cache */
 };
 
-/* Readings without the memory's parts are passed over. */
+/* Adds a reading to m. Readings without the breakdown of memory.stat are ignored. */
 void executor_memory_add(struct executor_memory *m, const struct telemetry_reading *r);
-/* The most that was used, between readings too. kernel_peak_bytes counts page cache. */
+/* Estimates the peak use, including peaks between readings. kernel_peak_bytes includes page
+ * cache. */
 uint64_t executor_memory_peak(const struct executor_memory *m, uint64_t kernel_peak_bytes);
 
-/* The limit doubles until it covers the use, up to the ceiling. */
+/* Returns the limit, doubled until it covers used_bytes, but not beyond the ceiling. */
 uint64_t executor_memory_grown(uint64_t limit_bytes, uint64_t used_bytes, uint64_t ceiling_bytes);
 
-/* How an attempt of a job without "memory" ended. */
+/* The final memory figures of an attempt whose job has no "memory" field. */
 struct executor_memory_end {
     uint64_t peak_bytes;    /* executor_memory_peak(); 0: not known */
     uint64_t ceiling_bytes; /* the limit that the kernel enforced */
-    bool out_of_room;       /* the launcher killed it for the node's or the quota's sake */
+    bool out_of_room;       /* the launcher killed it because the node or quota ran out of memory */
 };
-/* Sets the limit and the reservation that it ended with in *r. The reservation changes only after a
- * kill, to what the attempt then used. */
+/* Stores the attempt's final memory limit and reservation in *r. The reservation grows only after
+ * an out-of-memory kill, to what the attempt was using. */
 void executor_memory_result(const struct run_limits *l, const struct executor_memory_end *end,
                             struct job_result *r);
 

@@ -1,4 +1,4 @@
-/* What a run asks of a node. */
+/* Builds a run's placement request, and validates a job document's requirements. */
 #include <stdio.h>
 
 #include "agent/executor/capacity.h"

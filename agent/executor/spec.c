@@ -31,7 +31,7 @@ static void own(struct own_env *o, const char *fmt, ...)
     va_end(ap);
 }
 
-/* What set the run off, when it says more than the kind. */
+/* Adds the variables that describe what triggered the run. */
 static int own_env_cause(const struct run *r, struct own_env *o)
 {
     static const struct {
@@ -51,7 +51,7 @@ static int own_env_cause(const struct run *r, struct own_env *o)
         return 0;
     }
     if (json_parse(r->cause, strlen(r->cause), NULL, &doc, NULL) != 0) {
-        return -ENOMEM; /* it was read before */
+        return -ENOMEM; /* the text was parsed before, so it is valid JSON */
     }
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         if (json_str(json_get(json_root(doc), rows[i].member), &text)) {
@@ -103,7 +103,7 @@ static int own_env_debug(const struct run *r, struct own_env *o)
     return 0;
 }
 
-/* What tells one run from the next; a worker hears it with each payload. */
+/* Adds the variables that differ from run to run. A worker receives them with each payload. */
 static int own_env_run(const struct run *r, struct own_env *o)
 {
     char id[ULID_TEXT_CAP];
@@ -126,7 +126,7 @@ static int own_env_run(const struct run *r, struct own_env *o)
     return rc == 0 && r->debug != RUN_DEBUG_NONE ? own_env_debug(r, o) : rc;
 }
 
-/* For a run that has its sandbox to itself. */
+/* Adds the variables for a run that has a sandbox of its own, not a worker. */
 static int own_env_alone(const struct spec_input *in, struct own_env *o)
 {
     const struct run *r = in->run;
@@ -181,7 +181,7 @@ static void own_env_threads(const struct spec_input *in, struct own_env *o)
     }
 }
 
-/* For every sandbox. */
+/* Adds the variables that every sandbox gets. */
 static void own_env_fill(const struct spec_input *in, struct own_env *o)
 {
     const struct run *r = in->run;
@@ -228,7 +228,7 @@ int spec_context(const struct run *run, const struct job *job, struct buf *out)
     return rc != 0 ? rc : buf_error(out);
 }
 
-/* The job's environment with ours behind it: the later one wins. */
+/* Builds the environment. The agent's variables come after the job's, and so override them. */
 static int env_make(const struct spec_input *in, const struct image_strv *argv,
                     struct image_strv *ret, struct err *e)
 {
@@ -288,7 +288,8 @@ static int stop_signal(const struct spec_input *in)
     return sig;
 }
 
-/* Programs that are made to be process 1 refuse to start otherwise, or complain. */
+/* Returns true if the job's program runs as process 1. Init programs such as tini need that: they
+ * refuse to start otherwise, or warn. */
 static bool process_one(const struct spec_input *in, const struct image_strv *argv)
 {
     static const char *const names[] = { "init", "tini", "s6-svscan" };
@@ -315,14 +316,14 @@ static void limits_make(const struct spec_input *in, struct sandbox_limits *l)
     if (l->shm_bytes == 0) {
         l->shm_bytes = in->settings->sandbox.shm_bytes;
     }
-    /* Between runs their groups' shares count: as for processes, each step takes a fifth. */
+    /* Runs compete by cgroup CPU weight. As for processes, each nice level takes a fifth off. */
     for (uint8_t i = 0; i < l->nice && l->cpu_weight != 1; i++) {
         l->cpu_weight = (l->cpu_weight != 0 ? l->cpu_weight : 100) * 4 / 5;
     }
 }
 
-/* The destinations that the job gives as addresses; those of names come with each answer that the
- * run's resolver gives (uv_dns.c). */
+/* Adds the egress rules that are addresses. Rules with host names are applied as the run's resolver
+ * answers queries (uv_dns.c). */
 static int egress_make(const struct spec_input *in, struct spec *s, struct err *e)
 {
     const struct job_list *list = &in->job->egress;
@@ -476,17 +477,18 @@ static uint32_t kib_of(uint64_t bytes)
     return bytes >> 10 < UINT32_MAX ? (uint32_t)(bytes >> 10) : UINT32_MAX;
 }
 
-/* The group's count of operations belongs to `bytes` only if the group saw about all of them. */
+/* The cgroup's count of I/O operations is valid only if the cgroup saw at least 90% of the
+ * bytes. */
 static bool has_ops(const struct telemetry_totals *t, uint64_t group_bytes, uint64_t bytes)
 {
     return (t->has & TELEMETRY_HAS_IO) != 0 && group_bytes >= bytes - bytes / 10;
 }
 
-/* Which of u's figures nobody measured. */
+/* Returns the RUN_LACKS_… bits of the figures in u that were not measured. */
 static uint16_t lacks_of(const struct sandbox_result *r, const struct telemetry_totals *t,
                          const struct run_usage *u)
 {
-    const bool waited = r->maxrss_bytes != 0; /* r has the processes' own counts */
+    const bool waited = r->maxrss_bytes != 0; /* r has the processes' own rusage */
     const struct {
         enum run_lacks bit;
         bool measured;
@@ -520,12 +522,12 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
         [TELEMETRY_PEAK_SAMPLED] = RUN_PEAK_SAMPLED,
     };
 
-    u->hits = r->hits & (uint8_t)~SANDBOX_HIT_ROOM; /* the detail says that */
+    u->hits = r->hits & (uint8_t)~SANDBOX_HIT_ROOM; /* the run's detail reports this one */
     u->caches = r->caches;
     u->counts[RUN_DISK_PEAK_BYTES] = r->disk_peak_bytes;
     u->counts[RUN_DISK_PEAK_FILES] = r->disk_peak_files;
     if ((t->has & TELEMETRY_HAS_CPU) == 0) {
-        /* No cgroup to ask: what waiting for the processes told. */
+        /* There is no cgroup data: use the rusage of the processes. */
         u->measured = r->started_wall_us != 0 && r->maxrss_bytes != 0;
         u->cpu_user_us = r->cpu_user_us;
         u->cpu_system_us = r->cpu_system_us;
@@ -547,7 +549,8 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
     u->memory_mean_bytes = t->mem_mean_bytes;
     u->peak_source = peaks[t->mem_peak_source];
     if (t->mem_peak_bytes == 0 && r->maxrss_bytes != 0) {
-        /* The kernel charges a group by the piece: the first pages may not be in its count. */
+        /* The kernel charges a cgroup in batches, so the first pages may be missing from its
+         * count. */
         u->memory_peak_bytes = r->maxrss_bytes;
         u->peak_source = RUN_PEAK_SAMPLED;
     }
@@ -599,8 +602,8 @@ static enum run_reason reason_of(const struct sandbox_result *r)
     case SANDBOX_OUTPUT:
         return RUN_REASON_OUTPUT;
     case SANDBOX_SETUP:
-        /* 126 and 127: the program is not there or cannot be executed, which is the image's fault.
-         */
+        /* 126 and 127: the program is not there or cannot be executed, which is the image's
+         * fault. */
         return r->exit_code == 126 || r->exit_code == 127 ? RUN_REASON_IMAGE : RUN_REASON_SANDBOX;
     case SANDBOX_LOST:
         break;
@@ -608,8 +611,8 @@ static enum run_reason reason_of(const struct sandbox_result *r)
     return RUN_REASON_NODE_LOST;
 }
 
-/* The filter kills for one thing only: system calls of another width than the machine's. A shell
- * tells of it by its exit code. */
+/* The seccomp filter kills only for system calls of another word size than the machine's. A shell
+ * reports such a kill of its child as an exit code. */
 static const char *detail_of(const struct sandbox_result *r)
 {
     bool killed = (r->reason == SANDBOX_SIGNAL && r->signal == SIGSYS) ||
@@ -627,7 +630,8 @@ void spec_result_of(const struct sandbox_result *r, const struct telemetry_total
         .reason = reason_of(r),
         .exit_code = r->reason == SANDBOX_LOST ? -1 : r->exit_code,
         .signal = r->signal,
-        /* The machine's shutdown, or the agent's restart under a worker. */
+        /* Not the job's fault: the machine shut down, or the agent restarted while a worker had the
+         * run. */
         .uncharged = r->reason == SANDBOX_LOST && r->signal == SIGTERM,
         .output_truncated = r->stdout_truncated,
         .log_truncated = r->stderr_truncated,

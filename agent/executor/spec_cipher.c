@@ -15,7 +15,7 @@
 
 enum { KEY_BYTES = 16, TAG_BYTES = 16, NONCE_BYTES = 12, MODULUS_MAX = 1024 /* 8192 bits */ };
 
-/* NULL: it is no RSA key, or one with a passphrase. */
+/* Returns NULL unless `pem` is an RSA key of a supported size without a passphrase. */
 static EVP_PKEY *read_key(struct str pem)
 {
     char no_passphrase[] = "";
@@ -43,7 +43,7 @@ static bool open_key(EVP_PKEY *key, const uint8_t *sealed, uint8_t ret[MODULUS_M
     return ok && n == KEY_BYTES;
 }
 
-/* n bytes of text at p, with the tag and the nonce behind them. */
+/* Decrypts the n bytes at p into dst. The tag and the nonce follow them. */
 static bool open_text(const uint8_t *key, uint8_t *p, size_t n, uint8_t *dst)
 {
     EVP_CIPHER_CTX *ctx = EVP_CIPHER_CTX_new();
@@ -82,6 +82,6 @@ int spec_task_decrypt(struct str pem, struct str payload, struct buf *out)
     }
     mem_wipe(secret, sizeof secret);
     EVP_PKEY_free(key);
-    ERR_clear_error(); /* TLS would take these for its own */
+    ERR_clear_error(); /* otherwise the TLS code would take these errors for its own */
     return rc;
 }

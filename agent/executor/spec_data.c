@@ -1,4 +1,5 @@
-/* A run's data in its spec, and in how its end reads. */
+/* A run's mounts, devices and disk: their part of the specification, and of a failure's
+ * explanation. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -32,7 +33,7 @@ bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s)
            l->disk_bytes == s->sandbox.disk_bytes;
 }
 
-/* The last entry of the list that sets the library path, or `before`. */
+/* Returns the last value of LD_LIBRARY_PATH in env, or `before` if there is none. */
 static const char *library_path_in(char *const *env, size_t n, const char *before)
 {
     for (size_t i = 0; i < n; i++) {
@@ -54,8 +55,8 @@ static void add_folder(struct buf *path, struct str folder)
     (void)buf_addf(path, "%s%.*s", path->len != 0 ? ":" : "", STR_ARG(folder));
 }
 
-/* Appends the variables of a device. Its library path replaces *own, as any of its variables
- * replaces the job's. */
+/* Appends a device's variables. They override the job's, so the device's library path replaces
+ * *own. */
 static void add_variables(const struct json *device, const char **own, struct buf *out)
 {
     struct str text;
@@ -108,7 +109,8 @@ void spec_data_env(const struct spec_input *in, struct buf *out)
     out->error = out->error != 0 ? out->error : buf_error(&path);
 }
 
-/* ext4 refuses a write when the page cache's largest piece finds no room, not its last block. */
+/* ext4 refuses a write as soon as the page cache's largest chunk does not fit, so a disk counts as
+ * full before its last block is used. */
 static bool is_full(uint64_t used, uint64_t size)
 {
     enum { CHUNK = 2 << 20 };
@@ -116,13 +118,14 @@ static bool is_full(uint64_t used, uint64_t size)
     return used > size / 2 && used + CHUNK > size;
 }
 
-/* Programs that spill fill most of their memory first: DuckDB four fifths, sort its whole buffer.
- * So a small part in files is enough to blame them. */
+/* Returns the size of the run's tmpfs files if they probably caused its OOM kill, else 0. Programs
+ * that spill to files fill most of their memory first (DuckDB four fifths, sort its whole buffer),
+ * so a small share of files is enough. */
 static uint64_t files_to_blame(const struct run_limits *l, const struct spec_data_end *end,
                                const struct job_result *r, uint64_t memory)
 {
     const uint64_t seen = r->usage.counts[RUN_DISK_PEAK_BYTES];
-    /* An init that was killed with its job has seen nothing; the kernel's count stands in. */
+    /* An init that was killed with its job has measured nothing; then use the kernel's count. */
     const uint64_t files = seen != 0 ? seen : end->shared_bytes;
 
     return r->reason == RUN_REASON_OOM && !l->on_disk && files >= memory / 16 ? files : 0;

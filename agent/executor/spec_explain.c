@@ -1,4 +1,4 @@
-/* What the end of an attempt says beside its exit: refused connections, the end of a debug run. */
+/* Adds explanations to an attempt's result: refused connections, and the end of a debug run. */
 #include <stdio.h>
 #include <string.h>
 

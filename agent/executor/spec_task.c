@@ -1,4 +1,4 @@
-/* What a task of IronWorker finds in its sandbox, beside what every run does. */
+/* The extra environment that an IronWorker task gets in its sandbox. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -34,7 +34,8 @@ static void suggest(const struct job *job, struct buf *out, const char *name, co
     }
 }
 
-/* On the host's network the socket would be everybody's. A job that names a host talks to that. */
+/* On the host's network, any process could reach the socket. A job that sets IRON_HOST uses that
+ * host instead. */
 bool spec_task_has_socket(const struct spec_input *in)
 {
     return in->token != NULL && in->job->iron != NULL && in->settings->iron.task_socket &&
@@ -53,7 +54,7 @@ int spec_task_env(const struct spec_input *in, struct buf *out)
         json_parse(text.p, text.n, NULL, &labels, NULL) != 0) {
         return -ENOMEM;
     }
-    if (!image_sets(in->config, "TASK_DIR=")) { /* that of a package does */
+    if (!image_sets(in->config, "TASK_DIR=")) { /* the image of a code package sets it */
         suggest(in->job, out, "TASK_DIR", "/tmp/");
     }
     if (json_text(json_root(labels), JOB_IRON_SCHEDULE_LABEL)[0] != '\0') {

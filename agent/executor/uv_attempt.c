@@ -8,7 +8,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { SECRET_TRIES = 20 }; /* 250 ms apart */
+enum { SECRET_TRIES = 20 }; /* tries to find a missing secret, 250 ms apart */
 
 /* ---- stages ---- */
 
@@ -31,7 +31,7 @@ void attempt_move(struct attempt *a, enum attempt_stage to)
     a->stage = to;
 }
 
-/* ---- finding, making, freeing ---- */
+/* ---- lookup, creation, freeing ---- */
 
 struct attempt *attempt_find(const struct node *n, struct ulid run)
 {
@@ -82,7 +82,8 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
     return a;
 }
 
-/* No hook of its scope: while the node closes, the launcher's last events have to find it. */
+/* This is not a hook of the attempt's scope, because the launcher's last events must still find the
+ * attempt while the node closes. */
 void attempt_free(struct attempt *a)
 {
     struct executor *x = a->node->executor;
@@ -112,9 +113,9 @@ void attempt_release_reservation(struct attempt *a)
     }
 }
 
-/* ---- what the queue of this node hears later ---- */
+/* ---- deferred callbacks to this node's queue ---- */
 
-/* Its run was another node's, and is the queue's now: it runs, or has ended meanwhile. */
+/* After a failover to this node: tells the local queue that the attempt is running or has ended. */
 static void notify_new_owner(struct attempt *a)
 {
     const struct executor_owner *owner = a->node->executor->owner;
@@ -125,7 +126,7 @@ static void notify_new_owner(struct attempt *a)
     if (a->stage == ATTEMPT_RUNNING) {
         owner->started(n, a->run.id, a->run.attempt, (enum run_start)a->run.start,
                        a->run.started_us);
-    } else if (!a->working) { /* else it comes here again */
+    } else if (!a->working) { /* otherwise the pool job's completion calls this again */
         peer_report_result(&end, &result);
         attempt_keep_output(a, &result);
         executor_samples_keep(a);
@@ -184,8 +185,8 @@ void attempt_not_started(struct attempt *a, enum run_reason reason, const char *
 
 /* ---- launching ---- */
 
-/* For another node's run the secret's row may still be on its way here, when somebody just set it.
- */
+/* Handles a secret that could not be read. A remote attempt retries, because the row of a newly set
+ * secret may not have reached this node yet. */
 static void no_secret(struct attempt *a, int rc, const struct err *e)
 {
     bool again = rc == -ENOENT && !attempt_is_own(a) && a->tries < SECRET_TRIES;
@@ -227,8 +228,9 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
     return rc;
 }
 
-/* Does it still want to begin here? What the image needs of a processor was known when the run was
- * placed, unless it came to be known only now: then it is placed anew. */
+/* Makes the last checks before the launch, and returns false after attempt_not_started(). If the
+ * image's CPU requirements became known only now and this node fails them, the run is placed
+ * again. */
 static bool may_begin(struct attempt *a)
 {
     struct node *n = a->node;
@@ -246,14 +248,15 @@ static bool may_begin(struct attempt *a)
         return false;
     }
     attempt_choose_disk(a);
-    /* An attempt of an earlier life that had not begun holds none so far. */
+    /* An attempt that was accepted before a restart, but not started, has no disk or devices
+     * yet. */
     if (capacity_equip(n->executor->capacity, a->run.id, capacity_disk_of(&a->run.limits),
                        a->doc->job->needs, str_of(a->run.job)) != 0) {
         attempt_not_started(a, RUN_REASON_NONE, "");
         return false;
     }
     if (!n->executor->hooks->clear(a)) {
-        a->slotless = true; /* the queue hears of room when that worker has gone */
+        a->slotless = true; /* the queue is woken when the conflicting worker has ended */
         attempt_not_started(a, RUN_REASON_NONE, "");
         return false;
     }
@@ -266,8 +269,8 @@ static bool may_begin(struct attempt *a)
     return false;
 }
 
-/* Two heirs of one run count its attempts each for itself, so this node may have run the other
- * one's attempt of the same number (EEXIST). The run then goes on with the next number. */
+/* Two successors of a run's owner number its attempts independently, so this node may already have
+ * run an attempt with this number (EEXIST). The run then continues with the next number. */
 void attempt_refused(struct attempt *a, int rc, const char *why)
 {
     bool later =
@@ -291,7 +294,7 @@ static void launch(struct attempt *a)
         return;
     }
     attempt_move(a, ATTEMPT_LAUNCHING);
-    a->node->executor->hooks->poke(a->node); /* idle workers may have to make room */
+    a->node->executor->hooks->poke(a->node); /* idle workers may have to free memory */
     AUTO_BUF struct buf secrets = BUF_INIT(2 * SANDBOX_SECRETS_FILE_MAX);
     int rc = attempt_secrets(a, &secrets, &e);
     if (rc != 0) {
@@ -315,7 +318,7 @@ static void on_image(void *arg, int rc, const char *why)
     if (rc == 0) {
         launch(a);
     } else {
-        /* A full disk is this node's trouble, anything else the image's. */
+        /* A full disk is this node's fault; any other error is the image's. */
         attempt_not_started(a,
                             rc == -EAGAIN                    ? RUN_REASON_NONE
                             : rc == -ENOSPC || rc == -EDQUOT ? RUN_REASON_QUOTA
@@ -350,12 +353,13 @@ void executor_begin(struct node *n, const struct run *run, struct doc *doc, stru
 {
     struct attempt *old = attempt_find(n, run->id);
 
-    /* An earlier attempt, of an owner that did not take its end: the run is this node's now. */
+    /* A remote attempt of this run is left over from its previous owner: abandon it. */
     if (old != NULL) {
         INSIST(!attempt_is_own(old));
         remote_attempt_let_go(old);
     }
-    if (attempt_find(n, run->id) != NULL) { /* work for it is still under way */
+    /* The old attempt still exists while its pool job or sandbox is active. */
+    if (attempt_find(n, run->id) != NULL) {
         (void)map_remove(&n->executor->by_run, ulid_key(&run->id));
     }
     struct attempt *a = attempt_new(n, run, doc_ref(doc), "", ATTEMPT_BACK);

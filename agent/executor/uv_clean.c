@@ -1,4 +1,5 @@
-/* Directories of attempts that nobody needs any more. The launcher removes its own. */
+/* Removes the directories of attempts that are no longer needed. The launcher's directories are
+ * removed by requests to the launcher. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -9,9 +10,9 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { REMOVING_MAX = 32 };  /* asked of the launcher at a time */
+enum { REMOVING_MAX = 32 };  /* removal requests in flight to the launcher */
 enum { WAITING_MANY = 128 }; /* every small run adds a removal, so a busy node always has some */
-enum { CHECKING_MAX = 128 }; /* asked of the store with one look */
+enum { CHECKING_MAX = 128 }; /* store lookups in flight for the orphan scan */
 
 struct executor_removal {
     struct list link;
@@ -26,7 +27,7 @@ void executor_removals_tick(struct node *n)
         struct executor_removal *r =
             LIST_ITEM(n->executor->removals.next, struct executor_removal, link);
         if (sandbox_client_remove_run(n->launcher, r->run, r->attempt) != 0) {
-            return; /* the launcher is busy: the next round goes on */
+            return; /* the launcher is busy: continue at the next tick */
         }
         n->executor->removing++;
         n->executor->removals_len--;
@@ -64,7 +65,7 @@ void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, c
     }
 }
 
-/* ---- what workers answered: those directories are the agent's own ---- */
+/* ---- workers' outputs in db/answers, which the agent process removes itself ---- */
 
 struct answers_job {
     int dir;
@@ -81,7 +82,7 @@ static void answers_work(void *p)
     struct answers_job *job = p;
 
     for (size_t at = 0; at < job->names.len; at += SANDBOX_DIR_CAP) {
-        char first[SANDBOX_DIR_CAP + 8]; /* as sandbox_output_open() expects it */
+        char first[SANDBOX_DIR_CAP + 8]; /* stdout goes first, as sandbox_output_open() expects */
         (void)snprintf(first, sizeof first, "%.*s/stdout", SANDBOX_DIR_CAP - 1,
                        job->names.data + at);
         (void)unlinkat(job->dir, first, 0);
@@ -171,7 +172,7 @@ bool executor_is_removing(const struct node *n)
            WAITING_MANY;
 }
 
-/* ---- directories of runs that nobody knows ---- */
+/* ---- orphaned directories ---- */
 
 struct orphan {
     struct node *node;
@@ -185,12 +186,12 @@ static void on_looked_up(void *arg, int status, const struct run *run, const str
 
     (void)scope_end(scope_of(arg));
     o.node->executor->checking--;
-    /* Its owner at another node may still have to hear of it. */
+    /* Keep the directory of an attempt that still exists: its remote owner may need the output. */
     const struct attempt *a = attempt_find(o.node, o.run);
     bool is_here = a != NULL && a->run.attempt == o.attempt;
-    /* Forgotten by retention (or never durable) before its directory was removed. */
+    /* Retention deleted the run (or it was never durable) before its directory was removed. */
     const bool forgotten = status == -ENOENT && !o.node->executor->owner->has(o.node, o.run);
-    /* Or the agent was stopped between the commit of its row and the removal. */
+    /* Or the agent stopped after it committed the output to the store, but before the removal. */
     const bool is_row =
         status == 0 && (run_is_ended(run) || o.attempt < run->attempt) &&
         job_bodies_read(o.node->dirs.rows,

@@ -1,4 +1,4 @@
-/* The stock at work: inventories come, attempts hold and teach, others are told. */
+/* Connects inventory.h to the node: launcher reports, attempts' disks and devices, and metrics. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -25,7 +25,8 @@ static void facts_changed(struct node *n)
 
 /* ---- inventories ---- */
 
-/* Says each entry of a list that is out now, and was not for the same reason before. */
+/* Logs each entry of a list that is now out of service, unless it was already for the same
+ * reason. */
 static void say_out(const struct json *before, const struct json *now, const char *what,
                     const char *name_key, const char *why_key)
 {
@@ -79,7 +80,7 @@ void executor_on_inventory(void *arg, struct json_doc *inventory)
     facts_changed(n);
 }
 
-/* What this node measured in an earlier life stands in the row that it wrote then. */
+/* Restores this node's measurements from the capability row that it wrote before the restart. */
 void executor_data_start(struct node *n)
 {
     struct row_capability *c = base_new(sizeof *c, "the capability row");
@@ -108,8 +109,8 @@ void executor_devices_read(const struct node *n, struct ulid id, uint32_t attemp
     (void)sys_read_file(n->dirs.runs, path, SANDBOX_DEVICES_MAX, out, NULL);
 }
 
-/* A quota counts only the disks that documents ask for, so under a quota for disks there is no
- * other. */
+/* Returns true if the attempt may get a disk that its document did not request. A quota counts only
+ * requested disks, so a job under a disk quota never does. */
 static bool may_have_disk(const struct attempt *a, uint64_t free_bytes)
 {
     const struct node *n = a->node;
@@ -130,7 +131,7 @@ void attempt_choose_disk(struct attempt *a)
         !may_have_disk(a, inventory_free_now(inventory_of(a->node))->disk_bytes)) {
         return;
     }
-    /* capacity_equip() passes over an attempt that has its devices already. */
+    /* Reserve the disk here: capacity_equip() skips an attempt that already has its devices. */
     (void)buf_addstr(&devices, str_of(capacity_devices_of(capacity, a->run.id)));
     l->on_disk = buf_error(&devices) == 0 &&
                  capacity_adopt_data(capacity, a->run.id, l->disk_bytes, buf_str(&devices)) == 0;
@@ -201,8 +202,8 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
 
 /* ---- each second ---- */
 
-/* Of /sys/dev/block/M:m/stat: sectors that were read and written, and the time with requests under
- * way. False: the data directory is on no such disk (btrfs, a share). */
+/* Reads the bytes transferred and the busy time from /sys/dev/block/M:m/stat. Returns false if the
+ * data directory is not on such a device (btrfs, a network share). */
 static bool disk_counters(const struct node *n, struct disk_reading *ret)
 {
     enum { SECTORS_READ = 2, SECTORS_WRITTEN = 6, BUSY_MS = 9 };
@@ -224,7 +225,7 @@ static bool disk_counters(const struct node *n, struct disk_reading *ret)
     return len > BUSY_MS;
 }
 
-/* The disk is watched only while runs use it. */
+/* Measures the disk's speed while runs use it. Returns true if the published speed has changed. */
 static bool check_disk(struct node *n, const struct inventory_counts *c)
 {
     const struct disk_reading before = n->executor->disk;
@@ -251,7 +252,7 @@ void executor_data_tick(struct node *n)
     }
 }
 
-/* ---- for others ---- */
+/* ---- metrics and API ---- */
 
 void executor_data_metrics(struct node *n)
 {

@@ -1,9 +1,10 @@
-/* Reads running attempts for how long others delay them: often while that happens, else rarely. */
+/* Measures how long other load delays running attempts. Readings are frequent only during
+ * delays. */
 #include "agent/executor/uv_executor_internal.h"
 #include "common/sys/sys.h"
 
-/* The pause after a round is so many times as long as the round: with many delayed attempts the
- * readings become rarer, and take a fiftieth of the loop's time at most. */
+/* The pause after a round of readings is PAUSE_TIMES as long as the round, so readings take at most
+ * a fiftieth of the loop's time, however many attempts are delayed. */
 enum { PAUSE_TIMES = 50, PAUSE_MIN_US = 10000, PAUSE_MAX_US = 1000000 };
 
 static void read_all(void *arg);
@@ -31,7 +32,7 @@ static void read_all(void *arg)
     struct executor *x = arg;
     uint64_t next = UINT64_MAX;
     uint64_t readings = 0;
-    uint64_t fastest = UINT64_MAX; /* a slower reading only shows that this process had to wait */
+    uint64_t fastest = UINT64_MAX; /* slower readings only show that this process was preempted */
     uint64_t now = sys_mono_us();
 
     LIST_EACH (pos, &x->attempts) {

@@ -1,12 +1,12 @@
-/* The DNS questions of runs on network nat: with the names that their jobs' egress lists allow. */
+/* Serves the DNS queries of runs on the nat network, and applies their jobs' egress lists. */
 #include "agent/executor/uv_executor_internal.h"
 #include "common/egress.h"
 #include "common/log.h"
 #include "common/mem.h"
 #include "common/sys/sys_fd.h"
 
-/* After a restart of the agent the document of a live run is not at hand: its questions are
- * answered all the same, and what was opened stays open, but nothing more is opened. */
+/* After a restart of the agent, a running attempt has no job document (job is NULL). Its queries
+ * are still answered and open addresses stay open, but no new address is opened. */
 static size_t rules_of(const struct job *job, struct egress_rule **ret)
 {
     const struct job_list *list = job != NULL ? &job->egress : NULL;

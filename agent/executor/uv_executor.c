@@ -1,4 +1,4 @@
-/* The start and the end of what runs attempts; what it tells of this machine. */
+/* Starts and closes the executor, and publishes this machine's capabilities. */
 #include "agent/executor/uv_executor.h"
 
 #include <errno.h>
@@ -78,8 +78,8 @@ bool executor_has_launched(const struct node *n, struct ulid run, uint32_t attem
     return faccessat(n->dirs.runs, name, F_OK, 0) == 0;
 }
 
-/* The directory of its last attempt here, if there is one. Its record may be behind by an attempt.
- */
+/* Adds the directory of the run's last attempt here, if any, to `unfinished`. The run's record may
+ * be an attempt behind the directories. */
 static void name_unfinished(struct node *n, const struct run *run)
 {
     char name[SANDBOX_DIR_CAP] = "";
@@ -137,8 +137,7 @@ static void publish_capabilities(struct node *n, const struct facts_size *size)
     }
 }
 
-/* Runs may have nine tenths of the memory that there is, unless the configuration says otherwise.
- */
+/* Runs may use nine tenths of the machine's memory, unless node.memory is set. */
 void executor_publish_capacity(struct node *n)
 {
     const struct sandbox_hello *h = &n->executor->hello;
@@ -238,7 +237,7 @@ static void reload(struct node *n)
 {
     sample_from_now(n);
     if (n->executor->said_hello) {
-        executor_publish_capacity(n); /* node.memory */
+        executor_publish_capacity(n); /* node.memory may have changed */
         n->executor->owner->capacity(n);
     }
 }

@@ -1,9 +1,9 @@
 /*
- * uv_executor - attempts on this machine, whoever owns them.
+ * uv_executor - runs attempts on this machine, for whichever node owns their runs.
  *
- * The owner of a run gives each attempt to an executor and hears of it again: that it runs, and how
- * it ended. The owner here is the queue of this node (struct executor_owner); an owner at another
- * node says the same things with messages (agent/cluster/peer_msg.h), and is told with messages.
+ * The owner of a run gives each attempt to an executor, which reports when the attempt starts and
+ * how it ends. A local owner is this node's queue (struct executor_owner). An owner on another node
+ * exchanges the same information in messages (agent/cluster/peer_msg.h).
  */
 #ifndef AGENT_EXECUTOR_UV_EXECUTOR_H
 #define AGENT_EXECUTOR_UV_EXECUTOR_H
@@ -18,64 +18,67 @@
 
 extern const struct node_part executor_part;
 
-/* What the queue of this node hears: from the loop, never from inside a call to the executor. */
+/* Callbacks into this node's queue. Events come from the loop, never from inside a call to the
+ * executor. */
 struct executor_owner {
-    /* The launcher has said what there is: the queue can be loaded. */
+    /* The launcher has reported the machine's resources: the queue can be loaded. */
     void (*hello)(struct node *n);
-    /* All that an earlier life left running, or ended, was told. */
+    /* All attempts that were running or had ended before the restart have been reported. */
     void (*adopted)(struct node *n);
     void (*started)(struct node *n, struct ulid run, uint32_t attempt, enum run_start how,
                     int64_t at_us);
     void (*ended)(struct node *n, struct ulid run, uint32_t attempt,
                   const struct job_result *result);
-    /* Nothing of it has run: it waits again, as the same attempt. */
+    /* The attempt did not start. The run is queued again with the same attempt number. */
     void (*returned)(struct node *n, struct ulid run, uint32_t attempt);
-    /* Room became free. */
+    /* Capacity has become free. */
     void (*capacity)(struct node *n);
-    /* Directories have gone, and few are left that have to. */
+    /* Run directories were removed, and few removals are still pending. */
     void (*removed)(struct node *n);
-    /* A copy of the record of a run that is the queue's. */
+    /* Copies the record of a run that the queue owns. Returns false if there is none. */
     bool (*knows)(struct node *n, struct ulid run, struct run *ret);
-    /* The run is the queue's, or is being taken over: so is its payload. */
+    /* Returns true if the queue owns the run or is taking it over, and so owns its payload. */
     bool (*has)(struct node *n, struct ulid run);
-    /* May an attempt begin that this node took at that time (0: before a restart), as far as the
-     * limits of its job go? */
+    /* Returns true if the job's limits still permit an attempt to start that this node accepted at
+     * taken_ms (0: before a restart). */
     bool (*permits)(struct node *n, const struct run *run, uint64_t taken_ms);
     /* An attempt of another node's run has begun here. */
     void (*remote_attempt_began)(struct node *n, const struct run *run);
-    /* The whole quota that a job is under; UINT64_MAX where there is no limit. */
+    /* Returns the total quota that applies to a job; UINT64_MAX in each member without a limit. */
     struct job_amount (*quota)(const struct node *n, const char *job);
 };
 void executor_set_owner(struct node *n, const struct executor_owner *owner);
 
 /* ---- for the queue of this node ---- */
 
-/* This machine as a place for runs. */
+/* Returns this machine's capacity and reservations. */
 struct capacity *executor_capacity(const struct node *n);
-/* The most that a run of this job may grow to on any node: sandbox.memory_max and its quota. */
+/* Returns the most memory that a run of this job may grow to on any node: the lesser of
+ * sandbox.memory_max and its quota. */
 uint64_t executor_memory_max(const struct node *n, const char *job);
 struct executor_attempt {
     const struct run *run;
     bool running;
-    uint64_t grown_bytes; /* it takes so much more of a quota than its owner counts for it */
+    uint64_t grown_bytes; /* memory used beyond what the owner counts against the quota */
 };
-/* Walks the attempts here that have not ended, whoever owns them. *pos is NULL at first. */
+/* Iterates over the local attempts that have not ended, of any owner. Set *pos to NULL at first. */
 bool executor_each_attempt(const struct node *n, const void **pos, struct executor_attempt *ret);
-/* Is an attempt of an earlier life still being stopped, whose run is another node's by now? */
+/* Returns true while an attempt from before a restart is still being stopped because another node
+ * has taken its run over. */
 bool executor_has_strays(const struct node *n);
-/* Of the attempts of jobs with this prefix, kills the one that has grown furthest above its limit;
- * none while the last one is still ending. */
+/* Among the attempts of jobs with this prefix, kills the one that has grown furthest above its
+ * memory limit. Does nothing while the previous victim is still ending. */
 void executor_kill_grown(struct node *n, const char *prefix);
-/* An attempt begins here; room is held for it. payload: copied; empty when it is a file in spool/.
- */
+/* Starts an attempt that already has its reservation. The payload is copied; it is empty if the
+ * payload is a file in spool/. */
 void executor_begin(struct node *n, const struct run *run, struct doc *doc, struct str payload);
-/* Stop signal, grace, kill; the end comes as ended() or returned(). */
+/* Stops the attempt: stop signal, grace period, kill. The owner then gets ended() or returned(). */
 void executor_stop(struct node *n, struct ulid run, uint32_t attempt);
-/* Somebody else speaks for the run: what has not been started is let go, and what becomes of the
- * rest is told to nobody. */
+/* Called when another node owns the run now. An attempt that has not started is dropped, and the
+ * result of one that has started is not reported. */
 void executor_let_go(struct node *n, struct ulid run);
-/* The run is this node's now, and was another one's. True: that attempt is here, and goes on as one
- * of the queue's. */
+/* Called when this node has taken the run over from another owner. Returns true if its attempt is
+ * on this machine and continues as an attempt of the local queue. */
 bool executor_take_over(struct node *n, const struct run *run);
 
 /* ---- for owners at other nodes ---- */
@@ -83,44 +86,46 @@ bool executor_take_over(struct node *n, const struct run *run);
 void executor_offered(struct node *n, struct query *q, struct str from, struct str body);
 void executor_cancelled(struct node *n, struct query *q, struct str from, struct str body);
 void executor_checked(struct node *n, struct query *q, struct str from, struct str body);
-/* Answers a question of another node, with this one's load. */
+/* Responds to a peer's request with `says` and this node's current load. */
 void executor_say(struct query *q, enum peer_says says);
 
-/* ---- looking in ---- */
+/* ---- inspection ---- */
 
-/* The record of an attempt that another node owns, as it is here. False: there is none. */
+/* Copies the local record of an attempt whose run another node owns. Returns false if there is
+ * none. */
 bool executor_remote_attempt(struct node *n, struct ulid run, struct run *ret);
-/* Adds how far the run is and which devices or worker it has, when its attempt is here. */
+/* If the run's attempt is on this node, adds its progress, devices and worker to *run. */
 void executor_say_progress(const struct node *n, struct run *run);
 size_t executor_running(const struct node *n);
-/* How long attempts have run here since this process started, all together. */
+/* Returns the total running time of all attempts here since this process started. */
 uint64_t executor_busy_us(const struct node *n);
 const struct sandbox_hello *executor_hello(const struct node *n);
 /* Sets the gauges of disk, caches and devices. */
 void executor_data_metrics(struct node *n);
-/* container_* of what runs. */
+/* Appends the container_* metrics of the running attempts. */
 void executor_metrics(struct node *n, struct buf *out);
-/* What was sampled of a run, as a JSON document. attempt 0: the last. */
+/* Passes a run's resource samples to fn as a JSON document. attempt 0 means the last attempt. */
 void executor_samples(struct node *n, struct ulid run, uint32_t attempt, answer_text_fn *fn,
                       void *arg);
-/* Keeps that document of an ended attempt: a row when it is small, else a file that is not synced.
- */
+/* Stores the samples document of an ended attempt: in the store if it is small, else in a file that
+ * is not synced. */
 void executor_samples_put(struct node *n, struct ulid run, uint32_t attempt, struct str text);
 enum { SAMPLES_NAME_CAP = ULID_TEXT_CAP + 12 };
 void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NAME_CAP]);
 
-/* The members "disk", "volumes", "caches", "devices" and "device_problems" of this node, into an
- * object that is open. */
+/* Writes this node's "disk", "volumes", "caches", "devices" and "device_problems" into an open JSON
+ * object. */
 void executor_data_json(const struct node *n, struct json_w *w);
-/* No later run finds this cache of the job (name empty: any of them) on this node. Returns how many
- * it knew of, or -Exxx: the launcher cannot be asked. */
+/* Deletes the job's cache `name` (empty: all its caches) on this node. Returns how many matching
+ * caches were known, or -Exxx if the request could not be sent to the launcher. */
 int executor_forget_caches(struct node *n, struct str job, struct str name);
 
-/* The directory that has this one of an attempt here ("<RUNID>.<attempt>"), or would have it: the
- * launcher's, unless a worker had the attempt. For any thread. */
+/* Returns the descriptor of the parent of an attempt's directory `name` ("<RUNID>.<attempt>"):
+ * db/answers if it exists there (a worker ran the attempt), else the launcher's directory.
+ * Thread-safe. */
 int executor_dir_of(const struct node_dirs *dirs, const char *name);
 
-/* ---- uv_sockets.c: the sockets of sandboxes that a higher part serves ---- */
+/* ---- uv_sockets.c: sandbox sockets that a higher layer serves ---- */
 
 struct executor_sandbox {
     struct ulid id; /* of the run, or of the worker */
@@ -129,60 +134,67 @@ struct executor_sandbox {
     const struct job *job; /* NULL: the sandbox was started by an earlier process */
 };
 
-/* Each fd is taken over. */
+/* Callbacks of the layer that serves the sockets. Ownership of each fd passes to the callback. */
 struct executor_sockets {
     /* A socket that listens on the sandbox's own loopback, for calls of the API. */
     void (*api)(void *arg, const struct executor_sandbox *sandbox, int fd);
-    /* The SANDBOX_DOOR_TERMINAL of a debug run. */
+    /* The terminal socket (SANDBOX_DOOR_TERMINAL) of a debug run. */
     void (*terminal)(void *arg, const struct run *run, int fd);
-    /* Called for every sandbox. exit_code: as a shell would report it. */
+    /* Called when any sandbox ends. exit_code is what a shell would report. */
     void (*ended)(void *arg, struct ulid sandbox, int exit_code);
     void *arg;
 };
 
-/* Copied. NULL: such sockets are closed. */
+/* Copies the callbacks. With NULL, such sockets are closed instead of served. */
 void executor_set_sockets(struct node *n, const struct executor_sockets *sockets);
-/* The token that a sandbox gets for its API; a restart does not change it. "": no memory. */
+/* Derives the API token of a sandbox, which stays the same across restarts. dst is "" if out of
+ * memory. */
 void executor_run_token(const struct node *n, struct ulid run, uint32_t attempt,
                         char dst[TOKEN_TEXT_CAP]);
-/* As if the job had written it to its progress file. False: the run does not run here. */
+/* Sets a run's progress as if the job had written its progress file. Returns false if the run is
+ * not running here in a sandbox of its own. */
 bool executor_set_progress(struct node *n, struct ulid run, const struct run_progress *progress);
 
 /* ---- workers ---- */
 
-extern const struct node_part executor_workers_part; /* right above executor_part */
+/* Comes directly after executor_part in the node's list of parts. */
+extern const struct node_part executor_workers_part;
 
-/* Writes an object for each worker of this node into an array that is open. job: empty for all
- * jobs. ended: the last ones that have ended, too. */
+/* Writes an object for each of this node's workers into an open JSON array. An empty `job` selects
+ * all jobs. `ended` includes the most recently ended workers. */
 void executor_workers_json(struct node *n, struct str job, bool ended, struct json_w *w);
-/* Writes one such object. False: this node knows no such worker. ulid_node() of a worker's id is
- * its node. */
+/* Writes one worker's object. Returns false if this node does not know the worker; ulid_node() of
+ * the id tells which node does. */
 bool executor_worker_json(struct node *n, struct ulid id, struct json_w *w);
-/* An idle worker ends at once, a busy one after its runs. False: this node knows no such worker. */
+/* Stops an idle worker at once, or a busy one after its runs. Returns false if this node does not
+ * know the worker. */
 bool executor_worker_stop(struct node *n, struct ulid id);
-/* The worker's own log, as the stream SANDBOX_STDERR. -ENOENT: it has logged nothing. */
+/* Opens the worker's own log, as the stream SANDBOX_STDERR. -ENOENT: it has logged nothing. */
 int executor_worker_log(struct node *n, struct ulid id, struct sandbox_output **ret, struct err *e);
-void executor_workers_metrics(struct node *n); /* sets their gauges */
-/* What placement is told of them. */
+void executor_workers_metrics(struct node *n); /* sets the workers' gauges */
+/* Fills *ret with each job's worker start and wait times, for placement. */
 void executor_workers_publish(struct node *n, struct route_workers *ret);
 
-/* ---- the end of a life, and what it leaves ---- */
+/* ---- startup, shutdown and cleanup ---- */
 
-/* Asks the launcher what an earlier life left. */
+/* Asks the launcher for the sandboxes that an earlier agent process left behind. */
 void executor_adopt(struct node *n);
-/* Clients are served from now on: systemd hears that the service has started, and signals come. */
+/* Announces that clients are being served: systemd learns that the service has started, and signals
+ * are handled from now on. */
 void executor_announce_ready(struct node *n);
-/* Attempts of other nodes get grace_ms to end; then they are stopped. */
+/* Gives remote attempts grace_ms to end, and then stops them. */
 void executor_drain(struct node *n, uint64_t grace_ms);
-/* None of theirs runs any more, their owners know it or had time enough, and no worker is left. */
+/* Returns true when no remote attempt runs, their owners have the results or the wait for them has
+ * timed out, and no worker is left. */
 bool executor_is_drained(struct node *n);
 /* Was a sandbox made for the attempt on this machine, perhaps by an earlier process? */
 bool executor_has_launched(const struct node *n, struct ulid run, uint32_t attempt);
-/* The directory of an ended attempt is not needed any more. */
+/* Schedules the removal of an ended attempt's directory. */
 void executor_remove(struct node *n, struct ulid run, uint32_t attempt);
-/* The same, unless the attempt is here still: then it goes with its end. */
+/* Like executor_remove(), unless the attempt still exists here: then its end removes the
+ * directory. */
 void executor_remove_ended(struct node *n, struct ulid run, uint32_t attempt);
-/* Do many still have to go? */
+/* Returns true while many directory removals are pending. */
 bool executor_is_removing(const struct node *n);
 
 #endif

@@ -15,31 +15,34 @@
 #include "common/share.h"
 
 /*
- *   a peer's ─> NOTING ─> FETCHING ─> ┐               ┌─> (this node's: gone)
- *   this node's ────────────────────> PREPARING ─> LAUNCHING ─> RUNNING ─┤
- *   of an earlier life ─> BACK ─┘        │  ^             │              └─> ENDED ─> OVER
- *                                        └─ WAITING <─────┘ (a peer's: tried again)
+ * The stages of an attempt. A remote attempt is one whose run another node owns.
+ *
+ *   remote ───────────> NOTING ─> FETCHING ─┐                          ┌─> (local: freed)
+ *   local, or from                          v                          │
+ *   before a restart ─> BACK ─────────> PREPARING ─> LAUNCHING ─> RUNNING ─> ENDED ─> OVER
+ *                                         │  ^           │
+ *                                         └> WAITING <───┘ (remote: tried again)
  */
 enum attempt_stage {
-    ATTEMPT_NOTING,    /* its note and payload are being written; then the offer is answered */
-    ATTEMPT_BACK,      /* new; or of an earlier life: the launcher says what became of it */
-    ATTEMPT_FETCHING,  /* the payload comes from the owner */
-    ATTEMPT_PREPARING, /* the image */
-    ATTEMPT_WAITING,   /* for the next try: there was no slot after all, or no payload */
+    ATTEMPT_NOTING,    /* its note file is being written; then the offer is accepted */
+    ATTEMPT_BACK,      /* new, or from before a restart and waiting for the launcher's report */
+    ATTEMPT_FETCHING,  /* the payload is being fetched from the owner */
+    ATTEMPT_PREPARING, /* waiting for the image */
+    ATTEMPT_WAITING,   /* waiting for a retry: no slot was free, or the payload did not come */
     ATTEMPT_LAUNCHING, /* the launcher was asked */
     ATTEMPT_RUNNING,
-    ATTEMPT_ENDED, /* until the owner at another node has taken the end */
-    ATTEMPT_OVER,  /* freed as soon as no work is under way for it */
+    ATTEMPT_ENDED, /* waiting until the remote owner has accepted the result */
+    ATTEMPT_OVER,  /* freed as soon as no pool job uses it */
 };
 
-/* What an owner at another node is still to have of an attempt. */
+/* What still has to be sent to the remote owner of an attempt. */
 struct report {
     bool uncharged;
     struct bytes samples;
     struct bytes files[OUTPUT_FILES];
-    bool gathered;           /* files has those that are small */
-    bool sent[OUTPUT_FILES]; /* that need no transfer of their own (any more) */
-    size_t putting;          /* the number of the file that is being sent */
+    bool gathered;           /* `files` holds the contents of the small files */
+    bool sent[OUTPUT_FILES]; /* the file needs no upload of its own, or has had it */
+    size_t putting;          /* index of the file that is being uploaded */
 };
 
 struct invocation;
@@ -47,25 +50,26 @@ struct invocation;
 struct attempt {
     struct list link; /* executor.attempts */
     struct node *node;
-    struct run run;      /* id: the map's key */
-    struct doc *doc;     /* NULL: of an earlier life */
-    struct body payload; /* a small one; else it is a file in spool/ */
-    bool output_is_row;  /* its worker's answer is staged in the store, and it has no directory */
-    uint64_t taken_ms;   /* 0: before a restart */
+    struct run run;      /* run.id is the key in executor.by_run */
+    struct doc *doc;     /* NULL for a local attempt from before a restart */
+    struct body payload; /* a small payload; a large one is a file in spool/ */
+    bool output_is_row;  /* the worker's output is staged in the store, and there is no directory */
+    uint64_t taken_ms;   /* when this node accepted it; 0: before a restart */
     enum attempt_stage stage;
-    bool stop;      /* its owner wants its end */
-    bool decrypted; /* its payload goes to the sandbox with its secrets */
+    bool stop;      /* its owner has asked to stop it */
+    bool decrypted; /* its decrypted payload goes to the sandbox as a secret */
     struct supply_reference *image;
-    struct invocation *invocation; /* of a job with a worker, from LAUNCHING on; NULL */
-    /* Why it did not start, for a queue that is told later; NONE: it waits again. */
+    struct invocation *invocation; /* for a job with a worker, from LAUNCHING on; else NULL */
+    /* Why the attempt did not start, for the deferred callback to the queue. NONE: queue it
+     * again. */
     enum run_reason reason;
-    bool slotless; /* the launcher has no slot for it, though there is room */
+    bool slotless; /* it could not start although capacity was free, so releasing it wakes no run */
     char why[ERR_TEXT_MAX];
     struct scope_defer later;
-    /* While it runs. */
+    /* Used while the attempt runs. */
     uint64_t started_us; /* monotonic: samples are dated from here */
     struct telemetry_fds fds;
-    uint8_t cache; /* enum run_cache: the class that it really is in */
+    uint8_t cache; /* enum run_cache: the CPU cache class that it actually got */
     struct telemetry_meter meter;
     struct telemetry_delay delay;
     struct telemetry_series series;
@@ -73,50 +77,51 @@ struct attempt {
     bool over_quota;          /* executor_kill_grown() has killed it */
     struct run_progress said; /* by executor_set_progress() */
 
-    /* Of another node. */
-    char owner[RUN_NODE_CAP]; /* "": the queue of this one */
-    bool unwanted;            /* the owner does not want to hear of it */
+    /* Used for remote attempts. */
+    char owner[RUN_NODE_CAP]; /* the owning node; "": this node's queue */
+    bool unwanted;            /* the owner wants no reports about it */
     bool reported;            /* the owner knows that it runs */
     unsigned tries;
-    uint64_t due_ms;   /* the next try at whatever waits; 0: nothing does */
+    uint64_t due_ms;   /* time of the next retry; 0: none is pending */
     uint64_t ended_ms; /* when it ended here */
     struct report report;
-    bool working;                 /* one of these two jobs is with a pool thread: */
+    bool working;                 /* a pool thread has `noting` or `gathering` */
     struct note_job *noting;      /* uv_remote_attempt.c */
     struct gather_job *gathering; /* uv_report.c */
     struct peer_fetch *fetch;
-    struct peer_call *call; /* `started` or `end` */
+    struct peer_call *call; /* the `started` or `end` report in flight */
     struct http_call *put;
-    struct query *asks; /* who offered it and waits */
+    struct query *asks; /* the offer request that waits for its response */
 };
 
-/* The counters of the data directory's disk; all 0: it was not looked at a second ago. */
+/* I/O counters of the data directory's disk. All 0 if they were not read a second ago. */
 struct disk_reading {
     uint64_t bytes, busy_ms;
 };
 
-/* What the workers of this node hear of attempts and of the launcher. They are a part of their own
- * (uv_workers_part.c), which stands on this one. */
+/* Callbacks through which the executor informs the workers' code about attempts and the launcher.
+ * Workers are a separate node part (uv_workers_part.c), layered on top of the executor. */
 struct executor_workers_hooks {
-    int (*load)(struct node *n);     /* the launcher has said hello: their notes can be read */
-    void (*adopted)(struct node *n); /* it has told all that an earlier life left */
-    /* What it says of a sandbox. False: that is no worker's. */
+    int (*load)(struct node *n);     /* the launcher is up: load the workers' note files */
+    void (*adopted)(struct node *n); /* the launcher has reported all older sandboxes */
+    /* Launcher events about a sandbox. They return false if it is not a worker's. */
     bool (*started)(struct node *n, struct sandbox_started *s);
     bool (*ended)(struct node *n, const struct sandbox_ended *s);
     bool (*failed)(struct node *n, struct ulid id, int rc, const char *text);
     void (*fullness)(struct node *n, struct ulid id, const struct sandbox_fullness *f);
-    /* Are the devices that it holds free of workers that are not for it? If not, these end. */
+    /* Returns true if no unsuitable worker has the attempt's devices open. Otherwise it retires
+     * those workers. */
     bool (*clear)(struct attempt *a);
-    /* Its image is ready: it waits for a worker instead of a sandbox, and gets an invocation. */
+    /* The attempt's image is ready: queue it for a worker, and create its invocation. */
     void (*join)(struct attempt *a);
     void (*stop)(struct invocation *v);
-    void (*drop)(struct invocation *v); /* its attempt goes */
-    void (*poke)(struct node *n);       /* runs need room, or the node drains */
-    /* Reads the memory of workers, for their attempts too. Returns what the idle workers have. */
+    void (*drop)(struct invocation *v); /* its attempt is being freed */
+    void (*poke)(struct node *n);       /* runs need capacity, or the node is draining */
+    /* Updates the memory use of workers and their attempts. Returns the memory of idle workers. */
     uint64_t (*memory)(struct node *n);
-    int (*kill)(struct invocation *v); /* its worker, for memory; 0 or -Exxx */
+    int (*kill)(struct invocation *v); /* kills its worker to free memory; 0 or -Exxx */
     bool (*any)(const struct node *n);
-    bool (*knows)(const struct node *n, struct ulid id); /* it lives, or has ended lately */
+    bool (*knows)(const struct node *n, struct ulid id); /* a live or recently ended worker? */
 };
 
 struct executor {
@@ -124,14 +129,14 @@ struct executor {
     const struct executor_owner *owner;
     struct capacity *capacity;
     struct facts facts;
-    size_t own_facts; /* of these; the stock's stand behind them */
+    size_t own_facts; /* count of the node's fixed facts; service and inventory facts follow */
     struct disk_reading disk;
     struct learn *learn;
     struct executor_workers *workers;
     const struct executor_workers_hooks *hooks;
     struct executor_sockets sockets;
     struct list services;     /* uv_services.c: the listeners of each sandbox that has some */
-    struct share_pool relays; /* their open connections */
+    struct share_pool relays; /* the open connections of those listeners */
     char service_facts[SERVICE_COUNT_MAX][sizeof NEEDS_SERVICE + NEEDS_NAME_CAP];
     bool said_hello;
     struct sandbox_hello hello;
@@ -139,30 +144,28 @@ struct executor {
     struct list attempts;
     struct map by_run;
     struct buf strays; /* executor_has_strays(): a struct ulid for each */
-    size_t remote_attempts, remote_attempts_live; /* other nodes'; of these, not ended */
+    size_t remote_attempts, remote_attempts_live; /* total count; those not ended */
     uint64_t remote_attempts_stop_ms,
-        remote_attempts_wait_ms; /* a drain: stop them then; wait for reports so long */
+        remote_attempts_wait_ms; /* stop time, and report deadline, of a drain */
     uint64_t began_us;           /* monotonic: the start of this process */
-    uint64_t busy_us;            /* of attempts that have ended since */
+    uint64_t busy_us;            /* running time of the attempts that have ended since then */
     struct scope_timer sample, ping;
     struct {
         struct scope_timer timer;
         unsigned looks;
-        uint64_t idle_bytes; /* of idle workers, as the launcher was told */
+        uint64_t idle_bytes; /* memory of idle workers, as last sent to the launcher */
     } memory;
-    struct scope_timer delays; /* the next reading that a struct telemetry_delay wants, */
-    uint64_t delays_due_us;    /* ... on the monotonic clock */
+    struct scope_timer delays; /* timer of the next reading for a struct telemetry_delay */
+    uint64_t delays_due_us;    /* when that timer is due, on the monotonic clock */
     struct list removals;      /* directories to remove, a few at a time */
     size_t removals_len;
     unsigned removing;
     struct buf answers_gone;         /* names in db/answers that are to be removed */
-    struct answers_job *answers_job; /* NULL while a pool thread removes some */
-    struct buf
-        unfinished; /* until the launcher is asked: directories of runs that have not ended */
-    struct files_walk
-        *walk;          /* once in a life over all directories, for those of nobody; then NULL */
-    bool walks_answers; /* the launcher's directories are done */
-    unsigned checking;  /* of these, at the store */
+    struct answers_job *answers_job; /* NULL while a pool thread is removing directories */
+    struct buf unfinished;           /* unended runs' directories, for executor_adopt() */
+    struct files_walk *walk;         /* scan for orphaned directories; NULL when it is done */
+    bool walks_answers; /* the scan has finished the launcher's directories, and is in db/answers */
+    unsigned checking;  /* store lookups in flight for that scan */
 };
 
 static inline bool attempt_is_own(const struct attempt *a)
@@ -171,11 +174,11 @@ static inline bool attempt_is_own(const struct attempt *a)
 }
 
 /* -- uv_executor.c -- */
-/* What there is for runs has changed. */
+/* Recomputes the node's capacity and facts, and publishes them. */
 void executor_publish_capacity(struct node *n);
-/* How much of the time between two moments of the monotonic clock falls into this life. */
+/* Returns how much of a monotonic time span lies after the start of this process. */
 uint64_t executor_share_us(const struct executor *x, uint64_t from_us, uint64_t to_us);
-/* The monotonic time of a moment just gone, or for a run that is taken up long gone. */
+/* Converts a past wall-clock time to the monotonic clock. */
 uint64_t executor_mono_of(int64_t wall_us);
 
 /* -- uv_attempt.c -- */
@@ -185,103 +188,112 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
                             const char *owner, enum attempt_stage stage);
 void attempt_free(struct attempt *a);
 void attempt_move(struct attempt *a, enum attempt_stage to);
-/* The queue of this node hears soon what has become of the attempt. */
+/* Schedules the callback that reports the attempt's state to this node's queue. */
 void attempt_notify_queue(struct attempt *a);
-/* The image, then the launcher. */
+/* Gets the image ready, and then launches the attempt. */
 void attempt_prepare(struct attempt *a);
-/* It will not run, or not now (RUN_REASON_NONE). */
+/* Reports that the attempt did not start. With RUN_REASON_NONE it is tried again later. */
 void attempt_not_started(struct attempt *a, enum run_reason reason, const char *why);
-void attempt_refused(struct attempt *a, int rc, const char *why); /* by the launcher, with -Exxx */
-/* Its room is free again. */
+/* Like attempt_not_started(), when the launcher has refused the attempt with the error rc. */
+void attempt_refused(struct attempt *a, int rc, const char *why);
 void attempt_release_reservation(struct attempt *a);
-/* Stops what runs of it; its end comes as that of any other. */
+/* Stops the attempt's sandbox or invocation. Its end is then reported in the usual way. */
 void attempt_stop(struct attempt *a);
 
 /* -- uv_launcher.c -- */
 extern const struct sandbox_client_events executor_launcher_events;
-/* The attempt that the launcher or a worker speaks of. NULL: nobody here has to do with it.
- * adopted: of an earlier life, which may have ended before it wrote down that this is the next
- * attempt. */
+/* Finds the attempt that the launcher or a worker reports, or creates it from the queue's record.
+ * Returns NULL if this node has no use for it. `adopted` means that it began before a restart, so
+ * the record may still have an earlier attempt number. */
 struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted);
-/* Runs that were alive before this process hold room, though nobody asked whether there is any. */
+/* Makes the attempt's reservation if it has none, without checking for free capacity. Attempts from
+ * before a restart need this. */
 void attempt_hold_reservation(const struct attempt *a);
-/* Its owner hears that it runs; how it has ended. The attempt may be gone after either. */
+/* These report the attempt's start and its end to its owner. Either may free the attempt. */
 void attempt_started(struct attempt *a, enum run_start how, int64_t at_us);
 void attempt_finish(struct attempt *a, const struct job_result *result);
 
 /* -- uv_keep.c -- */
 
-/* It has ended, and the queue of this node is about to write its record. */
+/* Stages a small output in the store. Call it before this node's queue writes the ended run's
+ * record. */
 void attempt_keep_output(struct attempt *a, const struct job_result *result);
-void attempt_drop_output(struct attempt *a); /* no record of it will be written here */
+/* unstages the output: no record will be written here */
+void attempt_drop_output(struct attempt *a);
 void executor_on_body_kept(void *arg, struct job_body_key key);
-void attempt_set_payload(struct attempt *a, struct str bytes); /* empty: it is a file, or none */
+/* Copies a small payload. `bytes` is empty if the payload is a file or there is none. */
+void attempt_set_payload(struct attempt *a, struct str bytes);
 int attempt_open_payload(const struct attempt *a, struct body *ret);
 
 /* -- uv_remote_attempt.c -- */
-int remote_attempts_load(struct node *n);     /* at the start */
-void remote_attempts_adopted(struct node *n); /* the launcher has told all */
+int remote_attempts_load(struct node *n);     /* loads the note files at startup */
+void remote_attempts_adopted(struct node *n); /* the launcher has reported all older sandboxes */
 void remote_attempts_tick(struct node *n);
 void remote_attempts_member(struct node *n, const struct member_news *news);
 void remote_attempt_started(struct attempt *a, int64_t at_us, enum run_start how);
 void remote_attempt_not_started(struct attempt *a, enum run_reason reason, const char *why);
 void remote_attempt_ended(struct attempt *a, const struct job_result *result);
-void remote_attempt_over(struct attempt *a); /* nobody needs to hear of it any more */
+void remote_attempt_over(struct attempt *a); /* removes it: no report is needed any more */
 void remote_attempt_let_go(struct attempt *a);
 
 /* -- uv_data.c -- */
 void executor_data_start(struct node *n);
 void executor_on_inventory(void *arg, struct json_doc *inventory);
 void executor_data_tick(struct node *n); /* once a second */
-/* Before it is equipped: an attempt with disk_learned gets a disk, if one is free. */
+/* Gives an attempt with disk_learned a real disk, if there is space. Call it before
+ * capacity_equip(). */
 void attempt_choose_disk(struct attempt *a);
-/* An attempt of an earlier life holds the disk and the devices that it has. */
+/* Reserves the disk and the devices that an attempt from before a restart is using. */
 void attempt_adopt_data(struct attempt *a);
-/* Its two halves: the devices that a sandbox's directory names, and holding them. */
+/* The two steps of attempt_adopt_data(): read the device list from the sandbox's directory, and
+ * reserve the devices and the disk. */
 void executor_devices_read(const struct node *n, struct ulid id, uint32_t attempt, struct buf *out);
 void attempt_hold_data(struct attempt *a, struct str devices);
-/* What its end says of them, and what that teaches. r->detail may point into `detail` then. */
+/* Adds the attempt's disk and devices to its result, and learns from them. r->detail may point into
+ * `detail` afterwards. */
 void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t elapsed_us,
                       struct job_result *r, char detail[ERR_TEXT_MAX]);
 
 /* -- uv_memory.c -- */
 /* The limit that the kernel enforces for a sandbox of this job. */
 uint64_t executor_memory_ceiling(const struct node *n, const char *job, const struct run_limits *l);
-void executor_memory_publish(struct node *n); /* the launcher hears what there is for runs */
-void executor_memory_follow(struct node *n);  /* there is an attempt: the timer runs */
-/* One look at a sandbox. Its use is only worked out while it may be above reserved_bytes. */
+void executor_memory_publish(struct node *n); /* sends the memory for runs to the launcher */
+void executor_memory_follow(struct node *n);  /* starts the timer that polls attempts' memory */
+/* Polls a sandbox's memory. The exact use is computed only when it may be above reserved_bytes. */
 void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,
                           uint64_t reserved_bytes, struct executor_memory *m);
-/* Its reservation, or its use when that is more. */
+/* Returns the attempt's reserved memory, or its actual use if that is more. */
 uint64_t attempt_memory_held(const struct attempt *a);
-/* Of a job without "memory": *r gets the limit that the attempt ended with, and r->detail may point
- * into `detail`. hits: enum sandbox_hit. Returns the most that it used; 0 for other jobs. */
+/* For a job without a "memory" field, stores the attempt's final limit in *r and returns its peak
+ * use; r->detail may point into `detail` afterwards. Returns 0 for other jobs. `hits` has the bits
+ * of enum sandbox_hit. */
 uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *last, uint8_t hits,
                             struct job_result *r, char detail[ERR_TEXT_MAX]);
 
 /* -- uv_progress.c -- */
-/* The last that its job has said. True: the attempt's record does not have that yet. */
+/* Reads the progress that the job last reported. Returns true if it is newer than the record's. */
 bool attempt_progress_read(const struct attempt *a, struct run_progress *ret);
 void executor_progress_tick(struct node *n);
 
 /* -- uv_tasks.c -- */
 
-/* As cluster_secrets_of(), with a task's config and its decrypted payload. */
+/* Like cluster_secrets_of(), and adds an IronWorker task's config and decrypted payload. */
 int attempt_secrets(struct attempt *a, struct buf *out, struct err *e);
 
 /* -- uv_sockets.c -- */
 
-/* These take the sockets out of *s. run: the attempt's, or one of the worker's job; with NULL the
- * sockets are closed. job may be NULL. */
+/* These take ownership of the sockets in *s. `run` is the attempt's run, or for a worker any run of
+ * its job; if it is NULL, the sockets are closed. job may be NULL. */
 void executor_ports_started(struct node *n, const struct run *run, const struct job *job,
                             struct sandbox_started *s);
 void executor_terminal_started(struct node *n, const struct run *run, struct sandbox_started *s);
-/* Returns the connections to services that were refused. */
+/* Handles the end of a sandbox. Returns its refused connections to services. */
 struct run_refused executor_sockets_ended(struct node *n, const struct sandbox_ended *s);
 
 /* -- uv_services.c -- */
 
-/* Relays the connections to a port of a sandbox's loopback. Takes the listening socket over. */
+/* Relays the connections to one port of a sandbox's loopback. Takes ownership of the listening
+ * fd. */
 void executor_service_listen(struct node *n, struct ulid sandbox, const char *job, uint16_t port,
                              int fd);
 struct run_refused executor_services_end(struct node *n, struct ulid sandbox);
@@ -291,38 +303,42 @@ void executor_services_facts(struct node *n);
 /* -- uv_report.c -- */
 void report_started(struct attempt *a);
 void report_progress(struct attempt *a);
-void report_end(struct attempt *a); /* the next step of telling the owner the end */
+void report_end(struct attempt *a); /* takes the next step in reporting the result */
 
 /* -- uv_samples.c -- */
 void executor_sample_all(void *arg);
-/* uv_delay.c: how long attempts are delayed. It begins once the attempt's meter has. */
+/* In uv_delay.c: measures how long an attempt is delayed by other load. Begin after the attempt's
+ * meter is initialized. */
 void executor_delay_begin(struct attempt *a);
 void executor_delay_end(const struct attempt *a, const struct telemetry_reading *end,
                         struct telemetry_totals *totals);
-/* For the metrics: what a run uses counts from now on; what it had used when it ended. */
+/* These start counting an attempt's resource use in the metrics, and add the rest at its end. */
 void executor_used_begin(struct attempt *a, bool adopted);
 void executor_used_end(const struct attempt *a, const struct telemetry_meter *m,
                        const struct telemetry_reading *end, uint64_t oom_kills);
 /* Keeps an ended attempt's samples for GET /v1/runs/{id}/samples. */
 void executor_samples_keep(struct attempt *a);
-/* The same document for an owner at another node; none when there are none, or too many. */
+/* Builds the samples document for a remote owner. *ret is unchanged if there are no samples or too
+ * many. */
 void executor_samples_text(struct attempt *a, struct bytes *ret);
 
 /* -- uv_dns.c -- */
-/* What a known sandbox asks of DNS is answered; takes its sockets over. job may be NULL. */
+/* Serves the DNS queries of a sandbox if it is `known`. Takes ownership of its DNS sockets. job may
+ * be NULL. */
 void executor_dns_started(struct node *n, bool known, const struct job *job,
                           const struct sandbox_started *s);
 void executor_dns_egress_set(void *arg, struct ulid run, uint32_t attempt, int rc,
                              const char *text);
 
 /* -- uv_clean.c -- */
-/* The two halves of executor_remove(): the launcher's directory, and the one in db/answers. */
+/* The two cases of executor_remove(): a directory of the launcher, and one in db/answers. */
 void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt);
 void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt);
 void executor_removals_init(struct node *n);
 void executor_removals_tick(struct node *n);
 void executor_on_removed(void *arg, struct ulid run, uint32_t attempt, int rc, const char *text);
-/* An ended attempt has a directory: does anybody know its run? If not, the directory goes. */
+/* Removes an ended attempt's directory if its run is unknown or its output is already in the
+ * store. */
 void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt);
 void executor_orphans_tick(struct node *n);
 void executor_removals_free(struct node *n);

@@ -1,8 +1,8 @@
 /*
- * What an ended attempt wrote becomes a row of the store when it is small.
+ * Stores the small output of an ended attempt as a row of the store.
  *
  *   a worker's short run: never had files; its journal has staged the row (uv_journal.c)
- *   any other: its directory is read ─> staged ─> committed with the record ─> the directory goes
+ *   any other: directory read ─> row staged ─> committed with the record ─> directory removed
  */
 #include "agent/base/uv_bodies.h"
 #include "agent/executor/uv_executor_internal.h"
@@ -12,8 +12,8 @@ static struct job_body_key key_of(const struct attempt *a)
     return (struct job_body_key){ a->run.id, JOB_BODY_OUTPUT, a->run.attempt };
 }
 
-/* The files were open until a moment ago, so the loop does not wait for a disk. If the page cache
- * has lost a part, or anything else fails, the directory stays as that of a large output does. */
+/* The files were open a moment ago, so reading them does not block the loop. If part of them has
+ * left the page cache, or anything else fails, the directory is kept as for a large output. */
 void attempt_keep_output(struct attempt *a, const struct job_result *result)
 {
     AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
@@ -48,7 +48,7 @@ void executor_on_body_kept(void *arg, struct job_body_key key)
     }
 }
 
-/* ---- its payload ---- */
+/* ---- the attempt's payload ---- */
 
 void attempt_set_payload(struct attempt *a, struct str bytes)
 {

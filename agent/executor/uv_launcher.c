@@ -1,4 +1,4 @@
-/* What the launcher says of sandboxes, layers and directories. */
+/* Handles the launcher's events about sandboxes, layers and directories. */
 #include <errno.h>
 #include <string.h>
 
@@ -22,7 +22,8 @@ static void on_hello(void *arg, const struct sandbox_hello *h)
     }
 }
 
-/* Monitoring groups that runs could have; nothing where there is no resctrl. */
+/* Sets the gauge of free resctrl monitoring groups. free_and_1 is their number plus 1, or 0 without
+ * resctrl. */
 static void show_groups(struct node *n, uint32_t free_and_1)
 {
     telemetry_gauge_clear(n->metrics, TELEMETRY_RDT_RMIDS_FREE);
@@ -126,7 +127,7 @@ static void on_started(void *arg, struct sandbox_started *s)
     }
 }
 
-/* What the attempt took, and how its end reads. */
+/* Builds the attempt's result from the launcher's report, and learns from it. */
 static void result_of(struct attempt *a, const struct sandbox_ended *s, struct job_result *ret,
                       char detail[ERR_TEXT_MAX])
 {
@@ -163,7 +164,8 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     if (ret->started_us != 0 && elapsed != 0) {
         capacity_learn(n->executor->capacity, elapsed);
     }
-    /* The kernel's peak has page cache in it, which no limit bounds for a run that may grow. */
+    /* Learn from `used`: the kernel's peak includes page cache, which is unbounded for a run whose
+     * limit may grow. */
     const struct learn_lesson lesson = { .memory_need_bytes = used,
                                          .memory_limit_bytes = ret->reason == RUN_REASON_OOM
                                                                    ? ret->memory_reserve_bytes
@@ -171,7 +173,8 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     learn_ended(n, &a->run, ret, &totals, used != 0 ? &lesson : NULL);
 }
 
-/* The connections that the firewall, the resolver and the relays of services have refused. */
+/* Adds to the result the connections that the firewall, the resolver and the service relays
+ * refused. */
 static void add_refusals(const struct attempt *a, const struct sandbox_ended *s,
                          const struct run_refused *of_services, struct job_result *r)
 {
@@ -185,7 +188,8 @@ static void add_refusals(const struct attempt *a, const struct sandbox_ended *s,
     }
 }
 
-/* Ended in an earlier life, or nobody's, or given up to another owner. */
+/* Cleans up after an attempt whose result nobody needs: it ended before a restart, its run is
+ * unknown, or another node owns the run now. */
 static void ended_for_nobody(struct node *n, struct ulid id, uint32_t attempt)
 {
     if (capacity_release(n->executor->capacity, id, attempt)) {

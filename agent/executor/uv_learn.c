@@ -1,4 +1,4 @@
-/* What runs teach this node, and what it says of it. */
+/* Learns job profiles from runs, exchanges them through the shared table, and sizes new runs. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,7 +13,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { HEALTH_STEP_MILLI = 30 }; /* a smaller change of health is not worth a row */
+enum { HEALTH_STEP_MILLI = 30 }; /* a smaller change of health is not published */
 
 static const char health_key[] = "health";
 
@@ -25,8 +25,8 @@ _Static_assert((int)ROUTE_LEARNED == (int)SETTINGS_POLICY_LEARNED &&
 struct learn {
     struct route_learn *model;
     int health_published; /* thousandths of ln(time) */
-    bool said;            /* that a row was odd */
-    uint64_t most_bytes;  /* learn_set_cluster() */
+    bool said;            /* the warning about an invalid row was logged */
+    uint64_t most_bytes;  /* memory of the largest node, from learn_set_cluster() */
 };
 
 struct route_learn *learn_model(const struct node *n)
@@ -96,9 +96,9 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
 
     if (row != NULL) {
         row_take(n, row);
-        publish_health(n); /* it fades with the runs of other nodes */
+        publish_health(n); /* this node's health value fades as other nodes report runs */
     } else if (old != NULL && str_eqs(old->key, health_key)) {
-        /* Our own made room for profiles: it is said again. */
+        /* If our own health row was evicted to make space for profiles, publish it again later. */
         n->executor->learn->health_published =
             str_eqs(old->owner, n->settings.node.name) ? 0 : n->executor->learn->health_published;
         route_learn_health_put(learn_model(n), old->owner, 0);
@@ -107,7 +107,8 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
 }
 
-/* What the table has, our own rows of an earlier life among it, and what comes. */
+/* Loads the table's profile rows, including this node's from before a restart, and watches for
+ * more. */
 int learn_start(struct node *n, struct err *e)
 {
     struct table_walk walk = { .type = TABLE_PROFILE };
@@ -151,12 +152,13 @@ static void publish(struct node *n, const struct route_row *row)
     size_t len = route_row_key(row, key);
 
     route_row_encode(row, &value);
-    if (buf_error(&value) == 0) { /* else the next run says it again */
+    if (buf_error(&value) == 0) { /* otherwise the next run publishes the row */
         write_row(n, (struct str){ key, len }, buf_str(&value));
     }
 }
 
-/* False: it was dropped, and is counted as such. */
+/* Adds an observation to a profile and publishes it. Returns false if it was dropped, which is
+ * counted in a metric. */
 static bool observe(struct node *n, struct str name, uint32_t variant,
                     const struct route_observation *o)
 {
@@ -209,7 +211,7 @@ void learn_profile(struct node *n, const struct job *job, struct str payload, st
                       job->worker.per_key;
     if (!is_counted &&
         !route_learn_fits(learn_model(n), learn_name(run, true, name), run->revision)) {
-        run->profile[0] = '\0'; /* one value too many: it counts in the whole */
+        run->profile[0] = '\0'; /* too many distinct values: use only the job's whole profile */
     }
 }
 
@@ -257,7 +259,7 @@ struct route_size_ask learn_ask(const struct node *n, const struct run_limits *l
     return ask;
 }
 
-/* Who asks for so many processors has said which share it wants. */
+/* Derives the CPU weight from a requested number of processors. Returns 0 if none was requested. */
 static uint64_t weight_asked(uint64_t cpus_milli)
 {
     uint64_t weight = cpus_milli / 10;
@@ -268,7 +270,7 @@ static uint64_t weight_asked(uint64_t cpus_milli)
                                            : weight;
 }
 
-/* The class of cache that its measurements speak for. */
+/* Returns the CPU cache class that the job's measurements suggest. */
 static uint8_t cache_of(const struct route_totals *known)
 {
     struct route_cache_use use;
@@ -288,13 +290,13 @@ void learn_size(struct node *n, struct run *run)
 
     run->limits.cpu_weight = weight_asked(cpus != n->settings.sandbox.cpus_milli ? cpus : 0);
     run->limits.cache = RUN_CACHE_DEFAULT;
-    run->limits.memory_learned = ask.fixed_bytes == 0; /* it may grow under every policy */
+    run->limits.memory_learned = ask.fixed_bytes == 0; /* under any routing policy */
     if (n->settings.routing.policy != SETTINGS_POLICY_LEARNED) {
         return;
     }
     known = mem_zalloc(sizeof *known);
     if (known == NULL) {
-        return; /* the default will do */
+        return; /* out of memory: keep the default limits */
     }
     bool any =
         route_learn_totals(learn_model(n), learn_name(run, true, name), learn_variant(run), known);

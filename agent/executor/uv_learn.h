@@ -1,6 +1,6 @@
 /*
- * uv_learn - what runs teach this node, and what it says of it: profiles of jobs, kept as rows of
- * the shared table.
+ * uv_learn - learns job profiles from the runs on this node, and publishes them as rows of the
+ * shared table.
  */
 #ifndef AGENT_EXECUTOR_UV_LEARN_H
 #define AGENT_EXECUTOR_UV_LEARN_H
@@ -13,43 +13,44 @@
 enum { LEARN_SHOWN_MAX = 1000 };
 
 struct route_learn *learn_model(const struct node *n);
-/* How many nodes there are, and the memory of the largest: a limit that grows grows no further. */
+/* Sets the number of nodes and the memory of the largest node, which caps growing memory limits. */
 void learn_set_cluster(struct node *n, size_t nodes, uint64_t largest_bytes);
-/* What a run that is about to be accepted holds and may use, by what its job needed at this size.
- * Its image's digest is known. */
+/* Sets the reservation and limits of a run that is about to be accepted, from what its job has
+ * needed for inputs of this size. The run's image digest must be known. */
 void learn_size(struct node *n, struct run *run);
-/* Which part of its job's profile a new run belongs to; header: its value in the request
- * (job_profile_text). */
+/* Sets run->profile, which selects a part of the job's profile. `header` is the value from the
+ * request (see job_profile_text). */
 void learn_profile(struct node *n, const struct job *job, struct str payload, struct str header,
                    struct run *run);
-/* {"profiles": […], "health": …}, and all that is known of one job (false, and nothing written: no
- * run of it ended yet, anywhere). */
+/* The first function writes {"profiles": […], "health": …}. The second writes all that is known
+ * about one job; it writes nothing and returns false if no run of the job has ended on any node. */
 void learn_profiles_json(struct node *n, struct str wanted, bool classes, struct json_w *w);
 bool learn_profile_json(struct node *n, struct str job, struct json_w *w);
-/* The answer of GET /v1/advice, for the nodes that live now. -ENOMEM. */
+/* Writes the response of GET /v1/advice, for the nodes that are alive now. -ENOMEM. */
 int learn_advice_json(struct node *n, struct json_w *w);
-/* What placement has saved on the nodes that live now. */
+/* Computes what learned placement has saved on the nodes that are alive now. */
 struct route_savings;
 void learn_savings(const struct node *n, struct route_savings *ret);
 /* Do several jobs fail on this node that succeed on others? */
 bool learn_is_broken(const struct node *n);
 
 /* -- for executor/ -- */
-/* What the sizing rules are asked. limits NULL: nobody asks for anything. */
+/* Builds the input for the sizing rules. NULL limits mean that no memory limit was requested. */
 struct route_size_ask learn_ask(const struct node *n, const struct run_limits *limits,
                                 bool one_off);
 int learn_start(struct node *n, struct err *e);
 void learn_release(struct node *n);
-/* What a run teaches otherwise than its totals say: in a worker, or with memory that may grow. */
+/* Overrides what is learned from a run's totals, for runs in a worker or with a growing memory
+ * limit. */
 struct learn_lesson {
-    bool untimed;                /* its time is not the job's */
-    uint64_t memory_need_bytes;  /* of the worker; 0: this run does not tell */
-    uint64_t memory_limit_bytes; /* of the worker */
+    bool untimed;                /* the run's duration is not typical of the job */
+    uint64_t memory_need_bytes;  /* of the run or its worker; 0: not known from this run */
+    uint64_t memory_limit_bytes; /* of the run or its worker */
 };
-/* An attempt ended here, whoever owns it. lesson may be NULL. */
+/* Learns from an attempt, of any owner, that has ended here. lesson may be NULL. */
 void learn_ended(struct node *n, const struct run *run, const struct job_result *result,
                  const struct telemetry_totals *totals, const struct learn_lesson *lesson);
-/* An attempt could not be started here. */
+/* Learns from an attempt that could not be started here. */
 void learn_not_started(struct node *n, const struct run *run, enum run_reason reason);
 
 #endif

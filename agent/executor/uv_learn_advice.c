@@ -1,11 +1,11 @@
-/* Gives routing/advise.h the living nodes and the registered jobs, from the shared table. */
+/* Feeds the live nodes and the registered jobs from the shared table to routing/advise.h. */
 #include "agent/cluster/rows.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/routing/advise.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
-/* The nodes point into the rows. */
+/* The live nodes. `nodes` points into `rows`. */
 struct fleet {
     struct row_capability *rows;
     struct route_advice_node *nodes;

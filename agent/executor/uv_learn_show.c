@@ -1,4 +1,4 @@
-/* What runs have taught, for the API and the status. */
+/* Reports the learned profiles, for the API and the status. */
 #include "agent/cluster/rows.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/jobs/run_filter.h"
@@ -11,9 +11,8 @@
 
 enum { PROFILE_DECIMALS = 4 };
 
-/* What the sizing rules are asked for the next run of a profile's name: a job's (and perhaps "#"
- * and a key), an image's.
- */
+/* Builds the sizing input for the next run of a profile. `name` is a job's name, perhaps with "#"
+ * and a key, or an image. */
 static struct route_size_ask ask_next(const struct node *n, struct str name)
 {
     struct table_row_view row;
@@ -21,7 +20,7 @@ static struct route_size_ask ask_next(const struct node *n, struct str name)
     ptrdiff_t key = str_find(name, '#');
 
     name = str_slice(name, 0, key < 0 ? name.n : (size_t)key);
-    /* Out of the table: n->jobs has only documents that were used lately. */
+    /* Read the job from the table: n->jobs has only recently used documents. */
     if (table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row)) {
         (void)row_job_parse(row.key, row.value, &known, NULL);
     }
@@ -45,7 +44,7 @@ static void brand_add(struct route_brands *b, struct str class_id, struct str br
     }
 }
 
-/* As the members that are known now name their processors. */
+/* Collects the processor brand of each node class from the capability rows. */
 static void brands_of(const struct node *n, struct route_brands *ret)
 {
     struct row_capability *c = base_new(sizeof *c, "a capability row");

@@ -1,7 +1,7 @@
 /*
- * What attempts hold of the node's room and of their quota follows what they use. The launcher
- * enforces the node's memory by itself (../sandbox/launcher/sys_memory.c), also while this process
- * is away.
+ * Adjusts attempts' memory reservations and quota use to the memory that they really use. The
+ * launcher enforces the node's total memory independently (../sandbox/launcher/sys_memory.c), even
+ * while this process is down.
  */
 #include <stdio.h>
 
@@ -10,8 +10,7 @@
 
 enum {
     FOLLOW_MS = 100,
-    WHOLE_EVERY =
-        10, /* so many looks apart, a group's parts are read although its sum is the same */
+    WHOLE_EVERY = 10, /* every so many polls, read the details even if the total is unchanged */
     LOG_END_BYTES = 16384,
     MIB = 1 << 20,
 };
@@ -95,7 +94,7 @@ static void on_timer(void *arg)
         executor_memory_publish(n);
     }
     if (capacity_memory_used(x->capacity) > before) {
-        x->hooks->poke(n); /* idle workers may have to make room */
+        x->hooks->poke(n); /* idle workers may have to free memory */
     } else if (capacity_memory_used(x->capacity) < before) {
         x->owner->capacity(n);
     }
@@ -149,7 +148,7 @@ void executor_kill_grown(struct node *n, const char *prefix)
             continue;
         }
         if (a->over_quota) {
-            return; /* its memory is about to be free */
+            return; /* the previous victim's memory is about to be free */
         }
         if (above_limit(a) > furthest) {
             furthest = above_limit(a);

@@ -1,4 +1,4 @@
-/* How far attempts say that they are: read once a second, and told to their owners. */
+/* Reads the progress that attempts report, once a second, and passes it on to their owners. */
 #include "agent/base/files.h"
 #include "agent/base/uv_feed.h"
 #include "agent/executor/uv_executor_internal.h"
@@ -56,7 +56,7 @@ void executor_progress_tick(struct node *n)
 
 bool executor_set_progress(struct node *n, struct ulid run, const struct run_progress *progress)
 {
-    enum { REPORT_US = 1000000 }; /* what comes faster waits for the next look */
+    enum { REPORT_US = 1000000 }; /* faster updates wait for the next tick */
     struct attempt *a = attempt_find(n, run);
 
     if (a == NULL || a->stage != ATTEMPT_RUNNING || a->invocation != NULL) {

@@ -1,12 +1,13 @@
 /*
- * Attempts of runs that other nodes own.
+ * Remote attempts: attempts that run here for runs that other nodes own.
  *
- *   offered ─ room? ─ note on disk ─> "taken" ─ payload ─ image ─ launcher ─> running ─> ended
- *                └─ no: "busy"                                                           │
- *                         the owner has it all, durably ─> note, files, directory go <───┘
+ *   offered ─ capacity? ─ note on disk ─> "taken" ─ payload ─ image ─ launcher ─> running ─> ended
+ *                 └─ no: "busy"                                                                │
+ *        note, files and directory are removed <─ the owner has stored the result durably <────┘
  *
- * Such an attempt outlives this process: its note says whose it is, its directory how far it came.
- * It is never offered on, and is in no list of runs but its owner's.
+ * A remote attempt survives a restart of this process: its note file names its owner, and its
+ * directory shows how far it got. It is never offered on to a third node, and only its owner lists
+ * the run.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -22,11 +23,11 @@
 #include "common/sys/sys.h"
 
 enum {
-    AGAIN_MS = 250,      /* until the next try of what waits */
-    AGAIN_MAX_MS = 5000, /* of what waits for the owner */
+    AGAIN_MS = 250,      /* delay before a retry */
+    AGAIN_MAX_MS = 5000, /* how long a drain waits for owners to accept results */
     SLOT_TRIES = 40,
     FETCH_TRIES = 5,
-    REMOTE_ATTEMPTS_MAX = 65536, /* with those whose end is not taken yet */
+    REMOTE_ATTEMPTS_MAX = 65536, /* including ended ones whose result is not accepted yet */
 };
 
 static bool has_ended(const struct attempt *a)
@@ -39,7 +40,8 @@ static void due_in(struct attempt *a, uint64_t ms)
     a->due_ms = loop_now_ms(a->node->loop) + ms;
 }
 
-/* The attempt that this owner speaks of. */
+/* Returns the attempt that a message refers to, if the sender owns it under this epoch; else
+ * NULL. */
 static struct attempt *remote_attempt_match(struct node *n, struct str from,
                                             const struct peer_about *about)
 {
@@ -73,9 +75,10 @@ void executor_say(struct query *q, enum peer_says says)
     query_text(q);
 }
 
-/* ---- notes ---- */
+/* ---- note files, which record each remote attempt on disk ---- */
 
-/* The owner's name, then the offer as it was, with a small payload. */
+/* A note is the owner's name and a newline, then the original offer, with the payload if it is
+ * small. */
 static void note_write(const struct attempt *a, struct buf *out)
 {
     AUTO_BUF struct buf offer = BUF_INIT(PEER_MSG_MAX);
@@ -103,9 +106,10 @@ static void note_remove(const struct attempt *a)
     files_remove(a->node->dirs.remote_attempts, name);
 }
 
-/* ---- owners change ---- */
+/* ---- changes of owner ---- */
 
-/* Another node speaks for the run now, under a higher epoch. */
+/* Transfers the attempt to a new owner with a higher epoch. Returns false if that does not
+ * apply. */
 static bool adopt(struct node *n, const struct peer_about *about, struct str owner)
 {
     struct attempt *a = attempt_match(n, about->id, about->attempt);
@@ -122,7 +126,7 @@ static bool adopt(struct node *n, const struct peer_about *about, struct str own
              about->epoch);
     a->run.epoch = about->epoch;
     a->reported = false;
-    a->report.gathered = false; /* what the former owner has of its files does not count */
+    a->report.gathered = false; /* the new owner needs all files again */
     a->tries = 0;
     sandbox_dir_name(a->run.id, a->run.attempt, name);
     if (a->stage != ATTEMPT_NOTING) {
@@ -132,13 +136,13 @@ static bool adopt(struct node *n, const struct peer_about *about, struct str own
     a->call = peer_cancel(a->call);
     a->put = http_call_cancel(a->put);
     if (a->stage == ATTEMPT_RUNNING || a->stage == ATTEMPT_ENDED) {
-        a->due_ms = 1; /* the new owner hears of it with the next look */
+        a->due_ms = 1; /* report to the new owner at the next tick */
     }
     return true;
 }
 
-/* The queue of this node goes on with it, once the launcher was asked for it; anything earlier
- * begins anew. The store has the run already, so its note is not needed any more. */
+/* The local queue continues an attempt that has reached the launcher; an earlier one is dropped and
+ * started again. The store has the run already, so the note is not needed any more. */
 bool executor_take_over(struct node *n, const struct run *run)
 {
     struct attempt *a = attempt_match(n, run->id, run->attempt);
@@ -159,14 +163,15 @@ bool executor_take_over(struct node *n, const struct run *run)
     a->run.epoch = run->epoch;
     a->due_ms = 0;
     if (a->stage != ATTEMPT_LAUNCHING) {
-        attempt_notify_queue(a); /* it runs, or has ended */
+        attempt_notify_queue(a); /* it is running, or has ended */
     }
     return true;
 }
 
 /* ---- ends ---- */
 
-/* The note goes before the directory: what has none begins anew. */
+/* Removes the note before the directory: after a restart, a note without a directory would start
+ * the attempt again. */
 void remote_attempt_over(struct attempt *a)
 {
     struct node *n = a->node;
@@ -179,10 +184,11 @@ void remote_attempt_over(struct attempt *a)
     a->stage = ATTEMPT_OVER;
     a->due_ms = 0;
     if (a->working) {
-        return; /* its end comes back here */
+        return; /* the pool job's completion calls this again */
     }
     note_remove(a);
-    if (!n->executor->owner->has(n, a->run.id)) { /* else the payload is the queue's now */
+    /* Keep the payload if the local queue owns the run now. */
+    if (!n->executor->owner->has(n, a->run.id)) {
         files_remove(n->dirs.spool, base_id_text(a->run.id, id));
     }
     attempt_drop_output(a);
@@ -201,12 +207,13 @@ void remote_attempt_ended(struct attempt *a, const struct job_result *res)
         return;
     }
     if (why == RUN_REASON_CANCELLED && !a->stop) {
-        why = RUN_REASON_NODE_LOST; /* this node stopped it: a drain */
+        why = RUN_REASON_NODE_LOST; /* this node stopped it for a drain */
         a->report.uncharged = true;
     }
     a->report.uncharged = a->report.uncharged || res->uncharged;
     job_run_end(r, why, res, sys_wall_us());
-    /* For the owner, who alone decides whether there is a next attempt. */
+    /* Pass the job's retry delay on to the owner, which decides whether there is another
+     * attempt. */
     r->retry_at_us =
         res->retry_after_ms != 0 ? r->ended_us + (int64_t)res->retry_after_ms * 1000 : 0;
     a->image = supply_reference_free(a->image);
@@ -247,7 +254,7 @@ void remote_attempt_not_started(struct attempt *a, enum run_reason reason, const
     }
 }
 
-/* ---- towards its start ---- */
+/* ---- starting ---- */
 
 static void prepare(struct attempt *a)
 {
@@ -289,7 +296,8 @@ static void on_payload(void *arg, int rc, const char *why)
     due_in(a, (uint64_t)AGAIN_MS << a->tries);
 }
 
-/* This node often holds the run's copy, too: then the payload has come already. */
+/* This node is often a replica node of the run, too. Then it has the payload already, and links
+ * it. */
 static bool link_copy(const struct attempt *a, const char *id)
 {
     const struct node_dirs *dirs = &a->node->dirs;
@@ -300,7 +308,7 @@ static bool link_copy(const struct attempt *a, const char *id)
            linkat(dirs->copies, id, dirs->spool, id, 0) == 0;
 }
 
-/* The payload, if it is not here; then the image. */
+/* Fetches the payload if it is not here yet, and then prepares the image. */
 static void go_on(struct attempt *a)
 {
     struct node *n = a->node;
@@ -323,7 +331,7 @@ static void go_on(struct attempt *a)
 
 /* ---- offers ---- */
 
-/* Writes an offer's note. */
+/* The pool job that writes an offer's note. */
 struct note_job {
     int dir;
     char name[SANDBOX_DIR_CAP];
@@ -343,7 +351,7 @@ static void note_work(void *p)
     job->rc = files_write(job->dir, job->name, job->note.data, job->note.len);
 }
 
-/* If the node closes first, the note goes with the next start. */
+/* If the node closes before this is called, the next start deals with the note. */
 static void note_done(void *arg)
 {
     struct attempt *a = arg;
@@ -364,7 +372,7 @@ static void note_done(void *arg)
     go_on(a);
 }
 
-/* The offer, whose document is taken over. */
+/* Creates an attempt from an offer. Ownership of o->job passes to the attempt. */
 static struct attempt *remote_attempt_new(struct node *n, struct peer_offer *o, const char *owner,
                                           enum attempt_stage stage)
 {
@@ -393,7 +401,7 @@ static void take(struct node *n, struct query *q, struct peer_offer *o, const ch
     SCOPE_WORK(&a->noting, note_work, note_done, a);
 }
 
-/* What this node does not do for anybody. */
+/* Returns false if the run needs the host's network and this node's settings forbid that. */
 static bool allowed(const struct node *n, const struct run *r)
 {
     return r->limits.network != RUN_NETWORK_HOST || n->settings.sandbox.allow_host_network;
@@ -404,7 +412,7 @@ static bool is_newer(const struct run *a, const struct run *b)
     return a->epoch != b->epoch ? a->epoch > b->epoch : a->attempt > b->attempt;
 }
 
-/* There is an attempt of this run already. */
+/* Responds to an offer for a run that already has an attempt here. */
 static void offered_again(struct attempt *a, struct query *q, const struct run *run,
                           const char *from)
 {
@@ -417,14 +425,14 @@ static void offered_again(struct attempt *a, struct query *q, const struct run *
         if (!attempt_is_own(a)) {
             remote_attempt_let_go(a);
         }
-        executor_say(q, PEER_SAYS_BUSY); /* until the old one is gone */
+        executor_say(q, PEER_SAYS_BUSY); /* until the old attempt is gone */
     } else {
         executor_say(q, PEER_SAYS_STALE);
     }
 }
 
-/* Is this attempt, or its directory, one of this node's own? So it is when the offer comes from an
- * owner that does not know yet that this node has taken the run over. */
+/* Returns true if this node owns the run or already has the attempt's directory. That happens when
+ * the sender does not know yet that this node has taken the run over. */
 static bool is_own(struct node *n, const struct run *run)
 {
     char name[SANDBOX_DIR_CAP];
@@ -448,7 +456,7 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
     if (!allowed(n, &o->run)) {
         return PEER_SAYS_IMPOSSIBLE;
     }
-    /* An offer that waited out a stall of this process may have been given up by its owner. */
+    /* After a stall of this process, the owner may have given up on this offer already. */
     if (roster_has_stalled(n) || n->executor->remote_attempts >= REMOTE_ATTEMPTS_MAX ||
         job_store_is_full(n->store) || is_own(n, &o->run)) {
         return PEER_SAYS_BUSY;
@@ -483,12 +491,12 @@ void executor_offered(struct node *n, struct query *q, struct str from, struct s
     peer_offer_release(&o);
 }
 
-/* ---- what the owner wants else ---- */
+/* ---- cancelling, and the owner's checks ---- */
 
 static void act_on_stop(struct attempt *a)
 {
     switch (a->stage) {
-    case ATTEMPT_NOTING: /* seen when that is done */
+    case ATTEMPT_NOTING: /* a->stop is checked after the note is written */
     case ATTEMPT_ENDED:
     case ATTEMPT_OVER:
         return;
@@ -535,7 +543,7 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
         act_on_stop(a);
     } else if (replaced != NULL && !attempt_is_own(replaced) && !replaced->unwanted &&
                replaced->run.epoch < about.epoch) {
-        remote_attempt_let_go(replaced); /* the run's new owner has given this attempt up */
+        remote_attempt_let_go(replaced); /* the run's new owner has abandoned this attempt */
     }
 }
 
@@ -552,7 +560,7 @@ void executor_checked(struct node *n, struct query *q, struct str from, struct s
             const struct attempt *a = attempt_find(n, v[i].id);
             v[i].known = remote_attempt_match(n, from, &v[i]) != NULL || adopt(n, &v[i], from);
             if (!v[i].known && a != NULL && a->run.epoch > v[i].epoch) {
-                v[i].epoch = a->run.epoch; /* somebody newer speaks for it */
+                v[i].epoch = a->run.epoch; /* tell the sender that a newer owner exists */
             }
         }
         peer_about_write(&q->text, v, len);
@@ -584,7 +592,7 @@ void remote_attempt_started(struct attempt *a, int64_t at_us, enum run_start how
     report_started(a);
 }
 
-/* ---- an earlier life ---- */
+/* ---- recovery after a restart ---- */
 
 static void load_one(void *arg, const char *name, struct str text)
 {
@@ -599,7 +607,8 @@ static void load_one(void *arg, const char *name, struct str text)
     if (!str_split(&text, '\n', &owner) || owner.n == 0 ||
         str_copy(from, sizeof from, owner) != 0 || base_is_self(n, owner) ||
         peer_offer_parse(text, &o, &e) != 0) {
-        /* Cut short by a crash: nobody was told that it is taken. Or this node's own by now. */
+        /* A crash truncated the note before the offer was accepted, or this node owns the run
+         * now. */
         files_remove(n->dirs.remote_attempts, name);
         return;
     }
@@ -622,12 +631,12 @@ void remote_attempts_adopted(struct node *n)
     LIST_EACH_SAFE (pos, &n->executor->attempts) {
         struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         if (a->stage == ATTEMPT_BACK && !attempt_is_own(a)) {
-            go_on(a); /* nothing of it ran */
+            go_on(a); /* the launcher never started it */
         }
     }
 }
 
-/* ---- time ---- */
+/* ---- timers and draining ---- */
 
 static void look_at(struct attempt *a, uint64_t now)
 {
@@ -667,7 +676,8 @@ void remote_attempts_tick(struct node *n)
     }
 }
 
-/* An owner that is back is told at once, also of what runs: it may have replaced that. */
+/* When an owner comes back, report to it at once. Running attempts are reported again too, because
+ * the owner may have replaced them. */
 void remote_attempts_member(struct node *n, const struct member_news *news)
 {
     LIST_EACH (pos, &n->executor->attempts) {
@@ -698,7 +708,7 @@ bool executor_is_drained(struct node *n)
     if (x->remote_attempts == 0) {
         return true;
     }
-    /* What was not taken by its owner in time is kept for the next start. */
+    /* Results that their owners do not accept in time are kept for the next start. */
     if (x->remote_attempts_wait_ms == 0) {
         x->remote_attempts_wait_ms = now + AGAIN_MAX_MS;
     }

@@ -1,8 +1,8 @@
 /*
- * What an executor tells a run's owner: that it runs, and how it ended.
+ * Reports a remote attempt's start and result to the owner of its run.
  *
- *   ended ─ gather small files (pool) ─ PUT each large one ─ POST end ─┬ kept, stale: let it go
- *             ^                            ^                           └ anything else: again
+ *   ended ─ gather small files (pool) ─ PUT each large one ─ POST end ─┬ kept, stale: free it
+ *             ^                            ^                           └ anything else: retry
  */
 #include <errno.h>
 #include <stdio.h>
@@ -18,8 +18,8 @@
 
 enum { AGAIN_MS = 250, AGAIN_MAX_MS = 5000, STARTED_MS = 5000, END_MS = 30 * 1000 };
 
-/* Later; ever more seldom. An owner that left for good is given up when its runs would be
- * forgotten, too. */
+/* Schedules a retry with exponential backoff. If the owner stays down for the retention time of
+ * runs, the attempt is dropped. */
 static void again(struct attempt *a, const char *why)
 {
     struct node *n = a->node;
@@ -59,7 +59,7 @@ static void on_reported(void *arg, const struct peer_call_end *end)
     }
     a->reported = true;
     if (answer.says != PEER_SAYS_KEPT) {
-        remote_attempt_let_go(a); /* somebody else has it, or it is over */
+        remote_attempt_let_go(a); /* the run has another owner or attempt, or has ended */
     }
 }
 
@@ -82,7 +82,7 @@ void report_started(struct attempt *a)
     }
 }
 
-/* Nothing depends on the answer. What did not arrive is read and told again. */
+/* The response is ignored. If the request failed, the progress is read and sent again. */
 static void on_progress_reported(void *arg, const struct peer_call_end *end)
 {
     struct attempt *a = arg;
@@ -119,7 +119,8 @@ static void gather_release(void *p)
     }
 }
 
-/* Only what this attempt wrote: a copy here may have another owner's attempt of the same number. */
+/* Reads only what this attempt wrote: a replica on this node may hold another owner's attempt with
+ * the same number. */
 static void gather_work(void *p)
 {
     struct gather_job *job = p;
@@ -134,7 +135,7 @@ static void gather_work(void *p)
     sandbox_output_free(o);
 }
 
-/* False: the output is not in memory. */
+/* Gathers the output without a pool job. Returns false if the output is not in memory. */
 static bool gather_now(struct attempt *a)
 {
     struct sandbox_output *o = NULL;
@@ -160,7 +161,7 @@ static void gather_done(void *arg)
     a->gathering = scope_free(a->gathering);
     a->working = false;
     if (attempt_is_own(a)) {
-        attempt_notify_queue(a); /* taken over meanwhile */
+        attempt_notify_queue(a); /* this node has taken the run over meanwhile */
         return;
     }
     if (a->stage == ATTEMPT_OVER) {
@@ -182,8 +183,7 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
 
     a->put = NULL;
     if (rc == 0 && (status == 200 || status == 409)) {
-        a->report.sent[a->report.putting] =
-            true; /* 409: the owner does not want it; the end says why */
+        a->report.sent[a->report.putting] = true; /* 409: unwanted; the `end` response says why */
         report_end(a);
     } else {
         again(a, rc != 0 && why != NULL ? why : "it was refused");
@@ -201,7 +201,7 @@ static void put_file(struct attempt *a, size_t i)
 
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
     int fd = files_output_open(executor_dir_of(&n->dirs, dir), dir, files_output_names[i], &bytes);
-    if (fd == -ENOENT) { /* removed with a replica of the run: the end goes without the file */
+    if (fd == -ENOENT) { /* it was removed with a replica of the run: report without it */
         a->report.sent[i] = true;
         a->due_ms = 1;
         return;
@@ -241,7 +241,7 @@ void report_end(struct attempt *a)
     if (a->put != NULL || a->working) {
         return;
     }
-    a->call = peer_cancel(a->call); /* that it runs is no news any more */
+    a->call = peer_cancel(a->call); /* a `started` report in flight is obsolete */
     if (!a->report.gathered && !gather_now(a)) {
         a->gathering = base_alloc(scope_of(a), sizeof *a->gathering, gather_release);
         a->gathering->dirs = a->node->dirs;

@@ -1,4 +1,5 @@
-/* Samples of what runs: taken, shown, kept until the run is forgotten. */
+/* Takes resource samples of running attempts, serves them, and stores them until the run is
+ * deleted. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -14,7 +15,7 @@ static const char *job_label(const struct attempt *a)
     return a->run.job[0] != '\0' ? a->run.job : "(one-off)";
 }
 
-/* Whatever a run used before this process began was counted by the one before. */
+/* For an adopted attempt, the previous agent process has already counted the use so far. */
 void executor_used_begin(struct attempt *a, bool adopted)
 {
     struct telemetry_reading now;
@@ -131,8 +132,8 @@ static void sample_write(struct json_w *w, const struct telemetry_sample *s)
     json_w_end(w);
 }
 
-/* The document of GET /v1/runs/{id}/samples: seconds, as everywhere in the API. Of a long run pairs
- * of samples were joined: what they are apart is said, not what was configured. */
+/* Writes the document of GET /v1/runs/{id}/samples, with times in seconds. A long run's samples are
+ * merged in pairs, so the document gives their real interval, not the configured one. */
 static void samples_write(struct node *n, struct buf *out, const struct telemetry_series *s)
 {
     struct json_w w;
@@ -168,7 +169,7 @@ static void on_record(void *arg, int status, const struct run *run, const struct
 {
     struct query *q = arg;
     struct node *n = q->node;
-    const struct attempt *a = attempt_find(n, q->id); /* whoever owns it */
+    const struct attempt *a = attempt_find(n, q->id); /* local or remote */
     struct telemetry_series none;
 
     if (a != NULL && a->stage == ATTEMPT_RUNNING &&
@@ -205,9 +206,9 @@ void executor_samples_name(struct ulid id, uint32_t attempt, char dst[SAMPLES_NA
     (void)snprintf(dst, SAMPLES_NAME_CAP, "%s.%u", text, attempt);
 }
 
-/* Written on a pool thread: the loop does not wait for a disk that is busy. */
+/* A samples file. A pool thread writes it, so that a busy disk does not block the loop. */
 struct samples_file {
-    int dir; /* the node's */
+    int dir; /* borrowed from the node */
     struct buf text;
     char name[SAMPLES_NAME_CAP];
 };

@@ -1,10 +1,10 @@
 /*
- * The services of [services], relayed from a sandbox's own loopback.
+ * Relays connections from a sandbox's own loopback to the services in the [services] settings.
  *
  *   job ──> 127.0.0.1:PORT in the sandbox ──> this process ──> the service's ADDRESS:PORT
  *
- * The sandbox's init made the listening socket, so the job needs no route to the node. A relay
- * holds one piece of data in each direction, and reads no more until that piece is written. Open
+ * The sandbox's init created the listening socket, so the job needs no route to the node. A relay
+ * buffers one chunk in each direction, and reads no more until that chunk is written. Open
  * connections end with this process; the listening sockets outlive it.
  */
 #include <errno.h>
@@ -19,10 +19,10 @@
 #include "common/sys/sys_fd.h"
 
 enum {
-    RELAYS_MAX = 1024, /* of the node */
+    RELAYS_MAX = 1024, /* open connections on the whole node */
     RELAYS_PER_SANDBOX = 64,
     CHUNK = 16 * 1024,
-    LINGER_MS = 5000, /* for what a job wrote just before its end */
+    LINGER_MS = 5000, /* time to deliver what a job wrote just before it ended */
     ACCEPT_AGAIN_MS = 100,
 };
 
@@ -84,7 +84,7 @@ static void reset_on_close(int fd)
 
 /* ---- one connection ---- */
 
-/* Moves one piece. False: `from` was reset. A failed write ends only this direction. */
+/* Relays one chunk. Returns false if `from` was reset. A failed write ends only this direction. */
 static bool pump(struct side *from, const struct side *to)
 {
     if (from->len == 0 && !from->ended) {
@@ -119,7 +119,8 @@ static bool has_connected(const struct relay *r)
     struct sockaddr_storage peer;
     socklen_t peer_size = sizeof peer;
 
-    /* A server that answers and closes at once has no address any more, but no error either. */
+    /* If the server responded and closed at once, getpeername() fails although the connect
+     * succeeded. */
     return getpeername(r->service.poll.fd, (struct sockaddr *)&peer, &peer_size) == 0 ||
            (getsockopt(r->service.poll.fd, SOL_SOCKET, SO_ERROR, &error, &size) == 0 &&
             (error == 0 || error == ECONNRESET || error == EPIPE));
@@ -157,7 +158,7 @@ static void relay_uncount(void *arg)
     share_give(&r->claim);
 }
 
-/* A socket that is connecting, or -Exxx. */
+/* Starts a non-blocking connect. Returns the socket, or -Exxx. */
 static int dial(const struct service *s)
 {
     struct sockaddr_in ip4 = { .sin_family = AF_INET, .sin_port = htons(s->port) };
@@ -175,7 +176,7 @@ static int dial(const struct service *s)
     return rc == 0 || errno == EINPROGRESS ? fd_take(&fd) : -errno;
 }
 
-/* Takes fd over. */
+/* Starts polling one side of a relay. Takes ownership of fd. */
 static bool side_start(struct relay *r, struct side *side, int fd)
 {
     const int on = 1;
@@ -184,7 +185,7 @@ static bool side_start(struct relay *r, struct side *side, int fd)
     return fd >= 0 && scope_poll_start(scope_of(r), &side->poll, fd, relay_step, r) == 0;
 }
 
-/* The settings are asked for each connection, so a reload can withdraw or move a service. */
+/* Looks the service up for each connection, so that a reload can remove or move it. */
 static void relay_start(struct listener *l, int accepted)
 {
     struct executor_services *x = l->services;
@@ -277,7 +278,8 @@ void executor_service_listen(struct node *n, struct ulid sandbox, const char *jo
     }
     struct listener *l = &x->v[x->len++];
     l->services = x;
-    (void)snprintf(l->name, sizeof l->name, "127.0.0.1:%u", port); /* if it is withdrawn already */
+    /* The fallback name, for a service that is no longer in the settings. */
+    (void)snprintf(l->name, sizeof l->name, "127.0.0.1:%u", port);
     for (struct str rest = str_of(n->settings.services.lines); service_next(&rest, &s);) {
         if (s.run_port == port) {
             (void)str_copy(l->name, sizeof l->name, s.name);

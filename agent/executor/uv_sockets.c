@@ -1,4 +1,4 @@
-/* The sockets that a sandbox brings along when it starts. Each goes to the part that serves it. */
+/* Passes each socket of a newly started sandbox to the part of the node that serves it. */
 #include <netinet/in.h>
 #include <stdio.h>
 #include <sys/socket.h>

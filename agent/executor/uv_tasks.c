@@ -11,7 +11,7 @@
 
 enum { ENCRYPTED_MAX = 1024 * 1024 };
 
-/* Only this node ever has the plain text, and only in memory. */
+/* Decrypts the payload. The plain text exists only on this node, and only in memory. */
 static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, struct err *e)
 {
     AUTO_WIPED struct buf key = BUF_INIT(2 * CLUSTER_SECRET_MAX);

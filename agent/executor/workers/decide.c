@@ -1,12 +1,12 @@
-/* What is to be done next. README.md gives the reasons. */
+/* Decides the next effect for pools and workers. README.md gives the reasons for the rules. */
 #include "agent/executor/workers/workers.h"
 #include "common/insist.h"
 
 enum {
     SECOND_US = 1000000,
-    LINGER_US = 2 * SECOND_US,   /* between two runs of an outdated pool */
-    BEARABLE_US = 5 * SECOND_US, /* runs wait for the end of a pause that is no longer */
-    LATE_US = 2 * SECOND_US,     /* a schedule's run comes at most so long after its time */
+    LINGER_US = 2 * SECOND_US,   /* how long an outdated pool's worker waits for another run */
+    BEARABLE_US = 5 * SECOND_US, /* runs wait out a pool's pause only if it is this short */
+    LATE_US = 2 * SECOND_US,     /* the longest delay expected of a scheduled run */
 };
 
 static uint64_t min_of(uint64_t a, uint64_t b)
@@ -26,12 +26,12 @@ static bool is_idle(const struct worker *w)
 
 /* ---- one pool ---- */
 
-/* Those of a pool's workers that take more payloads. */
+/* Counts of a pool's workers that still take payloads. */
 struct census {
     uint32_t starting, ready;
-    uint64_t runs_left;  /* before their max_runs */
-    uint64_t moved_us;   /* one of the ready ones last took or finished a run */
-    struct worker *open; /* the one that gets the next payload; NULL: none can now */
+    uint64_t runs_left;  /* runs that they can take before reaching max_runs */
+    uint64_t moved_us;   /* when a ready worker last took or finished a run */
+    struct worker *open; /* the worker that gets the next payload; NULL: none is free */
 };
 
 static struct census census_of(const struct worker_pool *p)
@@ -47,7 +47,7 @@ static struct census census_of(const struct worker_pool *p)
         c.ready += w->state == WORKER_READY;
         c.runs_left += p->max_runs != 0 ? p->max_runs - w->runs : 0;
         c.moved_us = max_of(c.moved_us, w->state == WORKER_READY ? w->used_us : 0);
-        /* The one that was used last, so that the others grow old and go. */
+        /* Prefer the most recently used worker, so that the others reach their idle timeout. */
         if (w->open != 0 && (c.open == NULL || w->used_us > c.open->used_us)) {
             c.open = w;
         }
@@ -62,7 +62,7 @@ bool worker_pool_serves(const struct worker_pool *p)
     return c.starting + c.ready != 0;
 }
 
-/* How long the last of so many runs waits for the workers that there are. */
+/* Estimates how long the last of `runs` queued runs waits for the existing workers. */
 static uint64_t queue_us(const struct worker_pool *p, const struct census *c, uint64_t runs)
 {
     return runs * p->run_us / ((uint64_t)(c->starting + c->ready) * p->concurrency);
@@ -78,7 +78,7 @@ uint64_t worker_pool_wait_us(const struct worker_pool *p, uint64_t now_us)
     return min_of(p->init_us, max_of(queue_us(p, &c, p->waiting + 1), now_us - c.moved_us));
 }
 
-/* Waiting runs that no starting worker will take at once. */
+/* Returns the number of waiting runs that no starting worker will take at once. */
 static uint64_t uncovered(const struct worker_pool *p, const struct census *c)
 {
     const uint64_t each = p->max_runs != 0 ? min_of(p->max_runs, p->concurrency) : p->concurrency;
@@ -86,7 +86,7 @@ static uint64_t uncovered(const struct worker_pool *p, const struct census *c)
     return p->waiting - min_of(p->waiting, c->starting * each);
 }
 
-/* When the waiting runs want another worker; UINT64_MAX: they do not. */
+/* Returns when another worker should start for the waiting runs; UINT64_MAX: never. */
 static uint64_t wanted_at(const struct worker_pool *p, const struct census *c)
 {
     const uint64_t runs = uncovered(p, c);
@@ -105,13 +105,13 @@ static uint64_t wanted_at(const struct worker_pool *p, const struct census *c)
     if (p->waiting > c->runs_left || queue_us(p, c, runs) > p->init_us) {
         return 0;
     }
-    /* Nothing has moved for as long as a start takes: each of the runs gets a worker. Or runs have
-     * waited for so long in all: one more worker comes. */
+    /* If no worker has taken or finished a run for an init time, each waiting run gets a worker. If
+     * runs have waited for an init time in total, one more worker starts. */
     return min_of(c->ready != 0 ? c->moved_us + p->init_us : UINT64_MAX,
                   c->starting == 0 ? p->waiting_since_us + p->init_us : UINT64_MAX);
 }
 
-/* From when a worker should be there for the schedule's next run; UINT64_MAX: none comes. */
+/* Returns when a worker should start for the schedule's next run; UINT64_MAX: there is none. */
 static uint64_t expected_at(const struct worker_pool *p, uint64_t now_us)
 {
     const uint64_t lead = p->init_us + p->init_us / 2 + SECOND_US;
@@ -119,7 +119,7 @@ static uint64_t expected_at(const struct worker_pool *p, uint64_t now_us)
     return p->due_us <= now_us ? UINT64_MAX : p->due_us - min_of(p->due_us, lead);
 }
 
-/* When a worker should start for which no run waits yet. */
+/* Returns when a worker should start ahead of demand; UINT64_MAX: never. */
 static uint64_t ahead_at(const struct worker_pool *p, const struct census *c, uint64_t now_us)
 {
     if (p->stale || p->has_devices || p->all->draining || p->all->pressed || c->open != NULL ||
@@ -129,7 +129,7 @@ static uint64_t ahead_at(const struct worker_pool *p, const struct census *c, ui
     return p->spare ? 0 : c->ready == 0 && c->starting == 0 ? expected_at(p, now_us) : UINT64_MAX;
 }
 
-/* When a worker without a run ends, and why. */
+/* Returns when a worker without a run should end, and the reason in *ret. */
 static uint64_t end_at(const struct worker *w, uint64_t now_us, enum worker_reason *ret)
 {
     const struct worker_pool *p = w->pool;
@@ -186,7 +186,7 @@ static struct usage usage_of(const struct workers *all)
             }
             u.size.memory_bytes += w->size.memory_bytes;
             u.size.disk_bytes += w->size.disk_bytes;
-            /* One that starts though no run waits has no better right to the room. */
+            /* A worker that is starting ahead of demand counts as idle. */
             if (is_idle(w) || (w->state == WORKER_STARTING && p->waiting == 0)) {
                 u.idle++;
                 u.idlest = older(u.idlest, w);
@@ -198,7 +198,8 @@ static struct usage usage_of(const struct workers *all)
     return u;
 }
 
-/* The worker that has to make room for the others and for `more`; NULL: none has to, or can. */
+/* Returns the idle worker that must end so that the others and `more` fit, or NULL if none must or
+ * can. */
 static struct worker *yielder(const struct workers *all, const struct usage *u,
                               struct worker_size more)
 {
@@ -212,7 +213,7 @@ static struct worker *yielder(const struct workers *all, const struct usage *u,
                : NULL;
 }
 
-/* A worker that no run waits for takes nobody's room. */
+/* A worker starts ahead of demand only if it fits without displacing another. */
 static bool fits_ahead(const struct worker_pool *p, const struct usage *u)
 {
     const struct workers *all = p->all;
@@ -272,13 +273,15 @@ static bool next_end(struct worker_pool *p, uint64_t now_us, struct worker_effec
             return end(w, reason, ret);
         }
         if (expected_at(p, now_us) <= now_us) {
-            w->keep_until_us = p->due_us + LATE_US; /* due_us moves on before the run comes */
+            /* Remember this in the worker, because due_us advances before the run arrives. */
+            w->keep_until_us = p->due_us + LATE_US;
         }
     }
     return false;
 }
 
-/* A run has its room already: idle workers yield to the worker that it needs. */
+/* Decides whether a worker starts. A waiting run already has its reservation, so idle workers are
+ * ended to make space for its worker. */
 static bool next_start(struct worker_pool *p, const struct usage *u, uint64_t now_us,
                        struct worker_effect *ret)
 {
@@ -291,7 +294,7 @@ static bool next_start(struct worker_pool *p, const struct usage *u, uint64_t no
     *ret = (struct worker_effect){ .type = WORKER_FX_START, .pool = p };
     if (wanted_at(p, &c) > now_us) {
         const bool ahead = ahead_at(p, &c, now_us) <= now_us && fits_ahead(p, u);
-        p->spare = false; /* it starts now, or when a run needs it */
+        p->spare = false; /* the spare starts now, or only when a run needs it */
         return ahead;
     }
     struct worker *yields =
@@ -315,8 +318,8 @@ bool workers_next(struct workers *all, uint64_t now_us, struct worker_effect *re
     if (yields != NULL) {
         return end(yields, WORKER_ROOM, ret);
     }
-    /* From the pool that was used longest ago: a busy job does not take every slot that is freed.
-     */
+    /* Begin with the least recently used pool, so that a busy job does not take every freed
+     * slot. */
     for (struct list *pos = all->pools.prev; pos != &all->pools; pos = pos->prev) {
         if (next_start(LIST_ITEM(pos, struct worker_pool, link), &u, now_us, ret)) {
             return true;
@@ -335,7 +338,8 @@ uint64_t workers_deadline_us(const struct workers *all, uint64_t now_us)
         const uint64_t starts[] = { wanted_at(p, &c), ahead_at(p, &c, now_us),
                                     expected_at(p, now_us) };
         for (size_t i = 0; i < ARRAY_LEN(starts); i++) {
-            /* What is due and was not done waits for room, which comes with an event. */
+            /* An overdue start waits for capacity. An event signals that, so it needs no
+             * deadline. */
             const uint64_t start = max_of(starts[i], p->paused_until_us);
             next = start > now_us ? min_of(next, start) : next;
         }

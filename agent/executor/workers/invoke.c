@@ -1,3 +1,4 @@
+/* Lambda's Runtime and Extensions APIs: routes, the client context, and posted errors. */
 #include "agent/executor/workers/invoke.h"
 
 #include <errno.h>
@@ -128,7 +129,7 @@ int invoke_error(struct str body, struct str type, char *detail, size_t cap)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_BUF struct buf text = BUF_INIT(2 * cap + 2);
-    struct str message = body; /* when it is not the JSON that it should be */
+    struct str message = body; /* the fallback if the body is not the expected JSON */
 
     if (json_parse(body.p, body.n, NULL, &doc, NULL) == 0) {
         (void)json_str(json_get(json_root(doc), "errorType"), &type);

@@ -1,6 +1,6 @@
 /*
- * invoke - the words between the agent and a worker: what comes with a payload, and what an answer
- * means. Pure.
+ * invoke - the protocols between the agent and a worker: what is sent with a payload, and what the
+ * worker's response means. Pure.
  */
 #ifndef AGENT_EXECUTOR_WORKERS_INVOKE_H
 #define AGENT_EXECUTOR_WORKERS_INVOKE_H
@@ -9,12 +9,12 @@
 #include "common/buf.h"
 
 enum {
-    /* Of a client context: an answer's headers have 16 KiB together. */
+    /* Size limit of a client context. All headers of a response together may have 16 KiB. */
     INVOKE_CONTEXT_MAX = 14 * 1024,
-    INVOKE_AGAIN = 75, /* the exit code of a run that asks for another try */
+    INVOKE_AGAIN = 75, /* the exit code of a run that asks for a retry */
 };
 
-/* Takes the next "NAME=value" off what spec_context() has written. */
+/* Splits the next "NAME=value" off the output of spec_context(). Returns false at the end. */
 bool invoke_next_variable(struct str *rest, struct str *ret_name, struct str *ret_value);
 
 /* ---- Lambda's Runtime API and Extensions API ---- */
@@ -32,45 +32,47 @@ enum invoke_route {
     INVOKE_EXTENSION_EXIT_ERROR,
     INVOKE_EXTENSION_SUBSCRIBE, /* to logs or telemetry */
 };
-/* *ret_id: the request id in the path of a response or an error. */
+/* Classifies a request. For a response or an error, *ret_id is the request id from the path. */
 enum invoke_route invoke_route_of(struct str method, struct str path, struct str *ret_id);
 
-/* Appends {"custom": {"CE_TYPE": …}}, in ASCII, with what a run by itself finds in its environment;
- * nothing when a plain call has said nothing. A variable that does not fit is left out, and
- * AGENT_CONTEXT_TRUNCATED says so. -ENOMEM. */
+/* Appends Lambda's client context, {"custom": {"CE_TYPE": …}}, in ASCII. It has the per-run
+ * variables that a run without a worker gets in its environment. Appends nothing for a plain call
+ * without any context. A variable that does not fit is left out, and AGENT_CONTEXT_TRUNCATED is
+ * set. -ENOMEM. */
 int invoke_client_context(const struct run *run, const struct job *job, struct buf *out);
 
-/* Reads an error that a worker has posted; `type` is the header that may name it. Writes
- * "TypeError: bad input" into detail, and returns the run's exit code. */
+/* Parses an error that a worker has posted; `type` is the value of the error-type header, if any.
+ * Writes a text such as "TypeError: bad input" into detail, and returns the run's exit code. */
 int invoke_error(struct str body, struct str type, char *detail, size_t cap);
-/* The same for the trailers of a stream, where the body is base64. */
+/* Like invoke_error(), for the trailers of a streamed response, where the body is base64. */
 int invoke_trailer_error(struct str body, struct str type, char *detail, size_t cap);
 
-/* The events that an extension registers for. Bits, pinned: in the notes of workers. */
+/* Bits for the events that an extension registers for. Workers' note files store them: never
+ * renumber. */
 enum { INVOKE_ON_INVOKE = 1, INVOKE_ON_SHUTDOWN = 2 };
-/* Reads {"events": ["INVOKE"]}. -EINVAL. */
+/* Parses a body such as {"events": ["INVOKE"]} into INVOKE_ON_… bits. Returns 0 or -EINVAL. */
 int invoke_extension_events(struct str body, uint8_t *ret);
 
-/* ---- invoke_lambda.c: all that Lambda tells a function, in one table ---- */
+/* ---- invoke_lambda.c: one table of the variables and headers that Lambda gives a function ---- */
 
 enum { INVOKE_REGION_CAP = 64, INVOKE_HANDLER_CAP = 128, INVOKE_ARN_CAP = 192 };
 #define INVOKE_ACCOUNT "000000000000"
 
-/* What a worker's image and document say, for as long as the worker lives. */
+/* Values from the image and the job document that are fixed for a worker's lifetime. */
 struct invoke_function {
     char region[INVOKE_REGION_CAP];
-    char handler[INVOKE_HANDLER_CAP]; /* cut if it is longer */
+    char handler[INVOKE_HANDLER_CAP]; /* truncated if it is longer */
 };
-/* The region is the first of AWS_REGION and AWS_DEFAULT_REGION in the document, or else in the
- * image's variables, or else us-east-1. */
+/* The region is AWS_REGION or else AWS_DEFAULT_REGION, looked up first in the job document and then
+ * in the image. The default is us-east-1. */
 void invoke_function_of(const struct job *job, char *const *image_env, size_t image_env_len,
                         const char *handler, struct invoke_function *ret);
 const char *invoke_arn(const struct invoke_function *f, const char *job, char dst[INVOKE_ARN_CAP]);
-/* The value of "NAME=value" in a list; NULL: it is not there. */
+/* Returns the value of `name` in a list of "NAME=value" strings, or NULL. */
 const char *invoke_variable(char *const *env, size_t len, const char *name);
 
 struct invoke_lambda_args {
-    const struct run *run; /* for variables it has the worker's id */
+    const struct run *run; /* for variables, run->id is the worker's id */
     const struct job *job;
     const struct invoke_function *function;
     const char *handler;   /* for variables: the command's last word */
@@ -79,12 +81,13 @@ struct invoke_lambda_args {
     uint64_t deadline_ms;  /* for headers */
 };
 enum invoke_lambda_kind {
-    INVOKE_VARIABLE,        /* unless the image or the document sets it */
-    INVOKE_VARIABLE_REGION, /* unless the document sets it */
+    INVOKE_VARIABLE,        /* set unless the image or the document sets it */
+    INVOKE_VARIABLE_REGION, /* set unless the document sets it */
     INVOKE_VARIABLE_FIXED,
-    INVOKE_HEADER, /* of the answer to `next` */
+    INVOKE_HEADER, /* a header of the response to `next` */
 };
-/* A row has exactly one of text, write and why_not. A value that comes out empty is not given. */
+/* A row has exactly one of text, write and why_not. A variable or header with an empty value is
+ * omitted. */
 struct invoke_lambda_row {
     const char *name; /* NULL ends the table */
     enum invoke_lambda_kind kind;
@@ -93,21 +96,21 @@ struct invoke_lambda_row {
     const char *why_not;
 };
 extern const struct invoke_lambda_row invoke_lambda_rows[];
-/* The row's value, which is in *scratch if it is no fixed text; "": it has none. */
+/* Returns the row's value, or "" if it has none. A computed value is stored in *scratch. */
 const char *invoke_lambda_value(const struct invoke_lambda_row *row,
                                 const struct invoke_lambda_args *a, struct buf *scratch);
 
-/* Append the events of the Extensions API. */
+/* These append the JSON of the Extensions API's INVOKE and SHUTDOWN events. */
 void invoke_event_invoke(const struct invoke_lambda_args *a, struct buf *out);
 void invoke_event_shutdown(const char *reason, uint64_t deadline_ms, struct buf *out);
 
 /* ---- invoke_http.c ---- */
 
-/* Appends the head of the POST that brings the run's payload, which begins with `begin`. -ENOMEM.
- */
+/* Appends the request line and headers of the POST that delivers the run's payload. `begin` is the
+ * start of the payload, from which the content type may be guessed. -ENOMEM. */
 int invoke_request_head(const struct run *run, const struct job *job, int64_t now_us,
                         struct str begin, struct buf *out);
-/* The exit code and the detail of a run that was answered with this status. */
+/* Returns the run's exit code for a worker's HTTP status, and writes the run's detail. */
 int invoke_status(int status, char *detail, size_t cap);
 
 #endif

@@ -1,4 +1,4 @@
-/* The request to a worker that is an HTTP server, and what the status of its answer means. */
+/* Builds the request to a worker that is an HTTP server, and interprets its response status. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -7,7 +7,8 @@
 #include "agent/executor/workers/invoke.h"
 #include "common/http1.h"
 
-/* Appends the text with percent escapes for these characters, and for all but printable ASCII. */
+/* Appends the text, percent-encoding the characters in `also` and all that are not printable
+ * ASCII. */
 static void add_encoded(struct buf *out, struct str text, struct str also)
 {
     for (size_t i = 0; i < text.n; i++) {
@@ -34,7 +35,7 @@ static struct str parameter_name(struct str pair)
     return str_slice(pair, 0, eq < 0 ? pair.n : (size_t)eq);
 }
 
-/* A name that does not decode stands for itself. */
+/* Percent-decodes a parameter name. Returns it unchanged if it is malformed. */
 static struct str decoded(struct str name, char dst[JOB_WORKER_PATH_CAP])
 {
     size_t len = 0;
@@ -57,7 +58,8 @@ static bool has_parameter(struct str query, struct str name)
     return false;
 }
 
-/* The worker's path, and a web hook's query behind it. Parameters that the path has stay. */
+/* Appends the worker's path and a web hook's query. The path's own parameters cannot be
+ * overridden. */
 static void add_target(struct buf *out, const struct job *job)
 {
     const struct str path = str_of(job->worker.path);
@@ -78,7 +80,7 @@ static void add_target(struct buf *out, const struct job *job)
 
 /* ---- headers ---- */
 
-/* "X_GITHUB_EVENT" becomes "X-Github-Event". False: it is too long or empty. */
+/* Turns "X_GITHUB_EVENT" into "X-Github-Event". Returns false if the name is too long or empty. */
 static bool header_name(const char *prefix, struct str words, char *dst, size_t cap)
 {
     const int n = snprintf(dst, cap, "%s%.*s", prefix, STR_ARG(words));
@@ -100,8 +102,8 @@ static void add_header(struct buf *out, const char *name, struct str value, stru
     (void)buf_adds(out, "\r\n");
 }
 
-/* A header that a hook hands on keeps its bytes. Those that the record speaks for, and those that
- * frame the request, are not the sender's to set. */
+/* Forwards a web hook's header unchanged. The sender may not set headers that frame the request, or
+ * those that the agent sets from the run's record. */
 static void add_hook_header(struct buf *out, struct str words, struct str value, bool has_trace)
 {
     char name[128];
@@ -138,7 +140,8 @@ static void add_context(struct buf *out, struct str variables, bool has_trace)
     }
 }
 
-/* The record names no type for application/octet-stream, nor when an earlier release wrote it. */
+/* Adds Content-Type and Content-Disposition. The record has no type if it was
+ * application/octet-stream, or if an earlier release wrote the record. */
 static void add_payload_headers(struct buf *out, const struct run *run, const struct job *job,
                                 struct str begin)
 {

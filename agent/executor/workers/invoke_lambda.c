@@ -1,7 +1,8 @@
 /*
- * All that AWS Lambda tells a function: its variables, and the headers of the answer to `next`.
- * Each name of AWS's runtime interface emulator has a row here, with its value or with the reason
- * why it has none. tests/unit/test_invoke.c holds the table against the emulator's names.
+ * The environment variables that AWS Lambda gives a function, and the headers of its response to
+ * `next`. Each name that AWS's runtime interface emulator uses has a row here, with its value or
+ * the reason why it has none. tests/unit/test_invoke.c checks the table against the emulator's
+ * names.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -35,7 +36,7 @@ void invoke_function_of(const struct job *job, char *const *image_env, size_t im
     };
     size_t first = 0;
 
-    while (!str_is_name(str_of(regions[first]))) { /* it becomes a part of a header */
+    while (!str_is_name(str_of(regions[first]))) { /* the region must be safe in a header */
         first++;
     }
     *ret = (struct invoke_function){ .region = "" };
@@ -67,7 +68,7 @@ static void w_version(const struct invoke_lambda_args *a, struct buf *out)
     (void)buf_addf(out, "%" PRIu32, a->run->revision);
 }
 
-/* AWS's base images size the heaps of Node.js and Java by it. */
+/* AWS's base images size the heaps of Node.js and Java by this value. */
 static void w_memory(const struct invoke_lambda_args *a, struct buf *out)
 {
     (void)buf_addf(out, "%" PRIu64, a->memory_bytes >> 20);
@@ -156,7 +157,7 @@ const struct invoke_lambda_row invoke_lambda_rows[] = {
     { "_HANDLER", INVOKE_VARIABLE, .write = w_handler },
     { "LAMBDA_TASK_ROOT", INVOKE_VARIABLE, .text = "/var/task" },
     { "LAMBDA_RUNTIME_DIR", INVOKE_VARIABLE, .text = "/var/runtime" },
-    /* Not Lambda's: SDKs that find no keys would ask EC2's metadata address for some. */
+    /* Lambda does not set this. Without it, SDKs that find no keys query EC2's metadata address. */
     { "AWS_EC2_METADATA_DISABLED", INVOKE_VARIABLE, .text = "true" },
     { "TZ", INVOKE_VARIABLE, .why_not = "the image's own zone holds, as a rule UTC" },
     { "AWS_EXECUTION_ENV", INVOKE_VARIABLE,
@@ -181,8 +182,8 @@ const struct invoke_lambda_row invoke_lambda_rows[] = {
     { "_LAMBDA_CONSOLE_SOCKET", INVOKE_VARIABLE, .why_not = internal },
     { "_LAMBDA_TELEMETRY_API_PASSPHRASE", INVOKE_VARIABLE, .why_not = internal },
 
-    /* Whatever the caller said: AWS's Python client parses the payload only under this type, and
-     * curl calls JSON a form. The caller's type is in the client context. */
+    /* Always JSON: AWS's Python client parses the payload only with this type, and curl labels JSON
+     * as a form. The caller's own type is in the client context. */
     { "Content-Type", INVOKE_HEADER, .text = "application/json" },
     { "Lambda-Runtime-Aws-Request-Id", INVOKE_HEADER, .write = w_request_id },
     { "Lambda-Runtime-Invocation-Id", INVOKE_HEADER, .write = w_fence },

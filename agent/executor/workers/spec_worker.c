@@ -1,4 +1,4 @@
-/* What is different in a worker's sandbox, and how the end of one reads. */
+/* The specification of a worker's sandbox, the key of its pool, and the texts for its end. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -13,7 +13,8 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     char image[DIGEST_TEXT_CAP];
     struct job words = *job;
 
-    /* Without what a call may say for its one run, and what other nodes are not told. */
+    /* Leave out the fields that a call may override for one run, and those that other nodes do not
+     * get. */
     words.context = words.require = (struct job_list){ NULL, 0 };
     words.labels[0] = '\0';
     words.limits.timeout_ms = 0;
@@ -91,7 +92,7 @@ void spec_worker_make(const struct spec_input *in, struct sandbox_spec *s)
     s->door =
         in->job->worker.speaks == JOB_SPEAKS_LAMBDA ? SANDBOX_DOOR_LISTENS : SANDBOX_DOOR_DIALS;
     s->payload = false;
-    s->limits.timeout_ms = 0; /* that is one run's */
+    s->limits.timeout_ms = 0; /* the timeout applies to each run, not to the worker */
     s->limits.grace_ms = s->limits.grace_ms < SPEC_WORKER_GRACE_MAX_MS ? s->limits.grace_ms
                                                                        : SPEC_WORKER_GRACE_MAX_MS;
 }

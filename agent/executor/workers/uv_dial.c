@@ -1,10 +1,10 @@
 /*
- * Workers that are HTTP servers: each payload is a POST over a connection of its own.
+ * Workers that are HTTP servers: each payload is a POST over a new connection.
  *
- *   a socket from the door ─> connect ─> head, payload ─> the answer's head, its body
+ *   get a socket from the sandbox ─> connect ─> send head and payload ─> read the response
  *
- * A connection that is kept open would race with the server's own idle timeout, and nobody could
- * tell whether a payload that was lost so has been worked on. A probe only connects.
+ * A kept-alive connection would race with the server's idle timeout, and it would be unknown
+ * whether a payload lost in that race had been processed. A probe only connects.
  */
 #include <errno.h>
 #include <netinet/in.h>
@@ -22,7 +22,7 @@ enum {
     CHUNK = 64 * 1024,
     PROBE_MIN_US = 1000,
     PROBE_MAX_US = 50 * 1000,
-    EXIT_US = 200 * 1000, /* a connection that breaks is often the first sign of a worker's end */
+    EXIT_US = 200 * 1000, /* after a broken connection, wait this long for the worker's exit */
 };
 
 struct dial {
@@ -32,8 +32,8 @@ struct dial {
     int fd;                        /* -1: it waits for a socket */
     uv_poll_t poll;
     bool connected, paused;
-    struct buf request; /* what is still to be sent of the head and a small payload */
-    int payload;        /* a large one; -1 */
+    struct buf request; /* the unsent part of the request head and of a small payload */
+    int payload;        /* descriptor of a large payload, or -1 */
     off_t payload_at;
     uint64_t payload_bytes;
     struct http1 *answer;
@@ -81,7 +81,7 @@ static struct dial *dial_new(struct executor_worker *w, struct invocation *v)
 
 /* ---- failures ---- */
 
-/* The longer a worker has taken so far, the more seldom it is asked: a twentieth of that time. */
+/* Schedules the next probe after a twentieth of the time that the worker has been starting. */
 static void probe_later(struct executor_worker *w)
 {
     const uint64_t now = sys_mono_us();
@@ -111,7 +111,8 @@ static void dial_failed(struct dial *d, const char *what, int rc)
     if (!connected) {
         worker_retire(&w->rules, WORKER_LOST);
     }
-    /* Nothing has seen the payload. A worker that never took one may be broken for good. */
+    /* The worker never saw the payload, so retry uncharged. But if this was its first run, the
+     * worker may be broken for good, and the run fails. */
     if (!connected && v->reported.number > 1) {
         invocation_lost(v, detail);
     } else {
@@ -120,7 +121,7 @@ static void dial_failed(struct dial *d, const char *what, int rc)
     }
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
 static void answer_end(struct dial *d)
 {
@@ -140,7 +141,7 @@ static void answer_end(struct dial *d)
     }
 }
 
-/* False: d is gone. */
+/* Parses bytes of the response. Returns false if d was freed. */
 static bool answer_take(struct dial *d, struct str bytes)
 {
     struct invocation *v = d->invocation;
@@ -171,7 +172,7 @@ static bool answer_take(struct dial *d, struct str bytes)
     return true;
 }
 
-/* False: d is gone. */
+/* Reads from the socket once. Returns false if d was freed. */
 static bool answer_read(struct dial *d)
 {
     char piece[CHUNK];
@@ -196,7 +197,8 @@ static bool has_more(const struct dial *d)
     return d->request.len != 0 || d->payload >= 0;
 }
 
-/* A server may answer and close before it has read all: then the answer counts. */
+/* A write error only stops the sending: a server may respond and close before it has read the whole
+ * request, and that response counts. */
 static void request_send(struct dial *d)
 {
     ssize_t n;
@@ -258,7 +260,7 @@ static void on_poll(uv_poll_t *poll, int status, int events)
     }
 }
 
-/* Takes the socket over. */
+/* Connects fd to the worker's port, and takes ownership of it. fd may be -Exxx. */
 static void dial_connect(struct dial *d, int fd)
 {
     struct executor_worker *w = d->worker;
@@ -284,7 +286,7 @@ static void dial_connect(struct dial *d, int fd)
     (void)uv_poll_start(&d->poll, UV_WRITABLE, on_poll);
 }
 
-/* ---- the door ---- */
+/* ---- getting sockets of the sandbox's loopback through door_fd ---- */
 
 static struct dial *first_without_socket(const struct executor_worker *w)
 {
@@ -304,9 +306,9 @@ static void on_door(uv_poll_t *poll, int status, int events)
     struct dial *d = first_without_socket(w);
 
     if (fd == -EPIPE || fd == -ECONNRESET) {
-        (void)uv_poll_stop(poll); /* the launcher tells of its end */
+        (void)uv_poll_stop(poll); /* the launcher will report the worker's end */
     } else if (d == NULL) {
-        fd_close(fd); /* it was asked for by a run that is over, or by an earlier life */
+        fd_close(fd); /* an ended run, or an earlier agent process, asked for it */
     } else if (fd != -EAGAIN) {
         dial_connect(d, fd);
     }

@@ -1,5 +1,5 @@
 /*
- * One attempt in a worker: handed out, answered, measured, ended.
+ * An invocation is one attempt in a worker: it is handed over, answered, measured and ended.
  *
  *   WAITING ─> HANDED ─> ANSWERING ─> ANSWERED ─> WRITING ─> the attempt's end
  *      └──────────┴──────────┴─ its worker fails ──┘
@@ -15,7 +15,7 @@
 
 enum {
     SMALL_PAYLOAD = 64 * 1024,
-    LESSON_EVERY = 200, /* runs of a worker, of which one tells what memory it needs */
+    LESSON_EVERY = 200, /* every so many runs, a worker's memory need is reported for learning */
 };
 
 static void invocation_release(void *p)
@@ -68,7 +68,7 @@ static void on_room(void *arg)
 
 /* ---- joining and leaving a worker ---- */
 
-/* To be called before the worker's runs change. */
+/* Brings w->share_us up to date. Call it before the worker's list of runs changes. */
 static void share_advance(struct executor_worker *w, uint64_t now)
 {
     size_t runs = 0;
@@ -80,7 +80,8 @@ static void share_advance(struct executor_worker *w, uint64_t now)
     w->shared_at_us = now;
 }
 
-/* The kernel counts from here; the memory that the worker holds already is the run's, too. */
+/* Starts measuring the run. Counters count from now, but the memory that the worker already holds
+ * is charged to the run, too. */
 static void meter_begin(struct invocation *v, struct executor_worker *w, int64_t handed_wall_us)
 {
     struct attempt *a = v->attempt;
@@ -98,12 +99,12 @@ static void meter_begin(struct invocation *v, struct executor_worker *w, int64_t
     telemetry_meter_init(&a->meter, &base, v->result.started_wall_us, reset);
     executor_used_begin(a, false);
     if (alone) {
-        a->fds = w->fds; /* lent, for samples: leave() takes them back */
+        a->fds = w->fds; /* borrowed for sampling; leave() clears them */
     }
     a->cache = w->cache;
 }
 
-/* handed_wall_us 0: now, when its counters are read. */
+/* Attaches the run to the worker. handed_wall_us 0 means now. */
 static void join(struct invocation *v, struct executor_worker *w, int64_t handed_wall_us)
 {
     struct attempt *a = v->attempt;
@@ -132,7 +133,7 @@ void invocation_hand(struct invocation *v, struct executor_worker *w)
 {
     struct attempt *a = v->attempt;
 
-    w->rules.busy--; /* what is in its pipe was written before this run */
+    w->rules.busy--; /* the lines now in the pipe predate this run: keep them out of its log */
     executor_worker_read_log(w);
     w->rules.busy++;
     join(v, w, 0);
@@ -173,7 +174,7 @@ static void leave(struct invocation *v, uint64_t took_us)
     }
     if (w->log_floods) {
         executor_worker_resume_log(w);
-    } else if (w->log_paused) { /* the next flush goes on: the next run's lines wake nobody */
+    } else if (w->log_paused) { /* the next flush resumes it, so log lines cause no wakeups */
         executor_workers_flush_soon(v->node);
     }
     executor_workers_poke(v->node);
@@ -205,7 +206,7 @@ void invocation_drop(struct invocation *v)
     v->attempt = NULL;
 }
 
-/* ---- payload and answer ---- */
+/* ---- payload and response ---- */
 
 int invocation_payload(const struct invocation *v, struct buf *ret_bytes, int *ret_fd)
 {
@@ -250,7 +251,7 @@ static void set_outcome(struct invocation *v, enum sandbox_reason reason, int ex
 void invocation_answered(struct invocation *v, enum sandbox_reason reason, int exit_code,
                          const char *detail, uint64_t wait_us)
 {
-    if (!v->stopped) { /* else it stays timed out or cancelled, whatever its worker still says */
+    if (!v->stopped) { /* a timed-out or cancelled run keeps that outcome */
         set_outcome(v, reason, exit_code, detail);
         v->due_us = v->result.ended_mono_us + wait_us;
         if (reason == SANDBOX_EXIT && exit_code != 0) {
@@ -274,11 +275,11 @@ void invocation_lost(struct invocation *v, const char *detail)
 {
     invocation_answered(v, SANDBOX_LOST, 0, detail, 0);
     if (!v->stopped) {
-        v->result.signal = SIGTERM; /* as the launcher says of a run that is not to blame */
+        v->result.signal = SIGTERM; /* SANDBOX_LOST with SIGTERM marks the attempt as uncharged */
     }
 }
 
-/* ---- its end ---- */
+/* ---- the end of an invocation ---- */
 
 static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
 {
@@ -312,7 +313,8 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
             executor_share_us(n->executor, a->started_us, a->started_us + elapsed);
         capacity_learn(n->executor->capacity, elapsed);
     }
-    /* A worker's first run pays for imports and compilers. */
+    /* The duration of a worker's first run includes imports and compilation, so it is not
+     * learned. */
     const struct learn_lesson lesson = {
         .untimed = (v->reported.number == 1 && !v->is_only) || v->resumed,
         .memory_need_bytes = v->memory_lesson_bytes,
@@ -325,7 +327,7 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
     attempt_finish(a, &result);
 }
 
-/* Of runs that share a worker each gets the part that its share of the time is. */
+/* Concurrent runs of a worker split its resource use in proportion to their share of the time. */
 static void share_out(struct invocation *v, const struct executor_worker *w, uint64_t now)
 {
     const uint64_t all = now - v->result.started_mono_us;
@@ -336,8 +338,9 @@ static void share_out(struct invocation *v, const struct executor_worker *w, uin
     }
 }
 
-/* Thousands of equal values would drown all others: a worker tells its peak when that has grown,
- * and now and then. It needs a fifth of its limit free, or it counts as full. */
+/* Reports the worker's memory peak for learning only when it has grown, and periodically: thousands
+ * of equal values would swamp the profile. A worker retires as full with less than a fifth of its
+ * limit free. */
 static void memory_tick(struct invocation *v, struct executor_worker *w)
 {
     const struct telemetry_reading *r = &v->end;
@@ -419,9 +422,9 @@ void invocation_fail(struct invocation *v, const struct executor_failure *f)
     journal_end(v->journal, &f->result, v->reported, on_written);
 }
 
-/* ---- ending it by force ---- */
+/* ---- timeouts and cancellation ---- */
 
-/* A handler cannot be interrupted: its worker ends. Other runs in there finish first. */
+/* A handler cannot be interrupted, so its worker is ended. The worker's other runs finish first. */
 static void interrupt(struct invocation *v, enum sandbox_reason reason, const char *detail)
 {
     struct executor_worker *w = v->worker;
@@ -459,7 +462,8 @@ void invocation_due(struct invocation *v)
     if (v->stage == INVOCATION_ANSWERED || v->stopped) {
         struct executor_worker *w = v->worker;
         invocation_end(v);
-        lambda_tick(w); /* its `next` may have come while the run waited for the launcher */
+        /* the worker's `next` may have come while the run waited for the launcher */
+        lambda_tick(w);
         return;
     }
     (void)snprintf(detail, sizeof detail, "ran longer than %.10g s",

@@ -1,3 +1,4 @@
+/* Buffers a worker's output and log, and writes them to the store or to files. */
 #include "agent/executor/workers/uv_journal.h"
 
 #include <errno.h>
@@ -9,7 +10,8 @@
 
 enum { EAGER_BYTES = 64 * 1024, FULL_BYTES = 1024 * 1024 };
 
-/* The one thing that loop and thread share, under a lock: the loop can take the pipe back. */
+/* The only state that the loop and the pool thread share. The lock lets the loop take the pipe
+ * back. */
 struct pull {
     uv_mutex_t lock;
     int pipe; /* -1: nothing is to be read */
@@ -22,10 +24,10 @@ struct write_job {
     uint32_t attempt;
     uint64_t log_bytes;
     struct buf pieces;
-    struct pull *pull; /* NULL: this round is no pull */
-    bool last;         /* the exit record follows these pieces */
+    struct pull *pull; /* NULL: this write does not read the pipe */
+    bool last;         /* write the exit record after these chunks */
     struct sandbox_scribe *scribe;
-    int rc; /* the first failure to keep the output */
+    int rc; /* the first error in writing the output */
     struct sandbox_answer answer;
 };
 
@@ -39,7 +41,7 @@ struct journal {
     journal_end_fn *on_end;
     void *arg;
     bool closed;         /* nothing is added any more */
-    struct buf gathered; /* struct sandbox_piece */
+    struct buf gathered; /* encoded struct sandbox_piece chunks, not written yet */
     struct pull pull;
     struct write_job *job;
     struct sandbox_answer answer;
@@ -83,7 +85,8 @@ struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
 
 /* ---- on a pool thread ---- */
 
-/* Success is said of a whole output only, as init does. */
+/* Writes the exit record. Like the sandbox's init, it reports success only if the whole output was
+ * stored. */
 static void write_end(struct write_job *j)
 {
     struct sandbox_result *r = &j->answer.result;
@@ -232,8 +235,9 @@ static void report_staged(void *arg)
     j->on_end(j->arg, &j->answer.result, true);
 }
 
-/* At once: if the node closes before report_staged(), the store keeps the row for the next start.
- */
+/* Stages a small output as a row of the store, synchronously: if the node closes before
+ * report_staged(), the store still keeps the row for the next start. Returns false if files are
+ * needed. */
 static bool stage_row(struct journal *j)
 {
     AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);

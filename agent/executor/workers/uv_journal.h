@@ -1,9 +1,9 @@
 /*
- * uv_journal - what a worker answers and logs, on its way into the store or into files.
+ * uv_journal - buffers a worker's output and log on their way into the store or into files.
  *
- * The loop gathers bytes in memory. Of a run that is small and ends within JOURNAL_FLUSH_MS they
- * become a row of the store at once. Otherwise a pool thread writes them into
- * db/answers/<ID>.<attempt>, where followers find them and where they outlive this process.
+ * The loop gathers the bytes in memory. If a run's output is small and the run ends within
+ * JOURNAL_FLUSH_MS, they become a row of the store directly. Otherwise a pool thread writes them to
+ * db/answers/<ID>.<attempt>, where clients can follow them and where they survive a restart.
  */
 #ifndef AGENT_EXECUTOR_WORKERS_UV_JOURNAL_H
 #define AGENT_EXECUTOR_WORKERS_UV_JOURNAL_H
@@ -15,34 +15,38 @@
 enum { JOURNAL_FLUSH_MS = 20 };
 
 struct journal;
-/* on_room(arg) comes when a full journal has room again, and when a pull is over. */
+/* on_room(arg) is called when a full journal has space again, and when a journal_pull() has
+ * finished. */
 struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
                             void (*on_room)(void *arg), void *arg);
-/* It never becomes a row by itself: an earlier life of the agent may have begun its files. */
+/* Forces the journal to write files and not a row: an earlier agent process may have begun the
+ * files. */
 void journal_use_files(struct journal *j);
-/* It may still become a row, so its owner flushes it later. */
+/* Returns true while the journal may still become a row. The caller then postpones the flush. */
 bool journal_is_young(const struct journal *j);
-/* Takes a copy, also when it is full. */
+/* Copies the bytes into the journal, even if it is full. */
 void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes);
-/* So much waits for the disk that the caller should stop reading. */
+/* Returns true if so much waits for the disk that the caller should stop reading. */
 bool journal_is_full(const struct journal *j);
-/* Begins to write what it has gathered; its owner calls this within JOURNAL_FLUSH_MS of an add. */
+/* Starts writing the gathered bytes. Call it within JOURNAL_FLUSH_MS of a journal_add(). */
 void journal_flush(struct journal *j);
-/* Like a flush; the thread then reads a piece of log from the pipe and writes it at once, so a kill
- * of this process finds the bytes in the pipe or in the file. Not while it is writing. */
+/* Like journal_flush(), but the pool thread also reads a chunk of log from the pipe and writes it
+ * at once. If this process is killed, the bytes are then still in the pipe or already in the file.
+ * Must not be called while journal_is_writing(). */
 void journal_pull(struct journal *j, int pipe);
-/* The thread reads nothing more from now on. Returns how much its pulls have read since the last
- * call. Ending and closing a journal do the same. */
+/* Stops the pool thread from reading the pipe, as journal_end() and journal_close() also do.
+ * Returns the number of bytes that it has pulled since the last call. */
 size_t journal_stop_pulling(struct journal *j);
 bool journal_is_writing(const struct journal *j);
-/* Writes the rest and the exit record, calls fn (unless the node closes), and frees itself.
- * The result then has the counts of both streams; it is SANDBOX_LOST when the disk refused the
- * output. is_row: there are no files, and the output is staged in the store.
- */
+/* journal_end() writes the remaining bytes and the exit record, calls fn (unless the node is
+ * closing), and frees the journal. fn's result has the byte counts of both streams; its reason is
+ * SANDBOX_LOST if the output could not be written. is_row means that the output is staged in the
+ * store and has no files. */
 typedef void journal_end_fn(void *arg, const struct sandbox_result *result, bool is_row);
 void journal_end(struct journal *j, const struct sandbox_result *result, struct run_worker worker,
                  journal_end_fn *fn);
-/* Writes the rest and frees itself; no callback comes any more. NULL is fine; returns NULL. */
+/* Writes the remaining bytes and frees the journal, with no further callback. Accepts NULL; returns
+ * NULL. */
 struct journal *journal_close(struct journal *j);
 
 #endif

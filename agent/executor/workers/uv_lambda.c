@@ -1,6 +1,7 @@
 /*
- * AWS Lambda's Runtime API, served to one worker through its door. The bytes that come are the
- * job's: this server knows a few routes, no token, and nothing but that worker's present run.
+ * AWS Lambda's Runtime API, served to one worker on a socket that listens in its sandbox. All input
+ * comes from the job and is untrusted, so this server has only a few routes, uses no token, and
+ * gives access only to that worker's current run.
  */
 #include <errno.h>
 #include <inttypes.h>
@@ -13,9 +14,9 @@
 #include "common/sys/sys.h"
 
 enum {
-    CONNECTIONS_MAX = HTTP_SERVER_SMALL, /* each extension holds one */
-    CLEAN_UP_US = 50 * 1000, /* from an answer to the end of its run, unless `next` comes first */
-    INIT_ERROR_US = 1000 * 1000, /* a worker that has posted its failure exits by itself */
+    CONNECTIONS_MAX = HTTP_SERVER_SMALL, /* each extension keeps a connection open */
+    CLEAN_UP_US = 50 * 1000,             /* a run ends this long after its response, or at `next` */
+    INIT_ERROR_US = 1000 * 1000,         /* time for a worker to exit after posting an init error */
     FENCE_CAP = 24,
 };
 
@@ -37,8 +38,9 @@ void lambda_accept(struct http_req *req)
     http_res_send(req, 202, json_type, body, sizeof body - 1);
 }
 
-/* Newer clients send this back with their answer. It names the attempt alone: a worker gets no
- * attempt twice, and the epoch of a run that it has may change. */
+/* Formats the invocation id, which newer clients send back with their response. It contains the
+ * attempt but not the epoch: a worker gets no attempt twice, and a running run's epoch may
+ * change. */
 static const char *fence_of(const struct invocation *v, char dst[FENCE_CAP])
 {
     (void)snprintf(dst, FENCE_CAP, "%" PRIu32 ".%" PRIu32, v->reported.number, v->number);
@@ -58,7 +60,8 @@ static void on_next_done(void *arg, bool aborted)
     }
 }
 
-/* An invocation's work ends with the next `next`. False: nothing has changed. */
+/* If the worker has asked for the next payload, ends its current run and marks it as open. Returns
+ * false if nothing has changed. */
 static bool end_and_open(struct executor_worker *w)
 {
     struct invocation *v = invocation_of(w);
@@ -154,7 +157,7 @@ void lambda_hand(struct invocation *v)
     say_invocation(req, v);
     if (fd >= 0) {
         http_res_send_file(req, 200, NULL, fd, 0, v->attempt->run.payload_bytes);
-    } else { /* clients parse what they get */
+    } else { /* send {} for an empty payload: clients parse it as JSON */
         const struct str body = bytes.len != 0 ? buf_str(&bytes) : STR("{}");
         http_res_send(req, 200, NULL, body.p, body.n);
     }
@@ -162,7 +165,7 @@ void lambda_hand(struct invocation *v)
 
 /* ---- response and error ---- */
 
-/* The request lives on after its run has let go of it. */
+/* Returns the invocation that req responds to, or NULL: the request can outlive its run. */
 static struct invocation *answered_by(const struct executor_worker *w, const struct http_req *req)
 {
     struct invocation *v = invocation_of(w);
@@ -211,7 +214,8 @@ static void on_answer_data(void *arg, struct http_req *req, struct str data)
     }
 }
 
-/* An error is posted as such, or follows a stream in its trailers. */
+/* A worker reports an error by posting to the error route, or in the trailers of a streamed
+ * response. */
 static void answer_outcome(struct invocation *v, struct http_req *req)
 {
     static const char type_name[] = "Lambda-Runtime-Function-Error-Type";

@@ -1,13 +1,13 @@
 /*
- * The small part of AWS Lambda's Extensions API, served through the same door as the Runtime API.
+ * A subset of AWS Lambda's Extensions API, served on the same socket as the Runtime API.
  *
  *   started by the sandbox ─> register ─> event/next <─> INVOKE, for each payload
  *                                              └──────> SHUTDOWN, when the worker is stopped
  *
- * The first payload waits until every extension has asked for an event, and later ones until those
- * that want INVOKE have asked again. Subscriptions to logs and telemetry stay empty. A subscriber
- * may wait for the telemetry of a run before it asks again, so no payload waits for a subscriber:
- * its events are queued.
+ * The first payload waits until every extension has requested an event. Later payloads wait until
+ * the extensions that registered for INVOKE have requested the next one. Subscriptions to logs and
+ * telemetry are accepted but get no data. A subscriber may wait for a run's telemetry before its
+ * next request, so no payload waits for a subscriber: its events are queued.
  */
 #include <stdio.h>
 
@@ -16,18 +16,18 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* Bits beside INVOKE_ON_…; pinned: in the notes of workers. */
+/* Flag bits in addition to INVOKE_ON_…. Workers' note files store them: never renumber. */
 enum { SUBSCRIBED = 64, REGISTERED = 128 };
 enum { BODY_MAX = 64 * 1024, EVENT_MAX = 1024, QUEUE_MAX = 16 * EVENT_MAX };
 
 struct extension {
     struct executor_worker *worker;
-    char name[SANDBOX_EXTENSION_NAME_CAP]; /* "": it registered in an earlier life of the agent */
+    char name[SANDBOX_EXTENSION_NAME_CAP]; /* "": it registered before a restart of the agent */
     uint8_t flags;
     bool has_asked;
-    bool has_missed;       /* an event, because its queue was full */
+    bool has_missed;       /* it has missed an event because its queue was full */
     struct http_req *next; /* the request that waits for an event */
-    struct buf queue;      /* events, one a line */
+    struct buf queue;      /* pending events, one per line */
 };
 
 struct lambda_extensions {
@@ -41,7 +41,7 @@ static size_t count_of(const struct executor_worker *w)
     return w->extensions != NULL ? w->extensions->len : 0;
 }
 
-/* NULL: there are too many. */
+/* Returns NULL if the worker has too many extensions. */
 static struct extension *extension_add(struct executor_worker *w, struct str name)
 {
     if (w->extensions == NULL) {
@@ -64,14 +64,15 @@ void lambda_extensions_free(struct executor_worker *w)
     w->extensions = mem_free(w->extensions);
 }
 
-/* It follows from the worker's id, and so holds across a restart of the agent. */
+/* The identifier is derived from the worker's id, so it stays valid across a restart of the
+ * agent. */
 static const char *identifier_of(const struct extension *x, char dst[UUID_TEXT_CAP])
 {
     ulid_format_uuid(ulid_plus(x->worker->facts.id, x - x->worker->extensions->v + 1), dst);
     return dst;
 }
 
-/* NULL: the request was refused. */
+/* Returns the extension that sent the request, or NULL after sending an error response. */
 static struct extension *extension_of(struct executor_worker *w, struct http_req *req)
 {
     const struct str said = http1_header(http_req_head(req), "Lambda-Extension-Identifier");
@@ -126,7 +127,8 @@ static void deliver(struct extension *x)
     buf_consume(&x->queue, (size_t)end + 1);
 }
 
-/* The oldest events make room. */
+/* Queues the event for each extension that registered for it. A full queue drops its oldest
+ * events. */
 static void report(struct executor_worker *w, uint8_t wanted, struct str event)
 {
     for (size_t i = 0; i < count_of(w); i++) {
@@ -171,7 +173,7 @@ void lambda_extensions_invoke(struct executor_worker *w, const struct invoke_lam
     }
 }
 
-/* The runs that wait for a worker which does not start are told which extension held it up. */
+/* Names the extension that kept the worker from starting, in the result of the waiting runs. */
 static void blame(struct executor_worker *w)
 {
     char *text = w->starting.result.text;
@@ -224,7 +226,8 @@ static void on_started(struct executor_worker *w, struct http_req *req)
     lambda_accept(req);
 }
 
-/* An extension that runs inside the runtime's process has a name that no file has. */
+/* Finds or adds an extension. One that runs inside the runtime's process has no file, and so is not
+ * known before it registers. */
 static struct extension *extension_named(struct executor_worker *w, struct str name)
 {
     for (size_t i = 0; i < count_of(w); i++) {

@@ -1,4 +1,4 @@
-/* Attempts find the pool of their key, and what the rules of workers.h ask for is done. */
+/* Assigns attempts to the pool for their key, and carries out the effects of workers.h. */
 #include <errno.h>
 
 #include "agent/executor/spec.h"
@@ -25,7 +25,8 @@ static struct invocation *first_waiting(const struct executor_pool *p)
 
 /* ---- pools ---- */
 
-/* A new pool follows the others of its job: it has their times, and they may be outdated now. */
+/* A new pool inherits the start and run times of its job's other pools, and outdates those with an
+ * older revision, or with other secrets or another image. */
 static void pool_follow(struct executor_pool *p)
 {
     LIST_EACH (pos, &workers_of(p->node)->rules.pools) {
@@ -145,8 +146,8 @@ static struct executor_pool *pool_for(const struct attempt *a)
                             str_of(capacity_devices_of(n->executor->capacity, a->run.id)));
 }
 
-/* Memory can be overdrawn for a second, a device cannot: the run waits until the worker has gone.
- */
+/* Memory may be overcommitted for a second, but a device cannot be shared: the run waits until the
+ * other worker has gone. */
 bool attempt_clear_devices(struct attempt *a)
 {
     struct node *n = a->node;
@@ -172,7 +173,7 @@ bool attempt_clear_devices(struct attempt *a)
     return clear;
 }
 
-/* A run that is tried again with more memory does not meet the old reservation a second time. */
+/* Retires the workers that are too small for a run that is being retried with more memory. */
 static void retire_smaller(const struct executor_pool *p, const struct run *run)
 {
     LIST_EACH (pos, &p->rules.workers) {
@@ -190,7 +191,7 @@ void attempt_join_pool(struct attempt *a)
     char dir[SANDBOX_DIR_CAP];
 
     if (n->closing) {
-        return; /* the next start takes its run up */
+        return; /* the next agent process resumes the run */
     }
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
     if (executor_dir_of(&n->dirs, dir) == n->dirs.answers) {
@@ -205,7 +206,7 @@ void attempt_join_pool(struct attempt *a)
     struct executor_pool *p = pool_for(a);
     if (p->failure.result.reason == SANDBOX_OOM &&
         capacity_reserve_of(&a->run.limits) > p->failure.memory_bytes) {
-        p->rules.paused_until_us = 0; /* the last start failed for a reason that is gone */
+        p->rules.paused_until_us = 0; /* the last start ran out of memory, and this run has more */
     }
     retire_smaller(p, &a->run);
     a->run.usage.devices[0] = '\0';
@@ -215,9 +216,9 @@ void attempt_join_pool(struct attempt *a)
     executor_workers_poke(n);
 }
 
-/* ---- carrying out ---- */
+/* ---- carrying out effects ---- */
 
-/* Workers get what attempts without a worker leave. */
+/* Updates the rules' limits. Workers get the capacity that attempts without a worker leave free. */
 static void report_room(struct node *n)
 {
     struct workers *rules = &workers_of(n)->rules;
@@ -298,7 +299,7 @@ void executor_workers_settle(struct node *n)
     uint64_t now;
 
     scope_defer_cancel(&all->settle);
-    if (n->closing || !n->ready) { /* those of an earlier life are not all known yet */
+    if (n->closing || !n->ready) { /* until ready, workers from before a restart may be unknown */
         return;
     }
     report_room(n);

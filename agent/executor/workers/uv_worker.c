@@ -1,4 +1,4 @@
-/* One worker's sandbox: started, heard, measured, ended. */
+/* One worker's sandbox: its start, log, memory use and end. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -9,9 +9,9 @@
 
 enum {
     ATTEMPT = 1,              /* for the launcher a worker is a run with one attempt */
-    LOG_CHUNK = 64 * 1024,    /* read at a time */
-    LOG_PIPE_MAX = 1 << 20,   /* what its pipe holds */
-    START_LOG_MAX = 32 * 1024 /* of a worker that fails to start, for the logs of its runs */
+    LOG_CHUNK = 64 * 1024,    /* bytes of log read at a time */
+    LOG_PIPE_MAX = 1 << 20,   /* capacity of the log pipe */
+    START_LOG_MAX = 32 * 1024 /* log kept of a failed start, for the runs that waited */
 };
 
 struct executor_worker *executor_worker_find(const struct node *n, struct ulid id)
@@ -25,9 +25,9 @@ struct executor_worker *executor_worker_find(const struct node *n, struct ulid i
     return NULL;
 }
 
-/* ---- its log ---- */
+/* ---- the worker's log ---- */
 
-/* What a worker writes while it has several runs is nobody's in particular. */
+/* Returns the journal for the worker's log lines: its run's if it has exactly one, else its own. */
 static struct journal *journal_of(const struct executor_worker *w)
 {
     return w->rules.busy == 1 && invocation_of(w) != NULL ? invocation_of(w)->journal : w->journal;
@@ -48,7 +48,7 @@ static void log_take(struct executor_worker *w, struct str bytes)
     }
 }
 
-/* Reads about `most` bytes, or what there is. */
+/* Reads about `most` bytes of log, or until the pipe is empty. */
 static void log_read(struct executor_worker *w, size_t most)
 {
     char piece[LOG_CHUNK];
@@ -62,7 +62,7 @@ static void log_read(struct executor_worker *w, size_t most)
             log_take(w, (struct str){ piece, (size_t)n });
             got += (size_t)n;
         } else if (n != -EAGAIN) {
-            w->log_ended = true; /* nobody in there has it open any more */
+            w->log_ended = true; /* no process in the sandbox has the pipe open any more */
             (void)uv_poll_stop(&w->log_poll);
         }
     }
@@ -73,8 +73,8 @@ void executor_worker_read_log(struct executor_worker *w)
     log_read(w, LOG_PIPE_MAX);
 }
 
-/* Lines wait in the pipe until journals are written: there they outlive this process, and a worker
- * that logs each of its steps wakes nobody. Only a flood is read as it comes. */
+/* Log lines normally stay in the pipe until the next flush. There they survive a restart of this
+ * process, and a chatty worker causes no wakeups. Only a flood is read as it arrives. */
 static void on_log(uv_poll_t *poll, int status, int events)
 {
     struct executor_worker *w = CONTAINER_OF(poll, struct executor_worker, log_poll);
@@ -107,7 +107,7 @@ void executor_worker_flush(struct executor_worker *w)
         w->log_floods = w->log_bytes + journal_stop_pulling(j) >= LOG_CHUNK / 2;
         w->log_bytes = 0;
         if (w->log_paused && j != w->journal && !w->log_floods) {
-            journal_pull(j, w->log_fd); /* its run may outlive this process */
+            journal_pull(j, w->log_fd); /* lose no lines: the run may outlive this process */
         } else if (w->log_paused) {
             executor_worker_read_log(w);
             executor_worker_resume_log(w);
@@ -129,7 +129,7 @@ static void on_room(void *arg)
     executor_worker_resume_log(arg);
 }
 
-/* Takes the pipe over. */
+/* Starts polling the log pipe, and takes ownership of fd. */
 static int log_start(struct executor_worker *w, int fd)
 {
     const int rc = uv_poll_init(w->owner.loop->uv, &w->log_poll, fd);
@@ -143,7 +143,8 @@ static int log_start(struct executor_worker *w, int fd)
     return uv_poll_start(&w->log_poll, UV_READABLE, on_log);
 }
 
-/* init has kept what was still in the pipe at the end: no more than that holds, and it is fresh. */
+/* Reads the log that the sandbox's init saved from the pipe when the worker ended. It is no larger
+ * than the pipe and was just written, so reading it on the loop is cheap. */
 static void log_take_rest(struct executor_worker *w)
 {
     struct sandbox_output *o = NULL;
@@ -162,7 +163,7 @@ static void log_take_rest(struct executor_worker *w)
     sandbox_output_free(o);
 }
 
-/* ---- what it uses ---- */
+/* ---- memory use ---- */
 
 void executor_worker_uses(struct executor_worker *w, uint64_t used_bytes)
 {
@@ -202,7 +203,7 @@ int executor_worker_kill_for_memory(struct invocation *v)
                : -ESRCH;
 }
 
-/* ---- making and freeing ---- */
+/* ---- creating and freeing ---- */
 
 static void on_closed(struct loop_owner *o)
 {
@@ -278,7 +279,7 @@ void executor_worker_close(struct executor_worker *w)
     list_remove(&w->link);
     executor_worker_yield_devices(w);
     if (!x->node->closing && (x->node->draining || w->pool->devices != NULL)) {
-        x->owner->capacity(x->node); /* a drain or a run may have waited for this one */
+        x->owner->capacity(x->node); /* a drain or a run may be waiting for this worker's end */
     }
     w->image = supply_reference_free(w->image);
     w->journal = journal_close(w->journal);
@@ -303,7 +304,8 @@ void executor_worker_gone(struct executor_worker *w, const char *detail)
 
 /* ---- starting ---- */
 
-/* Nothing of it has run, and it is not worth a line among those that have ended. */
+/* Discards a worker whose sandbox could not be started. It is not listed among the ended
+ * workers. */
 static void refused(struct executor_worker *w, int rc, const char *why)
 {
     struct executor_pool *p = w->pool;
@@ -432,7 +434,8 @@ bool executor_worker_stop(struct node *n, struct ulid id)
     return executor_worker_is_known(n, id);
 }
 
-/* The runs that waited for it are told what a run by itself would have been. */
+/* Saves a failed start in the pool. The waiting runs get the result that a run in its own sandbox
+ * would have had. */
 static void failure_keep(struct executor_worker *w, const struct sandbox_result *r)
 {
     struct executor_failure *f = &w->pool->failure;
@@ -447,13 +450,13 @@ static void failure_keep(struct executor_worker *w, const struct sandbox_result 
                     TELEMETRY_LABELS(w->facts.job, "failed"), 1);
 }
 
-/* ---- what the launcher says ---- */
+/* ---- events from the launcher ---- */
 
 bool executor_worker_started(struct node *n, struct sandbox_started *s)
 {
     struct executor_worker *w = executor_worker_find(n, s->run);
 
-    if (w == NULL || w->started) { /* one without a note is stopped as any unknown sandbox */
+    if (w == NULL || w->started) { /* a worker without a note is stopped like any unknown sandbox */
         s->log_fd = fd_close(s->log_fd);
         if (w != NULL) {
             s->door_fd = fd_close(s->door_fd);
@@ -479,7 +482,8 @@ bool executor_worker_started(struct node *n, struct sandbox_started *s)
     }
     if (rc == 0 && s->adopted) {
         executor_note_resume(w);
-    } else if (s->adopted || (rc != 0 && rc != -ENOENT)) { /* else its end follows at once */
+    } else if (s->adopted || (rc != 0 && rc != -ENOENT)) {
+        /* A new worker without a socket (-ENOENT) needs no stop: it is ending already. */
         executor_worker_end(w, WORKER_LOST);
     }
     executor_workers_poke(n);
@@ -495,7 +499,8 @@ bool executor_worker_ended(struct node *n, const struct sandbox_ended *s)
         return false;
     }
     struct executor_pool *p = w->pool;
-    if (w->inherited && w->rules.state == WORKER_STARTING) { /* the restart may be to blame */
+    /* It was still starting when the agent restarted, so do not count this as a failed start. */
+    if (w->inherited && w->rules.state == WORKER_STARTING) {
         worker_stop(&w->rules, WORKER_LOST);
     }
     const bool failed = w->rules.reason == WORKER_FAILED ||

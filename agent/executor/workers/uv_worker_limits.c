@@ -1,13 +1,13 @@
 /*
- * A worker's limits beside memory: its disk, its files, /dev/shm and its processes. Only the
- * launcher can see into a sandbox, so it is asked: after each run that failed, and after the runs
- * that get a whole reading (uv_worker_meter.c). A worker that is at a limit, or about to be,
+ * A worker's limits other than memory: its disk, its files, /dev/shm and its processes. Only the
+ * launcher can see into a sandbox, so it is asked after each failed run, and after each run that
+ * gets a whole reading (uv_worker_meter.c). A worker that has reached a limit, or is about to,
  * retires.
  */
 #include "agent/executor/workers/uv_workers_internal.h"
 #include "common/sys/sys.h"
 
-enum { ANSWER_US = 1000 * 1000 }; /* a failed run waits no longer for the launcher */
+enum { ANSWER_US = 1000 * 1000 }; /* how long a failed run waits for the launcher */
 
 static bool ask(struct executor_worker *w)
 {
@@ -63,8 +63,8 @@ void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sa
     LIST_EACH (pos, &w->runs) {
         struct invocation *v = LIST_ITEM(pos, struct invocation, link);
         v->result.hits |= v->due_after_limits_us != 0 ? f->hits : 0;
-        /* An answer to an earlier question may be from before the failure. With several runs at a
-         * time questions need not ever stop. */
+        /* Wait for the last response, because an earlier one may predate the failure. With
+         * concurrent runs there may always be a request outstanding, so any response will do. */
         if (v->due_after_limits_us != 0 && (w->fill.asked == 0 || v->reported.shared)) {
             v->due_us = v->due_after_limits_us;
             v->due_after_limits_us = 0;

@@ -8,11 +8,12 @@
 
 enum {
     WHOLE_US = 100000,
-    SAME_US = 200, /* a reading this young is the next run's base */
+    SAME_US = 200, /* a reading younger than this is reused as the next run's base */
     GROWN_BYTES = 1024 * 1024,
 };
 
-/* Short runs with brief readings have used this, and it is in no record. */
+/* Adds to the metrics what short runs with brief readings have used, which is in no run's
+ * record. */
 static void count_skipped(struct executor_worker *w, const struct telemetry_reading *now)
 {
     struct telemetry_meter meter;
@@ -40,7 +41,7 @@ static int read_counters(struct executor_worker *w, enum telemetry_depth depth,
     const bool idled = list_empty(&w->runs) && w->cpu_us != 0 && ret->cpu_total_us > w->cpu_us;
     const uint64_t idle_us = idled ? ret->cpu_total_us - w->cpu_us : 0;
     w->facts.idle_cpu_us += idle_us;
-    /* Also 0, so that a job whose workers use nothing has the series. */
+    /* Count 0 too, so that the series exists for a job whose idle workers use no CPU. */
     if (idle_us != 0 || depth == TELEMETRY_ALL) {
         telemetry_count(w->pool->node->metrics, TELEMETRY_WORKER_IDLE_CPU_TOTAL,
                         TELEMETRY_LABELS(w->facts.job), idle_us);
@@ -90,8 +91,8 @@ bool executor_worker_measure_begin(struct executor_worker *w, struct telemetry_r
         }
         return true;
     }
-    /* If the run turns out to be long, its other counters count from the last whole reading. Those
-     * that are parts of its processor time would then be wrong, and are left out. */
+    /* If the run turns out to be long, its other counters count from the last whole reading.
+     * Counters that break down CPU time would then be wrong, so they are left out. */
     *ret = m->whole;
     if (m->skipped) {
         ret->has &= ~(uint32_t)(TELEMETRY_HAS_CPU_SPLIT | TELEMETRY_HAS_THROTTLE |

@@ -1,11 +1,11 @@
 /*
- * Workers outlive the agent process. Each has a note, db/workers/<ID>, from which the next process
- * learns what it is for and which run it has. Notes are never synced: no worker outlives the
- * machine.
+ * Workers outlive the agent process. Each has a note file, db/workers/<ID>, from which the next
+ * process learns the worker's job and current run. Notes are never synced, because no worker
+ * survives a reboot. A note contains:
  *
- *   "AWN2", init time, runs, its run and attempt, when that was handed out   (rewritten in place)
- *   what its extensions have registered for (rewritten in place); its region and its handler
- *   the stamp of its secrets; a run and its document, as an offer has them
+ *   "AWN2", init time, count of runs, current run, attempt and its start time (rewritten in place)
+ *   the events that its extensions registered for (rewritten in place); its region and handler
+ *   the stamp of its secrets; a run and its job document, encoded as in an offer
  *
  * A note that begins with "AWN1" lacks the second line.
  */
@@ -28,9 +28,9 @@ enum { HEAD = sizeof magic + 8 + 4 + sizeof(struct ulid) + 4 + 8 };
 
 struct head {
     bool is_old;
-    uint64_t init_us; /* 0: it is starting */
+    uint64_t init_us; /* 0: the worker is still starting */
     uint32_t runs;
-    struct ulid run; /* zero: it has none */
+    struct ulid run; /* all zero: the worker has no run */
     uint32_t attempt;
     int64_t handed_us;
 };
@@ -69,7 +69,8 @@ static int note_open(const struct executor_worker *w, int flags)
                   O_RDWR | O_NOFOLLOW | O_CLOEXEC | flags, 0600);
 }
 
-/* Without a note the worker works all the same, and ends with this process. */
+/* If the note cannot be written the worker still works, but does not survive a restart of the
+ * agent. */
 void executor_note_write(struct executor_worker *w)
 {
     AUTO_BUF struct buf offer = BUF_INIT(PEER_MSG_MAX);
@@ -122,7 +123,7 @@ void executor_note_remove(struct executor_worker *w)
     w->note = fd_close(w->note);
 }
 
-/* ---- the next life ---- */
+/* ---- recovery after a restart ---- */
 
 static void recovered_add(struct node *n, struct ulid id, uint32_t attempt)
 {
@@ -200,7 +201,8 @@ void executor_note_resume(struct executor_worker *w)
     if (!head_read(&c, &head) || head.init_us == 0) {
         return;
     }
-    /* An answer over HTTP has lost its connection; one of a Lambda client finds the new server. */
+    /* An HTTP worker's response has lost its connection, but a Lambda client reconnects to the new
+     * server. */
     const bool busy = !ulid_is_zero(head.run);
     struct attempt *a = busy && w->facts.speaks == JOB_SPEAKS_LAMBDA
                             ? attempt_of(n, head.run, head.attempt, true)
@@ -217,7 +219,7 @@ void executor_note_resume(struct executor_worker *w)
     }
 }
 
-/* ---- runs that workers had ---- */
+/* ---- runs that workers had before the restart ---- */
 
 void executor_workers_recovered(struct node *n, const struct run *run)
 {
@@ -228,7 +230,7 @@ void executor_workers_recovered(struct node *n, const struct run *run)
         base_is_self(n, str_of(run->node))) {
         last = run->attempt;
     }
-    /* Its record may be behind by an attempt. */
+    /* The run's record may be an attempt behind the directories. */
     for (uint32_t attempt = run->attempt; attempt <= RUN_ATTEMPT_MAX; attempt++) {
         sandbox_dir_name(run->id, attempt, name);
         if (faccessat(n->dirs.answers, name, F_OK, 0) == 0) {
@@ -240,8 +242,8 @@ void executor_workers_recovered(struct node *n, const struct run *run)
     recovered_add(n, run->id, last);
 }
 
-/* Its exit record was written and the store has not heard of it; or nobody has it any more. What it
- * used is not known. */
+/* Ends a run from before the restart that no worker has any more: with its exit record if that was
+ * written, otherwise as lost. Its resource use is not known. */
 static void settle_run(struct node *n, struct executor_recovered r, bool was_handed)
 {
     static const struct telemetry_totals unmeasured;
@@ -257,7 +259,7 @@ static void settle_run(struct node *n, struct executor_recovered r, bool was_han
     if (bodies_open_output(&n->dirs, r.id, r.attempt, &o, NULL) == 0) {
         struct sandbox_output_stat stat;
         struct sandbox_result kept;
-        /* A power cut may have kept the record and not the output. */
+        /* After a power cut the exit record may exist without the whole output. */
         const bool ended = sandbox_output_result(o, &kept, NULL) == 0 &&
                            sandbox_output_stat(o, SANDBOX_STDOUT, &stat, NULL) == 0 &&
                            stat.readable == kept.stdout_kept;
@@ -284,7 +286,7 @@ void executor_workers_adopted(struct node *n)
 
     LIST_EACH_SAFE (pos, &all->live) {
         struct executor_worker *w = LIST_ITEM(pos, struct executor_worker, link);
-        if (!w->started) { /* it may be on its way still: that one is stopped when it is told of */
+        if (!w->started) { /* if its sandbox is reported later, it is stopped as unknown */
             worker_stop(&w->rules, WORKER_LOST);
             executor_worker_gone(w, "");
         }
@@ -294,7 +296,8 @@ void executor_workers_adopted(struct node *n)
         settle_run(n, r, true);
     }
     buf_release(&all->recovered);
-    /* Another node's run that no worker has had goes on by itself. */
+    /* End remote attempts that have output. The others never reached a worker, and start
+     * normally. */
     LIST_EACH_SAFE (pos, &n->executor->attempts) {
         const struct attempt *a = LIST_ITEM(pos, struct attempt, link);
         if (a->stage == ATTEMPT_BACK && !attempt_is_own(a) &&

@@ -1,4 +1,4 @@
-/* Workers as people, Prometheus and placement see them. */
+/* Reports workers to the API, to Prometheus and to placement. */
 #include <errno.h>
 
 #include "agent/executor/workers/uv_workers_internal.h"
@@ -6,7 +6,7 @@
 #include "agent/routing/data.h"
 #include "common/sys/sys.h"
 
-/* ---- those that have ended ---- */
+/* ---- ended workers ---- */
 
 void executor_worker_remember(const struct executor_worker *w)
 {
@@ -18,7 +18,7 @@ void executor_worker_remember(const struct executor_worker *w)
     }
     struct executor_worker_facts *f = &all->ended[all->ended_len++ % WORKERS_ENDED_MAX];
     if (!ulid_is_zero(f->id)) {
-        executor_remove_answer(n, f->id, 1); /* its log */
+        executor_remove_answer(n, f->id, 1); /* remove the log of the worker that is overwritten */
     }
     *f = w->facts;
     f->ended_us = sys_wall_us();
@@ -27,7 +27,7 @@ void executor_worker_remember(const struct executor_worker *w)
                     TELEMETRY_LABELS(worker_reason_name(f->reason)), 1);
 }
 
-/* The oldest is the first; NULL: there are no more. */
+/* Returns the i-th remembered worker, oldest first, or NULL past the end. */
 static const struct executor_worker_facts *ended_at(const struct executor_workers *all, size_t i)
 {
     const size_t len = all->ended_len < WORKERS_ENDED_MAX ? all->ended_len : WORKERS_ENDED_MAX;
@@ -70,7 +70,7 @@ static void w_text(struct json_w *out, const char *key, const char *text)
     }
 }
 
-/* w: NULL when it has ended. */
+/* Writes one worker's object. w is NULL for a worker that has ended. */
 static void w_worker(struct node *n, struct executor_worker *w,
                      const struct executor_worker_facts *f, struct json_w *out)
 {
@@ -171,7 +171,7 @@ static uint32_t ms_of(uint64_t us)
     return us / 1000 < UINT32_MAX ? (uint32_t)((us + 999) / 1000) : UINT32_MAX;
 }
 
-/* Of a job's pools the one that was used last speaks. */
+/* If a job has several pools, the most recently used one is reported. */
 void executor_workers_publish(struct node *n, struct route_workers *ret)
 {
     const uint64_t now = sys_mono_us();

@@ -1,6 +1,6 @@
 /*
- * uv_workers_internal - what the files about workers share. agent/executor/workers/README.md tells
- * the story; the rules are there, and here they meet sandboxes, sockets and attempts.
+ * uv_workers_internal - declarations shared by the files that connect the pure rules of workers.h
+ * to sandboxes, sockets and attempts. README.md in this folder has the overview.
  */
 #ifndef AGENT_EXECUTOR_WORKERS_UV_WORKERS_INTERNAL_H
 #define AGENT_EXECUTOR_WORKERS_UV_WORKERS_INTERNAL_H
@@ -11,15 +11,15 @@
 #include "agent/executor/workers/workers.h"
 #include "common/loop/http_server.h"
 
-enum { WORKERS_ENDED_MAX = 64 };             /* that can still be looked at, with their logs */
-enum { INVOCATION_ERROR_MAX = 1024 * 1024 }; /* of an error that is read for its message */
+enum { WORKERS_ENDED_MAX = 64 }; /* ended workers that are remembered, with their logs */
+enum { INVOCATION_ERROR_MAX = 1024 * 1024 }; /* bytes of a posted error that are parsed */
 
-/* Why the last worker of a pool did not become ready: what its runs are told. */
+/* Why a pool's last worker did not become ready. The runs that waited for it get this result. */
 struct executor_failure {
     struct sandbox_result result;
-    uint64_t memory_bytes; /* its reservation */
-    struct buf output;     /* what it posted to init/error */
-    struct buf log;        /* the end of what it wrote */
+    uint64_t memory_bytes; /* the worker's reservation */
+    struct buf output;     /* what the worker posted to init/error */
+    struct buf log;        /* the end of the worker's log */
 };
 
 struct executor_pool {
@@ -27,14 +27,14 @@ struct executor_pool {
     struct node *node;
     struct digest key; /* spec_worker_key() */
     uint64_t secrets;  /* cluster_secrets_stamp() */
-    char *devices;     /* that its runs hold; NULL: none */
+    char *devices;     /* the devices that its runs reserve; NULL: none */
     struct doc *doc;
-    struct run run; /* the last one that came: a new worker gets its limits */
-    bool scheduled; /* a schedule's run was among them */
+    struct run run; /* the latest run to join; a new worker gets its limits */
+    bool scheduled; /* a scheduled run has used this pool */
     struct executor_failure failure;
 };
 
-/* What is shown of a worker, and stays when it has ended. */
+/* The data that the API shows about a worker. It is kept after the worker has ended. */
 struct executor_worker_facts {
     struct ulid id;
     char job[RUN_JOB_CAP];
@@ -42,7 +42,7 @@ struct executor_worker_facts {
     uint32_t revision;
     enum job_speaks speaks;
     uint32_t runs;
-    int64_t started_us, ended_us; /* of the wall clock */
+    int64_t started_us, ended_us; /* wall clock */
     uint64_t init_us;             /* 0: it was never ready */
     uint64_t memory_bytes, memory_limit_bytes;
     uint64_t idle_cpu_us;
@@ -50,18 +50,18 @@ struct executor_worker_facts {
     char detail[RUN_DETAIL_CAP];
 };
 
-/* What uv_worker_meter.c has read. */
+/* The readings of uv_worker_meter.c. */
 struct executor_worker_meter {
     struct telemetry_reading whole; /* the last reading of all counters */
-    struct telemetry_reading last;  /* whole or brief */
+    struct telemetry_reading last;  /* the last reading, whole or brief */
     uint64_t last_us, whole_due_us;
     bool skipped; /* a run has ended since `whole` */
 };
 
-/* What uv_worker_limits.c has been told. */
+/* How close a worker is to its limits (uv_worker_limits.c). */
 struct executor_worker_fill {
-    uint32_t asked;         /* questions that the launcher has not answered yet */
-    bool known, pids_known; /* the figures are those of an earlier look */
+    uint32_t asked;         /* requests that the launcher has not answered yet */
+    bool known, pids_known; /* percent and pids_percent hold an earlier reading */
     uint8_t percent[SANDBOX_FILLS];
     uint8_t pids_percent;
 };
@@ -72,55 +72,57 @@ struct executor_worker {
     struct worker rules;
     struct list link; /* executor_workers.live */
     struct loop_owner owner;
-    struct loop_owner *node_owner; /* held until it is freed */
+    struct loop_owner *node_owner; /* referenced until the worker is freed */
     struct executor_pool *pool;
     struct executor_worker_facts facts;
     struct run_limits limits;
     struct supply_reference *image;
-    bool inherited; /* an earlier life of the agent started it */
-    bool asked;     /* the launcher has it */
-    bool started;   /* and has said that its program runs */
+    bool inherited; /* an earlier agent process started it */
+    bool asked;     /* the launcher was asked to start it */
+    bool started;   /* the launcher has reported that its program runs */
     bool yields_devices;
     bool gone;        /* it has left its pool, and is closing */
-    int note;         /* uv_worker_notes.c; -1 */
-    bool note_is_old; /* an earlier release wrote it */
-    uint64_t exec_us; /* of the monotonic clock */
-    struct list runs; /* struct invocation that it has, the oldest first */
+    int note;         /* descriptor of its note file (uv_worker_notes.c), or -1 */
+    bool note_is_old; /* the note has an earlier release's format */
+    uint64_t exec_us; /* when its program started, on the monotonic clock */
+    struct list runs; /* its current invocations, oldest first */
     /* Its log. */
     int log_fd;
     uv_poll_t log_poll;
     bool log_paused, log_ended;
-    bool log_floods;                  /* much came before the last flush */
-    size_t log_bytes;                 /* since then */
-    struct journal *journal;          /* what belongs to no run */
-    struct executor_failure starting; /* until it is ready */
-    /* What it uses. */
+    bool log_floods;                  /* it logged a lot before the last flush */
+    size_t log_bytes;                 /* bytes logged since the last flush */
+    struct journal *journal;          /* for log lines that belong to no run */
+    struct executor_failure starting; /* its log and error while it starts, in case it fails */
+    /* Its resource use. */
     struct telemetry_fds fds;
-    struct telemetry_reading base; /* of its sandbox */
+    struct telemetry_reading base; /* the reading at the start of its sandbox */
     uint8_t cache;                 /* enum run_cache */
-    uint64_t cpu_us;               /* the counter when it last had no run and was looked at */
+    uint64_t cpu_us;               /* its CPU time at the last reading, to compute idle CPU time */
     uint64_t peak_bytes, peak_reported_bytes;
     struct executor_worker_meter meter;
     struct executor_memory memory;
     struct executor_worker_fill fill;
-    /* Advances by the time that passes, divided by the runs that the worker has then. */
+    /* share_us advances by the elapsed time divided by the number of concurrent runs. It is used to
+     * split resource use among those runs. */
     uint64_t share_us, shared_at_us;
-    /* Its door: uv_lambda.c, or uv_dial.c. */
+    /* The connection to the worker: uv_lambda.c or uv_dial.c. door_fd is the socket through which
+     * the sandbox hands out sockets of its loopback. */
     struct http_server *server;
-    struct http_req *next; /* the request that waits for a payload */
+    struct http_req *next; /* the worker's `next` request, which waits for a payload */
     struct invoke_function function;
     struct lambda_extensions *extensions; /* NULL: it has none */
     int door_fd;
     uv_poll_t door_poll;
-    struct list dials; /* those that wait for a socket first */
-    uint64_t probe_us; /* when its port is tried again; 0: it is not */
+    struct list dials; /* connections to it; those without a socket yet are served in order */
+    uint64_t probe_us; /* time of the next probe of its port; 0: none is due */
 };
 
 enum invocation_stage {
     INVOCATION_WAITING,   /* for a worker */
     INVOCATION_HANDED,    /* the worker has the payload */
-    INVOCATION_ANSWERING, /* its answer is coming */
-    INVOCATION_ANSWERED,  /* it may still log and clean up */
+    INVOCATION_ANSWERING, /* the worker's response is arriving */
+    INVOCATION_ANSWERED,  /* the response is complete; the worker may still log and clean up */
     INVOCATION_WRITING,   /* it has left its worker; its journal is being written */
 };
 
@@ -131,35 +133,35 @@ struct invocation {
     struct worker_wait wait;
     struct list link; /* executor_worker.runs */
     struct node *node;
-    struct attempt *attempt; /* NULL: nobody wants to hear of it any more */
+    struct attempt *attempt; /* NULL once the attempt was dropped */
     struct executor_worker *worker;
     enum invocation_stage stage;
     struct ulid id;
-    uint32_t number;      /* of the attempt */
-    bool resumed;         /* it was handed out by an earlier life of the agent */
-    bool stopped;         /* result.reason says why we ended it */
-    bool broke_off;       /* its connection did: the end of its worker may still say why */
-    bool is_only;         /* its worker takes no other run */
-    bool reads_whole;     /* all counters were read at its hand-out */
-    bool output_truncate; /* of its limits */
-    /* It has failed, and stays until the launcher has said which limits its worker is at. Then
-     * due_us becomes this; 0: it does not wait for that. */
+    uint32_t number;      /* the attempt's number */
+    bool resumed;         /* an earlier agent process handed it to the worker */
+    bool stopped;         /* the agent interrupted it; result.reason says why */
+    bool broke_off;       /* the connection broke; the worker's exit may still explain why */
+    bool is_only;         /* the worker takes only this one run (max_runs is 1) */
+    bool reads_whole;     /* all counters were read when the worker got it */
+    bool output_truncate; /* copied from the run's limits */
+    /* Not 0 while a failed run waits for the launcher to report which limits its worker has
+     * reached. due_us is then set to this value. */
     uint64_t due_after_limits_us;
-    uint64_t due_us;   /* its timeout, or the end of its time to clean up; 0: none */
-    uint64_t share_us; /* the worker's at the hand-out */
+    uint64_t due_us;   /* its timeout, or the end of its cleanup time; 0: none */
+    uint64_t share_us; /* the worker's share_us when it got this run */
     struct journal *journal;
     uint64_t output_bytes;
-    struct sandbox_result result; /* what is known so far */
+    struct sandbox_result result; /* filled in as the run proceeds */
     struct telemetry_reading end;
-    struct run_worker reported; /* for the record */
+    struct run_worker reported; /* the worker's data for the run's record */
     uint64_t memory_lesson_bytes, memory_limit_bytes;
-    struct http_req *answer; /* Lambda: the request that brings it */
-    bool is_error;           /* Lambda: the answer is an error, and this is its beginning */
+    struct http_req *answer; /* Lambda: the request that carries the worker's response */
+    bool is_error;           /* Lambda: the response is an error, whose start is in `error` */
     struct buf error;
     struct dial *dial;
 };
 
-/* A run that a worker of an earlier life had. */
+/* A run that a worker had before a restart of the agent. */
 struct executor_recovered {
     struct ulid id;
     uint32_t attempt;
@@ -171,13 +173,13 @@ struct executor_workers {
     struct map pools; /* by key */
     struct list live;
     struct ulid_gen ids;
-    struct buf recovered; /* struct executor_recovered, until the launcher has told all */
+    struct buf recovered; /* struct executor_recovered, until the launcher has reported all */
     struct scope_defer settle;
     struct scope_timer timer;
-    uint64_t looked_ms;                  /* at secrets, schedules and memory */
-    uint64_t flush_us;                   /* when journals are written; 0: none has anything */
-    struct executor_worker_facts *ended; /* a ring of WORKERS_ENDED_MAX; NULL: none has */
-    size_t ended_len;                    /* of all that have */
+    uint64_t looked_ms;                  /* last check of secrets, schedules and memory */
+    uint64_t flush_us;                   /* when journals are flushed next; 0: nothing to flush */
+    struct executor_worker_facts *ended; /* a ring of WORKERS_ENDED_MAX; NULL at first */
+    size_t ended_len;                    /* total number of workers that have ended */
 };
 
 static inline struct executor_workers *workers_of(const struct node *n)
@@ -199,19 +201,21 @@ static inline const struct job_worker *worker_wishes(const struct executor_worke
 void attempt_join_pool(struct attempt *a);
 bool attempt_clear_devices(struct attempt *a);
 void executor_pool_free(struct executor_pool *p);
-/* Something has changed that the rules go by: they are looked at soon. */
+/* Schedules executor_workers_settle(). Call it when an input of the rules has changed. */
 void executor_workers_poke(struct node *n);
 void executor_workers_on_timer(void *arg);
-/* The pool of this run's key, known or new. */
+/* Finds or creates the pool for this run's key. */
 struct executor_pool *executor_pool_of(struct node *n, const struct run *run, struct doc *doc,
                                        uint64_t secrets, struct str devices);
-/* A worker did not become ready: the runs that no other worker will take fail as it did. */
+/* Called when a worker did not become ready. If no other worker can take the waiting runs, they
+ * fail with its result. */
 void executor_pool_fail(struct executor_pool *p);
 /* The launcher has refused a worker with -Exxx. */
 void executor_pool_refused(struct executor_pool *p, int rc, const char *why);
-/* Carries out what the rules ask for now; never inside a call of the queue. */
+/* Carries out all effects that the rules ask for now. Must not be called inside a call from the
+ * queue. */
 void executor_workers_settle(struct node *n);
-/* A journal has something: it is written soon. */
+/* Schedules a flush of the journals. */
 void executor_workers_flush_soon(struct node *n);
 
 /* -- uv_worker.c -- */
@@ -221,109 +225,116 @@ bool executor_worker_failed(struct node *n, struct ulid id, int rc, const char *
 struct executor_worker *executor_worker_find(const struct node *n, struct ulid id);
 struct executor_worker *executor_worker_new(struct executor_pool *p, struct ulid id);
 void executor_worker_start(struct executor_pool *p);
-/* It has this much memory now: its size for the rules follows. */
+/* Records the worker's memory use, and updates its size for the rules and its growing limit. */
 void executor_worker_uses(struct executor_worker *w, uint64_t used_bytes);
-uint64_t executor_workers_memory(struct node *n); /* the hook `memory` */
+uint64_t executor_workers_memory(struct node *n); /* implements executor_workers_hooks.memory */
 int executor_worker_kill_for_memory(struct invocation *v);
-/* It would take so many payloads now. */
+/* Records that the worker can take `open` payloads now. */
 void executor_worker_open(struct executor_worker *w, uint32_t open);
-/* The rules have decided on its end, or the caller does with this reason. */
+/* Stops the worker's sandbox. If the rules have ended the worker already, their reason is kept. */
 void executor_worker_end(struct executor_worker *w, enum worker_reason reason);
-/* It has no sandbox (any more); its runs have ended. Frees it soon. */
+/* Called when the worker has no sandbox and no runs any more. It is freed soon. */
 void executor_worker_gone(struct executor_worker *w, const char *detail);
-/* It will end: a run that is placed again chooses its devices, and not those of a second worker. */
+/* For a worker that is about to end: stops counting its devices as open, so that a run that is
+ * placed again chooses them and not a second worker's. */
 void executor_worker_yield_devices(struct executor_worker *w);
-/* Frees it soon and leaves its sandbox and its note to the next life. */
+/* Frees the worker soon, but leaves its sandbox and its note file for the next agent process. */
 void executor_worker_close(struct executor_worker *w);
-/* Takes all that it has logged so far. */
+/* Reads all that is in the worker's log pipe into a journal. */
 void executor_worker_read_log(struct executor_worker *w);
 void executor_worker_resume_log(struct executor_worker *w);
-/* Writes what it has logged and what its runs have been answered so far. */
+/* Flushes the worker's journal and those of its runs. */
 void executor_worker_flush(struct executor_worker *w);
 
 /* -- uv_worker_meter.c -- */
 
-/* Reads all of its counters. CPU time since the last look is idle time when it has no run. */
+/* Reads all of the worker's counters. If it has no run, CPU time since the last reading counts as
+ * idle. */
 int executor_worker_measure(struct executor_worker *w, struct telemetry_reading *ret);
-/* The base of a run that is about to join. True: all counters were read just now. */
+/* Takes the base reading for a run that the worker is about to get. Returns true if all counters
+ * were read just now. */
 bool executor_worker_measure_begin(struct executor_worker *w, struct telemetry_reading *ret);
-/* The reading at a run's end; ret->has says what was read. whole: all counters are wanted. */
+/* Takes the reading at a run's end; ret->has says what was read. `whole` requests all counters. */
 void executor_worker_measure_end(struct executor_worker *w, bool whole, uint64_t took_us,
                                  struct telemetry_reading *ret);
 
 /* -- uv_worker_limits.c -- */
 
-/* The run has failed: it waits for a moment, to learn whether its worker is at a limit. */
+/* Makes a failed run wait briefly while the launcher checks whether its worker has reached a
+ * limit. */
 void invocation_ask_limits(struct invocation *v);
-/* A run has left the worker, and this is a reading of all its counters. */
+/* Checks at the end of a run whether the worker is near a limit. r is a reading of all its
+ * counters. */
 void executor_worker_check_limits(struct executor_worker *w, const struct telemetry_reading *r);
 void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sandbox_fullness *f);
 
-/* -- uv_worker_notes.c: what the next life of the agent needs -- */
+/* -- uv_worker_notes.c: the note files that the next agent process needs -- */
 int executor_workers_load(struct node *n);
 void executor_workers_recovered(struct node *n, const struct run *run);
 void executor_workers_adopted(struct node *n);
 void executor_note_write(struct executor_worker *w);
-/* Says again whether it is ready and which run it has. */
+/* Rewrites the part of the note that says whether the worker is ready and which run it has. */
 void executor_note_update(const struct executor_worker *w);
-/* Says again what its extensions have registered for. */
+/* Rewrites the part of the note that lists the events its extensions have registered for. */
 void executor_note_extensions(const struct executor_worker *w);
 void executor_note_remove(struct executor_worker *w);
-/* The launcher has said that a worker of an earlier life lives: takes up the run that it has. */
+/* Resumes a worker from before a restart, and its run, once the launcher has reported it alive. */
 void executor_note_resume(struct executor_worker *w);
 
 /* -- uv_worker_show.c -- */
 bool executor_worker_is_known(const struct node *n, struct ulid id);
-/* Keeps what is shown of a worker that has ended. */
+/* Keeps an ended worker's data for the API. */
 void executor_worker_remember(const struct executor_worker *w);
 
 /* -- uv_invocation.c -- */
 struct invocation *invocation_new(struct attempt *a);
 void invocation_stop(struct invocation *v);
-void invocation_drop(struct invocation *v); /* its attempt goes; NULL is fine */
-/* The first run that the worker has; NULL: none. */
+void invocation_drop(struct invocation *v); /* its attempt is being freed; accepts NULL */
+/* Returns the worker's oldest run, or NULL. */
 struct invocation *invocation_of(const struct executor_worker *w);
 void invocation_hand(struct invocation *v, struct executor_worker *w);
-/* The same for one that the worker has had since then. */
+/* Like invocation_hand(), for a run that the worker has had since handed_wall_us, before a
+ * restart. */
 void invocation_resume(struct invocation *v, struct executor_worker *w, int64_t handed_wall_us);
-/* The payload of its attempt: small ones in *ret_bytes, else a descriptor. 0, or -Exxx. */
+/* Returns the attempt's payload: a small one in *ret_bytes, else as a descriptor. 0 or -Exxx. */
 int invocation_payload(const struct invocation *v, struct buf *ret_bytes, int *ret_fd);
-/* A piece of the answer. False: it is over sandbox.output_bytes, and the run has to fail. */
+/* Adds a chunk of the worker's response. Returns false if the output exceeds sandbox.output_bytes
+ * and the run has to fail. */
 bool invocation_output(struct invocation *v, struct str bytes);
-/* The outcome is known; the run ends with invocation_end(), or after wait_us. */
+/* Records the run's outcome. The run ends at invocation_end(), or after wait_us at the latest. */
 void invocation_answered(struct invocation *v, enum sandbox_reason reason, int exit_code,
                          const char *detail, uint64_t wait_us);
 void invocation_too_long(struct invocation *v, uint64_t wait_us);
-/* It is executed again, at no charge. */
+/* Marks the run as lost: it is executed again, and this attempt is not charged to its retries. */
 void invocation_lost(struct invocation *v, const char *detail);
-/* It leaves its worker; its attempt ends when its journal is written. */
+/* Detaches the run from its worker. The attempt ends once its journal is written. */
 void invocation_end(struct invocation *v);
-/* The node closes: it is freed, and the next life takes its run up. */
+/* Frees the invocation because the node is closing. The next agent process resumes the run. */
 void invocation_abandon(struct invocation *v);
-/* Its worker's sandbox has ended. */
+/* Ends the run because its worker's sandbox has ended. */
 void invocation_worker_ended(struct invocation *v, const struct sandbox_ended *s);
-/* One that waits fails as the pool's last start did. */
+/* Fails a waiting run with the result of the pool's last failed start. */
 void invocation_fail(struct invocation *v, const struct executor_failure *f);
 void invocation_due(struct invocation *v);
 
 /* -- uv_lambda.c, uv_dial.c: the two ways to give a worker its payloads -- */
-/* Takes the door over. 0 or -Exxx. */
+/* These take ownership of `door`, the worker's socket. They return 0 or -Exxx. */
 int lambda_start(struct executor_worker *w, int door);
 int dial_start(struct executor_worker *w, int door);
 void lambda_close(struct executor_worker *w);
 void dial_close(struct executor_worker *w);
 void lambda_hand(struct invocation *v);
 void dial_hand(struct invocation *v);
-/* Its journal has room again. */
+/* These resume reading the worker's response when the run's journal has space again. */
 void lambda_resume(struct invocation *v);
 void dial_resume(struct invocation *v);
-/* It has ended: nothing more of its answer is taken. */
+/* These stop reading the worker's response because the run has ended. */
 void lambda_let_go(struct invocation *v);
 void dial_let_go(struct invocation *v);
-/* Tries whether the worker's port is open. */
+/* Probes whether the worker's port is open yet. */
 void dial_probe(struct executor_worker *w);
-/* Something other than the runtime's request has changed that a run's end or the next payload may
- * have waited for. */
+/* Checks again whether the current run can end and the worker can take the next payload. Call it
+ * after any relevant change other than a request from the runtime. */
 void lambda_tick(struct executor_worker *w);
 void lambda_refuse(struct http_req *req, int status, const char *type, const char *message);
 void lambda_accept(struct http_req *req);
@@ -336,11 +347,11 @@ void lambda_extensions_request(struct executor_worker *w, struct http_req *req,
 /* May the worker get a payload, as far as its extensions are concerned? */
 bool lambda_extensions_ready(const struct executor_worker *w);
 void lambda_extensions_invoke(struct executor_worker *w, const struct invoke_lambda_args *a);
-/* The worker is about to be stopped, for w->rules.reason. */
+/* Tells the extensions that the worker is about to be stopped, for w->rules.reason. */
 void lambda_extensions_stop(struct executor_worker *w);
-/* Were they told so? The end of an extension is no news then. */
+/* Returns true if the extensions were sent SHUTDOWN, so that their exit is expected. */
 bool lambda_extensions_stopping(const struct executor_worker *w);
-/* For the worker's note: one byte for each. */
+/* These save and restore the extensions' flags for the worker's note, one byte per extension. */
 void lambda_extensions_save(const struct executor_worker *w, uint8_t ret[SANDBOX_EXTENSIONS_MAX]);
 void lambda_extensions_load(struct executor_worker *w, const uint8_t saved[SANDBOX_EXTENSIONS_MAX]);
 void lambda_extensions_free(struct executor_worker *w);

@@ -1,4 +1,5 @@
-/* Workers as a part of the node: its start and end, and what changes around them. */
+/* The workers' node part: startup, shutdown, and reactions to changed jobs, secrets and
+ * schedules. */
 #include <fcntl.h>
 
 #include "agent/executor/workers/uv_workers_internal.h"
@@ -7,7 +8,7 @@
 
 enum {
     TICK_MS = 500,
-    EMPTY_POOLS_MAX = 256, /* are kept for their init time, and for their schedules */
+    EMPTY_POOLS_MAX = 256, /* empty pools that are kept for their init time and schedule */
 };
 
 /* ---- secrets, schedules, memory ---- */
@@ -59,7 +60,7 @@ static void tick(struct node *n)
 
 /* ---- jobs ---- */
 
-/* The job's workers of lower revisions end. */
+/* Outdates the job's pools of lower revisions, so that their workers end. */
 static void outdate(struct node *n, const char *job, uint32_t revision)
 {
     LIST_EACH (pos, &workers_of(n)->rules.pools) {
@@ -122,7 +123,7 @@ static int start(struct node *n, struct err *e)
     return 0;
 }
 
-/* Their sandboxes live on for the next start. */
+/* The workers' sandboxes keep running, for the next agent process. */
 static void close_all(struct node *n, void (*done)(struct node *n))
 {
     struct executor_workers *all = workers_of(n);

@@ -1,4 +1,4 @@
-/* What happens to pools, workers and waiting runs. decide.c draws the conclusions. */
+/* Records the events of pools, workers and waiting runs. decide.c derives the effects. */
 #include "agent/executor/workers/workers.h"
 
 #include "common/insist.h"
@@ -6,9 +6,9 @@
 enum {
     SECOND_US = 1000000,
     PAUSE_MAX_US = 60 * SECOND_US,
-    EARLY_US = 10 * SECOND_US, /* a worker that leaves so soon after its start has not stayed */
+    EARLY_US = 10 * SECOND_US, /* an exit this soon after the start counts as an early exit */
     EARLY_EXITS = 3,
-    RESUME_US = 10 * SECOND_US, /* a worker of an earlier life asks again within this time */
+    RESUME_US = 10 * SECOND_US, /* a worker must ask for a payload this soon after a restart */
 };
 
 const char *worker_reason_name(enum worker_reason reason)
@@ -27,7 +27,7 @@ const char *worker_reason_name(enum worker_reason reason)
     return names[reason];
 }
 
-/* The last values weigh most. */
+/* Updates an exponential moving average. */
 static void learn(uint64_t *mean, uint64_t value)
 {
     *mean = *mean == 0 ? value : *mean - *mean / 4 + value / 4;

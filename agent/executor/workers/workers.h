@@ -1,15 +1,15 @@
 /*
- * workers - which worker gets a payload, when another one starts, and which one ends.
+ * workers - decides which worker gets a payload, when another worker starts, and which one ends.
  *
- * A pool has the workers that could take the same payloads, and the runs that wait for one of them.
- * The caller tells what happens with the functions below, then asks workers_next() what to do until
- * that has nothing more, and asks again at workers_deadline_us().
+ * A pool has the workers that can take the same payloads, and the runs that wait for one of them.
+ * The caller reports events with the functions below. It then calls workers_next() for effects
+ * until there are none, and calls it again at workers_deadline_us().
  *
  *   STARTING ── worker_open() ──> READY ── WORKER_FX_END ──> ENDING
  *       └────────── WORKER_FX_END ──────────────────────────────┘      worker_remove() from each
  *
- * Pure. Times are microseconds of a monotonic clock. The structs are embedded in the caller's, who
- * reads their members and sets only those that say so. Nothing here allocates.
+ * Pure. Times are microseconds of a monotonic clock. The caller embeds these structs in its own. It
+ * may read all members, but sets only those that are marked so. Nothing here allocates.
  */
 #ifndef AGENT_EXECUTOR_WORKERS_WORKERS_H
 #define AGENT_EXECUTOR_WORKERS_WORKERS_H
@@ -20,7 +20,8 @@
 
 #include "common/list.h"
 
-enum { WORKER_FULL_PERCENT = 80 }; /* of a limit: a worker needs the rest for its next run */
+/* above this share of a limit, too little is left for the next run */
+enum { WORKER_FULL_PERCENT = 80 };
 
 enum worker_state { WORKER_STARTING, WORKER_READY, WORKER_ENDING };
 
@@ -35,13 +36,13 @@ enum worker_reason {
     WORKER_REVISION, /* its job, image or secrets have changed */
     WORKER_DRAIN,
     WORKER_ASKED,
-    WORKER_TIMEOUT, /* of one of its runs; so is the next */
+    WORKER_TIMEOUT, /* one of its runs timed out (or, next, was cancelled) */
     WORKER_CANCELLED,
     WORKER_FAILED, /* it did not become ready */
     WORKER_EXITED,
     WORKER_LOST, /* it does not ask for payloads any more, or cannot be reached */
 };
-const char *worker_reason_name(enum worker_reason reason); /* "max_runs" */
+const char *worker_reason_name(enum worker_reason reason); /* for example "max_runs" */
 
 struct worker_size {
     uint64_t memory_bytes, disk_bytes;
@@ -49,12 +50,12 @@ struct worker_size {
 
 /* All workers of a node. */
 struct workers {
-    struct list pools; /* the one that was used last is first */
+    struct list pools; /* most recently used first */
     uint32_t len;
     /* The caller sets these at any time. */
-    uint32_t max;                /* workers, with those that are ending */
-    uint32_t idle_max;           /* of them, without a run */
-    struct worker_size capacity; /* what runs without workers leave */
+    uint32_t max;                /* most workers, including those that are ending */
+    uint32_t idle_max;           /* most workers without a run */
+    struct worker_size capacity; /* the node's capacity minus that of runs without workers */
     bool draining, pressed;
 };
 
@@ -63,23 +64,24 @@ struct worker_pool {
     struct workers *all;
     struct list workers, waits; /* both the oldest first */
     uint32_t waiting;
-    /* Runs have waited since then, and no worker became ready. A short break moves it on by the
-     * length of the break. */
+    /* Since when runs have been waiting without a new worker becoming ready. A short gap without
+     * waiting runs moves it forward by the gap's length. */
     uint64_t waiting_since_us;
-    uint64_t handed_us;       /* the last payload was */
-    uint64_t paused_until_us; /* no worker starts before */
-    uint32_t failures;        /* starts that failed in a row */
-    uint32_t early_exits;     /* workers in a row that left by themselves soon after their start */
-    bool spare;               /* a worker takes no more runs, and the next one is to start now */
-    bool stale, lingers;      /* worker_pool_outdate(); a run has come since */
+    uint64_t handed_us;       /* when a payload was last handed to a worker */
+    uint64_t paused_until_us; /* no worker starts before this time */
+    uint32_t failures;        /* consecutive failed starts */
+    uint32_t early_exits;     /* consecutive workers that exited soon after their start */
+    bool spare;               /* a worker has retired, and its replacement should start now */
+    bool stale, lingers;      /* worker_pool_outdate() was called; a run has arrived since */
     /* The caller sets these after worker_pool_init(). */
     uint32_t max_runs; /* 0: any number */
     uint32_t concurrency;
-    bool has_devices; /* a worker starts only for a run that waits, and when no other is there */
+    bool has_devices; /* start a worker only for a waiting run, and only if there is no other */
     uint64_t idle_timeout_us, init_timeout_us;
     struct worker_size size; /* of the next worker */
-    uint64_t due_us;         /* a schedule fires then; 0: none does */
-    /* Moving means; 0: not known. The caller may begin them with those of an earlier pool. */
+    uint64_t due_us;         /* when the job's schedule fires next; 0: never */
+    /* Moving means of start and run times; 0: not known. The caller may seed them from an earlier
+     * pool. */
     uint64_t init_us, run_us;
 };
 
@@ -87,16 +89,17 @@ struct worker {
     struct list link;
     struct worker_pool *pool;
     enum worker_state state;
-    enum worker_reason reason; /* not WORKER_LIVES: it gets no more payloads */
-    uint32_t runs;             /* that it was handed */
-    uint32_t busy;             /* of these, not done */
+    enum worker_reason reason; /* unless it is WORKER_LIVES, the worker gets no more payloads */
+    uint32_t runs;             /* runs that it has been given */
+    uint32_t busy;             /* of these, the unfinished ones */
     uint32_t open;             /* payloads that it would take now */
     struct worker_size size;
     uint64_t started_us;
-    uint64_t used_us;       /* it became ready, was handed a run, or finished one */
-    uint64_t keep_until_us; /* it was started for a schedule: its idle_timeout waits */
-    uint64_t wait_limit_us; /* it ends then, unless it has a run or asks for one; the caller may
-                             lower it */
+    uint64_t used_us;       /* when it last became ready, got a run, or finished one */
+    uint64_t keep_until_us; /* kept for a scheduled run until then, despite idle_timeout */
+    /* The worker is ended at this time unless it has a run or asks for one. The caller may lower
+     * it. */
+    uint64_t wait_limit_us;
 };
 
 /* A run that waits for a worker. */
@@ -108,34 +111,36 @@ struct worker_wait {
 void workers_init(struct workers *all);
 void worker_pool_init(struct worker_pool *p, struct workers *all);
 bool worker_pool_is_empty(const struct worker_pool *p);
-void worker_pool_release(struct worker_pool *p); /* of an empty one */
-/* Its workers end as soon as no run waits for them. */
+void worker_pool_release(struct worker_pool *p); /* the pool must be empty */
+/* Marks the pool as outdated: its workers end as soon as no run waits for them. */
 void worker_pool_outdate(struct worker_pool *p);
-/* Has it a worker that takes payloads, or will? */
+/* Returns true if the pool has a worker that takes payloads or is starting. */
 bool worker_pool_serves(const struct worker_pool *p);
-/* How long a run that came now would wait for a worker, about. */
+/* Estimates how long a run that arrived now would wait for a worker. */
 uint64_t worker_pool_wait_us(const struct worker_pool *p, uint64_t now_us);
 
 void worker_wait_begin(struct worker_wait *x, struct worker_pool *p, uint64_t now_us);
-void worker_wait_end(struct worker_wait *x); /* does nothing to one that does not wait */
+void worker_wait_end(struct worker_wait *x); /* does nothing if x is not waiting */
 
-/* A worker starts. */
+/* Adds a starting worker to the pool. */
 void worker_add(struct worker *w, struct worker_pool *p, uint64_t now_us);
-/* One that was added is of an earlier life of the agent, and was ready then. */
+/* Marks a worker that was just added as ready: it survived a restart of the agent. */
 void worker_resume(struct worker *w, uint32_t runs, uint32_t busy, uint64_t now_us);
-/* It would take so many payloads now. init_us: how long it took to get here; counts the first time.
- */
+/* Records that the worker can take `open` payloads now. init_us is its start time, which is used
+ * only when the worker first becomes ready. */
 void worker_open(struct worker *w, uint32_t open, uint64_t init_us, uint64_t now_us);
-/* One of its runs is over. took_us 0: that says nothing of how long runs take. */
+/* Records that one of the worker's runs is over. With took_us 0 the mean run time is not
+ * updated. */
 void worker_done(struct worker *w, uint64_t took_us, uint64_t now_us);
-/* It gets no more payloads, and ends when it has no run. The first reason stays. */
+/* The worker gets no more payloads, and ends when it has no run. An earlier reason is kept. */
 void worker_retire(struct worker *w, enum worker_reason reason);
-/* A worker rests at now_percent of one of its limits, and did at before_percent when it was last
- * looked at. Is it about to reach the limit? What it has held since its first run is no reason. */
+/* Returns true if a worker is about to reach a limit, given its use of that limit between runs at
+ * the previous check and now. Use that is high but has not grown does not count. */
 bool worker_is_filling(unsigned before_percent, unsigned now_percent);
-/* The caller ends it now, with its runs. */
+/* Records that the caller is ending the worker now, together with its runs. */
 void worker_stop(struct worker *w, enum worker_reason reason);
-/* It is gone, and w->reason says why. After WORKER_FAILED the pool starts no other for a while. */
+/* Removes a worker that is gone, and sets w->reason if it has none. After WORKER_FAILED the pool
+ * starts no worker for a while. */
 void worker_remove(struct worker *w, uint64_t now_us);
 
 enum worker_effect_type {
@@ -150,9 +155,10 @@ struct worker_effect {
     struct worker *worker;
     struct worker_wait *wait;
 };
-/* False: there is nothing to do now. */
+/* Returns the next effect in *ret, or false if there is nothing to do now. */
 bool workers_next(struct workers *all, uint64_t now_us, struct worker_effect *ret);
-/* After workers_next() said false. UINT64_MAX: time alone changes nothing. */
+/* Returns when to call workers_next() again after it has returned false. UINT64_MAX: only after an
+ * event. */
 uint64_t workers_deadline_us(const struct workers *all, uint64_t now_us);
 
 #endif
