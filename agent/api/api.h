@@ -1,9 +1,11 @@
 /*
- * api - the HTTP interface of a node: /v1, health, metrics, the dashboard, and the door to /v2.
+ * api - the HTTP interface of a node: /v1, health, metrics, the dashboard, and the entry to the
+ * image registry (/v2).
  *
- * It owns the HTTP server on one listening socket, finds the route (api_routes.h), checks who asks
- * (Host, Origin, tokens and their scopes), translates between HTTP and node.h, and streams:
- * payloads into spool/, outputs and logs out of runs/. It keeps no state that outlives a request.
+ * It owns the HTTP server on one listening socket, finds the route (api_routes.h), authorizes the
+ * request (Host, Origin, tokens and their scopes), and translates between HTTP and node.h. It
+ * streams payloads into spool/, and outputs and logs out of runs/. It keeps no state that outlives
+ * a request.
  */
 #ifndef AGENT_API_API_H
 #define AGENT_API_API_H
@@ -18,66 +20,76 @@ struct api;
 
 enum { API_PROJECT_CAP = 65 };
 
-/* A run that calls on its own loopback. */
+/* A run that calls the API on its sandbox's loopback. */
 struct api_run_caller {
     struct ulid run; /* or a worker's id */
     char token[TOKEN_TEXT_CAP];
-    char project[API_PROJECT_CAP]; /* of its job's "iron"; "": it has none */
-    char prefix[TOKEN_PREFIX_CAP]; /* of the same */
+    char project[API_PROJECT_CAP]; /* "iron.project" of its job; "": none */
+    char prefix[TOKEN_PREFIX_CAP]; /* "iron.prefix" of its job */
 };
 
 struct api_options {
     struct node *node; /* outlives the api */
-    int listen_fd;     /* taken over in every case */
-    /* Serves /v2/…: owns the request from then on. sees_all: every repository is the caller's to
-     * read; else only those that the request names. NULL: 404. */
+    int listen_fd;     /* ownership passes to the api, even on failure */
+    /* Serves /v2/…, and owns the request from then on. With sees_all the caller may read every
+     * repository; otherwise only those that the request names. If this is NULL, /v2 gives 404. */
     void (*registry)(void *arg, struct http_req *req, bool sees_all);
     void *registry_arg;
-    /* Refuses a request under /v2 in the registry's own format; headers were added before. NULL: as
-     * anywhere else. */
+    /* Sends an error for a request under /v2 in the registry's own format, after any headers have
+     * been added. If this is NULL, the usual error format is used. */
     void (*registry_error)(struct http_req *req, int status, const char *code, const char *message);
-    /* Serves IronWorker's paths, with `arg`: owns the request from then on, and asks for its token
-     * itself. task: NULL at the node's port, where Host and Origin are checked. NULL: 404. */
+    /* Serves IronWorker's paths. It owns the request from then on, and checks the token itself.
+     * `task` is NULL for a request to the node's port, whose Host and Origin are checked here. If
+     * this callback is NULL, those paths give 404. */
     void (*iron)(void *arg, struct http_req *req, const struct api_run_caller *task);
-    /* Writes an array: the members of the cluster as gossip sees them. NULL: an empty one. */
+    /* Writes a JSON array of the cluster's members as gossip sees them. NULL gives an empty
+     * array. */
     void (*members)(void *arg, struct json_w *w);
-    /* The document of GET /v1/table: rows of this type ("" all) behind the cursor `after` ("": from
-     * the first). -EINVAL: no such type, or no cursor of ours. NULL: an empty table. */
+    /* Writes the body of GET /v1/table: the rows of this type ("": all) after the cursor `after`
+     * ("": from the start). -EINVAL: unknown type or invalid cursor. NULL gives an empty table. */
     int (*table)(void *arg, struct str type, struct str after, size_t limit, struct buf *out);
-    /* Appends what else there is to measure, in Prometheus' text form. May be NULL. */
+    /* Appends further metrics in Prometheus text format. May be NULL. */
     void (*metrics)(void *arg, struct buf *out);
-    /* Drains, leaves the cluster, ends the process; later, not inside the call. grace_ms NULL:
-     * sandbox.grace, or what an earlier call said. NULL: cannot. */
+    /* Schedules a drain, after which the node leaves the cluster and the process ends. A NULL
+     * grace_ms means sandbox.grace, or an earlier call's value. If this callback is NULL, the node
+     * cannot leave. */
     void (*leave)(void *arg, const uint64_t *grace_ms);
-    void *arg;        /* of all five */
-    bool keeps_trail; /* of the audit, in the node's data directory; else only the log has lines */
-    /* NULL: plain HTTP. Referenced. */
+    void *arg; /* passed to iron, members, table, metrics and leave */
+    /* Write the audit trail into the node's data directory. Otherwise audit lines go only to the
+     * log. */
+    bool keeps_trail;
+    /* NULL: plain HTTP. The server keeps a reference. */
     struct tls_context *tls;
-    /* Who may ask; taken over in every case. NULL: whoever reaches the socket. */
+    /* The accepted tokens. Ownership passes to the api, even on failure. NULL: no token is
+     * required. */
     struct token_table *tokens;
 };
 
-/* Limits and names come from the node's settings. 0, -ENOMEM, or libuv's error. */
+/* Starts the server, with limits and names from the node's settings. Returns 0, -ENOMEM, or a libuv
+ * error. */
 int api_start(const struct api_options *opt, struct api **ret, struct err *e);
-/* From now on; taken over. Streams that a token began which is not there any more are cut. */
+/* Replaces the tokens of the tokens file, and takes ownership. Open requests of removed tokens are
+ * ended. */
 void api_set_tokens(struct api *a, struct token_table *tokens);
-/* The node's settings were read again: takes those that hold for connections from now on. */
+/* Applies the connection timeouts from the node's reloaded settings. */
 void api_reload(struct api *a);
 
-/* ---- for those who translate another API into this one (uv_api_iron.c) ---- */
+/* ---- for code that translates another API into this one (uv_api_iron.c) ---- */
 
-/* Whose token is this text? Where none is asked for: an administrator's without a name. -EACCES: e
- * says what is wrong with it. The request ends when the token is revoked or expires. */
+/* Looks up a token by its text, and binds req to it, so that the request ends when the token is
+ * revoked or expires. On a node without tokens, *ret is an unnamed admin token. -EACCES: e says
+ * what is wrong with the token. */
 int api_token_find(struct api *a, struct http_req *req, struct str text, struct token *ret,
                    struct err *e);
-/* A connection to this API, as http_server_connect() gives it. Requests on it may name rights in
- * place of a token: "Authorization: Inner SCOPES NAME [PREFIX]". Members believe each other that.
- */
+/* Opens an in-process connection to this API (see http_server_connect()). Requests on it may state
+ * their rights instead of a token: "Authorization: Inner SCOPES NAME [PREFIX]". Members trust that
+ * header from each other, too. */
 int api_connect(struct api *a);
 #define API_INNER_SCHEME "Inner "
 
-/* Accepts nothing more, lets what is open end for grace_ms, then closes it. on_closed fires last,
- * from the loop; the api is gone then. Follows, waits and event streams end at once. */
+/* Stops accepting, gives open requests grace_ms to finish, and then closes them. Requests that
+ * follow output, wait for a run or stream events end at once. on_closed is called last, from the
+ * loop, after the api is freed. */
 void api_close(struct api *a, unsigned grace_ms, void (*on_closed)(void *arg), void *arg);
 
 #endif

@@ -1,3 +1,4 @@
+/* Formats audit records, and matches them against a search filter. */
 #include <string.h>
 
 #include "agent/api/api_audit.h"
@@ -41,7 +42,8 @@ bool api_audit_matches(const struct api_audit_filter *f, struct str line)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
-    /* Names and methods need no escapes in JSON, so most lines are not parsed. */
+    /* Names and methods need no JSON escapes, so a substring search rejects most lines without
+     * parsing. */
     if (!has(line, f->token) || !has(line, f->method) ||
         (strpbrk(f->text, "\"\\") == NULL && !has(line, f->text)) ||
         json_parse(line.p, line.n, NULL, &doc, NULL) != 0) {

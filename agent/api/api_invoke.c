@@ -124,7 +124,7 @@ static struct api_invoke_error error_of(int status, const char *code)
         { 429, "TooManyRequestsException" },
     };
 
-    /* SDKs wait and call again after a 429, which is the cure for both of these. */
+    /* SDKs wait and retry after a 429, which is the right reaction to both of these errors. */
     if (str_among(str_of(code), "queue_full idempotency_in_flight")) {
         status = 429;
     }

@@ -1,3 +1,4 @@
+/* Merges the JSON responses of several nodes. */
 #include "agent/api/api_merge.h"
 
 #include <string.h>
@@ -7,7 +8,7 @@
 
 enum { FAILURES_MAX = 10, JOBS_MAX = 1000, WARNINGS_MAX = 64 };
 
-/* ---- small things ---- */
+/* ---- helpers ---- */
 
 static struct str text_of(const struct json *obj, const char *key)
 {
@@ -38,7 +39,8 @@ static bool is_missing(const struct api_part *p)
     return p->missing;
 }
 
-/* The nodes that pass the test, as the array `key`; nothing when there are none. */
+/* Writes the names of the nodes that pass the test as the array `key`, or nothing if there are
+ * none. */
 static void names_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
                         bool (*test)(const struct api_part *p))
 {
@@ -58,7 +60,8 @@ static void names_write(struct json_w *w, const char *key, const struct api_part
     }
 }
 
-/* The member of that array, over all parts, whose text is the greatest and below `below`. */
+/* Returns the head with the greatest id and its index in *ret_at, or NULL if all lists are
+ * exhausted. */
 static const struct json *greatest(const struct json **heads, size_t n, size_t *ret_at)
 {
     const struct json *best = NULL;
@@ -73,7 +76,8 @@ static const struct json *greatest(const struct json **heads, size_t n, size_t *
     return best;
 }
 
-/* Writes the newest of all parts' arrays `key`; the last one's id is left in *ret_last. */
+/* Merges the parts' arrays `key`, newest first, up to `limit`. *ret_last is the last id written.
+ * Returns true if elements are left. */
 static bool newest_write(struct json_w *w, const char *key, const struct api_part *parts, size_t n,
                          size_t limit, struct str *ret_last)
 {
@@ -89,7 +93,8 @@ static bool newest_write(struct json_w *w, const char *key, const struct api_par
     for (size_t i = 0; heads != NULL && i < limit && (v = greatest(heads, n, &at)) != NULL; i++) {
         json_w_value(w, v);
         *ret_last = text_of(v, "id");
-        /* Two nodes speak for a run while they differ on who is alive. */
+        /* Skip duplicates: two nodes may both own a run while they disagree about which nodes are
+         * alive. */
         for (size_t k = 0; k < n; k++) {
             bool same = k == at || (heads[k] != NULL && str_eq(text_of(heads[k], "id"), *ret_last));
             heads[k] = same ? heads[k]->next : heads[k];
@@ -171,8 +176,9 @@ static void all_write(struct json_w *w, const char *key, const struct api_part *
 
 /* ---- status ---- */
 
-/* An object whose numbers are those of all rows added up; of other members the first that is not
- * null, of times the last. Every node has every document: of revisions and jobs, the highest. */
+/* Writes one object from several. Integers are added up, except "revision" and "jobs", which take
+ * the maximum because every node has every document. For "…last_run" the latest time wins, and for
+ * other members the first value that is not null. */
 static void sums_write(struct json_w *w, const struct json *const *rows, size_t n)
 {
     json_w_obj(w);
@@ -223,10 +229,11 @@ static void object_write(struct json_w *w, const char *key, const struct api_par
     mem_free(rows);
 }
 
-/* Rows of all parts by their name, in the order in which the names come. */
+/* The job entries of all parts are grouped by name, in the order in which the names first
+ * appear. */
 struct job_row {
     const struct json *v;
-    struct job_row *next; /* of that name */
+    struct job_row *next; /* the next entry with the same name */
 };
 struct job_group {
     struct job_row *first, *last;
@@ -237,7 +244,7 @@ struct job_groups {
     struct job_group v[JOBS_MAX];
     size_t n;
     struct job_row *rows;
-    const struct json **list; /* of one group */
+    const struct json **list; /* scratch array for the entries of one group */
 };
 
 static struct job_group *group_of(struct job_groups *g, struct str name)

@@ -1,9 +1,8 @@
 /*
- * api_merge - one answer out of many nodes' answers. Pure.
+ * api_merge - merges the responses of many nodes into one. Pure.
  *
- * Each part is what one node said of itself, parsed; a node that said nothing has root NULL and
- * is named in the answer's "partial" when it should have said something. Members that are not
- * understood are passed over.
+ * Each part is one node's parsed response. A node that did not respond has a NULL root, and is
+ * listed in the result's "partial" if a response was expected. Unknown JSON members are ignored.
  */
 #ifndef AGENT_API_MERGE_H
 #define AGENT_API_MERGE_H
@@ -16,25 +15,27 @@
 
 struct api_part {
     const char *node;
-    const char *state;   /* of a node that said nothing: "unreachable", "dead", … */
-    const char *address; /* of it, or "" */
+    const char *state;   /* of a node without a response: "unreachable", "dead", … */
+    const char *address; /* of such a node, or "" */
     const struct json *root;
-    bool whole;   /* all is there that it says of itself */
-    bool missed;  /* it is not, though it should be: named in "partial" */
-    bool older;   /* its release does not know the question: named in "left_out", too */
-    bool missing; /* it is known to be down, and was not asked: named in "missing", too */
+    bool whole;   /* the node's data is complete */
+    bool missed;  /* it is incomplete though it was expected: listed in "partial" */
+    bool older;   /* its release does not know the request: also listed in "left_out" */
+    bool missing; /* it is known to be down and was not asked: also listed in "missing" */
 };
 
 /* How the documents are merged. `key` names a member that each of them has. */
 enum api_merge {
-    API_MERGE_NONE,   /* one node answers */
-    API_MERGE_ALL,    /* the arrays `key`, one after the other */
-    API_MERGE_NODES,  /* the same; a node that did not answer gets an entry with its state */
-    API_MERGE_NEWEST, /* the `limit` greatest ids of the arrays `key`, each sorted so; "more" */
-    API_MERGE_RUNS, /* the same with a cursor, "next", in place of "more"; "counts" are added up */
-    API_MERGE_SUMS, /* the numbers in the objects `key`, added up */
-    /* Nodes, jobs with their counts added up, the last failures, warnings. The time grows with the
-     * members and with the jobs that all of them name, not with the product. */
+    API_MERGE_NONE,  /* no merge: one node responds */
+    API_MERGE_ALL,   /* concatenate the arrays `key` */
+    API_MERGE_NODES, /* likewise, with a state entry for each node that did not respond */
+    /* Of the arrays `key`, which are sorted by descending id, take the `limit` greatest ids; sets
+     * "more". */
+    API_MERGE_NEWEST,
+    API_MERGE_RUNS, /* likewise, with a "next" cursor instead of "more"; adds up "counts" */
+    API_MERGE_SUMS, /* add up the numbers in the objects `key` */
+    /* The cluster status: nodes, jobs with their counts added up, the last failures, warnings. The
+     * time is linear in the members and in their job entries. */
     API_MERGE_STATUS,
 };
 

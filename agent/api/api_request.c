@@ -1,11 +1,11 @@
-/* What requests say in headers and queries. */
+/* Parses the headers and queries of requests. */
 #include "agent/api/api_request.h"
 
 #include <errno.h>
 
-/* -- who asks -- */
+/* -- Host and Origin -- */
 
-/* Splits "host", "host:port", "[v6]:port". False: no valid authority. */
+/* Splits "host", "host:port" or "[v6]:port". Returns false if it is not a valid authority. */
 static bool authority_split(struct str s, struct str *ret_host, struct str *ret_port)
 {
     *ret_port = (struct str){ NULL, 0 };
@@ -34,7 +34,7 @@ static bool authority_split(struct str s, struct str *ret_host, struct str *ret_
     return ret_host->n > 0 && str_find(*ret_port, ':') < 0;
 }
 
-/* Four decimal numbers, in the only spelling that browsers send. */
+/* Parses dotted-decimal IPv4, the only form that browsers send. */
 static bool is_ipv4(struct str host, uint64_t ret[4])
 {
     struct str piece;
@@ -162,7 +162,7 @@ bool api_registry_covers(const char *prefix, struct str path, struct str query)
     if (prefix[0] == '\0' || str_eqs(path, "/v2") || str_eqs(path, "/v2/")) {
         return true;
     }
-    /* The name stands first, and as it is sent: an escaped one is no match. */
+    /* Compare the repository name undecoded, so that an escaped name does not match. */
     if (str_eqs(path, "/v2/_catalog") || !str_starts(path, "/v2/") ||
         !str_starts(str_slice(path, 4, path.n), prefix)) {
         return false;
@@ -198,14 +198,14 @@ int64_t api_prefer_wait(const struct http1_head *head, uint64_t max_s)
             int rc = str_u64(number, &n);
             if (rc == 0 || rc == -ERANGE) {
                 n = rc != 0 || n > max_s ? max_s : n;
-                return (int64_t)n; /* of a repeated preference the first counts (RFC 7240) */
+                return (int64_t)n; /* the first occurrence counts (RFC 7240) */
             }
         }
     }
     return wait;
 }
 
-/* The q of "image/png;q=0.85", in thousandths. */
+/* Returns the q value of parameters such as "q=0.85", in thousandths. */
 static unsigned quality_of(struct str parameters)
 {
     struct str one;
@@ -363,7 +363,7 @@ int api_query_check(struct str query, const char *const *names, struct err *e)
     return 0;
 }
 
-/* 0 with the text, -ENOENT, or -EINVAL with the sentence. */
+/* Returns 0 with the value in dst, -ENOENT if it is absent, or -EINVAL with a message. */
 static int query_text(struct str query, const char *name, char dst[API_VALUE_CAP], struct err *e)
 {
     int rc = http1_query(query, name, 0, dst, API_VALUE_CAP);

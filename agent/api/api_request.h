@@ -1,6 +1,6 @@
 /*
- * api_request - the pure half of the API: finding a route, and what requests say in paths,
- * queries and headers. No I/O; every input is from outside.
+ * api_request - the pure half of the API: finds routes, and parses paths, queries and headers. No
+ * I/O; all input is untrusted.
  */
 #ifndef AGENT_API_REQUEST_H
 #define AGENT_API_REQUEST_H
@@ -17,24 +17,24 @@
 
 /* -- routes -- */
 
-/* What a route touches: how a token's prefix is held against it. */
+/* What a route accesses. This decides how a token's prefix is checked. */
 enum api_reach {
-    API_REACH_ANY,    /* nothing of a job's */
-    API_REACH_ALL,    /* everybody's: refused to a token with a prefix */
+    API_REACH_ANY,    /* no data of any job */
+    API_REACH_ALL,    /* data of all jobs: refused to a token with a prefix */
     API_REACH_JOB,    /* the parameter is a job's name */
-    API_REACH_RUN,    /* the parameter is a run's id: the run's job counts */
-    API_REACH_WORKER, /* the parameter is a worker's id: its node looks at the worker's job */
+    API_REACH_RUN,    /* the parameter is a run's id: the run's job is checked */
+    API_REACH_WORKER, /* the parameter is a worker's id: its node checks the worker's job */
     API_REACH_IMAGE,  /* the parameter is a repository's name */
-    API_REACH_QUERY,  /* the job in the query, job= */
+    API_REACH_QUERY,  /* the query's job= is checked */
 };
 
 /* How an operation treats a tenant's token. */
 enum api_tenant_rule {
-    API_TENANT_REFUSED,   /* it is for the operator of the cluster */
-    API_TENANT_COMMON,    /* the answer holds nothing of any job */
-    API_TENANT_NAMED,     /* the path's parameter must begin with a name of the tenant's */
-    API_TENANT_LOOKED_UP, /* the path has an id: what is somebody else's does not exist */
-    API_TENANT_FILTERED,  /* the operation keeps to the tenant's own */
+    API_TENANT_REFUSED,   /* only for the cluster's operator */
+    API_TENANT_COMMON,    /* allowed: the response has no data of any job */
+    API_TENANT_NAMED,     /* the path's parameter must begin with the tenant's prefix */
+    API_TENANT_LOOKED_UP, /* the path has an id; another tenant's id gives 404 */
+    API_TENANT_FILTERED,  /* the handler limits the result to the tenant's data */
 };
 
 /* A row of api_routes.h, which describes the members. */
@@ -46,12 +46,12 @@ struct api_route {
     enum api_tenant_rule tenant;
     enum api_merge merge;
     const char *merge_key;
-    unsigned wait_ms;   /* how long other nodes may take to answer; 0: the default */
+    unsigned wait_ms;   /* how long to wait for other nodes' responses; 0: the default */
     bool is_hook;       /* the handler checks the signature or the Host header itself */
-    bool is_call;       /* it only starts a registered job: the scope call is enough */
-    bool shows_data;    /* of a run, or of the whole cluster: the audit records the read */
+    bool is_call;       /* it only starts a registered job, so the scope "call" suffices */
+    bool shows_data;    /* it returns a run's or the cluster's data, so reads are audited */
     bool is_keystrokes; /* input for a terminal: the audit records the session, not each key */
-    bool is_write;      /* the members confirm it; a success names the nodes that have not */
+    bool is_write;      /* members confirm the write; Agent-Missing lists those that have not */
 };
 extern const struct api_route api_routes[];
 extern const size_t api_routes_len;
@@ -67,31 +67,34 @@ struct api_match {
     char allow[API_ALLOW_CAP]; /* for API_NO_METHOD and OPTIONS: "GET, HEAD, OPTIONS" */
 };
 
-/* path is percent-encoded, as sent. HEAD finds GET's route. A "." or ".." segment, an empty one, a
- * bad escape or an encoded '/' in a one-segment parameter is API_BAD_PATH. */
+/* Finds the route for a path, which is percent-encoded as it was sent. HEAD finds GET's route. A
+ * "." or ".." segment, an empty segment, a bad escape or an encoded '/' in a one-segment parameter
+ * gives API_BAD_PATH. */
 enum api_found api_route_find(struct str method, struct str path, struct api_match *ret);
 
-/* -- who asks -- */
+/* -- Host, Origin and registry access -- */
 
 struct api_hosts {
     char listen[256]; /* host parts, lower case, without brackets */
     char advertise[256];
-    bool any_ip; /* listening beyond loopback: an IP literal cannot be a rebound name */
+    bool any_ip; /* the node listens beyond loopback, so any IP literal is accepted */
 };
-/* From "host:port" texts. */
+/* Initializes h from two "host:port" strings. */
 void api_hosts_init(struct api_hosts *h, const char *listen, const char *advertise);
-/* May a request for this Host be answered? IP literals of loopback, localhost, and the node's own
- * names: a page whose name was bound to our address later says another one. */
+/* Checks the Host header against DNS rebinding. It accepts localhost, the node's own names, and IP
+ * literals (of loopback only, unless any_ip is set). */
 bool api_host_ok(const struct api_hosts *h, struct str host);
-/* Is it one of http.names ("a,b")? Ports do not count, on either side. */
+/* Returns true if host is in the comma-separated list http.names. Ports are ignored on both
+ * sides. */
 bool api_host_named(const char *names, struct str host);
-/* Origin: http(s)://HOST[:PORT] with the Host of the request. "null" is foreign. */
+/* Returns true if Origin is http(s)://HOST[:PORT] with the request's Host. "null" is refused. */
 bool api_origin_ok(struct str origin, struct str host);
 
-/* What a request under /v2 needs (enum token_scope: one of these). */
+/* Returns the scopes (enum token_scope) of which a request under /v2 needs at least one. */
 unsigned api_registry_scopes(struct str method);
-/* May a token with this prefix touch the path under /v2? query: a mount names a second repository.
- * The base path is everybody's, the catalogue nobody's who has a prefix. */
+/* Returns true if a token with this prefix may access the path under /v2. The query matters because
+ * a blob mount names a second repository. The base path is open to all, and the catalogue to no
+ * token with a prefix. */
 bool api_registry_covers(const char *prefix, struct str path, struct str query);
 
 /* -- headers -- */
@@ -99,11 +102,11 @@ bool api_registry_covers(const char *prefix, struct str path, struct str query);
 /* The seconds of "wait=N" in Prefer headers, or -1. Capped at max. */
 int64_t api_prefer_wait(const struct http1_head *head, uint64_t max_s);
 enum { API_TYPE_CAP = 128 };
-/* Is something else than JSON wanted above all? Not without an Accept, nor with one that takes
- * anything alike. type: what to call the answer. */
+/* Returns true if Accept prefers some other type to JSON, and stores the response's content type in
+ * `type`. Returns false without an Accept header, or if it ranks JSON equally. */
 bool api_accepts_output(const struct http1_head *head, char type[API_TYPE_CAP]);
-/* What a job says of the answer that is its output; 0, "": nothing. Other headers, and values that
- * no header may have, are passed over. */
+/* The status and headers that a job sets for a response whose body is its output; 0 or "": not set.
+ * Other headers and invalid values are ignored. */
 struct api_response {
     int status;
     char type[API_TYPE_CAP];
@@ -111,25 +114,25 @@ struct api_response {
     char cache[256];
 };
 void api_response_read(struct str text, struct api_response *ret);
-/* 1 to 255 printable ASCII characters? */
+/* Checks an idempotency key: 1 to 255 printable ASCII characters. */
 bool api_key_ok(struct str key);
-/* 1 to 128 of letters, digits and "._:=+/@-"? */
+/* Checks a request id: 1 to 128 letters, digits and "._:=+/@-". */
 bool api_request_id_ok(struct str id);
-/* If-Match: "12" (quotes optional) gives the revision. -EINVAL. */
+/* Parses the revision in an If-Match value such as "12" (quotes optional). Returns 0 or -EINVAL. */
 int api_if_match(struct str value, uint32_t *ret_revision);
 /* Is the type JSON (application/json, any +json), parameters ignored? An absent one counts. */
 bool api_type_is_json(struct str type);
 
 enum api_range { API_RANGE_WHOLE, API_RANGE_PART, API_RANGE_BAD };
-/* One "bytes=" range of a representation of `total` bytes; several or malformed ones are ignored
- * (WHOLE), as RFC 9110 allows; one past the end is BAD (416). */
+/* Parses one "bytes=" range for a body of `total` bytes. Multiple or malformed ranges are ignored
+ * (WHOLE), as RFC 9110 allows. A range past the end is BAD (416). */
 enum api_range api_range_parse(struct str value, uint64_t total, uint64_t *ret_from,
                                uint64_t *ret_len);
 
 /* -- queries -- */
 
-/* The names that a query may have, NULL-terminated; an unknown one is -EINVAL with the sentence, so
- * that a misspelt filter is no filter. */
+/* Returns -EINVAL with a message if the query has a parameter that is not in the NULL-terminated
+ * `names`, so that a misspelt filter is not silently ignored. */
 int api_query_check(struct str query, const char *const *names, struct err *e);
 /* limit=1..1000; 100 when absent. */
 int api_query_limit(struct str query, size_t *ret, struct err *e);

@@ -1,4 +1,4 @@
-/* What a job writes to /run/agent/response: lines as a CGI program's (RFC 3875, 6.3). */
+/* Parses what a job writes to /run/agent/response: CGI-style header lines (RFC 3875, 6.3). */
 #include "agent/api/api_request.h"
 
 static void value_take(char *dst, size_t cap, struct str value)

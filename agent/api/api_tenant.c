@@ -18,10 +18,11 @@ unsigned api_tenant_scopes(const struct api_route *r)
 static bool names_own(const char *prefix, const struct api_route *r, struct str param)
 {
     if (r->reach == API_REACH_IMAGE) {
-        /* Behind a registry's HOST:PORT/ could be any name. */
+        /* Refuse a ':': the name could be a registry's HOST:PORT/ followed by any repository. */
         return str_starts(param, prefix) && str_find(param, ':') < 0;
     }
-    /* "JOB/TRIGGER" is the job's: the prefix "a/" does not own the triggers of the job "a". */
+    /* In "JOB/TRIGGER" only the job counts: the prefix "a/" does not own the triggers of the job
+     * "a". */
     const ptrdiff_t slash = str_find(param, '/');
     return str_starts(slash < 0 ? param : str_slice(param, 0, (size_t)slash), prefix);
 }
@@ -119,8 +120,8 @@ struct checking {
     struct job_problems *problems;
 };
 
-/* what: "secret". An empty name names nothing. It says the same of a name whether such a thing
- * exists or not. */
+/* Adds a problem unless the name is empty or has the tenant's prefix. `what` is a noun such as
+ * "secret". The message does not reveal whether the thing exists. */
 static void must_own(const struct checking *c, const char *field, const char *what, struct str name)
 {
     char detail[sizeof c->problems->items[0].detail];
@@ -140,7 +141,8 @@ static const char *field_at(char dst[FIELD_CAP], const char *list, size_t i, con
     return dst;
 }
 
-/* Whoever posts an event names the tenant that may hear it, in its type or its source. */
+/* An event's type or source must name the tenant, so that the sender decides which tenant receives
+ * it. */
 static void check_event(const struct checking *c, size_t i, const struct trigger_event *event)
 {
     const char *source = event->source + (event->source[0] == '/' ? 1 : 0);
@@ -198,8 +200,8 @@ static void check_image(const struct checking *c, struct str image)
     const bool by_digest =
         str_find(image, '@') >= 0 || str_starts(image, "sha256:") || str_starts(image, "sha512:");
 
-    image.n = strcspn(image.p, ":"); /* a parsed document has no registry's port */
-    if (by_digest) {                 /* nodes find a digest in whatever repository */
+    image.n = strcspn(image.p, ":"); /* cut the tag; a parsed document has no registry port */
+    if (by_digest) {                 /* a digest would match an image in any repository */
         job_problem_add(c->problems, "image", "a tenant names an image by its tag, not its digest");
     } else if (!api_tenant_has_image(c->tenant, image)) {
         (void)snprintf(detail, sizeof detail,
@@ -223,14 +225,15 @@ static void check_host(const struct checking *c, const struct job *job)
         job_problem_add(c->problems, "devices", "only the operator can give a job devices");
     }
     for (size_t i = 0; job->needs != NULL && i < job->needs->mounts_len; i++) {
-        if (job->needs->mounts[i].cache_bytes == 0) { /* a cache is its job's own */
+        if (job->needs->mounts[i].cache_bytes == 0) { /* a cache always belongs to its job */
             must_own(c, field_at(field, "mounts", i, "volume"), "volume",
                      str_of(job->needs->mounts[i].name));
         }
     }
 }
 
-/* The job's tasks reach what this prefix covers. */
+/* The job's IronWorker tasks can access everything under iron.prefix, so that must be the
+ * tenant's. */
 static int check_iron(const struct checking *c, const char *text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -263,9 +266,9 @@ int api_tenant_check(const struct api_tenant *t, const struct job *job,
     return rc == 0 ? job_problems_say(problems, e) : err_set(e, -ENOMEM, "check the document");
 }
 
-/* ---- answers ---- */
+/* ---- filtering responses ---- */
 
-/* NULL: out has the error. */
+/* Parses a response. On failure it sets out's error and returns NULL. */
 static const struct json *answer_read(struct str text, struct json_doc **ret_doc, struct buf *out)
 {
     const struct json_limits limits = { .nodes_max = 2 * 1024 * 1024, .keep_numbers = true };
@@ -277,7 +280,7 @@ static const struct json *answer_read(struct str text, struct json_doc **ret_doc
     return json_root(*ret_doc);
 }
 
-/* Writes the elements of the array `key` whose member `by` is a name of the tenant's. */
+/* Writes the elements of the array `key` whose member `by` has the tenant's prefix. */
 static void own_write(const struct api_tenant *t, struct json_w *w, const struct json *o,
                       const char *key, const char *by)
 {

@@ -1,8 +1,9 @@
 /*
  * api_tenant - what a tenant may do and see. Pure.
  *
- * A tenant is the prefix of a token that is marked so. Jobs, secrets, volumes and repositories
- * whose names begin with the prefix are the tenant's own; it neither reaches nor sees any other.
+ * A tenant is the prefix of a token that is marked as a tenant's. It owns the jobs, secrets,
+ * volumes and repositories whose names begin with the prefix, and can neither access nor see any
+ * others.
  */
 #ifndef AGENT_API_API_TENANT_H
 #define AGENT_API_API_TENANT_H
@@ -20,7 +21,8 @@ bool api_tenant_may(const char *prefix, const struct api_route *r, struct str pa
 /* Would one of these tenants own the other's names by accident, as "team1" those of "team10-"?
  * Equal prefixes are one tenant, and "team-" holds "team-ci-" on purpose. */
 bool api_tenant_clash(const char *a, const char *b);
-/* What a tenant with this prefix would take from all others, in words; NULL: nothing. */
+/* Describes the shared resource that a tenant with this prefix would own, or returns NULL if there
+ * is none. */
 const char *api_tenant_reserved(const char *prefix, const char *shared);
 
 struct api_tenant {
@@ -28,23 +30,23 @@ struct api_tenant {
     const char *shared;               /* registry.shared: "public/…,busybox" */
     const struct token_table *tokens; /* other tenants' repositories are never shared */
 };
-/* May its jobs run images of this repository? */
+/* May the tenant's jobs run images of this repository? */
 bool api_tenant_has_image(const struct api_tenant *t, struct str repository);
-/* Adds a problem for everything in a parsed document that is not the tenant's, or gives power over
- * the host. triggers: the document's, or NULL when it has none. 0; -EINVAL with the first problem
- * in e; -ENOMEM. */
+/* Adds a problem for everything in a parsed job document that is not the tenant's, or that gives
+ * power over the host. `triggers` are the document's, or NULL. Returns 0, -EINVAL with the first
+ * problem in e, or -ENOMEM. */
 int api_tenant_check(const struct api_tenant *t, const struct job *job,
                      const struct trigger_set *triggers, struct job_problems *problems,
                      struct err *e);
 
-/* These append what the tenant may see of an answer that was made for the operator: of a Node, an
- * ImageList, a list of secrets. An error is left in out. */
+/* These filter a response that was built for the operator (a Node, an ImageList, a list of
+ * secrets), and append what the tenant may see. A failure sets out's error. */
 void api_tenant_show_node(const struct api_tenant *t, struct str node, struct buf *out);
 void api_tenant_show_images(const struct api_tenant *t, struct str list, struct buf *out);
 void api_tenant_show_secrets(const struct api_tenant *t, struct str list, struct buf *out);
 
-/* The idempotency key under which a tenant's own key is kept, so that it meets nobody else's.
- * -ENOMEM. */
+/* api_tenant_key() derives the stored form of a tenant's idempotency key, so that it cannot collide
+ * with anyone else's. -ENOMEM. */
 enum { API_TENANT_KEY_CAP = 8 + TOKEN_PREFIX_CAP + 64 };
 int api_tenant_key(const char *prefix, struct str key, char dst[API_TENANT_KEY_CAP]);
 

@@ -1,4 +1,4 @@
-/* Documents about tokens. */
+/* Parses and writes the JSON documents of tokens. */
 #include "agent/api/api_token.h"
 
 #include <errno.h>
@@ -6,7 +6,7 @@
 
 #include "common/ids.h"
 
-/* "read" or ["read", "submit"], as one comma list. */
+/* Parses scopes given as "read" or as ["read", "submit"]. */
 static int take_scopes(const struct json *v, unsigned *ret, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(256);
@@ -72,7 +72,7 @@ static int take_text(const struct json *v, struct token *t, bool *hashed, int64_
                : err_say(e, -EINVAL, "sha256: 64 hex digits are wanted");
 }
 
-/* v NULL: a token with a prefix is a tenant's. */
+/* Reads "tenant". If it is absent (v is NULL), a token with a prefix is a tenant's. */
 static int take_tenant(const struct json *v, struct token *t, struct err *e)
 {
     t->tenant = t->prefix[0] != '\0';

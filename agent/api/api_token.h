@@ -1,5 +1,5 @@
 /*
- * api_token - the document of a new token, and how tokens are shown. Pure.
+ * api_token - parses the request for a new token, and writes tokens as JSON. Pure.
  */
 #ifndef AGENT_API_API_TOKEN_H
 #define AGENT_API_API_TOKEN_H
@@ -11,16 +11,17 @@
 
 enum { API_TOKEN_DOCUMENT_MAX = 8192 };
 
-/* {"name": "ci", "scopes": ["read", "submit"], "prefix": "team/", "expires": "90d" or a time,
- *  "sha256": "HEX" of a token that the client made itself, "tenant": false for a prefix that is no
- *  tenant's}
- * Without sha256 *ret_hashed is false and the hash is the caller's to fill in. -EINVAL with the
- * sentence, which never shows a secret; -ENOMEM. */
+/* Parses a document like this:
+ *   {"name": "ci", "scopes": ["read", "submit"], "prefix": "team/", "expires": "90d" or a time,
+ *    "sha256": "HEX" of a token that the client made itself,
+ *    "tenant": false for a prefix that is not a tenant}
+ * Without sha256, *ret_hashed is false and the caller must fill in the hash. -EINVAL, with a
+ * message that never shows a secret; -ENOMEM. */
 int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *ret_hashed,
                     struct err *e);
-/* The members of one token's object: all but the hash. source: "cluster", or "file". */
+/* Writes the members of a token's JSON object, all but the hash. source is "cluster" or "file". */
 void api_token_write(struct json_w *w, const struct token *t, const char *source);
-void api_token_rights_write(struct json_w *w,
-                            const struct token *t); /* name, scopes, prefix, end */
+/* Writes only the name, scopes, prefix, tenant and expiry. */
+void api_token_rights_write(struct json_w *w, const struct token *t);
 
 #endif

@@ -1,3 +1,4 @@
+/* Appends to the audit trail's files, rotates them, and searches them. */
 #include "agent/api/sys_trail.h"
 
 #include <dirent.h>
@@ -13,13 +14,13 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-#define OPEN_END "+now" /* sorts behind every id */
+#define OPEN_END "+now" /* sorts after every id */
 enum { FILES = 64, FILE_MAX = 1 << 30 };
-enum { NAME_CAP = 100, PREFIX_SHOWN = 32 }; /* a backup takes no longer names */
+enum { NAME_CAP = 100, PREFIX_SHOWN = 32 }; /* a backup cannot hold longer file names */
 
 /* ---- the folder ---- */
 
-/* By name: the files of a series stand together, the oldest first. */
+/* The files sorted by name, so that each series is contiguous, oldest first. */
 struct listing {
     struct dirent **v;
     int len;
@@ -57,7 +58,7 @@ static bool is_same_series(const struct dirent *a, const struct dirent *b)
 
 /* ---- writing ---- */
 
-/* 1: the oldest file of the largest series is gone. 0: all files fit. */
+/* Removes the oldest file of the largest series and returns 1, or returns 0 if all files fit. */
 static int drop_one(int dir, uint64_t bytes_max)
 {
     AUTO_LISTING struct listing l = { NULL, 0 };
@@ -82,7 +83,8 @@ static int drop_one(int dir, uint64_t bytes_max)
     return unlinkat(dir, l.v[oldest]->d_name, 0) == 0 ? 1 : -errno;
 }
 
-/* Strangers and refused requests have their own series: they push no other record out. */
+/* Anonymous and refused requests have their own series, so that they cannot push other records
+ * out. */
 static void series_name(const struct api_audit_record *r, const char *end, char dst[NAME_CAP])
 {
     const char *kind = r->prefix[0] != '\0'                   ? "prefix-"
@@ -133,7 +135,7 @@ int api_trail_append(struct api_trail *t, uint64_t bytes_max, const struct api_a
 
 /* ---- searching ---- */
 
-/* The newest records so far, and one more than was asked for. */
+/* The newest matching records so far: up to the limit, plus one to tell whether there are more. */
 struct found {
     struct hit {
         struct ulid id;
@@ -174,7 +176,8 @@ static bool is_too_old(const struct api_audit_filter *filter, const struct found
            (f->len == f->cap && ulid_cmp(id, f->v[f->len - 1].id) <= 0);
 }
 
-/* From the last line on. A line that a full disk has cut is followed by the next one at once. */
+/* Searches from the last line backwards. A record that a full disk cut short has no newline, so
+ * only the last record on a line is used. */
 static int search_text(struct str text, const struct api_audit_filter *filter, struct found *f)
 {
     int rc = 0;

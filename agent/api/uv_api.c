@@ -1,4 +1,5 @@
-/* The dispatcher: who asks, and which handler answers. The start and the end of the server. */
+/* The dispatcher: authorizes each request and calls its handler. Also starts and closes the
+ * server. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -20,7 +21,8 @@ static void call_done(void *arg, bool aborted)
     (void)scope_end(scope_of(c));
 }
 
-/* A reader counts until its pool job has returned and its memory is freed. */
+/* An output reader counts against the limit until its pool job has returned and its memory is
+ * freed. */
 static void call_release(void *arg)
 {
     struct api_call *c = arg;
@@ -61,7 +63,8 @@ static void run_seen(void *arg, const struct answer_error *error, const struct r
     if (error != NULL && error->code != ANSWER_UNKNOWN_RUN) {
         api_fail_node(c, error);
     } else if (error != NULL || hidden) {
-        /* One answer for what is not there and what is not theirs. */
+        /* The same response for a run that does not exist and for one that the caller may not
+         * see. */
         api_fail(c, 404, "unknown_run", "no run '%.64s'", c->param);
     } else {
         api_call_go(c);
@@ -90,8 +93,8 @@ static void located(void *arg, const struct answer_error *error, struct str name
     }
 }
 
-/* The entry node answers while it is there. It, and everybody once it is gone, looks for whoever
- * has taken the run over: so it may be two hops, never a third. */
+/* A request goes to the run's entry node while that is alive. The entry node, or any node once it
+ * is gone, looks for the node that took the run over. So there are at most two hops. */
 bool api_proxy_run(struct api_call *c)
 {
     struct node *n = c->api->node;
@@ -136,7 +139,8 @@ static void call_dispatch(struct api_call *c, enum api_found found, const struct
     }
 }
 
-/* Requests that wait hold connections. The server keeps to the limit for all callers together. */
+/* Limits a prefix to its share of the open requests, since waiting requests hold connections. The
+ * server itself enforces the total limit. */
 static bool request_admit(struct api_call *c)
 {
     const uint64_t most = c->api->node->settings.http.max_connections;

@@ -1,4 +1,4 @@
-/* What all handlers use: answers, errors, and the parameters and bodies of requests. */
+/* Helpers for all handlers: responses, errors, and the parameters and bodies of requests. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -19,11 +19,11 @@ bool api_is_iron(const struct api_call *c)
 
 bool api_path_is_iron(struct str path)
 {
-    /* IronCache and IronMQ have the other two. */
+    /* /1 and /3 are the paths of IronCache and IronMQ. */
     return str_starts(path, "/2/") || str_starts(path, "/1/") || str_starts(path, "/3/");
 }
 
-/* -- answers -- */
+/* -- responses -- */
 
 void api_headers(struct api_call *c)
 {
@@ -45,7 +45,7 @@ void api_headers_cached(struct api_call *c, const char *cache_control)
 
 void api_send_text(struct api_call *c, int status, const char *type, struct str text)
 {
-    c->on_stop = NULL; /* it has its answer */
+    c->on_stop = NULL; /* the request has its response now */
     c->failed = status >= 400;
     api_headers(c);
     http_res_send(c->req, status, type, text.p, text.n);
@@ -75,7 +75,7 @@ void api_send_body(struct api_call *c, const struct body *body, const char *what
     }
 }
 
-/* The file itself: known length, ranges, nothing in memory. */
+/* Sends straight from the file, with a known length and support for ranges. */
 void api_send_slice(struct api_call *c, int file, uint64_t at, uint64_t total, const char *what)
 {
     static const char type[] = "application/octet-stream";
@@ -177,7 +177,7 @@ void api_fail_node(struct api_call *c, const struct answer_error *error)
     send_problem(c, status, answer_code_name(error->code), error->detail, error->problems);
 }
 
-enum { RUN_USUAL = 2000 }; /* bytes of a run's JSON */
+enum { RUN_USUAL = 2000 }; /* typical size of a run's JSON */
 
 void api_send_run(struct api_call *c, int status, const struct run *run)
 {
@@ -247,7 +247,7 @@ void api_answer_accepted(void *arg, const struct answer_error *error, struct str
     api_send_json(c, 202, &b);
 }
 
-/* -- what operations ask of requests -- */
+/* -- request parameters and bodies -- */
 
 bool api_param_run(struct api_call *c, struct ulid *ret)
 {
@@ -308,7 +308,7 @@ void api_read_json(struct api_call *c,
                    void (*on_body)(void *arg, struct http_req *req, int status, struct str body))
 {
     struct str type = http1_header(c->head, "Content-Type");
-    /* What curl -d says when it is told nothing is let through, too. */
+    /* Also accept the default content type of curl -d. */
     if (!api_type_is_json(type) && !str_ieqs(type, "application/x-www-form-urlencoded")) {
         api_fail(c, 415, "unsupported_media_type", "the body must be application/json");
         return;

@@ -1,10 +1,10 @@
 /*
- * The audit: a record in the trail for every change, for every read of a run's data, and for
- * refusals; a line in the log for most of them; and the search.
+ * Auditing: a record in the trail for every change, every read of a run's data, and refusals; a
+ * line in the log for most of these; and the search of the trail.
  *
- * An answer leaves when its act is durable, so the record is written with the answer. The server
- * keeps such a request until then, also when its client has gone. A submit that waits for its run
- * has its record when the run is accepted.
+ * A response is sent when its change is durable, so the record is written together with the
+ * response. The server keeps such a request until then, even if its client has gone. A submit that
+ * waits for its run gets its record when the run is accepted.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -60,7 +60,7 @@ static bool is_audited(const struct api_call *c)
     if (c->route != NULL && c->route->is_keystrokes) {
         return false;
     }
-    /* Pieces of an image show nowhere before its manifest comes. */
+    /* Blob uploads are not audited: they have no visible effect until the manifest is pushed. */
     return !api_is_registry(c) || str_eqs(c->head->method, "DELETE") || has(path, "/manifests/");
 }
 
@@ -106,8 +106,9 @@ static void act_done(struct api *a, const struct http_req *req, int status, stru
     const struct http1_head *head = http_req_head(req);
     const char *user = http_req_user(req);
 
-    /* A request to /2 has its own record, unless a task made it on its socket. What a member reads
-     * with its certificate, it reads for a request that has one. */
+    /* Avoid duplicates. An inner request serves a /2 request that has its own record, unless a task
+     * made it on its socket. A member's read with its certificate serves a request that has one,
+     * too. */
     if (http_req_is_inner(req) ? strcmp(user, "task") != 0
                                : http_req_credential(req) == NULL && strcmp(user, "peer") == 0 &&
                                      is_read(head->method)) {
@@ -170,7 +171,7 @@ void api_audit_tls(void *arg, const char *peer, int rc, const char *why)
     struct api *a = arg;
     unsigned dropped = 0;
     if (rc != -EACCES) {
-        log_debug("TLS with %s: %s", peer, why); /* port scanners, and clients of other versions */
+        log_debug("TLS with %s: %s", peer, why); /* port scanners, or other TLS versions */
     } else if (log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped)) {
         log_warn("audit: refused TLS from %s: %s (%u more were not logged)", peer, why, dropped);
     }

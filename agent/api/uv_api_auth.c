@@ -1,20 +1,17 @@
 /*
- * Who may do what: Host and Origin, tokens and their scopes.
+ * Authorization: Host and Origin, tokens and their scopes. Each check shows its error status.
  *
- *   Origin foreign ─403      tokens? ─no─> Host ours? ─403
- *                               │
- *                               └─yes─> route open? ─> Host ours? ─403
- *                                          └─> token ─401─> scope ─403─> prefix ─403, 404─>
- * operation
+ *   Origin (403) ─┬─ no tokens here, or an open route ─> Host (403) ──────────────┬─> handler
+ *                 └─ otherwise ─> token (401) ─> scope (403) ─> prefix (403, 404) ┘
  *
- * Web hooks are sent to names that a node does not know: api_hook() asks for Host only where no
- * signature is demanded, for no page in a browser can sign.
+ * Web hooks are sent to host names that a node does not know. So api_hook() checks Host only for
+ * hooks without a signature: a page in a browser cannot sign.
  *
- * AWS's SDKs fill Authorization with a signature, which nobody can check who keeps only hashes of
- * tokens. On Lambda's paths the token is therefore the session token that travels beside it.
+ * AWS's SDKs put a signature in Authorization, which a node cannot verify because it stores only
+ * the hashes of tokens. On Lambda's paths the token is therefore sent as the session token.
  *
- * A refusal says what the token lacks, never what there is: it comes before anything is looked up,
- * and a run of somebody else's job is answered as one that does not exist.
+ * A refusal says what the token lacks, and never reveals what exists: it is decided before any
+ * lookup, and a run of somebody else's job gets the same response as one that does not exist.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -46,7 +43,7 @@ static void refuse(struct api_call *c, int status, const char *code, const char 
     }
     struct http_req *req = c->req;
     const struct api_options *opt = &c->api->opt;
-    /* The registry's answers have no call behind them. */
+    /* The registry's error format needs only the HTTP request, not the api_call. */
     if (opt->registry_error != NULL) {
         opt->registry_error(req, status, status == 401 ? "UNAUTHORIZED" : "DENIED", detail);
     } else {
@@ -54,8 +51,8 @@ static void refuse(struct api_call *c, int status, const char *code, const char 
     }
 }
 
-/* A browser asks its user for a password when it sees Basic, and then sends it by itself: that
- * challenge is for the clients of the registry only. */
+/* Sends a 401. Only the registry uses the Basic challenge, because a browser would ask its user for
+ * a password and then send that automatically. */
 static void refuse_token(struct api_call *c, bool given, const char *why)
 {
     if (api_is_registry(c)) {
@@ -70,8 +67,8 @@ static void refuse_token(struct api_call *c, bool given, const char *why)
 
 /* -- host and origin -- */
 
-/* A page that the user has open must not reach a node on the same machine through a name that was
- * bound to our address. */
+/* Guards against DNS rebinding: a web page must not reach a local node through a name of its own
+ * that resolves to our address. */
 static bool host_may(struct api_call *c)
 {
     struct str host = http1_header(c->head, "Host");
@@ -86,7 +83,7 @@ static bool host_may(struct api_call *c)
     return true;
 }
 
-/* ... nor by a request across origins. */
+/* Guards against cross-origin requests from web pages. */
 bool api_origin_may(struct api_call *c)
 {
     struct str origin = http1_header(c->head, "Origin");
@@ -104,7 +101,7 @@ bool api_page_may(struct api_call *c)
 
 /* -- tokens -- */
 
-/* The value of the one header that carries the token. False: answered. */
+/* Gets the value of the single header that carries the token. Returns false after sending a 401. */
 static bool token_header(struct api_call *c, struct str *ret, bool *ret_is_session)
 {
     bool aws = api_invoke_is_path(c->head->path);
@@ -131,7 +128,7 @@ static bool token_header(struct api_call *c, struct str *ret, bool *ret_is_sessi
     return true;
 }
 
-/* The token of the request, or NULL: answered. */
+/* Returns the request's token, or NULL after sending an error response. */
 static const struct token *token_of(struct api_call *c)
 {
     char text[TOKEN_TEXT_CAP] = "";
@@ -170,7 +167,7 @@ static const struct token *token_of(struct api_call *c)
     return t;
 }
 
-/* Is this the token of c->socket? Then c->caller is its run. */
+/* If the token is that of c->socket, sets c->caller to the socket's run and returns true. */
 static bool socket_admit(struct api_call *c, struct str token)
 {
     const struct api_socket *s = c->socket;
@@ -190,7 +187,8 @@ static bool socket_admit(struct api_call *c, struct str token)
     return true;
 }
 
-/* A sandbox's socket takes one token, also where the node asks for none. */
+/* A sandbox's socket accepts only that sandbox's token, and requires it even on a node without
+ * tokens. */
 static bool socket_may(struct api_call *c)
 {
     char text[TOKEN_TEXT_CAP] = "";
@@ -209,7 +207,7 @@ static bool socket_may(struct api_call *c)
     return may;
 }
 
-/* Of several scopes the registry wants any, everything else all. */
+/* Checks the scopes. The registry needs any one of `needs`; all other routes need all of them. */
 static bool scope_may(struct api_call *c, const struct token *t, unsigned needs)
 {
     AUTO_BUF struct buf names = BUF_INIT(256);
@@ -240,7 +238,7 @@ static bool prefix_may(struct api_call *c, const struct token *t)
     if (api_is_registry(c)) {
         may = api_registry_covers(t->prefix, c->head->path, c->head->query);
     } else if (c->route == NULL) {
-        may = true; /* a path that is none */
+        may = true; /* an unknown path gets its 404 later */
     } else if (t->tenant) {
         may = api_tenant_may(t->prefix, c->route, str_of(c->param), c->head->query);
     } else if (c->route->reach == API_REACH_ALL) {
@@ -248,7 +246,7 @@ static bool prefix_may(struct api_call *c, const struct token *t)
     } else if (c->route->reach == API_REACH_JOB) {
         may = token_covers(t, str_of(c->param));
     } else if (c->route->reach == API_REACH_IMAGE) {
-        /* Behind a registry's HOST:PORT/ could be any name. */
+        /* Refuse a ':': the name could be a registry's HOST:PORT/ followed by any repository. */
         may = token_covers(t, str_of(c->param)) && str_find(str_of(c->param), ':') < 0;
     } else if (c->route->reach == API_REACH_QUERY) {
         may = http1_query(c->head->query, "job", 0, job, sizeof(job)) == 0 &&
@@ -261,7 +259,7 @@ static bool prefix_may(struct api_call *c, const struct token *t)
     return may;
 }
 
-/* A node, by its certificate, may fetch images, and read what its own runs write here. */
+/* A node with a certificate may fetch images, and read the output of its runs that execute here. */
 static bool peer_may(const struct api_call *c)
 {
     struct str name;
@@ -282,7 +280,7 @@ bool api_auth_may(struct api_call *c)
         return false;
     }
     if (api_is_inner(c) && (api_inner_token(c) == NULL || !api_peer_is_member(c))) {
-        return false; /* also where no token is asked for: it would be passed on to members */
+        return false; /* checked even without tokens, as the header may be forwarded */
     }
     if (peer_may(c)) {
         http_req_set_user(c->req, "peer");
@@ -316,7 +314,7 @@ bool api_auth_may(struct api_call *c)
     struct api_invoke_wishes wishes;
     if (c->route != NULL && api_invoke_is_path(c->head->path) &&
         api_invoke_wishes(c->head, &wishes, NULL) == 0 && wishes.tail) {
-        needs |= TOKEN_READ; /* the answer shows the run's log */
+        needs |= TOKEN_READ; /* the response includes the run's log */
     }
     return scope_may(c, t, needs) && prefix_may(c, t);
 }

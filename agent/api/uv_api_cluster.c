@@ -1,9 +1,9 @@
 /*
- * The fan-out for routes that all nodes answer together: those with MERGE() in api_routes.h.
+ * The fan-out for routes that merge all nodes' responses: those with MERGE() in api_routes.h.
  *
- *   local answer ─> the same question to every member (Agent-Hop) ─> merged when all have answered,
- *                                                    or ASK_MS later with what there is
- *   local status ─> what the shared table has of every member ─> merged at once
+ *   local response ─> the same request to every member (Agent-Hop) ─> merged when all have
+ *                                       responded, or after ASK_MS with what has arrived
+ *   local status ─> every member's data in the shared table ─> merged at once
  */
 #include <errno.h>
 
@@ -12,7 +12,7 @@
 #include "common/loop/http_client.h"
 #include "common/mem.h"
 
-/* Counting may take a member a look at all its runs. A change is worth that wait, too. */
+/* COUNT_MS applies to counting, for which a member may scan all its runs, and to changes. */
 enum { ASK_MS = 900, COUNT_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
 
 struct part {
@@ -21,11 +21,11 @@ struct part {
     char node[RUN_NODE_CAP];
     char address[96];
     const char *state;
-    bool whole;   /* text is */
-    bool less;    /* it does not say everything */
-    bool wanted;  /* it should */
-    bool older;   /* it refused a question that this node took */
-    bool missing; /* the roster has it, and gossip does not call it alive */
+    bool whole;   /* `text` is a complete response */
+    bool less;    /* `text` has only some of the node's data */
+    bool wanted;  /* a response from this node is expected */
+    bool older;   /* it refused (400) a request that this node accepted */
+    bool missing; /* it is in the roster, but not alive according to gossip */
 };
 
 struct scatter {
@@ -126,7 +126,8 @@ static void part_ask(struct part *p)
     s->left++;
 }
 
-/* API_MERGE_ALL is for what each node keeps for itself: the query's `node` selects one member. */
+/* With API_MERGE_ALL, which is for per-node data, the query's `node` selects one member. Returns
+ * true if it selects a node other than `name`. */
 static bool selects_another(const struct api_call *c, const char *name)
 {
     char node[RUN_NODE_CAP];
@@ -136,8 +137,8 @@ static bool selects_another(const struct api_call *c, const char *name)
            strcmp(node, name) != 0;
 }
 
-/* Asks the member itself. With API_MERGE_ALL a change misses a member that is down, which keeps its
- * part unchanged. */
+/* Sends the request to the member. With API_MERGE_ALL, a change does not reach a member that is
+ * down, so that member is reported as missed. */
 static void fill_asking(struct part *p, const struct member *m)
 {
     const struct api_call *c = p->scatter->call;
@@ -152,7 +153,7 @@ static void fill_asking(struct part *p, const struct member *m)
     }
 }
 
-/* Asks nobody: what the shared table has of it. */
+/* Fills the member's part from the shared table, without a request. */
 static void fill_from_table(struct part *p, const struct member *m)
 {
     p->state = gossip_state_name(m->state);
@@ -171,14 +172,14 @@ static struct part *part_add(struct scatter *s, const char *node)
     return p;
 }
 
-/* Does the answer have an entry for each node of the roster? */
+/* Returns true if the response has an entry for each node of the roster. */
 static bool lists_nodes(const struct api_call *c)
 {
     return c->route->merge == API_MERGE_NODES || c->route->merge == API_MERGE_STATUS;
 }
 
-/* Does a list or a sum lack this node? After cluster.repair_after other nodes own its runs, unless
- * those runs had no replicas. */
+/* Returns true if this absent node's data is missing from a list or sum. After cluster.repair_after
+ * other nodes own its runs, unless those runs had no replicas. */
 static bool is_lacking(const struct api_call *c, const struct roster_absent *absent)
 {
     return absent->is_missing && (absent->counts || c->api->node->settings.store.replicas == 1) &&
@@ -196,7 +197,8 @@ static size_t absent_count(const struct api_call *c)
     return count;
 }
 
-/* A Status leaves out a node that has left in order, once gossip has forgotten it. */
+/* Adds parts for absent nodes. The status omits a node that left cleanly once gossip has forgotten
+ * it. */
 static void absent_add(struct scatter *s)
 {
     struct node *n = s->call->api->node;
@@ -213,7 +215,7 @@ static void absent_add(struct scatter *s)
     }
 }
 
-/* A missing node has a part already while gossip remembers it. */
+/* Marks or adds the parts of missing nodes. One that gossip still remembers has a part already. */
 static void missing_add(struct scatter *s)
 {
     const size_t known = s->n;
@@ -265,8 +267,8 @@ static void scatter_fill(struct api_call *c, struct str own,
     }
 }
 
-/* True: the answer is this node's own document. API_MERGE_ALL and API_MERGE_SUMS have "partial" in
- * a cluster of one node, too. */
+/* Returns true if this node's own document is sent without merging. API_MERGE_ALL and
+ * API_MERGE_SUMS are merged even on a single node, so that the response has "partial". */
 static bool is_alone(const struct api_call *c)
 {
     const enum api_merge how = c->route->merge;

@@ -1,10 +1,10 @@
 /*
- * What agent/iron needs of this API. It answers a request to /2 by asking /v1 on a connection
- * inside the process, so that /v1's checks, proxies and merged lists hold for both.
+ * What agent/iron needs of this API. It serves a request to /2 by calling /v1 over an in-process
+ * connection, so that /v1's checks, forwarding and merged lists apply to both.
  *
- * What it changes, it changes with the client's own token. For what it looks up, and for tasks,
- * whose tokens no table knows, it names rights in the Authorization header. That counts on the
- * inner connection, and from a member that passes such a request on.
+ * It makes changes with the client's own token. For lookups, and for tasks, whose tokens are in no
+ * table, it states the rights in the Authorization header. That header is trusted on the in-process
+ * connection, and from a member that forwards such a request.
  */
 #include <errno.h>
 
@@ -55,7 +55,7 @@ const struct token *api_inner_token(struct api_call *c)
     struct str scopes = { 0 };
     struct str name = { 0 };
     struct str peer;
-    /* A node's certificate does not make an administrator, and no push is passed on. */
+    /* A node's certificate grants no admin rights, and pushes are never forwarded. */
     const unsigned most = TOKEN_READ | TOKEN_SUBMIT | (http_req_is_inner(c->req) ? TOKEN_PUSH : 0U);
 
     rest = str_slice(rest, strlen(API_INNER_SCHEME), rest.n);
@@ -73,7 +73,8 @@ const struct token *api_inner_token(struct api_call *c)
     return t;
 }
 
-/* A task may read and start what "iron.prefix" covers: nobody hands it more than they have. */
+/* A task may read and start all that "iron.prefix" covers, so that prefix must lie within the
+ * caller's. */
 bool api_iron_may(struct api_call *c, struct str document)
 {
     AUTO_JSON struct json_doc *doc = NULL;

@@ -1,20 +1,23 @@
 /*
- * /v1/peer: what nodes ask of each other (agent/cluster/peer_msg.h has the bodies).
+ * /v1/peer: requests between nodes (agent/cluster/peer_msg.h has the bodies).
  *
  *   POST /v1/peer/offer|cancel|check|probe     owner to executor
+ *   POST /v1/peer/room                         owner to executor: a claim on capacity
  *   POST /v1/peer/started|end                  executor to owner
  *   GET  /v1/peer/payload/{run}                executor fetches a run's payload
- *   PUT  /v1/peer/output/{run}?attempt=&file=  executor hands a file over, before the end
+ *   PUT  /v1/peer/output/{run}?attempt=&file=  executor uploads a file, before it reports the end
  *   POST /v1/peer/job-lock                     writer to coordinator (agent/node/README.md)
- *   POST /v1/peer/replicate                    owner to holders: records, as bytes
- *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to holders: a large file, before its record
- *   POST /v1/peer/copies|where|claim           what became of these? who has it? whose key is it?
+ *   POST /v1/peer/replicate                    owner to replica nodes: records, as bytes
+ *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to replica nodes: a file, before its record
+ *   POST /v1/peer/copies                       what has become of these replicated runs?
+ *   POST /v1/peer/where                        which node has this run?
+ *   POST /v1/peer/claim                        which run has this idempotency key?
  *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/README.md)
  *   POST /v1/peer/lease                        member to coordinator: permits, as bytes
- *   GET  /v1/peer/keyring                      a managed cluster's keys, for any of its
- * certificates POST /v1/peer/places|rate|quota            the same of release 0.3.0
+ *   POST /v1/peer/places|rate|quota            what release 0.3.0 sends instead of lease
+ *   GET  /v1/peer/keyring                      a managed cluster's keys, for any node certificate
  *
- * Not for clients: in no description, and answered only to who is known to be a node.
+ * These routes are not for clients: they are not in openapi.json, and only nodes are served.
  */
 #include <errno.h>
 #include <string.h>
@@ -91,14 +94,14 @@ bool api_peer_is_member(struct api_call *c)
         peer_target(c->api->node, from, &target)) {
         return true;
     }
-    /* A node that has just come is known in a moment. */
+    /* A node that has just joined will be known in a moment, so ask it to retry. */
     c->api->auth_refused_total++;
     http_res_header(c->req, "Retry-After", "1");
     api_fail(c, 503, "unknown_peer", "gossip knows no node '%.*s' here", STR_ARG(from));
     return false;
 }
 
-/* ---- questions ---- */
+/* ---- POST requests ---- */
 
 static void answered(void *arg, const struct answer_error *error, struct str text)
 {
@@ -145,7 +148,7 @@ static void payload_send(struct api_call *c, struct str from)
 struct put {
     struct ulid id;
     uint32_t attempt;
-    bool copy; /* ahead of a record */
+    bool copy; /* a replica's file, sent ahead of its record */
     char from[RUN_NODE_CAP];
     char file[32];
 };
@@ -204,9 +207,9 @@ static void file_take(struct api_call *c, struct str from, bool copy)
     api_spool(c, c->head->length, API_SPOOL_DURABLE, put_done);
 }
 
-/* ---- the door ---- */
+/* ---- dispatch ---- */
 
-/* The rest of the path after "/v1/peer/WORD/", as the parameter. */
+/* If the path begins with "/v1/peer/WORD/", copies the rest into c->param and returns true. */
 static bool rest_is(struct api_call *c, const char *word)
 {
     struct str rest = str_slice(c->head->path, strlen("/v1/peer/"), c->head->path.n);
@@ -227,7 +230,8 @@ void api_peer(struct api_call *c)
     if (!http_req_is_tls(c->req) && !api_page_may(c)) {
         return;
     }
-    /* A node that has missed a rotation is no member in gossip until it has the keys. */
+    /* Skip the member check: a node that missed a key rotation cannot gossip until it has the new
+     * keys. */
     if (http_req_is_tls(c->req) && str_eqs(c->head->method, "GET") &&
         str_eqs(c->head->path, "/v1/peer/keyring")) {
         api_keyring_send(c);

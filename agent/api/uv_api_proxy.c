@@ -1,10 +1,10 @@
 /*
- * Requests that another node answers: about runs that it accepted, about itself.
+ * Forwards requests that another node must answer: those about its runs, or about the node itself.
  *
- *   client ─> this node ─ Agent-Hop ─> that node        one hop, never a second
+ *   client ─> this node ─ Agent-Hop ─> that node     (a second hop only after a run's failover)
  *
- * Bodies stream both ways with back-pressure. The client's token goes along and is judged there,
- * too: being asked by a node gives no rights.
+ * Bodies stream both ways with back-pressure. The client's token is forwarded and checked again
+ * there: a request gains no rights by coming from a node.
  */
 #include <errno.h>
 
@@ -16,7 +16,7 @@ struct proxy {
     struct http_call *up;
     char node[RUN_NODE_CAP];
     int status;
-    bool body_left; /* the request's body still comes */
+    bool body_left; /* more of the request's body is still to come */
 };
 
 static const char *const request_headers[] = {
@@ -147,7 +147,7 @@ static void body_end(void *arg, struct http_req *req, int status)
     }
 }
 
-/* instead: see api_proxy_instead(); NULL: the body goes along. */
+/* `instead` is the extra headers of api_proxy_instead(). If it is NULL, the body is forwarded. */
 static void send_up(struct proxy *p, const struct http_target *to, const char *const *instead)
 {
     static const struct http_call_events none = {
@@ -165,7 +165,8 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     if (str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/' ||
         (p->up = http_call_new(peer_streams(c->api->node), to, text, target, UINT64_MAX,
                                &events)) == NULL) {
-        /* Pool: a request has one call, and requests are shared by prefix. */
+        /* Pool: each request has at most one outgoing call, and open requests are limited per
+         * prefix. */
         api_fail(c, 503, "queue_full", "the request cannot be passed on");
         return;
     }
@@ -176,7 +177,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
             http_call_header(p->up, request_headers[i], v);
         }
     }
-    if (c->socket != NULL) { /* only this node knows a run's token, and has judged the request */
+    if (c->socket != NULL) { /* only this node knows the run's token, and it has checked it */
         http_call_headerf(p->up, "Authorization", API_INNER_SCHEME "read,submit %s %s",
                           c->caller.name, c->caller.prefix);
     }
@@ -184,7 +185,8 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
         http_call_header(p->up, instead[i], instead[i + 1]);
     }
     if (instead != NULL) {
-        http_call_wait_limit(p->up, UINT16_MAX); /* the answer comes when a run has ended */
+        /* the response comes only when the run has ended */
+        http_call_wait_limit(p->up, UINT16_MAX);
     }
     http_call_header(p->up, "X-Request-Id", c->request_id);
     http_call_header(p->up, "Agent-Hop", api_is_hop(c) ? "2" : "1");

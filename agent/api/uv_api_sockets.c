@@ -1,9 +1,9 @@
 /*
- * The API on a sandbox's own loopback: /v1 for a job with "submits", /2 for a task of IronWorker.
+ * The API on a sandbox's own loopback: /v1 for a job with "submits", /2 for an IronWorker task.
  *
- * The socket says which run calls. The token shows that the call comes from the run's program, and
- * not from a URL that somebody has handed to that program. No other socket and no node's port knows
- * the token, so it ends with the sandbox.
+ * The socket identifies the calling run. The token proves that the call comes from the run's
+ * program, and not from a URL that somebody has tricked the program into fetching. No other socket
+ * and no node's port accepts the token, so it expires with the sandbox.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -38,7 +38,8 @@ static void socket_close(struct api_socket *s, unsigned grace_ms)
 
 /* ---- what a run may do ---- */
 
-/* The operator may have let a tenant's job start a job that is not the tenant's. */
+/* Lifts the caller's prefix for a job outside it: the operator may have allowed a tenant's job to
+ * start that job. */
 static void aim_at(struct api_call *c, const char *job)
 {
     if (!str_starts(str_of(job), c->caller.prefix)) {
@@ -47,7 +48,8 @@ static void aim_at(struct api_call *c, const char *job)
     }
 }
 
-/* Any run of the job counts, so that a retry finds what the earlier attempt has started. */
+/* Returns true if any run of `job` started this run, so that a retry can find what an earlier
+ * attempt started. */
 static bool was_started_by(const struct run *run, const char *job)
 {
     AUTO_JSON struct json_doc *cause = NULL;
@@ -138,7 +140,7 @@ static bool take_rights(struct api_socket *s, const struct job *job)
                      json_slice(json_root(iron), "prefix")) == 0);
 }
 
-/* The rights are those of the revision that runs, whatever was applied since. */
+/* Starts the socket's server, with the rights of the running revision and not of a newer one. */
 static void job_came(void *arg, const struct answer_error *error, const struct job *job,
                      bool created, bool changed)
 {
@@ -209,7 +211,8 @@ void api_sockets_start(struct api *a)
     executor_set_sockets(a->node, &sockets);
 }
 
-/* The sandboxes keep their sockets: calls wait there for the next agent process. */
+/* The sandboxes keep their listening sockets, so connections queue there for the next agent
+ * process. */
 void api_sockets_stop(struct api *a, unsigned grace_ms)
 {
     executor_set_sockets(a->node, NULL);

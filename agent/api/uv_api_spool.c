@@ -1,9 +1,9 @@
 /*
- * A payload on its way into spool/: two buffers, one filled by the loop while the pool writes and
- * hashes the other. At most 2 * 512 KiB bytes per upload are in memory.
+ * Streams a request body into spool/ with two buffers: the loop fills one while a pool thread
+ * writes and hashes the other. At most 2 * 512 KiB per upload are in memory.
  *
- *   a full buffer ─> (pool: open?, write, hash) ─> the body is read on
- *   the body's end ─> (pool: the rest) ─> fn, which takes the file over
+ *   a full buffer ─> (pool: open if needed, write, hash) ─> reading continues
+ *   the body's end ─> (pool: write the rest) ─> fn, which then owns the file
  *   the end of a small payload ─> fn, without a file or a thread
  *   the scope ends before that ─> (pool: unlink)
  */
@@ -20,8 +20,9 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* A piece is written when it is this long; one read of the socket may come on top. Clients that
- * send a little and wait must not fill the memory: when there are many, pieces are small. */
+/* A buffer is written when it exceeds SPOOL_CHUNK, by one socket read at most. With more than
+ * SPOOL_MANY uploads the threshold is SPOOL_SMALL, so that stalled clients cannot fill the
+ * memory. */
 enum { SPOOL_CHUNK = 256 * 1024, SPOOL_MANY = 64, SPOOL_SMALL = JOB_BODY_MAX, SPOOL_FIRST = 4096 };
 
 struct piece {
@@ -33,14 +34,14 @@ struct piece {
 /* The pool job. */
 struct file {
     int dirfd;
-    uint64_t min_free; /* bytes on its disk */
+    uint64_t min_free; /* bytes that must stay free on the disk */
     char name[64];
     struct piece flush;
     struct digest_ctx *hash;
     struct digest digest;
     bool syncs;
-    bool last;  /* flush is the end of it */
-    bool taken; /* the file is somebody else's */
+    bool last;  /* `flush` is the last chunk */
+    bool taken; /* ownership of the file has passed to the callback */
     int fd;
     int rc;
 };
@@ -51,9 +52,9 @@ struct spool {
     struct file *file;
     struct piece fill;
     uint64_t bytes, max;
-    bool in_memory; /* it may stay there, and all of it so far is in `fill` */
+    bool in_memory; /* the body may stay in memory, and all of it so far is in `fill` */
     bool ended;     /* no more bytes come */
-    bool failed;    /* fn has been told; the rest of the body is dropped */
+    bool failed;    /* fn was called with an error; the rest of the body is dropped */
     bool paused;    /* the body is not read until the pool job returns */
     bool starved;   /* no memory for a buffer */
 };
@@ -72,8 +73,8 @@ static int spool_open(struct file *s)
     return fchmod(fd, 0444) == 0 ? 0 : -errno;
 }
 
-/* From the second piece on: how long the payload is may not have been said, and others write, too.
- */
+/* Checks the free space before each chunk but the first: the payload's length may be unknown, and
+ * others write to the disk too. */
 static int spool_room(const struct file *s)
 {
     struct sys_space space;
@@ -107,7 +108,7 @@ static void work_remove(void *job)
 {
     const struct file *s = job;
     (void)unlinkat(s->dirfd, s->name, 0);
-    (void)fd_close(s->fd); /* the last link: this is what takes time */
+    (void)fd_close(s->fd); /* closing the unlinked file is the slow step */
 }
 
 /* -- on the loop -- */

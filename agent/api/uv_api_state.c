@@ -11,7 +11,7 @@ void api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c)
 {
     c->on_due = fn;
     api_due_clear(c);
-    if (ms == 0) { /* with a timer, a reader that always has more would keep the loop for itself */
+    if (ms == 0) { /* a zero timer would let a reader that always has data starve the loop */
         scope_defer_post(scope_of(c), &c->due_now, due_fired, c);
     } else {
         scope_timer_start(scope_of(c), &c->due, ms, 0, due_fired, c);
@@ -73,7 +73,7 @@ bool api_reader_admit(struct api_call *c)
 
 void *api_reader_new(struct api_call *c, size_t size, scope_fn *release)
 {
-    if (!api_reader_admit(c)) { /* Pool: shared by prefix. */
+    if (!api_reader_admit(c)) { /* Pool: each prefix has a share of the readers. */
         api_fail(c, 503, "queue_full", "too many clients read outputs");
         return NULL;
     }

@@ -1,4 +1,4 @@
-/* What operations do for a caller that is a tenant; api_tenant.h has the rules. */
+/* Helpers with which handlers restrict a tenant's requests. api_tenant.h has the rules. */
 #include <errno.h>
 #include <stdio.h>
 

@@ -1,6 +1,7 @@
 /*
- * A caller that waits for its run: submit, result and Invoke differ only in the answer that they
- * write. The end of a small run is answered from memory, in the loop's round of its commit.
+ * Waiting for a run on behalf of a client. Submit, result and Invoke share this, and differ only in
+ * their responses. A small output is sent from memory, in the loop iteration that commits the run's
+ * end.
  */
 #include "agent/api/api_internal.h"
 #include "agent/base/uv_bodies.h"
@@ -12,7 +13,8 @@ static void on_watched(void *arg, const struct run *run)
     c->on_change(c, run);
 }
 
-/* The watch may have told the end meanwhile, and the request may have its answer. */
+/* The watch may have reported the end meanwhile; then c->watch is NULL and the response is under
+ * way. */
 static void on_read_again(void *arg, const struct answer_error *error, const struct run *run,
                           bool replayed)
 {
@@ -34,7 +36,7 @@ bool api_wait(struct api_call *c, const struct run *run, const struct api_waiter
     c->on_change = waiter->on_change;
     c->on_stop = waiter->on_stop;
     if (!run_is_ended(run) && runs_is_mine(n, run->id)) {
-        return true; /* while the queue has a run, its end is still to be told */
+        return true; /* the queue still has the run, so the watch will see its end */
     }
     if (waiter->catch_up != NULL) {
         waiter->catch_up(c);

@@ -1,11 +1,11 @@
-/* A run once more: retry, again and debug. */
+/* The routes that execute a run again: retry, again and debug. */
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
 
 enum { DEBUG_BODY_MAX = 256 * 1024 };
 
-/* The answer says so when the run does not get what a new submit would get. */
+/* Sends the run, with "outdated" if it does not use what a new submit of its job would. */
 static void run_came(void *arg, const struct answer_error *error, const struct run *run,
                      bool replayed)
 {

@@ -1,9 +1,9 @@
-/* A backup of the cluster: its records page by page, and back one by one. */
+/* Cluster backups: records are read page by page, and restored one at a time. */
 #include <string.h>
 
 #include "agent/api/api_internal.h"
 
-/* Of the path's parameter. NULL: answered. */
+/* Returns the kind of record that the path names, or NULL after sending an error response. */
 static const struct node_backup_kind *kind_of(struct api_call *c)
 {
     const struct node_backup_kind *kind = node_backup_kind(str_of(c->param));

@@ -1,8 +1,8 @@
 /* POST /v1/images/base/{name}: what `agent push --from` needs to put layers on a base image. */
 #include "agent/api/api_internal.h"
 
-/* The layers become readable in the caller's repository, so a token with a prefix gets only the
- * images that a tenant may run. False: answered. */
+/* The base's layers become readable in the caller's repository, so a token with a prefix gets only
+ * the images that a tenant may run. Returns false after sending a 403. */
 static bool base_allowed(struct api_call *c, const struct image_ref *base)
 {
     const struct api_tenant t = api_tenant_of(c);
@@ -10,7 +10,7 @@ static bool base_allowed(struct api_call *c, const struct image_ref *base)
     if (c->caller.prefix[0] == '\0') {
         return true;
     }
-    if (base->digest.algo != DIGEST_NONE) { /* a digest is found in any repository */
+    if (base->digest.algo != DIGEST_NONE) { /* a digest matches in any repository */
         api_fail(c, 403, "forbidden_scope",
                  "a token with a prefix names the base image by its tag, not its digest");
         return false;

@@ -1,10 +1,10 @@
 /*
- * The results of a batch, in the order of its lines or as they end: the bytes of one stream, or a
- * line of JSON for each run. Whoever follows waits for runs that have not ended; others get what
- * there is.
+ * Streams the results of a batch, in input order or as its runs end: either the raw bytes of one
+ * stream, or a line of JSON for each run. With follow it waits for runs that have not ended;
+ * otherwise it skips them.
  *
- *   the batch ─> its next run ─┬─ has ended ─> read a piece, or its line (pool) ─> write ─> …
- *        ^                     └─ has not: its end is waited for, or the batch's
+ *   the batch ─> its next run ─┬─ has ended ─> read a chunk, or its line (pool) ─> write ─> …
+ *        ^                     └─ has not: wait for its end, or the batch's
  *        └───────────────────────────── each second ─────────┘
  */
 #include <errno.h>
@@ -16,7 +16,7 @@
 
 enum {
     CHUNK = 64 * 1024,
-    LINE_STREAM_MAX = 1024 * 1024, /* longer ones are named, not shown, in a line of JSON */
+    LINE_STREAM_MAX = 1024 * 1024, /* a JSON line has only the URL of a longer stream */
     TICK_MS = 1000,
 };
 
@@ -26,7 +26,7 @@ struct wish {
     enum sandbox_stream stream;
     bool follow;
     bool as_ended;
-    bool logs; /* lines have them, too */
+    bool logs; /* JSON lines include the log */
 };
 
 /* The pool job. */
@@ -35,11 +35,11 @@ struct reading {
     struct wish wish;
     bool lines;
     struct run run;
-    uint32_t index; /* of the run that is asked for, or read */
+    uint32_t index; /* index in the batch of the run being fetched or read */
     struct sandbox_output *out;
     uint64_t pos;
-    struct buf text; /* to be written */
-    bool more;       /* of this run */
+    struct buf text; /* the bytes to send to the client */
+    bool more;       /* this run has more output to read */
     int rc;
 };
 
@@ -50,10 +50,10 @@ struct outputs {
     struct wish wish;
     uint8_t *marks; /* enum mark, by index */
     uint32_t len, done;
-    uint32_t from; /* no run before it has to be asked for */
+    uint32_t from; /* no run before this index needs to be fetched */
     bool over;     /* the batch has ended */
-    bool idle;     /* it waits for an end */
-    bool blocked;  /* the client has enough for now */
+    bool idle;     /* waiting for a run to end */
+    bool blocked;  /* waiting for the client to read */
 };
 
 static void reading_release(void *job)
@@ -71,7 +71,8 @@ static uint64_t bytes_of(const struct run *r, enum sandbox_stream s)
     return s == SANDBOX_STDOUT ? r->output_bytes : r->log_bytes;
 }
 
-/* Appends from o->pos on, until `to` has more than max bytes. True: the stream may have more. */
+/* Appends the stream from o->pos until `to` has more than max bytes. Returns true if there may be
+ * more. */
 static bool read_up_to(struct reading *o, enum sandbox_stream s, size_t max, struct buf *to)
 {
     size_t n = bytes_of(&o->run, s) != 0 ? 1 : 0;
@@ -101,7 +102,7 @@ static void stream_write(struct reading *o, enum sandbox_stream s, struct json_w
     o->pos = 0;
     const bool large = bytes_of(&o->run, s) > LINE_STREAM_MAX;
     (void)read_up_to(o, s, large ? 0 : LINE_STREAM_MAX, &text);
-    if (o->rc == -ENOENT) { /* its node has died, and it was too large for a copy */
+    if (o->rc == -ENOENT) { /* its node has died, and the output was too large to replicate */
         o->rc = 0;
         json_kv_bool(w, out ? "output_gone" : "log_gone", true);
     } else if (large) {
@@ -266,7 +267,7 @@ static void on_changed(void *arg, const struct run *run)
     }
 }
 
-/* False: answered. */
+/* Begins the response. Returns false after sending an error response instead. */
 static bool begin(struct outputs *o, const struct answer_error *error, const struct run *batch)
 {
     struct api_call *c = o->call;
@@ -302,7 +303,7 @@ static void batch_came(void *arg, const struct answer_error *error, const struct
     if (o->marks == NULL && !begin(o, error, run)) {
         return;
     }
-    /* No watch tells of runs that another node has ended, or that never came to be. */
+    /* Poll, because the watch misses runs that another node ended or that were never created. */
     o->over = error == NULL && run_is_ended(run);
     ask_again(o, o->from);
     for (uint32_t i = 0; o->over && i < o->len; i++) {

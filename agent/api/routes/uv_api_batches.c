@@ -1,4 +1,4 @@
-/* Batches: as one line each. Their runs are runs: GET /v1/runs?batch=ID. */
+/* Batches, each shown as one summary object. GET /v1/runs?batch=ID lists a batch's runs. */
 #include "agent/api/api_internal.h"
 #include "common/sys/sys.h"
 
@@ -17,7 +17,7 @@ static void counts_write(struct json_w *w, const struct run *batch)
     json_w_end(w);
 }
 
-/* At the pace so far. */
+/* Writes the estimated remaining time, at the pace so far. */
 static void remaining_write(struct json_w *w, const struct run *batch)
 {
     struct run r = *batch;
@@ -86,7 +86,7 @@ static void batch_came(void *arg, const struct answer_error *error, const struct
     }
 }
 
-/* Its end, the end of the client's patience, or the server's. */
+/* Sends the batch when it has ended, the client's wait limit has passed, or the server stops. */
 static void wait_over(struct api_call *c)
 {
     struct ulid id;

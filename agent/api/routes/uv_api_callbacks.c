@@ -1,4 +1,4 @@
-/* Call-backs out: listed over the whole cluster, sent again by the node that has the delivery. */
+/* Outgoing call-backs: listed across the cluster, and retried by the node that has the delivery. */
 #include <errno.h>
 
 #include "agent/api/api_internal.h"

@@ -1,4 +1,4 @@
-/* What came to web hooks: listed over the whole cluster; shown, and taken once more, by the node
+/* Deliveries to web hooks are listed across the cluster. One is shown or redelivered by the node
  * that has it: the owner of the run that it started, or else the node that its id names. */
 #include "agent/api/api_internal.h"
 
@@ -36,7 +36,7 @@ static void owner_found(void *arg, const struct answer_error *error, struct str 
     }
 }
 
-/* A delivery to somebody else's job is answered as one that does not exist. */
+/* A delivery to another tenant's job gets the same response as one that does not exist. */
 static void found(void *arg, const struct answer_error *error, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -52,7 +52,7 @@ static void found(void *arg, const struct answer_error *error, struct str text)
         api_fail(c, 404, "unknown_delivery", "there is no such delivery here");
     } else if (error == NULL && str_eqs(c->head->method, "POST")) {
         triggers_redeliver(c->api->node, &c->caller, str_of(c->param), api_answer_hook, c);
-    } else { /* the body is a run's payload, and needs its scopes */
+    } else { /* the body is a run's payload, and reading that needs the submit scope */
         api_answer_without(c, error, text,
                            caller_has(&c->caller, TOKEN_SUBMIT) ? "" : "body body_base64");
     }

@@ -1,12 +1,12 @@
 /*
- * The feed of events, as server-sent events: each is a CloudEvent with its id, so that a client
- * that comes back with Last-Event-ID misses nothing that is still remembered.
+ * The event feed, as server-sent events. Each is a CloudEvent with an id, so that a client that
+ * reconnects with Last-Event-ID misses nothing that is still buffered.
  *
  *   node: something has happened ─> write what is new ─┬─ all of it: wait for more
  *                                                      └─ the client reads slowly: wait for drain
  *
- * A client whose place is no longer remembered is dropped, and counted; what is missing at the
- * start (Last-Event-ID is of another life, or too old) is said by an event agent.feed.gap.
+ * A client that falls behind the buffer is dropped and counted. If events are missing at the start
+ * (Last-Event-ID is too old, or from before a restart), the client gets an agent.feed.gap event.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -22,7 +22,7 @@ struct feed {
     struct feed_reader *reader;
     struct scope_hook end;
     uint64_t pos;
-    bool full; /* until the client has read */
+    bool full; /* writing is paused until the client has read */
     char type[TYPE_MAX + 1];
     char job[RUN_JOB_CAP];
 };
@@ -56,7 +56,7 @@ static bool feed_wants(const struct feed *f, const struct feed_event *ev)
            run_filter_has_job(str_of(f->job), str_of(ev->job));
 }
 
-/* Something is new, or the client has read. */
+/* Writes pending events. Called when there are new ones, or when the client has caught up. */
 static void feed_go(struct feed *f)
 {
     struct api_call *c = f->call;
@@ -81,7 +81,7 @@ static void feed_new(void *arg)
     struct feed_event ev;
     uint64_t pos = f->pos;
 
-    /* One that does not read is dropped once its place is forgotten. */
+    /* A client that does not read is dropped once its position has left the feed's buffer. */
     if (!f->full || feed_next(f->call->api->node, &pos, &ev) == -ESTALE) {
         f->full = false;
         feed_go(f);
@@ -115,7 +115,7 @@ static void feed_stop(struct api_call *c)
     http_res_end(c->req);
 }
 
-/* Some of what came after that id is not known any more. */
+/* Sends the gap event: some events after the id `last` are no longer known. */
 static void feed_gap(struct feed *f, struct str last)
 {
     AUTO_BUF struct buf b = BUF_INIT(4096);
@@ -136,7 +136,7 @@ static void feed_gap(struct feed *f, struct str last)
     (void)feed_says(f, NULL, head.type, buf_str(&b));
 }
 
-/* False: answered. */
+/* Reads the filters and Last-Event-ID. Returns false after sending an error response. */
 static bool feed_query(struct api_call *c, struct feed *f, struct str *ret_last)
 {
     static const char *const names[] = { "type", "job", NULL };

@@ -1,5 +1,5 @@
 /*
- * Files as results: their list, one of them, all of them as the tar file in which they are kept.
+ * A run's result files: their list, a single file, or the whole tar file in which they are stored.
  *
  *   the run's record ─> (an earlier attempt's) ─> open and search (pool) ─> the list, or a slice
  */
@@ -12,15 +12,15 @@
 enum { PATH_CAP = 4096 };
 enum wanted { WANTED_LIST, WANTED_FILE, WANTED_TAR };
 
-/* The state, and the pool job. */
+/* The request's state, which is also its pool job. */
 struct reading {
     struct node_dirs dirs;
     enum wanted wanted;
     struct ulid id;
-    uint32_t attempt; /* 0 until the record is here: the last */
+    uint32_t attempt; /* 0 means the last attempt, until the record has been read */
     char path[PATH_CAP];
     int fd;
-    uint64_t at, bytes; /* of what is to be sent */
+    uint64_t at, bytes; /* the range of the tar file to send */
     struct buf list;
     int rc;
     struct err why;
@@ -79,7 +79,7 @@ static void was_read(void *arg)
     }
 }
 
-/* attempt: the record of one that is over. */
+/* Starts reading. `attempt` is the record of an attempt that has ended. */
 static void read_begin(struct api_call *c, const struct run *attempt)
 {
     struct reading *r = c->state;

@@ -1,8 +1,8 @@
 /*
- * The answer of a web hook in the format of Lambda's function URLs: the run's output is a result
- * with status, headers and body, so it is read whole when the run has ended.
+ * A web hook's response in the format of Lambda's function URLs. The run's output is a result with
+ * status, headers and body, so it is read whole when the run has ended.
  *
- *   accepted ─┬─ succeeded ─> read ─> the result's response, or 502 if it is none
+ *   accepted ─┬─ succeeded ─> read ─> the result's response, or 502 if the result is invalid
  *             ├─ any other end ─> 502, or 504 for a timeout
  *             └─ time is up ─> 504; the run goes on
  */
@@ -14,13 +14,13 @@
 
 enum { CHUNK = 32 * 1024, PATH_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 16 };
 
-/* The state while the run's end is waited for. */
+/* The request's state while it waits for the run to end. */
 struct waiting {
     struct ulid id;
-    char path[PATH_CAP]; /* of the hook */
+    char path[PATH_CAP]; /* the hook's URL path */
 };
 
-/* The state after the run's end, and the pool job. */
+/* The request's state after the run has ended, which is also its pool job. */
 struct reading {
     struct api_output from;
     struct waiting of;
@@ -90,7 +90,8 @@ static void was_read(void *arg)
             http_res_header(c->req, name.p, value.p);
         }
     }
-    /* A job's page is no page of this node: its scripts reach neither the API nor a token. */
+    /* Give the job's page a separate origin, so that its scripts reach neither the API nor a
+     * token. */
     http_res_header(c->req, "Content-Security-Policy", "sandbox allow-scripts allow-forms");
     api_headers_cached(c, cache);
     http_res_send(c->req, r->response.status, type, r->response.body.data, r->response.body.len);
@@ -122,7 +123,7 @@ static void on_changed(struct api_call *c, const struct run *run)
     if (!run_is_ended(run)) {
         return;
     }
-    if (run->state != RUN_SUCCEEDED) { /* why is for those who may read the run */
+    if (run->state != RUN_SUCCEEDED) { /* no details: the hook's sender may not read the run */
         give_up(c, run->state == RUN_TIMED_OUT ? 504 : 502, "run_failed", "the run has failed");
         return;
     }
@@ -140,7 +141,7 @@ static void on_changed(struct api_call *c, const struct run *run)
 void api_function_url_result(struct api_call *c, const struct run *run, uint64_t wait_ms,
                              struct str hook)
 {
-    const bool may_read = api_reader_admit(c); /* Pool: shared by prefix. */
+    const bool may_read = api_reader_admit(c); /* Pool: each prefix has a share. */
     struct waiting *v = api_state_new(c, sizeof *v, NULL);
 
     if (v == NULL) {

@@ -1,18 +1,18 @@
 /*
- * AWS Lambda's Invoke API: a submit in other words, so that every AWS SDK can call a job.
+ * AWS Lambda's Invoke API, translated into a submit, so that every AWS SDK can call a job.
  *
  *   request ─> revision? ─┬─ DryRun ─> 204
  *                         └─ api_submit_for() ─┬─ Event ─> 202
  *                                              └─ the run's end ─> read ─> 200
  *
- * The answer never streams as that of uv_api_result.c does, because its head has to say whether the
- * run failed. It has no time limit either: an SDK takes every other answer for a reason to call
- * again.
+ * Unlike in uv_api_result.c the response never streams, because its headers must say whether the
+ * run failed. It has no time limit either: an SDK would treat any other response as a reason to
+ * call again.
  *
- * A repeated call may come to a node that does not own the first call's run. That node asks the
- * owner with a request that has no body, and names the run and the hash of the body instead. The
- * record holds a hash of that hash and the idempotency key, so the owner answers only to somebody
- * who could have repeated the call itself.
+ * A repeated call may reach a node that does not own the first call's run. That node forwards the
+ * request to the owner without its body, with the run's id and the request's hash instead. The
+ * run's record holds a hash of that hash and the idempotency key, so the owner responds only to a
+ * caller that could have repeated the call itself.
  */
 #include <errno.h>
 
@@ -25,25 +25,25 @@
 
 enum {
     TAIL_BYTES = 4096,
-    ERROR_MAX = 1024 * 1024, /* of a handler's error; the record speaks for a longer one */
+    ERROR_MAX = 1024 * 1024, /* a longer handler error is replaced by the record's detail */
     CHUNK = 8192,
-    TICK_MS = 10000, /* a watch does not tell when another node takes a run over */
+    TICK_MS = 10000, /* poll the run's owner: a watch does not report a failover */
 };
 
-/* The state while the run's end is waited for. */
+/* The request's state while it waits for the run to end. */
 struct invoke {
     struct ulid id;
     struct api_invoke_wishes wishes;
-    uint8_t hash[32]; /* of the request, without its key */
+    uint8_t hash[32]; /* the request's hash, without the idempotency key */
 };
 
-/* The state after the run's end, and the pool job. */
+/* The request's state after the run has ended, which is also its pool job. */
 struct outcome {
     struct api_output from;
     struct run run;
     bool wants_tail;
-    struct buf failure; /* the body for a run that did not */
-    struct buf tail;    /* base64 */
+    struct buf failure; /* the response body if the run failed */
+    struct buf tail;    /* the end of the log, in base64 */
     int rc;
 };
 
@@ -89,7 +89,8 @@ static void failure_write(struct buf *out, const struct run *run, struct str out
     const char *type = failures[run->reason].type;
     struct json_w w;
 
-    /* A worker that died in the middle of its answer leaves the same record, but no JSON. */
+    /* A worker that died in mid-response leaves the same record, but its output is not valid
+     * JSON. */
     if (may_have_error(run) && output.n != 0 &&
         json_parse(output.p, output.n, &limits, &doc, NULL) == 0 &&
         json_root(doc)->type == JSON_OBJECT) {
@@ -143,7 +144,7 @@ static int tail_read(struct outcome *v, struct sandbox_output *out)
     int rc = sandbox_output_stat(out, SANDBOX_STDERR, &stat, NULL);
     uint64_t from = stat.total > TAIL_BYTES ? stat.total - TAIL_BYTES : 0;
     rc = rc == 0 ? stream_read(out, SANDBOX_STDERR, from, CHUNK, &text) : rc;
-    /* The mark for bytes that the log left out can make it longer. */
+    /* The marker for bytes that the log dropped can make the text longer than TAIL_BYTES. */
     size_t over = text.len > TAIL_BYTES ? text.len - TAIL_BYTES : 0;
     return rc == 0 ? base64_encode(&v->tail, buf_cstr(&text) + over, text.len - over) : rc;
 }
@@ -172,7 +173,7 @@ static void work_read(void *job)
     v->rc = rc;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void run_headers(struct api_call *c, const struct run *run)
 {
@@ -232,7 +233,7 @@ static void was_read(void *arg)
 
 /* ---- waiting for the end ---- */
 
-/* The run goes on, but this node cannot bring its result. */
+/* Sends a 503: the run continues, but this node cannot deliver its result. */
 static void give_up(struct api_call *c, const char *why)
 {
     const struct invoke *v = c->state;
@@ -332,7 +333,7 @@ static void wait_begin(struct api_call *c, const struct run *run, bool replayed,
     }
 }
 
-/* ---- a repeated call that another node passes on ---- */
+/* ---- a repeated call that another node forwards ---- */
 
 static void first_came(void *arg, const struct answer_error *error, const struct run *run,
                        bool replayed)
@@ -400,7 +401,7 @@ void api_invoke_aim(struct api_call *c)
     struct str qualifier;
 
     if (api_invoke_name(str_of(c->param), &job, &qualifier)) {
-        /* The qualifier lies behind the job's name, so the move does not touch it. */
+        /* The qualifier comes after the job's name, so the move does not overwrite it. */
         memmove(c->param, job.p, job.n);
         c->param[job.n] = '\0';
         c->second = qualifier;

@@ -43,7 +43,7 @@ static void list_came(void *arg, const struct answer_error *error, const struct 
     json_kv_arr(&w, "jobs");
     for (size_t i = 0; i < jobs_len; i++) {
         if (!api_tenant_sees(c, jobs[i]->name)) {
-            next = NULL; /* its own stand together, and are over */
+            next = NULL; /* the list is sorted, so the tenant has no more jobs */
             break;
         }
         job_write(c, &w, jobs[i]);
@@ -80,7 +80,7 @@ void api_job_list(struct api_call *c)
     }
 }
 
-/* -- one -- */
+/* -- a single job -- */
 
 static void get_came(void *arg, const struct answer_error *error, const struct job *job,
                      bool created, bool changed)
@@ -127,7 +127,7 @@ static void put_came(void *arg, const struct answer_error *error, const struct j
                      bool created, bool changed)
 {
     struct api_call *c = arg;
-    (void)changed; /* the revision tells */
+    (void)changed; /* the client sees that from the revision */
     if (error != NULL) {
         api_fail_node(c, error);
         return;

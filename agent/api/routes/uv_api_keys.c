@@ -19,7 +19,8 @@ static bool is_managed(struct api_call *c)
     return true;
 }
 
-/* False: answered. *ret is NULL for an empty body. */
+/* Parses the body as a JSON object; an empty body counts as {}. Returns false after sending an
+ * error response. */
 static bool body_parse(struct api_call *c, int status, struct str body, struct json_doc **ret)
 {
     struct err e = { .code = 0 };
@@ -48,8 +49,8 @@ void api_keyring_send(struct api_call *c)
 
 /* ---- joining ---- */
 
-/* Addresses share places by their hash. Each place allows a burst, and then one attempt a second.
- */
+/* Addresses are hashed into rate buckets. Each bucket allows a burst, and then one attempt a
+ * second. */
 static bool is_within_rate(struct api_call *c)
 {
     const struct str peer = str_of(http_req_peer(c->req));
@@ -81,7 +82,8 @@ bool api_join_may(struct api_call *c)
             JOIN_BURST);
         return false;
     }
-    /* This node may not have the token yet, and a refusal would end the other node's attempts. */
+    /* This node may not have received the token yet. Send a 503, because a 401 would stop the
+     * joining node's retries. */
     if (roster_doubt(n) != ROSTER_NO_DOUBT || roster_is_catching_up(n) ||
         (cluster_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");

@@ -19,7 +19,8 @@ static const struct ui_file *file_find(const char *name)
     return NULL;
 }
 
-/* The bytes change only with the binary: revalidated, then taken from the browser's cache. */
+/* Sends an embedded file. It changes only with the binary, so browsers may cache and revalidate
+ * it. */
 static void file_send(struct api_call *c, const char *name)
 {
     const struct ui_file *f = file_find(name);
@@ -94,7 +95,8 @@ void api_metrics(struct api_call *c)
     metric(&b, "agent_http_connections", "gauge", "Open connections.", st->connections);
     metric(&b, "agent_http_accepted_total", "counter", "Connections accepted.",
            st->connections_total);
-    /* As a counter it would be of one family with the gauge above: OpenMetrics takes _total off. */
+    /* Untyped, because OpenMetrics strips _total from a counter, which would collide with the gauge
+     * above. */
     metric(&b, "agent_http_connections_total", "untyped",
            "agent_http_accepted_total by its old name.", st->connections_total);
     metric(&b, "agent_http_connections_refused_total", "counter",
@@ -129,7 +131,8 @@ void api_metrics(struct api_call *c)
 
 /* -- nodes -- */
 
-/* A tenant's status asks the members: the shared table has too few of its counts. */
+/* A tenant's status is requested from the members: the shared table lacks some per-tenant
+ * counts. */
 void api_status(struct api_call *c)
 {
     if (c->caller.tenant) {

@@ -1,14 +1,15 @@
 /*
- * Outputs and logs: whole (with ranges), as far as they are, or followed to the run's end.
+ * Outputs and logs: whole (with ranges), as far as written, or followed until the run ends.
  *
  *   run known? ─> open (pool) ─┬─ ended, stdout: the file itself, with ranges
- *        ^                     └─ read a piece (pool) ─> write ─> … ─> nothing more ─┬─> end
+ *        ^                     └─ read a chunk (pool) ─> write ─> … ─> nothing more ─┬─> end
  *        |                             ^                                             |
  *        └──── the next attempt ───────┴───────── 60 ms later, while it follows <────┘
  *
- * An attempt that a peer has is asked of that peer, and comes through; when it is over its files
- * are here. When the peer's answer breaks off (its agent was started anew, say) a follower waits
- * for the peer or the files and gets the rest; where that cannot be told apart, his answer breaks.
+ * The output of an attempt that runs on a peer is requested from that peer and relayed. Once the
+ * attempt has ended, its files are on this node. If the peer's response breaks off (its agent was
+ * restarted, say), a following client waits for the peer or the files, and gets the rest. If the
+ * position to resume from is unknown, the client's connection is broken instead.
  */
 #include <errno.h>
 
@@ -19,7 +20,7 @@
 
 enum {
     CHUNK = 32 * 1024,
-    WAIT_MS = 250, /* for an attempt that has no files yet */
+    WAIT_MS = 250, /* poll interval while an attempt has no files yet */
     TAIL_MAX = 1000000,
 };
 
@@ -43,9 +44,9 @@ struct source {
     uint64_t pos;
     struct sandbox_merge merge;
     uint64_t skip_lines;
-    uint64_t left; /* bytes that a reader who does not follow gets at most */
+    uint64_t left; /* most bytes still to send to a client that does not follow */
     size_t n;
-    int64_t chunk_us; /* when it was written */
+    int64_t chunk_us; /* when the chunk in `piece` was written */
     int rc;
     char piece[CHUNK];
 };
@@ -54,23 +55,23 @@ struct follow {
     struct api_call *call;
     struct source *source;
     struct selection sel;
-    uint32_t latest; /* of the run */
+    uint32_t latest; /* the run's latest attempt */
     bool attempt_given;
     bool follow;
-    bool raw;     /* /output: bytes and ranges; else text */
-    bool in_line; /* the last one that was sent has no end yet */
+    bool raw;     /* /output (bytes, with ranges) and not /logs (text) */
+    bool in_line; /* the last line sent has no newline yet */
     bool run_ended;
     bool wrote;           /* the record says that this attempt wrote to the selected stream */
-    bool changed;         /* the watch has spoken: what it said is newer than any answer */
-    struct http_call *up; /* the peer's answer, while it comes */
-    bool refused;         /* that answer is an error, whose words are no output */
-    uint64_t passed;      /* bytes of this attempt that peers' answers brought the client */
-    uint64_t skip;        /* of the next answer or the files: those, once more */
-    bool waits;           /* the peer has said all: for the attempt's end */
+    bool changed;         /* the watch has fired, so its data is newer than runs_get()'s */
+    struct http_call *up; /* the request to the peer, while it is in flight */
+    bool refused;         /* the peer's response is an error, so its body is not relayed */
+    uint64_t passed;      /* bytes of this attempt relayed from peers to the client */
+    uint64_t skip;        /* bytes to skip when resuming, because the client has them */
+    bool waits;           /* the peer has sent everything: waits for the attempt's end */
     bool opens;           /* waits for the attempt to have files */
     bool reads;           /* waits for more to read */
     bool blocked;         /* waits for the client to read */
-    bool remote_attempt;  /* the run's owner asks, for a run that is here as a guest */
+    bool remote_attempt;  /* the run's owner is reading a remote attempt of this node */
 };
 
 static void source_release(void *job)
@@ -79,21 +80,22 @@ static void source_release(void *job)
     (void)sandbox_output_free(s->out);
 }
 
-/* The server stops: what is not whole must not look whole. */
+/* Called when the server stops. A partial response must not look complete. */
 static void follow_stop(struct api_call *c)
 {
     if (http_res_started(c->req)) {
         http_res_abort(c->req);
         return;
     }
-    /* What is under way, in the pool or at a peer, may not answer as well. */
+    /* Cancel the pool job or peer request, so that it cannot send a second response. */
     api_state_end(c);
     api_fail(c, 503, "draining", "the node is stopping");
 }
 
 /* -- on a pool thread -- */
 
-/* The next piece of what was asked for, at most n bytes; 0: nothing more for now. */
+/* Reads the next chunk of the selection into f->piece. *ret_n is 0 if there is nothing more for
+ * now. */
 static int source_read(struct source *f, uint64_t *pos, struct sandbox_merge *m, size_t *ret_n)
 {
     enum sandbox_stream stream;
@@ -137,7 +139,8 @@ static int lines_count(struct source *f, uint64_t pos, uint64_t *ret)
     return 0;
 }
 
-/* Where the last f->sel.tail lines begin: looks at the end first, then at four times as much, … */
+/* Finds the start of the last f->sel.tail lines. It scans the last chunk first, and then four times
+ * as much each round. */
 static int tail_find(struct source *f)
 {
     uint64_t floor = f->pos;
@@ -162,7 +165,7 @@ static int tail_find(struct source *f)
 
 static int source_open(struct source *f)
 {
-    f->out = sandbox_output_free(f->out); /* of an earlier try that found no files */
+    f->out = sandbox_output_free(f->out); /* left from an earlier try */
     int rc = bodies_open_output(&f->dirs, f->sel.id, f->sel.attempt, &f->out, NULL);
     if (rc != 0) {
         return rc;
@@ -191,7 +194,7 @@ static void work_open(void *job)
     f->rc = source_open(f);
 }
 
-/* Drops what is before the lines that were asked for. */
+/* Drops the lines of the chunk that come before the requested tail. */
 static void lines_skip(struct source *f)
 {
     size_t at = 0;
@@ -207,7 +210,8 @@ static void lines_skip(struct source *f)
 static void work_read(void *job)
 {
     struct source *f = job;
-    /* The state first: what is ended before an empty read stays empty. */
+    /* Stat before reading: only then does an empty read of an ended stream mean that it is
+     * complete. */
     f->rc = sandbox_output_stat(f->out, f->sel.stream, &f->stat, NULL);
     for (;;) {
         f->n = 0;
@@ -310,7 +314,7 @@ static void follow_fail(struct follow *f, int rc)
     }
 }
 
-/* Takes away what the client has from a peer's answer that broke off. */
+/* Removes the bytes that the client already got from a peer's response that broke off. */
 static struct str skip_known(struct follow *f, struct str data)
 {
     size_t n = f->skip < data.n ? (size_t)f->skip : data.n;
@@ -318,7 +322,8 @@ static struct str skip_known(struct follow *f, struct str data)
     return str_slice(data, n, data.n);
 }
 
-/* Nothing more of this attempt: the next one, the end, or a pause until one of them is sure. */
+/* Called when this attempt has no more output: moves to the next attempt, ends the response, or
+ * waits until it is known which applies. */
 static void follow_next(struct follow *f)
 {
     bool ended = f->run_ended;
@@ -339,7 +344,8 @@ static void follow_next(struct follow *f)
 
 /* -- from a peer -- */
 
-/* The peer has said all that it has: the run's end or its next attempt comes soon. */
+/* After the peer has sent everything, polls until the run has ended or its next attempt has
+ * begun. */
 static void poll_end(struct api_call *c)
 {
     struct follow *f = c->state;
@@ -373,7 +379,7 @@ static void peer_data(void *arg, struct http_call *up, struct str data)
     }
 }
 
-/* Does the same stream come again when it is asked for again? */
+/* Returns true if a new request would give the same bytes, so that the response can be resumed. */
 static bool resumes(const struct follow *f)
 {
     return f->passed == 0 || (!f->sel.both && f->sel.since_us == 0 && f->sel.tail == UINT64_MAX);
@@ -390,7 +396,8 @@ static void peer_done(void *arg, struct http_call *up, int rc, int status, const
         f->waits = true;
         poll_end(f->call);
     } else if ((f->follow && resumes(f)) || (status == 404 && f->passed == 0)) {
-        /* Not there yet, broken off, or just over: then its files are here. */
+        /* The attempt has not started, the response broke off, or the attempt has just ended and
+         * its files are here. Try again. */
         f->skip = f->passed;
         follow_begin(f);
         open_later(f);
@@ -403,7 +410,7 @@ static void peer_done(void *arg, struct http_call *up, int rc, int status, const
     }
 }
 
-/* True: a peer has this attempt, and is asked. */
+/* If the attempt runs on a peer, requests the output from there and returns true. */
 static bool peer_ask(struct follow *f)
 {
     static const char *const streams[] = {
@@ -474,17 +481,17 @@ static void opened(void *arg)
     }
     if (rc == -ENOENT && f->follow && f->latest > f->sel.attempt && !f->remote_attempt) {
         follow_begin(f);
-        follow_next(f); /* it never came so far as to write anything, but a later one may */
+        follow_next(f); /* this attempt wrote nothing, but a later one may */
     } else if (rc == -ENOENT && f->follow && !f->run_ended) {
-        follow_begin(f); /* the client sees at once that it waits for something that is */
+        follow_begin(f); /* send the headers now, so that the client knows that the run exists */
         open_later(f);
     } else if (rc == -ENOENT && (f->remote_attempt || f->skip > 0)) {
-        follow_fail(f, rc); /* handed over and gone: the owner has it; or its end is lost */
+        follow_fail(f, rc); /* the files have moved to the owner, or the rest is lost */
     } else if (rc == -ENOENT && f->wrote && !http_res_started(f->call->req)) {
         f->call->on_stop = NULL;
         api_fail_output_lost(f->call);
     } else if (rc == -ENOENT) {
-        follow_end(f); /* it never came so far as to write anything */
+        follow_end(f); /* the attempt ended without writing anything */
     } else if (rc != 0) {
         follow_fail(f, rc);
     } else if (f->raw && f->source->stat.ended && !more && !http_res_started(f->call->req)) {
@@ -535,7 +542,8 @@ static void was_read(void *arg)
     }
     struct str data = { f->source->piece, f->source->n };
     if (!f->follow && !f->source->stat.ended) {
-        /* A run that writes faster than we read must not keep us for ever. */
+        /* Stop at the size seen at the start, or a fast writer could keep the response open
+         * forever. */
         data.n = f->source->left < data.n ? (size_t)f->source->left : data.n;
         f->source->left -= data.n;
     }
@@ -586,7 +594,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         return;
     }
     if (!f->changed) {
-        struct run here; /* the owner asks for one attempt, whose end only this node may know */
+        struct run here; /* this node may know of the attempt's end before the owner does */
         f->latest = run->attempt;
         f->run_ended = run_is_ended(
             f->remote_attempt && executor_remote_attempt(c->api->node, f->sel.id, &here) ? &here
@@ -600,15 +608,16 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     open_now(f);
 }
 
-/* The run as it is, and from now on. The watch comes first: a short run may end while its record is
- * being read. */
+/* Reads the run's record and watches for changes. The watch comes first, because a short run may
+ * end while its record is being read. */
 static void follow_start(struct follow *f)
 {
     struct api_call *c = f->call;
     if (f->follow) {
         c->watch = watch_run(c->api->node, &f->sel.id, run_changed, c);
         if (c->watch == NULL) {
-            /* Pool: a request has one watch, and requests are shared by prefix. */
+            /* Pool: each request has at most one watch, and open requests are limited per
+             * prefix. */
             api_fail(c, 503, "queue_full", "too many watches");
             return;
         }
@@ -629,7 +638,8 @@ static struct follow *follow_new(struct api_call *c)
     return f;
 }
 
-/* What /output and /logs share. */
+/* Reads the parameters that /output and /logs share. Returns false after sending an error
+ * response. */
 static bool follow_query(struct api_call *c, struct follow *f)
 {
     struct err e;

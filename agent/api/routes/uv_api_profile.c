@@ -1,4 +1,4 @@
-/* What runs taught: profiles, and where a run would go now. */
+/* Learned job profiles, advice, and where a job's run would be placed now. */
 #include "agent/api/api_internal.h"
 
 void api_profile_list(struct api_call *c)

@@ -1,12 +1,13 @@
 /*
- * A run's output as the answer to its submit, for whoever waits and wants no JSON: so that a job
- * can serve an image, a page, a small API.
+ * Sends a run's output as the response to its submit, for a client that waits and prefers another
+ * type to JSON. This lets a job serve an image, a page or a small API.
  *
- *   accepted ─> its end, or 60 ms ─> read ─┬─ it has ended ─> the whole, with its state as status
+ *   accepted ─> its end, or 60 ms ─> read ─┬─ it has ended ─> all output; its state is the status
  *                        ^                 ├─ over 64 KiB ──> a stream from here on
  *                        └─────────────────┴─ time is up ───> 202 and its record; it goes on
  *
- * A stream whose run does not succeed breaks off, so that nobody takes half for whole.
+ * If a streaming run does not succeed, the connection is broken, so that partial output does not
+ * look complete.
  */
 #include <errno.h>
 
@@ -18,24 +19,24 @@ enum { CHUNK = 32 * 1024, HELD_MAX = 64 * 1024 };
 /* The pool job. */
 struct reading {
     struct api_output from;
-    bool whole; /* its run had ended before it was read */
+    bool whole; /* the run had ended before this read began */
     bool wants_note;
     uint64_t pos;
     struct buf held;
-    struct api_response said; /* by the job */
-    bool at_end;              /* of what there is now */
+    struct api_response said; /* the status and headers that the job has set */
+    bool at_end;              /* all output written so far has been read */
     int rc;
 };
 
 struct result {
     struct api_call *call;
     struct reading *job;
-    struct run run; /* as it is now */
+    struct run run; /* the run's latest record */
     uint64_t wait_ms;
     uint64_t until_ms;
-    char type[API_TYPE_CAP]; /* "": as it looks */
+    char type[API_TYPE_CAP]; /* the content type; "": guess it from the output */
     bool of_hook;
-    bool begun; /* its type is known */
+    bool begun; /* the job's output type has been looked up */
     bool streams;
 };
 
@@ -55,7 +56,7 @@ static void work_read(void *job)
 
     r->rc = r->from.rc;
     while (r->rc == 0 && r->held.len <= HELD_MAX) {
-        char piece[CHUNK]; /* not room in `held`: a small answer would map 64 KiB */
+        char piece[CHUNK]; /* not reserved in `held`: a small response would then map 64 KiB */
         size_t n = 0;
         r->rc = sandbox_output_read(r->from.out, SANDBOX_STDOUT, &r->pos, piece, CHUNK, &n, NULL);
         if (r->rc != 0 || n == 0) {
@@ -69,7 +70,7 @@ static void work_read(void *job)
         bool has = sandbox_output_note(r->from.out, SANDBOX_NOTE_RESPONSE, &note);
         api_response_read(has ? (struct str){ note.text, note.len } : STR(""), &r->said);
     }
-    r->rc = r->rc == -ENOENT ? 0 : r->rc; /* nothing yet */
+    r->rc = r->rc == -ENOENT ? 0 : r->rc; /* no output yet */
 }
 
 /* ---- on the loop ---- */
@@ -95,12 +96,14 @@ static void headers(struct result *r, const char *state)
     } else {
         http_res_headerf(req, "Location", "/v1/runs/%s", id);
     }
-    /* A job's page is no page of this node: its scripts reach neither the API nor a token. */
+    /* Give the job's page a separate origin, so that its scripts reach neither the API nor a
+     * token. */
     http_res_header(req, "Content-Security-Policy", "sandbox allow-scripts allow-forms");
     api_headers_cached(r->call, r->job->said.cache[0] != '\0' ? r->job->said.cache : "no-store");
 }
 
-/* Senders of web hooks name no type, and some look at that of the answer. */
+/* Returns the content type, guessed if need be: senders of web hooks request no type, but some
+ * check the response's. */
 static const char *type_of(const struct result *r)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -122,7 +125,7 @@ static void send_whole(struct result *r)
 {
     int status = r->run.state == RUN_SUCCEEDED ? 200 : r->run.state == RUN_TIMED_OUT ? 504 : 500;
 
-    /* A job that failed may say which error it was, but not that all is well. */
+    /* A job that failed may choose its error status, but not a success status. */
     if (r->job->said.status >= (status == 200 ? 200 : 400)) {
         status = r->job->said.status;
     } else {
@@ -134,13 +137,14 @@ static void send_whole(struct result *r)
     http_res_send(r->call->req, status, type_of(r), r->job->held.data, r->job->held.len);
 }
 
-/* It goes on, and is asked for by its id. */
+/* Sends the run's record instead of its output. The run continues, and the client can fetch it by
+ * id. */
 static void send_record(struct result *r)
 {
     char id[ULID_TEXT_CAP];
 
     api_state_end(r->call);
-    if (r->of_hook) { /* Slack takes nothing but 200 */
+    if (r->of_hook) { /* Slack accepts only 200 */
         api_send_text(r->call, 200, "application/json", STR("{\"accepted\":true}"));
         return;
     }
@@ -175,7 +179,8 @@ static void was_read(void *arg)
     int rc = job->rc;
     bool room = true;
 
-    if (job->from.attempt != r->run.attempt) { /* it failed, and is tried again */
+    /* the attempt failed, and the run is being retried */
+    if (job->from.attempt != r->run.attempt) {
         job->from.out = sandbox_output_free(job->from.out);
         job->from.attempt = r->run.attempt;
         job->pos = 0;
@@ -208,7 +213,7 @@ static void was_read(void *arg)
         http_res_end(r->call->req);
     } else if (!r->streams && loop_now_ms(r->call->api->loop) >= r->until_ms) {
         send_record(r);
-    } else if (room) { /* else drained() goes on */
+    } else if (room) { /* otherwise drained() continues */
         api_due_set(r->call, !job->at_end || run_is_ended(&r->run) ? 0 : API_POLL_MS, look);
     }
 }

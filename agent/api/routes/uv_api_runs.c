@@ -1,4 +1,4 @@
-/* Runs: list, read, cancel, payload, samples, placement, and the stream of their events. */
+/* Runs: list, history, read, cancel, payload, samples and placement. */
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
@@ -48,7 +48,8 @@ static void list_came(void *arg, const struct answer_error *error,
     api_send_all(c, &b);
 }
 
-/* Only labels come several times: a token's prefix is held against the first `job`. */
+/* Only `label` may be repeated. Other parameters use their first value, since the token's prefix is
+ * checked against the first `job`. */
 static int filter_by(struct run_filter *f, struct str query, const char *name, struct err *e)
 {
     char value[RUN_LABELS_CAP];
@@ -118,7 +119,7 @@ void api_history(struct api_call *c)
     }
 }
 
-/* -- one -- */
+/* -- a single run -- */
 
 enum { ATTEMPTS_SHOWN = 32 };
 
@@ -142,7 +143,7 @@ static void attempts_came(void *arg, const struct answer_error *error, const str
     api_send_json(c, 200, &b);
 }
 
-/* With what became of each attempt, when there were several. */
+/* Sends the run, with the result of each attempt if there were several. */
 static void run_came(void *arg, const struct answer_error *error, const struct run *run,
                      bool replayed)
 {
@@ -184,7 +185,7 @@ void api_run_samples(struct api_call *c)
         return;
     }
     if (runs_is_elsewhere(c->api->node, id, attempt, peer)) {
-        api_proxy(c, peer); /* where they are taken, as long as it runs */
+        api_proxy(c, peer); /* while the attempt runs, its samples are on its executor */
     } else {
         executor_samples(c->api->node, id, attempt, api_answer_text, c);
     }

@@ -1,10 +1,9 @@
 /*
- * Submits: the payload is read (a large one into spool/) and hashed, the run is made durable, the
- * answer waits for its end when the client prefers so.
+ * Submits: the payload is read (a large one into spool/) and hashed, and the run is made durable.
+ * With "Prefer: wait" the response waits for the run's end.
  *
  *   request ─> job known? (large bodies only) ─> body ─> runs_submit ─> 202
- *                                                             └─ Prefer: wait ─> watch ─> 200 or
- * 202
+ *                                                          └─ Prefer: wait ─> watch ─> 200 or 202
  */
 #include <errno.h>
 #include <stdio.h>
@@ -14,28 +13,28 @@
 #include "common/digest.h"
 
 enum {
-    SUBMIT_ASK_FIRST = 256 * 1024, /* bodies from here on are read only for a job that exists */
+    SUBMIT_ASK_FIRST = 256 * 1024, /* for a body this large, look the job up before reading it */
     SUBMIT_SPEC_CAP = 8 * 1024 + 1,
 };
 
 struct submit {
     struct api_call *call;
-    int64_t wait_s; /* -1: no preference */
+    int64_t wait_s; /* from "Prefer: wait"; -1: absent */
     bool one_off;
-    char *spec; /* what the query says of the run; the body is its payload then. NULL: nothing */
+    char *spec; /* the query's `spec`, which makes the body the payload; NULL: absent */
     bool is_batch;
     enum runs_batch_form form;
-    char *rules;        /* of a batch; NULL: none beside its lines */
-    struct ulid id;     /* of the run that is waited for */
-    struct ulid parent; /* the run that calls; zero: none */
+    char *rules;        /* the query's `batch` options; NULL: absent */
+    struct ulid id;     /* the run that the request waits for */
+    struct ulid parent; /* the run that submits this one; zero: none */
     char parent_job[RUN_JOB_CAP];
-    struct str key;               /* for idempotency; p == NULL: none */
-    api_accepted_fn *on_accepted; /* of another operation, which answers; NULL: this file does */
+    struct str key;               /* the idempotency key; p == NULL: none */
+    api_accepted_fn *on_accepted; /* from api_submit_for(); NULL: this file responds */
     uint8_t hash[32];
-    char tenant_key[API_TENANT_KEY_CAP]; /* a tenant's key, as it is kept; "": none */
+    char tenant_key[API_TENANT_KEY_CAP]; /* the stored form of a tenant's key; "": none */
 };
 
-/* -- the answer -- */
+/* -- the response -- */
 
 static void answer(struct submit *s, const struct run *run)
 {
@@ -112,7 +111,7 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
     }
     s->id = run->id;
     if (!api_wait(c, run, &(const struct api_waiter){ wait_changed, wait_over, NULL })) {
-        s->wait_s = -1; /* the run is accepted: that is what the client hears */
+        s->wait_s = -1; /* too many clients wait: just report the run as accepted */
         answer(s, run);
         return;
     }
@@ -179,7 +178,7 @@ static void submit_go(struct submit *s, struct str document, const struct api_pa
     memcpy(n.request_hash, hash, sizeof(n.request_hash));
     memcpy(s->hash, hash, sizeof(s->hash));
     if (s->on_accepted != NULL && s->key.p != NULL) {
-        /* Without memory the plain hash stays: a repeated call is then refused, not run again. */
+        /* Out of memory leaves the plain hash. A repeated call is then refused, not run again. */
         (void)api_request_keyed(hash, s->key, n.request_hash);
     }
     if (s->is_batch) {
@@ -212,7 +211,7 @@ static void payload_read(struct api_call *c)
               s->is_batch ? API_SPOOL_FILE : API_SPOOL_PAYLOAD, spooled);
 }
 
-/* -- without one, and one-off documents -- */
+/* -- without a payload, and one-off documents -- */
 
 static int hash_whole(struct api_call *c, struct str body, uint8_t ret[32])
 {
@@ -250,14 +249,15 @@ static void job_known(void *arg, const struct answer_error *error, const struct 
     }
 }
 
-/* -- both -- */
+/* -- common to all submits -- */
 
 static bool body_is_empty(const struct http1_head *head)
 {
     return !head->chunked && (!head->has_length || head->length == 0);
 }
 
-/* What can be refused before a byte of the body is read. NULL: answered. */
+/* Makes the checks that need no body, and creates the submit's state. Returns NULL after sending an
+ * error response. */
 static struct submit *submit_new(struct api_call *c)
 {
     struct node *n = c->api->node;
@@ -286,7 +286,8 @@ static struct submit *submit_new(struct api_call *c)
     return s;
 }
 
-/* A document in the query, kept as *ret. False: answered. */
+/* Copies an optional query parameter that holds a document into *ret. Returns false after sending
+ * an error response. */
 static bool query_read(struct api_call *c, const char *name, char **ret)
 {
     char text[SUBMIT_SPEC_CAP];
@@ -328,7 +329,8 @@ static void submit_read(struct submit *s)
             submit_go(s, str_of(s->spec), &none);
         }
     } else if (!s->one_off && (large || s->is_batch)) {
-        /* Nobody sends a gigabyte to hear that the name was misspelt. */
+        /* Look the job up first, so that a client does not upload a gigabyte for a misspelt
+         * name. */
         node_job_get(c->api->node, str_of(c->param), 0, job_known, c);
     } else {
         payload_read(c);
@@ -347,7 +349,8 @@ static void parent_came(void *arg, const struct answer_error *error, const struc
     submit_read(s);
 }
 
-/* Agent-Parent is a hint: a run that nobody knows, or that is not the token's, is passed over. */
+/* Finds the parent run. Agent-Parent is only a hint: an unknown run, or one outside the token's
+ * prefix, is ignored. */
 static void parent_find(struct submit *s)
 {
     const struct api_socket *socket = s->call->socket;
@@ -410,7 +413,7 @@ void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn)
     }
 }
 
-/* What its body is. False: answered. */
+/* Derives the form of a batch's body from Content-Type. Returns false after sending a 415. */
 static bool form_read(struct submit *s)
 {
     static const struct {

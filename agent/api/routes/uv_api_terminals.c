@@ -1,12 +1,12 @@
 /*
- * The standard streams of the debug runs that run on this node.
+ * The standard streams of the debug runs on this node.
  *
- *   GET   the output, as frames: a kind, a length of 16 bits (big-endian), and so many bytes.
+ *   GET   the output, as frames: a kind, a 16-bit length (big-endian), and that many bytes.
  *         'o' is stdout, 'e' stderr; the last frame is 'x', with the exit code as its one byte.
- *   POST  one message of input, as sandbox.h has it.
+ *   POST  one input message, in the format of sandbox.h.
  *
- * The sandbox's socket is the only buffer, so a slow reader slows the job down. A job whose reader
- * has left, or has not come, is hung up.
+ * The sandbox's socket is the only buffer, so a slow reader slows the job down. The terminal is
+ * hung up if its reader disconnects, or if none connects in time.
  */
 #include <errno.h>
 #include <sys/socket.h>
@@ -16,7 +16,7 @@
 #include "common/sys/sys_fd.h"
 
 enum {
-    UNREAD_MS = 30 * 1000, /* a terminal waits so long for its reader, also after the job's end */
+    UNREAD_MS = 30 * 1000, /* how long a terminal waits for a reader, even after the job's end */
     FRAME_HEAD = 3,
     MESSAGE_MAX = 1 + SANDBOX_TERMINAL_DATA_MAX,
     MESSAGES_AT_ONCE = 16,
@@ -29,16 +29,16 @@ struct api_terminal {
     struct scope_timer unread;
     struct ulid run;
     char job[RUN_JOB_CAP];
-    char token[TOKEN_NAME_CAP]; /* that made the run */
+    char token[TOKEN_NAME_CAP]; /* name of the token that started the run */
     struct api_call *reader;
-    bool drained; /* all output is read */
+    bool drained; /* all output has been read */
     bool ended;
     uint8_t exit_code;
 };
 
 struct reader {
     struct scope_hook leave;
-    struct api_terminal *terminal; /* NULL: it is over */
+    struct api_terminal *terminal; /* NULL: the terminal has closed */
 };
 
 static struct api_terminal *find(const struct api *a, struct ulid run)
@@ -139,7 +139,8 @@ static void reader_leave(void *arg)
 
 /* ---- requests ---- */
 
-/* NULL: answered. Another token's terminal is answered as one that does not exist. */
+/* Returns the path's terminal, or NULL after sending a 404. Another token's terminal gets a 404
+ * too. */
 static struct api_terminal *terminal_of(struct api_call *c)
 {
     struct api_terminal *t = NULL;
@@ -214,7 +215,7 @@ void api_terminal_write(struct api_call *c)
     }
 }
 
-/* ---- what the executor says ---- */
+/* ---- events from the executor ---- */
 
 void api_terminal_began(void *arg, const struct run *run, int fd)
 {

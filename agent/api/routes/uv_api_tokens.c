@@ -1,12 +1,12 @@
 /*
- * The cluster's tokens: made, listed and revoked here, known everywhere.
+ * The cluster's tokens. They are created, listed and revoked here, and valid on every node.
  *
  *   auth.tokens_file ──┐
- *                      ├─> a->tokens, which every request is held against
- *   rows of the table ─┘      (a name of the file goes before the same one of a row)
+ *                      ├─> a->tokens, against which every request is checked
+ *   rows of the table ─┘      (if both have a name, the file's token wins)
  *
- * Only nodes that ask for tokens (auth.tokens_file is set) take part: an open node must not make
- * keys to the closed ones.
+ * Only nodes that require tokens (auth.tokens_file is set) take part: an open node must not be able
+ * to create tokens for the protected ones.
  */
 #include <errno.h>
 #include <string.h>
@@ -17,7 +17,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* -- what requests are held against -- */
+/* -- the set of valid tokens -- */
 
 struct gather {
     struct token_table *table;
@@ -33,7 +33,7 @@ static void gather_row(void *arg, struct str name, struct str line)
         return;
     }
     if (token_line_parse(str_trim(line), &t, NULL) != 0 || !str_eqs(name, t.name)) {
-        g->bad++; /* of a newer version, or of a member that went wrong */
+        g->bad++; /* written by a newer release, or by a faulty member */
         return;
     }
     int rc = token_table_add(g->table, &t, NULL);
@@ -41,7 +41,7 @@ static void gather_row(void *arg, struct str name, struct str line)
     g->rc = rc == -ENOMEM ? rc : 0;
 }
 
-/* The file's and the cluster's together. */
+/* Builds one table from the file's tokens and the cluster's. */
 static int tokens_gather(struct api *a, struct token_table **ret)
 {
     struct gather g = { .table = token_table_new() };
@@ -67,7 +67,7 @@ static int tokens_gather(struct api *a, struct token_table **ret)
     return 0;
 }
 
-/* -- open requests end with their token -- */
+/* -- ending open requests whose token was revoked or has expired -- */
 
 _Static_assert((int)HTTP_CREDENTIAL_BYTES == (int)TOKEN_HASH_BYTES,
                "a credential is a token's hash");
@@ -94,7 +94,7 @@ static void request_check(void *arg, struct http_req *req)
 
 static void expiry_fired(void *arg);
 
-/* Tokens expire by the wall clock, which may be set meanwhile: the timer never sleeps for long. */
+/* Tokens expire by the wall clock, which may jump, so the timer never sleeps for long. */
 static void expiry_wait(struct api *a)
 {
     enum { SLEEP_MAX_MS = 10000 };
@@ -127,7 +127,7 @@ static void expiry_find(struct api *a)
 static void requests_check(struct api *a)
 {
     if (a->server == NULL) {
-        return; /* it has closed */
+        return; /* the server has closed */
     }
     expiry_find(a);
     if (a->tokens != NULL) {
@@ -145,7 +145,7 @@ static void expiry_fired(void *arg)
     }
 }
 
-/* -- the table follows the file and the cluster -- */
+/* -- updating the tokens when the file or the shared table changes -- */
 
 static void tokens_renew(struct api *a)
 {
@@ -229,7 +229,7 @@ void api_token_list(struct api_call *c)
 
 struct made {
     struct token token;
-    char text[TOKEN_TEXT_CAP]; /* "": the client has it */
+    char text[TOKEN_TEXT_CAP]; /* "": the client generated the token itself */
 };
 
 static void made_wipe(void *made)
@@ -274,7 +274,7 @@ static void create_written(void *arg, int status)
     api_send_json(c, 201, &b);
 }
 
-/* 32 random bytes; the node keeps their hash. */
+/* Generates a token from 32 random bytes. The node stores only its hash. */
 static int make_secret(struct made *m)
 {
     uint8_t secret[TOKEN_SECRET_BYTES];
@@ -284,7 +284,7 @@ static int make_secret(struct made *m)
     return m->text[0] != '\0' ? token_hash(str_of(m->text), m->token.hash) : -ENOMEM;
 }
 
-/* False: answered. */
+/* Checks that the prefix does not overlap another tenant's. Returns false after sending a 409. */
 static bool tenant_fits(struct api_call *c, const struct token *t)
 {
     for (size_t i = 0; i < token_table_len(c->api->tokens); i++) {
@@ -428,7 +428,7 @@ void api_token_revoke(struct api_call *c)
         return;
     }
     if (str_eqs(name, http_req_user(c->req))) {
-        http_req_set_credential(c->req, NULL); /* a token that revokes itself gets its answer */
+        http_req_set_credential(c->req, NULL); /* do not end this very request */
     }
     if (token_table_named(c->api->file_tokens, name) != NULL) {
         api_fail(c, 409, "file_token",

@@ -1,9 +1,9 @@
 /*
- * What sets jobs off: web hooks, events, the list of triggers, and the secrets that hooks are
- * verified with.
+ * What starts jobs: web hooks, events, the list of triggers, and the secrets that verify hooks.
  *
- * A hook needs no token: its signature is its right. Nothing of it is looked into before that
- * holds, and an answer never says whether the hook, its job or its signature was wrong.
+ * A hook needs no token: its signature authorizes it. Its content is not examined before the
+ * signature is verified, and a response never says whether the hook, its job or the signature was
+ * wrong.
  */
 #include <errno.h>
 
@@ -26,7 +26,7 @@ size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTT
     return n;
 }
 
-/* The status of a body with events: true when it is 0, else answered. */
+/* Like api_body_ok(), for a body with events: its limit is http.max_event_bytes. */
 static bool event_ok(struct api_call *c, int status)
 {
     uint64_t max = c->api->node->settings.http.max_event_bytes;
@@ -82,7 +82,7 @@ static void refuse_path(struct api_call *c)
     api_fail(c, 404, "not_found", "a hook's path is /v1/hooks/JOB/HOOK");
 }
 
-/* "job/hook"; false: answered. */
+/* Splits the path's parameter "JOB/HOOK". Returns false after sending a 404. */
 static bool hook_names(struct api_call *c, struct str *ret_job, struct str *ret_hook)
 {
     struct str path = str_of(c->param);
@@ -97,7 +97,7 @@ static bool hook_names(struct api_call *c, struct str *ret_job, struct str *ret_
     return true;
 }
 
-/* Which hook is called and how, without headers and body. */
+/* Describes the call of a hook from the request, without its headers and body. */
 static struct triggers_hook_call call_of(const struct api_call *c)
 {
     struct triggers_hook_call call = { .method = c->head->method,
@@ -108,7 +108,7 @@ static struct triggers_hook_call call_of(const struct api_call *c)
 
     (void)str_split(&names, '/', &call.job);
     (void)str_split(&names, '/', &call.hook);
-    for (int slashes = 0; at < c->head->path.n; at++) { /* behind /v1/hooks/JOB/HOOK */
+    for (int slashes = 0; at < c->head->path.n; at++) { /* skip /v1/hooks/JOB/HOOK */
         if (c->head->path.p[at] == '/' && ++slashes == 5) {
             break;
         }
@@ -117,9 +117,9 @@ static struct triggers_hook_call call_of(const struct api_call *c)
     return call;
 }
 
-/* Only a hook that asks for it takes a GET, or a longer path. A caller that the hook does not
- * accept gets the same answer as for a hook that does not exist. False: the call is a plain POST.
- */
+/* Refuses a GET or a longer path, which only some hooks accept. An unauthorized caller gets the
+ * same response as for a hook that does not exist. Returns false, without responding, for a plain
+ * POST. */
 static bool refuse_unusual(struct api_call *c, const struct triggers_hook_call *call)
 {
     if (call->hook.n == 0 || call->path.n != 0) {
@@ -136,7 +136,7 @@ static bool refuse_unusual(struct api_call *c, const struct triggers_hook_call *
     return false;
 }
 
-/* Sends back a parameter of the query, as text. False: there is none. */
+/* Responds with the value of a query parameter, as text. Returns false if it is absent. */
 static bool echo(struct api_call *c, const char *name)
 {
     char text[ECHO_MAX + 1];
@@ -187,8 +187,8 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     if (!event_ok(c, status)) {
         return;
     }
-    /* Microsoft Graph and SharePoint ask so whether their events may come. It is answered for any
-     * name: it says nothing of which hooks there are. */
+    /* This is the validation request of Microsoft Graph and SharePoint. It is answered for any
+     * name, so it does not reveal which hooks exist. */
     if (body.n == 0 && str_eqs(call.method, "POST") && call.path.n == 0 &&
         (echo(c, "validationToken") || echo(c, "validationtoken"))) {
         return;
@@ -196,7 +196,8 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     triggers_hook(c->api->node, &call, hook_answered, c);
 }
 
-/* A page in somebody's browser could call a hook that verifies nothing. False: answered. */
+/* Checks Host and Origin for a hook without a signature, which a web page could otherwise call.
+ * Returns false after sending a 403. */
 static bool page_may(struct api_call *c, const struct triggers_hook_call *call)
 {
     return !triggers_hook_unsigned(c->api->node, call->job, call->hook) || api_page_may(c);
@@ -212,8 +213,8 @@ void api_hook(struct api_call *c)
     }
 }
 
-/* A GET is a sender's question whether its events may come, or a call of a hook that takes GET.
- * WebSub and Meta ask with the secret, or a line of it. */
+/* A GET is either a sender's validation request, or a call of a hook that accepts GET. WebSub and
+ * Meta validate with the hook's secret, or one line of it. */
 void api_hook_greet(struct api_call *c)
 {
     const struct triggers_hook_call call = call_of(c);
@@ -225,7 +226,8 @@ void api_hook_greet(struct api_call *c)
     }
     if (!may_ask ||
         http1_query(c->head->query, "hub.challenge", 0, token, sizeof token) == -ENOENT) {
-        /* Dropbox's question; as validationToken, it says nothing of hooks. */
+        /* Dropbox's validation request. Like validationToken, it does not reveal which hooks
+         * exist. */
         if (!may_ask || !echo(c, "challenge")) {
             api_hook(c);
         }
@@ -284,7 +286,7 @@ void api_hook_sign(struct api_call *c)
 
 /* ---- events ---- */
 
-/* The body's events into ret; how many, or -Exxx. */
+/* Parses the body's events into ret. Returns their number, or -Exxx. */
 static int events_read(struct api_call *c, struct str body, struct trigger_cloudevent *ret,
                        struct err *e)
 {
@@ -367,7 +369,7 @@ void api_event_post(struct api_call *c)
 
 /* ---- the handshake of CloudEvents' HTTP WebHook specification, section 4 ---- */
 
-/* A host name, as WebHook-Request-Origin says who will send. */
+/* Checks that the value of WebHook-Request-Origin is a host name. */
 static bool origin_ok(struct str s)
 {
     for (size_t i = 0; i < s.n; i++) {
@@ -381,8 +383,8 @@ static bool origin_ok(struct str s)
     return s.n != 0 && s.n <= HOOK_ORIGIN_MAX;
 }
 
-/* Everybody may send: what is sent has to show its own right, a token or a signature. So this needs
- * none, and says nothing of which hooks there are. */
+/* Every origin is allowed, because each delivery must carry its own token or signature. So the
+ * handshake needs no token, and does not reveal which hooks exist. */
 bool api_handshake(struct api_call *c)
 {
     struct str origin = http1_header(c->head, "WebHook-Request-Origin");
@@ -415,8 +417,8 @@ void api_trigger_list(struct api_call *c)
     }
 }
 
-/* The headers of the event that is tried: "Agent-Test-X-Event" is its X-Event, before one that the
- * call itself has. */
+/* Builds the headers of a test event. "Agent-Test-X-Event" becomes X-Event, and takes precedence
+ * over the request's own X-Event. */
 static size_t test_headers_of(const struct http1_head *head,
                               struct http1_header dst[HTTP1_HEADERS_MAX])
 {
@@ -438,7 +440,8 @@ static size_t test_headers_of(const struct http1_head *head,
     return n;
 }
 
-/* The parts of a condition are parts of the job's document. */
+/* "parts" quotes conditions from the job's document, so only a token with the read scope gets
+ * it. */
 static void test_came(void *arg, const struct answer_error *error, struct str text)
 {
     struct api_call *c = arg;

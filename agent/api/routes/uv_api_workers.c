@@ -1,8 +1,8 @@
 /*
- * Workers: listed over the whole cluster; read, stopped and asked for their log at their own node,
- * which a worker's id names.
+ * Workers are listed across the cluster. Requests to read or stop a worker, or for its log, go to
+ * the node that the worker's id names.
  *
- *   log: open and read a piece (pool) ─> write ─> read a piece (pool) ─> … ─> end
+ *   log: open and read a chunk (pool) ─> write ─> read a chunk (pool) ─> … ─> end
  */
 #include <errno.h>
 
@@ -38,7 +38,7 @@ void api_worker_list(struct api_call *c)
     api_send_all(c, &own);
 }
 
-/* ---- one ---- */
+/* ---- a single worker ---- */
 
 static bool worker_write(struct api_call *c, struct ulid id, struct buf *out)
 {
@@ -58,8 +58,8 @@ static bool token_sees(const struct api_call *c, struct str worker)
             str_starts(str_of(json_text(json_root(doc), "job")), c->caller.prefix));
 }
 
-/* Finds the path's worker on this node. False: the call is answered, or was passed on to the
- * worker's node. A worker of somebody else's job is answered as one that does not exist. */
+/* Finds the path's worker on this node. Returns false after sending an error response, or after
+ * forwarding the request to the worker's node. A worker outside the token's prefix gets a 404. */
 static bool worker_here(struct api_call *c, struct ulid *ret)
 {
     static const char *const none[] = { NULL };
@@ -100,19 +100,19 @@ void api_worker_stop(struct api_call *c)
 
     if (worker_here(c, &id)) {
         (void)executor_worker_stop(c->api->node, id);
-        (void)worker_write(c, id, &b); /* a node remembers the workers that ended last */
+        (void)worker_write(c, id, &b); /* works even if it has just ended */
         api_send_json(c, 200, &b);
     }
 }
 
-/* ---- its log ---- */
+/* ---- a worker's log ---- */
 
-/* The state, and the pool job. */
+/* The request's state, which is also its pool job. */
 struct reader {
     struct sandbox_output *out;
     bool begun;
     uint64_t pos;
-    uint64_t end; /* of the log when reading began: a worker may write faster than a client reads */
+    uint64_t end; /* the log's size at the start; a worker may write faster than a client reads */
     size_t n;
     int rc;
     char piece[CHUNK];
