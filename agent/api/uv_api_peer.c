@@ -121,7 +121,7 @@ static void question_came(void *arg, struct http_req *req, int status, struct st
             return;
         }
     }
-    api_fail(c, 404, "not_found", "no such question");
+    api_fail(c, 404, "not_found", "no such peer request");
 }
 
 /* ---- payloads ---- */
@@ -223,7 +223,7 @@ void api_peer(struct api_call *c)
     struct str from;
     if (!api_peer_name(c, &from)) {
         c->api->auth_refused_total++;
-        api_fail(c, 403, "forbidden_peer", "this is between the nodes of a cluster");
+        api_fail(c, 403, "forbidden_peer", "only the cluster's nodes may use /v1/peer");
         return;
     }
     /* Without certificates a page in a browser could say that it is a node. */
@@ -252,6 +252,6 @@ void api_peer(struct api_call *c)
     } else if (str_eqs(c->head->method, "PUT") && rest_is(c, "copy")) {
         file_take(c, from, true);
     } else {
-        api_fail(c, 404, "not_found", "no such question");
+        api_fail(c, 404, "not_found", "no such peer request");
     }
 }

@@ -167,7 +167,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
                                &events)) == NULL) {
         /* Pool: each request has at most one outgoing call, and open requests are limited per
          * prefix. */
-        api_fail(c, 503, "queue_full", "the request cannot be passed on");
+        api_fail(c, 503, "queue_full", "the request cannot be forwarded to the other node");
         return;
     }
     for (size_t i = 0; i < ARRAY_LEN(request_headers); i++) {

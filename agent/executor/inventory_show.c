@@ -182,8 +182,9 @@ static void devices_to_json(const struct inventory *s, struct json_w *w)
         json_w_obj(w);
         copy_members(w, u->device, "kind names out warning");
         if (u->rest_until_ms != 0 && json_get(u->device, "out") == NULL) {
-            json_kv_cstr(w, "out",
-                         "runs of three jobs failed on it in a row: it rests ten minutes");
+            json_kv_cstr(
+                w, "out",
+                "runs of three jobs failed on it in a row: it is suspended for ten minutes");
         }
         json_kv_bool(w, "in_use", inventory_unit_is_taken(s, u));
         json_w_end(w);

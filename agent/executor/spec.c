@@ -374,7 +374,7 @@ static int secret_links_make(const struct job *job, struct spec *s, struct err *
         const struct str file = job_secret_file(job->secrets.v[i], &name);
         (void)snprintf(link, sizeof link, "%.*s=%.*s", STR_ARG(file), STR_ARG(at));
         if (at.n != 0 && job_list_add(&s->secret_links, str_of(link)) != 0) {
-            return err_set(e, -ENOMEM, "the places of the run's secrets");
+            return err_set(e, -ENOMEM, "the paths of the run's secrets");
         }
     }
     s->spec.secret_links = (const char *const *)s->secret_links.v;

@@ -198,7 +198,7 @@ static int start(struct node *n, struct err *e)
     facts_make(&n->settings, &n->facts, n->class_id, &x->facts);
     x->own_facts = x->facts.len;
     int rc = capacity_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->capacity);
-    rc = rc == 0 ? learn_start(n, e) : err_set(e, rc, "the room for runs");
+    rc = rc == 0 ? learn_start(n, e) : err_set(e, rc, "the capacity for runs");
     rc = rc == 0 ? sandbox_client_start(n->loop, n->launcher_fd, &executor_launcher_events, n,
                                         &n->launcher, e)
                  : rc;

@@ -289,7 +289,8 @@ static void on_payload(void *arg, int rc, const char *why)
     log_warn("the payload of run %s did not come from '%s': %s", id, a->owner,
              rc != 0 ? why : err_name(-errno));
     if (++a->tries >= FETCH_TRIES) {
-        end_as(a, RUN_REASON_NODE_LOST, true, "the payload could not be had from its node");
+        end_as(a, RUN_REASON_NODE_LOST, true,
+               "the payload could not be fetched from its owner node");
         return;
     }
     attempt_move(a, ATTEMPT_WAITING);

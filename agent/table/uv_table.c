@@ -221,7 +221,7 @@ static void keep(struct table_shell *s, const struct table_record *r, uint64_t s
 
     if (k == NULL) {
         /* Abort: skipping the record would let the disk claim rows that it does not have. */
-        log_error("no memory to keep the shared table on disk: leaving");
+        log_error("out of memory while storing the shared table: aborting");
         insist_failed("INSIST", "memory", __FILE__, __LINE__);
     }
     k->r = *r;

@@ -277,7 +277,8 @@ static bool begin(struct outputs *o, const struct answer_error *error, const str
         return false;
     }
     if (!run_is_batch(batch)) {
-        api_fail(c, 404, "not_found", "this is a run by itself: /v1/runs/%s/output", c->param);
+        api_fail(c, 404, "not_found", "this is a single run, not a batch: use /v1/runs/%s/output",
+                 c->param);
         return false;
     }
     o->marks = api_state_alloc(c, batch->batch_len, NULL);

@@ -80,7 +80,8 @@ static void batch_came(void *arg, const struct answer_error *error, const struct
     if (error != NULL) {
         api_fail_node(c, error);
     } else if (!run_is_batch(run)) {
-        api_fail(c, 404, "not_found", "this is a run by itself: /v1/runs/%s", c->param);
+        api_fail(c, 404, "not_found", "this is a single run, not a batch: use /v1/runs/%s",
+                 c->param);
     } else {
         api_batch_send(c, str_eqs(c->head->method, "POST") ? 202 : 200, run);
     }

@@ -432,7 +432,7 @@ void api_token_revoke(struct api_call *c)
     }
     if (token_table_named(c->api->file_tokens, name) != NULL) {
         api_fail(c, 409, "file_token",
-                 "'%.64s' stands in auth.tokens_file of this node: take its line away there",
+                 "'%.64s' stands in auth.tokens_file of this node: remove its line from that file",
                  c->param);
     } else if (token_table_named(c->api->tokens, name) == NULL) {
         api_fail(c, 404, "unknown_token", "no token '%.64s'", c->param);
