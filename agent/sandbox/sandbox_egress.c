@@ -1,7 +1,7 @@
 /*
- * A run's destinations as bytes, in a spec and behind an EGRESS message: 32 bits of flags (1:
- * limited), 32 bits of how many, then 24 bytes each: kind, prefix, protocol, a zero, two ports, the
- * address.
+ * The encoding of a run's egress destinations, used in specs and in EGRESS messages: 32 bits of
+ * flags (1: limited), a 32-bit count, then 24 bytes per destination: kind, prefix, protocol, a zero
+ * byte, first and last port, address.
  */
 #include <errno.h>
 #include <string.h>
@@ -75,7 +75,7 @@ void sandbox_msg_nets_put(struct sandbox_msg *m, const struct egress_net *nets, 
     REQUIRE(n <= SANDBOX_MSG_NETS);
     sandbox_egress_encode(&g, &b);
     memset(m->record, 0, sizeof(m->record));
-    if (buf_error(&b) == 0) { /* else the launcher refuses it */
+    if (buf_error(&b) == 0) { /* on failure, the launcher rejects the all-zero record */
         memcpy(m->record, b.data, b.len);
     }
 }

@@ -1,6 +1,6 @@
 /*
- * sandbox_internal - what the files of this folder share, and their unit tests. The pure part: the
- * plan of a sandbox, user look-up, the log's layout, file formats. sys_sandbox.h has the rest.
+ * sandbox_internal - pure declarations shared by this folder and its unit tests: a sandbox's mount
+ * plan, user look-up, the log's layout and file formats. sys_sandbox.h declares the impure part.
  */
 #ifndef AGENT_SANDBOX_SANDBOX_INTERNAL_H
 #define AGENT_SANDBOX_SANDBOX_INTERNAL_H
@@ -10,50 +10,52 @@
 #include "common/cur.h"
 
 uint64_t sandbox_checksum(const void *p, size_t n);
-/* text, cut to fit. */
+/* Copies text to dst, truncating it to fit. */
 void sandbox_text(char dst[SANDBOX_TEXT_MAX], const char *text);
 void sandbox_put_le(uint8_t *p, uint64_t v, size_t bytes);
 
-/* ---- destinations ---- */
+/* ---- egress destinations ---- */
 
-/* -EINVAL with the sentence. */
+/* Checks the list's length and each entry's range. Returns 0, or -EINVAL with a message in e. */
 int sandbox_egress_check(const struct sandbox_egress *g, struct err *e);
 void sandbox_egress_encode(const struct sandbox_egress *g, struct buf *out);
-/* Lengths only: the check comes after. c fails on what is broken; ret->nets is the caller's to free
- * with mem_free(). -ENOMEM. */
+/* Checks only lengths; call sandbox_egress_check() afterwards. Malformed input sets c->failed. The
+ * caller frees ret->nets with mem_free(). Returns 0 or -ENOMEM. */
 int sandbox_egress_decode(struct cur *c, struct sandbox_egress *ret);
 
 /* ---- secrets ---- */
 
 struct sandbox_secret_at {
     char file[SANDBOX_SECRET_NAME_MAX + 1];
-    uint64_t at; /* in the memory file */
+    uint64_t at; /* offset of the contents in the memory file */
     uint32_t len;
     uint16_t mode;
 };
-/* What sandbox_secrets_encode() wrote, from its head and its size. -EBADMSG. */
+/* Lists the secrets in a memory file that sandbox_secrets_encode() wrote, given the file's header
+ * and total size. Returns 0 or -EBADMSG. */
 int sandbox_secrets_decode(const uint8_t head[SANDBOX_SECRETS_HEAD], uint64_t size,
                            struct sandbox_secret_at v[SANDBOX_SECRETS_MAX], size_t *ret_n);
 
 /* ---- the plan: what the set-up process does, in order, in its new mount namespace ---- */
 
 enum plan_op {
-    PLAN_TMPFS = 1, /* at path: size, inodes, mode */
-    PLAN_DISK,      /* the detached mount fd goes to path */
-    PLAN_SECRETS,   /* a tmpfs at path for a run's secrets: size, inodes, mode */
-    PLAN_DIR,       /* mkdir path, mode; owned by the sandbox's root */
-    PLAN_FILE,      /* path with text, mode */
-    PLAN_LINK,      /* path, a link to text */
-    PLAN_OVERLAY,   /* at path with the options in text; nosuid */
-    PLAN_MOVE,      /* the mount (and all below) at text goes to path */
-    PLAN_PROC,      /* of the new pid namespace, at path */
-    PLAN_CGROUP,    /* the own control group at path, read-only: of v2 (text ""), or of the v1
-                       hierarchy with the controllers in text. Nothing where that cannot be */
-    PLAN_SEAL,      /* the mount at path becomes read-only */
-    PLAN_MASK,      /* path reads as empty, if it exists */
-    PLAN_READONLY,  /* path, with what is below, if it exists */
-    PLAN_HOSTNAME,  /* text */
-    PLAN_ROOT,      /* path is the root from here on, the present directory, and on top of all */
+    PLAN_TMPFS = 1, /* mount a tmpfs at path, with size, inodes and mode */
+    PLAN_DISK,      /* attach the detached mount fd at path */
+    PLAN_SECRETS,   /* like PLAN_TMPFS, for a run's secrets */
+    PLAN_DIR,       /* create the directory path with mode, owned by the sandbox's root */
+    PLAN_FILE,      /* create the file path with mode and the contents text */
+    PLAN_LINK,      /* create a symbolic link at path that points to text */
+    PLAN_OVERLAY,   /* mount an overlay at path with the options in text; uses nosuid */
+    PLAN_MOVE,      /* move the mount at text, with its submounts, to path */
+    PLAN_PROC,      /* mount the new pid namespace's /proc at path */
+    /* Mount the process's own cgroup at path, read-only: v2 if text is "", else the v1 hierarchy
+     * with the controllers in text. A failure is ignored. */
+    PLAN_CGROUP,
+    PLAN_SEAL,     /* make the mount at path read-only */
+    PLAN_MASK,     /* cover path, if it exists, so that it reads as empty */
+    PLAN_READONLY, /* make path and everything below it read-only, if it exists */
+    PLAN_HOSTNAME, /* set the host name to text */
+    PLAN_ROOT,     /* move path on top of all mounts, and make it the root and working directory */
 };
 
 struct plan_step {
@@ -64,94 +66,97 @@ struct plan_step {
     uint64_t inodes;
     uint32_t mode;
     int fd;
-    bool nosuid; /* set-uid programs and file capabilities give nothing */
+    bool nosuid; /* ignore set-uid bits and file capabilities */
 };
 
 enum { PLAN_STEPS_MAX = 96, PLAN_TEXT_MAX = 32768, PLAN_OPTIONS_MAX = 4095 };
 
 struct sandbox_plan {
-    struct plan_step steps[PLAN_STEPS_MAX + 1]; /* the last takes what does not fit */
+    struct plan_step steps[PLAN_STEPS_MAX + 1]; /* the extra step absorbs writes on overflow */
     size_t len;
-    char text[PLAN_TEXT_MAX]; /* what the steps point to, when it is not static */
+    char text[PLAN_TEXT_MAX]; /* storage for the steps' non-static strings */
     size_t text_len;
     int error;
 };
 
-/* What the launcher knows beside the spec. */
+/* Inputs of a plan that do not come from the spec. */
 struct plan_facts {
-    uint32_t proc_needless; /* a bit for each of sandbox_masked_proc that needs no mask here */
-    const unsigned
-        *layers; /* names of the attached layers ("l/<n>"), as spec->layers: lowest first */
-    const char *payload_dir; /* relative path of the payload's own top layer, or NULL */
-    bool strict;             /* sandbox.strict: set-uid programs of the image give nothing */
-    bool groups_v2;          /* the sandbox has a control group of v2 */
-    int disk;                /* spec->limits.on_disk: the detached mount of the run's disk */
+    uint32_t proc_needless;  /* bit i: sandbox_masked_proc[i] needs no mask on this host */
+    const unsigned *layers;  /* each n of "l/<n>", in spec->layers' order */
+    const char *payload_dir; /* relative path of the top layer with the payload, or NULL */
+    bool strict;             /* sandbox.strict: ignore the image's set-uid bits */
+    bool groups_v2;          /* the sandbox has a v2 cgroup */
+    int disk;                /* with limits.on_disk: the detached mount of the run's disk */
 };
 
-/* What is the same for all runs of a slot. The texts must outlive the plan. */
+/* Inputs that are the same for all runs of a slot. The strings must outlive the plan. */
 struct plan_slot {
     uint32_t slot;
     const char *resolv_conf; /* the text of /etc/resolv.conf */
-    const char *resolv_nat;  /* the same, on network nat */
-    struct str groups;       /* /proc/self/cgroup of the spawner, which sits in the slot's of v1 */
+    const char *resolv_nat;  /* the text of /etc/resolv.conf for runs on network nat */
+    struct str groups; /* the spawner's /proc/self/cgroup, which names the slot's v1 cgroups */
 };
-/* Once for a slot: the layers "b/own" and "b/nat" that its runs have in common, one for those on
- * network nat, and in /sys what they see of their control groups of v1. -E2BIG. */
+/* Plans the mounts that are made once per slot: the shared base layers "b/own" and (for network
+ * nat) "b/nat", and the view of the slot's v1 cgroups in /sys. Returns 0 or -E2BIG. */
 int sandbox_plan_slot(const struct plan_slot *s, struct sandbox_plan *p, struct err *e);
-/* Are there groups of v1 to be seen? Then the plan is for a cgroup namespace of the slot's own. */
+/* Does this slot plan mount v1 cgroups? If so, it must be applied in a new cgroup namespace. */
 bool sandbox_plan_has_groups(const struct sandbox_plan *p);
-/* Where: a directory for each hierarchy, called after all its controllers. */
+/* Where cgroups are mounted. Each v1 hierarchy gets a directory named after all its controllers. */
 #define PLAN_GROUPS "sys/fs/cgroup"
 enum { PLAN_GROUP_CAP = 160 };
-/* That of the hierarchy that has "memory"; "": it is not seen. */
+/* The directory name of the v1 hierarchy with the memory controller; "" if the plan has none. */
 const char *sandbox_plan_memory_group(const struct sandbox_plan *p);
-/* Fills *ret. -E2BIG: too many or too long. */
+/* Plans a sandbox's mounts into *p. Returns -E2BIG if there are too many steps or too much text. */
 int sandbox_plan_make(const struct sandbox_spec *s, const struct plan_facts *f,
                       struct sandbox_plan *p, struct err *e);
-/* The text of /etc/hosts; returns its length. */
+/* Writes the text of /etc/hosts to dst and returns its length. */
 enum { SANDBOX_HOSTS_CAP = 400 };
 size_t sandbox_plan_hosts(const char *hostname, char dst[SANDBOX_HOSTS_CAP]);
-/* Masked and read-only paths, relative to "/": NULL-terminated. The plan uses the ones in proc, the
- * template of /sys those in sys. */
+/* NULL-terminated lists of the paths in /proc and /sys that are masked or made read-only. Each
+ * sandbox's plan uses the /proc lists, and the slot's prepared /sys mount uses the /sys list. */
 extern const char *const sandbox_masked_proc[];
 extern const char *const sandbox_masked_sys[];
 extern const char *const sandbox_readonly_proc[];
 /* Where a run on network nat finds its resolver, inside its own network namespace. */
 #define SANDBOX_DNS_ADDR "127.0.0.53"
-/* The resolv.conf of such a run, from the host's own: that resolver, and the host's other lines. */
+/* Derives the resolv.conf of a run on network nat from the host's: SANDBOX_DNS_ADDR replaces the
+ * nameserver lines, and the other lines are kept. */
 void sandbox_resolv_nat(struct str text, struct buf *out);
-/* The host's resolv.conf without its comments, for runs on the host's network: resolvers on its
- * loopback (systemd-resolved) answer there. At most 8 KiB. */
+/* Copies the first 8 KiB of the host's resolv.conf without its comments, for runs on the host's
+ * network. Resolvers on the host's loopback (systemd-resolved) are reachable there, so they
+ * stay. */
 void sandbox_resolv_filter(struct str text, struct buf *out);
 
-/* ---- prepared sandboxes: one serves any run that is the same in what it is built from ---- */
+/* ---- prepared sandboxes: built ahead of time for any run of the same "kind" ---- */
 
 enum {
     POOL_WINDOW_MS = 30000,
     POOL_IDLE_MS = 60000,
-    POOL_BURST_MS = 25, /* about what it takes to build some */
-    POOL_BAD_MS = 10000 /* no more of a kind that cannot be built */
+    POOL_BURST_MS = 25, /* roughly the time needed to build a few sandboxes */
+    POOL_BAD_MS = 10000 /* pause after a sandbox of a kind failed to build */
 };
 
-/* Could its sandbox be built ahead? Not one with an outfit, a door or ports. */
+/* Can this spec's sandbox be built ahead of time? Not if it needs attachments (a disk, mounts or
+ * devices), a worker or terminal socket, or ports. */
 bool sandbox_pool_has_kind(const struct sandbox_spec *s);
-/* Layers, user, working directory, network, the sizes of its file systems, whether there is one for
- * secrets and the links to them, the folder of results and who is process 1 are the same. */
+/* Are two specs of the same kind, so that one prepared sandbox fits both? Compares the layers,
+ * user, working directory, network, file system sizes, use of secrets and links to them, volume
+ * directories, results folder and process_one. */
 bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *b);
 
-/* How much one kind of run is in use. Zero it to begin. */
+/* Recent demand for one kind of sandbox. Initialize it with zeroes. */
 struct pool_use {
     uint64_t used_ms; /* when the last run began */
     uint64_t since_ms;
     uint64_t burst_ms;
-    uint32_t live;              /* now */
-    uint32_t burst;             /* begun since burst_ms */
-    uint32_t peak, peak_before; /* most of either in this window, in the one before */
+    uint32_t live;              /* runs that are live now */
+    uint32_t burst;             /* runs started since burst_ms */
+    uint32_t peak, peak_before; /* maximum of live and burst in this and the previous window */
 };
 void sandbox_pool_begin(struct pool_use *u, uint64_t now_ms);
 void sandbox_pool_end(struct pool_use *u);
-/* How many should be ready: as many as lately ran at once or began in a burst; none after
- * POOL_IDLE_MS without a run. */
+/* How many sandboxes of this kind should be ready: the recent peak of concurrent runs or of runs
+ * started in one burst. Returns 0 after POOL_IDLE_MS without a run. */
 uint32_t sandbox_pool_wanted(struct pool_use *u, uint64_t now_ms);
 
 /* ---- users of an image ---- */
@@ -164,59 +169,63 @@ struct sandbox_user {
     uint32_t groups[SANDBOX_GROUPS_MAX];
     size_t groups_len;
     char home[256]; /* "/" when unknown */
-    bool homeless;  /* passwd does not have this user, who is not root */
-    bool unnamed;   /* passwd has other users, but not this one */
+    bool homeless;  /* a non-root user that /etc/passwd does not list */
+    bool unnamed;   /* the same, and /etc/passwd is not empty */
 };
-/* user: as in an image's config. passwd, group: the image's files ("" when there are none).
- * -ENOENT: no such user or group; -EINVAL: ids over 65535, malformed. */
+/* Resolves `user` (as written in an image's config) against the image's passwd and group files,
+ * which are "" if missing. -ENOENT: no such user or group. -EINVAL: an id above 65535, or
+ * malformed. */
 int sandbox_user_find(const char *user, struct str passwd, struct str group,
                       struct sandbox_user *ret, struct err *e);
 
 /* ---- the log's two files ---- */
 
-/* stderr holds the first head bytes, stderr.tail (a header, then a ring) the last of what came
- * later. */
+/* The file `stderr` holds the log's first `head` bytes. The file `stderr.tail` holds a header, then
+ * a ring buffer with the most recent of the later bytes. */
 enum { LOG_HEADER = 32, LOG_MARK_MAX = 96 };
 
 struct log_shape {
-    uint64_t head; /* bytes of the file stderr */
-    uint64_t ring; /* bytes of the ring */
+    uint64_t head; /* capacity of the file `stderr` */
+    uint64_t ring; /* capacity of the ring buffer */
 };
 struct log_shape sandbox_log_shape_of(uint64_t log_bytes);
-/* While the run lives, so many of a full ring's oldest bytes may be overwritten at any moment and
- * are not shown. Init writes at most half as many at once, but one. */
+/* The number of a full ring's oldest bytes that readers skip while the run is live, because init
+ * may overwrite them at any moment. init writes at most half as many at a time (but at least
+ * one). */
 uint64_t sandbox_log_margin(const struct log_shape *s);
 void sandbox_log_header_encode(const struct log_shape *s, uint64_t total, uint8_t dst[LOG_HEADER]);
 int sandbox_log_header_decode(const uint8_t src[LOG_HEADER], struct log_shape *ret,
                               uint64_t *ret_total);
 
-/* Where the byte at position pos of a stream of total bytes is. */
+/* Where the byte at position pos of a log of `total` bytes is stored. */
 enum log_where { LOG_HEAD, LOG_GAP, LOG_RING, LOG_END };
 struct log_chunk {
     enum log_where where;
-    uint64_t offset; /* in the file (LOG_RING: counted behind the header) */
-    uint64_t n;      /* bytes in one go; of LOG_GAP: how many are lost */
+    uint64_t offset; /* offset in the file; for LOG_RING, counted from the header's end */
+    uint64_t n;      /* contiguous bytes from there; for LOG_GAP, the number of lost bytes */
 };
 struct log_chunk sandbox_log_locate(const struct log_shape *s, uint64_t total, uint64_t pos,
                                     bool live);
-/* The visible mark; returns its length (< LOG_MARK_MAX). */
+/* Writes the "bytes left out" marker that readers see in place of a gap. Returns its length, which
+ * is below LOG_MARK_MAX. */
 size_t sandbox_log_mark(uint64_t lost, char dst[LOG_MARK_MAX]);
 
-/* One time mark of the file index: from offset on, the stream's bytes were written at wall_us. */
+/* An entry of the file `index`: the stream's bytes from `offset` on were written at wall_us. */
 enum { INDEX_ENTRY = 16, INDEX_ENTRIES_MAX = 262144, INDEX_STEP_US = 10000 };
 void sandbox_index_entry_encode(enum sandbox_stream s, int64_t wall_us, uint64_t offset,
                                 uint8_t dst[INDEX_ENTRY]);
 void sandbox_index_entry_decode(const uint8_t src[INDEX_ENTRY], enum sandbox_stream *ret_s,
                                 int64_t *ret_wall_us, uint64_t *ret_offset);
 
-/* The file `exit` of a worker's run: the worker stands between the places of the two notes. */
+/* For a run that a worker executed, the file `exit` also holds the worker's id and the run's
+ * number, between the progress note and the response note. */
 enum { ANSWER_WORKER_AT = 896, ANSWER_SIZE = ANSWER_WORKER_AT + sizeof(struct ulid) + 4 };
 _Static_assert(ANSWER_SIZE <= (int)SANDBOX_RESPONSE_AT, "before the response");
 void sandbox_answer_encode(const struct sandbox_answer *a, uint8_t dst[ANSWER_SIZE]);
 
 /* ---- the launcher's own files in a run's directory ---- */
 
-/* File `sandbox`: what a later launcher needs to take a run up again. */
+/* The state file `sandbox`: what a restarted launcher needs to adopt a live run. */
 struct sandbox_state {
     char boot_id[37];
     uint32_t slot;
@@ -226,14 +235,14 @@ struct sandbox_state {
     uint64_t setup_us;
     uint32_t kind;
     bool peak_was_reset;
-    bool nat;           /* it has a network of its own */
-    uint32_t rdt_group; /* its monitoring group and 1; 0: none */
+    bool nat;           /* the run is on network nat */
+    uint32_t rdt_group; /* its RDT monitoring group plus 1; 0: none */
     enum sandbox_cache_class cache;
-    /* How often its groups had refused a process before it began (STATE_REFUSED_MAX + 1 is 0
-     * again), and whether anybody looked: an agent of release 0.2.0 did not. */
+    /* How many forks the slot's cgroup had refused before the run began, modulo STATE_REFUSED_MAX +
+     * 1. pids_known is false if the counter was not read, as by release 0.2.0. */
     uint32_t pids_refused;
     bool pids_known;
-    uint32_t reserved_mib; /* of a run whose memory may grow; 0: its limit is fixed */
+    uint32_t reserved_mib; /* memory reservation of a run that may grow; 0: its limit is fixed */
     struct telemetry_reading base;
     uint32_t layers_len;
     struct digest layers[SANDBOX_LAYERS_MAX];
@@ -243,10 +252,10 @@ enum { STATE_MAX = 128 + 8 * SANDBOX_READING_WORDS + 72 * SANDBOX_LAYERS_MAX };
 size_t sandbox_state_encode(const struct sandbox_state *s, uint8_t dst[STATE_MAX]);
 int sandbox_state_decode(const void *p, size_t n, struct sandbox_state *ret);
 
-/* The sentence about r->hits, when the program failed by itself and there is no other. */
+/* If the program failed by itself and r->text is empty, lists the limits in r->hits there. */
 void sandbox_hits_say(struct sandbox_result *r);
 
-/* File `usage`. */
+/* The file `usage`: a run's resource counters at its start and at its end. */
 enum { USAGE_SIZE = 8 + 8 + 2 * 8 * SANDBOX_READING_WORDS + 8 };
 void sandbox_usage_encode(const struct sandbox_usage *u, uint8_t dst[USAGE_SIZE]);
 int sandbox_usage_decode(const void *p, size_t n, struct sandbox_usage *ret);

@@ -7,7 +7,7 @@
 
 #include "common/buf.h"
 
-/* A folder with a link for each name of the driver's libraries, and nothing else. */
+/* A folder that holds only links: one for each name of the driver's libraries. */
 #define SANDBOX_DRIVER_LIBRARIES "/run/agent/driver"
 /* A link to the image's CUDA compatibility libraries. It is there only when they are newer than
  * the host's driver. */

@@ -1,4 +1,4 @@
-/* Where the log's bytes are, and the small files of a run's directory. */
+/* The layout of a run's log, and the formats of the files `index`, `sandbox` and `usage`. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -133,7 +133,7 @@ size_t sandbox_state_encode(const struct sandbox_state *s, uint8_t dst[STATE_MAX
     put_words(dst, &at, head, ARRAY_LEN(head));
     memset(dst + at, 0, 40);
     memcpy(dst + at, s->boot_id, sizeof(s->boot_id) - 1);
-    sandbox_put_le(dst + at + 36, s->reserved_mib, 4); /* release 0.3.0 writes 0, and skips it */
+    sandbox_put_le(dst + at + 36, s->reserved_mib, 4); /* release 0.3.0 writes 0 and ignores it */
     at += 40;
     sandbox_reading_to_words(&s->base, words);
     put_words(dst, &at, words, SANDBOX_READING_WORDS);
@@ -223,7 +223,9 @@ int sandbox_usage_decode(const void *p, size_t n, struct sandbox_usage *ret)
     }
     uint64_t flags = cur_le64(&c);
     ret->peak_was_reset = (flags & 1) != 0;
-    ret->hits = (uint8_t)(flags >> 8); /* release 0.2.0 takes such a peak for one of samples */
+    /* With these bits set, release 0.2.0 reads peak_was_reset as false and treats the peak as
+     * sampled. */
+    ret->hits = (uint8_t)(flags >> 8);
     get_reading(&c, &ret->base);
     get_reading(&c, &ret->end);
     return 0;

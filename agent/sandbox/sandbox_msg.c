@@ -1,3 +1,4 @@
+/* Encodes, decodes and validates the messages between the agent process and the launcher. */
 #include "agent/sandbox/sandbox_msg.h"
 
 #include <errno.h>
@@ -10,7 +11,7 @@ _Static_assert(SANDBOX_MSG_READY == 1 && SANDBOX_MSG_ADOPT == 9, "wire");
 _Static_assert(SANDBOX_MSG_HELLO == 32 && SANDBOX_MSG_ADOPTED == 39, "wire");
 _Static_assert(SANDBOX_MSG_EGRESS == 11 && SANDBOX_MSG_EGRESS_SET == 40, "wire");
 
-/* What a type may have beside itself. */
+/* The fields that a message type may use. */
 enum {
     HAS_RUN = 1, /* run and attempt; both required */
     HAS_RC = 2,
@@ -204,7 +205,7 @@ static void get_reading(struct cur *c, struct telemetry_reading *ret, bool *ret_
     sandbox_reading_from_words(words, ret);
 }
 
-/* The digest field is of a known kind, and its unused bytes are zero. */
+/* Is the digest's algorithm known, and are its unused bytes zero? */
 static bool digest_ok(const struct digest *d)
 {
     size_t len = digest_len(d->algo);

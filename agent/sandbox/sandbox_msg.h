@@ -1,10 +1,10 @@
 /*
- * sandbox_msg - the messages between agent and launcher.
+ * sandbox_msg - the messages between the agent process and the launcher. Pure.
  *
- * One SOCK_SEQPACKET message of exactly SANDBOX_MSG_SIZE bytes, little-endian, whatever its type;
- * another length, an unknown type, a type of the other direction, a field that this type does not
- * have and that is not zero, or the wrong number of descriptors end the connection. A RUN's spec
- * travels beside it in a sealed memfd, its secrets in a second one. Pure.
+ * Every message is one SOCK_SEQPACKET packet of exactly SANDBOX_MSG_SIZE bytes, little-endian. The
+ * receiver ends the connection on a wrong length, an unknown type, a type of the other direction,
+ * a non-zero field that the type does not use, or a wrong number of descriptors. A RUN message
+ * carries its spec in a sealed memfd, and its secrets in another memfd.
  */
 #ifndef AGENT_SANDBOX_SANDBOX_MSG_H
 #define AGENT_SANDBOX_SANDBOX_MSG_H
@@ -15,7 +15,8 @@
 
 enum { SANDBOX_MSG_SIZE = 1536, SANDBOX_MSG_NUMBERS = 16, SANDBOX_READING_WORDS = 32 };
 
-/* Pinned. Below 32: agent to launcher. */
+/* The values are part of the wire format. Types below 32 go from the agent to the launcher. Each
+ * comment lists the fields of struct sandbox_msg and the descriptors that the type uses. */
 enum sandbox_msg_type {
     SANDBOX_MSG_READY = 1, /* text: status */
     SANDBOX_MSG_PING = 2,
@@ -45,7 +46,7 @@ enum sandbox_msg_type {
 
 enum sandbox_msg_side { SANDBOX_FROM_AGENT, SANDBOX_FROM_LAUNCHER };
 
-/* Numbers of STARTED. */
+/* Indexes into `number` of a STARTED message. */
 enum {
     SANDBOX_N_SLOT,
     SANDBOX_N_PID,
@@ -53,21 +54,21 @@ enum {
     SANDBOX_N_SETUP_US,
     SANDBOX_N_WALL_US,
     SANDBOX_N_ADOPTED,
-    SANDBOX_N_PEAK_RESET, /* also of ENDED */
+    SANDBOX_N_PEAK_RESET, /* also used by ENDED */
     SANDBOX_N_FILES,      /* bit n: a descriptor for enum telemetry_file n is attached, in order */
-    SANDBOX_N_DNS,        /* behind them, how many sockets that the run's resolver asks */
-    SANDBOX_N_RDT,        /* also of ENDED: 1 and the free monitoring groups; 0: no resctrl */
-    SANDBOX_N_CACHE,      /* enum sandbox_cache_class that the run is in */
-    SANDBOX_N_DOOR,       /* 1: a worker's door and its log are the last two descriptors */
-    SANDBOX_N_PORTS,      /* how many listening sockets stand before the door */
-    SANDBOX_N_REFUSED,    /* of ENDED: struct sandbox_refused, whose address is the text */
+    SANDBOX_N_DNS,        /* how many DNS sockets follow the telemetry descriptors */
+    SANDBOX_N_RDT,        /* free monitoring groups plus 1; 0: no resctrl. Also used by ENDED */
+    SANDBOX_N_CACHE,      /* the run's enum sandbox_cache_class */
+    SANDBOX_N_DOOR,       /* 1: the last two descriptors are the worker's socket and its log pipe */
+    SANDBOX_N_PORTS,      /* how many listening sockets precede the worker's socket */
+    SANDBOX_N_REFUSED,    /* ENDED only: sandbox_refused.count; the refused address is in `text` */
     SANDBOX_N_REFUSED_WHY,
 };
 
-/* Numbers of MEMORY: see sandbox_client_memory(). */
+/* Indexes into `number` of a MEMORY message: see sandbox_client_memory(). */
 enum { SANDBOX_M_ROOM, SANDBOX_M_IDLE };
 
-/* Numbers of HELLO. */
+/* Indexes into `number` of a HELLO message. */
 enum {
     SANDBOX_H_SLOTS,
     SANDBOX_H_CGROUP_VERSION,
@@ -86,7 +87,7 @@ enum sandbox_hello_flag {
     SANDBOX_HELLO_SHARED_IDS = 16,
 };
 
-enum { SANDBOX_MSG_REQUEST_FDS = 3 }; /* the most that come with a message from the agent */
+enum { SANDBOX_MSG_REQUEST_FDS = 3 }; /* most descriptors in a message from the agent */
 
 struct sandbox_msg {
     uint32_t type; /* enum sandbox_msg_type */
@@ -102,19 +103,21 @@ struct sandbox_msg {
 };
 
 void sandbox_msg_encode(const struct sandbox_msg *m, uint8_t dst[SANDBOX_MSG_SIZE]);
-/* fds: how many descriptors came along. -EBADMSG: refuse it and end the connection. */
+/* `fds` is the number of descriptors that arrived with the message. On -EBADMSG the caller must
+ * drop the message and end the connection. */
 int sandbox_msg_decode(const void *p, size_t n, size_t fds, enum sandbox_msg_side from,
                        struct sandbox_msg *ret);
 
-/* Addresses that a run may reach beside its list: at most SANDBOX_MSG_NETS in a message's record,
- * as sandbox_egress_encode() writes them, and zeroes. -EBADMSG: others than single addresses, or
- * out of range. */
+/* Stores or reads the extra addresses that an EGRESS message opens for a run. `record` holds up to
+ * SANDBOX_MSG_NETS of them in the format of sandbox_egress_encode(), padded with zeroes. -EBADMSG:
+ * an entry is not a single address, or is out of range. */
 enum { SANDBOX_MSG_NETS = 20 };
 void sandbox_msg_nets_put(struct sandbox_msg *m, const struct egress_net *nets, size_t n);
 int sandbox_msg_nets_get(const struct sandbox_msg *m, struct egress_net nets[SANDBOX_MSG_NETS],
                          size_t *ret_n);
 
-/* A reading as words, for messages and files; of SANDBOX_READING_WORDS, the unused ones are 0. */
+/* Converts a telemetry reading to or from SANDBOX_READING_WORDS words, for messages and files.
+ * Unused words are 0. */
 void sandbox_reading_to_words(const struct telemetry_reading *r, uint64_t *words);
 void sandbox_reading_from_words(const uint64_t *words, struct telemetry_reading *ret);
 

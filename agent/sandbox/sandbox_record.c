@@ -1,4 +1,4 @@
-/* The exit record: one sector, little-endian, a checksum over all that is before it. */
+/* Encodes and decodes the exit record: one sector, little-endian, ending in a checksum. */
 #include <errno.h>
 #include <signal.h>
 #include <string.h>
@@ -11,8 +11,8 @@ enum { RECORD_MAGIC = 0x31584541 /* "AEX1" */, RECORD_SUM_AT = SANDBOX_RECORD_SI
 
 _Static_assert(SANDBOX_EXIT == 1 && SANDBOX_OUTPUT == 6 && SANDBOX_LOST == 8, "on disk");
 
-/* FNV-1a, 64 bits: tells a torn or overwritten record, not a forged one (only root and init can
- * write there). */
+/* 64-bit FNV-1a. It detects a torn or overwritten record but not a forged one, which is enough
+ * because only root and init can write the file. */
 uint64_t sandbox_checksum(const void *p, size_t n)
 {
     const uint8_t *b = p;
@@ -87,7 +87,7 @@ void sandbox_record_encode(const struct sandbox_result *r, uint8_t dst[SANDBOX_R
         r->switches_voluntary,
         r->switches_involuntary,
     };
-    /* These stand where earlier releases write zeroes. */
+    /* These fields occupy bytes that earlier releases fill with zeroes. */
     const uint64_t later[] = {
         r->hits,        r->caches,      r->disk_peak_bytes, r->disk_peak_files,
         r->files_bytes, r->files_count, r->read_bytes,      r->written_bytes,
@@ -156,9 +156,9 @@ int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret)
     r.switches_involuntary = cur_le64(&c);
     cur_copy(&c, r.text, SANDBOX_TEXT_MAX);
     r.text[SANDBOX_TEXT_MAX - 1] = '\0';
-    cur_copy(&c, r.retry_after, SANDBOX_RETRY_MAX); /* zeroes, in a record of an older launcher */
+    cur_copy(&c, r.retry_after, SANDBOX_RETRY_MAX); /* zeroes from an older launcher */
     r.retry_after[SANDBOX_RETRY_MAX - 1] = '\0';
-    r.hits = (uint8_t)cur_le64(&c); /* 0 in an older one, too */
+    r.hits = (uint8_t)cur_le64(&c); /* also 0 from an older launcher */
     r.caches = (uint8_t)cur_le64(&c);
     r.disk_peak_bytes = cur_le64(&c);
     r.disk_peak_files = cur_le64(&c);

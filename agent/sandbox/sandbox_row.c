@@ -1,5 +1,5 @@
 /*
- * A small output as one value, for the store: the five files of an attempt's directory.
+ * Packs the five files of a small output into one value (a "row"), for the store. The format:
  *
  *   "AOR1", then for each of stdout, stderr, stderr.tail, index and exit: a length (le32), bytes
  */
@@ -42,7 +42,7 @@ int sandbox_row_decode(struct str row, struct str ret[SANDBOX_PARTS])
     return ours && cur_done(&c) ? 0 : -EBADMSG;
 }
 
-/* ---- what a worker answers and logs ---- */
+/* ---- the response and the log of a run that a worker executed ---- */
 
 int sandbox_piece_add(struct buf *pieces, const struct sandbox_piece *piece)
 {

@@ -1,8 +1,8 @@
 /*
- * What a run's secrets travel in: a memory file that begins with SANDBOX_SECRETS_HEAD bytes which
- * say what follows ("AGSE", count; of each its name's length, its mode, its length, its name), and
- * has the bytes one after the other behind them. So the launcher reads names and lengths alone: the
- * contents go from file to file. Pure.
+ * The format of the memory file that carries a run's secrets. A header of SANDBOX_SECRETS_HEAD
+ * bytes has "AGSE", the count, and for each secret its name's length, mode, length and name. The
+ * contents follow back to back. So the launcher reads only the header, and can copy the contents
+ * from file to file without reading them. Pure.
  */
 #include <errno.h>
 #include <string.h>

@@ -1,8 +1,9 @@
 /*
- * The spec as a blob: "AGSP", version, then every field in the struct's order, the strings before
- * the destinations, and behind them the volumes, the newer limits and its data, if it has any.
- * Strings are a 32-bit length that counts their NUL, and the bytes with it, so that a decoded spec
- * points into the blob.
+ * Checks, encodes and decodes specs. The blob has "AGSP", a version, the fixed fields, the layers,
+ * the strings and the egress destinations. Optional sections follow, each announced by a flag:
+ * volumes, newer limits, data (mounts, devices, results), memory reservation, links and ports.
+ * A string is a 32-bit length and its bytes, both including the NUL, so that a decoded spec can
+ * point into the blob.
  */
 #include <errno.h>
 #include <string.h>
@@ -26,8 +27,8 @@ enum {
     SPEC_PROCESS_ONE = 16,
     SPEC_NEWER_LIMITS = 32,
     SPEC_DATA = 64,
-    SPEC_DOOR = 128,  /* times its enum sandbox_door */
-    SPEC_GROWS = 512, /* memory_learned: the reservation follows the data */
+    SPEC_DOOR = 128,  /* multiplied by the enum sandbox_door value */
+    SPEC_GROWS = 512, /* memory_learned is set; the reservation follows the data section */
     SPEC_LINKS = 4096,
     SPEC_PORTS = 8192,
     SPEC_PTY = 16384,
@@ -60,9 +61,9 @@ static bool hostname_ok(const char *s)
         .record = #member, .at = offsetof(struct sandbox_limits, member), \
         .size = sizeof(((struct sandbox_limits *)NULL)->member), .min = (least), .max = (most) \
     }
-/* The limits in the order of the spec, and what the launcher takes of them whatever the agent
- * process says; `record` is their name in messages. Rows that common/limits.h got later are not
- * here: see newer_limits(). */
+/* The limits in their encoded order, with the ranges that the launcher enforces on any spec from
+ * the agent process. `record` is the name used in error messages. Limits that were added to
+ * common/limits.h later are not listed here: see newer_limits(). */
 static const struct limits_row words[] = {
     WORD(memory_bytes, 1u << 20, UINT64_C(1) << 50),
     WORD(cpus_milli, 0, 10000000),
@@ -83,7 +84,8 @@ static const struct limits_row words[] = {
     { .size = 0 },
 };
 
-/* The table's rows behind `isolate`. They stand at the end of a spec that has any. */
+/* The rows of limits_table after `isolate`. They are encoded in an optional section, which is
+ * present only if one of them is not 0. */
 static const struct limits_row *newer_limits(void)
 {
     const struct limits_row *r = limits_table;
@@ -192,7 +194,8 @@ static int links_check(const struct sandbox_spec *s, struct err *e)
     return 0;
 }
 
-/* On the host's network a sandbox has no loopback of its own. */
+/* Checks the worker's socket, the ports and the pty. The first two need a private loopback, which a
+ * sandbox on the host's network does not have. */
 static int sockets_check(const struct sandbox_spec *s, struct err *e)
 {
     const bool on_host = s->limits.network == SANDBOX_NETWORK_HOST;
@@ -294,7 +297,7 @@ static void add_data(struct buf *out, const struct sandbox_spec *s)
     }
 }
 
-/* Both lists stand at the end, and only if they are not empty. */
+/* Appends the blob's last two sections, secret links and ports. An empty list is omitted. */
 static void add_links_and_ports(struct buf *out, const struct sandbox_spec *s)
 {
     if (s->secret_links_len != 0) {
@@ -379,7 +382,7 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
     return 0;
 }
 
-/* A string of the blob, or NULL (and c fails). */
+/* Reads a string that points into the blob. On malformed input, sets c->failed and returns NULL. */
 static const char *get_text(struct cur *c)
 {
     uint32_t n = cur_le32(c);
@@ -402,7 +405,7 @@ static void get_limits(struct cur *c, const struct limits_row *r, struct sandbox
 
 static int get_strings(struct cur *c, size_t n, const char *const **ret)
 {
-    /* One more: execve() wants a NULL behind. */
+    /* One extra element, because execve() needs a terminating NULL. */
     const char **v = mem_calloc(n + 1, sizeof(*v));
     if (v == NULL) {
         return -ENOMEM;
@@ -438,7 +441,7 @@ static int get_layers(struct cur *c, struct sandbox_spec *s)
 
 void sandbox_spec_release(struct sandbox_spec *s)
 {
-    /* The arrays are this file's own; only their type says const. */
+    /* sandbox_spec_decode() allocated these arrays. The unions only cast const away. */
     union {
         const void *in;
         void *out;
@@ -455,7 +458,7 @@ void sandbox_spec_release(struct sandbox_spec *s)
     *s = (struct sandbox_spec){ 0 };
 }
 
-/* The length of a list that is not empty; 0, and c fails, when it is out of range. */
+/* Reads a 32-bit value from 1 to max. If it is out of range, sets c->failed and returns 0. */
 static size_t get_length(struct cur *c, size_t max)
 {
     const uint32_t n = cur_le32(c);
@@ -633,7 +636,7 @@ int sandbox_dir_parse(struct str name, struct ulid *ret_run, uint32_t *ret_attem
     char again[SANDBOX_DIR_CAP];
     sandbox_dir_name(run, (uint32_t)attempt, again);
     if (!str_eqs(name, again)) {
-        return -EINVAL; /* lower case, leading zeroes: not ours */
+        return -EINVAL; /* we never write lower case or leading zeroes */
     }
     *ret_run = run;
     *ret_attempt = (uint32_t)attempt;

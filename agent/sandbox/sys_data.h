@@ -1,6 +1,6 @@
 /*
- * sys_data - what the files share that give a run its disk, volumes, caches and devices. DATA.md
- * draws the way; none of this runs in the launcher's own process, since all of it may wait.
+ * sys_data - declarations for the files that give a run its disk, volumes, caches and devices.
+ * DATA.md shows the flow. These functions may block, so they run outside the launcher's process.
  */
 #ifndef AGENT_SANDBOX_SYS_DATA_H
 #define AGENT_SANDBOX_SYS_DATA_H
@@ -13,35 +13,36 @@
 
 /* Allocates the whole of an empty file and writes an empty ext4 into it. -ENOSPC, -Exxx. */
 int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner, struct err *e);
-/* A detached mount of the ext4 in that file, or -Exxx. The mount holds a loop device, and that
- * holds the file's open description; both go with the last mount. `durable`: what is written to it
- * shall outlive a clean end. */
+/* Mounts the ext4 in `file` and returns the detached mount, or -Exxx. The mount holds a loop
+ * device, which holds the file open; both are released with the last mount. `durable`: written data
+ * must survive a clean unmount. */
 int sandbox_disk_mount(int file, bool durable, struct err *e);
-/* One more mount of a file that a loop device holds already; -ENXIO: none does (any more). The
- * caller's working directory has sysfs at "sys". */
+/* Makes another mount of a file that is already attached to a loop device. -ENXIO: no loop device
+ * holds the file. The caller's working directory must have sysfs at "sys". */
 int sandbox_disk_mount_again(int file, const char *name, struct err *e);
-/* A run's own disk, in a file without a name in `dir`: its detached mount, or -Exxx (-ENOSPC). */
+/* Creates a run's own disk in an unnamed file in `dir`. Returns its detached mount, or -Exxx such
+ * as -ENOSPC. */
 int sandbox_disk_make(int dir, const struct ext4_shape *shape, uint32_t owner, struct err *e);
-/* Closes a run's disk without writing what is dirty, and waits until its file is freed. Returns -1;
- * -1 is fine. */
+/* Closes a run's disk without writing dirty pages, and waits until its file is freed. Accepts -1,
+ * and always returns -1. */
 int sandbox_disk_end(int mount);
-/* Can runs have disks in `dir`? -Exxx with the reason. */
+/* Tests whether runs can have disks in `dir`. Returns 0, or -Exxx with the reason in e. */
 int sandbox_disk_try(int dir, struct err *e);
-/* Bytes of the files without a name that loop devices hold below this path. The caller's working
- * directory has sysfs at "sys". */
+/* The total size of the unnamed files below `path` that loop devices hold. The caller's working
+ * directory must have sysfs at "sys". */
 uint64_t sandbox_disk_live_bytes(const char *path);
 
 /* ---- caches (sys_caches.c): files "JOB+NAME" in the directory of disks ---- */
 
 enum { CACHE_NAME_CAP = 2 * NEEDS_NAME_CAP, CACHES_HELD_MAX = 2 * NEEDS_MOUNTS_MAX };
 
-/* The caches that a spawner has mounted: those of its run, and for a minute those of earlier ones,
- * so that the next run finds their pages in memory. Zero it to begin. */
+/* The caches that a spawner has mounted: those of its current run and, for one minute, those of
+ * earlier runs, so that the next run finds their pages in memory. Initialize it with zeroes. */
 struct cache_holds {
     struct cache_hold {
         int file; /* locked while the run lives */
         int mount;
-        uint64_t until_ms; /* the monotonic clock; 0: the run uses it */
+        uint64_t until_ms; /* when to release the cache (monotonic clock); 0: a run is using it */
     } v[CACHES_HELD_MAX];
     size_t len;
 };
@@ -49,38 +50,39 @@ struct cache_holds {
 struct cache_order {
     const char *job, *name;
     uint64_t bytes;
-    uint32_t owner;      /* of a new one's root directory */
-    uint64_t room_bytes; /* what all caches may take, this one included */
+    uint32_t owner;      /* owner of a new cache's root directory */
+    uint64_t room_bytes; /* size limit of all caches together, including this one */
 };
-/* Mounts the cache, which is made when there is none or none that can be trusted. Returns a
- * detached mount that stays h's, or -Exxx (-ENOSPC: there is no room for it). */
+/* Mounts a cache, first creating it if it is missing or cannot be trusted. Returns a detached mount
+ * that `h` keeps owning, or -Exxx (-ENOSPC: no space for the cache). */
 int sandbox_cache_open(int dir, const struct cache_order *o, struct cache_holds *h, bool *ret_made,
                        struct err *e);
-/* The run is over: its caches are held for a minute more. */
+/* Call when the run has ended. Its caches stay mounted for one more minute. */
 void sandbox_cache_rest(struct cache_holds *h);
-/* Lets go of caches whose minute is over or that were dropped. Returns the milliseconds until the
- * next look, or -1. */
+/* Releases caches whose minute has passed or that were deleted. Returns the milliseconds until the
+ * next check is due, or -1 if none is needed. */
 int sandbox_cache_check(struct cache_holds *h);
-/* Drops caches that no run uses, the longest unused first, until all take at most room_bytes.
- * Returns how many went. */
+/* Deletes caches that no run uses, least recently used first, until the total is at most
+ * room_bytes. Returns how many were deleted. */
 unsigned sandbox_cache_trim(int dir, uint64_t room_bytes);
-/* Drops the longest unused one; false: runs use all that there are. */
+/* Deletes the least recently used cache. Returns false if there is no idle cache to delete. */
 bool sandbox_cache_drop_one(int dir);
-/* Bytes of all caches. */
+/* The total size of all caches. */
 uint64_t sandbox_cache_bytes(int dir);
-/* Drops what is too old, too much or forgotten; then writes the inventory's member "caches". */
+/* Deletes caches that are too old, over the size limit or forgotten. Then writes the inventory's
+ * member "caches". */
 void sandbox_cache_scan(int dir, uint64_t room_bytes, uint64_t age_ms, struct json_w *w);
-/* For the launcher: from here on no run finds "JOB/NAME", or any cache of "JOB". It only renames;
- * the next survey removes the files. */
+/* Hides the cache "JOB/NAME", or all caches of "JOB", from later runs. This only renames files, so
+ * the launcher may call it; the next inventory scan deletes them. */
 void sandbox_cache_forget(int dir, const char *which);
 
 /* ---- volumes (sys_volumes.c), seen as the host sees them ---- */
 
-/* How the owners of a mount's files appear inside. */
+/* How the owners of a mount's files appear inside the sandbox. */
 enum mount_ids {
-    MOUNT_IDS_PLAIN, /* as they are on disk */
-    MOUNT_IDS_ALL,   /* the storage range is the slot's */
-    MOUNT_IDS_ONE,   /* one user and one group on disk are the job's */
+    MOUNT_IDS_PLAIN, /* unmapped, as they are on disk */
+    MOUNT_IDS_ALL,   /* the storage id range is mapped to the slot's range */
+    MOUNT_IDS_ONE,   /* one user and one group on disk are mapped to the job's */
     MOUNT_IDS_HOST,  /* 0 to 65535 on disk are the same numbers inside */
 };
 extern const char *const sandbox_mount_ids_names[MOUNT_IDS_HOST + 1];
@@ -88,91 +90,95 @@ extern const char *const sandbox_mount_ids_names[MOUNT_IDS_HOST + 1];
 struct volume_host {
     const char *data_dir;
     uint32_t storage_id;
-    int userns;      /* any map, to try whether a file system takes one */
-    bool shared_ids; /* all jobs have the storage ids themselves */
+    int userns;      /* any user namespace, to test whether a file system supports id mapping */
+    bool shared_ids; /* no id mapping: all jobs run with the storage ids */
 };
 /* Writes the inventory's member "volumes". */
 void sandbox_volume_scan(const char *lines, const struct volume_host *host, struct json_w *w);
 
-/* ---- paths that a job or an image has made (sys_walk.c) ---- */
+/* ---- walking paths that a job or an image controls (sys_walk.c) ---- */
 
 /* Opens `path` below `root` as O_PATH. Links are followed as if root were "/", and no other mount
- * is entered. Directories that are missing are made, with the owner of the one that they are in.
- * The descriptor or -Exxx. */
+ * is entered. With `make`, a missing directory is created with its parent's owner. Returns the
+ * descriptor or -Exxx. */
 int sandbox_walk_dir(int root, const char *path, bool make);
-/* A job's rights in a volume: those of root in this user namespace, which count only for the files
- * that it maps; or, with userns -1, those of uid and gid without any capability. */
+/* A job's permissions in a volume: those of root in `userns`, which apply only to files whose
+ * owners it maps. If userns is -1, those of uid and gid without any capability. */
 struct walk_rights {
     int userns;
     uint32_t uid, gid;
 };
-/* The same with these rights in place of the caller's, which are root's. -EACCES: they do not
- * suffice. */
+/* Like sandbox_walk_dir(), but with these permissions in place of the caller's (root's). -EACCES:
+ * they do not suffice. */
 int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *path, bool make);
-/* The same for a volume with ids=host, where a job can be any user up to 65535. Makes nothing. */
+/* Like sandbox_walk_dir(), for a volume with ids=host, where a job can be any user up to 65535.
+ * Creates no directories. */
 int sandbox_walk_dir_of_host(int root, const char *path);
-/* sandbox_walk_dir() for the directory above the last part, which *ret_name points to. */
+/* Opens the parent directory of `path` with sandbox_walk_dir(). *ret_name is the last component. */
 int sandbox_walk_above(int root, const char *path, const char **ret_name);
-/* Does the directory hold another whose name begins with a dot? */
+/* Does the directory have a subdirectory whose name begins with a dot? */
 bool sandbox_walk_has_dot_dir(const char *path);
-/* Gives the directory to this owner when nothing is in it. True: it did. */
+/* Changes the directory's owner if the directory is empty. Returns true if it did. */
 bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid);
 
-/* ---- a run's outfit: gathered by the spawner (sys_attachments.c), attached by the set-up process
- * (sys_attach.c) ---- */
+/* ---- a run's attachments (disk, mounts and devices): gathered by the spawner (sys_attachments.c),
+ * attached by the set-up process (sys_attach.c) ---- */
 
 enum { ATTACHMENTS_PARTS_MAX = 2048 };
 
 enum part_kind {
-    PART_DATA,      /* a volume or a cache: fd */
-    PART_DIRECTORY, /* stands for one that is not there */
-    PART_MOUNT,     /* a file or directory of a device's: fd */
+    PART_DATA,      /* a volume or a cache; uses fd */
+    PART_DIRECTORY, /* a plain directory in place of a missing volume or cache */
+    PART_MOUNT,     /* a host file or directory that a device needs; uses fd */
     PART_NODE,
-    PART_LINK, /* to `source` */
+    PART_LINK, /* a symbolic link to `source` */
 };
 
 struct attachments_part {
     enum part_kind kind;
     const char *at;
-    const char *source; /* on the host; NULL: of a cache */
-    const char *below;  /* PART_DATA: the directory in the source; "": the source itself */
+    const char *source; /* path on the host; NULL for a cache */
+    const char *below;  /* PART_DATA: subdirectory of the source; "": the source itself */
     const char *name;   /* for messages */
-    int fd;             /* a detached mount; -1 */
+    int fd;             /* a detached mount, or -1 */
     enum mount_ids ids;
-    uint32_t uid, gid; /* MOUNT_IDS_ONE: on disk */
+    uint32_t uid, gid; /* MOUNT_IDS_ONE: the owner on disk */
     dev_t device;
     bool read_only;
-    bool no_read;   /* PART_NODE */
-    bool no_exec;   /* PART_MOUNT */
-    bool recursive; /* PART_MOUNT: with the mounts below its source */
-    bool gives_top; /* the job's user gets it while it is empty */
+    bool no_read;   /* for PART_NODE only */
+    bool no_exec;   /* for PART_MOUNT only */
+    bool recursive; /* PART_MOUNT: include the source's submounts */
+    bool gives_top; /* if the mount's top directory is empty, the job's user becomes its owner */
 };
 
-/* Its texts point into the spec and into the inventory, which it owns. */
+/* All attachments of one run. The strings point into the spec and into `inventory`, which this
+ * struct owns. */
 struct attachments {
     struct json_doc *inventory;
-    int disk; /* a detached mount; -1: the writable layer is memory */
+    int disk; /* a detached mount; -1: the writable layer is a tmpfs */
     enum sandbox_caches caches;
-    bool has_dev; /* it needs a /dev of its own */
+    bool has_dev; /* the sandbox needs a /dev of its own */
     size_t len;
     struct attachments_part parts[ATTACHMENTS_PARTS_MAX];
 };
 
-/* Gathers what job->spec needs into a new job->outfit. -ENOSPC: there is no room for its disk;
- * -ENODEV: a volume or device is not here (any more). */
+/* Gathers what job->spec needs into a new job->attachments. -ENOSPC: no space for the run's disk.
+ * -ENODEV: a volume or device is missing on this node. */
 int sandbox_attachments_gather(struct sandbox_job *job, struct cache_holds *caches, struct err *e);
-/* Closes all that it holds, a disk too unless that was taken out. NULL is fine; returns NULL. */
+/* Closes all descriptors, including the disk unless the caller has taken it, and frees `o`. Accepts
+ * NULL; returns NULL. */
 struct attachments *sandbox_attachments_free(struct attachments *o);
-/* In the set-up process, as root in the sandbox's root: puts each part at its place. */
+/* Attaches each part at its path. Runs in the set-up process, as root, inside the sandbox's
+ * root. */
 int sandbox_attachments_attach(const struct sandbox_job *job, struct err *e);
-/* After that, as root of the job's user namespace: does what the devices' hooks would do
- * (sys_driver.c). */
+/* Does the work of the devices' CDI hooks (sys_driver.c). Runs after the parts are attached, as
+ * root of the job's user namespace. */
 int sandbox_driver_install(const struct sandbox_job *job, struct err *e);
 /* The MOUNT_ATTR_… flags of a part's mount. */
 uint64_t sandbox_attachments_flags(const struct attachments_part *p);
 
-/* Could the host's users run a set-uid file that a job has left in one of these volumes (the lines
- * of [volumes])? -EPERM: e names the first such volume. */
+/* Checks whether the host's users could run a set-uid file that a job left in a volume. `lines` is
+ * the section [volumes]. Returns -EPERM if so, and e names the first such volume. */
 int sandbox_volume_check_exposed(const char *lines, struct err *e);
 
 #endif

@@ -1,9 +1,9 @@
 /*
- * The sockets between the agent and a sandbox: the door of a worker or of a debug run, and the
- * listening sockets of the spec's ports. A socket belongs to the network namespace that it was made
- * in, whoever uses it. So init makes sockets in there, and the agent listens or connects with them.
- * init keeps a copy of each, and of the pipe that a worker logs to: they stay open while agent and
- * launcher are replaced.
+ * The sockets between the agent and a sandbox: the "door", which is the socket to a worker or to a
+ * debug run's terminal, and the listening sockets of the spec's ports. A socket stays in the
+ * network namespace where it was created, whichever process uses it. So init creates the sockets
+ * inside the sandbox, and the agent listens or connects with them. init keeps a copy of each, and
+ * of the worker's log pipe, so that they stay open while the agent and the launcher restart.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -23,7 +23,8 @@ static int tcp_socket(void)
 
 /* ---- in init ---- */
 
-/* It listens before the program starts: Lambda's clients give up after a second. */
+/* Listens on a loopback port. This happens before the job's program starts, because Lambda's
+ * runtime clients give up after a second. */
 static int door_listen(uint16_t port)
 {
     enum { BACKLOG = 128 };
@@ -57,7 +58,7 @@ int sandbox_door_open(struct sandbox_job *job, struct err *e)
 {
     const struct slot_report report = { .kind = REPORT_DOOR };
     const bool has_log = sandbox_door_is_workers(job->spec.door);
-    /* Without a log the door fills that place of the messages, too. */
+    /* The report always has two descriptors. Without a log pipe, the socket is sent twice. */
     const int fds[] = { INIT_FD_DOOR, has_log ? INIT_FD_LOG : INIT_FD_DOOR };
     AUTO_FD int door = job->spec.door == SANDBOX_DOOR_LISTENS ? door_listen(SANDBOX_DOOR_PORT)
                                                               : door_pair(&job->dial_fd);
@@ -123,7 +124,7 @@ void sandbox_door_adopt(struct slot *s)
     }
 }
 
-/* A copy of one of init's sockets, or -1. */
+/* Duplicates init's socket with descriptor `number` into this process. Returns -1 on failure. */
 static int socket_of_init(const struct slot *s, int number, bool *ret_listens)
 {
     AUTO_FD int fd = (int)syscall(SYS_pidfd_getfd, s->init.fd, number, 0);
@@ -137,7 +138,8 @@ static int socket_of_init(const struct slot *s, int number, bool *ret_listens)
     return fd_take(&fd);
 }
 
-/* An init of release 0.3.0 keeps the port of an IronWorker task in the door's place. */
+/* INIT_FD_DOOR is a debug run's terminal socket, unless it listens: an init of release 0.3.0 keeps
+ * an IronWorker task's port at that number. */
 void sandbox_door_adopt_of_run(struct slot *s)
 {
     bool listens = false;
@@ -162,7 +164,8 @@ void sandbox_ports_adopt(struct slot *s)
     }
 }
 
-/* The agent may still hold its copies when the slot's next sandbox wants the same ports. */
+/* Uses shutdown() as well as close(), because the agent may still hold its copies of the sockets
+ * when the slot's next sandbox needs the same ports. */
 void sandbox_door_shut(struct slot *s)
 {
     if (s->door >= 0) {

@@ -1,12 +1,12 @@
 /*
- * sys_nat_try - for `agent doctor`: would a job on network nat reach the world from this machine?
+ * sys_nat_try - lets `agent doctor` test whether a job on network nat could reach other machines.
  */
 #ifndef AGENT_SANDBOX_SYS_NAT_TRY_H
 #define AGENT_SANDBOX_SYS_NAT_TRY_H
 
-/* In a process of its own, which it leaves in another network namespace: sends a packet as a job
- * does, through the host's own firewall. pool4: sandbox.nat_pool4. 0: the packet would leave the
- * machine; else an errno value, ETIMEDOUT when something dropped it. */
+/* Sends a packet through the host's firewall as a job would. Call it in a separate process: it
+ * leaves the caller in another network namespace. pool4 is sandbox.nat_pool4. Returns 0 if the
+ * packet would leave the machine, else an errno value (ETIMEDOUT: the packet was dropped). */
 int sandbox_nat_try(const char *pool4);
 
 #endif

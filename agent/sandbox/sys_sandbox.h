@@ -1,9 +1,9 @@
 /*
- * sys_sandbox - what the shells of this folder share: the spawner and init side. One file per
- * kernel feature; sys_launcher.h has the launcher's own.
+ * sys_sandbox - declarations for the code that makes system calls in the spawner and in init, with
+ * one file per kernel feature. The launcher's own declarations are in launcher/sys_launcher.h.
  *
- * Who runs what: the launcher forks one spawner per slot (sys_spawner.c). For a run the spawner
- * clones the set-up process, which builds the sandbox (sys_mount.c), forks the job's first process
+ * The launcher forks one spawner per slot (sys_spawner.c). For each run the spawner clones the
+ * set-up process, which builds the sandbox (sys_mount.c), forks the job's first process
  * (sys_job.c) and becomes init (sys_init.c, sys_pump.c). None of them ever returns to main().
  */
 #ifndef AGENT_SANDBOX_SYS_SANDBOX_H
@@ -18,49 +18,49 @@
 #include "common/sys/sys.h"
 
 enum { IDS_PER_SLOT = 65536, SLOT_LAYERS_MAX = 160 };
-/* A run may find so much of its slot's memory still in use. */
+/* Up to this much memory of the previous run may still be charged to a slot when a run starts. */
 enum { SLOT_LITTLE_BYTES = 2 * 1024 * 1024 };
 
 /* Everything about a slot that its spawner needs; filled by the launcher before the fork. */
 struct slot_box {
     uint32_t slot;
-    uint32_t root_id;    /* the host's id of root inside */
-    uint32_t init_id;    /* init's own: in no job's map; it owns userns */
-    uint32_t storage_id; /* the first id of files in layers/ */
+    uint32_t root_id;    /* host id of the sandbox's root */
+    uint32_t init_id;    /* init's id, which no job has mapped; it owns userns */
+    uint32_t storage_id; /* first id of the range that owns the files in layers/ */
     uint32_t agent_gid;
-    int sock;         /* reports to the launcher, requests from it */
-    int userns;       /* ids 0 to 65535 -> root_id …; made by init_id */
-    int idmap;        /* storage_id … -> root_id …, for mounts */
-    int netns;        /* empty, loopback up, owned by userns */
-    int host_netns;   /* -1: not allowed */
-    int memory_dir;   /* v1 memory group, to reclaim leftover page cache; -1 */
-    bool limit_nproc; /* no pids controller: RLIMIT_NPROC has to do */
-    bool strict;      /* sandbox.strict: root in a job has no rights */
+    int sock;         /* socket for the launcher's requests and the spawner's reports */
+    int userns;       /* user namespace made by init_id; maps 0..65535 to root_id and up */
+    int idmap;        /* user namespace for id-mapped mounts; maps storage ids to root_id and up */
+    int netns;        /* network namespace with only a loopback; owned by userns */
+    int host_netns;   /* the host's network namespace; -1: jobs may not use it */
+    int memory_dir;   /* v1 memory cgroup, to reclaim leftover page cache; -1: none */
+    bool limit_nproc; /* there is no pids controller, so use RLIMIT_NPROC */
+    bool strict;      /* sandbox.strict: root in a job has no capabilities */
     int job_oom_score;
     const struct sock_fprog *filter;
     const char *resolv_conf;
 };
 
-/* Launcher to spawner. */
+/* Requests from the launcher to a spawner. */
 enum spawn_kind {
-    SPAWN_BUILD = 1,  /* with those descriptors that it has, in the order of enum spawn_fd */
-    SPAWN_CLEAN = 2,  /* removes all that the last run left, and answers */
-    SPAWN_FORGET = 3, /* a layer */
-    SPAWN_HOLD = 4,   /* with a dead sandbox's mount namespace; CLEAN or DROP follows */
-    SPAWN_DROP = 5,   /* closes that namespace, and says nothing */
+    SPAWN_BUILD = 1,  /* build a sandbox; the descriptors come in the order of enum spawn_fd */
+    SPAWN_CLEAN = 2,  /* remove what the last run left, then report CLEANED */
+    SPAWN_FORGET = 3, /* detach a layer */
+    SPAWN_HOLD = 4,   /* hold a dead sandbox's mount namespace; CLEAN or DROP follows */
+    SPAWN_DROP = 5,   /* close that namespace, without a report */
 };
 enum spawn_fd {
-    SPAWN_FD_SPEC, /* what the sandbox is built from: no arguments, no environment */
-    SPAWN_FD_SOCK, /* the sandbox's own: its run comes over it, its reports go */
+    SPAWN_FD_SPEC, /* the spec to build from, without arguments or environment */
+    SPAWN_FD_SOCK, /* the sandbox's socket, for its start request and its reports */
     SPAWN_FD_STDOUT,
     SPAWN_FD_STDERR,
     SPAWN_FD_TAIL,
     SPAWN_FD_INDEX,
     SPAWN_FD_EXIT,
-    SPAWN_FD_CGROUP, /* v2 only */
+    SPAWN_FD_CGROUP, /* the sandbox's cgroup; v2 only */
     SPAWN_FD_NET,    /* network nat: the namespace to run in */
-    SPAWN_FD_FILES,  /* for its results */
-    /* For an outfit; the spawner closes them before the clone. */
+    SPAWN_FD_FILES,  /* the file that receives the tar archive of results */
+    /* Needed only for attachments. The set-up process closes these right after the clone. */
     SPAWN_FD_INVENTORY,
     SPAWN_FD_DISKS,
     SPAWN_FD_HOST_MOUNTS,
@@ -70,39 +70,43 @@ enum spawn_fd {
 };
 struct spawn_request {
     uint32_t kind;
-    uint32_t ahead;         /* BUILD: it says PREPARED before its run comes */
-    uint32_t payload_layer; /* BUILD: dir/in is the topmost layer */
-    uint32_t has;           /* BUILD: a bit for each enum spawn_fd that comes along */
-    uint32_t freeing;       /* BUILD: the disk of a run that has ended is still being freed */
-    uint64_t disks_bytes;   /* BUILD: of all live runs, this one's too */
+    uint32_t ahead;         /* BUILD: the sandbox reports PREPARED before it waits for its run */
+    uint32_t payload_layer; /* BUILD: the payload is the topmost layer, at <dir>/in */
+    uint32_t has;           /* BUILD: one bit for each enum spawn_fd that is attached */
+    uint32_t freeing;       /* BUILD: the disk of an ended run is still being freed */
+    uint64_t disks_bytes;   /* BUILD: disk size of all live runs, including this one */
     uint32_t proc_needless; /* BUILD: see struct plan_facts */
     char dir[SANDBOX_DIR_CAP];
-    char hostname[64];   /* BUILD: "": the spec's */
-    struct digest layer; /* SPAWN_FORGET */
+    char hostname[64];   /* BUILD: the host name; "": use the spec's */
+    struct digest layer; /* FORGET: the layer to detach */
 };
 
-/* Launcher to a built sandbox, with the run's spec and, when it is to be copied in, its payload. */
+/* The start request, from the launcher to a built sandbox. It carries the run's spec and, if the
+ * payload is to be copied in, the payload. */
 enum start_fd { START_FD_SPEC, START_FD_PAYLOAD, START_FDS_MAX };
 struct start_request {
-    uint64_t arrival_us;    /* monotonic */
-    uint64_t payload_bytes; /* of START_FD_PAYLOAD */
+    uint64_t arrival_us;    /* when the launcher received the run (monotonic clock) */
+    uint64_t payload_bytes; /* size of START_FD_PAYLOAD */
     uint32_t has_payload;
-    int32_t isolated; /* for a run that wants its cores' siblings: 0, or -Exxx when it has not */
+    int32_t isolated; /* with limits.isolate: 0, or -Exxx if core isolation failed */
 };
 
-/* Spawner to launcher, and over the sandbox's own socket from PREPARED on. */
+/* Reports to the launcher. READY, CLONED, FAILED and CLEANED come from the spawner; the others come
+ * over the sandbox's own socket. */
 enum report_kind {
     REPORT_READY = 1,   /* the spawner waits for requests */
-    REPORT_CLONED = 2,  /* pid; with its pidfd */
-    REPORT_STARTED = 3, /* the job's program runs; with the sandbox's mount namespace */
+    REPORT_CLONED = 2,  /* pid of the new init; carries its pidfd */
+    REPORT_STARTED = 3, /* the job's program runs; carries the sandbox's mount namespace */
     REPORT_FAILED = 4,  /* the spawner could not clone: rc, text */
     REPORT_CLEANED = 5,
-    REPORT_PREPARED = 6, /* waits for its run; uid, gid; with its UTS namespace, and the directory
-                            for secrets if it has one */
-    REPORT_ENDED = 7,    /* the record is written, and init is alone: record; of what was over at
-                            once, also all that STARTED says */
-    REPORT_DOOR = 8,     /* a worker's, before all others; with its door and the pipe of its log */
-    REPORT_PORT = 9,     /* before PREPARED; with the listening socket of one of the spec's ports */
+    /* The sandbox waits for its run: uid, gid. Carries its UTS namespace, and its secrets directory
+     * if it has one. */
+    REPORT_PREPARED = 6,
+    /* The exit record is written and only init is left: record. For a run that ended at once, this
+     * also has everything that STARTED has. */
+    REPORT_ENDED = 7,
+    REPORT_DOOR = 8, /* carries the worker's socket and its log pipe; sent before PREPARED */
+    REPORT_PORT = 9, /* carries the listening socket of one port; sent before PREPARED */
 };
 struct slot_report {
     uint32_t kind;
@@ -110,62 +114,64 @@ struct slot_report {
     int64_t pid;
     int64_t wall_us;
     uint64_t setup_us;
-    uint32_t attached; /* layers that were not attached before */
-    uint32_t uid, gid; /* PREPARED: the job's, as the sandbox counts */
+    uint32_t attached; /* CLONED: how many layers had to be attached */
+    uint32_t uid, gid; /* PREPARED: the job's ids inside the sandbox */
     union {
         char text[SANDBOX_TEXT_MAX];         /* READY, FAILED */
         uint8_t record[SANDBOX_RECORD_SIZE]; /* ENDED */
     };
 };
 
-/* One sandbox, in the spawner and below. */
-/* The extensions that are init's children. The job's process fills this in before its exec. */
+/* The Lambda extensions that are init's children. The job's process fills this in before its
+ * exec. */
 struct sandbox_extensions {
     size_t len;
     pid_t pids[SANDBOX_EXTENSIONS_MAX];
     char names[SANDBOX_EXTENSIONS_MAX][SANDBOX_EXTENSION_NAME_CAP];
     pid_t command_group;
-    char ended[SANDBOX_TEXT_MAX]; /* init's sentence about the first that ended too early; "" */
+    char ended[SANDBOX_TEXT_MAX]; /* message about the first extension that ended early, or "" */
 };
 
 struct sandbox_job {
     const struct slot_box *box;
     struct spawn_request request;
     struct start_request start;
-    struct sandbox_spec spec; /* what it was built from, then the run's */
+    struct sandbox_spec spec; /* the spec that the sandbox was built from; later the run's spec */
     struct sandbox_plan plan;
     int fd[SPAWN_FDS_MAX];
-    struct attachments *attachments; /* sys_data.h; NULL: it needs none */
-    /* In the set-up process: */
+    struct attachments *attachments; /* see sys_data.h; NULL: none */
+    /* The members below are used from the set-up process on. */
     int null_fd;
-    int uts;        /* its UTS namespace; -1 */
+    int uts;        /* the sandbox's UTS namespace, or -1 */
     int in_pipe[2]; /* only with SANDBOX_DOOR_TERMINAL; else -1 */
     int out_pipe[2];
     int err_pipe[2];
-    int exec_pipe[2]; /* errors of the job process before exec; closed by exec */
-    /* process_one only: an empty directory for masks; init's end, and the job process's, of the
-     * socket over which they take turns. */
+    int exec_pipe[2]; /* the job's process reports errors here; its exec closes the pipe */
+    /* Only with process_one: an empty directory for masking paths, and the socket pair (init's end
+     * first) over which init and the job's process take turns. */
     int empty_fd, turn[2];
-    /* Files that the run fills in, opened where nothing of the image can be in the way. */
-    int hostname_fd, hosts_fd, payload_in, payload_out; /* payload_out: -1, it is a layer */
-    int secrets_fd;   /* the directory for secrets; -1: it has none */
-    void *secret_env; /* pages with the job's secret variables until its exec; NULL: none */
-    int retry_fd;     /* init's: what the job may say of its next attempt */
-    int dial_fd;      /* init's end of a door that dials, or of a terminal's; -1 */
+    /* Files that are filled in when the run arrives. They are opened early, in directories that the
+     * image cannot interfere with. */
+    int hostname_fd, hosts_fd, payload_in, payload_out; /* payload_out is -1 for a payload layer */
+    int secrets_fd;   /* the secrets directory; -1: the run has no secrets */
+    void *secret_env; /* pages that hold the job's secret variables until its exec; NULL: none */
+    int retry_fd;     /* /run/agent/retry-after, which init reads at the end */
+    int dial_fd;      /* init's end of a SANDBOX_DOOR_DIALS or _TERMINAL socket, or -1 */
     struct sandbox_extensions extensions;
-    /* When the job's process went to its exec: init may wake much later. */
+    /* When the job's process called exec. It records the time itself, since init may wake much
+     * later. */
     uint64_t exec_mono_us;
     int64_t exec_wall_us;
     char run_spec[SANDBOX_SPEC_MAX];
 };
 
-/* Signals from the launcher to init: queued, with sigval. */
+/* The launcher sends orders to init as this queued signal, with an enum init_order in sigval. */
 #define INIT_SIGNAL SIGRTMIN
-enum init_order { INIT_STOP = 1 << 8, INIT_OOM = 3 << 8 }; /* an older init knows them, too */
+enum init_order { INIT_STOP = 1 << 8, INIT_OOM = 3 << 8 }; /* also understood by an older init */
 
-/* sys_spawner.c: the slot's own process, executed with these descriptors by the launcher's child:
- * from SPAWNER_FD on, as here, and the box (its bytes, the filter's, resolv.conf) in a memory file.
- * Never returns. */
+/* sys_spawner.c: the launcher's child executes the spawner with these descriptors, numbered from
+ * SPAWNER_FD on. SPAWNER_BOX is a memory file with the struct slot_box, the seccomp filter and
+ * resolv.conf. sandbox_spawner_exec() returns only on failure. */
 enum spawner_fd {
     SPAWNER_SOCK,
     SPAWNER_USERNS,
@@ -173,181 +179,188 @@ enum spawner_fd {
     SPAWNER_NETNS,
     SPAWNER_HOST_NETNS, /* may be missing */
     SPAWNER_MEMORY,     /* may be missing */
-    SPAWNER_EXE,        /* the mount that it was executed from */
+    SPAWNER_EXE,        /* the mount that the spawner was executed from */
     SPAWNER_BOX,
     SPAWNER_FDS
 };
 enum { SPAWNER_FD = 10 };
 int sandbox_spawner_exec(const struct slot_box *box, int exe_tree, struct err *e);
 
-/* sys_init.c: set-up process, then pid 1; never returns. */
+/* sys_init.c: runs as the set-up process, then as pid 1 of the sandbox. Never returns. */
 void sandbox_init_main(struct sandbox_job *job) __attribute__((noreturn));
-/* The caller becomes this user, without a capability. */
+/* Switches the caller to user and group `id` and drops all capabilities. */
 int sandbox_init_confine(uint32_t id, struct err *e);
 
-/* sys_job.c: the job's first process (of a struct sandbox_job), from clone() to exec; never
- * returns. It shares init's memory until exec, so only one of both may run: init waits at exec_pipe
- * meanwhile. */
+/* sys_job.c: the job's first process, from clone() to exec. `arg` is the struct sandbox_job. Never
+ * returns. It shares init's memory until exec, so init blocks on exec_pipe meanwhile. */
 int sandbox_job_main(void *arg);
-/* The caller becomes root of the job's user namespace, and forgets the gate's key. */
+/* Makes the caller root of the job's user namespace, and erases the seccomp key (sys_keyed.h). */
 int sandbox_job_enter(int userns, struct err *e);
-/* As that root: who the spec's user is in the image. */
+/* Looks the spec's user up in the image. Call it after sandbox_job_enter(). */
 int sandbox_job_user(const struct sandbox_spec *s, struct sandbox_user *ret, struct err *e);
 
-/* sys_door.c: init keeps the door, a worker's log and the ports' sockets under these numbers, for a
- * later launcher. */
+/* sys_door.c: init keeps the worker's or terminal's socket, the worker's log pipe and the ports'
+ * sockets at these descriptor numbers, where a restarted launcher can fetch them. */
 enum { INIT_FD_DOOR = 200, INIT_FD_LOG = 201, INIT_FD_PORTS = 202 };
-/* In the sandbox's network, once its pipes are there: makes the door and gives it to the launcher.
- */
+/* Creates the worker's or terminal's socket and sends it to the launcher. Call it in the sandbox's
+ * network namespace, after the pipes were made. */
 int sandbox_door_open(struct sandbox_job *job, struct err *e);
-void sandbox_door_serve(int dial_fd); /* answers what the agent has asked for */
-/* In the sandbox's network: listens at the spec's ports, and gives the sockets to the launcher. */
+void sandbox_door_serve(int dial_fd); /* sends a TCP socket for each request of the agent */
+/* Listens on the spec's ports and sends the sockets to the launcher. Call it in the sandbox's
+ * network namespace. */
 int sandbox_ports_open(const struct sandbox_job *job, struct err *e);
 /* Waits up to a second until the agent has accepted all connections that the job made. */
 void sandbox_ports_drain(const struct sandbox_job *job);
 
-/* sys_terminal.c: init relays between a debug run's standard streams and its door. */
+/* sys_terminal.c: init relays between a debug run's standard streams and a socket to the agent. */
 enum { TERMINAL_POLLS = 4 };
-/* Before the door is made: the job's stdin, and with spec.pty a terminal in place of its pipes. */
+/* Creates the job's stdin pipe; with spec.pty, a terminal replaces all three pipes. Call it before
+ * sandbox_door_open(). */
 int sandbox_terminal_open(struct sandbox_job *job, struct err *e);
 void sandbox_terminal_polls(const struct sandbox_job *job, struct pollfd p[TERMINAL_POLLS]);
-/* Moves what poll() has found. False: the agent has just hung up. */
+/* Relays the data that poll() found ready. Returns false if the agent has just hung up. */
 bool sandbox_terminal_step(struct sandbox_job *job, const struct pollfd p[TERMINAL_POLLS]);
-/* The job has ended: sends the rest of its output, unless the agent takes none for ten seconds. */
+/* Sends the remaining output of an ended job. Gives up if the agent reads nothing for ten
+ * seconds. */
 void sandbox_terminal_drain(struct sandbox_job *job);
 
-/* sys_links.c: in the job's process, while that is root inside. */
+/* sys_links.c: creates the spec's links to secrets. Runs in the job's process while it is still
+ * root inside the sandbox. */
 int sandbox_links_to_secrets(const struct sandbox_spec *s, const struct sandbox_user *u,
                              struct err *e);
 
-/* sys_extensions.c: in the job's process, right before its exec. hosts: /etc/hosts, to write to. */
+/* sys_extensions.c: starts a Lambda worker's extensions. Runs in the job's process, right before
+ * its exec. `hosts` is /etc/hosts, open for writing. */
 int sandbox_extensions_start(struct sandbox_job *job, char **env, int hosts, struct err *e);
-/* In init, of a child that it has reaped. True: that was an extension, and x->ended says so. */
+/* init calls this for a child that it has reaped. Returns true if the child was an extension, and
+ * then writes a message to x->ended. */
 bool sandbox_extensions_ended(struct sandbox_extensions *x, pid_t pid, int status);
 
-/* sys_results.c: writes what is in the folder to `out` as a tar file, and says in *r how much that
- * is. -E2BIG: it is too much; `out` is empty after any failure. */
+/* sys_results.c: writes the folder's contents to `out` as a tar file, and stores their size and
+ * count in *r. -E2BIG: the results exceed a limit. After any failure `out` is empty. */
 int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct sandbox_result *r,
                          struct err *e);
 
-/* sys_secrets_env.c: adds the run's secrets that are variables to env, which has room for
- * SANDBOX_SECRETS_MAX more. *ret_pages has them until somebody forgets it. */
+/* sys_secrets_env.c: adds the run's secret variables to env, which must have space for
+ * SANDBOX_SECRETS_MAX more entries. Their text is in *ret_pages until sandbox_secrets_forget(). */
 int sandbox_secrets_env(void **ret_pages, char **env, struct err *e);
 void sandbox_secrets_forget(void **pages);
 
 /* What the job process reports through exec_pipe. */
 struct job_error {
     int32_t rc;
-    int32_t exit_code; /* 125, 126 or 127; 0: the launcher is gone, or wants no run here */
+    int32_t exit_code; /* 125, 126 or 127; 0: the launcher closed the socket without a run */
     char text[SANDBOX_TEXT_MAX];
 };
 
 /* sys_mount.c */
 int sandbox_mount_apply(const struct slot_box *box, const struct sandbox_plan *plan, struct err *e);
-/* In the sandbox's root, as the host's root: the /proc of the caller's pid namespace covers the one
- * that is there, and is masked as that. `empty`: the empty directory of sandbox_mount_empty(). */
+/* Mounts the /proc of the caller's pid namespace over the existing one, with the same masks. Call
+ * it as the host's root, inside the sandbox's root. `empty` comes from sandbox_mount_empty(). */
 int sandbox_mount_proc(int empty, struct err *e);
-/* In the launcher's root: a bit for each of sandbox_masked_proc that this kernel does not have, or
- * closes to a job by itself. */
+/* Returns one bit for each entry of sandbox_masked_proc that needs no mask, because this kernel
+ * lacks the file or already denies jobs access to it. Call it in the launcher's root. */
 uint32_t sandbox_mount_proc_needless(void);
-/* Before the plan is applied: a descriptor, or -Exxx. */
+/* Opens the slot's empty directory; call it before the plan is applied. Returns the descriptor or
+ * -Exxx. */
 int sandbox_mount_empty(void);
-/* The spawner's own namespace: drops what the launcher needs, makes the templates dev (with its
- * terminals) and sys, and what sandbox_plan_slot() says. */
+/* Gives the spawner its own mount namespace: unmounts what only the launcher needs, prepares the
+ * slot's /dev (with terminals) and /sys, and applies `base`, the plan from sandbox_plan_slot(). */
 int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_plan *base,
                                struct err *e);
-/* Before the plan is applied: a /dev of this sandbox's own covers the slot's, and is still
- * writable.
- */
+/* Mounts a new, still writable /dev for this sandbox over the slot's. Call it before the plan is
+ * applied. */
 int sandbox_mount_own_dev(const struct slot_box *box, struct err *e);
-/* layers/<hex> becomes l/<n>, read-only, with the slot's ids as owners. */
+/* Mounts layers/<hex> read-only at l/<n>, with its owners mapped to the slot's ids. */
 int sandbox_mount_attach_layer(const struct slot_box *box, const char *hex, unsigned n,
                                struct err *e);
 int sandbox_mount_detach_layer(unsigned n);
 
-/* v1: what runs see of the hierarchy with these controllers becomes the caller's present group. */
+/* cgroup v1: mounts the hierarchy with these controllers again, so that runs see the caller's
+ * current cgroup. */
 void sandbox_mount_group_again(const char *controllers);
 
-/* sys_cgroup.c: v1: the caller, alone in the slot's memory group `dir`, gets a fresh one of the
- * same name, and so does that descriptor. What the old one counted stays in the page cache and
- * counts for nobody. 0 or -Exxx: all is as it was. */
+/* sys_cgroup.c, v1 only: replaces the slot's memory cgroup `dir`, which must hold only the caller,
+ * with a new one of the same name. `dir` then refers to the new cgroup. The old cgroup's page cache
+ * stays in memory but is charged to no slot. On -Exxx nothing has changed. */
 int sandbox_cgroup_renew(int dir, uint32_t slot);
 
 /* sys_caps.c */
-/* A bit for each capability, in this user namespace. What root in a job has, and any of its
- * processes may get by a set-uid program; strict: nothing. */
+/* The capabilities, one bit each, that root in a job has within its user namespace. Other users in
+ * the job can gain at most these through a set-uid program. With `strict` there are none. */
 uint64_t sandbox_caps_of_job(bool strict);
-/* Only these stay in the bounding set. Needs CAP_SETPCAP: before the ids change. */
+/* Reduces the bounding set to `keep`. Needs CAP_SETPCAP, so call it before changing ids. */
 int sandbox_caps_bound(uint64_t keep, struct err *e);
-int sandbox_caps_drop_all(struct err *e); /* ambient, inheritable, permitted, effective */
-int sandbox_caps_keep_only(uint64_t caps, struct err *e); /* permitted and effective */
+int sandbox_caps_drop_all(struct err *e); /* clears all sets except the bounding set */
+int sandbox_caps_keep_only(uint64_t caps, struct err *e); /* sets permitted and effective */
 
-/* sys_seccomp.c: built once by the launcher. */
+/* sys_seccomp.c: the launcher builds the seccomp filters once. These flags select the variant. */
 enum filter_kind {
-    FILTER_STRICT = 1, /* without the calls that root in a job has, and debuggers */
-    FILTER_GATED = 2,  /* a slot's: who knows its key may build sandboxes (sys_keyed.h) */
+    FILTER_STRICT = 1, /* also refuses chroot, ptrace and process_vm_* */
+    FILTER_GATED = 2,  /* allows the calls that build sandboxes, given the key (sys_keyed.h) */
 };
 int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e);
-/* Of one without gates. Needs no_new_privs, or root's rights. */
+/* Loads a filter built without FILTER_GATED. Needs no_new_privs or root's privileges. */
 int sandbox_filter_load(const struct sock_fprog *filter, struct err *e);
-/* Of one with gates: draws the key, which only sandbox_seccomp_key() keeps. */
+/* Loads a FILTER_GATED filter with a new random key. Only sandbox_seccomp_key() keeps the key. */
 int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e);
 
-/* sys_ipc.c: moves the caller into a new IPC namespace, unless its own is empty; no process of a
- * run may live. *queues is the directory of its message queues. -1, also at first: a sandbox needs
- * a new namespace. */
+/* sys_ipc.c: moves the caller into a new IPC namespace, unless its current one is empty. No process
+ * of a run may be alive. *queues is the directory of the namespace's message queues. It is -1 at
+ * first, and whenever each sandbox has to create its own namespace. */
 void sandbox_ipc_renew(int *queues);
 
-/* sys_tcp.c: the TCP sockets of one of a slot's network namespaces. A descriptor that could not be
- * opened is negative. */
+/* sys_tcp.c: descriptors for inspecting the TCP sockets of one of a slot's network namespaces. A
+ * descriptor that could not be opened is negative. */
 struct slot_tcp {
-    int diag;        /* sock_diag in the namespace */
+    int diag;        /* a sock_diag netlink socket in the namespace */
     int sockstat[2]; /* its /proc/net/sockstat and sockstat6 */
 };
 #define SLOT_TCP_NONE ((struct slot_tcp){ -1, { -1, -1 } })
 void sandbox_tcp_open(struct slot_tcp *t); /* for the caller's network namespace */
 void sandbox_tcp_close(struct slot_tcp *t);
-/* Ends all connections; no process of a run may live. has_listener: one IPv4 listener of our own is
- * there, and stays. 0: none is left. */
+/* Destroys all TCP connections in the namespace. No process of a run may be alive. has_listener:
+ * the namespace has one IPv4 listener of ours, which stays. Returns 0 if no connection is left. */
 int sandbox_tcp_end_leftovers(const struct slot_tcp *t, bool has_listener);
 
-/* sys_userns.c: pooled namespaces, made in a short-lived child. */
+/* sys_userns.c: creates a slot's reusable namespaces, in a short-lived child process. */
 struct userns_ids {
-    uint32_t inside;  /* 65,536 ids from here on … */
-    uint32_t outside; /* … are these on the host */
-    uint32_t maker;   /* the host's id that owns the namespace: it may do everything to it */
-    bool single;      /* one user instead of 65,536, and one group: */
+    uint32_t inside;  /* first of the 65,536 ids inside the namespace */
+    uint32_t outside; /* the host id that `inside` maps to */
+    uint32_t maker;   /* host id that owns the namespace, and so has full rights over it */
+    bool single;      /* map only one user, and the one group below */
     uint32_t group_inside, group_outside;
 };
-/* With a network namespace of its own unless ret_netns is NULL. pids_max: of all ids in it
- * together; 0: no limit. */
+/* Creates a user namespace and, unless ret_netns is NULL, a network namespace that it owns.
+ * pids_max limits the processes of all its ids together; 0: no limit. */
 int sandbox_userns_make(const struct userns_ids *ids, uint64_t pids_max, int *ret_userns,
                         int *ret_netns, struct err *e);
 
-/* Another network namespace of the slot's user namespace, with its loopback up and nothing else in
- * it: the base of sys_nat.c. */
+/* Creates another network namespace, owned by the slot's user namespace, with only a loopback that
+ * is up. sys_nat.c adds the interface for network nat. */
 int sandbox_userns_netns(int userns, int *ret_netns, struct err *e);
 
-/* sys_rlimit.c: warnings only: a host may not let us raise. */
+/* sys_rlimit.c: sets the job's rlimits. Failures are ignored: a host may forbid raising a limit. */
 void sandbox_rlimits_apply(const struct sandbox_limits *l, bool limit_nproc);
-/* In the set-up process, which still may raise a hard limit. */
+/* Sets RLIMIT_MEMLOCK. Call it in the set-up process, which may still raise a hard limit. */
 void sandbox_rlimit_memlock(const struct sandbox_spec *s);
-/* Before a user namespace is made: what all ids in it may have together. pids_max 0: no limit. */
+/* Sets the limits that will apply to all ids of a new user namespace together. Call it before
+ * creating the namespace. pids_max 0: no process limit. */
 void sandbox_rlimits_of_namespace(uint64_t pids_max);
 void sandbox_rlimit_raise_nofile(void);
 
-/* sys_pump.c: the two streams, from pipe to file. */
+/* sys_pump.c: copies stdout and stderr from their pipes to their files. */
 struct pump_stream {
-    int pipe; /* -1: at its end */
+    int pipe; /* -1 after end of file */
     int file;
-    int tail; /* log only */
+    int tail; /* the file stderr.tail; stderr only */
     enum sandbox_stream id;
     uint64_t total, kept;
-    uint64_t cap;           /* stdout */
-    struct log_shape shape; /* stderr */
+    uint64_t cap;           /* most bytes to keep; stdout only */
+    struct log_shape shape; /* stderr only */
     uint64_t marked_us;
     bool truncated;
-    int error; /* first failure to write: later bytes are dropped */
+    int error; /* the first write error; later bytes are dropped */
 };
 struct pump {
     struct pump_stream out, err;
@@ -356,17 +369,19 @@ struct pump {
     int null_fd;
 };
 void sandbox_pump_init(struct pump *p, const struct sandbox_job *job);
-/* In the sandbox: takes what its file system holds now into the peaks; with `hits` also the enum
- * sandbox_hit bits of file systems that have no room. */
+/* Updates r's disk peaks from the current usage of the sandbox's root file system. With `hits`,
+ * also sets the enum sandbox_hit bits of file systems that are full. Runs inside the sandbox. */
 void sandbox_hits_check(struct sandbox_result *r, bool hits);
-/* In the launcher: the same of the live sandbox whose init this is. What cannot be seen stays 0. */
+/* Lets the launcher measure how full a live sandbox's file systems are, through its init's /proc
+ * entry. Values that cannot be read stay 0. */
 void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret);
-/* Copies what the job's file says now, when that is news; in the sandbox. */
+/* Copies the job's progress or response file into the file `exit`, if its text has changed. Runs
+ * inside the sandbox. */
 void sandbox_note_take(int exit_fd, enum sandbox_note_kind kind);
-/* Moves what is there, at most a few MiB. 1: moved something, 0: nothing there, and pipe is -1 at
- * the end. */
+/* Moves the pipe's waiting bytes to the file, a few MiB at most. Returns 1 if it moved any, else 0.
+ * At end of file it sets s->pipe to -1. */
 int sandbox_pump_step(struct pump *p, struct pump_stream *s);
-/* The same for bytes in memory, which were written at wall_us. Returns the stream's error. */
+/* Like sandbox_pump_step(), for bytes in memory that were written at wall_us. Returns s->error. */
 int sandbox_pump_put(struct pump *p, struct pump_stream *s, struct str bytes, int64_t wall_us);
 
 #endif

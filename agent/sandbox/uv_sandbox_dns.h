@@ -1,17 +1,17 @@
 /*
- * uv_sandbox_dns - answers what runs on network nat ask of DNS, on the loop.
+ * uv_sandbox_dns - the DNS proxy for runs on network nat. It runs on the agent's event loop.
  *
- * A run's resolver asks a socket inside the run's own network namespace; here each question is sent
- * on to the node's resolvers (the node's own loopback ones too) and the answer back. Where a name
- * of the run's egress list is asked for, the addresses in the answer are opened to the run first,
- * and only then does it learn them: names are resolved on the agent's side, whenever the run asks.
+ * A run sends its queries to a socket inside its own network namespace. The proxy forwards them to
+ * the node's resolvers, including those on the node's loopback, and relays the answers. If the name
+ * is on the run's egress list, the proxy has the launcher open the answer's addresses for the run
+ * before it relays the answer. So egress names are resolved here, each time the run looks them up.
  *
- * Bounds: one question waits at most SANDBOX_DNS_WAIT_MS for all resolvers together, then the
- * answer is an error (SERVFAIL); SANDBOX_DNS_RUN_MAX questions of a run (fewer where many ask) and
- * SANDBOX_DNS_MAX of all runs are under way at a time, more are dropped. An answer that UDP has no
- * room for (RFC 7766) is asked for again over TCP, by the run and then by us. A run has
- * SANDBOX_DNS_RUN_CONNS connections at a time (fewer where many have some), all runs together
- * SANDBOX_DNS_CONNS; more wait. One that says nothing for SANDBOX_DNS_IDLE_MS is closed.
+ * Limits: a query waits at most SANDBOX_DNS_WAIT_MS for all resolvers together, then gets SERVFAIL.
+ * At most SANDBOX_DNS_RUN_MAX queries per run (fewer under load) and SANDBOX_DNS_MAX in all are in
+ * flight; further ones are dropped. If an answer is too large for UDP, the run repeats the query
+ * over TCP (RFC 7766), and so does the proxy. At most SANDBOX_DNS_RUN_CONNS connections per run
+ * (fewer under load) and SANDBOX_DNS_CONNS in all are open; further ones wait. A connection that
+ * is idle for SANDBOX_DNS_IDLE_MS is closed.
  */
 #ifndef AGENT_SANDBOX_UV_SANDBOX_DNS_H
 #define AGENT_SANDBOX_UV_SANDBOX_DNS_H
@@ -25,25 +25,24 @@ enum { SANDBOX_DNS_IDLE_MS = 5000, SANDBOX_DNS_RUN_CONNS = 8, SANDBOX_DNS_CONNS 
 
 struct sandbox_dns;
 
-/* resolvers: literal addresses, a comma list; "": those of /etc/resolv.conf, looked at again when
- * it changed. client and resolvers outlive it. -ENOMEM. */
+/* `resolvers` is a comma-separated list of IP addresses; "" means those of /etc/resolv.conf,
+ * following its changes. `client` and `resolvers` must outlive the proxy. Returns 0 or -ENOMEM. */
 int sandbox_dns_start(struct loop *l, struct sandbox_client *client, const char *resolvers,
                       struct sandbox_dns **ret, struct err *e);
-/* on_closed fires from the loop; it is gone then. */
+/* Closes the proxy. on_closed is called from the loop, after the proxy has been freed. */
 void sandbox_dns_close(struct sandbox_dns *d, void (*on_closed)(void *arg), void *arg);
 
-/* Serves a run until sandbox_dns_end(): fd is taken over. Of the rules
- * only those of kind EGRESS_NAME count; they are copied. -ENOMEM, -Exxx: the run's questions stay
- * without answer. */
+/* Serves a run's UDP queries until sandbox_dns_end(). Takes ownership of fd. Copies the rules of
+ * kind EGRESS_NAME. On -ENOMEM or another -Exxx, the run's queries get no answers. */
 int sandbox_dns_serve(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int fd,
                       const struct egress_rule *rules, size_t n);
-/* The same run over TCP, at a socket that is bound; it is taken over. fd -1: nothing to do. */
+/* Also serves the run over TCP. Takes ownership of fd, a bound socket; does nothing if fd is -1. */
 void sandbox_dns_serve_tcp(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int fd);
-/* The run's questions for names that its egress list lacks. */
+/* Reports the run's queries that were refused because the name is not on its egress list. */
 struct sandbox_refused sandbox_dns_refused(struct sandbox_dns *d, struct ulid run,
                                            uint32_t attempt);
 void sandbox_dns_end(struct sandbox_dns *d, struct ulid run, uint32_t attempt);
-/* The client's egress_set. */
+/* Call this from the sandbox client's egress_set event. */
 void sandbox_dns_egress_set(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int rc);
 
 #endif

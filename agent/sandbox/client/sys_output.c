@@ -1,4 +1,4 @@
-/* A run's outputs, as the agent reads them: while init writes, and after. */
+/* Reads a run's output in the agent, both while init is still writing it and afterwards. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -17,11 +17,12 @@ static const char *const names[SANDBOX_PARTS] = { "stdout", "stderr", "stderr.ta
                                                   "exit" };
 
 struct sandbox_output {
-    int dir; /* -1: it is a row */
+    int dir; /* the attempt's directory; -1: the output comes from a row */
     struct body parts[SANDBOX_PARTS];
 };
 
-/* A reader may have come while the directory was being filled: it opens what was missing then. */
+/* Returns one part, opening its file now if necessary: the output may have been opened while its
+ * directory was still being filled. */
 static const struct body *part_of(struct sandbox_output *o, enum sandbox_part part)
 {
     if (!body_exists(&o->parts[part]) && o->dir >= 0) {
@@ -30,19 +31,19 @@ static const struct body *part_of(struct sandbox_output *o, enum sandbox_part pa
     return &o->parts[part];
 }
 
-/* The launcher renames a directory before it removes the files or gives them to another run, and it
- * gives away no file that is open. So files that are opened first, and then still found under the
- * attempt's name, are the attempt's for as long as they stay open. */
+/* Opens the files, then checks that the directory still has the attempt's name. That proves the
+ * files are this attempt's for as long as they stay open: the launcher renames a directory before
+ * it deletes or reuses the files, and it never reuses an open file. */
 static int open_parts(struct sandbox_output *o, int runs_dirfd, const char *name)
 {
-    /* A directory that the agent fills gets stdout when the others are there. */
+    /* When the agent fills a directory, it creates stdout last. */
     int rc = body_of_file(o->dir, names[SANDBOX_PART_STDOUT], &o->parts[0]);
 
     for (size_t i = 1; rc == 0 && i < SANDBOX_PARTS; i++) {
         rc = body_of_file(o->dir, names[i], &o->parts[i]);
         rc = rc == -ENOENT ? 0 : rc;
     }
-    /* Removal without a rename begins with stdout. */
+    /* If the directory is removed without a rename, stdout is deleted first. */
     char path[SANDBOX_DIR_CAP + 8];
     (void)snprintf(path, sizeof path, "%s/stdout", name);
     return faccessat(runs_dirfd, path, F_OK, 0) != 0 ? -errno : rc;
@@ -133,7 +134,7 @@ int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, 
     if (n < 0) {
         return err_set(e, (int)n, "read the run's file 'exit'");
     }
-    /* A record begins with its magic number; a zero is what is left of another run's. */
+    /* A record begins with its magic number. A zero is left over from a recycled directory. */
     if (n == 0 || bytes[0] == 0) {
         return err_set(e, -ENOENT, "the run's file 'exit' is empty");
     }
@@ -159,7 +160,8 @@ void sandbox_output_worker(const struct sandbox_output *o, struct ulid *ret_work
     *ret_number = cur_le32(&c);
 }
 
-/* A copy that release 0.3.0 received has no file for an empty log. Its exit record came last. */
+/* Can the streams be read yet? A replica received by release 0.3.0 has no file for an empty log,
+ * but it is complete once it has its exit record, which was written last. */
 static bool has_streams(struct sandbox_output *o)
 {
     struct sandbox_result r;
@@ -168,7 +170,8 @@ static bool has_streams(struct sandbox_output *o)
     return body_exists(part_of(o, SANDBOX_PART_STDERR)) || sandbox_output_result(o, &r, NULL) == 0;
 }
 
-/* The log's shape and how long it is so far. Before the tail has a header, all is in the head. */
+/* The log's layout and current length. Until the tail has a header, the whole log is in the
+ * head. */
 struct log_state {
     struct log_shape shape;
     uint64_t total;
@@ -185,7 +188,7 @@ static struct log_state log_state(struct sandbox_output *o, enum sandbox_stream 
         st.shape = (struct log_shape){ .head = UINT64_MAX, .ring = 1 };
         return st;
     }
-    /* A scribe makes the tail when the log outgrows its head. */
+    /* The agent's output writer creates the tail only when the log outgrows its head. */
     if (body_pread(part_of(o, SANDBOX_PART_TAIL), header, sizeof(header), 0) != LOG_HEADER ||
         sandbox_log_header_decode(header, &st.shape, &st.total) < 0) {
         st.total = body_size(&o->parts[SANDBOX_PART_STDERR]);
@@ -218,8 +221,8 @@ int sandbox_output_stat(struct sandbox_output *o, enum sandbox_stream s,
     return 0;
 }
 
-/* Reads of the log's ring may race with init's writes: what was overwritten meanwhile is found by
- * looking at the header again, and read anew. */
+/* Reading the log's ring buffer can race with init's writes. So this reads the header again
+ * afterwards, and retries if the bytes may have been overwritten. */
 static int read_log(struct sandbox_output *o, uint64_t *pos, void *dst, size_t n, size_t *ret_n,
                     struct err *e)
 {
@@ -253,7 +256,7 @@ static int read_log(struct sandbox_output *o, uint64_t *pos, void *dst, size_t n
         *ret_n = (size_t)got;
         return 0;
     }
-    *ret_n = 0; /* the writer is faster than we are: the caller comes again */
+    *ret_n = 0; /* the writer keeps overtaking us; the caller will try again */
     return 0;
 }
 
@@ -276,7 +279,7 @@ int sandbox_output_read(struct sandbox_output *o, enum sandbox_stream s, uint64_
     return 0;
 }
 
-/* ---- both by time ---- */
+/* ---- both streams, ordered by time ---- */
 
 static bool index_read(const struct sandbox_output *o, uint64_t entry, enum sandbox_stream *ret_s,
                        int64_t *ret_wall_us, uint64_t *ret_offset)
@@ -290,8 +293,9 @@ static bool index_read(const struct sandbox_output *o, uint64_t entry, enum sand
     return true;
 }
 
-/* Where the bytes that the present mark begins end: at the stream's next mark, or UINT64_MAX. It
- * may be far, and is asked for with every piece: the search goes on where it was. */
+/* Returns the offset where the current index entry's bytes end: that of the stream's next entry, or
+ * UINT64_MAX. That entry may be far away and is needed for every chunk, so the search resumes at
+ * m->next. */
 static uint64_t index_end(const struct sandbox_output *o, struct sandbox_merge *m,
                           enum sandbox_stream s)
 {
@@ -307,7 +311,7 @@ static uint64_t index_end(const struct sandbox_output *o, struct sandbox_merge *
     return UINT64_MAX;
 }
 
-/* The next bytes of one stream, up to end. */
+/* Reads the next bytes of one stream, up to offset `end`. */
 static int merge_take(struct sandbox_output *o, struct sandbox_merge *m, enum sandbox_stream s,
                       uint64_t end, void *dst, size_t n, size_t *ret_n, struct err *e)
 {
@@ -320,7 +324,7 @@ static int merge_take(struct sandbox_output *o, struct sandbox_merge *m, enum sa
         return rc;
     }
     if (pos == m->pos[s] + *ret_n && *ret_n > want) {
-        pos = m->pos[s] + want; /* plain bytes: only this mark's */
+        pos = m->pos[s] + want; /* not a gap marker: return only this entry's bytes */
         *ret_n = want;
     }
     m->pos[s] = *ret_n > 0 ? pos : m->pos[s];
@@ -338,15 +342,15 @@ int sandbox_output_merge(struct sandbox_output *o, struct sandbox_merge *m, void
     for (; index_read(o, m->entry, ret_stream, ret_wall_us, &offset); m->entry++, m->next = 0) {
         uint64_t end = index_end(o, m, *ret_stream);
         if (m->pos[*ret_stream] >= end) {
-            continue; /* this mark's bytes were given */
+            continue; /* this entry's bytes were already returned */
         }
         int rc = merge_take(o, m, *ret_stream, end, dst, n, ret_n, e);
         if (rc < 0 || *ret_n > 0) {
             return rc;
         }
         if (end == UINT64_MAX && !index_read(o, m->entry + 1, &next, &wall, &offset)) {
-            /* Nothing more for now; the mark may grow, and so may the other stream's last one,
-             * which is behind us. */
+            /* This is the last entry, and it has no more bytes for now. The other stream's last
+             * entry comes earlier in the index but may have grown, so try that stream. */
             *ret_stream = *ret_stream == SANDBOX_STDOUT ? SANDBOX_STDERR : SANDBOX_STDOUT;
             return merge_take(o, m, *ret_stream, UINT64_MAX, dst, n, ret_n, e);
         }
@@ -365,7 +369,7 @@ int sandbox_output_timed(struct sandbox_output *o, enum sandbox_stream s, struct
             return merge_take(o, m, s, end, dst, n, ret_n, e);
         }
     }
-    *ret_wall_us = sys_wall_us(); /* its first mark is just being written */
+    *ret_wall_us = sys_wall_us(); /* the stream's first index entry is not written yet */
     return merge_take(o, m, s, UINT64_MAX, dst, n, ret_n, e);
 }
 

@@ -1,4 +1,5 @@
-/* What a worker answers and logs, written by the agent in the form that init gives a run's. */
+/* The output writer ("scribe"): the agent stores the response and the log of a run that a worker
+ * executed, in the same files that init writes for other runs. */
 #include <errno.h>
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -25,7 +26,7 @@ static uint64_t size_of(int fd)
     return fstat(fd, &st) == 0 ? (uint64_t)st.st_size : 0;
 }
 
-/* The log goes on where an earlier life of the agent has left it. */
+/* Continues the log where an earlier agent process left off. */
 static void scribe_resume(struct sandbox_scribe *s)
 {
     struct pump_stream *log = &s->pump.err;
@@ -37,7 +38,7 @@ static void scribe_resume(struct sandbox_scribe *s)
     }
     if (log->tail >= 0 && sys_pread_full(log->tail, header, sizeof(header), 0) == LOG_HEADER) {
         (void)sandbox_log_header_decode(header, &log->shape, &log->total);
-    } else if (log->total > log->shape.head) { /* sandbox.log_bytes was higher then */
+    } else if (log->total > log->shape.head) { /* written with a higher sandbox.log_bytes */
         log->shape.head = log->total;
     }
     log->kept = log->total;
@@ -58,15 +59,16 @@ int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t lo
     }
     s->dir = sys_open_dir(dirfd, name, true);
     const struct log_shape shape = sandbox_log_shape_of(log_bytes);
-    /* The directory of a small output is removed at the run's end, so a reader has to find every
-     * file at once. Only a log with a short head has a tail and is small. */
+    /* The directory of a small output is removed when the run ends, so a reader must be able to
+     * open all its files at once. An output can be small and have a tail only if the log's head is
+     * short, so only then is the tail created up front. */
     const int tail = s->dir >= 0 && shape.head < SANDBOX_ROW_PARTS_MAX
                          ? make_file(s->dir, "stderr.tail", 0)
                          : -1;
     s->exit_file = s->dir < 0 ? s->dir : make_file(s->dir, "exit", fresh ? 0 : O_TRUNC);
     const int index = s->exit_file < 0 ? s->exit_file : make_file(s->dir, "index", 0);
     const int err = index < 0 ? index : make_file(s->dir, "stderr", 0);
-    /* The last one: a reader that finds it finds the others. */
+    /* stdout is created last, so a reader that finds it also finds the other files. */
     const int out = err < 0 ? err : make_file(s->dir, "stdout", fresh ? 0 : O_TRUNC);
     s->pump = (struct pump){
         .out = { .file = out, .tail = -1, .id = SANDBOX_STDOUT, .cap = UINT64_MAX },
@@ -101,7 +103,8 @@ int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, str
                        int64_t wall_us)
 {
     struct pump_stream *to = stream == SANDBOX_STDOUT ? &s->pump.out : &s->pump.err;
-    /* Few logs outgrow their head, and a file costs more than a short run. */
+    /* Create the tail on demand: few logs outgrow their head, and creating a file takes longer than
+     * a short run. */
     if (stream == SANDBOX_STDERR && to->tail < 0 && to->error == 0 &&
         to->total + bytes.n > to->shape.head) {
         to->tail = make_file(s->dir, "stderr.tail", 0);

@@ -1,5 +1,4 @@
-/* The agent's side of the launcher's socket. Messages that the socket has no room for wait in
- * order. */
+/* The agent's side of the launcher's socket. While the socket is full, messages wait in a queue. */
 #include "agent/sandbox/uv_sandbox.h"
 
 #include <errno.h>
@@ -29,9 +28,9 @@ struct sandbox_client {
     unsigned magic;
     struct loop_owner owner;
     uv_poll_t poll;
-    struct loop_defer hang_up; /* lost() comes from the loop, never from a call */
+    struct loop_defer hang_up; /* defers lost(), so that it never fires inside a call */
     int fd;
-    bool gone; /* nothing more is sent or told */
+    bool gone; /* disconnected: nothing more is sent or reported */
     const char *why;
     struct list waiting;
     size_t waiting_len;
@@ -98,7 +97,7 @@ static int client_queue(struct sandbox_client *c, const uint8_t *bytes, const in
     return uv_poll_start(&c->poll, UV_READABLE | UV_WRITABLE | UV_DISCONNECT, client_on_poll);
 }
 
-/* The descriptors come first, then -1. */
+/* Counts the descriptors in fd, whose unused entries are -1 and come last. */
 static size_t fds_of(const int fd[FDS])
 {
     size_t n = 0;
@@ -108,8 +107,8 @@ static size_t fds_of(const int fd[FDS])
     return n;
 }
 
-/* A launcher that is gone is no fault of the request: `lost` comes, and the next process asks
- * again. */
+/* Sends or queues a message. Returns 0 even if the launcher is gone: the `lost` event follows, and
+ * the next agent process repeats the request. */
 static int client_send_fds(struct sandbox_client *c, const struct sandbox_msg *m, const int fd[FDS])
 {
     uint8_t bytes[SANDBOX_MSG_SIZE];
@@ -176,7 +175,7 @@ static void report_hello(struct sandbox_client *c, const struct sandbox_msg *m)
     c->events->hello(c->arg, &h);
 }
 
-/* The descriptors, in the order of the bits, become the event's. */
+/* Reports the `started` event. Ownership of the message's descriptors passes to the callback. */
 static void tell_started(struct sandbox_client *c, const struct sandbox_msg *m, int *fds, size_t n)
 {
     struct sandbox_started s = {
@@ -310,11 +309,12 @@ static void client_notify(struct sandbox_client *c, const struct sandbox_msg *m,
     case SANDBOX_MSG_ADOPT:
     case SANDBOX_MSG_KEEP_LAYERS:
     default:
-        break; /* sandbox_msg_decode() refused them */
+        break; /* sandbox_msg_decode() has already rejected these types */
     }
 }
 
-/* One message. False: none is there, or the end came. */
+/* Receives and handles one message. Returns false if none is waiting or the connection has
+ * ended. */
 static bool client_receive(struct sandbox_client *c)
 {
     uint8_t bytes[SANDBOX_MSG_SIZE + 1];
@@ -357,7 +357,7 @@ static void client_on_poll(uv_poll_t *poll, int status, int events)
     }
 }
 
-/* ---- life ---- */
+/* ---- starting and closing ---- */
 
 static void client_closed(struct loop_owner *o)
 {
@@ -419,7 +419,8 @@ void sandbox_client_close(struct sandbox_client *c, void (*on_closed)(void *arg)
 
 /* ---- requests ---- */
 
-/* The spec in a sealed memory file: what the launcher checks is what it will use. */
+/* Writes the spec to a sealed memory file, so that it cannot change after the launcher checks
+ * it. */
 static int seal_spec(const struct sandbox_spec *spec, int *ret, struct err *e)
 {
     struct buf AUTO_BUF blob = BUF_INIT(SANDBOX_SPEC_MAX);
@@ -440,7 +441,8 @@ static int seal_spec(const struct sandbox_spec *spec, int *ret, struct err *e)
     return 0;
 }
 
-/* Sealed in size only: the launcher overwrites it when it was copied. */
+/* Writes the secrets to a memory file. Only its size is sealed, because the launcher overwrites the
+ * contents after copying them. */
 static int seal_secrets(struct str secrets, int *ret, struct err *e)
 {
     AUTO_FD int fd = memfd_create("secrets", MFD_CLOEXEC | MFD_ALLOW_SEALING);

@@ -1,3 +1,5 @@
+/* The DNS proxy for runs on network nat: queries, UDP, and opening the addresses of egress
+ * names. */
 #include "agent/sandbox/client/uv_sandbox_dns_internal.h"
 
 #include <arpa/inet.h>
@@ -69,7 +71,7 @@ static void look_for_resolvers(struct sandbox_dns *d)
     }
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 static void query_closed(struct loop_owner *o)
 {
@@ -106,7 +108,7 @@ void sandbox_dns_query_end(struct dns_query *q)
     loop_owner_close(&q->owner);
 }
 
-/* To the run; a lost answer is asked for again. */
+/* Sends the answer to the run and ends the query. If a UDP answer is lost, the run asks again. */
 static void query_answer(struct dns_query *q)
 {
     struct dns_conn *conn = q->conn;
@@ -118,7 +120,7 @@ static void query_answer(struct dns_query *q)
         (void)uv_udp_try_send(&q->run->udp, &b, 1, (const struct sockaddr *)&q->from);
     }
     sandbox_dns_query_end(q);
-    if (conn != NULL) { /* q is there until the loop has closed it */
+    if (conn != NULL) { /* q stays valid until the loop has closed it */
         sandbox_dns_conn_answer(conn, answer, q->len);
     }
 }
@@ -141,8 +143,8 @@ static bool is_open(const struct dns_run *r, const struct egress_net *net)
     return false;
 }
 
-/* Asks for what is new of the answer's addresses. Returns how many are the run's to reach, new or
- * not; -ENOBUFS: there is no room for one. */
+/* Asks the launcher to open those of the answer's addresses that are not open yet. Returns how many
+ * addresses the run's rules allow, new or not, or -ENOBUFS if the run's address list is full. */
 static int open_addresses(struct dns_run *r, const struct dns_question *question,
                           const struct dns_addr *addrs, size_t n)
 {
@@ -183,8 +185,8 @@ static int open_addresses(struct dns_run *r, const struct dns_question *question
     return full ? -ENOBUFS : listed;
 }
 
-/* Some names have other addresses at every question, in the end more than a run may have open: then
- * it gets the last answer that it can use, once more. */
+/* Some names resolve to different addresses every time, and eventually fill the run's list of open
+ * addresses. Once it is full, substitute the last answer whose addresses were all opened. */
 static void answer_usable(struct dns_query *q, int listed)
 {
     struct dns_run *r = q->run;
@@ -225,7 +227,7 @@ void sandbox_dns_take(struct dns_query *q, const void *p, size_t n, bool by_tcp)
 
     if (n < DNS_HEADER || (!by_tcp && n > DNS_MESSAGE_MAX) || b[0] != q->id >> 8 ||
         b[1] != (q->id & 0xff) || dns_answer_parse(p, n, &q->question, addrs, &count) != 0) {
-        return; /* not the answer: that may still come */
+        return; /* not the answer to our query, which may still come */
     }
     up_close(q);
     if (!by_tcp && q->conn != NULL && (b[2] & DNS_TRUNCATED) != 0) {
@@ -268,8 +270,8 @@ static void on_up(uv_udp_t *h, ssize_t n, const uv_buf_t *b, const struct sockad
     }
 }
 
-/* To the next resolver. A socket of its own for each try: the kernel chooses the port, and only
- * that resolver's datagrams come in. */
+/* Sends the query to the next resolver. Each try uses a new connected socket, so that the kernel
+ * picks the source port and delivers only that resolver's datagrams. */
 static int query_send(struct dns_query *q)
 {
     struct sandbox_dns *d = q->dns;
@@ -298,12 +300,11 @@ static void on_try(struct loop_timer *t)
         if (q->waits_for == 0) {
             query_fail(q, DNS_SERVFAIL);
         } else {
-            sandbox_dns_query_end(q); /* the launcher does not answer: neither do we */
+            sandbox_dns_query_end(q); /* the launcher has not responded: drop the query */
         }
         return;
     }
-    if (q->up_open ||
-        q->up_tcp_open) { /* its handle must be gone before the next one takes its place */
+    if (q->up_open || q->up_tcp_open) { /* the old handle must finish closing before reuse */
         up_close(q);
         loop_timer_start(&q->timer, 1, 0);
         return;
@@ -312,7 +313,8 @@ static void on_try(struct loop_timer *t)
     loop_timer_start(&q->timer, TRY_MS, 0);
 }
 
-/* A question goes out into the world: with a list of names alone, no other may carry anything. */
+/* May the run look this name up? A query leaves the node and could leak data. So if the run's
+ * egress list has only names, all other names are refused. */
 static bool may_know(const struct dns_run *r, const char *name)
 {
     for (size_t i = 0; i < r->rules_len; i++) {
@@ -323,8 +325,8 @@ static bool may_know(const struct dns_run *r, const char *name)
     return !r->only_names;
 }
 
-/* Of the room that all have, a run takes no more than an eighth of what is left: many runs of one
- * job keep nobody else from asking. */
+/* May the run have another query in flight? A run gets at most an eighth of the remaining capacity,
+ * so that many runs of one job cannot starve the others. */
 static bool may_ask(const struct dns_run *r)
 {
     unsigned left = SANDBOX_DNS_MAX - r->dns->queries_len;
@@ -533,7 +535,7 @@ void sandbox_dns_egress_set(struct sandbox_dns *d, struct ulid run, uint32_t att
     }
 }
 
-/* ---- the whole ---- */
+/* ---- starting and closing ---- */
 
 static void dns_closed(struct loop_owner *o)
 {

@@ -1,6 +1,6 @@
 /*
- * uv_sandbox_dns_internal - what the answers to runs' DNS questions share: uv_sandbox_dns.c has the
- * questions and UDP, uv_sandbox_dns_tcp.c TCP on both sides.
+ * uv_sandbox_dns_internal - shared by the two files of the DNS proxy. uv_sandbox_dns.c handles
+ * queries and UDP; uv_sandbox_dns_tcp.c handles TCP, both from runs and to resolvers.
  */
 #ifndef AGENT_SANDBOX_CLIENT_UV_SANDBOX_DNS_INTERNAL_H
 #define AGENT_SANDBOX_CLIENT_UV_SANDBOX_DNS_INTERNAL_H
@@ -11,7 +11,7 @@
 
 enum { RESOLVERS_MAX = 4 };
 
-/* An answer whose addresses are all open. */
+/* A saved answer whose addresses have all been opened for the run. */
 struct dns_kept {
     struct dns_question question;
     size_t len;
@@ -22,50 +22,51 @@ struct dns_run {
     struct list link;
     struct sandbox_dns *dns;
     struct loop_owner owner;
-    uv_udp_t udp; /* the run's side */
+    uv_udp_t udp; /* receives the run's queries */
     uv_tcp_t tcp;
     bool listens;      /* tcp is open */
-    bool knocks;       /* somebody waits at it for room */
+    bool knocks;       /* a connection is waiting to be accepted */
     struct list conns; /* struct dns_conn */
     unsigned conns_len;
     struct ulid run;
     uint32_t attempt;
     unsigned under_way;
-    uint64_t asked, set; /* requests to the launcher, and its answers */
+    uint64_t asked, set; /* egress requests sent to the launcher, and responses received */
     struct egress_rule *rules;
     size_t rules_len;
-    bool only_names;         /* the run's list has no address: it is told nothing of other names */
-    struct egress_net *open; /* what was asked for: nobody asks twice */
+    bool only_names;         /* the egress list has only names, so other names get NXDOMAIN */
+    struct egress_net *open; /* addresses already requested, to avoid duplicate requests */
     size_t open_len;
-    struct dns_kept *kept; /* KEPT_MAX; NULL: there is room for more addresses */
+    struct dns_kept *kept; /* KEPT_MAX saved answers; NULL until `open` is half full */
     size_t kept_len;
-    struct sandbox_refused refused; /* questions for names that the run's egress list lacks */
+    struct sandbox_refused refused; /* queries for names that are not on the egress list */
 };
 
-/* One question: from a run to a resolver, its answer to the launcher, and back. */
+/* One query of a run. It goes to a resolver, the answer's addresses go to the launcher to be
+ * opened, and then the answer goes back to the run. */
 struct dns_query {
     struct list link;
     struct sandbox_dns *dns;
     struct dns_run *run;
     struct loop_owner owner;
     struct loop_timer timer;
-    uv_udp_t up; /* to the resolver asked last */
+    uv_udp_t up; /* socket to the resolver that was asked last */
     uv_tcp_t up_tcp;
     bool up_open, up_tcp_open;
     uv_connect_t connect;
-    struct buf stream; /* what came of its answer over TCP, behind two bytes that are its length */
+    struct buf stream; /* the answer received over TCP so far, with its 2-byte length prefix */
     unsigned tries;
-    uint16_t id; /* on the way up */
+    uint16_t id; /* the DNS id used towards the resolver */
     struct dns_question question;
     struct sockaddr_storage from;
-    struct dns_conn *conn; /* the question came over it; NULL: from `from` */
-    uint64_t waits_for;    /* the answer waits for this many of run->set; 0: there is none yet */
-    size_t len;            /* of the message: the question, then the answer */
+    struct dns_conn *conn; /* the query's TCP connection; NULL: it came by UDP from `from` */
+    uint64_t waits_for;    /* hold the answer until run->set reaches this; 0: no answer yet */
+    size_t len;            /* length of the message: first the query, later the answer */
     uint8_t message[DNS_MESSAGE_MAX];
-    uint8_t *large; /* an answer that message has no room for; else NULL */
+    uint8_t *large; /* an answer too large for `message`; else NULL */
 };
 
-/* A run's connection: one question after the other. */
+/* A TCP connection from a run. Its queries are handled one at a time. */
 struct dns_conn {
     struct list link;
     struct sandbox_dns *dns;
@@ -73,9 +74,9 @@ struct dns_conn {
     struct loop_owner owner;
     struct loop_timer timer;
     uv_tcp_t tcp;
-    struct dns_query *query; /* under way; NULL: none */
-    bool writes;             /* an answer that it has not taken yet */
-    bool steps;              /* inside the call that looks for the next question */
+    struct dns_query *query; /* the query in flight; NULL: none */
+    bool writes;             /* an answer is still being written */
+    bool steps;              /* conn_step() is running; prevents recursion */
     bool closed;
     size_t len;
     uint8_t in[2 + DNS_MESSAGE_MAX];
@@ -88,7 +89,7 @@ struct sandbox_dns {
     const char *configured;
     struct sockaddr_storage resolvers[RESOLVERS_MAX];
     size_t resolvers_len;
-    uint64_t looked_ms; /* at resolv.conf; 0: never */
+    uint64_t looked_ms; /* when resolv.conf was last read; 0: never */
     struct list runs, queries;
     unsigned queries_len, conns_len;
     void (*on_closed)(void *arg);
@@ -96,24 +97,24 @@ struct sandbox_dns {
     char buffer[DNS_MESSAGE_MAX + 1];
 };
 
-enum { DNS_TRUNCATED = 2 }; /* in an answer's third byte */
+enum { DNS_TRUNCATED = 2 }; /* the TC flag, in an answer's third byte */
 
-/* A question of a run, over conn (where its answer may come inside this call) or from an address.
- * False: it is none, or there is no room. */
+/* Handles a run's query, which came over `conn` or by UDP from `from`. The answer may be sent
+ * before this returns. Returns false if the query is malformed or too many are in flight. */
 bool sandbox_dns_ask(struct dns_run *r, const void *p, size_t n, const struct sockaddr *from,
                      struct dns_conn *conn);
-/* What a resolver said; anything but the answer is left alone. */
+/* Handles a message from a resolver. Anything but the answer to q is ignored. */
 void sandbox_dns_take(struct dns_query *q, const void *p, size_t n, bool by_tcp);
-/* Without an answer. */
+/* Ends the query without sending an answer. */
 void sandbox_dns_query_end(struct dns_query *q);
 
-/* Takes connections of the run at the socket fd, which is taken over. */
+/* Accepts the run's TCP connections on fd. Takes ownership of fd. */
 void sandbox_dns_listen(struct dns_run *r, int fd);
-/* The end of the run's connections, and of its socket for them. */
+/* Closes the run's TCP connections and its listening socket. */
 void sandbox_dns_unlisten(struct dns_run *r);
-/* Sends the answer to the question that the connection waits for. */
+/* Sends the answer to the connection's current query. */
 void sandbox_dns_conn_answer(struct dns_conn *c, const void *p, size_t n);
-/* Asks the resolver that answered last once more, over TCP. */
+/* Repeats the query over TCP to `to`, the resolver whose UDP answer was truncated. */
 void sandbox_dns_up_tcp(struct dns_query *q, const struct sockaddr_storage *to);
 void sandbox_dns_up_tcp_close(struct dns_query *q);
 

@@ -1,5 +1,5 @@
-/* DNS over TCP: a run's connections, and questions to resolvers whose answer UDP has no room for.
- */
+/* DNS over TCP: connections from runs, and queries to resolvers whose answer is too large for
+ * UDP. */
 #include <errno.h>
 #include <string.h>
 
@@ -17,7 +17,8 @@ static size_t length_of(const void *p)
     return (size_t)b[0] << 8 | b[1];
 }
 
-/* A message behind its length. 1: done comes; 0: it does not; or libuv's error. */
+/* Writes a message with its 2-byte length prefix. Returns 1 if done() will be called, 0 if the
+ * write is already complete, or a libuv error. */
 static int write_message(uv_tcp_t *tcp, const void *p, size_t n, loop_written_fn *done, void *arg)
 {
     const uint8_t len[2] = { (uint8_t)(n >> 8), (uint8_t)n };
@@ -69,7 +70,7 @@ static void on_idle(struct loop_timer *t)
     conn_close(CONTAINER_OF(t, struct dns_conn, timer));
 }
 
-/* Asks what has come, one question at a time. */
+/* Handles the queries in the input buffer, one at a time. */
 static void conn_step(struct dns_conn *c)
 {
     c->steps = true;
@@ -128,7 +129,7 @@ static void on_conn_read(uv_stream_t *s, ssize_t n, const uv_buf_t *b)
     }
     c->len += (size_t)n;
     if (c->len == sizeof(c->in)) {
-        (void)uv_read_stop(s); /* until a question of it was asked */
+        (void)uv_read_stop(s); /* the buffer is full; conn_step() resumes reading */
     }
     conn_step(c);
 }
@@ -144,7 +145,7 @@ static void conn_take(struct dns_run *r)
     struct sandbox_dns *d = r->dns;
     struct dns_conn *c = mem_zalloc(sizeof(*c));
     if (c == NULL) {
-        return; /* it waits for the next one that ends */
+        return; /* accept_next() retries when a connection closes */
     }
     r->knocks = false;
     c->dns = d;
@@ -165,7 +166,7 @@ static void conn_take(struct dns_run *r)
     }
 }
 
-/* A connection ended: whoever waits for room gets it. */
+/* A connection has closed: accepts waiting connections as far as the limits allow. */
 static void accept_next(struct sandbox_dns *d)
 {
     LIST_EACH_SAFE (at, &d->runs) {
@@ -180,7 +181,7 @@ static void on_connection(uv_stream_t *s, int status)
 {
     struct dns_run *r = CONTAINER_OF(s, struct dns_run, tcp);
     if (status == 0) {
-        r->knocks = true; /* libuv takes no other before this one has its place */
+        r->knocks = true; /* libuv reports no further connection until this one is accepted */
         if (has_room(r)) {
             conn_take(r);
         }
@@ -217,7 +218,7 @@ void sandbox_dns_unlisten(struct dns_run *r)
     }
 }
 
-/* ---- to a resolver ---- */
+/* ---- connections to resolvers ---- */
 
 static void up_alloc(uv_handle_t *h, size_t wanted, uv_buf_t *ret)
 {
@@ -230,7 +231,7 @@ static void on_up_read(uv_stream_t *s, ssize_t n, const uv_buf_t *b)
     struct dns_query *q = CONTAINER_OF(s, struct dns_query, up_tcp);
     if (n < 0 || buf_add(&q->stream, b->base, (size_t)n) < 0) {
         sandbox_dns_up_tcp_close(q);
-        return; /* the next resolver's turn comes by time */
+        return; /* the query's timer moves on to the next resolver */
     }
     if (q->stream.len >= 2 && q->stream.len >= 2 + length_of(q->stream.data)) {
         sandbox_dns_take(q, q->stream.data + 2, length_of(q->stream.data), true);
@@ -239,7 +240,7 @@ static void on_up_read(uv_stream_t *s, ssize_t n, const uv_buf_t *b)
 
 static void on_up_written(void *arg, int status)
 {
-    (void)status; /* reading finds out */
+    (void)status; /* a write error also shows up when reading */
 }
 
 static void on_up_connected(uv_connect_t *req, int status)

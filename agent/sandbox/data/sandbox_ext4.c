@@ -1,5 +1,5 @@
 /*
- * The layout, as Documentation/filesystems/ext4 of Linux describes it:
+ * Generates an empty ext4 file system. The layout follows Linux's Documentation/filesystems/ext4:
  *
  *   group 0   superblock | descriptors | block bitmap | inode bitmap | inodes | root directory | …
  *   others                               block bitmap | inode bitmap | inodes | …
@@ -11,17 +11,18 @@
 #include "agent/sandbox/sandbox_internal.h"
 
 enum {
-    BITS = 8 * EXT4_BLOCK, /* of a bitmap: the most blocks or inodes of a group */
+    BITS = 8 * EXT4_BLOCK, /* bits in a bitmap block: the most blocks or inodes per group */
     INODE = 256,
     INODES_A_BLOCK = EXT4_BLOCK / INODE,
     DESCRIPTOR = 32,
     DESCRIPTORS_A_BLOCK = EXT4_BLOCK / DESCRIPTOR,
     RESERVED_INODES = 10,
     ROOT_INODE = 2,
-    /* Room for the sandbox's own directories and files, and for the extents of large files. */
+    /* Extra space for the sandbox's own directories and files, and for the extents of large
+     * files. */
     OWN_BLOCKS = 64,
     OWN_INODES = 32,
-    /* The kernel holds a fiftieth of all blocks back for itself, and never more than this. */
+    /* The kernel reserves a fiftieth of all blocks for itself, but at most this many. */
     HELD_BACK_MAX = 4096,
 };
 
@@ -39,7 +40,7 @@ static uint64_t divide_up(uint64_t a, uint64_t b)
     return (a + b - 1) / b;
 }
 
-/* The first block of a group's own tables. */
+/* The first block of a group's bitmaps and inode table. */
 static uint32_t tables_at(const struct ext4_shape *s, uint32_t group)
 {
     return group == 0 ? 1 + s->descriptor_blocks : group * s->group_blocks;
@@ -74,7 +75,7 @@ bool sandbox_ext4_shape(uint64_t bytes, uint64_t files, struct ext4_shape *ret)
         const uint64_t descriptors = divide_up(groups, DESCRIPTORS_A_BLOCK);
         const uint64_t used = data + groups * (2 + table) + descriptors + 2;
         const uint64_t held_back = used / 49 + 1 < HELD_BACK_MAX ? used / 49 + 1 : HELD_BACK_MAX;
-        const uint64_t first = descriptors + table + 8; /* the first group holds all of these */
+        const uint64_t first = descriptors + table + 8; /* minimum size of the first group */
         uint64_t each = divide_up(used + held_back, groups);
         each = divide_up(each > first ? each : first, 8) * 8;
         if (groups > UINT32_MAX / BITS) {
@@ -122,7 +123,7 @@ static void put_descriptor(const struct ext4_volume *v, uint32_t group, uint8_t 
     sandbox_put_le(d + 8, tables_at(s, group) + 2, 4); /* inode table */
     sandbox_put_le(d + 12, s->group_blocks - used_blocks(s, group), 2);
     sandbox_put_le(d + 14, free_inodes, 2);
-    sandbox_put_le(d + 16, group == 0 ? 1 : 0, 2); /* directories */
+    sandbox_put_le(d + 16, group == 0 ? 1 : 0, 2); /* number of directories */
     sandbox_put_le(d + 18, flags, 2);
     sandbox_put_le(d + 28, free_inodes, 2); /* inodes that were never used */
     sandbox_put_le(number, group, 4);
@@ -131,7 +132,7 @@ static void put_descriptor(const struct ext4_volume *v, uint32_t group, uint8_t 
     sandbox_put_le(d + DESCRIPTOR - 2, crc, 2);
 }
 
-/* The first `used` bits are set, and so are those behind the group's `count`. */
+/* Sets the first `used` bits, and the padding bits from `count` to the end of the block. */
 static void put_bitmap(uint8_t *dst, uint32_t used, uint32_t count)
 {
     memset(dst, 0xff, used / 8);
@@ -153,10 +154,11 @@ static void put_root_inode(const struct ext4_volume *v, uint8_t *inode)
     sandbox_put_le(inode + 40, root_block(&v->shape), 4);
     sandbox_put_le(inode + 120, v->owner >> 16, 2);
     sandbox_put_le(inode + 122, v->owner >> 16, 2);
-    sandbox_put_le(inode + 128, 32, 2); /* bytes in use behind the first 128 */
+    sandbox_put_le(inode + 128, 32, 2); /* extra inode bytes beyond the first 128 */
 }
 
-/* An entry is an inode's number, its own length, the name's length, the type (2), and the name. */
+/* Writes the entries "." and "..". Each has the inode number, the entry's length, the name's
+ * length, the type (2: directory) and the name. */
 static void put_root_directory(uint8_t *dst)
 {
     enum { FIRST = 12 };
@@ -184,34 +186,34 @@ static void put_superblock(const struct ext4_volume *v, uint8_t *dst)
         { 0x04, 4, blocks },
         { 0x0c, 4, blocks - used_blocks(s, 0) - (s->groups - 1) * table_blocks(s) },
         { 0x10, 4, inodes - RESERVED_INODES },
-        { 0x18, 4, 2 }, /* blocks have 1024 << 2 bytes */
-        { 0x1c, 4, 2 }, /* and so have clusters */
+        { 0x18, 4, 2 }, /* block size: 1024 << 2 bytes */
+        { 0x1c, 4, 2 }, /* cluster size: the same */
         { 0x20, 4, s->group_blocks },
         { 0x24, 4, s->group_blocks },
         { 0x28, 4, s->group_inodes },
-        { 0x30, 4, v->now_s }, /* written */
-        { 0x36, 2, 0xffff },   /* no check is due after any number of mounts */
+        { 0x30, 4, v->now_s }, /* last write time */
+        { 0x36, 2, 0xffff },   /* no mount count forces a check */
         { 0x38, 2, 0xef53 },   /* magic */
         { 0x3a, 2, 1 },        /* state: clean */
-        { 0x3c, 2, 2 },        /* an error makes it read-only */
-        { 0x40, 4, v->now_s }, /* checked */
+        { 0x3c, 2, 2 },        /* on errors: remount read-only */
+        { 0x40, 4, v->now_s }, /* last check time */
         { 0x4c, 4, 1 },        /* revision */
         { 0x54, 4, RESERVED_INODES + 1 },
         { 0x58, 2, INODE },
         { 0x5c, 4, COMPAT },
         { 0x60, 4, INCOMPAT },
         { 0x64, 4, RO_COMPAT },
-        { 0xfc, 1, 1 },   /* directories are hashed by half MD4 */
-        { 0x15c, 2, 32 }, /* extra bytes of an inode: at least, and wanted */
+        { 0xfc, 1, 1 },   /* directory hash: half MD4 */
+        { 0x15c, 2, 32 }, /* extra inode bytes: minimum, then (next line) wanted */
         { 0x15e, 2, 32 },
-        { 0x160, 4, 2 }, /* the hash takes bytes as unsigned */
+        { 0x160, 4, 2 }, /* flags: the directory hash treats bytes as unsigned */
     };
 
     for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
         sandbox_put_le(dst + fields[i].at, fields[i].value, fields[i].bytes);
     }
     memcpy(dst + 0x68, v->uuid, sizeof(v->uuid));
-    memcpy(dst + 0xec, v->uuid, sizeof(v->uuid)); /* the hash's seed */
+    memcpy(dst + 0xec, v->uuid, sizeof(v->uuid)); /* the directory hash's seed */
 }
 
 bool sandbox_ext4_block(const struct ext4_volume *v, uint32_t nth, uint8_t dst[EXT4_BLOCK],

@@ -1,9 +1,9 @@
 /*
- * Adds entries to glibc's /etc/ld.so.cache, so that no program of an image has to run for it.
+ * Adds entries to glibc's /etc/ld.so.cache, so that the image's ldconfig never has to run.
  *
- * The file has a header, entries that are sorted by name, and then strings and an extension, which
- * are found by their offsets. The new entries are merged in, all offsets move by their size, and
- * their strings go to the end. Both architectures are little-endian.
+ * The file has a header, entries sorted by name, and then strings and an extension, both located by
+ * offsets. The new entries are merged in, all offsets are shifted by their size, and the new
+ * strings are appended. Both supported architectures are little-endian.
  */
 #include <errno.h>
 
@@ -24,7 +24,7 @@ enum {
     OLD_ENTRY_BYTES = 12,
     SECTION_BYTES = 16, /* tag, flags, offset, size */
     SECTIONS_MAX = 16,
-    TAG_HWCAPS = 1, /* its section is a list of offsets of strings */
+    TAG_HWCAPS = 1, /* the tag of a section that lists string offsets */
 #if defined(__aarch64__)
     OUR_FLAGS = 0x0a03,
 #else
@@ -32,7 +32,7 @@ enum {
 #endif
 };
 
-/* 0 beyond the end. */
+/* Reads the 32-bit word at offset `at`. Returns 0 beyond the end. */
 static uint32_t word_at(struct str bytes, uint64_t at)
 {
     const struct str word = str_slice(bytes, (size_t)at, 4);
@@ -56,7 +56,8 @@ static uint64_t take_number(const char **s)
     return n;
 }
 
-/* The order in which the linker searches: numbers go by their value, and after other characters. */
+/* Compares names as the dynamic linker does: runs of digits compare by value, and sort after other
+ * characters. */
 static int name_order(const char *a, const char *b)
 {
     while (*a != '\0') {
@@ -103,8 +104,8 @@ static int sort_paths(struct str paths, struct added *ret)
     return 0;
 }
 
-/* Before version 2.32 glibc wrote an older table in front, which no linker of this century needs.
- * Returns an empty slice for an unknown format. */
+/* Finds the current-format table in the file. Before version 2.32, glibc wrote an obsolete table in
+ * front of it, which is skipped. Returns an empty slice for an unknown format. */
 static struct str find_table(struct str file)
 {
     const bool old = str_starts(file, OLD_MAGIC);
@@ -155,7 +156,8 @@ static int merge_entries(struct str table, const struct added *a, struct str pat
     return 0;
 }
 
-/* Adds n to a word of the new file. False: the file has no such word. */
+/* Adds n to the 32-bit word at offset `at` of the new file. Returns false if that is out of
+ * range. */
 static bool raise_word(struct buf *out, uint64_t at, uint64_t n)
 {
     if (at + 4 > out->len) {

@@ -1,7 +1,7 @@
 /*
- * In the set-up process, when the sandbox's root is its root: volumes, caches and the parts of
- * devices go to their places. These are the only mount points that are paths of the image. Its
- * links are followed as the job would follow them, and never out of its own file system.
+ * Attaches a run's volumes, caches and device files. Runs in the set-up process, after it has
+ * entered the sandbox's root. These are the only mount points that are paths of the image. The
+ * image's links are followed as the job would follow them, and never onto another file system.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -19,16 +19,17 @@
 struct attach {
     const struct slot_box *box;
     int root, dev;
-    uint32_t uid, gid; /* the job's user, as the host counts */
+    uint32_t uid, gid; /* the job's user and group, as host ids */
 };
 
-/* What a child says that has looked at the image. */
+/* The result that a child sends back after it has accessed the image. */
 struct answer {
     struct err e;
     uint32_t uid, gid;
 };
 
-/* The image is read by a child without a right on the host: root of the job's user namespace. */
+/* Runs `work` in a child that is root of the job's user namespace, so that the image is accessed
+ * without privileges on the host. */
 static struct answer ask_child(const struct sandbox_job *job,
                                void (*work)(const struct sandbox_job *job, struct answer *ret))
 {
@@ -55,7 +56,7 @@ static struct answer ask_child(const struct sandbox_job *job,
     return answer;
 }
 
-/* Where the image has no such user, the job's process says so later. */
+/* Looks up the job's ids. If the image has no such user, the job's process reports that later. */
 static void find_user(const struct sandbox_job *job, struct answer *ret)
 {
     static struct sandbox_user u;
@@ -71,9 +72,10 @@ static void install_driver(const struct sandbox_job *job, struct answer *ret)
     (void)sandbox_driver_install(job, &ret->e);
 }
 
-/* ---- places ---- */
+/* ---- mount points ---- */
 
-/* /dev is a file system of its own. *ret_path is the place within the one that is returned. */
+/* Returns the root of the file system that holds `at`: either /dev or /. *ret_path is the path
+ * within that file system. */
 static int root_of(const struct attach *a, const char *at, const char **ret_path)
 {
     const bool dev = needs_path_within(str_of(at), STR("/dev"));
@@ -81,7 +83,8 @@ static int root_of(const struct attach *a, const char *at, const char **ret_path
     return dev ? a->dev : a->root;
 }
 
-/* A link of the image may lead to a directory that holds files of ours. */
+/* Would a mount on this directory hide the sandbox's own files? A link in the image can lead
+ * there. */
 static bool hides_ours(int place)
 {
     static const char *const ours[] = { "/", "/dev", "/etc", "/run", "/run/agent" };
@@ -105,8 +108,8 @@ static int place_of_directory(const struct attach *a, const char *at)
     return place >= 0 && hides_ours(place) ? -EBUSY : fd_take(&place);
 }
 
-/* Makes a node, a link, or an empty file to mount over, in the place of what the image has there. A
- * file's descriptor, else 0; or -Exxx. */
+/* Creates a device node, a link, or an empty file to mount over. A link or file replaces what the
+ * image has at that path. Returns the file's descriptor, 0 for a node or link, or -Exxx. */
 static int make_entry(const struct attach *a, const struct attachments_part *p)
 {
     const char *path;
@@ -118,7 +121,8 @@ static int make_entry(const struct attach *a, const struct attachments_part *p)
         return dir;
     }
     if (p->kind == PART_NODE) {
-        /* A job may have several users. The owner is the host's root, so the mode binds all. */
+        /* A job may have several users. The host's root owns the node, so the mode applies equally
+         * to all of them. */
         const mode_t mode = (p->no_read ? 0 : 0444) | (p->read_only ? 0 : 0222);
         return mknodat(dir, name, S_IFCHR | mode, p->device) < 0 && errno != EEXIST ? -errno : 0;
     }
@@ -132,7 +136,8 @@ static int make_entry(const struct attach *a, const struct attachments_part *p)
 
 /* ---- mounts ---- */
 
-/* A user namespace that maps the part's owners; *ret stays as it is when they need none. */
+/* Sets *ret to a user namespace that maps the part's file owners. Leaves *ret unchanged if no
+ * mapping is needed. */
 static int map_of(const struct attach *a, const struct attachments_part *p, int *ret, struct err *e)
 {
     const struct userns_ids one = { .inside = p->uid,
@@ -194,7 +199,8 @@ static int attach_part(const struct attach *a, const struct attachments_part *p,
     return attach_mount(a, p, place, e);
 }
 
-/* A mount below a missing working directory would make that directory root's. */
+/* Creates a missing working directory for the job's user. Otherwise a mount below it would create
+ * it first, owned by root. */
 static void make_workdir(const struct attach *a, const char *workdir)
 {
     AUTO_FD int there = sandbox_walk_dir(a->root, workdir, false);

@@ -1,7 +1,7 @@
 /*
- * In the spawner, before the clone: everything that a run's spec names becomes a detached mount, or
- * a step for sys_attach.c. The spec has names only; paths come from the inventory, which root
- * wrote.
+ * Gathers a run's attachments in the spawner, before the clone. Each disk, volume, cache and device
+ * in the spec becomes a detached mount or a step for sys_attach.c. The spec has only names; the
+ * paths come from the inventory, which only root writes.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -20,8 +20,9 @@
 #include "common/mem.h"
 
 enum {
-    /* How long a disk waits for room that is on its way: of a cache that was dropped and is still
-     * mounted, or of a file system that gives it back late; of the disk of a run that has ended. */
+    /* How long creating a disk waits for free space. The short wait is for a deleted cache that is
+     * still mounted, or a file system that frees space lazily. The long wait applies while an ended
+     * run's disk is being freed. */
     ROOM_WAIT_MS = 2000,
     FREEING_WAIT_MS = 30000,
     HOST_STACK = 64 * 1024,
@@ -32,8 +33,8 @@ static uint64_t less(uint64_t a, uint64_t b)
     return a > b ? a - b : 0;
 }
 
-/* Devices of one kind have most of their parts in common: a place is taken once. NULL: it is taken,
- * or there are too many (o->len says so). */
+/* Adds a part, unless its path is already taken, as devices of one kind share most of their parts.
+ * Returns NULL for a duplicate, or if the list is full (check o->len). */
 static struct attachments_part *part_add(struct attachments *o, enum part_kind kind, const char *at,
                                          const char *name)
 {
@@ -53,7 +54,8 @@ static struct attachments_part *part_add(struct attachments *o, enum part_kind k
 
 /* ---- the disk, and caches ---- */
 
-/* What node.disk leaves to caches beside the disks of live runs, this one's too. */
+/* The space for caches: what node.disk leaves after the disks of all live runs, including this one,
+ * up to the caches' own limit. */
 static uint64_t room_for_caches(const struct sandbox_job *job)
 {
     const struct json *root = json_root(job->attachments->inventory);
@@ -86,7 +88,7 @@ static int gather_disk(struct sandbox_job *job, struct cache_holds *caches, stru
     return disk < 0 ? disk : 0;
 }
 
-/* A cache is never a reason to fail: without it the job finds an ordinary directory. */
+/* A missing cache never fails the run: the job then gets an ordinary directory. */
 static void gather_cache(struct sandbox_job *job, const struct needs_mount *m,
                          struct attachments_part *p, struct cache_holds *caches)
 {
@@ -208,9 +210,9 @@ static int gather_devices(struct sandbox_job *job, struct err *e)
                          ATTACHMENTS_PARTS_MAX);
 }
 
-/* ---- what only the host's mount namespace has ---- */
+/* ---- opening paths in the host's mount namespace ---- */
 
-/* Whether the directory, or the one above it, belongs to a user of jobs. */
+/* Is the directory or its parent owned by an id of the job's range, which starts at first_id? */
 static bool is_of_jobs(int dir, uint32_t first_id)
 {
     struct stat st;
@@ -218,9 +220,9 @@ static bool is_of_jobs(int dir, uint32_t first_id)
            (fstatat(dir, "..", &st, 0) == 0 && st.st_uid - first_id < IDS_PER_SLOT);
 }
 
-/* Opens a mount's `path`. The document's author chose it, so the walk has only the rights that the
- * job has in the volume: its owner's, or else those of the job's root, since a document may name
- * any user. */
+/* Opens a mount's `path` inside the volume. The job's author chose that path, so it is walked with
+ * only the job's permissions: those of the volume's owner or, without an owner, those of the job's
+ * root, since a job may run as any user. */
 static int open_below(const struct sandbox_job *job, struct attachments_part *p, int top)
 {
     if (p->ids == MOUNT_IDS_HOST) {
@@ -245,7 +247,8 @@ uint64_t sandbox_attachments_flags(const struct attachments_part *p)
            (p->no_exec ? MOUNT_ATTR_NOEXEC : 0);
 }
 
-/* Clones a directory with the mounts below it. -1 before Linux 5.12, which cannot restrict them. */
+/* Clones a directory with its submounts. Returns -1 on failure, as before Linux 5.12, which cannot
+ * set flags on submounts. */
 static int clone_recursive(const struct attachments_part *p, int dir)
 {
     const unsigned how = AT_EMPTY_PATH | AT_RECURSIVE;
@@ -258,7 +261,8 @@ static int clone_recursive(const struct attachments_part *p, int dir)
                : -1;
 }
 
-/* The inventory has a volume's real path: a link in it now was put there since. */
+/* Opens a part's source on the host and clones its mount. The inventory has a volume's resolved
+ * path, so a symbolic link in that path is new, and is refused. */
 static int host_open(const struct sandbox_job *job, struct attachments_part *p, struct err *e)
 {
     const bool data = p->kind == PART_DATA;
@@ -269,7 +273,7 @@ static int host_open(const struct sandbox_job *job, struct attachments_part *p, 
     if (top < 0 || fstat(top, &st) < 0 || (p->kind == PART_NODE && !S_ISCHR(st.st_mode))) {
         return err_say(e, -ENODEV, "'%.60s' has lost '%.150s'", p->name, p->source);
     }
-    p->device = st.st_rdev; /* it may be another one since a driver was loaded again */
+    p->device = st.st_rdev; /* the number may have changed if the driver was reloaded */
     if (p->kind == PART_NODE) {
         return 0;
     }
@@ -309,8 +313,8 @@ static int host_main(void *arg)
     return 0;
 }
 
-/* A mount can be cloned only from inside its namespace. A child goes there, with our memory and
- * descriptors, while we wait; so the spawner itself never sees the host. */
+/* A mount can be cloned only from inside its namespace. So a child that shares our memory and
+ * descriptors enters the host's namespace while we wait, and the spawner itself never does. */
 static int host_visit(struct sandbox_job *job, struct err *e)
 {
     static char stack[HOST_STACK] __attribute__((aligned(64)));
@@ -326,7 +330,7 @@ static int host_visit(struct sandbox_job *job, struct err *e)
     return v.rc;
 }
 
-/* ---- the whole ---- */
+/* ---- gathering and freeing ---- */
 
 int sandbox_attachments_gather(struct sandbox_job *job, struct cache_holds *caches, struct err *e)
 {

@@ -1,12 +1,12 @@
 /*
- * Caches: an ext4 in a file with a name, for one job. Spawners and surveys work on them side by
- * side, and launchers come and go, so the kernel's locks say all that they must agree on:
+ * A cache is an ext4 file system in a named file, and belongs to one job. Spawners and inventory
+ * scans work on caches concurrently, and launchers restart, so they coordinate only by file locks:
  *
- *   flock of the directory   somebody makes, mounts or drops a cache
- *   flock of a cache         a loop device holds it; the lock lives as long as that does
- *   lock of its first byte   a run uses it, and it is not dropped for room or age
+ *   flock on the directory   a process is creating, mounting or deleting a cache
+ *   flock on a cache         a loop device holds the file; the lock lasts as long as the device
+ *   lock on its first byte   a run uses the cache, so it is not deleted for space or age
  *
- * To unlink a cache that is mounted harms nobody: its room is free when the last mount has gone.
+ * Unlinking a mounted cache is harmless: its space is freed when the last mount goes.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -24,17 +24,17 @@
 #include "common/mem.h"
 
 enum {
-    CACHES_MAX = 1024, /* of a node */
+    CACHES_MAX = 1024, /* per node */
     REST_MS = 60000,
-    TICK_MS = 500, /* how soon a spawner notices that a cache which it holds was dropped */
+    TICK_MS = 500, /* how often a spawner checks whether a cache that it holds was deleted */
     BYTES_A_FILE = 8192,
     FILES_LEAST = 8192,
-    AGAIN_TRIES = 3000, /* 10 ms apart: a mount that is just ending writes what is dirty */
+    AGAIN_TRIES = 3000, /* 10 ms apart, while an ending mount writes its dirty pages */
 };
 
 static const char making[] = ".new";
 static const char forgotten[] = ".gone-";
-static const char counts[] = ".dropped"; /* a number for each reason */
+static const char counts[] = ".dropped"; /* file with one deletion counter per enum why */
 
 enum why { WHY_AGE, WHY_ROOM, WHY_DAMAGED, WHY_RESIZED, WHY_ASKED, WHYS };
 static const char *const why_names[WHYS] = { "age", "room", "damaged", "resized", "asked" };
@@ -47,7 +47,7 @@ struct cache {
 };
 
 struct caches {
-    struct cache v[CACHES_MAX + 1]; /* the longest unused first */
+    struct cache v[CACHES_MAX + 1]; /* least recently used first */
     size_t len;
     uint64_t bytes;
 };
@@ -99,7 +99,7 @@ static int by_use(const void *a, const void *b)
     return x->used_us != y->used_us ? (x->used_us < y->used_us ? -1 : 1) : strcmp(x->name, y->name);
 }
 
-/* NULL: no memory. */
+/* Lists the directory's caches. Returns NULL if out of memory. */
 static struct caches *list_read(int dir)
 {
     struct caches *all = mem_zalloc(sizeof(*all));
@@ -128,8 +128,9 @@ static struct caches *list_read(int dir)
     return all;
 }
 
-/* Drops caches that no run uses: those from before a time, then the longest unused until at most
- * so many take at most so much. The others stay in the list. Returns how many went. */
+/* Deletes caches that no run uses: those last used before before_us, and the least recently used
+ * until at most `most` caches of at most room_bytes remain. Removes them from the list, and returns
+ * how many were deleted. */
 static unsigned list_trim(int dir, struct caches *all, uint64_t room_bytes, size_t most,
                           int64_t before_us)
 {
@@ -190,7 +191,7 @@ void sandbox_cache_forget(int dir, const char *which)
     }
 }
 
-/* ---- the survey ---- */
+/* ---- the inventory scan ---- */
 
 static void remove_forgotten(int dir)
 {
@@ -250,12 +251,13 @@ void sandbox_cache_scan(int dir, uint64_t room_bytes, uint64_t age_ms, struct js
 
 /* ---- for a run ---- */
 
-/* It gets its name when it is whole. The descriptor or -Exxx. */
+/* Creates a cache file, which gets its name only once it is complete. Returns its descriptor or
+ * -Exxx. */
 static int cache_make(int dir, const char *name, const struct cache_order *o,
                       const struct ext4_shape *shape, struct err *e)
 {
     const uint64_t size = sandbox_ext4_size(shape);
-    /* The job asked for bytes of files; the tables that hold them may come on top of the limit. */
+    /* The requested size counts file contents. The file system's metadata may exceed the limit. */
     const uint64_t others = o->room_bytes > o->bytes ? o->room_bytes - o->bytes : 0;
     AUTO_MEM struct caches *all = list_read(dir);
     if (all != NULL && o->bytes <= o->room_bytes) {
@@ -278,8 +280,8 @@ static int cache_make(int dir, const char *name, const struct cache_order *o,
     return rc < 0 ? rc : fd_take(&file);
 }
 
-/* Mounts a cache that is there. -ESTALE: it cannot be trusted. Without a journal only a clean end
- * leaves a file system whole. */
+/* Mounts an existing cache. Returns -ESTALE if it cannot be trusted: without a journal, only a
+ * clean unmount leaves the file system consistent. */
 static int cache_mount(int dir, const char *name, struct err *e)
 {
     const struct timespec pause = { .tv_nsec = 10 * 1000 * 1000 };
@@ -301,7 +303,8 @@ static int cache_mount(int dir, const char *name, struct err *e)
     return rc == -ENXIO ? err_say(e, -EBUSY, "another program holds its file") : rc;
 }
 
-/* The cache's mount, or -ENOENT: there is none, or none any more. */
+/* Mounts the cache if it exists. One that is damaged or has another size is deleted. Returns the
+ * mount, -ENOENT if there is no usable cache, or another -Exxx. */
 static int cache_find(int dir, const char *name, uint64_t size, struct err *e)
 {
     struct stat st;
@@ -324,8 +327,8 @@ static void hold_end(struct cache_holds *h, size_t i)
     h->v[i] = h->v[--h->len];
 }
 
-/* Takes the mount over. An earlier run's hold of the same cache goes only now, so its file system
- * stays mounted in between. */
+/* Records that the run uses a cache, and takes ownership of `file` and `mount`. An earlier run's
+ * hold on the same cache is released only now, so that its file system stays mounted throughout. */
 static void hold_add(struct cache_holds *h, int file, int mount)
 {
     struct flock lock = first_byte(F_RDLCK);
@@ -341,7 +344,7 @@ static void hold_add(struct cache_holds *h, int file, int mount)
             hold_end(h, i - 1);
         }
     }
-    INSIST(h->len < CACHES_HELD_MAX); /* one run has half as many at most */
+    INSIST(h->len < CACHES_HELD_MAX); /* one run uses at most half of the entries */
     h->v[h->len++] = (struct cache_hold){ .file = file, .mount = mount };
 }
 

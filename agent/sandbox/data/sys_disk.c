@@ -1,6 +1,6 @@
 /*
- * File systems in files: an ext4 that we wrote, on a loop device that clears itself. Only the mount
- * holds device and file, so whatever dies, nothing is left to sweep.
+ * File systems in files: an ext4 that we formatted, on an auto-clearing loop device. Only the mount
+ * holds the device and the file, so no crash can leave anything behind to clean up.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -19,7 +19,7 @@
 #include "agent/sandbox/init/sys_mount_attr.h"
 #include "agent/sandbox/sys_data.h"
 
-/* From <linux/fs.h> and ext4's own header, which do not go together with <sys/mount.h>. */
+/* Copied from <linux/fs.h> and ext4's own header, which conflict with <sys/mount.h>. */
 #define IOCTL_GET_FLAGS _IOR('f', 1, long)
 #define IOCTL_SET_FLAGS _IOW('f', 2, long)
 #define IOCTL_SHUTDOWN _IOR('X', 125, uint32_t)
@@ -31,7 +31,8 @@ static const char device_name[] = "disk"; /* what `df` in a sandbox shows */
 
 /* ---- the file ---- */
 
-/* btrfs would write each block to a new place, and need more room than was allocated. */
+/* Turns copy-on-write off. Otherwise btrfs would write each block to a new place, and need more
+ * space than was allocated. */
 static void write_in_place(int file)
 {
     int flags = 0;
@@ -41,13 +42,14 @@ static void write_in_place(int file)
     }
 }
 
-/* In a sparse file a write to a full disk succeeds, and other bytes come back. */
+/* Allocates the whole file up front. With a sparse file on a full disk, writes would seem to
+ * succeed but the data would be lost. */
 static int allocate(int file, uint64_t size, struct err *e)
 {
     struct sys_space space;
     char text[24];
     write_in_place(file);
-    /* An allocation that fails takes all that is free for a moment. */
+    /* Check first, because a failing fallocate() briefly takes all the free space. */
     const bool fits = sys_space(file, &space) < 0 || space.free_bytes >= size;
     int rc = !fits ? -ENOSPC : fallocate(file, 0, 0, (off_t)size) < 0 ? -errno : 0;
     return rc == 0
@@ -67,7 +69,7 @@ int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner
     if (rc < 0) {
         return rc;
     }
-    sys_random(v.uuid, sizeof(v.uuid)); /* udev makes a link by it for every loop device */
+    sys_random(v.uuid, sizeof(v.uuid)); /* must be unique: udev makes a link named after it */
     for (uint32_t i = 0; rc == 0 && sandbox_ext4_block(&v, i, block, &at); i++) {
         rc = sys_pwrite_full(file, block, sizeof(block), at);
     }
@@ -90,7 +92,8 @@ static int unnamed_file(int dir, struct err *e)
 
 /* ---- loop devices ---- */
 
-/* A small file system for device nodes: a container's /dev gets no new ones. */
+/* Mounts a private tmpfs for device nodes, because new loop devices do not appear in a container's
+ * /dev. */
 static int nodes_open(struct err *e)
 {
     int fd = sandbox_mount_detached("tmpfs", MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC);
@@ -112,7 +115,8 @@ static int control_open(int nodes, struct err *e)
     return fd < 0 ? err_set(e, fd, "open /dev/loop-control") : fd;
 }
 
-/* A loop device has several minor numbers where the module was given max_part. */
+/* Opens a loop device by name. Its minor number comes from sysfs, because with the module's
+ * max_part option it differs from the device's number. */
 static int loop_open(int nodes, int sys_dir, const char *name, int access)
 {
     char path[NAME_MAX + 16];
@@ -128,10 +132,10 @@ static int loop_open(int nodes, int sys_dir, const char *name, int access)
     return node_open(nodes, S_IFBLK, makedev(LOOP_MAJOR, (unsigned)minor_number), access);
 }
 
-/* Another process may take the free device before we do: then there is a next one.
+/* Attaches the file to a free loop device, and retries if another process takes that device first.
  *
- * Setting a device up needs it open for writing, but kernels without CONFIG_BLK_DEV_WRITE_MOUNTED
- * mount no such device. So the descriptor that keeps it from clearing itself is a second one. */
+ * Configuring a device needs it open for writing, but kernels without CONFIG_BLK_DEV_WRITE_MOUNTED
+ * refuse to mount such a device. So a second, read-only descriptor is returned to keep it alive. */
 static int loop_take(int nodes, int file, struct err *e)
 {
     const struct loop_config config = {
@@ -162,8 +166,8 @@ static int loop_take(int nodes, int file, struct err *e)
     return err_set(e, rc, "set up a loop device");
 }
 
-/* Goes on to the next loop device that holds a file, and tells that file's path. NULL: there is no
- * other. */
+/* Returns the name of the next loop device that has a backing file, and puts that file's path in
+ * `path`. Returns NULL at the end. */
 static const char *loop_next(DIR *d, char path[PATH_MAX])
 {
     const struct dirent *entry;
@@ -180,7 +184,8 @@ static const char *loop_next(DIR *d, char path[PATH_MAX])
 
 /* ---- mounts ---- */
 
-/* The kernel looks the source up from the working directory. */
+/* Mounts the loop device's node in `nodes`. The kernel resolves the source's name from the working
+ * directory, so this changes it briefly. */
 static int ext4_mount(int nodes, bool durable, struct err *e)
 {
     AUTO_FD int here = sys_open_dir(AT_FDCWD, ".", true);
@@ -205,8 +210,8 @@ int sandbox_disk_mount(int file, bool durable, struct err *e)
     return loop < 0 ? loop : ext4_mount(nodes, durable, e);
 }
 
-/* Two loop devices on one file would destroy it; two mounts of one device share its file system. An
- * open device keeps its file, so what was compared is what gets mounted. */
+/* Two loop devices on one file would corrupt it, whereas two mounts of one device share the file
+ * system. An open device keeps its backing file, so the file that we compare is the one mounted. */
 int sandbox_disk_mount_again(int file, const char *name, struct err *e)
 {
     char path[PATH_MAX];
@@ -252,7 +257,7 @@ int sandbox_disk_end(int mount)
 
 /* ---- for the inventory ---- */
 
-/* Mounts nothing: the kernel logs each ext4 that comes and goes. */
+/* This test mounts nothing, because the kernel logs every ext4 mount and unmount. */
 int sandbox_disk_try(int dir, struct err *e)
 {
     AUTO_FD int nodes = nodes_open(e);
@@ -266,7 +271,7 @@ int sandbox_disk_try(int dir, struct err *e)
     }
     AUTO_FD int file = unnamed_file(dir, e);
     int rc = file < 0 ? file : allocate(file, EXT4_BLOCK, e);
-    return rc == -ENOSPC ? 0 : rc; /* a full disk has room again some day */
+    return rc == -ENOSPC ? 0 : rc; /* a full disk is only a temporary problem */
 }
 
 uint64_t sandbox_disk_live_bytes(const char *path)

@@ -1,8 +1,8 @@
 /*
- * What replaces the hooks of a run's devices once their files are mounted: the folder of the
- * driver's libraries, CUDA's compatibility libraries, the linker's cache, and NVIDIA's application
- * profile. All of it reads or changes the image, so it runs as root of the job's user namespace,
- * without a right on the host.
+ * Does the work of the devices' CDI hooks once their files are mounted. It sets up the folder of
+ * the driver's libraries, CUDA's compatibility libraries, the linker's cache and NVIDIA's
+ * application profile. All of that reads or changes the image, so it runs as root of the job's user
+ * namespace, without privileges on the host.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -20,12 +20,12 @@ enum { PATHS_BYTES_MAX = 1 << 20, FOLDER_ENTRIES_MAX = 4096 };
 
 struct driver {
     int root;
-    struct buf paths;   /* of libraries, each with its NUL; the first of a name counts */
-    struct buf folders; /* that hold them, one to a line */
+    struct buf paths;   /* NUL-terminated library paths; the first with a given name wins */
+    struct buf folders; /* the libraries' folders, one per line */
     bool has_compat, has_profile;
 };
 
-/* Puts a new file in the place of what the image has there. A volume is never written to. */
+/* Writes a file, replacing what the image has at that path. It never writes into a volume. */
 static int replace_file(int root, const char *path, struct str bytes)
 {
     const char *name;
@@ -41,7 +41,7 @@ static int replace_file(int root, const char *path, struct str bytes)
 
 /* ---- libraries ---- */
 
-/* Notes the libraries of a folder for the linker's cache. */
+/* Collects a folder's libraries for the linker's cache. */
 static void add_folder(struct driver *d, const char *folder)
 {
     for (struct str rest = buf_str(&d->folders), known; str_split(&rest, '\n', &known);) {
@@ -63,7 +63,7 @@ static void add_folder(struct driver *d, const char *folder)
     }
 }
 
-/* The major version of the folder's libcuda.so.MAJOR.MINOR; 0: it has none. */
+/* Returns the major version of the folder's libcuda.so.MAJOR.MINOR, or 0 if there is none. */
 static uint64_t libcuda_major(const char *folder)
 {
     DIR *dir = opendir(folder);
@@ -103,7 +103,8 @@ static int link_compat(struct driver *d, const struct json *device, struct err *
                : 0;
 }
 
-/* Devices of one kind have the same libraries: a name is linked once. */
+/* Links the device's libraries into SANDBOX_DRIVER_LIBRARIES. Devices of one kind share their
+ * libraries, so a link that already exists is skipped. */
 static int link_libraries(struct driver *d, const struct json *device, struct err *e)
 {
     const struct json *v = json_first(device, "libraries");
@@ -116,7 +117,8 @@ static int link_libraries(struct driver *d, const struct json *device, struct er
         if (rc < 0 && rc != -EEXIST) {
             return err_set(e, rc, "link the library '%.100s'", name);
         }
-        /* Scripts look for more of the driver beside the path that the cache gives. */
+        /* Prefer the library's real folder in the cache, because scripts look for other driver
+         * files there. */
         const struct str folder =
             str_slice(str_of(target), 0, (size_t)str_rfind(str_of(target), '/'));
         const bool is_there = strcmp(target + folder.n + 1, name) == 0;
@@ -128,8 +130,9 @@ static int link_libraries(struct driver *d, const struct json *device, struct er
     return 0;
 }
 
-/* Programs find the libraries by LD_LIBRARY_PATH, so an image without a cache that we can read
- * (musl has none) runs as it is. The list of folders is for a job that runs ldconfig itself. */
+/* Adds the libraries to the image's /etc/ld.so.cache. An image without a readable cache (musl has
+ * none) is left alone, since LD_LIBRARY_PATH also finds them. The file in ld.so.conf.d is for jobs
+ * that run ldconfig themselves. */
 static int update_cache(struct driver *d, struct err *e)
 {
     AUTO_BUF struct buf old = BUF_INIT(SANDBOX_LDCACHE_BYTES_MAX);
@@ -155,7 +158,7 @@ static int update_cache(struct driver *d, struct err *e)
 
 /* ---- the application profile ---- */
 
-/* Tells EGL and Vulkan which of the machine's cards the run has, by a bit for each minor number. */
+/* Tells EGL and Vulkan which of the machine's GPUs the run has, with one bit per minor number. */
 static int write_profile(const struct driver *d, const struct attachments *o, struct err *e)
 {
     static const char path[] = "/etc/nvidia/nvidia-application-profiles-rc.d/10-container.conf";

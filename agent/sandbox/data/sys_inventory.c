@@ -1,4 +1,4 @@
-/* The inventory as its readers take it: spawners, and the agent process. */
+/* Reads and parses the inventory's memory file, for spawners and for the agent process. */
 #include <errno.h>
 #include <sys/stat.h>
 

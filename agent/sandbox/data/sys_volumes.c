@@ -1,4 +1,5 @@
-/* Which of the configuration's volumes can be given to jobs now, and with whose files. */
+/* Checks which configured volumes can be given to jobs now, and how their file owners are
+ * mapped. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -12,15 +13,15 @@
 #include "common/mem.h"
 #include "common/volume.h"
 
-enum { LOOK_ENTRIES_MAX = 20000 }; /* in the search for sockets */
+enum { LOOK_ENTRIES_MAX = 20000 }; /* most directory entries searched for sockets */
 
 const char *const sandbox_mount_ids_names[] = { "plain", "all", "one", "host" };
 
 struct found {
     struct volume v;
-    char path[PATH_MAX]; /* without links; "": it is not there */
+    char path[PATH_MAX]; /* the resolved path; "": it does not exist */
     enum mount_ids ids;
-    struct err out;  /* code 0: jobs can have it */
+    struct err out;  /* why jobs cannot have the volume; code 0: they can */
     bool is_exposed; /* the host's users could run a set-uid file that a job has left */
 };
 
@@ -37,7 +38,7 @@ static bool maps_ids(int dir, const struct volume_host *host)
     return tree >= 0 && sandbox_keyed_mount_setattr(tree, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
 }
 
-/* Takes fd over. */
+/* Opens a directory stream. Takes ownership of fd. */
 static DIR *list_of(int fd)
 {
     DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
@@ -47,8 +48,8 @@ static DIR *list_of(int fd)
     return d;
 }
 
-/* A read-only mount does not keep anybody from connecting to a socket: Docker's would be root on
- * the host. Looks at the top two levels; sockets that jobs have made do not count. */
+/* Fails if the volume's top two levels hold a socket that no job created. A read-only mount does
+ * not prevent connecting to a socket, and Docker's socket would give root on the host. */
 static int find_socket(int dir, const struct volume_host *host, struct err *e)
 {
     const int flags = O_RDONLY | O_DIRECTORY;
@@ -80,7 +81,8 @@ static int find_socket(int dir, const struct volume_host *host, struct err *e)
     return rc;
 }
 
-/* Where the file system maps no ids, files keep those of the host. */
+/* Falls back to unmapped host ids, for a file system without id mapping. Fails if jobs could not
+ * write to a writable volume that way. */
 static int choose_plain(struct found *f, const struct volume_host *host, bool all_ids)
 {
     f->ids = MOUNT_IDS_PLAIN;
@@ -132,7 +134,8 @@ static bool is_exposed(const char *path)
     if (statvfs(path, &fs) == 0 && (fs.f_flag & (ST_NOSUID | ST_NOEXEC)) != 0) {
         return false;
     }
-    /* The volume's own folder does not count: a job may change its mode. */
+    /* Check only the parent folders, because a job may change the mode of the volume's own
+     * folder. */
     (void)str_copy(above, sizeof(above), str_of(path));
     for (char *slash; (slash = strrchr(above, '/')) != NULL && slash != above;) {
         *slash = '\0';

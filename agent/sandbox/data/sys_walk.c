@@ -1,4 +1,5 @@
-/* Paths in trees that a job or an image has made, walked for it by a process that still is root. */
+/* Safely walks paths in trees that a job or an image controls, from a process that is still
+ * root. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -20,7 +21,8 @@ static int open_dir(int root, const char *path)
                             SYS_IN_ROOT | SYS_NO_XDEV);
 }
 
-/* With the owner of the directory above, or a job could not write beside its cache. */
+/* Creates a directory with its parent's owner. Otherwise a job could not write next to its
+ * cache. */
 static int make_dir(int above, const char *name)
 {
     struct stat st;
@@ -71,7 +73,8 @@ static int take_rights(const struct walk_rights *rights)
         (as_root && sandbox_keyed_setns(rights->userns, CLONE_NEWUSER) < 0)) {
         return -errno;
     }
-    /* These two report no error, but return the id that held before. */
+    /* These two calls report no errors; they return the previous id. So a second call verifies
+     * them. */
     (void)syscall(SYS_setfsgid, gid);
     (void)syscall(SYS_setfsuid, uid);
     if (syscall(SYS_setfsgid, gid) != gid || syscall(SYS_setfsuid, uid) != uid) {
@@ -97,7 +100,8 @@ static int walk_main(void *arg)
     return 0;
 }
 
-/* Nobody can leave a user namespace, so a child walks, with our memory and descriptors. */
+/* A process cannot leave a user namespace, so a child that shares our memory and descriptors
+ * walks. */
 int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *path, bool make)
 {
     static char stack[64 * 1024] __attribute__((aligned(64)));
@@ -109,12 +113,13 @@ int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *
         return -errno;
     }
     (void)waitpid(pid, NULL, 0);
-    /* The child's change of ids has set this flag of the shared memory to fs.suid_dumpable. */
+    /* The child's change of ids has reset the shared memory's dumpable flag to fs.suid_dumpable. */
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
     return w.result;
 }
 
-/* Rights of the job's root do not reach a directory with an id that no job can have. */
+/* Could any of a job's users (0 to 65535) enter this directory? The capabilities of the job's root
+ * apply only if both the owner and the group are in that range. */
 static bool some_user_enters(const struct stat *st)
 {
     return (st->st_mode & S_IXOTH) != 0 ||
@@ -181,7 +186,7 @@ bool sandbox_walk_give_empty(int dir, uint32_t uid, uint32_t gid)
         fd_close(fd);
         return false;
     }
-    /* A file system that was just made has the last of these. */
+    /* A newly made file system with only lost+found counts as empty. */
     while ((entry = readdir(d)) != NULL && str_among(str_of(entry->d_name), ". .. lost+found")) {
     }
     const bool given = entry == NULL && fchown(fd, uid, gid) == 0;

@@ -1,11 +1,11 @@
 /*
- * The plan: from a spec to the steps that build its root. Pure, so that the order (which is what
- * keeps a hostile image harmless) can be read and tested without a kernel.
+ * The plan: turns a spec into the steps that build the sandbox's root. The order of the steps keeps
+ * a hostile image harmless, so this file is pure and can be read and tested without a kernel.
  *
- * Every mount point is a directory that we made, in the upper layer or in the slot's own layer,
- * which is above the image's. A directory there hides whatever the image has in its place, so
- * "dev", "proc", "sys" can be no links; no step resolves a path of the image. Volumes, caches and
- * devices come after the plan (sys_attach.c).
+ * Every mount point is a directory that we created, either in the upper layer or in the slot's own
+ * layer, both of which lie above the image's layers. Such a directory hides whatever the image has
+ * at that path, so "dev", "proc" and "sys" cannot be symbolic links, and no step resolves a path of
+ * the image. Volumes, caches and devices are attached after the plan (sys_attach.c).
  */
 #include <errno.h>
 #include <inttypes.h>
@@ -96,8 +96,8 @@ size_t sandbox_plan_hosts(const char *hostname, char dst[SANDBOX_HOSTS_CAP])
     return (size_t)n;
 }
 
-/* The writable layer: one tmpfs, or the run's disk, that holds the upper and the work directory,
- * with our own files already in it when the overlay is mounted. */
+/* Plans the writable layer: a tmpfs or the run's disk, which holds the overlay's upper and work
+ * directories. Our own files are put there before the overlay is mounted. */
 static void plan_upper(struct sandbox_plan *p, const struct sandbox_spec *s,
                        const struct plan_facts *f)
 {
@@ -125,7 +125,7 @@ static void plan_upper(struct sandbox_plan *p, const struct sandbox_spec *s,
     }
 }
 
-/* What is the same for every run of a slot: a layer that is made once. */
+/* Plans the slot's base layer, which has the files that are the same for all its runs. */
 static void plan_base(struct sandbox_plan *p, const char *at, const char *resolv_conf)
 {
     add_dir(p, at, 0755);
@@ -137,12 +137,12 @@ static void plan_base(struct sandbox_plan *p, const char *at, const char *resolv
     add(p, PLAN_LINK, keep(p, "%s/etc/mtab", at), "/proc/mounts");
     add_dir(p, keep(p, "%s/run", at), 0755);
     add_dir(p, keep(p, "%s/run/agent", at), 0755);
-    add_dir(p, keep(p, "%s" SANDBOX_PAYLOAD_DIR, at), 0777);     /* sys_job.c */
-    add_file(p, keep(p, "%s/run/agent/progress", at), "", 0666); /* sys_notes.c */
+    add_dir(p, keep(p, "%s" SANDBOX_PAYLOAD_DIR, at), 0777);     /* filled by sys_job.c */
+    add_file(p, keep(p, "%s/run/agent/progress", at), "", 0666); /* read by sys_notes.c */
     add_file(p, keep(p, "%s/run/agent/response", at), "", 0666);
 }
 
-/* Those that programs look for their limits in. */
+/* The v1 controllers in which programs look up their own limits. */
 static const char *const groups_wanted[] = { "memory", "cpu", "cpuacct", "cpuset", "pids" };
 
 static bool has_one_of(struct str controllers, const char *const wanted[], size_t n)
@@ -158,7 +158,8 @@ static bool has_one_of(struct str controllers, const char *const wanted[], size_
     return false;
 }
 
-/* A hierarchy has all its controllers' names for a mount, and each of them is a link to it. */
+/* Mounts a v1 hierarchy at a directory named after all its controllers ("cpu,cpuacct"), and adds a
+ * link to it for each controller. */
 static void plan_group(struct sandbox_plan *p, struct str controllers)
 {
     const char *all = keep(p, "%.*s", STR_ARG(controllers));
@@ -173,9 +174,9 @@ static void plan_group(struct sandbox_plan *p, struct str controllers)
     }
 }
 
-/* As hosts with v1 have it: a directory for each hierarchy, in a file system of its own. A line is
- * "4:memory:/path". Where the spawner is in no group of the slot's, the names of everybody's groups
- * would be seen. */
+/* Plans /sys/fs/cgroup as on a v1 host: a tmpfs with a directory per hierarchy. Each line of
+ * s->groups looks like "4:memory:/path". A hierarchy in which the spawner is not in the slot's
+ * cgroup is skipped, since it would show the names of other cgroups. */
 static void plan_groups(struct sandbox_plan *p, const struct plan_slot *s)
 {
     struct str rest = s->groups;
@@ -238,7 +239,7 @@ int sandbox_plan_slot(const struct plan_slot *s, struct sandbox_plan *p, struct 
     return p->error < 0 ? err_say(e, p->error, "the slot's plan does not fit") : 0;
 }
 
-/* lowerdir wants the highest layer first. */
+/* Plans the overlay mount. Its option lowerdir lists the highest layer first. */
 static void plan_overlay(struct sandbox_plan *p, const struct sandbox_spec *s,
                          const struct plan_facts *f)
 {
@@ -251,8 +252,8 @@ static void plan_overlay(struct sandbox_plan *p, const struct sandbox_spec *s,
         keep(p, ":l/%u", f->layers[i - 1]);
     }
     p->text_len -= p->error == 0 ? 1 : 0;
-    /* "volatile" spares a disk the syncs; a tmpfs has none, and would only get three more files.
-     * Without redirect_dir no directory of the image could be renamed. */
+    /* "volatile" skips syncs on a disk. A tmpfs needs no syncs, and the option would only cost it
+     * three more files. Without redirect_dir, the job could not rename a directory of the image. */
     keep(p, ",upperdir=u/d,workdir=u/w,%sindex=off,xino=off,metacopy=off,redirect_dir=on",
          s->limits.on_disk ? "volatile," : "");
     if (p->text_len - start > PLAN_OPTIONS_MAX) {
@@ -269,7 +270,8 @@ static void plan_kernel(struct sandbox_plan *p, const struct sandbox_spec *s,
     shm->size = s->limits.shm_bytes;
     shm->inodes = SHM_INODES;
     shm->mode = 01777;
-    if (s->secrets) { /* empty and the sandbox's root's: the launcher fills it (sys_secrets.c) */
+    /* Mounted empty and owned by the sandbox's root. The launcher fills it (sys_secrets.c). */
+    if (s->secrets) {
         struct plan_step *secrets = add(p, PLAN_SECRETS, "r/run/agent/secrets", "");
         secrets->size = SANDBOX_SECRETS_BYTES + SANDBOX_SECRETS_MAX * 4096;
         secrets->inodes = SANDBOX_SECRETS_MAX + 4;

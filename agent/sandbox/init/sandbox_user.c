@@ -1,6 +1,7 @@
 /*
- * Users of an image: "", "name", "uid", "user:group" and mixes, against the image's own /etc/passwd
- * and /etc/group. Bytes of an image: bounded by the caller (SANDBOX_PASSWD_MAX) and by lines here.
+ * Resolves an image's user ("", "name", "uid", "user:group" and mixes) against the image's own
+ * /etc/passwd and /etc/group. These files are untrusted: the caller limits their size
+ * (SANDBOX_PASSWD_MAX), and this file limits the number of lines read.
  */
 #include <errno.h>
 #include <string.h>
@@ -19,8 +20,8 @@ static bool as_id(struct str s, uint32_t *ret)
     return true;
 }
 
-/* The next line of a colon-separated file, its fields into f[n]; lines with fewer are passed over.
- * False at the end, or after too many lines. */
+/* Splits the next line of a colon-separated file into f[0..n-1], skipping lines with fewer fields.
+ * Returns false at the end of the text, or after too many lines. */
 static bool next_entry(struct str *text, size_t *lines, struct str *f, size_t n)
 {
     struct str line;
@@ -30,7 +31,7 @@ static bool next_entry(struct str *text, size_t *lines, struct str *f, size_t n)
         while (got < n && str_split(&line, ':', &field)) {
             f[got++] = field;
         }
-        /* A last, empty field is not a piece of its own for str_split(). */
+        /* str_split() does not return an empty last field. */
         if (got == n - 1) {
             f[got++] = STR("");
         }
@@ -41,7 +42,7 @@ static bool next_entry(struct str *text, size_t *lines, struct str *f, size_t n)
     return false;
 }
 
-/* By name, or by number when `uid` is not NULL. */
+/* Finds a passwd entry by *uid, or by name if `uid` is NULL. */
 static bool passwd_find(struct str text, struct str name, const uint32_t *uid,
                         struct sandbox_user *ret)
 {
@@ -90,7 +91,7 @@ static void add_group(struct sandbox_user *u, uint32_t gid)
     }
 }
 
-/* The groups that list the user's name as a member. */
+/* Adds the groups that list the user's name as a member. */
 static void add_memberships(struct sandbox_user *u, struct str text, struct str name)
 {
     struct str f[4];
@@ -108,7 +109,8 @@ static void add_memberships(struct sandbox_user *u, struct str text, struct str 
     }
 }
 
-/* Other systems give each project ids of its own, far above; a slot has these. */
+/* Rejects a numeric id above 65535 with a clear message. Some platforms give each project such high
+ * ids, but a slot maps only 0 to 65535. */
 static int check_number(struct str id, const char *what, struct err *e)
 {
     uint64_t v;

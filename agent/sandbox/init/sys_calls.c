@@ -6,8 +6,8 @@
 
 #include "common/insist.h"
 
-/* What Debian 12's libseccomp (2.5.4) does not know. A program that gets ENOSYS falls back, but
- * then jobs lack what the kernel has. From 424 on a call has the same number everywhere. */
+/* System calls that Debian 12's libseccomp (2.5.4) does not know. Without this table they would get
+ * ENOSYS, and jobs could not use them. Numbers from 424 on are the same on all architectures. */
 static const struct {
     const char *name;
     int number;

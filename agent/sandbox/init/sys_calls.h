@@ -1,11 +1,11 @@
 /*
- * sys_calls - numbers of system calls by name, also of those that are newer than libseccomp.
+ * sys_calls - looks up system call numbers by name, including calls newer than libseccomp.
  */
 #ifndef AGENT_SANDBOX_INIT_SYS_CALLS_H
 #define AGENT_SANDBOX_INIT_SYS_CALLS_H
 
-/* Of the architecture that this is built for. Negative: it has none of that name, or nobody here
- * knows it. */
+/* Returns the call's number on the build architecture. The result is negative if the architecture
+ * lacks the call, or the name is unknown. */
 int sandbox_call_number(const char *name);
 
 #endif

@@ -1,4 +1,4 @@
-/* Capabilities. */
+/* The capabilities of root in a job, and functions that drop capabilities. */
 #include <errno.h>
 #include <linux/capability.h>
 #include <string.h>
@@ -27,11 +27,11 @@ uint64_t sandbox_caps_of_job(bool strict)
 {
     static const int root[] = {
         CAP_CHOWN,   CAP_DAC_OVERRIDE, CAP_FOWNER,
-        CAP_FSETID, /* files of the image */
+        CAP_FSETID, /* the first four: to manage the image's files */
         CAP_SETUID,  CAP_SETGID,       CAP_KILL,
-        CAP_SETPCAP, /* its own processes */
+        CAP_SETPCAP, /* these four: to manage its own processes */
         CAP_SETFCAP, CAP_SYS_CHROOT,   CAP_NET_BIND_SERVICE,
-        CAP_NET_RAW, /* programs ask for them */
+        CAP_NET_RAW, /* these four: common programs expect them */
     };
     uint64_t caps = 0;
     for (size_t i = 0; !strict && i < ARRAY_LEN(root); i++) {
@@ -45,7 +45,7 @@ int sandbox_caps_bound(uint64_t keep, struct err *e)
     for (int cap = 0; cap <= 63; cap++) {
         if ((keep >> cap & 1) == 0 && prctl(PR_CAPBSET_DROP, cap, 0, 0, 0) < 0) {
             if (errno == EINVAL) {
-                break; /* past the kernel's last one */
+                break; /* past the kernel's last capability */
             }
             return err_set(e, -errno, "drop capability %d from the bounding set", cap);
         }

@@ -1,8 +1,8 @@
 /*
- * Starts the extensions of a Lambda worker: the job's process does that right before its exec, so
- * they have its user, environment, limits and filter. They become children of init, which ends the
- * sandbox when one of them ends. Beside a job that is process 1 they are that job's children, and
- * init does not see their end.
+ * Starts the extensions of a Lambda worker. The job's process does this right before its exec, so
+ * the extensions inherit its user, environment, limits and seccomp filter. They become children of
+ * init, which ends the sandbox when one of them ends. If the job is process 1, they are the job's
+ * children instead, and init does not see them end.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -33,7 +33,8 @@ static const char *folder_of(char **env)
     return NULL;
 }
 
-/* Fills in x->names. What cannot be an extension is passed over with a line in the worker's log. */
+/* Lists the folder's extensions in x->names. A file that is not executable is skipped, with a line
+ * in the worker's log. */
 static int list(const char *folder, struct sandbox_extensions *x, size_t *ret_len, struct err *e)
 {
     DIR *dir = opendir(folder);
@@ -69,8 +70,9 @@ static int list(const char *folder, struct sandbox_extensions *x, size_t *ret_le
     return rc;
 }
 
-/* The agent holds the first payload back until these have registered. It gets the door only after
- * our exec, so nobody answers now: the request waits there, ahead of all others. */
+/* Posts the extensions' names to the agent, which holds the first payload back until they have
+ * registered. The agent gets the listening socket only after our exec, so we do not wait for a
+ * response. The request stays queued there, ahead of all others. */
 static int announce(const struct sandbox_extensions *x, size_t len, struct err *e)
 {
     const struct sockaddr_in door = { .sin_family = AF_INET,
@@ -92,7 +94,7 @@ static int announce(const struct sandbox_extensions *x, size_t len, struct err *
     return rc < 0 ? err_set(e, rc, "tell the agent of its extensions") : 0;
 }
 
-/* Extensions listen for telemetry under these names. */
+/* Adds to /etc/hosts the host names under which extensions listen for telemetry. */
 static void name_sandbox(int hosts)
 {
     static const char line[] = "127.0.0.1\tsandbox.localdomain sandbox\n";
@@ -103,7 +105,8 @@ static void name_sandbox(int hosts)
     }
 }
 
-/* The child's pid, or -Exxx. The child has a copy of the memory that we share with init. */
+/* Starts an extension, as init's child if `beside` is set. Returns its pid or -Exxx. The child gets
+ * a copy of the memory that we share with init. */
 static pid_t spawn(char *path, char **env, bool beside)
 {
     const long pid = syscall(SYS_clone, (beside ? CLONE_PARENT : 0) | SIGCHLD, 0, 0, 0, 0);

@@ -1,8 +1,7 @@
-/* Limits that a program reaches without being ended for it, as they can be seen from inside.
+/* Detects full file systems: a limit that a program can hit without being killed.
  *
- * A file system without room fails a write, and what the program makes of that is its own. It may
- * also tidy up before it ends, so init looks whenever something is written to stderr, too: that is
- * where programs complain. */
+ * A write to a full file system just fails, and the program may delete its files before it exits.
+ * So init also checks whenever the program writes to stderr, where it would report the error. */
 #include <fcntl.h>
 #include <stdio.h>
 #include <sys/vfs.h>
@@ -11,13 +10,13 @@
 
 static uint8_t hits_of(const struct statfs *s, uint8_t full)
 {
-    enum { REST = 4096 }; /* the last part of so many: what is too small for the next write */
+    enum { REST = 4096 }; /* with at most 1/REST free, the file system counts as full */
 
     return (uint8_t)((s->f_blocks != 0 && s->f_bavail <= s->f_blocks / REST ? full : 0) |
                      (s->f_files != 0 && s->f_ffree == 0 ? SANDBOX_HIT_FILES : 0));
 }
 
-/* An overlay answers for its upper layer. */
+/* statfs() on the overlay at "/" reports the upper layer's file system. */
 void sandbox_hits_check(struct sandbox_result *r, bool hits)
 {
     struct statfs s;
@@ -41,7 +40,7 @@ static uint8_t percent_used(uint64_t all, uint64_t left)
 
 void sandbox_hits_from_outside(int64_t init_pid, bool on_disk, struct sandbox_fullness *ret)
 {
-    enum { CHUNK = 2 << 20 }; /* ext4 refuses a write when so much finds no room */
+    enum { CHUNK = 2 << 20 }; /* ext4 may refuse a write when less than this is free */
     char path[48];
     struct statfs s;
 

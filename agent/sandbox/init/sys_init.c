@@ -1,8 +1,9 @@
 /*
- * Set-up process, then pid 1. It builds the sandbox with root's rights, gives them up, clones the
- * job's first process (sys_job.c), and from there on only pumps, reaps, keeps the deadline and
- * writes the exit record. Once the job runs it needs nobody: launcher and agent may be killed and
- * replaced. Before that it follows its launcher: the job's process reads the end of the socket.
+ * The set-up process, which then becomes pid 1. It builds the sandbox as root, drops its
+ * privileges, and clones the job's first process (sys_job.c). From then on it only copies output,
+ * reaps children, enforces the deadline and writes the exit record. Once the job runs, the launcher
+ * and the agent may be killed and restarted without affecting it. Before that, the sandbox ends
+ * with its launcher, because the job's process sees end of file on the socket.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -25,10 +26,12 @@
 
 enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
 
-/* What ends so soon after the SIGTERM that a shutdown sends to all processes ends because of it. */
+/* A machine shutdown sends SIGTERM to all processes. A job that fails within this time after that
+ * is taken to have been ended by the shutdown. */
 enum { SHUTDOWN_US = 90 * 1000000 };
 
-/* A start is told so long after it: what is over by then is told in one message. */
+/* STARTED is reported this long after the start, so that a very short run needs only one
+ * message. */
 enum { REPORT_AFTER_US = 1000 };
 
 enum { PROGRESS_US = 1000000 };
@@ -37,23 +40,23 @@ struct init {
     struct sandbox_job *job;
     struct pump pump;
     struct sandbox_result result;
-    int signals;             /* signalfd */
-    int mounts;              /* this mount namespace, for the launcher to hold; -1 */
-    pid_t child;             /* the job's first process; 0: reaped */
-    bool alone;              /* and there is no other process in the sandbox */
-    bool rest;               /* others may still end by themselves, within the grace */
-    int status;              /* its wait status */
-    uint64_t report_us;      /* when STARTED is to be told; 0: it was */
-    uint64_t progress_us;    /* the next look at what the job says of it; 0: never */
-    uint64_t deadline_us;    /* 0: none */
-    uint64_t kill_us;        /* when SIGKILL follows the stop signal; 0: not asked */
-    uint64_t all_us;         /* when everybody left gets the stop signal; 0: they had it */
-    uint64_t shutdown_us;    /* when somebody outside sent us SIGTERM; 0: nobody did */
-    enum sandbox_reason why; /* we ended it; 0: it ended by itself */
-    uint64_t filter_key;     /* kept only to read the job's results at the end */
+    int signals;          /* signalfd */
+    int mounts;           /* our mount namespace, to send to the launcher; or -1 */
+    pid_t child;          /* the job's first process; 0: reaped */
+    bool alone;           /* no other process is left in the sandbox */
+    bool rest;            /* waiting for the remaining processes to end within the grace period */
+    int status;           /* the wait status of `child` */
+    uint64_t report_us;   /* when to report STARTED; 0: already reported */
+    uint64_t progress_us; /* when to read the job's progress file next; 0: never */
+    uint64_t deadline_us; /* 0: none */
+    uint64_t kill_us;     /* when SIGKILL follows the stop signal; 0: not stopping */
+    uint64_t all_us;      /* when all remaining processes get the stop signal; 0: not pending */
+    uint64_t shutdown_us; /* when SIGTERM came from outside the sandbox; 0: never */
+    enum sandbox_reason why; /* why init ended the job; 0: it ended by itself */
+    uint64_t filter_key;     /* the seccomp key, kept only to read the job's results at the end */
 };
 
-/* The first report of the two brings the mount namespace. */
+/* Sends a STARTED or ENDED report. Whichever comes first carries the mount namespace. */
 static void init_report(struct init *in, struct slot_report *r)
 {
     r->setup_us = in->result.setup_us;
@@ -74,10 +77,10 @@ static void write_record(const struct init *in, uint8_t record[SANDBOX_RECORD_SI
 {
     int fd = in->job->fd[SPAWN_FD_EXIT];
     sandbox_record_encode(&in->result, record);
-    (void)sys_pwrite_full(fd, record, SANDBOX_RECORD_SIZE, 0); /* synced off the path, if at all */
+    (void)sys_pwrite_full(fd, record, SANDBOX_RECORD_SIZE, 0); /* not synced here, to save time */
 }
 
-/* Nothing was started, or the program could not be: the record says so. */
+/* Writes an exit record which says that the set-up or the exec failed, and exits. */
 static void init_fail(struct init *in, int exit_code, const char *text)
 {
     uint8_t record[SANDBOX_RECORD_SIZE];
@@ -92,8 +95,8 @@ static void init_fail(struct init *in, int exit_code, const char *text)
 
 /* ---- set-up ---- */
 
-/* What the job's process fills in or reads once the run is known. All of it lies in directories
- * that we made: nothing of the image can be in the way. */
+/* Opens the files that the job's process writes or reads once the run is known. They are all in
+ * directories that we created, so the image cannot redirect the paths. */
 static int open_own_files(struct sandbox_job *job, struct err *e)
 {
     const int flags = O_CLOEXEC | O_NOFOLLOW | O_NOCTTY;
@@ -126,14 +129,15 @@ static int open_own_files(struct sandbox_job *job, struct err *e)
     return 0;
 }
 
-/* Anyone inside may open /dev/stdout again: the pipe is the sandbox's own. */
+/* Creates an output pipe. Its mode is 0666, so that any user in the sandbox can reopen
+ * /dev/stdout. */
 static int open_pipe(int fds[2], struct err *e)
 {
     int rc = fd_pipe(fds);
     if (rc < 0 || fchmod(fds[1], 0666) < 0) {
         return err_set(e, rc < 0 ? rc : -errno, "make a pipe");
     }
-    (void)fcntl(fds[1], F_SETPIPE_SZ, PIPE_BYTES); /* smaller is slower, not wrong */
+    (void)fcntl(fds[1], F_SETPIPE_SZ, PIPE_BYTES); /* a smaller pipe is only slower */
     return fd_set_nonblock(fds[0], 1);
 }
 
@@ -184,9 +188,8 @@ static int init_build(struct init *in, struct err *e)
     return rc == 0 && job->spec.door != SANDBOX_NO_DOOR ? sandbox_door_open(job, e) : rc;
 }
 
-/* What the job's process gets from us, as it has no right to it any more: the score that the kernel
- * goes by when memory runs out (the launcher lowers our own again), a session keyring, the
- * limit of locked memory. */
+/* Sets up what the job's process inherits but would lack the privileges to set: its OOM score (the
+ * launcher later lowers init's own again), a session keyring, and the limit of locked memory. */
 static void init_bequeath(const struct init *in)
 {
     char score[16];
@@ -196,9 +199,9 @@ static void init_bequeath(const struct init *in)
     sandbox_rlimit_memlock(&in->job->spec);
 }
 
-/* From root to an id that no job has, without a capability, outside of the job's user namespace:
- * nobody in there has a right over us. That id made the namespace, so it may do everything to what
- * is inside. */
+/* init switches to an id that no job has, and stays outside the job's user namespace, so no job
+ * process has any rights over it. That id owns the namespace, so init has full rights over the
+ * job. */
 int sandbox_init_confine(uint32_t id, struct err *e)
 {
     if (setgroups(0, NULL) < 0 || setresgid(id, id, id) < 0 || setresuid(id, id, id) < 0 ||
@@ -213,15 +216,15 @@ static bool has_results(const struct init *in)
     return in->job->fd[SPAWN_FD_FILES] >= 0;
 }
 
-/* A job that is process 1 itself was cloned with root's rights, and mounts its /proc with them.
- * Only one of us uses the memory at a time: it gives them up, then we do, then it goes on. */
+/* A job that is process 1 was cloned as root, in order to mount its own /proc. It shares our
+ * memory, so we take turns: it drops its privileges, then init does, then the job continues. */
 static int init_take_turns(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
     char c = 0;
-    (void)close(job->turn[1]); /* the numbers are in its memory, too: they stay */
+    (void)close(job->turn[1]); /* not set to -1: the job's process shares this memory */
     (void)close(job->empty_fd);
-    (void)!read(job->turn[0], &c, 1); /* nothing: it failed, and says so in the exec pipe */
+    (void)!read(job->turn[0], &c, 1); /* end of file: it failed, and reports that in exec_pipe */
     int rc = sandbox_init_confine(job->box->init_id, e);
     if (rc == 0) {
         (void)send(job->turn[0], &c, 1, MSG_NOSIGNAL);
@@ -230,15 +233,15 @@ static int init_take_turns(struct init *in, struct err *e)
     return rc;
 }
 
-/* A sandbox that is built ahead looks for the job's notes once now. At the end of its run, when
- * somebody waits, the overlay then knows both names, and this code is mapped. */
+/* A sandbox that is built ahead reads the job's note files once as a warm-up. At the end of the
+ * run, when latency matters, the overlay has then cached both names and this code is paged in. */
 static void init_rehearse(const struct init *in)
 {
     sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
     sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_RESPONSE);
 }
 
-/* The job's process, in our memory until its exec. */
+/* Clones the job's process, which shares init's memory until its exec. */
 static int init_clone(struct init *in, struct err *e)
 {
     static char stack[JOB_STACK] __attribute__((aligned(64)));
@@ -274,14 +277,14 @@ static int init_clone(struct init *in, struct err *e)
     }
     for (size_t i = 0; i < ARRAY_LEN(theirs); i++) {
         if (*theirs[i] >= 0) {
-            (void)close(*theirs[i]); /* the numbers stay, as above */
+            (void)close(*theirs[i]); /* not set to -1: the job's process shares this memory */
         }
     }
     return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ? err_set(e, -errno, "prctl") : 0;
 }
 
-/* Waits for exec's verdict: nothing (it runs), or the error. Until then the memory is the job's
- * process's to use, and nothing else is done here. */
+/* Waits until the job's exec has succeeded (end of file) or an error is reported. Until then the
+ * job's process uses our memory, so init must do nothing else. */
 static void init_await_exec(struct init *in)
 {
     struct job_error report;
@@ -294,7 +297,9 @@ static void init_await_exec(struct init *in)
     if (n != (ssize_t)sizeof(report)) {
         init_fail(in, 125, "the set-up was cut off");
     }
-    if (report.exit_code == 0) { /* the directory may have become a run's by now */
+    /* No run came. Write a record anyway, because the directory may have been given to a run by
+     * now. */
+    if (report.exit_code == 0) {
         uint8_t record[SANDBOX_RECORD_SIZE];
         in->result = sandbox_result_not_begun(sys_wall_us());
         write_record(in, record);
@@ -311,7 +316,7 @@ static void init_started(struct init *in)
     in->result.started_wall_us = in->job->exec_wall_us;
     in->result.setup_us = at - in->job->start.arrival_us;
     in->report_us = at + REPORT_AFTER_US;
-    /* Nothing wakes the init of an idle worker. */
+    /* A worker's progress file is not polled, so that an idle worker's init never wakes. */
     in->progress_us = !sandbox_door_is_workers(in->job->spec.door) ? at + PROGRESS_US / 4 : 0;
     if (in->job->spec.limits.timeout_ms != 0) {
         in->deadline_us = at + in->job->spec.limits.timeout_ms * 1000;
@@ -327,9 +332,10 @@ static void job_signal(const struct init *in, int sig)
     }
 }
 
-/* The job's process gets the stop signal now, and SIGKILL all after the grace. A shell waits for
- * its child, or ends at once and leaves it: so those who are left get the signal, too, when the
- * job's process ends of it, and all at half of the grace. A stopped job must wake to notice. */
+/* Sends the stop signal to the job's process, and schedules SIGKILL for all processes after the
+ * grace period. A shell may wait for its child, or exit and leave it behind. So the other processes
+ * get the stop signal too, when the job's process ends or at half of the grace period. SIGCONT
+ * wakes a suspended job so that it can react. */
 static void init_stop(struct init *in, enum sandbox_reason why)
 {
     if (in->why == 0) {
@@ -344,7 +350,8 @@ static void init_stop(struct init *in, enum sandbox_reason why)
     }
 }
 
-/* Extensions hear of the end from the agent, and have the whole grace for their last work. */
+/* Sends the stop signal to all processes except Lambda extensions. The agent tells the extensions
+ * about the shutdown, and they get the whole grace period to finish. */
 static void init_stop_all(struct init *in)
 {
     const struct sandbox_extensions *x = &in->job->extensions;
@@ -362,8 +369,8 @@ static void init_kill(struct init *in, enum sandbox_reason why)
     (void)kill(-1, SIGKILL);
 }
 
-/* The kernel is about to kill one process (and to count that: it comes first); soon after, the rest
- * goes as well. */
+/* Handles the OOM order. The kernel is about to kill one process and count the kill, so wait
+ * briefly for that before killing the rest. */
 static void init_out_of_memory(struct init *in)
 {
     uint64_t at = sys_mono_us() + OOM_GRACE_US;
@@ -374,7 +381,8 @@ static void init_out_of_memory(struct init *in)
     }
 }
 
-/* The job's process is over. Of a stop: those who are left have the rest of the grace. */
+/* The job's process has ended. During a stop, the remaining processes get the rest of the grace
+ * period. */
 static void init_child_ended(struct init *in)
 {
     const bool stopping = in->kill_us != 0 && sys_mono_us() < in->kill_us;
@@ -384,7 +392,8 @@ static void init_child_ended(struct init *in)
     }
 }
 
-/* Every process in here is ours, or the descendant of one that is. */
+/* Reaps all ended children. Every process in the sandbox descends from init, so ECHILD means that
+ * init is alone. */
 static void init_reap(struct init *in)
 {
     int status;
@@ -411,7 +420,7 @@ static void init_take_signals(struct init *in)
 {
     struct signalfd_siginfo si;
     while (read(in->signals, &si, sizeof(si)) == (ssize_t)sizeof(si)) {
-        if (si.ssi_signo == SIGTERM && si.ssi_pid == 0) { /* of no process in here */
+        if (si.ssi_signo == SIGTERM && si.ssi_pid == 0) { /* sent from outside the sandbox */
             in->shutdown_us = sys_mono_us();
         }
         if ((int)si.ssi_signo != INIT_SIGNAL) {
@@ -430,13 +439,14 @@ static void init_take_signals(struct init *in)
     }
 }
 
-/* Of two moments of which either may not be set (0). */
+/* The earlier of two times, where 0 means not set. */
 static uint64_t earlier(uint64_t a, uint64_t b)
 {
     return a == 0 || (b != 0 && b < a) ? b : a;
 }
 
-/* Milliseconds until something is due; -1: nothing is. */
+/* Runs the timers that are due. Returns the milliseconds until the next one, or -1 if there is
+ * none. */
 static int init_timers(struct init *in)
 {
     uint64_t now = sys_mono_us();
@@ -452,7 +462,7 @@ static int init_timers(struct init *in)
     }
     if (in->kill_us != 0 && now >= in->kill_us) {
         init_kill(in, in->why);
-        in->kill_us = now + 1000000; /* once more, should a fork have slipped through */
+        in->kill_us = now + 1000000; /* repeat, in case a fork escaped the kill */
     }
     if (in->progress_us != 0 && now >= in->progress_us) {
         sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
@@ -465,7 +475,8 @@ static int init_timers(struct init *in)
     return next == 0 ? -1 : (int)((next - now + 999) / 1000);
 }
 
-/* Whoever sees the first output finds the response that the job wrote before it. */
+/* Copies output to the files. The response note is saved before the first stdout bytes, so that a
+ * reader who sees output also finds the note that the job wrote before it. */
 static void init_pump(struct init *in, short out_events)
 {
     struct pump_stream *out = &in->pump.out;
@@ -484,7 +495,8 @@ static void init_pump(struct init *in, short out_events)
     }
 }
 
-/* A hang-up ends the job as a stop does, but the record says how the job itself ended. */
+/* The main loop for a debug run. If the agent hangs up, the job is stopped, but the record says how
+ * the job itself ended. */
 static void init_serve_terminal(struct init *in)
 {
     in->pump.out.pipe = in->pump.err.pipe = -1;
@@ -522,11 +534,11 @@ static void init_serve(struct init *in)
     }
 }
 
-/* The job is over: the rest of the sandbox dies, and what is left in the pipes is taken without
- * waiting for anyone who might still hold them. */
+/* After the job has ended, kills the remaining processes and copies what is left in the pipes,
+ * without waiting for the pipes to be closed. */
 static void init_drain(struct init *in)
 {
-    /* A job that succeeds made do with what there was. */
+    /* Full file systems are recorded only if the job failed. */
     sandbox_hits_check(&in->result, in->status != 0);
     if (!in->alone) {
         (void)kill(-1, SIGKILL);
@@ -537,8 +549,8 @@ static void init_drain(struct init *in)
     }
     while (sandbox_pump_step(&in->pump, &in->pump.err) > 0) {
     }
-    /* Success is said of a whole output only. What the disk refused is the node's fault: there, or
-     * elsewhere, the job is tried again. */
+    /* A run succeeds only if its whole output was stored. A write error is the node's fault, so the
+     * run counts as lost and is retried, here or on another node. */
     const struct pump_stream *out = &in->pump.out;
     if (in->why == 0 && out->error != 0) {
         in->why = SANDBOX_LOST;
@@ -547,8 +559,8 @@ static void init_drain(struct init *in)
     }
 }
 
-/* The launcher shuts the sandbox's sockets down at the end. Before that the agent must have got
- * them, and what the job has sent. */
+/* The launcher shuts the sandbox's sockets down when the run ends. So first make sure that the
+ * agent has received the sockets, and the data that the job sent through them. */
 static void init_drain_sockets(struct init *in)
 {
     const bool has_terminal = in->job->spec.door == SANDBOX_DOOR_TERMINAL;
@@ -574,10 +586,10 @@ static void result_status(struct init *in, struct sandbox_result *r)
     if (in->why == 0 && r->exit_code != 0 && in->shutdown_us != 0 &&
         r->ended_mono_us - in->shutdown_us < SHUTDOWN_US) {
         r->reason = SANDBOX_LOST;
-        r->signal = SIGTERM; /* as sys_adopt.c says it */
+        r->signal = SIGTERM; /* no retry is charged; same as in sys_adopt.c */
         sandbox_text(r->text, "the machine was shut down");
     }
-    if (in->why == SANDBOX_EXIT) { /* an extension has ended, and the command was stopped for it */
+    if (in->why == SANDBOX_EXIT) { /* init stopped the command because an extension ended */
         r->exit_code = 1;
         r->signal = 0;
         sandbox_text(r->text, in->job->extensions.ended);
@@ -604,7 +616,8 @@ static void result_text(const struct init *in, struct sandbox_result *r)
     }
 }
 
-/* The file that was there before the job: another of its name is not looked at. */
+/* Reads retry-after through the descriptor opened before the job started. A file that the job put
+ * in its place is ignored. */
 static void result_retry(const struct init *in, struct sandbox_result *r)
 {
     char text[SANDBOX_RETRY_MAX - 1];
@@ -614,14 +627,15 @@ static void result_retry(const struct init *in, struct sandbox_result *r)
     }
 }
 
-/* Nobody of the job is left when init enters its user namespace, where they would have rights over
- * it. A run whose results cannot be kept has not succeeded. */
+/* Packs the job's results. init enters the job's user namespace only after all job processes are
+ * dead, because they would have rights over it there. A run whose results cannot be stored
+ * fails. */
 static void result_files(struct init *in, struct sandbox_result *r)
 {
     const struct sandbox_job *job = in->job;
     struct err e = { 0 };
     while (waitpid(-1, NULL, __WALL) > 0) {
-        (void)kill(-1, SIGKILL); /* a fork may have slipped through */
+        (void)kill(-1, SIGKILL); /* in case a fork escaped the kill */
     }
     in->alone = true;
     sandbox_seccomp_set_key(in->filter_key);
@@ -640,8 +654,8 @@ static void result_files(struct init *in, struct sandbox_result *r)
     }
 }
 
-/* Our death takes the kernel a while, on the processor that the next run may be waiting for: the
- * launcher says when. Without one it is now. */
+/* Waits for the launcher's permission to exit, or for the launcher's end. Tearing the sandbox down
+ * takes CPU time in the kernel, which could delay the start of the next run. */
 static void init_await_leave(const struct init *in)
 {
     char byte;
@@ -679,7 +693,7 @@ static void init_finish(struct init *in)
         result_files(in, r);
     }
     write_record(in, ended.record);
-    /* Nobody else may have been left: then the end is told before the kernel takes us down. */
+    /* If no other process is left, report the end now, before the kernel tears the sandbox down. */
     if (in->alone || (kill(-1, 0) < 0 && errno == ESRCH)) {
         init_report(in, &ended);
         init_await_leave(in);
@@ -703,7 +717,7 @@ static int init_open_signals(struct init *in, struct err *e)
     return in->signals < 0 ? err_set(e, -errno, "make a signal descriptor") : 0;
 }
 
-/* Up to the clone: with root's rights, then without. */
+/* Builds the sandbox as root, then drops privileges and clones the job's process. */
 static int init_prepare(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
@@ -712,14 +726,14 @@ static int init_prepare(struct init *in, struct err *e)
         rc = init_build(in, e);
     }
     if (rc == 0) {
-        /* Whoever closes a disk's last mount waits until it is freed: never the launcher. */
+        /* The last close of a disk's mount blocks until the disk is freed. The launcher must not
+         * block, so it gets no mount namespace that has attachments. */
         in->mounts = sandbox_spec_has_outfit(&job->spec)
                          ? -1
                          : open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
         job->uts = job->request.ahead != 0 ? open("/proc/self/ns/uts", O_RDONLY | O_CLOEXEC) : -1;
         for (int fd = 0; fd <= 2; fd++) {
-            (void)dup2(job->null_fd,
-                       fd); /* whoever reads the launcher's log must not wait for us */
+            (void)dup2(job->null_fd, fd); /* release the launcher's stdio */
         }
         init_bequeath(in);
     }
@@ -733,7 +747,7 @@ void sandbox_init_main(struct sandbox_job *job)
     in.job = job;
     in.mounts = job->uts = job->dial_fd = job->in_pipe[0] = job->in_pipe[1] = -1;
     job->extensions.len = 0;
-    fd_close(job->box->sock); /* the spawner's */
+    fd_close(job->box->sock); /* the spawner's socket */
     if (init_prepare(&in, &e) < 0) {
         init_fail(&in, 125, e.text);
     }

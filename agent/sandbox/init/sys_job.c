@@ -1,8 +1,8 @@
 /*
- * The job's first process: from init's clone to exec. The root is the sandbox's, and the user
- * namespace is entered first, so that all that looks into the image (passwd, the working directory,
- * the program) happens without a right on the host, and under the job's filter. It becomes the
- * job's user, and only then waits for the run: what comes behind that is little.
+ * The job's first process, from init's clone to exec. It starts in the sandbox's root and first
+ * enters the user namespace. So every access to the image (passwd, the working directory, the
+ * program) happens without privileges on the host, and under the job's seccomp filter. It becomes
+ * the job's user before it waits for the run, so that little work is left when the run arrives.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -26,8 +26,8 @@
 
 static const char default_path[] = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/* A regular file of the image, bounded; never a FIFO that blocks, a device or a link out. What is
- * not there is empty. */
+/* Reads a regular file of at most 1 MiB from the image. Refuses FIFOs, devices and links that lead
+ * out of the image. A missing file reads as empty. */
 static int read_image_file(const char *path, struct buf *out, struct err *e)
 {
     struct stat st;
@@ -65,8 +65,8 @@ int sandbox_job_user(const struct sandbox_spec *s, struct sandbox_user *ret, str
     return rc == 0 ? sandbox_user_find(s->user, buf_str(&passwd), buf_str(&group), ret, e) : rc;
 }
 
-/* Programs look up who they are (ssh-keygen, initdb, whoami): a user whom the image does not know
- * gets a line, as podman writes it. Where that cannot be written the job runs without it. */
+/* Adds a line to /etc/passwd for a user that the image does not list, as podman does, because
+ * programs such as ssh-keygen, initdb and whoami look their user up. Failure is ignored. */
 static void name_user(const struct sandbox_user *u)
 {
     struct stat st;
@@ -97,8 +97,8 @@ static int become_user(const struct sandbox_user *u, struct err *e)
     return 0;
 }
 
-/* Makes what is missing of a directory of the job (root, 0755, as Docker), through the
- * rules of the sandbox's root: links stay inside, no magic links (CVE-2024-21626). */
+/* Creates the missing directories of `path`, owned by root with mode 0755, as Docker does. Links
+ * resolve inside the sandbox's root, and magic links are refused (CVE-2024-21626). */
 static int make_dir(const char *path, struct err *e)
 {
     char part[4096];
@@ -120,7 +120,7 @@ static int make_dir(const char *path, struct err *e)
     return 0;
 }
 
-/* A directory that the image lacks is made for the job's user. */
+/* If the image lacks the directory, creates it with the job's user as its owner. */
 static int make_users_dir(const char *path, const struct sandbox_user *u, struct err *e)
 {
     AUTO_FD int there = sys_open_beneath(AT_FDCWD, path, O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);
@@ -131,8 +131,8 @@ static int make_users_dir(const char *path, const struct sandbox_user *u, struct
     return rc;
 }
 
-/* A user whom the image does not know gets a home to write to. The home stays "/", as under Docker,
- * for an image that has prepared it so, with /.cache or the like. */
+/* Creates a writable home for a user that the image does not list. If the image has prepared "/" as
+ * a home (it has /.cache or the like), the home stays "/", as under Docker. */
 static void make_home(struct sandbox_user *u)
 {
     char home[32];
@@ -166,7 +166,7 @@ static bool env_has(char **env, const char *name)
     return false;
 }
 
-/* The job's environment: what was given, then defaults where unset. Lives until exec. */
+/* Builds the job's environment: the spec's entries, plus defaults for PATH, HOSTNAME and HOME. */
 static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *u)
 {
     static char home[300];
@@ -191,7 +191,8 @@ static char **make_env(const struct sandbox_spec *s, const struct sandbox_user *
     return env;
 }
 
-/* execve(), as a shell looks programs up. The error that says most: EACCES beats ENOENT. */
+/* Calls execve(), searching PATH as a shell does. Returns the most informative error: EACCES takes
+ * precedence over ENOENT. */
 static int exec_program(const char *const *words, char **env)
 {
     union {
@@ -240,8 +241,8 @@ static int exec_any_shell(char **env, struct err *e)
     return err_say(e, -ENOENT, "the image has no shell: name a command behind '--'");
 }
 
-/* Of a program that is there, "not found" means what it is to be run by: the interpreter in its
- * first line, perhaps with the carriage return of a Windows editor, or its dynamic loader. */
+/* Explains ENOENT from exec for a program that does exist. Then its dynamic loader is missing, or
+ * the interpreter in its first line, which may end in a Windows carriage return. */
 static void say_missing(const char *program, struct err *e)
 {
     char head[128] = "";
@@ -261,11 +262,11 @@ static void say_missing(const char *program, struct err *e)
             head + at, windows ? "\\r" : "", windows ? ": its lines end as on Windows" : "");
 }
 
-/* The descriptors that stay open up to exec, by number. */
+/* The fixed numbers of the descriptors that stay open until exec. */
 enum job_fd {
     JOB_FD_EXEC = 3,
     JOB_FD_SOCK,
-    JOB_FD_USERNS, /* closed when it is entered */
+    JOB_FD_USERNS, /* closed once the namespace is entered */
     JOB_FD_HOSTNAME,
     JOB_FD_HOSTS,
     JOB_FD_PAYLOAD_IN,
@@ -283,7 +284,8 @@ static void job_fail(int exit_code, const struct err *e)
     _exit(exit_code);
 }
 
-/* Everything to its number, through numbers that are nobody's; the rest is closed. */
+/* Moves each descriptor to its fixed number, via high temporary numbers to avoid collisions, and
+ * closes all others. */
 static int job_descriptors(struct sandbox_job *job, struct err *e)
 {
     const int out = sandbox_door_is_workers(job->spec.door) ? job->err_pipe[1] : job->out_pipe[1];
@@ -329,7 +331,8 @@ int sandbox_job_enter(int userns, struct err *e)
     return 0;
 }
 
-/* The folder of its results is there from the start, and the job's user may write to it. */
+/* Creates the results folder before the job starts. If it is empty, the job's user becomes its
+ * owner. */
 static int make_results(const char *folder, const struct sandbox_user *u, struct err *e)
 {
     int rc = make_dir(folder, e);
@@ -338,7 +341,8 @@ static int make_results(const char *folder, const struct sandbox_user *u, struct
     return rc;
 }
 
-/* In the user namespace; nothing of the host is open but what the job may have. */
+/* Prepares the job's directories, links and terminal, then switches to the job's user. Runs inside
+ * the user namespace, with no host descriptor open that the job may not have. */
 static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct err *e)
 {
     const char *workdir = job->spec.workdir[0] != '\0' ? job->spec.workdir : "/";
@@ -354,7 +358,7 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
         rc = make_users_dir(workdir, u, e);
     }
     for (size_t i = 0; rc == 0 && i < job->spec.volumes_len; i++) {
-        (void)make_dir(job->spec.volumes[i], NULL); /* the image has a file there: it stays */
+        (void)make_dir(job->spec.volumes[i], NULL); /* if the image has a file there, it stays */
     }
     if (rc == 0 && str_of(job->spec.files).n != 0) {
         rc = make_results(job->spec.files, u, e);
@@ -365,7 +369,7 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
     if (rc == 0 && job->spec.pty && ioctl(STDIN_FILENO, TIOCSCTTY, 0) < 0) {
         rc = err_set(e, -errno, "give the job its terminal");
     }
-    if (rc == 0) { /* as root inside: the job's user need not have the right to enter it */
+    if (rc == 0) { /* while still root: the job's user may lack permission to enter it */
         rc = enter_workdir(workdir, e);
     }
     if (rc == 0 && job->box->strict && prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0) {
@@ -377,23 +381,24 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
     if (rc == 0) {
         rc = become_user(u, e);
     }
-    /* Root gets them again at its exec. A process that gains some there counts as none of its own
-     * to look at (core dumps, /proc/self): so it has them before. */
+    /* Root regains its capabilities at exec anyway. But a process that gains capabilities at exec
+     * becomes non-dumpable (no core dumps, no access to /proc/self), so root keeps them now. */
     return rc == 0 ? sandbox_caps_keep_only(u->uid == 0 ? caps : 0, e) : rc;
 }
 
-/* Whoever wakes a batch process goes on, instead of making room for it at once. The launcher then
- * sleeps by the time of the exec, and the kernel sees no reason to move it to another processor. */
+/* Switches SCHED_BATCH on or off. A batch process does not preempt the process that wakes it. So
+ * the launcher is asleep again by the time of the exec, and the kernel has no reason to migrate it
+ * to another CPU. */
 static void job_be_batch(bool batch)
 {
     const struct sched_param none = { .sched_priority = 0 };
     const int from = batch ? SCHED_OTHER : SCHED_BATCH;
-    if (sched_getscheduler(0) == from) { /* else the whole node runs under another policy */
+    if (sched_getscheduler(0) == from) { /* otherwise the node uses a policy that we keep */
         (void)sched_setscheduler(0, batch ? SCHED_BATCH : SCHED_OTHER, &none);
     }
 }
 
-/* Waits for the run, in a sandbox that is ready. The launcher's end ends it. */
+/* Waits in the finished sandbox for the launcher's start request. Exits if the socket is closed. */
 static void job_await_run(struct sandbox_job *job, const struct sandbox_user *u,
                           int fds[START_FDS_MAX], struct err *e)
 {
@@ -418,7 +423,8 @@ static void job_await_run(struct sandbox_job *job, const struct sandbox_user *u,
     }
 }
 
-/* What the sandbox was built for stands; the rest is the run's. */
+/* Replaces the spec that the sandbox was built from with the run's spec, and rewrites /etc/hostname
+ * and /etc/hosts if the host name differs. */
 static int job_take_spec(struct sandbox_job *job, int fd, struct err *e)
 {
     struct sandbox_spec run;
@@ -430,7 +436,8 @@ static int job_take_spec(struct sandbox_job *job, int fd, struct err *e)
         size_t len = sandbox_plan_hosts(run.hostname, hosts);
         char name[72];
         int name_len = snprintf(name, sizeof(name), "%.63s\n", run.hostname);
-        if (strlen(run.hostname) < strlen(job->spec.hostname) && /* else all is overwritten */
+        /* Truncate only for a shorter name; a longer one overwrites all of the old text. */
+        if (strlen(run.hostname) < strlen(job->spec.hostname) &&
             (ftruncate(JOB_FD_HOSTNAME, 0) < 0 || ftruncate(JOB_FD_HOSTS, 0) < 0)) {
             rc = -errno;
         }
@@ -459,21 +466,21 @@ static int copy_payload(int from, int to, uint64_t bytes, struct err *e)
     return 0;
 }
 
-/* The name comes with the run, and a prepared sandbox has become the job's user before that. So
- * the directory is writable for all. */
+/* Copies the payload to the file that PAYLOAD_FILE names, if any. The name arrives with the run,
+ * when this process is already the job's user, which is why the directory is world-writable. */
 static int name_payload(const struct sandbox_job *job, int fd, struct err *e)
 {
     const char *path = sandbox_spec_named_payload(&job->spec);
     if (path == NULL || job->request.payload_layer != 0) {
         return 0;
     }
-    (void)unlink(path); /* of the image */
+    (void)unlink(path); /* the image may have a file of this name */
     AUTO_FD int named = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
     return named < 0 ? err_set(e, -errno, "give the payload its file name")
                      : copy_payload(fd, named, job->start.payload_bytes, e);
 }
 
-/* The payload: into its files, unless those are a layer; and on stdin. */
+/* Copies the payload into its files, unless it is mounted as a layer, and puts it on stdin. */
 static int job_take_payload(struct sandbox_job *job, int fd, struct err *e)
 {
     const int rc = copy_payload(fd, JOB_FD_PAYLOAD_OUT, job->start.payload_bytes, e);
@@ -487,12 +494,13 @@ static int job_take_payload(struct sandbox_job *job, int fd, struct err *e)
     return name_payload(job, fd, e);
 }
 
-/* Its children inherit both. Without the limit only a right on the host would take it lower. */
+/* Sets the nice value, and sets RLIMIT_NICE to 0 so that only a privileged host process could lower
+ * it again. Child processes inherit both. */
 static int job_be_nice(int nice, struct err *e)
 {
     const struct rlimit never = { 0, 0 };
     int rc = nice != 0 ? setrlimit(RLIMIT_NICE, &never) : 0;
-    if (rc == 0 && nice > getpriority(PRIO_PROCESS, 0)) { /* the agent may be nicer itself */
+    if (rc == 0 && nice > getpriority(PRIO_PROCESS, 0)) { /* we may have inherited a higher value */
         rc = setpriority(PRIO_PROCESS, 0, nice);
     }
     return rc < 0 ? err_set(e, -errno, "set nice to %d", nice) : 0;
@@ -524,7 +532,7 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
         return;
     }
     if (job->spec.secrets) {
-        job->spec.limits.core_bytes = 1; /* no core file, and no program of the host's reads one */
+        job->spec.limits.core_bytes = 1; /* neither a core file nor the host's core handler */
     }
     sandbox_rlimits_apply(&job->spec.limits, job->box->limit_nproc);
     sigemptyset(&none);
@@ -547,13 +555,14 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
     job_fail(rc == -ENOENT || rc == -ENOTDIR ? 127 : 126, &e);
 }
 
-/* With root's rights, which init has, too, until it is told that we have none any more: nothing of
- * the image is looked at before it gave them up. */
+/* Sets up a job that is process 1. This process starts as the host's root, mounts its /proc and
+ * drops its privileges. It then waits until init has dropped its own, before anything in the image
+ * is accessed. */
 static void job_be_one(const struct sandbox_job *job)
 {
     struct err e = { 0 };
     char c = 0;
-    (void)close(job->turn[0]); /* init's: it has its own */
+    (void)close(job->turn[0]); /* init's end of the pair; init has its own copy */
     int rc = sandbox_mount_proc(job->empty_fd, &e);
     rc = rc == 0 ? sandbox_init_confine(job->box->init_id, &e) : rc;
     if (rc == 0 && (write(job->turn[1], &c, 1) != 1 || read(job->turn[1], &c, 1) != 1)) {
@@ -576,7 +585,7 @@ int sandbox_job_main(void *arg)
         job_be_one(job);
     }
     int rc = job_descriptors(job, &e);
-    if (rc == 0) { /* before job_descriptors() an error would reach nobody */
+    if (rc == 0) { /* errors can be reported only after job_descriptors() */
         rc = sandbox_job_enter(JOB_FD_USERNS, &e);
     }
     if (rc == 0) {

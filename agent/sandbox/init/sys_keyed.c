@@ -1,3 +1,4 @@
+/* System call wrappers that pass the seccomp key as the sixth argument (see sys_keyed.h). */
 #include "agent/sandbox/init/sys_keyed.h"
 
 #include <linux/keyctl.h>

@@ -1,11 +1,11 @@
 /*
  * sys_keyed - the system calls that build a sandbox, made under the jobs' own seccomp filter.
  *
- * The kernel compiles a filter whenever one is loaded, which takes longer than the job's exec. So a
- * spawner loads it once, and its sandboxes inherit it. The filter refuses the calls below unless
- * their unused sixth argument is a key, which the spawner drew. Code that runs in a spawner or a
- * sandbox makes them through these functions; they behave as the C library's, also without a
- * filter.
+ * The kernel compiles a filter each time one is loaded, which takes longer than the job's exec. So
+ * a spawner loads the filter once, and its sandboxes inherit it. The filter refuses the calls below
+ * unless their unused sixth argument is a random key that the spawner chose. Code in a spawner or a
+ * sandbox must make these calls through the wrappers here. The wrappers behave like the C library's
+ * functions, and also work without a filter.
  */
 #ifndef AGENT_SANDBOX_INIT_SYS_KEYED_H
 #define AGENT_SANDBOX_INIT_SYS_KEYED_H
@@ -18,7 +18,7 @@ struct clone_args;
 struct mount_attr;
 
 uint64_t sandbox_seccomp_key(void);
-void sandbox_seccomp_set_key(uint64_t key); /* 0 forgets it */
+void sandbox_seccomp_set_key(uint64_t key); /* 0 erases the key */
 
 int sandbox_keyed_mount(const char *from, const char *to, const char *type, unsigned long flags,
                         const char *options);

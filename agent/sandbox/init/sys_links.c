@@ -11,8 +11,9 @@
 
 #include "agent/sandbox/sys_data.h"
 
-/* The directory of `path`, in the run's own file system: a link in a volume or a cache would
- * outlive the run. Missing directories from offset `own_from` on are made for the job's user. */
+/* Opens the parent directory of `path`. It must be in the run's own file system, because a link in
+ * a volume or a cache would outlive the run. Directories created after offset `own_from` of the
+ * path belong to the job's user. */
 static int open_parent(char *path, size_t own_from, const struct sandbox_user *u,
                        const char **ret_name)
 {

@@ -1,6 +1,6 @@
 /*
- * Mounts: a slot's prepared ones, and the plan's steps. Paths are relative to the set-up
- * namespace's root, a tmpfs of our own that holds nothing else.
+ * Prepares a slot's reusable mounts, and carries out the steps of a plan. Paths are relative to the
+ * root of the set-up namespace, a private tmpfs that holds nothing else.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -27,21 +27,21 @@ static int mount_at(const char *type, const char *path, unsigned long flags, con
     return 0;
 }
 
-/* The mount at `from` on top of `to`, with the flags that it has. */
+/* Bind-mounts `from` on `to`. The new mount keeps the flags of the source. */
 static int mount_bind(const char *from, const char *to)
 {
     return sandbox_keyed_mount(from, to, NULL, MS_BIND, NULL) < 0 ? -errno : 0;
 }
 
-/* A file that only the host's root may open is closed to everybody inside as it is: no id of a
- * sandbox is that one, and rights of its user namespace do not count for files of another. */
+/* A file that only the host's root may open needs no mask. No sandbox id maps to the host's root,
+ * and capabilities in the sandbox's user namespace do not apply to the host's files. */
 static bool mask_needless(const struct stat *st)
 {
     return S_ISREG(st->st_mode) && st->st_uid == 0 && (st->st_mode & (S_IRWXG | S_IRWXO)) == 0;
 }
 
-/* What is at path reads as empty, or not at all: /dev/null over a file, an empty directory over
- * one. Both are of read-only mounts, and a bind keeps that. */
+/* Hides `path` by bind-mounting /dev/null over a file, or an empty directory over a directory. Both
+ * sources are on read-only mounts, and the bind mount keeps that flag. */
 static int mount_mask(const char *path, const char *null, const char *empty, struct err *e)
 {
     struct stat st;
@@ -85,8 +85,8 @@ static int make_device(const char *path, unsigned major_number, unsigned minor_n
     return S_ISCHR(st.st_mode) && st.st_rdev == dev ? 0 : err_say(e, -EINVAL, "'%s' is odd", path);
 }
 
-/* An instance of the slot's own. Terminals go with the processes that hold them, so that nothing of
- * a run is left in it for the next. */
+/* Mounts a devpts instance for this slot alone. A terminal disappears with the processes that hold
+ * it, so one run leaves nothing there for the next. */
 static int prepare_terminals(const struct slot_box *box, struct err *e)
 {
     enum { TERMINALS_MAX = 64 };
@@ -96,7 +96,7 @@ static int prepare_terminals(const struct slot_box *box, struct err *e)
     return mount_at("devpts", "dev/pts", MS_NOSUID | MS_NOEXEC, options, e);
 }
 
-/* Ours from the start: no image has a say in what /dev/null is. */
+/* We create /dev ourselves, so that no image can decide what /dev/null is. */
 int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
 {
     static const struct {
@@ -112,7 +112,8 @@ int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
         { "pts/ptmx", "dev/ptmx" },
     };
     int rc = mount_at("tmpfs", "dev", MS_NOSUID | MS_NOEXEC, "size=64k,nr_inodes=4096,mode=755", e);
-    /* The terminal of whoever opens it: we have none, so it is not tried. */
+    /* /dev/tty is the opener's controlling terminal. We have none, so make_device() could not test
+     * it. */
     if (rc == 0 &&
         (mknod("dev/tty", S_IFCHR | 0666, makedev(5, 0)) < 0 || chmod("dev/tty", 0666) < 0)) {
         rc = err_set(e, -errno, "make device 'dev/tty'");
@@ -130,7 +131,7 @@ int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
     return rc == 0 ? prepare_terminals(box, e) : rc;
 }
 
-/* Read-only, so that the runs of a slot can share it. */
+/* Prepares the slot's /dev. It is read-only, so that the slot's runs can share it. */
 static int prepare_dev(const struct slot_box *box, struct err *e)
 {
     int rc = sandbox_mount_own_dev(box, e);
@@ -140,7 +141,7 @@ static int prepare_dev(const struct slot_box *box, struct err *e)
     return rc;
 }
 
-/* Which devices are hot: a side channel between jobs. */
+/* Masks the CPUs' thermal throttle counters, which are a side channel between jobs. */
 static int mask_thermal(struct err *e)
 {
     int rc = 0;
@@ -183,7 +184,7 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
     for (size_t i = 0; i < ARRAY_LEN(not_ours); i++) {
         (void)sandbox_keyed_umount2(not_ours[i], MNT_DETACH | UMOUNT_NOFOLLOW);
     }
-    /* A root of the slot's own: the launcher's is shared with it otherwise. */
+    /* The slot needs its own root file system, or it would share the launcher's. */
     int rc = mount_at("tmpfs", "slot", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=512,mode=755", e);
     if (rc < 0) {
         return rc;
@@ -245,7 +246,7 @@ static int step_tmpfs(const struct slot_box *box, const struct plan_step *s, str
     return mount_at("tmpfs", s->path, MS_NOSUID | MS_NODEV, options, e);
 }
 
-/* Never written to swap, where the kernel (6.4) knows how to say so. */
+/* Mounts the tmpfs for secrets. On Linux 6.4 and later, "noswap" keeps it out of swap. */
 static int step_secrets(const struct slot_box *box, const struct plan_step *s, struct err *e)
 {
     const unsigned long flags = MS_NOSUID | MS_NODEV | MS_NOEXEC;
@@ -287,9 +288,10 @@ static int step_link(const struct plan_step *s, struct err *e)
     return 0;
 }
 
-/* The real file system: whoever asks for limits goes by its type and by mountinfo, too, and a
- * sandbox that was built ahead shows what it gets at its start. Without it (a container may refuse
- * the mount) programs see the machine, and run. */
+/* Mounts the real cgroup file system rather than copies of its files. Programs that look up their
+ * limits also check the file system type and mountinfo, and a prepared sandbox must show the limits
+ * that it gets later. If the mount is refused, as in some containers, the job still runs and sees
+ * the machine's totals. */
 static void step_cgroup(const struct plan_step *s)
 {
     const unsigned long flags = MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_RDONLY;
@@ -320,7 +322,7 @@ uint32_t sandbox_mount_proc_needless(void)
     uint32_t needless = 0;
     struct stat st;
     AUTO_FD int proc = open("/proc", O_PATH | O_DIRECTORY | O_CLOEXEC);
-    /* A /proc that is mounted with subset=pid says nothing of what a sandbox's has. */
+    /* A /proc mounted with subset=pid does not show which files a sandbox's /proc will have. */
     const bool whole = proc >= 0 && faccessat(proc, "meminfo", F_OK, 0) == 0;
     for (size_t i = 0; whole && sandbox_masked_proc[i] != NULL; i++) {
         if (fstatat(proc, sandbox_masked_proc[i], &st, AT_SYMLINK_NOFOLLOW) < 0
@@ -355,8 +357,8 @@ static int step_seal(const struct plan_step *s, struct err *e)
     return rc < 0 ? err_set(e, rc, "make '%s' read-only", s->path) : 0;
 }
 
-/* On top of the namespace's own root, and so above all mounts: whoever may chroot inside could
- * climb out of a mere chroot, and would find the slot's directories there. */
+/* Moves the new root on top of the namespace's root, and so above all mounts. A job that may call
+ * chroot could escape from a plain chroot and reach the slot's directories. */
 static int step_root(const struct plan_step *s, struct err *e)
 {
     if (chdir(s->path) < 0 || sandbox_keyed_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
@@ -411,8 +413,8 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     }
 }
 
-/* Files are made by the sandbox's root, in a tmpfs that is its own: owner and mode are right at
- * once, instead of by two more calls for each. Mounts and the rest need the true root. */
+/* Steps that create files run with the file system ids of the sandbox's root, in a tmpfs that it
+ * owns. That saves a chown and a chmod per file. All other steps need the host's root. */
 static bool step_makes_file(const struct plan_step *s)
 {
     return s->op == PLAN_DIR || s->op == PLAN_FILE || s->op == PLAN_LINK;

@@ -1,4 +1,4 @@
-/* Flags of mounts, by the newer call or by the older one. */
+/* Sets mount flags with mount_setattr(), or with mount() on kernels that lack it. */
 #include <errno.h>
 #include <fcntl.h>
 #include <sched.h>
@@ -13,8 +13,8 @@
 #include "common/insist.h"
 #include "common/sys/sys.h"
 
-/* The older call takes all flags at once. statvfs() tells those that a mount has; the rules for
- * access times stay when none is named. */
+/* Adds flags with mount(), which replaces all flags at once, so the current ones are read with
+ * statvfs(). The atime flags are kept when none is named. */
 static int add_by_remount(const char *path, uint64_t flags)
 {
     static const struct {
@@ -95,7 +95,8 @@ int sandbox_mount_place(int tree, uint64_t flags, int userns, int place)
                : add_by_remount(path, flags);
 }
 
-/* A mount keeps its flags after it was detached again. */
+/* Sets the flags without mount_setattr(): attaches the mount at `spare`, remounts it and detaches
+ * it again. The mount keeps its flags. */
 static int forbid_by_remount(int fd, const char *spare)
 {
     if (sandbox_keyed_unshare(CLONE_NEWNS) < 0 ||

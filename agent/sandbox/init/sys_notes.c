@@ -1,7 +1,8 @@
 /*
- * Notes: what a job says through files in /run/agent. init copies them into the file `exit`, behind
- * the place of the exit record, so they need no file of their own and no reader of the record sees
- * them. A note is the time at which init saw it, its length, and its text.
+ * Notes are texts that a job writes to /run/agent/progress and /run/agent/response. init copies
+ * them into the file `exit`, after the space for the exit record. So they need no file of their
+ * own, and readers of the record do not see them. A stored note has a timestamp, a length and the
+ * text.
  */
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -15,7 +16,7 @@ enum { NOTE_HEAD = 10 };
 static const struct {
     const char *path;
     size_t max;
-    bool tail; /* of a longer file the end counts */
+    bool tail; /* if the file is longer than max, keep its end */
     uint64_t at;
 } kinds[] = {
     [SANDBOX_NOTE_PROGRESS] = { "/run/agent/progress", 256, true, SANDBOX_RECORD_SIZE },
@@ -40,8 +41,8 @@ bool sandbox_note_read(const struct body *exit_file, enum sandbox_note_kind kind
     return text.n != 0;
 }
 
-/* The job may have put anything in the file's place: only a regular file is read. init's working
- * directory is the sandbox's root. */
+/* Reads the job's note file. The job may have replaced it with anything, so only a regular file is
+ * read. init's working directory is the sandbox's root. */
 static size_t job_file_read(enum sandbox_note_kind kind, uint8_t *dst)
 {
     const size_t max = kinds[kind].max;

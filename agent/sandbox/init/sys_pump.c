@@ -1,7 +1,7 @@
 /*
- * stdout and stderr, from pipe to file, moved by the kernel (splice): gibibytes cost init no
- * memory. stdout: linear up to its cap. stderr: a head, then a ring. Bytes that are not kept go to
- * /dev/null, so that a job is never stopped by its own talk.
+ * Copies stdout and stderr from their pipes to files with splice(), so that large outputs cost init
+ * no memory. stdout is stored up to its limit; stderr is stored as a head and then a ring buffer.
+ * Bytes that are not kept go to /dev/null, so that a job never blocks on its own output.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -29,7 +29,8 @@ void sandbox_pump_init(struct pump *p, const struct sandbox_job *job)
     };
 }
 
-/* Where the next bytes of the stream go: descriptor, offset, how many at most. -1: nowhere. */
+/* Returns the file for the stream's next bytes, with the offset and the most bytes to write there.
+ * Returns -1 if the bytes are to be discarded. */
 static int pump_target(const struct pump_stream *s, uint64_t *ret_offset, uint64_t *ret_max)
 {
     *ret_max = STEP_MAX;
@@ -92,7 +93,7 @@ static void pump_count(struct pump_stream *s, uint64_t n, bool stored)
     }
 }
 
-/* File systems without splice: through a small buffer. */
+/* Copies through a small buffer, for file systems that do not support splice(). */
 static ssize_t pump_copy(const struct pump_stream *s, int to, uint64_t offset, uint64_t max)
 {
     char piece[65536];
@@ -131,7 +132,7 @@ int sandbox_pump_step(struct pump *p, struct pump_stream *s)
             break;
         }
         if (n < 0 && to >= 0) {
-            s->error = (int)n; /* disk full, as a rule; the job goes on */
+            s->error = (int)n; /* usually a full disk; the job keeps running */
             s->truncated = true;
             continue;
         }

@@ -1,11 +1,11 @@
 /*
- * Files as results: init packs what the job left in its folder into one tar file of the run's
- * directory. All of the job's processes are dead by then, and init is root of the job's user
- * namespace, so it reads what the job could read and nothing changes under it.
+ * init packs the files that the job left in its results folder into one tar file in the run's
+ * directory. By then all job processes are dead and init is root of the job's user namespace. So it
+ * can read exactly what the job could read, and nothing changes meanwhile.
  *
- * It keeps regular files, directories, and links that stay below their own directory: whoever
- * unpacks the file gets nothing outside of the place where they do. An absolute link to such a
- * place becomes a relative one. The run's detail counts what is left out.
+ * It keeps regular files, directories, and links that point below their own directory, so that
+ * unpacking the archive cannot reach outside the target directory. An absolute link to such a path
+ * is made relative. The run's detail text says how many entries were left out.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -30,7 +30,7 @@ struct level {
     int dir;
     struct dirent **names; /* sorted */
     int len, next;
-    size_t path_len; /* of the directory's own name in the archive, with its slash */
+    size_t path_len; /* length of the directory's path in the archive, with its slash */
 };
 
 struct pack {
@@ -78,7 +78,8 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
     return put(p, head.data, head.len);
 }
 
-/* The copy's pages count as the job's memory until they are written: a piece at a time. */
+/* Adds a regular file. The archive's dirty pages count as the job's memory, so they are flushed
+ * after every chunk. */
 static int put_file(struct pack *p, int dir, const char *name, const struct stat *st)
 {
     AUTO_FD int fd = openat(dir, name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
@@ -112,7 +113,7 @@ static int leave_out(struct pack *p)
     return 0;
 }
 
-/* Takes the link's own directory off the front of an absolute target. */
+/* Makes an absolute link target relative if it lies below the link's own directory. */
 static struct str relative_target(const struct pack *p, struct str target)
 {
     const size_t n = strlen(p->folder);
@@ -139,7 +140,7 @@ static int by_name(const struct dirent **a, const struct dirent **b)
     return strcmp((*a)->d_name, (*b)->d_name);
 }
 
-/* Takes dir over. */
+/* Descends into a directory and lists it. Takes ownership of dir. */
 static int level_enter(struct pack *p, int dir)
 {
     struct level *l = &p->levels[p->depth++];
@@ -160,7 +161,7 @@ static void level_leave(struct pack *p)
     fd_close(l->dir);
 }
 
-/* A volume or cache that is mounted below the folder is no result. */
+/* Adds a directory and descends into it. A volume or cache mounted below the folder is skipped. */
 static int put_directory(struct pack *p, int dir, const char *name, const struct stat *st)
 {
     const size_t n = strlen(p->path);
@@ -199,7 +200,8 @@ static int put_next(struct pack *p)
                                  : leave_out(p);
 }
 
-/* A signal, or a limit that the run reached, says more about its end. */
+/* Mentions the left-out entries in r->text, unless a signal or a limit better explains the run's
+ * end. */
 static void say_left_out(const struct pack *p, struct sandbox_result *r)
 {
     if (p->left_out != 0 && r->text[0] == '\0' && r->reason == SANDBOX_EXIT &&
@@ -220,7 +222,7 @@ int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct
     const int dir = sys_open_beneath(root, folder, O_RDONLY | O_DIRECTORY, 0, SYS_IN_ROOT);
 
     if (dir < 0) {
-        return 0; /* the job has removed it */
+        return 0; /* the job has removed the folder */
     }
     if (fstatfs(dir, &fs) < 0 || fs.f_type == PROC_SUPER_MAGIC || fs.f_type == SYSFS_MAGIC ||
         fs.f_type == CGROUP_SUPER_MAGIC || fs.f_type == CGROUP2_SUPER_MAGIC) {

@@ -1,11 +1,11 @@
-/* Resource limits. Raising a hard limit may be refused even to root: never an error. */
+/* Sets rlimits. Even root may be refused a higher hard limit, so failures are ignored. */
 #include <errno.h>
 #include <sys/resource.h>
 
 #include "agent/sandbox/sys_sandbox.h"
 #include "common/insist.h"
 
-/* The wanted value, or what the hard limit allows. */
+/* Sets a limit to `want`, or to the current hard limit if raising that is refused. */
 static void rlimit_set(__rlimit_resource_t which, uint64_t want)
 {
     struct rlimit now;
@@ -20,7 +20,8 @@ static void rlimit_set(__rlimit_resource_t which, uint64_t want)
     }
 }
 
-/* Half of what the sandbox may have: a job that fills its queue leaves room for init's orders. */
+/* The job's limit of pending signals: at most half of our own, so that a job that fills its queue
+ * still leaves space for the launcher's orders to init. */
 static uint64_t signals_max(void)
 {
     enum { SIGNALS_MAX = 16384 };
@@ -32,25 +33,28 @@ static uint64_t signals_max(void)
 void sandbox_rlimits_apply(const struct sandbox_limits *l, bool limit_nproc)
 {
     rlimit_set(RLIMIT_NOFILE, l->nofile);
-    /* Not 0: the host's core handler is started then all the same, as root, and not for 1. */
+    /* Never 0: the kernel would still start the host's core handler, as root. A limit of 1 prevents
+     * that. */
     rlimit_set(RLIMIT_CORE, l->core_bytes > 1 ? l->core_bytes : 1);
     rlimit_set(RLIMIT_MSGQUEUE, 819200);
     rlimit_set(RLIMIT_SIGPENDING, signals_max());
     if (limit_nproc) {
-        /* Counted per id, and ids are the slot's own. */
+        /* RLIMIT_NPROC counts per user id, and each slot has its own ids. */
         rlimit_set(RLIMIT_NPROC, l->pids);
     }
 }
 
-/* Drivers lock the memory that a device reads and writes. Locked pages count as the run's. */
+/* A run with devices may lock all of its memory, because drivers lock the pages that a device
+ * accesses. Locked pages are charged to the run. */
 void sandbox_rlimit_memlock(const struct sandbox_spec *s)
 {
     const bool all = str_of(s->devices).n != 0 && s->limits.memory_bytes != 0;
     rlimit_set(RLIMIT_MEMLOCK, all ? s->limits.memory_bytes : 8u << 20);
 }
 
-/* Jobs have many ids, and the kernel counts by id: what it has for the namespace as a whole are the
- * soft limits of whoever makes it. What waits for init counts there, too. */
+/* The kernel counts these limits per user id, and a job has many ids. The limit for a whole user
+ * namespace is its creator's soft limit, so lower that. Signals queued for init count against it
+ * too. */
 void sandbox_rlimits_of_namespace(uint64_t pids_max)
 {
     enum { OF_INIT = 16 };

@@ -1,14 +1,17 @@
 /*
- * The job's system calls: an allow-list from moby's default profile, without what its capability
- * groups add but chroot and a process's own memory policy (mbind moves shared pages only with a
- * capability on the host), and without io_uring and the keyring calls. Strict nodes, and what
- * unpacks layers, do without chroot, ptrace and process_vm_*, too. What is known and refused gives
- * EPERM; what nobody knew gives ENOSYS, so that C libraries fall back, and so does io_setup: one
- * call can take all that fs.aio-max-nr gives the whole machine. Another architecture (int 0x80,
- * x32) kills the process: its calls would pass the argument checks.
+ * The seccomp filter for jobs: an allow-list based on moby's default profile. It omits io_uring,
+ * the keyring calls, and the calls that moby allows only with a capability, except for chroot and a
+ * process's own memory policy (mbind moves shared pages only with a capability on the host).
+ * Strict nodes and the layer unpacker also lose chroot, ptrace and process_vm_*.
  *
- * Built once: compares by halves over ranges of numbers with one answer, a fifth of the
- * instructions that libseccomp makes of them. A slot's filter ends in two gates (sys_keyed.h).
+ * A known but refused call gets EPERM. An unknown call gets ENOSYS, so that C libraries fall back.
+ * So does io_setup, because one call could use up the whole machine's fs.aio-max-nr. A call of
+ * another architecture (int 0x80, x32) kills the process, since it would bypass the argument
+ * checks.
+ *
+ * The filter is built once, as a binary search over ranges of call numbers with the same action.
+ * That takes a fifth of the instructions that libseccomp generates. A slot's filter ends with two
+ * "gates": blocks that allow a call only if it carries the seccomp key (sys_keyed.h).
  */
 #include <errno.h>
 #include <linux/audit.h>
@@ -326,7 +329,7 @@ static const char *const allowed[] = {
     "writev",
 };
 
-/* Known, and not for jobs. */
+/* Known calls that jobs may not make. They get EPERM. */
 static const char *const refused[] = {
     "_sysctl",
     "acct",
@@ -397,8 +400,8 @@ static const char *const refused[] = {
     "vhangup",
 };
 
-/* Let in where root in a job has rights: sshd, postfix; debuggers, LeakSanitizer, MPI. They reach
- * the job's own processes. */
+/* Allowed unless the filter is strict. sshd and postfix need chroot; debuggers, LeakSanitizer and
+ * MPI need the others, which reach only the job's own processes. */
 static const char *const usual[] = {
     "chroot",
     "process_vm_readv",
@@ -406,7 +409,8 @@ static const char *const usual[] = {
     "ptrace",
 };
 
-/* What builds a sandbox, beside clone3: a slot's filter lets these through with the key. */
+/* The calls that build a sandbox, apart from clone3. A slot's filter allows them only with the
+ * key. */
 static const char *const gated[] = {
     "chroot",     "fsconfig",  "fsmount",     "fsopen", "keyctl",  "mount",   "mount_setattr",
     "move_mount", "open_tree", "sethostname", "setns",  "umount2", "unshare",
@@ -414,7 +418,7 @@ static const char *const gated[] = {
 
 #define LOAD(field) \
     BPF_STMT(BPF_LD | BPF_W | BPF_ABS, (uint32_t)offsetof(struct seccomp_data, field))
-/* The upper half of a 64-bit one: both architectures are little-endian. */
+/* Loads the upper half of a 64-bit field. Both supported architectures are little-endian. */
 #define LOAD_UPPER(field) \
     BPF_STMT(BPF_LD | BPF_W | BPF_ABS, (uint32_t)(offsetof(struct seccomp_data, field) + 4))
 #define JEQ(value, yes, no) BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, value, yes, no)
@@ -433,11 +437,10 @@ enum {
                  CLONE_NEWPID | CLONE_NEWNET,
 };
 
-/* In front of the ranges: foreign
- * architectures and x32 numbers kill; then come the six calls that are judged by their arguments.
- * All compares are on the low 32 bits, which is all that the kernel looks at: the upper half must
- * not decide (CVE-2019-10063). What is not named here falls through to the program. Numbers at the
- * right: a block's lines. */
+/* The filter's first part. It kills on a foreign architecture or an x32 call number, then handles
+ * the six calls that are judged by their arguments. It compares only the low 32 bits, as the kernel
+ * does, so that the upper half cannot bypass a check (CVE-2019-10063). Other calls go on to
+ * the search over ranges. */
 static const struct sock_filter prologue[] = {
     LOAD(arch),
     JEQ(OUR_ARCH, 1, 0),
@@ -451,19 +454,19 @@ static const struct sock_filter prologue[] = {
     JEQ(0x541c /* TIOCLINUX */, 2, 0),
     JEQ(0x5423 /* TIOCSETD */, 1, 0),
     RET(SECCOMP_RET_ALLOW),
-    RET(SECCOMP_RET_ERRNO | EPERM), /* 6 */
+    RET(SECCOMP_RET_ERRNO | EPERM), /* end of the ioctl block, 6 instructions */
     JEQ(SYS_prctl, 0, 6),
     LOAD(args[0]),
-    JEQ(PR_SCHED_CORE, 0, 3), /* the other thread of its core would idle, whoever needs it */
+    JEQ(PR_SCHED_CORE, 0, 3), /* a job could force its core's sibling thread to stay idle */
     LOAD(args[1]),
     JEQ(PR_SCHED_CORE_GET, 1, 0),
     RET(SECCOMP_RET_ERRNO | EPERM),
-    RET(SECCOMP_RET_ALLOW), /* 6 */
+    RET(SECCOMP_RET_ALLOW), /* end of the prctl block, 6 instructions */
     JEQ(SYS_clone, 0, 4),
     LOAD(args[0]),
     BPF_JUMP(BPF_JMP | BPF_JSET | BPF_K, NAMESPACES, 0, 1),
     RET(SECCOMP_RET_ERRNO | EPERM),
-    RET(SECCOMP_RET_ALLOW), /* 4 */
+    RET(SECCOMP_RET_ALLOW), /* end of the clone block, 4 instructions */
     JEQ(SYS_personality, 0, 8),
     LOAD(args[0]),
     JEQ(0, 5, 0),
@@ -472,8 +475,8 @@ static const struct sock_filter prologue[] = {
     JEQ(0x20008, 2, 0),
     JEQ(0xffffffff, 1, 0),
     RET(SECCOMP_RET_ERRNO | EPERM),
-    RET(SECCOMP_RET_ALLOW),    /* 8 */
-    JEQ(SYS_socketpair, 1, 0), /* of other families it makes their sockets, too */
+    RET(SECCOMP_RET_ALLOW),    /* end of the personality block, 8 instructions */
+    JEQ(SYS_socketpair, 1, 0), /* socketpair() creates sockets of any family, too */
     JEQ(SYS_socket, 0, 26),
     LOAD(args[0]),
     JEQ(AF_UNIX, 4, 0),
@@ -489,9 +492,9 @@ static const struct sock_filter prologue[] = {
     BPF_STMT(BPF_ALU | BPF_AND | BPF_K, 0xf),
     JEQ(SOCK_STREAM, 1, 0),
     JEQ(SOCK_DGRAM, 0, 10),
-    LOAD(args[2]), /* SCTP, L2TP and the like would be loaded for it */
+    LOAD(args[2]), /* the protocol: others would load modules such as SCTP or L2TP */
     JEQ(0, 7, 0),
-    JEQ(IPPROTO_ICMP /* and AF_UNIX's own */, 6, 0),
+    JEQ(IPPROTO_ICMP /* 1 is also AF_UNIX's protocol */, 6, 0),
     JEQ(IPPROTO_TCP, 5, 0),
     JEQ(IPPROTO_UDP, 4, 0),
     JEQ(IPPROTO_ICMPV6, 3, 0),
@@ -501,14 +504,14 @@ static const struct sock_filter prologue[] = {
     RET(SECCOMP_RET_ALLOW),
     RET(SECCOMP_RET_ERRNO | EPERM),
     RET(SECCOMP_RET_ERRNO |
-        EPROTONOSUPPORT), /* 26: as without audit, which useradd and sudo take */
+        EPROTONOSUPPORT), /* as if built without audit, which useradd and sudo accept */
 };
 
-/* What becomes of each call that the prologue leaves, by its number; of those behind the last that
- * the library knows, nobody knows any. */
+/* Calls that the prologue does not handle are looked up by number. All numbers from CALLS_MAX on
+ * count as unknown. */
 enum { CALLS_MAX = 1024, RANGES_MAX = 256 };
-/* These stand for an answer until put_gates() makes jumps of them. clone3 is unknown to a job, so
- * that C libraries fall back to clone, whose flags are not in memory. */
+/* Placeholder actions, which put_gates() replaces with jumps to the key checks. Without the key,
+ * clone3 gets ENOSYS, so that C libraries fall back to clone, whose flags the filter can read. */
 enum { NEEDS_KEY_EPERM = 1, NEEDS_KEY_ENOSYS = 2 };
 struct range {
     uint32_t from;
@@ -520,13 +523,14 @@ static void name_calls(const char *const *names, size_t n, uint32_t action,
 {
     for (size_t i = 0; i < n; i++) {
         int nr = sandbox_call_number(names[i]);
-        if (nr >= 0 && nr < CALLS_MAX) { /* else not on this architecture, or newer: ENOSYS */
+        if (nr >= 0 && nr < CALLS_MAX) { /* other names are unknown here and keep ENOSYS */
             actions[nr] = action;
         }
     }
 }
 
-/* -E2BIG: more than RANGES_MAX. */
+/* Groups consecutive call numbers with the same action into ranges. -E2BIG: more than
+ * RANGES_MAX. */
 static int find_ranges(unsigned kind, struct range ret[RANGES_MAX], size_t *ret_len)
 {
     uint32_t actions[CALLS_MAX];
@@ -556,8 +560,8 @@ static int find_ranges(unsigned kind, struct range ret[RANGES_MAX], size_t *ret_
     return 0;
 }
 
-/* Half of the ranges behind each compare: 2n - 1 instructions, and never a jump over more than one
- * byte holds. Returns how many. */
+/* Emits a binary search over n ranges, and returns its length: 2n - 1 instructions. RANGES_MAX
+ * keeps every jump offset within one byte. */
 static size_t put_ranges(const struct range *r, size_t n, struct sock_filter *out)
 {
     if (n == 1) {
@@ -571,8 +575,8 @@ static size_t put_ranges(const struct range *r, size_t n, struct sock_filter *ou
     return 1 + lower + put_ranges(r + half, n - half, out + 1 + lower);
 }
 
-/* Lets a call through whose sixth argument is the key. Both halves are compared at once, so that
- * the time that it takes tells nothing of one. */
+/* A gate allows a call whose sixth argument is the key. It tests both halves in one comparison, so
+ * that timing reveals nothing about either half. */
 enum { KEY_LOW = 1, KEY_HIGH = 4, GATE = 9, GATES = 2 };
 static void put_gate(uint32_t refusal, struct sock_filter out[GATE])
 {
@@ -590,8 +594,8 @@ static void put_gate(uint32_t refusal, struct sock_filter out[GATE])
     memcpy(out, gate, sizeof(gate));
 }
 
-/* Appends both gates to `len` instructions, whose ranges then jump to them. Returns the new length.
- */
+/* Appends both gates to the first `len` instructions, and turns the placeholder actions into jumps
+ * to them. Returns the new length. */
 static size_t put_gates(struct sock_filter *code, size_t len)
 {
     for (size_t i = 0; i < len; i++) {

@@ -1,8 +1,8 @@
 /*
- * A run's secrets as variables, on the job's side: the launcher has put them into the sandbox's
- * directory for secrets as files ".env.NAME". The job's process reads them right before its exec,
- * into pages of their own. It does so in init's memory, so init gives these pages back as soon as
- * the program runs: from then on the program's own environment is the only place that has them.
+ * Passes secrets to a job as environment variables. The launcher has stored them in the sandbox's
+ * secrets directory as files ".env.NAME". The job's process reads them into separate pages right
+ * before its exec. Those pages are in init's memory, so init unmaps them as soon as the program
+ * runs. From then on, no process memory but the program's own environment holds them.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -16,7 +16,8 @@
 
 enum { PAGES_BYTES = SANDBOX_SECRETS_BYTES + SANDBOX_SECRETS_MAX * (SANDBOX_SECRET_NAME_MAX + 2) };
 
-/* "NAME=value" at p, which has `left` bytes. Its length with the NUL, or -Exxx. */
+/* Writes "NAME=value" for one secret file to p, which has `left` bytes. Returns the length
+ * including the NUL, or -Exxx. */
 static ssize_t read_one(int dir, const char *file, char *p, size_t left)
 {
     AUTO_FD int fd = openat(dir, file, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
@@ -32,7 +33,7 @@ static ssize_t read_one(int dir, const char *file, char *p, size_t left)
     return n + got + 1;
 }
 
-/* Instead of one with its name, or behind the others. */
+/* Replaces the variable of the same name in env, or appends the entry. */
 static void put(char **env, char *entry)
 {
     size_t name = (size_t)(strchrnul(entry, '=') - entry) + 1;

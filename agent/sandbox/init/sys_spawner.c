@@ -1,9 +1,9 @@
 /*
- * A slot's spawner: forked once by the launcher, it sits in the slot's v1 cgroups and in a mount
- * namespace that holds the slot's templates and id-mapped layers. For each run it clones a set-up
- * process into new namespaces, as the launcher's child (CLONE_PARENT), so that no cgroup.procs is
- * written on the path of a run. While a run lives it holds that run's disk and caches; nothing else
- * of a run is left in it. It lives under the jobs' seccomp filter (sys_keyed.h).
+ * A slot's spawner. The launcher forks it once; it lives in the slot's v1 cgroups, and in a mount
+ * namespace with the slot's prepared mounts and id-mapped layers. For each run it clones a set-up
+ * process into new namespaces, as the launcher's child (CLONE_PARENT). The clone inherits the
+ * cgroups, so starting a run never writes cgroup.procs. The spawner holds a live run's disk and
+ * caches, and keeps nothing else of a run. It runs under the jobs' seccomp filter (sys_keyed.h).
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -30,18 +30,18 @@ struct spawner {
     const struct slot_box *box;
     struct {
         struct digest id; /* DIGEST_NONE: free */
-        uint64_t used;    /* for the eviction of the longest unused */
+        uint64_t used;    /* `clock` at the last use, for LRU eviction */
     } layer[SLOT_LAYERS_MAX];
     uint64_t clock;
-    int disk;   /* of the run that lives, or has just ended; -1 */
-    int mounts; /* of a sandbox that has ended, from SPAWN_HOLD on; -1 */
+    int disk;   /* the disk of the live or just ended run, or -1 */
+    int mounts; /* an ended sandbox's mount namespace, from SPAWN_HOLD; or -1 */
     struct cache_holds caches;
-    int queues;          /* of its IPC namespace; -1: it has none to share */
-    struct slot_tcp tcp; /* of the slot's namespace for runs without a network */
-    bool tcp_empty; /* no sandbox has been in that namespace since its connections were ended */
-    bool had_door;  /* the agent may still be reading what the last sandbox sent it */
-    char memory_view[PLAN_GROUP_CAP]; /* v1: the controllers of the hierarchy with memory, as runs
-                                         see it */
+    int queues; /* the IPC namespace's message queues; -1: there is no namespace to share */
+    struct slot_tcp tcp; /* for the slot's network namespace for runs without a network */
+    bool tcp_empty;      /* no sandbox has used that namespace since its connections were ended */
+    bool had_door;       /* the last sandbox had sockets that the agent may still be reading */
+    /* v1: the memory hierarchy's directory name in /sys/fs/cgroup */
+    char memory_view[PLAN_GROUP_CAP];
     size_t spec_len;
     char spec[SANDBOX_SPEC_MAX];
 };
@@ -56,7 +56,8 @@ static void spawner_report(const struct spawner *s, uint32_t kind, const struct 
     (void)sys_send_fds(s->box->sock, &r, sizeof(r), NULL, 0);
 }
 
-/* The place of the layer in l/: attached before or now. */
+/* Finds the number n of the layer's mount l/<n>. If the layer is not attached yet, attaches it in
+ * place of the least recently used one. */
 static int spawner_layer(struct spawner *s, const struct digest *id, unsigned *ret,
                          uint32_t *attached, struct err *e)
 {
@@ -97,8 +98,8 @@ static void spawner_forget(struct spawner *s, const struct digest *id)
     }
 }
 
-/* Is the layer there once more, higher up? Images have that (empty layers, above all), but an
- * overlay takes a directory only once: the highest says all that the others would. */
+/* Does the same layer appear again higher up? Images do repeat layers, mostly empty ones, but an
+ * overlay accepts each directory only once. Keeping only the highest gives the same contents. */
 static bool comes_again(const struct sandbox_spec *spec, size_t at)
 {
     for (size_t i = at + 1; i < spec->layers_len; i++) {
@@ -155,7 +156,7 @@ static int spawner_decode(struct spawner *s, struct sandbox_job *job, struct err
     return rc;
 }
 
-/* As a sibling: the launcher waits for it. */
+/* Clones the set-up process as our sibling, so that the launcher is its parent and reaps it. */
 static pid_t spawner_clone(const struct spawner *s, struct sandbox_job *job, int *ret_pidfd)
 {
     struct clone_args a = {
@@ -171,7 +172,8 @@ static pid_t spawner_clone(const struct spawner *s, struct sandbox_job *job, int
     return pid < 0 ? -errno : pid;
 }
 
-/* The sandbox gets neither a way to the host nor the caches of earlier runs. */
+/* Runs in the new clone. Closes the descriptors that lead to the host or to earlier runs'
+ * caches. */
 static void clone_forget(struct spawner *s, struct sandbox_job *job)
 {
     for (size_t i = SPAWN_FD_INVENTORY; i < SPAWN_FDS_MAX; i++) {
@@ -196,7 +198,7 @@ static void spawner_free_ports(struct spawner *s)
     s->tcp_empty = true;
 }
 
-/* What the last run held of the node's disk goes, and what it left in the IPC namespace. */
+/* Releases the last run's disk and caches, and discards what it left in the IPC namespace. */
 static void spawner_let_go(struct spawner *s)
 {
     s->disk = sandbox_disk_end(s->disk);
@@ -204,7 +206,8 @@ static void spawner_let_go(struct spawner *s)
     sandbox_ipc_renew(&s->queues);
 }
 
-/* A sandbox without a kind was built from its run's spec, of which no later run shall know. */
+/* Cleans up after a build. A sandbox without a kind was built from the run's full spec, which is
+ * wiped so that later sandboxes do not inherit it. */
 static void spawner_built(struct spawner *s, struct sandbox_job *job)
 {
     if (!sandbox_pool_has_kind(&job->spec)) {
@@ -256,15 +259,15 @@ static void spawner_renew(struct spawner *s)
 {
     if (sandbox_cgroup_renew(s->box->memory_dir, s->box->slot) == 0) {
         sandbox_mount_group_again(s->memory_view);
-    } else { /* somebody else's process is in it */
+    } else { /* another process is in the cgroup */
         (void)sys_write_text(s->box->memory_dir, "memory.force_empty", "0");
     }
 }
 
-/* What would have kept the last run's end waiting: its mounts go, and the v1 group that counts what
- * it left in the page cache, where it would count against the next run. The pages themselves stay:
- * they are the image's, as a rule, and the next run would read them from the disk again. Changing
- * groups takes milliseconds: a little is left there. */
+/* Does the cleanup that was deferred so as not to delay the last run's end. It releases the run's
+ * mounts, and replaces the v1 memory cgroup so that leftover page cache is not charged to the next
+ * run. The pages stay cached, since they are mostly the image's and will be needed again. Replacing
+ * the cgroup takes milliseconds, so it is skipped if little memory is charged. */
 static void spawner_clean(struct spawner *s)
 {
     char text[32];
@@ -286,7 +289,7 @@ static void spawner_clean(struct spawner *s)
     spawner_report(s, REPORT_CLEANED, NULL);
 }
 
-/* Caches that rest are let go in time, whether a request comes or not. */
+/* Waits for the next request, and meanwhile releases idle caches when their time is up. */
 static void spawner_await(struct spawner *s)
 {
     struct pollfd p = { .fd = s->box->sock, .events = POLLIN };
@@ -294,7 +297,8 @@ static void spawner_await(struct spawner *s)
     }
 }
 
-/* The descriptors came side by side: each goes to the place that its bit names. */
+/* The n descriptors arrived without gaps. Moves each to the index given by its bit in
+ * request.has. */
 static void spread_fds(struct sandbox_job *job, size_t n)
 {
     for (size_t i = SPAWN_FDS_MAX; i > 0 && n > 0; i--) {
@@ -340,10 +344,10 @@ static void spawner_serve(struct spawner *s, struct sandbox_job *job)
 
 /* ---- starting ---- */
 
-/* What the memory file begins with; the filter's code and resolv.conf's text follow. */
+/* The header of the memory file SPAWNER_BOX. The filter's code and resolv.conf's text follow. */
 struct box_file {
     struct slot_box box;
-    uint32_t has; /* bit n: descriptor SPAWNER_FD + n is there */
+    uint32_t has; /* bit n: descriptor SPAWNER_FD + n is open */
     uint32_t filter_len;
     uint32_t resolv_len;
 };
@@ -401,7 +405,7 @@ int sandbox_spawner_exec(const struct slot_box *box, int exe_tree, struct err *e
     return err_set(e, -errno, "start the spawner");
 }
 
-/* The box again, from the memory file; descriptors are close-on-exec from here on. */
+/* Reads the struct slot_box back from the memory file, and marks all descriptors close-on-exec. */
 static int box_read(struct slot_box *ret)
 {
     static struct sock_fprog filter;
@@ -433,8 +437,8 @@ static int box_read(struct slot_box *ret)
     return 0;
 }
 
-/* From here on nobody executes the program through /proc/self/exe: not a job's process before its
- * exec, nor the "#!/proc/self/exe" of an image (CVE-2019-5736). */
+/* Makes the agent's binary non-executable through /proc/self/exe, both for a job's process before
+ * its exec and for a "#!/proc/self/exe" script in an image (CVE-2019-5736). */
 static int forbid_exe(void)
 {
     int fd = SPAWNER_FD + SPAWNER_EXE;
@@ -473,15 +477,16 @@ static void spawner_main(const struct slot_box *box)
     if (s == NULL || job == NULL) {
         _exit(1);
     }
-    /* Inherited by init: an order that comes before it listens waits, instead of being dropped. */
+    /* init inherits this mask, so an order that arrives before its signalfd exists stays
+     * pending. */
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, NULL);
     s->box = box;
     s->disk = s->mounts = s->queues = -1;
     job->box = box;
     (void)sandbox_keyed_new_keyring();
-    /* init must outlive the memory limit, to say what happened. Refused without CAP_SYS_RESOURCE:
-     * then the launcher writes the record. */
+    /* init should survive an OOM kill, to record what happened. This write fails without
+     * CAP_SYS_RESOURCE; the launcher then writes the record if init is killed. */
     (void)sys_write_text(AT_FDCWD, "/proc/self/oom_score_adj", "-1000");
     int rc = forbid_exe();
     if (rc < 0) {
@@ -491,8 +496,9 @@ static void spawner_main(const struct slot_box *box)
         (void)str_copy(s->memory_view, sizeof(s->memory_view),
                        str_of(sandbox_plan_memory_group(&job->plan)));
     }
-    sandbox_tcp_open(&s->tcp); /* the filter refuses sock_diag */
-    /* Root may load it without no_new_privs, which the job's process would inherit. */
+    sandbox_tcp_open(&s->tcp); /* before loading the filter, which refuses sock_diag */
+    /* As root we can load the filter without no_new_privs, which the job's process would
+     * inherit. */
     rc = rc == 0 ? sandbox_filter_load_gated(box->filter, &e) : rc;
     spawner_report(s, REPORT_READY, rc < 0 ? &e : NULL);
     if (rc < 0) {

@@ -1,11 +1,11 @@
 /*
- * The standard streams of a debug run, in its init.
+ * Relays the standard streams of a debug run. This code runs in the sandbox's init.
  *
- *   agent <── door (messages of sandbox.h) ──> init <── a pseudo-terminal, or three pipes ──> job
+ *   agent <── socket (messages of sandbox.h) ──> init <── a pseudo-terminal or three pipes ──> job
  *
- * init holds one message in each direction and reads no further until that message has left, so a
- * slow reader slows the writer down. The terminal's master never leaves init, and closes with it:
- * the slot's next run cannot open the same terminal.
+ * init buffers one message in each direction and reads no further until that message is sent, so a
+ * slow reader slows the writer down. The terminal's master never leaves init and is closed when
+ * init exits, so the slot's next run cannot open the same terminal.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -20,12 +20,12 @@ enum { DRAIN_MS = 10000 };
 enum { POLL_DOOR, POLL_STDIN, POLL_STDOUT, POLL_STDERR };
 
 struct message {
-    size_t at, len; /* the bytes that have not left yet; len 0: there is no message */
+    size_t at, len; /* bytes[at..len) are still to be sent; len 0: no message */
     uint8_t bytes[1 + SANDBOX_TERMINAL_DATA_MAX];
 };
 static struct message input, output;
 
-/* Each end of the three pipes becomes an end of the terminal. */
+/* Opens a pseudo-terminal, and replaces the ends of the three pipes with its master and slave. */
 static int open_pty(struct sandbox_job *job)
 {
     const struct winsize usual = { .ws_row = 24, .ws_col = 80 };
@@ -50,7 +50,8 @@ static int open_pty(struct sandbox_job *job)
 int sandbox_terminal_open(struct sandbox_job *job, struct err *e)
 {
     int rc = fd_pipe(job->in_pipe);
-    rc = rc == 0 && fchmod(job->in_pipe[0], 0666) < 0 ? -errno : rc; /* for /dev/stdin */
+    /* Mode 0666 lets any user in the sandbox open /dev/stdin. */
+    rc = rc == 0 && fchmod(job->in_pipe[0], 0666) < 0 ? -errno : rc;
     rc = rc == 0 ? fd_set_nonblock(job->in_pipe[1], 1) : rc;
     rc = rc == 0 && job->spec.pty ? open_pty(job) : rc;
     return rc < 0 ? err_set(e, rc, "make the terminal") : 0;
@@ -96,7 +97,8 @@ static void input_write(const struct sandbox_job *job, short events)
     input.len = input.at < input.len ? input.len : 0;
 }
 
-/* False: there was nothing to read. A terminal that nobody has open any more reads as EIO. */
+/* Reads the next output message from *fd. Returns false if there was nothing to read. Closes *fd at
+ * its end, which a terminal signals with EIO. */
 static bool output_read(int *fd, enum sandbox_terminal_message kind)
 {
     const ssize_t n = *fd >= 0 ? read(*fd, output.bytes + 1, SANDBOX_TERMINAL_DATA_MAX) : 0;
@@ -110,7 +112,7 @@ static bool output_read(int *fd, enum sandbox_terminal_message kind)
     return n > 0;
 }
 
-/* False: the message still waits. */
+/* Sends the buffered output message, if any. Returns false if the socket is full. */
 static bool output_send(const struct sandbox_job *job)
 {
     if (output.len != 0 &&

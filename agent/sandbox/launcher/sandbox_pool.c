@@ -1,6 +1,6 @@
 /*
- * What is worth keeping ready: which runs may share a prepared sandbox, and how many of each kind
- * are wanted. Pure.
+ * The policy for prepared sandboxes: which runs can use the same prepared sandbox, and how many of
+ * each kind to keep ready. Pure.
  */
 #include <string.h>
 
@@ -97,7 +97,7 @@ bool sandbox_pool_pressed(struct str meminfo)
         if (!str_split(&value, ':', &name) || value.n < 3) {
             continue;
         }
-        value = str_trim(str_slice(value, 0, value.n - 2)); /* kB */
+        value = str_trim(str_slice(value, 0, value.n - 2)); /* without the "kB" */
         if (str_eqs(name, "MemTotal")) {
             (void)str_u64(value, &total);
         } else if (str_eqs(name, "MemAvailable")) {

@@ -1,3 +1,4 @@
+/* The pure decisions for Intel RDT. sandbox_rdt.h describes them. */
 #include "agent/sandbox/launcher/sandbox_rdt.h"
 
 #include <errno.h>
@@ -9,9 +10,9 @@
 enum {
     POLLUTER_WAYS = 2,
     POLLUTER_PERCENT = 50,
-    OTHER_WAYS_MIN = 3, /* with fewer left to the other runs, confining polluters gains nothing */
+    OTHER_WAYS_MIN = 3, /* confining polluters gains nothing if other runs keep fewer ways */
     PERCENT_ALL = 100,
-    CONTROL_GROUPS = 2 /* the root's and ours: each takes a class of service and a monitoring id */
+    CONTROL_GROUPS = 2 /* the root and polluter groups; each takes a class and a monitoring id */
 };
 
 const char *sandbox_cache_class_name(enum sandbox_cache_class c)
@@ -37,7 +38,7 @@ static bool resource_named(struct str name, enum rdt_resource *ret)
     return false;
 }
 
-/* "0=fffff;1=fffff" or "0=  100;1=  100" */
+/* Parses a resource's domains, such as "0=fffff;1=fffff" or "0=  100;1=  100". */
 static bool domains_parse(struct str text, enum rdt_resource r, struct rdt_schemata *s)
 {
     uint32_t n = 0;
@@ -108,7 +109,7 @@ static unsigned bits_of(uint64_t v)
     return n;
 }
 
-/* The lowest run of `n` ones in v; 0 when there is none. */
+/* The mask of the lowest `n` consecutive set bits in v; 0 if there are none. */
 static uint64_t low_run(uint64_t v, unsigned n)
 {
     for (unsigned at = 0; n > 0 && at + n <= 64; at++) {
@@ -187,7 +188,7 @@ void sandbox_rdt_schemata_lift(const struct rdt_schemata *root, const struct rdt
     schemata_write(root, c, true, out);
 }
 
-/* ---- refusals ---- */
+/* ---- errors from the kernel ---- */
 
 static char lower(char c)
 {
@@ -244,7 +245,8 @@ enum rdt_answer sandbox_rdt_answer(int rc, struct str status)
     status = str_slice(status, 0, RDT_TEXT_MAX);
     for (size_t i = 0; i < ARRAY_LEN(known); i++) {
         if (holds(status, known[i].words)) {
-            /* Ids that wait in limbo come back by themselves; ids of others do not. */
+            /* With EBUSY the ids are in the kernel's limbo and will soon be free again. Ids that
+             * other programs hold will not. */
             bool limbo = known[i].answer == RDT_NO_MORE && rc == -EBUSY;
             return limbo ? RDT_LATER : known[i].answer;
         }
@@ -318,7 +320,8 @@ uint32_t sandbox_rdt_counted(struct str available, uint32_t ours)
     return ours + (uint32_t)(least > OF_CLASSES ? (least - OF_CLASSES) / OF_A_GROUP : 0);
 }
 
-/* The free group that has rested longest, of the class or (other) of any other class. */
+/* Returns the group that has been free longest in `class` or, if `other` is set, in any other
+ * class. Returns UINT32_MAX if there is none. */
 static uint32_t pool_rested(const struct rdt_pool *p, enum sandbox_cache_class class, bool other)
 {
     uint32_t best = UINT32_MAX;

@@ -1,7 +1,8 @@
 /*
- * Taking runs up again. A run's directory says everything: `sandbox` who it is, `exit` how it
- * ended. A live one is watched by pidfd for its death (it is no child of ours: waitid would say
- * ECHILD) and then read from its record, like any other.
+ * Adopts the runs of an earlier launcher, and reports how runs ended. A run's directory has all
+ * that is needed: the state file `sandbox` identifies its init, and `exit` says how it ended. An
+ * adopted init is not our child (waitid would give ECHILD), so we watch its pidfd and then read its
+ * record.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -15,8 +16,8 @@
 #include "agent/sandbox/network/sys_nat.h"
 #include "common/log.h"
 
-/* Did a signal end it that others send, and that nobody here asked for? Some programs, Java's
- * among them, answer SIGTERM with the exit code that a shell has for it. */
+/* Was the job ended by a termination signal that we did not send? Exit code 143 counts too, because
+ * some programs, such as Java's, handle SIGTERM by exiting with it. */
 static bool ended_from_outside(const struct sandbox_result *r)
 {
     switch (r->reason == SANDBOX_SIGNAL ? r->signal : 0) {
@@ -32,9 +33,10 @@ static bool ended_from_outside(const struct sandbox_result *r)
     }
 }
 
-/* The record as init wrote it, or what can be said without one; the kernel's OOM counter has the
- * last word on a SIGKILL that nobody here sent. shutdown: the machine was going down, which sends
- * SIGTERM and then SIGKILL to all that is left. */
+/* Completes init's exit record, or makes one up if it could not be read (rc < 0). The kernel's OOM
+ * counter decides whether an unexplained SIGKILL was an OOM kill. `shutdown`: the machine was going
+ * down, which sends SIGTERM and then SIGKILL to all processes. Returns true if *r needs
+ * rewriting. */
 static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usage *usage,
                      const struct sandbox_state *state, bool shutdown)
 {
@@ -66,12 +68,12 @@ static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usag
     }
     if (shutdown && ended_from_outside(r)) {
         r->reason = SANDBOX_LOST;
-        r->signal = SIGTERM; /* so the agent knows: it is tried again at no charge */
+        r->signal = SIGTERM; /* tells the agent to retry without charging the attempt */
         snprintf(r->text, sizeof(r->text), "the machine was shut down");
         changed = true;
     }
     r->hits |= usage->hits;
-    sandbox_hits_say(r); /* said again, should it be told again */
+    sandbox_hits_say(r); /* not counted as a change: it is redone for every report */
     return changed;
 }
 
@@ -94,7 +96,7 @@ static void report_ended(struct launcher *l, struct ulid run, uint32_t attempt,
     sandbox_agent_send(l, &m, NULL, 0);
 }
 
-/* Of a run whose groups no later one has used. */
+/* Returns the limits that an ended run hit. Valid only if no later run has used its cgroups. */
 static uint8_t hits_of(const struct launcher *l, const struct sandbox_state *state)
 {
     struct cgroup_dirs groups;
@@ -116,14 +118,16 @@ void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_
     struct sandbox_usage kept = *usage;
     (void)sandbox_rundir_state_read(run_dir, &state);
     int rc = sandbox_rundir_record_read(run_dir, &r);
-    /* No job begins before its note has a pid. A note of an earlier boot may be out of date. */
+    /* A job never starts before its state file has a pid. That proves nothing after a reboot, when
+     * the file may be out of date. */
     if (rc < 0 && adopted && state.pid == 0 && strcmp(state.boot_id, l->boot_id) == 0) {
         r = sandbox_result_not_begun(sys_wall_us());
         (void)sandbox_rundir_record_write(run_dir, &r);
         rc = 0;
     }
-    /* What was written at the end stands; an end that nobody saw is read now. When it is of an
-     * earlier boot there was no launcher any more, as at a planned reboot. */
+    /* Prefer the usage file written at the run's end. Without that file no launcher saw the end. If
+     * the run is also from an earlier boot, assume a planned reboot after the launcher had
+     * stopped. */
     bool unseen = sandbox_rundir_usage_read(run_dir, &kept) < 0;
     bool shutdown = unseen && (l->stopping || strcmp(state.boot_id, l->boot_id) != 0);
     if (unseen) {
@@ -146,13 +150,13 @@ void sandbox_adopt_end_reported(struct launcher *l, const struct slot *s, struct
         (void)sandbox_rundir_record_write(s->run_dir, r);
     }
     report_ended(l, s->run, s->attempt, r, &kept, false);
-    (void)sandbox_rundir_usage_write(s->run_dir, &kept); /* for an agent that comes later */
+    (void)sandbox_rundir_usage_write(s->run_dir, &kept); /* for a restarted agent */
 }
 
 /* ---- at start ---- */
 
-/* v1: the kernel takes one process at the limit. What it took while there was no launcher, it has
- * counted. */
+/* v1: at the memory limit the kernel kills only one process. If its counter shows such a kill while
+ * no launcher was running, end the whole run now. */
 static void adopt_oom(struct slot *s)
 {
     struct telemetry_reading now;
@@ -163,7 +167,7 @@ static void adopt_oom(struct slot *s)
     }
 }
 
-/* Of a run that may live: takes its slot. False: it does not live. */
+/* Adopts the run into its slot if its init is still alive. Returns false if it was not adopted. */
 static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *state,
                        struct ulid run, uint32_t attempt)
 {
@@ -212,7 +216,8 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
     return true;
 }
 
-/* An ended run whose totals nobody read: its groups still have them. */
+/* Saves the usage of a run that ended while no launcher was running. Its cgroups still have the
+ * totals. */
 static void adopt_totals(struct launcher *l, int dir, const struct sandbox_state *state)
 {
     struct sandbox_usage usage = { .base = state->base, .peak_was_reset = state->peak_was_reset };
@@ -253,8 +258,8 @@ static void adopt_one(struct launcher *l, const char *name)
     }
 }
 
-/* Sandboxes that no directory tells of (a launcher that died between clone and its note), and what
- * is left in the groups of the dead. */
+/* Kills all processes in the cgroups of slots that were not adopted. They are leftovers of ended
+ * runs, or sandboxes whose launcher died between the clone and writing the state file. */
 static void sweep_groups(struct launcher *l)
 {
     for (uint32_t i = 0; i < l->slots_max; i++) {
@@ -278,9 +283,10 @@ void sandbox_adopt_at_start(struct launcher *l)
     sweep_groups(l);
 }
 
-/* ---- for the agent ---- */
+/* ---- responding to the agent's ADOPT request ---- */
 
-/* The name is the agent's text. */
+/* Reports the end of the run in directory `name`. The name comes from the agent, so it is
+ * validated. */
 static void report_named(struct launcher *l, const char *name)
 {
     struct ulid run;
@@ -312,7 +318,7 @@ void sandbox_adopt_begin(struct launcher *l, int names)
     sandbox_adopt_continue(l);
 }
 
-/* What lives first: an attempt that has ended may have a later one. */
+/* Reports live runs before ended ones, because an ended attempt may have a later, live attempt. */
 void sandbox_adopt_continue(struct launcher *l)
 {
     char name[SANDBOX_DIR_CAP + 1] = "";

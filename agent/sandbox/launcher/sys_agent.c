@@ -1,4 +1,5 @@
-/* The agent process: who it is, starting and restarting it, and its socket. */
+/* The launcher's handling of the agent process: its user, starting and restarting it, and its
+ * requests. */
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
@@ -24,7 +25,7 @@
 
 enum { BACKOFF_FIRST_MS = 200, BACKOFF_MAX_MS = 10000, LIVED_LONG_MS = 60000 };
 
-/* ---- who it is ---- */
+/* ---- the agent's user ---- */
 
 int sandbox_agent_user_find(struct launcher *l, const char *user, struct err *e)
 {
@@ -57,7 +58,8 @@ static int agent_drop_rights(const struct launcher *l, struct err *e)
     return 0;
 }
 
-/* Descriptors 3 (its socket), 4 … (listening): everything else is close-on-exec. */
+/* Puts the launcher's socket at descriptor 3 and the listening sockets from 4 on. All others are
+ * closed, now or on exec. Returns a descriptor of the program to execute, or -Exxx. */
 static int agent_descriptors(const struct launcher *l, int sock, struct err *e)
 {
     int high[SANDBOX_LISTEN_MAX + 2];
@@ -88,7 +90,7 @@ static void agent_child(struct launcher *l, int sock, pid_t parent)
     int exe = -1;
     int rc =
         setns(l->host_mnt, CLONE_NEWNS) < 0 ? err_set(&e, -errno, "enter the host's mounts") : 0;
-    /* Entering a mount namespace leaves a chroot: back to the root that we were started with. */
+    /* setns() leaves any chroot, so return to the root that the launcher was started with. */
     if (rc == 0 && (fchdir(l->host_root) < 0 || chroot(".") < 0)) {
         rc = err_set(&e, -errno, "enter the host's root");
     }
@@ -104,8 +106,8 @@ static void agent_child(struct launcher *l, int sock, pid_t parent)
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     if (rc == 0) {
-        /* After the ids have changed, which clears it. An orphan also reads the end of its socket.
-         */
+        /* Set this after changing ids, which would clear it. An orphaned agent also sees end of
+         * file on its socket. */
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
         if (getppid() != parent) {
             _exit(1);
@@ -118,7 +120,8 @@ static void agent_child(struct launcher *l, int sock, pid_t parent)
     _exit(1);
 }
 
-/* A process that we could not watch is ended: the next try begins anew. */
+/* Watches the agent's pidfd and socket. On failure it kills the process, so that the next try
+ * starts afresh. */
 static int agent_watch(struct launcher *l, pid_t pid, int sock)
 {
     int pidfd = sys_pidfd_open(pid);
@@ -199,7 +202,7 @@ int sandbox_agent_start(struct launcher *l, struct err *e)
     return 0;
 }
 
-/* ---- its socket ---- */
+/* ---- the agent's socket ---- */
 
 static void queue_drop(struct launcher *l, struct queued_msg *q)
 {
@@ -260,7 +263,7 @@ void sandbox_agent_on_exit(struct launcher *l)
         l->agent_backoff_ms = BACKOFF_MAX_MS;
     }
     l->agent_restart_ms = now + l->agent_backoff_ms;
-    (void)sys_sd_notify("WATCHDOG=1"); /* nobody else says it until the next one is up */
+    (void)sys_sd_notify("WATCHDOG=1"); /* no pings arrive until the next agent process is up */
     log_error("the agent process ended (%s %d); again in %llu ms",
               WIFSIGNALED(status) ? "signal" : "exit",
               WIFSIGNALED(status) ? WTERMSIG(status) : WEXITSTATUS(status),
@@ -289,7 +292,7 @@ static void agent_queue(struct launcher *l, const uint8_t *bytes, const int *fds
     while (q->fds_len < fds_len && (q->fds[q->fds_len] = fd_dup(fds[q->fds_len], 3)) >= 0) {
         q->fds_len++;
     }
-    while (q->fds_len < fds_len && q->fds_len > 0) { /* one is missing: the message alone */
+    while (q->fds_len < fds_len && q->fds_len > 0) { /* a dup failed: send no descriptors */
         fd_close(q->fds[--q->fds_len]);
     }
     list_push_back(&l->queue, &q->link);
@@ -302,7 +305,7 @@ void sandbox_agent_send(struct launcher *l, const struct sandbox_msg *m, const i
 {
     uint8_t bytes[SANDBOX_MSG_SIZE];
     if (l->agent_sock.fd < 0) {
-        return; /* the next agent asks with ADOPT */
+        return; /* the next agent process catches up with ADOPT */
     }
     sandbox_msg_encode(m, bytes);
     int rc = list_empty(&l->queue)
@@ -329,7 +332,7 @@ static void agent_flush(struct launcher *l)
     sandbox_adopt_continue(l);
 }
 
-/* ---- its requests ---- */
+/* ---- the agent's requests ---- */
 
 static int run_start(struct launcher *l, struct waiting_run *m, const struct sandbox_spec *spec,
                      struct slot **ret, struct err *e)
@@ -427,7 +430,7 @@ static bool run_wait(struct launcher *l, struct waiting_run *m)
         mem_free(w);
         return false;
     }
-    m->secrets_fd = m->payload_fd = -1; /* its own now */
+    m->secrets_fd = m->payload_fd = -1; /* ownership has passed to w */
     list_push_back(&l->waiting, &w->link);
     l->waiting_len++;
     return true;
@@ -438,7 +441,8 @@ void sandbox_agent_slot_free(struct launcher *l)
     while (!list_empty(&l->waiting)) {
         struct err e = { 0 };
         struct waiting_run *w = LIST_ITEM(l->waiting.next, struct waiting_run, link);
-        list_remove(&w->link); /* a message that cannot be sent ends all that wait there */
+        /* Unlink w first: if a send fails below, hang_up() frees every run on the list. */
+        list_remove(&w->link);
         int rc = run_request(l, w, &e);
         if (rc == -EAGAIN && l->agent_sock.fd >= 0 && sandbox_slot_soon_free(l)) {
             list_push_front(&l->waiting, &w->link);
@@ -486,11 +490,11 @@ static void on_stop(struct launcher *l, const struct sandbox_msg *m)
 {
     struct slot *s = sandbox_slot_find(l, m->run, m->attempt);
     if (s == NULL) {
-        stop_waiting(l, m); /* or it is over already */
+        stop_waiting(l, m); /* the run is waiting for a slot, or has already ended */
         return;
     }
     if (sandbox_slot_order(s, INIT_STOP) < 0) {
-        s->stop_asked = true; /* its init is not there yet */
+        s->stop_asked = true; /* the run's init does not exist yet */
     }
 }
 
@@ -520,7 +524,7 @@ static void on_ask_fullness(struct launcher *l, const struct sandbox_msg *m)
     sandbox_agent_send(l, &answer, NULL, 0);
 }
 
-/* The answer to one of the run's own questions: addresses of a name of its list. */
+/* Opens the addresses that a name on the run's egress list has just resolved to. */
 static void on_egress(struct launcher *l, const struct sandbox_msg *m)
 {
     struct slot *s = sandbox_slot_find(l, m->run, m->attempt);
@@ -539,7 +543,8 @@ static void on_egress(struct launcher *l, const struct sandbox_msg *m)
     sandbox_agent_send(l, &answer, NULL, 0);
 }
 
-/* The status is the agent's text: one line of it, or it could say more to systemd than a status. */
+/* Tells systemd that we are ready. Only the status's first line is passed on, so that the agent
+ * process cannot inject other sd_notify commands. */
 static void report_ready(const char *status)
 {
     char text[SANDBOX_TEXT_MAX + 32];
@@ -549,7 +554,7 @@ static void report_ready(const char *status)
 
 static void on_ping(struct launcher *l)
 {
-    /* While runs get their grace, which may be longer than systemd's patience, it waits on. */
+    /* While stopping, extend systemd's stop timeout: the runs' grace periods may be longer. */
     (void)sys_sd_notify(l->stopping ? "WATCHDOG=1\nEXTEND_TIMEOUT_USEC=60000000" : "WATCHDOG=1");
     sandbox_slot_trim(l);
     sandbox_nat_keep(l);
@@ -623,7 +628,7 @@ static void agent_request(struct launcher *l, const struct sandbox_msg *m, int *
     case SANDBOX_MSG_ADOPTED:
     case SANDBOX_MSG_EGRESS_SET:
     default:
-        break; /* sandbox_msg_decode() refused them */
+        break; /* sandbox_msg_decode() has already rejected these types */
     }
 }
 
@@ -641,7 +646,7 @@ void sandbox_agent_on_sock(struct launcher *l, uint32_t events)
         if (n == -EAGAIN) {
             return;
         }
-        if (n == 0 || n == -ECONNRESET) { /* reset: it ended without reading what we sent */
+        if (n == 0 || n == -ECONNRESET) { /* reset: the agent exited with unread messages */
             hang_up(l, NULL);
         } else if (n < 0 || sandbox_msg_decode(bytes, (size_t)n, fds, SANDBOX_FROM_AGENT, &m) < 0) {
             hang_up(l, "it sent a message that is none");

@@ -1,11 +1,11 @@
 /*
- * The agent process's own system calls. It meets the network, so it may do what a file server does
- * and no more: no other process, no namespace, no mount, no code that was not in its binary.
+ * The seccomp filter of the agent process. That process faces the network, so it gets only what a
+ * file server needs: no new processes, namespaces or mounts, and no new executable code.
  *
- * Three kinds of refusal. What only an intruder asks for kills the process: the launcher starts
- * another, and what runs is taken up again. clone3 is unknown, so that the C library falls back to
- * clone, whose flags a filter can read. Anything else is answered with EPERM and said in the log
- * with its number: a list that is too short shows itself.
+ * A call is refused in one of three ways. Calls that only an intruder would make kill the process;
+ * the launcher starts a new one, which adopts the live runs. clone3 gets ENOSYS, so that the C
+ * library falls back to clone, whose flags a filter can read. Any other call gets EPERM and is
+ * logged with its number, so that a gap in the allow-list is noticed.
  */
 #include <errno.h>
 #include <linux/sockios.h>
@@ -24,8 +24,8 @@
 #include "agent/sandbox/sandbox.h"
 #include "common/insist.h"
 
-/* What the loop, the store and the images call, and the siblings that libuv, SQLite, OpenSSL and
- * the C library choose by size, flag or kernel. */
+/* The calls that the event loop, the store and the image code make, and the variants that libuv,
+ * SQLite, OpenSSL and the C library may choose depending on size, flags or kernel. */
 static const char *const allowed[] = {
     /* files */
     "access",
@@ -119,7 +119,7 @@ static const char *const allowed[] = {
     "sendto",
     "setsockopt",
     "shutdown",
-    /* threads, time, itself */
+    /* threads, time, signals and process information */
     "clock_getres",
     "clock_gettime",
     "clock_nanosleep",
@@ -224,7 +224,8 @@ static int add_names(scmp_filter_ctx ctx, uint32_t action, const char *const *na
 {
     for (size_t i = 0; i < n; i++) {
         int nr = seccomp_syscall_resolve_name(names[i]);
-        /* Not on this architecture, or newer than the library: refused anyway. */
+        /* A negative number: the call is not on this architecture, or is newer than libseccomp. The
+         * default action refuses it anyway. */
         int rc = nr < 0 ? 0 : seccomp_rule_add_exact(ctx, action, nr, 0);
         if (rc < 0) {
             return rc;
@@ -233,7 +234,7 @@ static int add_names(scmp_filter_ctx ctx, uint32_t action, const char *const *na
     return 0;
 }
 
-/* What depends on an argument. */
+/* Adds the rules that depend on a call's arguments. */
 static int add_judged(scmp_filter_ctx ctx)
 {
     const scmp_datum_t spaces = CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC |
@@ -258,7 +259,7 @@ static int add_judged(scmp_filter_ctx ctx)
         { SCMP_SYS(ioctl), SCMP_A1(SCMP_CMP_MASKED_EQ, UINT32_MAX, TCGETS) },
         { SCMP_SYS(prctl), SCMP_A0(SCMP_CMP_MASKED_EQ, UINT32_MAX, PR_SET_NAME) },
         { SCMP_SYS(prctl), SCMP_A0(SCMP_CMP_MASKED_EQ, UINT32_MAX, PR_SCHED_CORE) },
-        /* abort() */
+        /* abort() signals its own process */
         { SCMP_SYS(tgkill), SCMP_A0(SCMP_CMP_MASKED_EQ, UINT32_MAX, self) },
     };
     for (size_t i = 0; i < ARRAY_LEN(rules); i++) {
@@ -267,20 +268,21 @@ static int add_judged(scmp_filter_ctx ctx)
             return rc;
         }
     }
-    /* getaddrinfo() asks for the interfaces when it has addresses to sort, and goes on without. */
+    /* getaddrinfo() opens a netlink socket to sort addresses, but copes without one. */
     const struct scmp_arg_cmp netlink[] = { SCMP_A0(SCMP_CMP_MASKED_EQ, UINT32_MAX, AF_NETLINK) };
     int rc = seccomp_rule_add_exact_array(ctx, SCMP_ACT_ERRNO(EAFNOSUPPORT), SCMP_SYS(socket), 1,
                                           netlink);
     if (rc < 0) {
         return rc;
     }
-    /* Reading limits, never setting another's. */
+    /* prlimit64 is allowed only on the process itself (pid 0). */
     const struct scmp_arg_cmp own[] = { SCMP_A0(SCMP_CMP_MASKED_EQ, UINT32_MAX, 0) };
     rc = seccomp_rule_add_exact_array(ctx, SCMP_ACT_ALLOW, SCMP_SYS(prlimit64), 1, own);
     return rc < 0 ? rc : seccomp_rule_add_exact(ctx, SCMP_ACT_ERRNO(ENOSYS), SCMP_SYS(clone3), 0);
 }
 
-/* SIGSYS of a refused call: says which, and answers EPERM in its place. Nothing but write(2). */
+/* The SIGSYS handler: logs the refused call's number and makes the call return EPERM. It calls only
+ * write(2), which is async-signal-safe. */
 static void on_refused(int sig, siginfo_t *si, void *context)
 {
     static volatile sig_atomic_t said;
@@ -309,8 +311,8 @@ int sandbox_agent_confine(struct err *e)
     const struct sigaction sa = { .sa_sigaction = on_refused, .sa_flags = SA_SIGINFO };
     scmp_filter_ctx ctx = seccomp_init(SCMP_ACT_TRAP);
 
-    /* It has keys and secrets in its memory. RLIMIT_CORE keeps them from core files and programs,
-     * but not from a core socket (Linux 6.16). */
+    /* The process has keys and secrets in memory. RLIMIT_CORE keeps them out of core files and core
+     * handlers, but not out of a core dump socket (Linux 6.16). */
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
     if (ctx == NULL || sigaction(SIGSYS, &sa, NULL) < 0) {
         seccomp_release(ctx);

@@ -1,14 +1,16 @@
 /*
- * Control groups, v1 (one hierarchy a controller) and v2 (one for all).
+ * Control groups, both v1 (one hierarchy per controller) and v2 (one hierarchy for all).
  *
- * v1: a slot's groups are made once, under "agent-<tag>" beneath our own group, and its spawner
- * lives in them: no cgroup.procs is written on the path of a run. v2: a leaf for each run, entered
- * by CLONE_INTO_CGROUP, so that memory.peak is the run's own; the leaves are under "agent-<tag>"
- * beneath our own group, so that the limits of a unit, a slice or a pod hold for them. A group
- * whose children have controllers takes no process (no internal processes), but sandboxes outlive
- * us: so the launcher lives in a leaf, LEAF, where systemd (254) starts it again. An older systemd
- * could not start the service any more: there "agent-<tag>" is at the top, and gets the limits that
- * we have. The tag is the data directory's, so that two agents on one machine keep apart.
+ * The slots' cgroups are in "agent-<tag>" below our own cgroup, so that the limits of a unit, slice
+ * or pod apply to them. The tag identifies the data directory and keeps several agents apart.
+ *
+ * v1: a slot's cgroups are created once and its spawner lives in them, so starting a run never
+ * writes cgroup.procs.
+ *
+ * v2: each run gets a new leaf, entered with CLONE_INTO_CGROUP, so that memory.peak is the run's
+ * own. A cgroup whose children have controllers cannot hold processes, and sandboxes outlive the
+ * launcher. So the launcher lives in the leaf LEAF, where systemd 254 or later can restart it. An
+ * older systemd cannot, so there "agent-<tag>" is at the top level, with a copy of our limits.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -32,7 +34,7 @@ static const char *const names[CG_COUNT] = {
     [CG_BLKIO] = "blkio",   [CG_FREEZER] = "freezer", [CG_CPUSET] = "cpuset",   [CG_V2] = "",
 };
 
-#define LEAF "agent-launcher" /* DelegateSubgroup= of our unit, too */
+#define LEAF "agent-launcher" /* must match DelegateSubgroup= in our systemd unit */
 
 static bool has_word(struct str list, char sep, const char *word)
 {
@@ -45,7 +47,7 @@ static bool has_word(struct str list, char sep, const char *word)
     return false;
 }
 
-/* Is the group `own` at or below `root`? Then *own becomes its path from there. */
+/* Is the cgroup `own` at or below `root`? If so, *own becomes its path relative to root. */
 static bool is_below(struct str root, struct str *own)
 {
     root.n -= str_ends(root, "/") ? 1 : 0;
@@ -57,8 +59,8 @@ static bool is_below(struct str root, struct str *own)
     return true;
 }
 
-/* Finds a mount of the hierarchy that shows the group `own`: the mount point (NUL-terminated in
- * dst), and in *own the path below it. A container on v1 has only its own group mounted. */
+/* Finds a mount of the hierarchy that contains the cgroup `own`. Writes the mount point to dst, and
+ * makes *own relative to it. A container on v1 has only its own cgroup mounted. */
 static bool find_mount(struct str mountinfo, enum cgroup_kind kind, struct str *own, char *dst,
                        size_t cap)
 {
@@ -117,7 +119,8 @@ static bool find_group(struct str mountinfo, struct str self, enum cgroup_kind k
     return find_own(self, kind, ret_own) && find_mount(mountinfo, kind, ret_own, mount, 512);
 }
 
-/* The kernel refuses a limit above the highest process id. */
+/* The value for pids.max: the job's limit plus our own processes. The kernel refuses a value above
+ * the highest process id. */
 static uint64_t pids_with(const struct sandbox_limits *l, uint64_t ours)
 {
     enum { PIDS_MOST = 4194304 };
@@ -147,7 +150,8 @@ static uint64_t read_number(int dir, const char *name, uint64_t otherwise)
     return v;
 }
 
-/* Thousandths of processors; UINT64_MAX: no limit. v2 has both numbers in one file. */
+/* Reads a cgroup's CPU limit in thousandths of a CPU; UINT64_MAX: no limit. v2 has the quota and
+ * the period in one file. */
 static uint64_t cpu_limit(int dir)
 {
     char text[64];
@@ -161,7 +165,7 @@ static uint64_t cpu_limit(int dir)
             return UINT64_MAX;
         }
     } else {
-        quota = read_number(dir, "cpu.cfs_quota_us", UINT64_MAX); /* -1: none */
+        quota = read_number(dir, "cpu.cfs_quota_us", UINT64_MAX); /* "-1" means no limit */
         period = read_number(dir, "cpu.cfs_period_us", 0);
     }
     return period == 0 || quota > UINT64_MAX / 1000 ? UINT64_MAX : quota * 1000 / period;
@@ -172,8 +176,8 @@ static uint64_t lesser(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
-/* The tightest limits of the group and of those above it, as far as they can be seen. A group that
- * lacks a controller may still be below one that has it. */
+/* Lowers c's limits to the tightest ones of this cgroup and its visible ancestors. A cgroup without
+ * a controller may still be limited by an ancestor that has it. */
 static void take_limits(struct cgroups *c, int group)
 {
     AUTO_FD int dir = fd_dup(group, 3);
@@ -189,8 +193,8 @@ static void take_limits(struct cgroups *c, int group)
     }
 }
 
-/* A new group of v1's cpuset has no processor, and nobody may join it: it gets those of the group
- * above, and each slot's then gets its own at once. */
+/* A new v1 cpuset has no CPUs and cannot be joined. This copies the parent's CPUs and memory nodes,
+ * and sets clone_children so that the slots' cgroups inherit them. */
 static int fill_cpuset(int above, int group)
 {
     static const char *const files[] = { "cpuset.cpus", "cpuset.mems" };
@@ -198,7 +202,7 @@ static int fill_cpuset(int above, int group)
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         ssize_t n = sys_read_text(above, files[i], text, sizeof(text));
         int rc = n < 0 ? (int)n : sys_write_text(group, files[i], text);
-        /* Groups of live runs may be in the way of fewer: they keep what they have. */
+        /* Shrinking the set can fail because of live runs' cgroups. Then the old value stays. */
         if (rc < 0 && (sys_read_text(group, files[i], text, sizeof(text)) < 0 || text[0] == '\0')) {
             return rc;
         }
@@ -246,7 +250,7 @@ static int open_v1(struct cgroups *c, enum cgroup_kind kind, struct str mountinf
     return rc;
 }
 
-/* v1 has no cpu.pressure. Where v2 is mounted beside it, slots get a group there as well. */
+/* v1 has no cpu.pressure. If v2 is mounted too, slots also get a v2 cgroup, to measure pressure. */
 static void open_unified(struct cgroups *c, struct str mountinfo, struct str self,
                          const char *group)
 {
@@ -277,9 +281,9 @@ static void move_processes(int from, int to)
     }
 }
 
-/* Controllers on for the children of dir; processes in it (other than the real root's) are in the
- * way: ourselves and, in a container, the shell or init that started us. Then they move into a leaf
- * of it, and we try again. */
+/* Enables the controllers for dir's children. Except in the real root, that fails while dir has
+ * processes: ourselves and, in a container, the shell or init that started us. Then they are moved
+ * into a leaf, and we try again. */
 static int enable_controllers(int dir)
 {
     static const char *const wanted[] = { "+memory", "+cpu", "+pids", "+io" };
@@ -330,8 +334,8 @@ static int open_v2_at(struct cgroups *c, const char *path, const char *group)
     return 0;
 }
 
-/* May we put groups below this one, and leave it without a process of its own? Not where systemd
- * has to start a service in it again, nor where it has not said so (a login's session). */
+/* May we create cgroups below this one and move its processes out? Not if systemd must restart a
+ * service in it, and not if systemd has not delegated it (as for a login session). */
 static bool is_ours(const char *path)
 {
     char text[4];
@@ -352,8 +356,8 @@ static bool has_all_controllers(const char *path)
     return has_word(on, ' ', "memory") && has_word(on, ' ', "cpu") && has_word(on, ' ', "pids");
 }
 
-/* The jobs' parent is not below our own group: it gets what that and those above it are limited to.
- */
+/* The slots' parent cgroup is not below our own, so copy the limits of our cgroup and its ancestors
+ * to it. */
 static int hold_limits(struct cgroups *c, const char *own)
 {
     char memory[32] = "max";
@@ -419,7 +423,8 @@ int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t ta
     if (rc < 0) {
         return rc;
     }
-    /* A hierarchy of v1 beside v2, somebody's freezer, limits nothing. */
+    /* Prefer v2 unless v1 has the memory or pids controller. Other v1 hierarchies, such as a
+     * freezer, limit nothing. */
     if (!find_group(buf_str(&mountinfo), buf_str(&self), CG_MEMORY, mount, &own) &&
         !find_group(buf_str(&mountinfo), buf_str(&self), CG_PIDS, mount, &own) &&
         open_v2(c, s, buf_str(&mountinfo), buf_str(&self), group) == 0) {
@@ -445,7 +450,7 @@ uint64_t sandbox_cgroup_cpus(const struct cgroups *c)
     cpu_set_t set;
     long online = sysconf(_SC_NPROCESSORS_ONLN);
     uint64_t n = online > 0 ? (uint64_t)online : 1;
-    if (sched_getaffinity(0, sizeof(set), &set) == 0) { /* not with more than 1,024 of them */
+    if (sched_getaffinity(0, sizeof(set), &set) == 0) { /* fails with more than 1,024 CPUs */
         n = (uint64_t)CPU_COUNT(&set);
     }
     return lesser(n * 1000, c->cpus_milli);
@@ -456,7 +461,7 @@ static void slot_name(uint32_t slot, char dst[24])
     snprintf(dst, 24, "slot-%" PRIu32, slot);
 }
 
-/* Of a group that becomes the slot's in a moment (v1). */
+/* v1: the temporary name of the cgroup that is about to replace the slot's. */
 static void next_name(uint32_t slot, char dst[24])
 {
     snprintf(dst, 24, "next-%" PRIu32, slot);
@@ -496,7 +501,7 @@ int sandbox_cgroup_open(const struct cgroups *c, uint32_t slot, struct cgroup_di
     }
     for (size_t i = 0; i < CG_COUNT; i++) {
         int rc = c->parent[i] < 0 ? 0 : make_and_open(c->parent[i], name, &ret->fd[i]);
-        if (rc < 0 && (i != CG_V2 || c->version == 2)) { /* beside v1 it only measures */
+        if (rc < 0 && (i != CG_V2 || c->version == 2)) { /* next to v1, the v2 cgroup is optional */
             sandbox_cgroup_close(ret);
             return err_set(e, rc, "make cgroup '%s' (%s)", name, i == CG_V2 ? "v2" : names[i]);
         }
@@ -515,9 +520,10 @@ int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e)
         }
     }
     if (d->fd[CG_V2] >= 0 && d->fd[CG_CPUACCT] >= 0) {
-        (void)sys_write_text(d->fd[CG_V2], "cgroup.procs", "0"); /* open_unified() */
+        (void)sys_write_text(d->fd[CG_V2], "cgroup.procs", "0"); /* see open_unified() */
     }
-    /* Entering a cpuset opens all its processors, where the agent may have been given fewer. */
+    /* Joining a cpuset resets the CPU affinity to all its CPUs, but the agent may have been given
+     * fewer. */
     if (known && d->fd[CG_CPUSET] >= 0) {
         (void)sched_setaffinity(0, sizeof(cpus), &cpus);
     }
@@ -532,8 +538,9 @@ static bool has_living(int at, const char *name)
     return procs < 0 || read(procs, &first, 1) != 0;
 }
 
-/* A process that died keeps its group busy until it has had a processor for the last time. On a
- * crowded machine that takes long, so only a living member ends the wait early. */
+/* Removes a cgroup, retrying for up to a second. A dead process keeps its cgroup busy until it has
+ * been scheduled a last time, which is slow on a loaded machine. So give up early only if the
+ * cgroup has a live process. */
 static int remove_soon(int at, const char *name)
 {
     enum { TRIES_LIVING = 50, TRIES = 1000 };
@@ -592,15 +599,17 @@ static int write_u64(int dir, const char *name, uint64_t v)
 
 static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l, struct err *e)
 {
-    enum { GROWN_SOCKETS_MAX = 128 << 20 }; /* the limit of a run that may grow is the node's */
+    /* A separate cap, because a run that may grow has the node's whole memory as its limit. */
+    enum { GROWN_SOCKETS_MAX = 128 << 20 };
     int rc = 0;
     if (d->fd[CG_MEMORY] >= 0) {
-        /* memory.memsw, where there is one, may never be below memory.limit. */
+        /* Lift memory.memsw (if it exists) first, because it may never be below memory.limit. */
         (void)sys_write_text(d->fd[CG_MEMORY], "memory.memsw.limit_in_bytes", "-1");
         rc = write_u64(d->fd[CG_MEMORY], "memory.limit_in_bytes", l->memory_bytes);
         (void)write_u64(d->fd[CG_MEMORY], "memory.memsw.limit_in_bytes", l->memory_bytes);
-        /* What TCP and UDP sockets hold is not in it, and would be all that the machine has for
-         * them. A soft limit: a segment for each socket goes beyond it. */
+        /* That limit does not cover TCP and UDP buffers, which could otherwise take all the
+         * machine's socket memory. This is a soft limit: each socket may exceed it by one
+         * segment. */
         (void)write_u64(
             d->fd[CG_MEMORY], "memory.kmem.tcp.limit_in_bytes",
             lesser(l->memory_bytes / 4, l->memory_learned ? GROWN_SOCKETS_MAX : UINT64_MAX));
@@ -617,7 +626,7 @@ static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l,
         return err_set(e, rc, "limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
     }
     if (d->fd[CG_PIDS] >= 0) {
-        rc = write_u64(d->fd[CG_PIDS], "pids.max", pids_with(l, 2)); /* init and spawner */
+        rc = write_u64(d->fd[CG_PIDS], "pids.max", pids_with(l, 2)); /* plus init and the spawner */
     }
     return rc < 0 ? err_set(e, rc, "limit processes to %" PRIu64, l->pids) : 0;
 }
@@ -644,14 +653,14 @@ static int limit_v2(const struct cgroups *c, int dir, const struct sandbox_limit
         return err_set(e, rc, "limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
     }
     if (c->can[CG_PIDS]) {
-        rc = write_u64(dir, "pids.max", pids_with(l, 1)); /* init */
+        rc = write_u64(dir, "pids.max", pids_with(l, 1)); /* plus init */
     }
     return rc < 0 ? err_set(e, rc, "limit processes to %" PRIu64, l->pids) : 0;
 }
 
 void sandbox_cgroup_weight(const struct cgroups *c, const struct cgroup_dirs *d, uint64_t weight)
 {
-    enum { SHARES = 1024 }; /* v1's word for a weight of 100 */
+    enum { SHARES = 1024 }; /* v1's cpu.shares for a weight of 100 */
 
     if (c->version == 2 && c->can[CG_CPU]) {
         (void)write_u64(d->fd[CG_V2], "cpu.weight", weight);
@@ -689,7 +698,7 @@ int sandbox_cgroup_remove(const struct cgroups *c, uint32_t slot)
     if (c->earlier >= 0 && unlinkat(c->earlier, name, AT_REMOVEDIR) < 0 && errno != ENOENT) {
         rc = -errno;
     }
-    if (c->parent[CG_MEMORY] >= 0) { /* its spawner was killed between two groups */
+    if (c->parent[CG_MEMORY] >= 0) { /* left over if a spawner died while replacing its cgroup */
         next_name(slot, name);
         (void)unlinkat(c->parent[CG_MEMORY], name, AT_REMOVEDIR);
     }
@@ -719,7 +728,8 @@ size_t sandbox_cgroup_list(const struct cgroups *c, const struct cgroup_dirs *d,
     return n;
 }
 
-/* Every pid that cgroup.procs lists (0 stands for one of another pid namespace). */
+/* Kills every process in cgroup.procs except `spare` and ourselves. Skips 0, which stands for a
+ * process in another pid namespace. */
 static unsigned kill_listed(int dir, pid_t spare)
 {
     struct buf AUTO_BUF text = BUF_INIT(1 << 20);

@@ -1,7 +1,7 @@
 /*
- * Errands: one process for each tree to remove, each layer to unpack and each sync of unpacked
- * layers, so that the launcher never waits. A few at a time, in the order asked; two requests for
- * one layer are joined.
+ * Helper processes: one for each tree to remove, each layer to unpack and each sync of unpacked
+ * layers, so that the launcher never blocks. A few run at a time, in the order of the requests. A
+ * second request for the same layer waits for the first.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -28,7 +28,7 @@ static const char removing[] = "rm-";
 static void helper_notify(struct launcher *l, const struct helper *w, const struct helper_answer *a)
 {
     struct sandbox_msg m = { .rc = a->rc };
-    if (w->kind == HELPER_SYNC_LAYERS) { /* the agent has not asked for it */
+    if (w->kind == HELPER_SYNC_LAYERS) { /* the agent did not request it */
         if (a->rc < 0) {
             log_warn("%s: new layers will be unpacked again", a->text);
         }
@@ -66,7 +66,8 @@ static void helper_free(struct helper *w)
     mem_free(w);
 }
 
-/* What an errand removes: its name, and the one that it has while it goes. */
+/* Gives the name of the tree that a helper removes, and its temporary name during the removal.
+ * Returns the directory that holds it. */
 enum { MOVED_CAP = sizeof(removing) + SANDBOX_DIR_CAP + DIGEST_TEXT_CAP };
 static int moved_name(const struct helper *w, char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP],
                       char moved[MOVED_CAP])
@@ -80,9 +81,8 @@ static int moved_name(const struct helper *w, char name[DIGEST_TEXT_CAP + SANDBO
     return w->kind == HELPER_REMOVE_RUN ? w->l->runs : w->l->layers;
 }
 
-/* In the launcher, before it looks at another request: from here on it is gone for everyone, and no
- * run begins in a layer that is being emptied. A removal that is cut off is finished by the next
- * start's sweep. */
+/* Renames the tree before the launcher handles another request, so that no run can start in a layer
+ * that is being removed. If the removal is interrupted, the next start's sweep finishes it. */
 static int move_away(const struct helper *w)
 {
     char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP];
@@ -91,8 +91,8 @@ static int move_away(const struct helper *w)
     return renameat(dir, name, dir, moved) < 0 && errno != ENOENT ? -errno : 0;
 }
 
-/* Spawners and sandboxes read the end of the launcher's sockets: an errand may live long after it.
- */
+/* Closes the launcher's sockets in a helper. Spawners and sandboxes detect the launcher's exit by
+ * end of file on them, and a helper may outlive the launcher. */
 static void close_sockets(struct launcher *l)
 {
     fd_close(l->agent_sock.fd);
@@ -103,8 +103,8 @@ static void close_sockets(struct launcher *l)
     }
 }
 
-/* A sync cannot be interrupted, and may outlive its launcher: it keeps none of the launcher's
- * sockets and files open. */
+/* Closes all descriptors but two. A sync cannot be interrupted and may outlive the launcher, so it
+ * must not keep the launcher's sockets and files open. */
 static void close_all_but(int one, int other)
 {
     const unsigned low = (unsigned)(one < other ? one : other);
@@ -165,14 +165,15 @@ static int helper_start(struct helper *w)
                    : sandbox_launcher_watch(w->l, &w->watch, WATCH_HELPER, pidfd, w, EPOLLIN);
     if (rc == 0) {
         w->l->helpers_running++;
-    } else if (pid > 0) { /* another will be at the same layer */
+    } else if (pid > 0) { /* a later helper may work on the same layer */
         (void)kill(pid, SIGKILL);
         (void)waitpid(pid, NULL, 0);
     }
     return rc;
 }
 
-/* May it begin? A layer in a live sandbox may not go; nor may a run that lives. */
+/* Returns -EBUSY for the removal of a live run, or of a layer that a live sandbox uses. Otherwise a
+ * layer to be removed is also dropped from prepared sandboxes and spawners. */
 static int helper_allowed(const struct helper *w)
 {
     struct launcher *l = w->l;
@@ -194,7 +195,8 @@ static int helper_allowed(const struct helper *w)
     return 0;
 }
 
-/* Another errand is at the same layer, or both are syncs (their digests are empty). */
+/* Is an earlier helper working on the same layer? Two syncs also match, as their digests are
+ * empty. */
 static bool helper_must_wait(const struct helper *w)
 {
     LIST_EACH (pos, &w->l->helpers) {
@@ -235,8 +237,8 @@ static void helpers_next(struct launcher *l)
     }
 }
 
-/* A run's directory with the few small files that most have goes at once, or is used again: a
- * process for it would cost more. False: it is left to an errand. */
+/* Removes or recycles a run's directory directly if it has only the usual small files, because a
+ * process would cost more. Returns false if a helper process has to do it. */
 static bool remove_small_run(struct launcher *l, const struct removal *r)
 {
     enum { SMALL = 1 << 20 };
@@ -264,7 +266,7 @@ static bool remove_small_run(struct launcher *l, const struct removal *r)
             (void)unlinkat(dir, names[i], 0);
         }
         if (unlinkat(l->runs, name, AT_REMOVEDIR) < 0) {
-            return false; /* there is more in it, a payload's layer perhaps */
+            return false; /* it has other entries, such as a payload layer */
         }
     }
     helper_notify(l, &done, &a);
@@ -305,7 +307,7 @@ bool sandbox_helper_chore(struct launcher *l)
     if (l->removals_len == 0) {
         return false;
     }
-    /* The oldest: nobody has its files open any more. */
+    /* Take the oldest, whose files are least likely to be still open. */
     const struct removal r = l->removals[0];
     l->removals_len--;
     memmove(l->removals, l->removals + 1, l->removals_len * sizeof(l->removals[0]));
@@ -364,7 +366,7 @@ void sandbox_helper_keep_layers(struct launcher *l, int list_fd)
     int fd = rc == 0 ? openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC) : -1;
     DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
     struct dirent *entry;
-    /* Half of the places stay for runs' requests; the next list removes the rest. */
+    /* Leave half of the queue for other requests. The next KEEP_LAYERS request removes the rest. */
     while (d != NULL && l->helpers_len < JOBS_MAX / 2 && (entry = readdir(d)) != NULL) {
         if (sandbox_layer_of_name(str_of(entry->d_name), &layer) &&
             map_get(&keep, str_of(digest_format(&layer, id))) == NULL) {
@@ -377,7 +379,7 @@ void sandbox_helper_keep_layers(struct launcher *l, int list_fd)
     map_release(&keep);
 }
 
-/* One sync is at work and one waits, at most: a sync serves all layers that it finds. */
+/* Queues a sync unless one is already waiting. One sync covers all the layers that it finds. */
 static void sync_layers(struct launcher *l)
 {
     LIST_EACH (pos, &l->helpers) {
@@ -399,7 +401,7 @@ void sandbox_helper_on_exit(struct helper *w)
     }
     a.text[sizeof(a.text) - 1] = '\0';
     a.rc = a.rc > 0 || a.rc < -4095 ? -EIO : a.rc;
-    (void)waitpid(w->pid, NULL, 0); /* it has ended: this does not wait */
+    (void)waitpid(w->pid, NULL, 0); /* the helper has exited, so this does not block */
     l->helpers_running--;
     l->unfinished = l->unfinished || a.rc < 0;
     const bool unpacked = w->kind == HELPER_UNPACK && a.made;
@@ -411,7 +413,8 @@ void sandbox_helper_on_exit(struct helper *w)
     helpers_next(l);
 }
 
-/* The sweep may outlive its launcher: the next one must be able to listen. */
+/* Closes the listening sockets: the sweep may outlive this launcher, and the next must be able to
+ * bind. */
 static void let_go(struct launcher *l)
 {
     for (size_t i = 0; i < l->config->listen_fds_len; i++) {
@@ -419,8 +422,8 @@ static void let_go(struct launcher *l)
     }
 }
 
-/* Half-unpacked layers of an earlier launcher get a name that is swept: under theirs, one of ours
- * may soon be unpacked. */
+/* Renames half-unpacked layers to names that the sweep removes, because a new unpack may soon need
+ * their old names. */
 static void move_unfinished(struct launcher *l)
 {
     int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -438,7 +441,7 @@ static void move_unfinished(struct launcher *l)
     }
 }
 
-/* Takes a layer's name and index away at once. The rest is swept. */
+/* Renames a layer away and deletes its index. The sweep removes the files later. */
 static void discard_layer(struct launcher *l, const struct digest *layer)
 {
     char name[DIGEST_TEXT_CAP];
@@ -449,15 +452,16 @@ static void discard_layer(struct launcher *l, const struct digest *layer)
              (unsigned long long)sys_random_u64());
     sandbox_index_name(layer, index);
     (void)unlinkat(l->layers, index, 0);
-    /* A full disk may have no room for the new name. */
+    /* On a full disk the rename may fail; then remove the tree directly. */
     if (renameat(l->layers, name, l->layers, moved) < 0 &&
         sys_remove_tree(l->layers, name, &e) < 0) {
         log_error("layer %s may be damaged and cannot be removed: %s", name, e.text);
     }
 }
 
-/* Layers that are not known to be on the disk go, unless a live sandbox uses them. Those are
- * synced; after a failed sync they stay until a later sweep, and the result is true. */
+/* Discards layers that are not known to be on disk. Those that a live sandbox uses are synced
+ * instead. Returns true if a later sweep is needed, because a layer whose sync failed is still in
+ * use. */
 static bool discard_unsynced(struct launcher *l)
 {
     int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -485,8 +489,8 @@ static bool discard_unsynced(struct launcher *l)
     return failed;
 }
 
-/* What errands left half-done, an earlier launcher's or ours that were killed: none is at work. In
- * a process of its own, like them. */
+/* Removes what killed helpers left half-done, whether ours or an earlier launcher's. No helper may
+ * be running. The slow part runs in a detached process. */
 void sandbox_helpers_sweep(struct launcher *l)
 {
     const int dirs[] = { l->layers, l->runs };
@@ -500,7 +504,7 @@ void sandbox_helpers_sweep(struct launcher *l)
         return;
     }
     if (pid > 0) {
-        (void)waitpid(pid, NULL, 0); /* it only forks: the sweep is nobody's to wait for */
+        (void)waitpid(pid, NULL, 0); /* the child only forks; nobody waits for the grandchild */
         return;
     }
     if (fork() != 0) {

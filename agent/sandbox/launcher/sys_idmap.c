@@ -1,4 +1,4 @@
-/* Finds out whether layers can be mapped, by mounting one overlay as a run does. */
+/* Tests whether layers can be id-mapped, by mounting an overlay in the way that a run does. */
 #include <errno.h>
 #include <fcntl.h>
 #include <sys/mount.h>
@@ -9,7 +9,7 @@
 #include "agent/sandbox/launcher/sys_idmap.h"
 #include "common/log.h"
 
-/* An overlay over layers/, read-only, with its owners as userns has them (-1: as they are). */
+/* Tries to mount an overlay over layers/, with owners mapped through userns (-1: unmapped). */
 static int try_overlay(int userns, struct err *e)
 {
     static const char *const dirs[] = { "slot/l", "slot/u", "slot/w", "slot/m" };
@@ -32,7 +32,8 @@ static int try_overlay(int userns, struct err *e)
     return rc;
 }
 
-/* Files of images belong to many; a share of another machine's may refuse that. */
+/* Tests that files in layers/ can be given to other users, as images need. A network file system
+ * may refuse that. */
 static int try_owner(const struct launcher *l, uint32_t id, struct err *e)
 {
     static const char name[] = SANDBOX_UNPACKING "owner";
@@ -46,8 +47,8 @@ static int try_owner(const struct launcher *l, uint32_t id, struct err *e)
     return rc;
 }
 
-/* Every job gets the storage ids. What must be out of its reach, its init and the maker of its
- * namespaces, gets one of the slot's own range, which nobody has then. */
+/* The job gets the storage ids. Its init, which also creates the namespaces, must be out of the
+ * job's reach, so it gets an id from the slot's own range, which is otherwise unused. */
 void sandbox_idmap_share(struct slot_box *b)
 {
     b->init_id = b->root_id + IDS_PER_SLOT - 1;

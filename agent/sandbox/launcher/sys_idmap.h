@@ -1,20 +1,21 @@
 /*
- * sys_idmap - whose ids the files of layers have in a sandbox.
+ * sys_idmap - decides how the owners of layer files appear in a sandbox.
  *
- * On disk they belong to the storage ids. Each slot has ids of its own, and mounts layers so that
- * their owners show as those: that takes Linux 5.19 and a file system that maps ids. Elsewhere all
- * slots use the storage ids themselves. Layers are the same on disk either way, and an upgrade of
- * the kernel needs nothing else.
+ * On disk the files belong to the storage ids (65,536 ids from sandbox.uid_base on). Each slot has
+ * its own id range and uses id-mapped mounts to show the files as owned by that range. That needs
+ * Linux 5.19 and a file system with id mapping. Otherwise all slots run with the storage ids
+ * themselves. Layers are the same on disk either way, so a kernel upgrade needs no migration.
  */
 #ifndef AGENT_SANDBOX_LAUNCHER_SYS_IDMAP_H
 #define AGENT_SANDBOX_LAUNCHER_SYS_IDMAP_H
 
 #include "agent/sandbox/launcher/sys_launcher.h"
 
-/* In the launcher's root, with its slots made and none in use: tries what a run will need, and
- * settles the ids of all slots. Fails where no run could start. */
+/* Tests whether id-mapped layers work, and sets the ids of all slots accordingly. Call it in the
+ * launcher's root, after the slots are allocated and before any is used. Fails if no run could
+ * start on this machine. */
 int sandbox_idmap_find(struct launcher *l, struct err *e);
 bool sandbox_idmap_shared(const struct launcher *l); /* do all slots have the same ids? */
-void sandbox_idmap_share(struct slot_box *box);      /* gives a slot those ids */
+void sandbox_idmap_share(struct slot_box *box);      /* makes a slot use the storage ids */
 
 #endif

@@ -1,7 +1,7 @@
 /*
- * A slot's IPC namespace. A new one costs a file system and two tables of sysctls, and its end
- * waits for all processors. Few jobs leave anything in theirs, so the next run gets the same one,
- * unless a queue, a semaphore or shared memory is in it.
+ * A slot's IPC namespace. Creating one costs a file system and two sysctl tables, and destroying
+ * one waits for all CPUs. Few jobs leave anything in theirs, so the next run reuses the namespace
+ * unless it holds a message queue, a semaphore or shared memory.
  */
 #include <dirent.h>
 #include <fcntl.h>
@@ -17,8 +17,8 @@
 #include "agent/sandbox/init/sys_mount_attr.h"
 #include "agent/sandbox/sys_sandbox.h"
 
-/* Opens the directory of the caller's POSIX message queues, on a mount that is attached nowhere.
- * -1: the kernel has none, or refuses. */
+/* Opens the directory of the caller's POSIX message queues, on a detached mount. Returns -1 if the
+ * kernel lacks them or refuses the mount. */
 static int open_queues(void)
 {
     AUTO_FD int root = sandbox_mount_detached("mqueue", 0);
@@ -26,7 +26,8 @@ static int open_queues(void)
     return root < 0 ? -1 : openat(root, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 }
 
-/* A directory without queues has "." and "..". The room is enough for those and any third name. */
+/* Does the directory hold only "." and ".."? The buffer is large enough for those and any third
+ * name. */
 static bool has_no_queue(int dir)
 {
     char entries[3 * sizeof(struct dirent64)];

@@ -1,7 +1,7 @@
 /*
- * The launcher: starts, one epoll loop, ends. It holds the listening sockets but reads nothing from
- * the network; it lives in a mount namespace with next to nothing in it, which is what new
- * sandboxes are copied from.
+ * The launcher's start-up, epoll loop and shutdown. It holds the listening sockets but reads
+ * nothing from the network. It lives in an almost empty mount namespace, from which the mount
+ * namespaces of new sandboxes are copied.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -28,15 +28,15 @@
 
 /* ---- start ---- */
 
-/* What the machine knows us by, also when we come back: of the directory's real path, and of a
- * number that it has had since it was made. In containers that share control groups or a network
- * others have the same path. Versions up to 0.2 took the path as the settings spelled it, `said`:
- * a second number, kept from our first start there on, makes up for the difference. */
+/* Computes the tag that identifies this agent on the machine, across restarts. It combines a hash
+ * of data_dir's real path with a random number from the lock file, because containers that share
+ * cgroups or a network may use the same path. Releases up to 0.2 hashed the path as configured
+ * (`said`), so a second stored number keeps their tag unchanged. */
 static uint32_t tag_of(int data, int lock, const char *path, const char *said)
 {
     uint32_t kept[2] = { 0, 0 };
     uint32_t sum = (uint32_t)sandbox_checksum(path, strlen(path));
-    bool fresh = faccessat(data, "runs", F_OK, AT_SYMLINK_NOFOLLOW) < 0; /* nothing has run here */
+    bool fresh = faccessat(data, "runs", F_OK, AT_SYMLINK_NOFOLLOW) < 0; /* a new data_dir */
     ssize_t n = fresh ? 0 : sys_pread_full(lock, kept, sizeof(kept), 0);
     if (n != (ssize_t)sizeof(kept)) {
         kept[0] = n == (ssize_t)sizeof(kept[0]) ? kept[0] : 0;
@@ -49,8 +49,8 @@ static uint32_t tag_of(int data, int lock, const char *path, const char *said)
     return sum ^ kept[0] ^ kept[1];
 }
 
-/* Two launchers on one directory would end each other's runs. The descriptor stays open: the lock
- * goes with this process, and with no child of it. */
+/* Locks data_dir, because two launchers there would kill each other's runs. The descriptor stays
+ * open; the lock ends with this process, and no child inherits it. */
 static int lock_directory(struct launcher *l, int data, const char *path, struct err *e)
 {
     pid_t holder = 0;
@@ -71,8 +71,8 @@ static int lock_directory(struct launcher *l, int data, const char *path, struct
     return 0;
 }
 
-/* Images and runs' disks may lie on another disk, behind a link that root has made; the other
- * folders move files between them. */
+/* Opens a folder of data_dir. The folders for images and runs' disks (`movable`) may be root-owned
+ * links to another disk. The other folders may not, because files are moved between them. */
 static int open_folder(int data, const char *path, const char *name, bool movable, struct err *e)
 {
     struct stat above = { 0 };
@@ -90,7 +90,8 @@ static int open_folder(int data, const char *path, const char *name, bool movabl
                : fd;
 }
 
-/* data_dir and what is in it, with the owners that keep the agent from forging outputs. */
+/* Creates data_dir and its folders, with owners that keep the agent process from forging
+ * outputs. */
 static int make_directories(struct launcher *l, struct err *e)
 {
     static const struct {
@@ -129,7 +130,8 @@ static int make_directories(struct launcher *l, struct err *e)
         if (strcmp(dirs[i].name, "spool") == 0) {
             l->spool = fd_take(&fd);
         } else if (strcmp(dirs[i].name, "runs") == 0) {
-            /* The agent lists and opens runs, by its group, which what is made there inherits. */
+            /* The agent lists and opens runs through its group, which the set-gid bit passes on to
+             * new files. */
             if (fchown(fd, 0, l->agent_gid) < 0 || fchmod(fd, 02750) < 0) {
                 return err_set(e, -errno, "open '%s/runs'", path);
             }
@@ -145,9 +147,9 @@ static int make_directories(struct launcher *l, struct err *e)
     return 0;
 }
 
-/* A mount namespace of our own, with nothing shared and its true root as ours: under chroot "/" is
- * no mount, and neither its propagation can be changed nor can it be left by pivot_root. Entering
- * the namespace that we are in moves us to its root. *ret_data is the data directory in it. */
+/* Enters a new, private mount namespace and moves to its real root. Under chroot, "/" is not a
+ * mount point, so changing its propagation and pivot_root would fail. setns() into our own
+ * namespace gets us out of the chroot. *ret_data is the data directory in the new namespace. */
 static int own_mounts(struct launcher *l, int *ret_data, struct err *e)
 {
     const char *data_dir = l->settings->node.data_dir;
@@ -162,7 +164,7 @@ static int own_mounts(struct launcher *l, int *ret_data, struct err *e)
     return 0;
 }
 
-/* An almost empty root: every mount in it is copied for each sandbox. */
+/* Moves into an almost empty root, because every mount in it is copied for each sandbox. */
 static int enter_empty_root(struct launcher *l, struct err *e)
 {
     static const char *const kept[] = { "layers", "runs" };
@@ -190,7 +192,8 @@ static int enter_empty_root(struct launcher *l, struct err *e)
     if (mkdir(to, 0755) < 0 || mount("/proc", to, NULL, MS_BIND, NULL) < 0) {
         return err_set(e, -errno, "bind /proc");
     }
-    /* The file that spawners are executed from: never twice from one mount (sys_slot.c). */
+    /* The binary that spawners are executed from. Each spawner uses its own clone of this mount
+     * (sys_slot_make.c). */
     snprintf(to, sizeof(to), "%s/exe", path);
     AUTO_FD int file = open(to, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
     if (file < 0 || move_mount(l->exe_tree, "", AT_FDCWD, to, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
@@ -253,7 +256,7 @@ static int start_loop(struct launcher *l, struct err *e)
     }
     sigprocmask(SIG_BLOCK, &set, NULL);
     (void)signal(SIGPIPE, SIG_IGN);
-    (void)signal(SIGIO, SIG_IGN); /* somebody opens a file while we ask who else has it open */
+    (void)signal(SIGIO, SIG_IGN); /* sent if a file is opened while we hold a lease on it */
     l->epoll = epoll_create1(EPOLL_CLOEXEC);
     int fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
     if (l->epoll < 0 || fd < 0) {
@@ -301,8 +304,9 @@ static int launcher_start(struct launcher *l, struct err *e)
     rc = rc == 0 ? make_directories(l, e) : rc;
     rc = rc == 0 ? sandbox_cgroup_find(&l->cg, l->settings, l->tag, e) : rc;
     rc = rc == 0 ? sandbox_cgroup_require(&l->cg, l->settings, e) : rc;
-    rc = rc == 0 ? start_loop(l, e) : rc; /* from here on no signal ends us */
-    /* It starts while the rest is made here, and is not spoken to before that is done. */
+    rc = rc == 0 ? start_loop(l, e) : rc; /* from here on, signals go to the signalfd */
+    /* The agent process starts up in parallel. We do not use its socket until our own set-up is
+     * done. */
     rc = rc == 0 ? sandbox_agent_fork(l, e) : rc;
     rc = rc == 0 ? sandbox_filter_build(FILTER_STRICT, &l->filter, e) : rc;
     const unsigned of_jobs = FILTER_GATED | (l->settings->sandbox.strict ? FILTER_STRICT : 0);
@@ -315,7 +319,8 @@ static int launcher_start(struct launcher *l, struct err *e)
         const struct userns_ids ids = { .outside = storage, .maker = storage };
         rc = sandbox_userns_make(&ids, 0, &l->storage_userns, NULL, e);
     }
-    /* A node on which every run fails looks idle, and would draw all runs of the cluster. */
+    /* Refuse to start if no run could: such a node looks idle, and would attract all the cluster's
+     * runs. */
     rc = rc == 0 ? sandbox_idmap_find(l, e) : rc;
     rc = rc == 0 ? sandbox_scan_start(l, e) : rc;
     if (rc < 0) {
@@ -340,7 +345,7 @@ void sandbox_launcher_refresh(struct launcher *l, bool asked)
 {
     const struct sandbox_launcher_config *c = l->config;
     l->news = (c->refresh != NULL && c->refresh(c->refresh_arg, l->host_root, asked)) || l->news;
-    if (l->news && l->agent_ready) { /* earlier the signal would end it */
+    if (l->news && l->agent_ready) { /* SIGUSR1 would kill an agent that is not ready */
         l->news = false;
         (void)kill(l->agent, SIGUSR1);
     }
@@ -358,7 +363,7 @@ static void on_signals(struct launcher *l)
                 if (l->agent_ready) {
                     (void)kill(l->agent, SIGHUP);
                 } else {
-                    l->hup = true; /* the signal would end it: it hears of it when it is ready */
+                    l->hup = true; /* SIGHUP would kill it now; send it when it is ready */
                 }
                 (void)sys_sd_notify("READY=1");
             }
@@ -420,8 +425,8 @@ static void on_event(struct launcher *l, struct watch *w, uint32_t events)
     }
 }
 
-/* One step of what can wait. While runs are being ordered, only what they are short of. False:
- * there is nothing left to do. */
+/* Does one piece of deferred work. While runs keep arriving (`busy`), it only builds a sandbox for
+ * a kind that has none. Returns false if there is nothing to do. */
 static bool do_chore(struct launcher *l, bool busy)
 {
     if (busy) {
@@ -431,13 +436,13 @@ static bool do_chore(struct launcher *l, bool busy)
         return true;
     }
     if (sandbox_slot_is_going(l)) {
-        return false; /* its init has the files of a run open that may be removed next */
+        return false; /* an exiting init still holds files of a run that may be removed next */
     }
     return sandbox_helper_chore(l) || sandbox_pool_refill(l, false) || sandbox_slot_chore_base(l) ||
            sandbox_rundir_refill(l);
 }
 
-/* Returns how long the loop may sleep for them, at most `ms` (-1: no limit). */
+/* Does deferred work. Returns how long the loop may sleep, at most `ms` (-1: no limit). */
 static int do_chores(struct launcher *l, int ms)
 {
     uint64_t passed = sys_mono_us() - l->ordered_us;
@@ -470,7 +475,7 @@ static void launcher_serve(struct launcher *l)
         int n = epoll_wait(l->epoll, events, ARRAY_LEN(events), sandbox_memory_due(l, timeout));
         for (int i = 0; i < n; i++) {
             struct watch *w = events[i].data.ptr;
-            if (w->fd >= 0) { /* else an earlier event of this round closed it */
+            if (w->fd >= 0) { /* otherwise an earlier event of this batch closed the watch */
                 on_event(l, w, events[i].events);
             }
         }
@@ -484,8 +489,8 @@ static void launcher_serve(struct launcher *l)
     }
 }
 
-/* Spawners follow the end of their sockets; then the groups that nothing lives in can go. What
- * still runs keeps its own. */
+/* Shuts down: closes the spawners' sockets so that they exit, then removes the empty cgroups. Live
+ * runs keep theirs. */
 static void launcher_end(struct launcher *l)
 {
     enum { SPAWNER_END_MS = 2000 };

@@ -1,7 +1,7 @@
 /*
- * launcher - the launcher process's own structures: one epoll loop over the agent's socket, the
- * slots' sockets, pidfds and timers. Nothing in it waits: mounts happen in spawners, trees are
- * removed and layers unpacked in errands.
+ * launcher - the launcher process's own structures. It is one epoll loop over the agent's socket,
+ * the slots' sockets, pidfds and timers, and it never blocks: spawners do the mounting, and helper
+ * processes unpack layers and remove directory trees.
  */
 #ifndef AGENT_SANDBOX_LAUNCHER_SYS_LAUNCHER_H
 #define AGENT_SANDBOX_LAUNCHER_SYS_LAUNCHER_H
@@ -20,10 +20,11 @@ enum {
     REMOVALS_MAX = 64
 };
 
-/* What can wait, waits until no run has been ordered for so long, or nothing else is left. */
+/* Deferrable work ("chores") waits until no run has been requested for this long, unless nothing
+ * else is left to do. */
 enum { QUIET_US = 1000 };
 
-/* What an epoll event is about. */
+/* The source of an epoll event. */
 enum watch_kind {
     WATCH_NONE,
     WATCH_SIGNALS,
@@ -41,7 +42,7 @@ enum watch_kind {
 };
 struct watch {
     enum watch_kind kind;
-    int fd; /* -1: not watched; owned */
+    int fd; /* owned by the watch; -1: not watched */
     void *owner;
 };
 
@@ -54,60 +55,62 @@ enum cgroup_kind {
     CG_PIDS,
     CG_BLKIO,
     CG_FREEZER,
-    CG_CPUSET, /* limits nothing of ours: programs look for it */
+    CG_CPUSET, /* we set no limit in it, but programs look for it */
     CG_V2,
     CG_COUNT
 };
 
 struct cgroups {
-    int version;           /* 2, 1 or 0 */
-    int parent[CG_COUNT];  /* directories that hold the slots' groups; -1 */
-    bool can[CG_COUNT];    /* controllers that limit or count (v2: of the unified group) */
-    int earlier;           /* v2: the parent that an older agent made at the top; -1 */
-    uint64_t memory_limit; /* of our group and those above; UINT64_MAX: none */
-    uint64_t cpus_milli;   /* the same, thousandths of processors */
-    char group[32];        /* the parents' name */
+    int version;           /* cgroup version 2 or 1; 0: no cgroups */
+    int parent[CG_COUNT];  /* directories that hold the slots' cgroups, or -1 */
+    bool can[CG_COUNT];    /* which controllers are usable for limits or accounting */
+    int earlier;           /* v2: a top-level parent cgroup made by an older agent, or -1 */
+    uint64_t memory_limit; /* lowest limit of our cgroup and its ancestors; UINT64_MAX: none */
+    uint64_t cpus_milli;   /* likewise for CPU time, in thousandths of a CPU */
+    char group[32];        /* name of the parent directories */
 };
 struct cgroup_dirs {
-    int fd[CG_COUNT]; /* one slot's groups; -1 */
+    int fd[CG_COUNT]; /* one slot's cgroup directories, or -1 */
 };
 
 int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t tag, struct err *e);
-/* What jobs have in all, in thousandths of processors: those that the launcher may run on, and the
- * share of them that its groups are limited to. */
+/* The CPU capacity for all jobs, in thousandths of a CPU: the CPUs that the launcher may run on,
+ * capped by the CPU limit of its cgroups. */
 uint64_t sandbox_cgroup_cpus(const struct cgroups *c);
-/* Makes (or finds) the slot's groups. v2: a fresh leaf, empty. */
+/* Creates or opens the slot's cgroups. With v2 it always creates a new, empty leaf. */
 int sandbox_cgroup_open(const struct cgroups *c, uint32_t slot, struct cgroup_dirs *ret,
                         struct err *e);
-/* Only what is there. */
+/* Opens those of the slot's cgroups that exist, and creates none. */
 void sandbox_cgroup_open_existing(const struct cgroups *c, uint32_t slot, struct cgroup_dirs *ret);
 void sandbox_cgroup_close(struct cgroup_dirs *d);
-/* The caller moves into the v1 groups (a spawner, once). */
+/* Moves the calling process into the slot's v1 cgroups. Each spawner does this once. */
 int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e);
 /* Did the slot's spawner call sandbox_cgroup_renew() since d was opened? */
 bool sandbox_cgroup_renewed(const struct cgroups *c, uint32_t slot, const struct cgroup_dirs *d);
 int sandbox_cgroup_limit(const struct cgroups *c, const struct cgroup_dirs *d,
                          const struct sandbox_limits *l, struct err *e);
-/* The memory of all slots together. */
+/* Sets the memory limit of all slots together. */
 void sandbox_cgroup_limit_all(const struct cgroups *c, uint64_t memory_bytes);
-enum { CGROUP_WEIGHT = 100 }; /* the usual share of the processors */
-/* 1 to 10000. A preference: where it can not be set, nobody has another. */
+enum { CGROUP_WEIGHT = 100 }; /* the default CPU weight */
+/* Sets the CPU weight, 1 to 10000. Failure is ignored: all runs then have the same weight. */
 void sandbox_cgroup_weight(const struct cgroups *c, const struct cgroup_dirs *d, uint64_t weight);
-/* v2: removes the leaf. -EBUSY: something lives in it. */
+/* v2: removes the slot's leaf cgroup. -EBUSY: it still has processes. */
 int sandbox_cgroup_remove(const struct cgroups *c, uint32_t slot);
-/* Kills every process in the slot's groups but `spare`; returns how many it saw. */
+/* Kills every process in the slot's cgroups except `spare`. Returns how many it found. */
 unsigned sandbox_cgroup_kill(const struct cgroups *c, const struct cgroup_dirs *d, pid_t spare);
-/* Removes every group of slots that is empty (at start and end). */
+/* Removes all empty slot cgroups. Called at start-up and at shutdown. */
 void sandbox_cgroup_sweep(const struct cgroups *c, uint32_t slots);
-/* Removes the slots' parents where no slot is left (at the end). */
+/* Removes the parent cgroups if no slot cgroup is left in them. Called at shutdown. */
 void sandbox_cgroup_end(const struct cgroups *c);
-/* -EPERM: limits cannot be enforced, in a container, where that is the operator's oversight. */
+/* Returns -EPERM if we run in a container without usable cgroups. Limits could not be enforced, and
+ * in a container that is a configuration mistake. */
 int sandbox_cgroup_require(const struct cgroups *c, const struct settings *s, struct err *e);
 void sandbox_cgroup_telemetry(const struct cgroup_dirs *d, struct telemetry_dirs *ret);
-/* v1: an eventfd that fires when the memory limit is hit; -1. */
+/* v1: returns an eventfd that fires when the memory limit is hit, or -1. */
 int sandbox_cgroup_oom_event(const struct cgroup_dirs *d);
 
-/* Pids in the slot's groups but `spare`, into ret; how many, at most max. 0 without groups. */
+/* Stores up to `max` pids from the slot's cgroups in ret, except `spare`, and returns how many.
+ * Returns 0 if there are no cgroups. */
 size_t sandbox_cgroup_list(const struct cgroups *c, const struct cgroup_dirs *d, pid_t spare,
                            pid_t *ret, size_t max);
 
@@ -119,9 +122,10 @@ size_t sandbox_cgroup_list(const struct cgroups *c, const struct cgroup_dirs *d,
  *   |____ ENDING <____| |-> PREPARING -> READY -> SETUP      (a sandbox built ahead)
  *       (idle for long)         |__________|-> DROPPING -> FREE
  * EMPTY -> ADOPTED -> EMPTY   (a sandbox of an earlier launcher)
- * It waits in MAKING, CLEANING, ENDING (for the spawner), PREPARING, SETUP (for the set-up
- * process), READY (for a run), RUNNING, ENDED, DROPPING (for init's death), ADOPTED. From PREPARING
- * a run may be taken, too: SETUP then waits for both.
+ *
+ * A slot waits for its spawner in MAKING, CLEANING and ENDING; for the set-up process in PREPARING
+ * and SETUP; for a run in READY; and for init's death in RUNNING, ENDED, DROPPING and ADOPTED.
+ * A run may also claim a PREPARING slot. SETUP then waits for the build and for the start.
  */
 enum slot_state {
     SLOT_EMPTY,
@@ -132,14 +136,14 @@ enum slot_state {
     SLOT_DROPPING,
     SLOT_SETUP,
     SLOT_RUNNING,
-    SLOT_ENDED, /* its end was told; init is going, or waits until it may */
-    SLOT_DIRTY, /* init is gone: to be cleaned when there is time */
+    SLOT_ENDED, /* the run's end was reported; init is exiting, or waits for permission to */
+    SLOT_DIRTY, /* init is gone; the slot is cleaned when there is time */
     SLOT_CLEANING,
     SLOT_ENDING,
     SLOT_ADOPTED
 };
 
-/* What STARTED says of a start: enum sandbox_start_kind, of the agent's side. */
+/* The start kind in a STARTED message. Same values as the agent's enum sandbox_start_kind. */
 enum slot_kind { SLOT_KIND_COLD, SLOT_KIND_CACHED, SLOT_KIND_WARM };
 
 struct launcher;
@@ -147,21 +151,21 @@ struct nat;
 struct slot_nat;
 struct resctrl;
 
-/* A run's directory before it has a name (sys_rundir.c). */
+/* A spare run directory: created ahead of time, and renamed when a run takes it (sys_rundir.c). */
 struct spare {
     unsigned long number;
     int dir;
     int fds[SPAWN_FDS_MAX];
 };
 
-/* A kind of run: what its sandboxes are built from (sys_pool.c). */
+/* A kind of sandbox: the part of a spec that prepared sandboxes are built from (sys_pool.c). */
 struct box_key {
-    struct sandbox_spec spec; /* points into blob; no arguments or environment but one word */
+    struct sandbox_spec spec; /* points into blob; has a dummy command and no environment */
     struct buf blob;
-    int fd;                       /* the same, for spawners; -1: the place is free */
-    struct sandbox_limits limits; /* of its last run: the next one's, as a rule */
+    int fd;                       /* memory file with blob, for spawners; -1: unused entry */
+    struct sandbox_limits limits; /* limits of the last run, which the next usually shares */
     struct pool_use use;
-    uint64_t bad_until_ms; /* a sandbox of this kind could not be built */
+    uint64_t bad_until_ms; /* after a failed build, none is built ahead until this time */
 };
 enum { BOX_KEYS_MAX = 32 };
 
@@ -171,91 +175,96 @@ struct slot {
     struct slot_box box;
     struct watch sock, spawner, init, oom;
     pid_t spawner_pid;
-    uint64_t free_since_ms; /* FREE: the monotonic clock */
+    uint64_t free_since_ms; /* when the slot became FREE (monotonic clock) */
     struct cgroup_dirs dirs;
     struct telemetry_fds fds;
-    struct telemetry_perf perf;    /* of the spawner, so of every sandbox that it makes */
-    struct sandbox_limits applied; /* v1: what the groups are set to */
+    struct telemetry_perf perf;    /* perf counters of the spawner, inherited by its sandboxes */
+    struct sandbox_limits applied; /* v1: the limits that the cgroups currently have */
     bool limited;
-    bool based;       /* file.base was read since the last run */
+    bool based;       /* the baseline reading file.base was taken since the last run */
     bool left_little; /* its last run ended with at most SLOT_LITTLE_BYTES of memory in use */
-    /* The sandbox, in PREPARING, READY, DROPPING and from SETUP to ENDED: */
+    /* The sandbox. Valid in PREPARING, READY, DROPPING, and from SETUP to ENDED. */
     struct watch job;    /* the sandbox's own socket */
-    struct spare home;   /* PREPARING, READY, DROPPING: the directory that a run will have */
-    struct box_key *key; /* NULL: of no kind that is known */
-    int uts;             /* READY: its UTS namespace; -1 */
+    struct spare home;   /* PREPARING, READY, DROPPING: the future run's directory */
+    struct box_key *key; /* the sandbox's kind; NULL: none, or no longer known */
+    int uts;             /* READY: the sandbox's UTS namespace, or -1 */
     struct start_request start;
-    int pend_spec, pend_payload, pend_secrets; /* a run that waits for CLONED or PREPARED; -1 */
-    int secrets;                               /* READY: its directory for secrets; -1 */
-    uint32_t job_uid, job_gid;                 /* READY: its job's, as the sandbox counts */
+    int pend_spec, pend_payload, pend_secrets; /* held until CLONED or PREPARED; else -1 */
+    int secrets;                               /* READY: the secrets directory, or -1 */
+    uint32_t job_uid, job_gid;                 /* READY: the job's ids inside the sandbox */
     char pend_hostname[64];
     bool cloned;          /* init exists */
-    bool outfitted;       /* its spawner holds a run's disk and caches, until CLEANED */
-    uint64_t disk_bytes;  /* of that disk */
+    bool outfitted;       /* the spawner holds a run's disk and caches, until CLEANED */
+    uint64_t disk_bytes;  /* size of that disk */
     struct slot_nat *nat; /* sys_nat.c; NULL: no interface yet */
-    /* The run, in SETUP, RUNNING and ADOPTED: */
+    /* The run. Valid in SETUP, RUNNING and ADOPTED. */
     struct ulid run;
     uint32_t attempt;
-    struct sandbox_state file; /* as in the run's directory */
+    struct sandbox_state file; /* contents of the state file in the run's directory */
     int run_dir;
-    int mounts;                   /* the sandbox's mount namespace; -1 */
-    int door, log;                /* of a worker or a debug run; -1 */
+    int mounts;                   /* the sandbox's mount namespace, or -1 */
+    int door, log;                /* the worker's or terminal's socket, and the log pipe; or -1 */
     int ports[SANDBOX_PORTS_MAX]; /* listening sockets on the sandbox's loopback */
     size_t ports_len;
-    unsigned resolv_seen; /* of the launcher's resolv_changes, by its spawner */
+    unsigned resolv_seen; /* launcher.resolv_changes when the spawner was started */
     bool stop_asked;
-    bool out_of_room;          /* sandbox_memory_kill() has killed it */
-    uint64_t grace_ms;         /* of the run; 0: taken over, and not known */
-    enum init_order pending;   /* did not fit into init's queue; 0: none */
-    uint64_t pending_until_ms; /* then init is killed; the monotonic clock. 0: it was */
-    /* Its run's words wait for PREPARED: it is built ahead, gets secrets, or both its processes
-     * must be there to be put into groups. */
+    bool out_of_room;          /* sandbox_memory_kill() has killed the run */
+    uint64_t grace_ms;         /* the run's grace period; 0: unknown, as for an adopted run */
+    enum init_order pending;   /* an order that did not fit into init's signal queue; 0: none */
+    uint64_t pending_until_ms; /* when to kill init (monotonic clock); 0: already killed */
+    /* The start request is held back until the sandbox reports PREPARED. That is needed if it is
+     * built ahead, gets secrets, or needs both its processes to exist for RDT or core isolation. */
     bool tells_prepared;
-    bool rdt_live;     /* it has a run or a worker: set by sandbox_resctrl_enter() and _adopt() */
-    uint32_t rdt_life; /* with file.rdt_group: of which life of the file system that is */
+    bool rdt_live; /* the slot has a run or worker; set by sandbox_resctrl_enter() and _adopt() */
+    uint32_t rdt_life; /* which mount of resctrl file.rdt_group belongs to */
 };
 
-/* A RUN as it came from the agent, decoded and checked. */
+/* A RUN request from the agent, decoded and checked. */
 struct run_order {
     const struct sandbox_spec *spec;
     int spec_fd;
     int payload;  /* -1: none */
-    int *secrets; /* *secrets -1: none; taken when they are kept */
+    int *secrets; /* *secrets is the memory file or -1; a callee that keeps it sets it to -1 */
     uint64_t payload_bytes;
     uint64_t arrival_us;
 };
 
 int sandbox_slot_make(struct slot *s, struct err *e);
-/* Does its payload become a layer, instead of a copy? NULL: no run, so no. */
+/* Is the run's payload mounted as a layer instead of being copied in? False if o is NULL. */
 bool sandbox_slot_layered(const struct run_order *o);
-/* Builds a sandbox in a slot that has none, for the run of `order`, or ahead (NULL). A run with an
- * outfit, or a worker, is of no kind: its key is NULL. */
+/* Builds a sandbox in a free slot, for the run in `order`, or ahead of time if order is NULL. `key`
+ * is NULL for a run that cannot use a prepared sandbox, such as a worker or one with
+ * attachments. */
 int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_order *order,
                        struct err *e);
-/* A FREE slot, or one that sandbox_pool_choose() gave. */
+/* Starts a run in a slot that is FREE or that sandbox_pool_choose() returned. */
 int sandbox_slot_start(struct slot *s, const struct run_order *order, struct err *e);
-bool sandbox_slot_soon_free(const struct launcher *l); /* will one be without a run's end? */
-/* Lets one ended init go, or cleans one DIRTY slot; false: there is none. */
+/* Will a slot become free without any further run having to end? */
+bool sandbox_slot_soon_free(const struct launcher *l);
+/* Does one chore: lets an ended init exit, or cleans a DIRTY slot. False: there was nothing to
+ * do. */
 bool sandbox_slot_chore(struct launcher *l);
-/* Takes the reading that the next run of one free slot counts from; false: no slot lacks it. */
+/* Takes the baseline reading for the next run of one free slot. Returns false if no slot needs
+ * one. */
 bool sandbox_slot_chore_base(struct launcher *l);
-bool sandbox_slot_is_going(const struct launcher *l); /* is a slot ENDED, its init not yet gone? */
-/* ENDED: init may go. */
+bool sandbox_slot_is_going(const struct launcher *l); /* is any slot in the state ENDED? */
+/* Makes the init of an ENDED slot exit. */
 void sandbox_slot_let_go(struct slot *s);
 void sandbox_slot_clean(struct slot *s); /* DIRTY -> CLEANING */
-/* DIRTY -> FREE, for a run that waits, if the last one left little; else false. The last one's
- * mounts stay until sandbox_slot_drop_mounts(), so that they go while the new sandbox is built. */
+/* Moves a DIRTY slot straight to FREE for a waiting run, if the last run left little memory in use;
+ * otherwise returns false. The last run's mounts stay until sandbox_slot_drop_mounts(), so that
+ * they are torn down while the new sandbox is built. */
 bool sandbox_slot_skip_cleaning(struct slot *s);
 void sandbox_slot_drop_mounts(struct slot *s);
-/* Ends the spawners of slots that nobody has used for a minute. */
+/* Ends the spawners of slots that have been unused for a minute. */
 void sandbox_slot_trim(struct launcher *l);
-/* PREPARING or READY: the sandbox goes. */
+/* Discards the sandbox of a PREPARING or READY slot. */
 void sandbox_slot_drop(struct slot *s);
 void sandbox_slot_on_sock(struct slot *s);
 void sandbox_slot_on_spawner(struct slot *s);
 void sandbox_slot_on_init(struct slot *s);
 void sandbox_slot_on_box(struct slot *s);
-void sandbox_slot_watch_oom(struct slot *s); /* v1: until the slot is made again */
+void sandbox_slot_watch_oom(struct slot *s); /* v1: watches the memory cgroup's OOM event */
 void sandbox_slot_on_oom(struct slot *s);
 struct slot *sandbox_slot_find(struct launcher *l, struct ulid run, uint32_t attempt);
 void sandbox_slot_report_started(struct slot *s, bool adopted);
@@ -264,148 +273,158 @@ void sandbox_slot_forget_layer(struct slot *s, const struct digest *id);
 
 /* ---- orders to a slot's init (sys_slot_order.c) ---- */
 
-/* Reaches init, or ends it. -ESRCH: there is none yet, or none any more. */
+/* Sends an order to init. If the order cannot be delivered in time, init is killed instead. -ESRCH:
+ * the slot has no init. */
 int sandbox_slot_order(struct slot *s, enum init_order order);
-/* Tries again what init had no room for. Returns how long the loop may sleep, at most `ms` (-1: no
- * limit). */
+/* Retries orders that did not fit into an init's signal queue. Returns how long the loop may sleep,
+ * at most `ms` (-1: no limit). */
 int sandbox_slot_orders(struct launcher *l, int ms);
-/* init is gone: writes the record of one that was killed because no order reached it. */
+/* Call when init is gone. If it was killed because a stop order could not be delivered, this writes
+ * the exit record. */
 void sandbox_slot_order_record(struct slot *s);
 void sandbox_slot_order_over(struct slot *s);
 
-/* ---- a worker's door (sys_door.c) ---- */
+/* ---- a worker's socket and a run's ports (sys_door.c) ---- */
 
-#define SANDBOX_DOOR_FILE "door"                /* in the directory of a worker; empty */
-void sandbox_door_adopt(struct slot *s);        /* takes copies of its init's */
-void sandbox_door_adopt_of_run(struct slot *s); /* if the run has one */
+#define SANDBOX_DOOR_FILE "door"                /* empty file that marks a worker's directory */
+void sandbox_door_adopt(struct slot *s);        /* fetches a worker's socket and log from init */
+void sandbox_door_adopt_of_run(struct slot *s); /* fetches a debug run's socket, if any */
 void sandbox_ports_adopt(struct slot *s);
 void sandbox_door_shut(struct slot *s);
 
-/* ---- groups of a slot (sys_slot_groups.c) ---- */
+/* ---- a slot's cgroups (sys_slot_groups.c) ---- */
 
-/* The groups with these limits. v2: a fresh leaf, when there is none. */
+/* Applies these limits to the slot's cgroups. With v2 it first creates a leaf if there is none. */
 int sandbox_groups_limit(struct slot *s, const struct sandbox_limits *limits, struct err *e);
-/* The reading that the next run counts from. */
+/* Takes the baseline reading from which the next run's usage is counted. */
 void sandbox_groups_base(struct slot *s);
 void sandbox_groups_done(struct slot *s);
-/* enum sandbox_hit: what the groups tell since that base. */
+/* Returns the enum sandbox_hit bits for limits that the cgroups have hit since `base` was taken. */
 uint8_t sandbox_groups_hits(const struct sandbox_state *base, const struct cgroup_dirs *d);
-/* All that is known of it now; nothing known leaves *ret as it was. */
+/* Reads the slot's current counters. Leaves *ret unchanged if none can be read. */
 void sandbox_groups_read(struct slot *s, struct telemetry_reading *ret);
-/* Has the processor count what the slot's spawner starts. */
+/* Opens perf counters that cover every process that the slot's spawner starts. */
 void sandbox_groups_count(struct slot *s);
-/* Its groups' files, open as long as something is read or told; where there are enough descriptors
- * they stay open between. */
+/* Open and close the cgroups' counter files around each use. If the launcher has enough
+ * descriptors, the files stay open and these do nothing. */
 void sandbox_groups_open(struct slot *s);
 void sandbox_groups_rest(struct slot *s);
-/* The slot has become free. Its spawner may have left the last run's page cache behind, with the
- * v1 group that it counted in: the slot then opens the new group. */
+/* Call when the slot has become free. With v1 the spawner may have replaced the memory cgroup to
+ * shed the last run's page cache; the slot then opens the new cgroup. */
 void sandbox_groups_follow(struct slot *s);
 
 /* ---- the memory of all runs together (sys_memory.c) ---- */
 
 struct launcher_memory {
-    uint64_t total_bytes; /* the machine's, or the limit of our own group */
-    uint64_t room_bytes;  /* what all sandboxes may use; 0: the agent has not said it yet */
+    uint64_t total_bytes; /* the machine's memory, or our own cgroup's limit */
+    uint64_t room_bytes;  /* limit for all sandboxes together; 0: not yet set by the agent */
     uint64_t fill_bytes_per_ms;
-    uint64_t due_ms;       /* the next look, by the monotonic clock; 0: no run may grow */
-    struct watch oom;      /* v1: a limit above the slots' groups was reached */
-    uint64_t oom_until_ms; /* the kernel's kill for that is looked for so long; 0: none is */
+    uint64_t due_ms;       /* next check (monotonic clock); 0: no run may grow */
+    struct watch oom;      /* v1: fires when a limit above the slots' cgroups is hit */
+    uint64_t oom_until_ms; /* keep looking for the kernel's OOM kill until then; 0: not looking */
 };
 void sandbox_memory_start(struct launcher *l);
 /* See sandbox_client_memory(). */
 void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes);
-void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits); /* of its run */
-void sandbox_memory_kill(struct slot *s);                                       /* it has an init */
-/* v1: was a limit above the slots' groups reached just now? Then a slot's own event says nothing of
- * its run, and the run in which the kernel has killed a process is found and ended here. */
+void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits); /* a run starts */
+void sandbox_memory_kill(struct slot *s); /* the slot must have an init */
+/* v1: was a limit above the slots' cgroups just hit? If so, a slot's own OOM event does not mean
+ * that its run exceeded its limit. This module then finds and ends the run in which the kernel
+ * killed a process. */
 bool sandbox_memory_common_oom(struct launcher *l);
-/* Looks when it is time. Returns how long the loop may sleep, at most `ms` (-1: no limit). */
+/* Checks memory use if a check is due. Returns how long the loop may sleep, at most `ms` (-1: no
+ * limit). */
 int sandbox_memory_due(struct launcher *l, int ms);
 
 /* ---- secrets of runs (sys_secrets.c) ---- */
 
-/* The memory file that came with a run: sealed in size, its list whole. -EINVAL. */
+/* Checks that a run's secrets file has a sealed size and a valid header, and lists its entries in
+ * v. Returns 0 or -EINVAL. */
 int sandbox_secrets_check(int fd, struct sandbox_secret_at v[SANDBOX_SECRETS_MAX], size_t *ret_n,
                           struct err *e);
-/* Who may read them inside: the host's ids. */
+/* The owners of the secret files, as host ids. */
 struct sandbox_secrets_owner {
     uint32_t uid;
     uint32_t gid;
     uint32_t nobody; /* owns the files that every user of the job may read; 0: there are none */
 };
-/* Its files into dir (an empty tmpfs); then the file system is read-only. */
+/* Copies the secrets from the memory file fd into dir, an empty tmpfs, then makes dir read-only. */
 int sandbox_secrets_put(int dir, int fd, const struct sandbox_secrets_owner *owner, struct err *e);
-/* Overwrites the memory file (not one over SANDBOX_SECRETS_FILE_MAX) and closes it: -1. -1 is fine.
- */
+/* Overwrites the memory file, unless it is larger than SANDBOX_SECRETS_FILE_MAX, and closes it.
+ * Accepts -1, and always returns -1. */
 int sandbox_secrets_drop(int fd);
 
 /* ---- cache and memory bandwidth (sys_resctrl.c) ----
  *
- * A run that could not get a group or its class still runs: it is not measured, or is in the
- * default class. Each kind of trouble is said once. */
+ * A run that gets no monitoring group still runs, unmeasured. A run that cannot get its class uses
+ * the default class. Each kind of problem is logged once. */
 
-/* Looks at telemetry.resctrl_path; false: nothing is measured. */
+/* Looks for resctrl at telemetry.resctrl_path. Returns false if runs cannot be measured. */
 bool sandbox_resctrl_start(struct launcher *l);
-/* After adoption: what an earlier life left, and no live run uses, is taken over or removed. */
+/* Call after adoption. Reuses or removes the groups that an earlier launcher left and that no live
+ * run uses. */
 void sandbox_resctrl_sweep(struct launcher *l);
-/* Are runs put into groups? Looks again now and then when it was not there. */
+/* Are runs put into resctrl groups? While resctrl is missing, this checks for it now and then. */
 bool sandbox_resctrl_on(struct launcher *l);
-/* A sandbox's processes wait for their run: they go into its class (file.cache, which becomes
- * default when that cannot be) and a monitoring group; file.base counts from here. Polluters are
- * confined or released here, by the sweep, and when a run is over. */
+/* Moves a sandbox's waiting processes into its class (file.cache, reset to the default class on
+ * failure) and into a monitoring group, and takes the baseline in file.base. The polluter class is
+ * confined or released here, in the sweep, and when a run ends. */
 void sandbox_resctrl_enter(struct slot *s);
-void sandbox_resctrl_adopt(struct slot *s); /* by file.rdt_group */
-/* An ended run's files, as far as its group is still there. */
+void sandbox_resctrl_adopt(struct slot *s); /* reclaims the group in file.rdt_group */
+/* Opens the counter files of an ended run, if its monitoring group still exists. */
 void sandbox_resctrl_open(struct launcher *l, const struct sandbox_state *state,
                           struct telemetry_fds *fds);
-void sandbox_resctrl_over(struct slot *s);         /* the run's totals were read */
-uint32_t sandbox_resctrl_free(struct launcher *l); /* for SANDBOX_N_RDT */
+void sandbox_resctrl_over(struct slot *s);         /* call after the run's totals were read */
+uint32_t sandbox_resctrl_free(struct launcher *l); /* the value of SANDBOX_N_RDT */
 void sandbox_resctrl_end(struct launcher *l);      /* removes groups that no live run is in */
 
 /* ---- sandboxes built ahead (sys_pool.c) ---- */
 
-/* The run's kind: known, or made known. NULL: no memory. */
+/* Finds or registers the spec's kind of sandbox. Returns NULL if out of memory. */
 struct box_key *sandbox_pool_key(struct launcher *l, const struct sandbox_spec *spec);
-/* The best slot for a run. key NULL: no sandbox that was built ahead will do. NULL: none now. */
+/* Chooses the best slot for a run, or returns NULL if none is available now. `key` is NULL if the
+ * run cannot use a prepared sandbox. */
 struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *spec,
                                  const struct box_key *key);
-/* Builds one sandbox ahead in a free slot, of the kind that lacks most; false: none is wanted, or
- * no slot is free. `busy`: only when that kind has none. */
+/* Builds one sandbox ahead in a free slot, of the kind with the largest shortfall. With `busy`,
+ * only if that kind has no prepared sandbox at all. Returns false if none is needed or no slot is
+ * free. */
 bool sandbox_pool_refill(struct launcher *l, bool busy);
-/* Drops what is not wanted any more, and all when memory is short. */
+/* Discards prepared sandboxes that are no longer needed, or all of them if memory is short. */
 void sandbox_pool_trim(struct launcher *l);
-/* Kinds with this layer are no longer known, and their sandboxes go. */
+/* Forgets the kinds that use this layer, and discards their prepared sandboxes. */
 void sandbox_pool_forget_layer(struct launcher *l, const struct digest *id);
 void sandbox_pool_release(struct launcher *l);
 
 /* ---- runs on disk (sys_rundir.c) ---- */
 
-/* Names of spare directories begin so; then the launcher's pid. */
+/* The name prefix of spare directories. The launcher's pid follows it. */
 #define SANDBOX_SPARE ".spare-"
-/* Makes one spare directory ahead; false: there are enough, or it failed. */
+/* Creates one spare directory. Returns false if there are enough already, or on failure. */
 bool sandbox_rundir_refill(struct launcher *l);
 int sandbox_rundir_spare_take(struct launcher *l, struct spare *ret, struct err *e);
 void sandbox_rundir_spare_close(struct spare *s);
-void sandbox_rundir_spare_drop(struct launcher *l, struct spare *s); /* removes it, too */
-/* An ended run's directory (open as `dir`) becomes a spare one, its files emptied, instead of being
- * removed and made anew: files cost more than anything else around a short run. Where that is not
- * safe (somebody reads them) it is removed. False: nothing was done (there are enough; it has more
- * than the usual files). */
+void sandbox_rundir_spare_drop(struct launcher *l, struct spare *s); /* closes and removes it */
+/* Empties the files of an ended run's directory (open as `dir`) and keeps it as a spare, because
+ * creating files is the largest cost of a short run. If a file is still open elsewhere, the
+ * directory is removed instead. Returns false if nothing was done: there are enough spares, or the
+ * directory has extra files. */
 bool sandbox_rundir_recycle(struct launcher *l, const char *name, int dir);
-/* The spare directory becomes the run's. -EEXIST: that has one. */
+/* Renames the slot's spare directory to the run's name. -EEXIST: the run already has a
+ * directory. */
 int sandbox_rundir_name(const struct slot *s, struct ulid run, uint32_t attempt, struct err *e);
 void sandbox_rundir_drop_spares(struct launcher *l);
-/* The memory file that came with the request, or (-1) spool/<run>, checked: a new descriptor, or
- * -Exxx. */
+/* Opens and checks a run's payload: the memory file `given`, or spool/<run> if that is -1. Returns
+ * a new descriptor or -Exxx. */
 int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, uint64_t *ret_bytes,
                                 struct err *e);
-/* The payload becomes the one file of a layer of its own, dir/in, the topmost: readable inside as
- * /run/agent/payload, without a mount that would tell a host path. named: a second path for it, or
- * NULL. */
+/* Makes the payload the only file of a topmost layer, <dir>/in. The job then reads it as
+ * /run/agent/payload, without a bind mount that would reveal a host path. `named` is a second path
+ * for the payload, or NULL. */
 int sandbox_rundir_payload_link(int dir, int payload, const char *named, struct err *e);
-/* The files that only some runs have: `files` for its results, whose descriptor goes to home->fds,
- * `devices` with their names, for an agent that comes later, and a worker's `door`. */
+/* Creates the files that only some runs have: `files` for the results (its descriptor goes to
+ * home->fds), `devices` with the device names for a restarted agent, and a worker's marker
+ * `door`. */
 int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec, struct err *e);
 void sandbox_rundir_undo(struct launcher *l, struct ulid run, uint32_t attempt);
 int sandbox_rundir_state_write(int dir, const struct sandbox_state *s);
@@ -415,23 +434,25 @@ int sandbox_rundir_record_write(int dir, const struct sandbox_result *r);
 int sandbox_rundir_usage_write(int dir, const struct sandbox_usage *u);
 int sandbox_rundir_usage_read(int dir, struct sandbox_usage *ret);
 
-/* ---- taking runs up again (sys_adopt.c) ---- */
+/* ---- adopting the runs of an earlier launcher (sys_adopt.c) ---- */
 
-/* At start: live sandboxes become ADOPTED slots; groups of dead ones are emptied. */
+/* At start-up, turns live sandboxes into ADOPTED slots and kills what is left in other slots'
+ * cgroups. */
 void sandbox_adopt_at_start(struct launcher *l);
-/* Begins the answer to an ADOPT, and takes its descriptor over; or ends it before its time. */
+/* These start and abort the response to an ADOPT request. Ownership of `names` passes to the
+ * callee. */
 void sandbox_adopt_begin(struct launcher *l, int names);
 void sandbox_adopt_stop(struct launcher *l);
-/* ADOPT: goes on with telling as long as the agent's socket takes messages. */
+/* Continues the response to ADOPT for as long as the agent's socket accepts messages. */
 void sandbox_adopt_continue(struct launcher *l);
-/* Completes and tells the end of a slot's run: *r is its record, as its init told it. */
+/* Completes *r, the exit record that the slot's init reported, and sends ENDED to the agent. */
 void sandbox_adopt_end_reported(struct launcher *l, const struct slot *s, struct sandbox_result *r,
                                 const struct sandbox_usage *usage);
-/* Reads, completes and tells the end of a run whose init is gone. */
+/* Reads and completes the exit record of a run whose init is gone, and sends ENDED to the agent. */
 void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_t attempt,
                        const struct sandbox_usage *usage, bool adopted);
 
-/* ---- errands (sys_helper.c): what takes long, in processes of their own ---- */
+/* ---- helper processes, which do the slow work (sys_helper.c) ---- */
 
 enum helper_kind { HELPER_UNPACK, HELPER_REMOVE_RUN, HELPER_REMOVE_LAYER, HELPER_SYNC_LAYERS };
 struct helper {
@@ -441,12 +462,12 @@ struct helper {
     struct digest layer;
     struct ulid run;
     uint32_t attempt;
-    int blob;           /* UNPACK */
-    struct watch watch; /* pidfd; fd -1: waits for its turn */
+    int blob;           /* HELPER_UNPACK: the compressed layer */
+    struct watch watch; /* the helper's pidfd; fd is -1 while it is queued */
     pid_t pid;
-    int report; /* read end of its answer */
+    int report; /* read end of the pipe for its struct helper_answer */
 };
-/* A run whose directory goes when there is time. */
+/* A run whose directory is to be removed when the launcher has time. */
 struct removal {
     struct ulid run;
     uint32_t attempt;
@@ -455,56 +476,58 @@ struct helper_answer {
     int32_t rc;
     char text[SANDBOX_TEXT_MAX];
     uint64_t bytes, entries;
-    bool made; /* UNPACK: the layer is new */
+    bool made; /* HELPER_UNPACK: the layer did not exist before */
 };
 void sandbox_helper_remove_run(struct launcher *l, struct ulid run, uint32_t attempt);
-/* Unpacks a layer out of blob (taken over), or removes one (-1). */
+/* Unpacks a layer from `blob`, or removes a layer (blob is -1). Takes ownership of blob. */
 void sandbox_helper_layer(struct launcher *l, enum helper_kind kind, const struct digest *layer,
                           int blob);
-/* Removes one of the runs that wait for that; false: none waits. */
+/* Removes one of the run directories that are queued for removal. False: the queue is empty. */
 bool sandbox_helper_chore(struct launcher *l);
 /* Removes every layer whose digest is not in list_fd's text. */
 void sandbox_helper_keep_layers(struct launcher *l, int list_fd);
 void sandbox_helper_on_exit(struct helper *w);
-void sandbox_helpers_sweep(struct launcher *l); /* left-overs; none may be at work */
-/* Names in layers/ of what is being unpacked begin so. */
+void sandbox_helpers_sweep(struct launcher *l); /* removes leftovers; no helper may be running */
+/* The name prefix, in layers/, of layers that are still being unpacked. */
 #define SANDBOX_UNPACKING "tmp-"
-/* What is kept of a layer's content, beside it in layers/. */
+/* The name of a layer's index file, which lies beside the layer in layers/. */
 enum { SANDBOX_INDEX_NAME_CAP = DIGEST_TEXT_CAP + 8 };
 void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_CAP]);
-/* sys_unpack.c: the whole of an unpack, in the errand process. */
+/* sys_unpack.c: unpacks and verifies one layer. Runs in a helper process. */
 void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int blob,
                           struct helper_answer *ret);
-/* sys_layer_sync.c: a layer is used before it is on the disk, and has a mark until then. */
+/* sys_layer_sync.c: runs may use a new layer before it is synced to disk. Until then, the layer's
+ * directory is marked with an extended attribute. */
 enum layer_sync { LAYER_SYNCED, LAYER_UNSYNCED, LAYER_SYNC_FAILED };
-int sandbox_layer_mark_unsynced(int root); /* durably. -ENOTSUP: no marks on this file system */
-/* The next layer of the listing of layers/ that has a mark; LAYER_SYNCED: there is none. */
+/* Sets the mark durably. -ENOTSUP: the file system has no extended attributes. */
+int sandbox_layer_mark_unsynced(int root);
+/* Finds the next marked layer in the listing of layers/. Returns LAYER_SYNCED if there is none. */
 enum layer_sync sandbox_layer_next_marked(DIR *layers, struct digest *ret);
-int sandbox_layers_sync(int layers, struct err *e); /* in the errand process */
+int sandbox_layers_sync(int layers, struct err *e); /* runs in a helper process */
 bool sandbox_layer_of_name(struct str name, struct digest *ret);
 
-/* ---- the survey of disks, volumes, caches and devices (sys_scan.c) ---- */
+/* ---- the inventory scan of disks, volumes, caches and devices (sys_scan.c) ---- */
 
-#define SANDBOX_DISKS "disks" /* in data_dir: runs' disks without a name, and caches */
+#define SANDBOX_DISKS "disks" /* folder in data_dir for runs' unnamed disk files and for caches */
 
 struct scan {
-    struct settings *settings; /* as the last SIGHUP left them */
-    struct watch watch;        /* pidfd; fd -1: none is at work */
+    struct settings *settings; /* the settings as of the last SIGHUP */
+    struct watch watch;        /* the scan process's pidfd; fd is -1 if no scan is running */
     pid_t pid;
-    int making;    /* the memory file that it writes */
-    int inventory; /* the last one that is whole; -1 */
+    int making;    /* the memory file that the running scan writes */
+    int inventory; /* the last complete inventory, or -1 */
     uint64_t began_ms, due_ms;
-    uint64_t stamp; /* of the devices' files, when it began */
+    uint64_t stamp; /* fingerprint of the device configuration files when the scan began */
 };
-/* Begins the first; then waits a short time for its end. */
+/* _start() begins the first scan, and _await() waits a short time for it to finish. */
 int sandbox_scan_start(struct launcher *l, struct err *e);
 void sandbox_scan_await(struct launcher *l);
 void sandbox_scan_on_exit(struct launcher *l);
-void sandbox_scan_report(struct launcher *l); /* the agent process gets the inventory */
-void sandbox_scan_ask(struct launcher *l);    /* something has changed: another one soon */
-void sandbox_scan_tick(struct launcher *l);   /* asks when the devices' files have changed */
-void sandbox_scan_reload(struct launcher *l); /* SIGHUP */
-/* Begins one when it is time. Returns how long the loop may sleep, at most `ms` (-1: no limit). */
+void sandbox_scan_report(struct launcher *l); /* sends the inventory to the agent process */
+void sandbox_scan_ask(struct launcher *l);    /* schedules another scan soon */
+void sandbox_scan_tick(struct launcher *l);   /* schedules one if device files have changed */
+void sandbox_scan_reload(struct launcher *l); /* call on SIGHUP */
+/* Starts a scan if one is due. Returns how long the loop may sleep, at most `ms` (-1: no limit). */
 int sandbox_scan_due(struct launcher *l, int ms);
 
 /* ---- the agent process (sys_agent.c) ---- */
@@ -515,14 +538,15 @@ int sandbox_agent_fork(struct launcher *l, struct err *e);
 int sandbox_agent_start(struct launcher *l, struct err *e);
 void sandbox_agent_on_exit(struct launcher *l);
 void sandbox_agent_on_sock(struct launcher *l, uint32_t events);
-/* Queues behind what waits already; fds (duplicated when they must wait) stay the caller's. */
+/* Sends a message, or queues it behind waiting messages. The caller keeps ownership of fds; they
+ * are duplicated for a queued message. */
 void sandbox_agent_send(struct launcher *l, const struct sandbox_msg *m, const int *fds,
                         size_t fds_len);
 bool sandbox_agent_send_room(const struct launcher *l);
-/* A slot is free: starts a run that waits for one. */
+/* Call when a slot has become free. Starts runs that are waiting for a slot. */
 void sandbox_agent_slot_free(struct launcher *l);
 
-/* ---- the whole ---- */
+/* ---- the launcher itself ---- */
 
 struct queued_msg {
     struct list link;
@@ -531,19 +555,22 @@ struct queued_msg {
     size_t fds_len;
 };
 
-/* A RUN that came while its slot was still being cleaned: never more than there are slots. */
+/* A RUN request that waits for a slot which will be free soon. There are at most slots_max of
+ * them. */
 struct waiting_run {
     struct list link;
     struct ulid run;
     uint32_t attempt;
     int spec_fd;
-    int payload_fd; /* -1: it has none, or spool/ has it */
-    int secrets_fd; /* -1 */
+    int payload_fd; /* -1: no payload, or the payload is in spool/ */
+    int secrets_fd; /* -1: no secrets */
     uint64_t arrival_us;
     bool stop_asked;
 };
 
-#define SANDBOX_LOCK "lock" /* in data_dir, with its number; `agent restore` looks at it, too */
+/* The lock file in data_dir. It holds the directory's random number. `agent restore` checks it
+ * too. */
+#define SANDBOX_LOCK "lock"
 
 struct launcher {
     const struct sandbox_launcher_config *config;
@@ -552,11 +579,11 @@ struct launcher {
     struct watch signals;
     struct watch agent_sock, agent_pid;
     pid_t agent;
-    int agent_end; /* ours of its socket, until agent_sock has it */
+    int agent_end; /* our end of the agent's socket, until agent_sock owns it */
     uint32_t agent_uid, agent_gid;
     bool agent_ready;
-    bool news; /* refresh() had something before the agent process was ready */
-    bool hup;  /* so had SIGHUP */
+    bool news; /* refresh() found a change before the agent process was ready */
+    bool hup;  /* SIGHUP arrived before the agent process was ready */
     uint64_t agent_started_ms, agent_restart_ms, agent_backoff_ms;
     struct list queue; /* struct queued_msg */
     size_t queue_len;
@@ -566,72 +593,74 @@ struct launcher {
     struct scan scan;
     int storage_userns;
     char boot_id[37];
-    uint32_t tag; /* in the names of our control groups, interfaces and rules */
+    uint32_t tag; /* identifies this data_dir in the names of cgroups, interfaces and rules */
     struct cgroups cg;
     struct launcher_memory memory;
-    struct sock_fprog filter;     /* of what unpacks layers, or surveys devices */
-    struct sock_fprog job_filter; /* of slots */
+    struct sock_fprog filter;     /* seccomp filter for unpacking layers and scanning devices */
+    struct sock_fprog job_filter; /* seccomp filter for spawners and jobs */
     uint32_t proc_needless;       /* see struct plan_facts */
-    uint64_t proc_due_ms;         /* when /proc is looked at again: a kernel module may add to it */
-    char resolv_conf[RESOLV_MAX]; /* the host's */
-    unsigned resolv_changes;      /* how often that was another one */
+    uint64_t proc_due_ms;         /* when to recheck /proc, since a kernel module may add files */
+    char resolv_conf[RESOLV_MAX]; /* the text of the host's resolv.conf */
+    unsigned resolv_changes;      /* how often that text has changed */
     struct spare spares[SPARES_MAX];
     size_t spares_len;
     unsigned long spare_number;
-    struct nat *nat;         /* sys_nat.c; NULL: not needed so far */
-    struct resctrl *resctrl; /* sys_resctrl.c; NULL: no memory for it */
+    struct nat *nat;         /* sys_nat.c; NULL until it is needed */
+    struct resctrl *resctrl; /* sys_resctrl.c; NULL if its allocation failed */
     struct slot *slots;
     uint32_t slots_len; /* grows from extra_at to slots_max, as extra slots are needed */
     uint32_t slots_max;
-    uint32_t run_slots; /* the first so many are for runs, the next ones for workers */
-    uint32_t extra_at; /* from here on come the extra slots: one for a run, one for a worker, … */
-    bool perf_off;     /* this machine counts no cycles */
-    bool frugal;       /* descriptors are short: slots keep none of their groups' files open */
+    uint32_t run_slots; /* this many slots, from 0 on, are for runs; workers' slots follow */
+    uint32_t extra_at; /* index of the first extra slot; these alternate between runs and workers */
+    bool perf_off;     /* perf counters are not available on this machine */
+    bool frugal;       /* descriptors are scarce: slots do not keep cgroup files open */
     struct box_key keys[BOX_KEYS_MAX];
     bool pressed;        /* memory is short: nothing is built ahead */
-    bool cannot_spare;   /* the host does not let us lower a score for the OOM killer */
+    bool cannot_spare;   /* the host does not allow lowering oom_score_adj */
     struct list waiting; /* struct waiting_run, the oldest first */
     uint32_t waiting_len;
-    struct list helpers; /* struct errand, the oldest first */
+    struct list helpers; /* struct helper, the oldest first */
     size_t helpers_len, helpers_running;
-    bool unfinished; /* one of them failed, and may have left something */
+    bool unfinished; /* a helper failed, and may have left files behind */
     struct removal removals[REMOVALS_MAX];
     size_t removals_len;
-    uint64_t ordered_us; /* when the last run was ordered: the monotonic clock */
-    bool chores;         /* there may be something to do that can wait */
-    uint32_t orders;     /* slots whose init is owed one */
-    struct {             /* the ADOPT that is being answered */
+    uint64_t ordered_us; /* when the last RUN request arrived (monotonic clock) */
+    bool chores;         /* there may be deferred work to do */
+    uint32_t orders;     /* number of slots with an undelivered order to init */
+    struct {             /* the ADOPT request that is being answered */
         bool asked;
-        int names;     /* what came with it; -1: nothing */
-        uint64_t at;   /* in that file */
-        uint32_t slot; /* the next to tell of */
+        int names;     /* the request's file of directory names, or -1 */
+        uint64_t at;   /* read offset in that file */
+        uint32_t slot; /* the next slot to report */
     } adopt;
     int recent, slots_dir; /* sys_recent.c */
     bool recent_whole;
 };
 
-/* sys_recent.c. Open it before the folders get their modes. */
+/* sys_recent.c: remembers each slot's last run. Call this before data_dir's folders get their
+ * modes. */
 int sandbox_recent_open(struct launcher *l, int data, struct err *e);
 int sandbox_recent_note(struct launcher *l, uint32_t slot, struct ulid run, uint32_t attempt);
-/* Once, at the start: calls fn with each directory whose run may be alive; a name may come twice.
- */
+/* Called once at start-up. Calls fn for each run directory whose run may still be alive; a name may
+ * come twice. */
 void sandbox_recent_each(struct launcher *l, void (*fn)(struct launcher *l, const char *name));
 
 int sandbox_launcher_watch(struct launcher *l, struct watch *w, enum watch_kind kind, int fd,
                            void *owner, uint32_t events);
-void sandbox_launcher_unwatch(struct launcher *l, struct watch *w); /* closes */
+void sandbox_launcher_unwatch(struct launcher *l, struct watch *w); /* also closes w->fd */
 /* Lets slots_len grow to `len`, which is slots_max at most. The new slots are EMPTY. */
 void sandbox_launcher_add_slots(struct launcher *l, uint32_t len);
 /* Decides how many slots there are, and allocates them. -EINVAL, -ENOMEM. */
 int sandbox_launcher_make_slots(struct launcher *l, struct err *e);
 bool sandbox_launcher_is_worker_slot(const struct launcher *l, uint32_t slot);
 uint64_t sandbox_launcher_memory(
-    const struct launcher *l); /* the machine's, or our group's limit */
-/* Are there descriptors left for more than slots need? */
+    const struct launcher *l); /* machine's RAM, or our cgroup's limit */
+/* Does the launcher have descriptors to spare for optional uses? */
 bool sandbox_launcher_has_files(const struct launcher *l);
-/* Asks the configuration's refresh(), and tells the agent process of anything new. */
+/* Calls the configuration's refresh(), and signals the agent process if anything has changed. */
 void sandbox_launcher_refresh(struct launcher *l, bool asked);
-/* Reads the host's resolv.conf again. Spawners that have an older one end when they are free. */
+/* Reads the host's resolv.conf again. Spawners with an outdated copy are ended once they are
+ * free. */
 void sandbox_launcher_resolv(struct launcher *l);
 
 #endif

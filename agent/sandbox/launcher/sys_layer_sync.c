@@ -1,8 +1,8 @@
 /*
- * A layer gets its name, and runs use it, before its files are on the disk. Until they are, its
- * directory has a mark, which is on the disk before the name is. So a layer without the mark is
- * whole. A layer with the mark is whole only while its file system has stayed mounted, which a live
- * sandbox in that layer proves; sandbox_helpers_sweep() removes the others.
+ * A layer gets its final name, and runs use it, before its files are synced to disk. Until the
+ * sync, its directory has a mark, which is made durable before the rename. So an unmarked layer is
+ * intact. A marked layer is intact only if its file system has stayed mounted, which a live sandbox
+ * that uses the layer proves. sandbox_helpers_sweep() removes all other marked layers.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -11,7 +11,7 @@
 
 #include "agent/sandbox/launcher/sys_launcher.h"
 
-enum { SYNC_LAYERS_MAX = 256 }; /* that one syncfs() serves: each takes a descriptor */
+enum { SYNC_LAYERS_MAX = 256 }; /* layers per syncfs(); each needs a descriptor */
 
 static const char mark_name[] = "trusted.agent.unsynced";
 static const char mark_waits = 'w';
@@ -31,7 +31,7 @@ static enum layer_sync mark_of(int root)
     return mark == mark_waits ? LAYER_UNSYNCED : LAYER_SYNC_FAILED;
 }
 
-/* The directory's name is the digest's hex: its length tells the algorithm. */
+/* A layer's directory name is its digest in hex, and the length identifies the algorithm. */
 bool sandbox_layer_of_name(struct str name, struct digest *ret)
 {
     char text[DIGEST_TEXT_CAP];
@@ -42,7 +42,7 @@ bool sandbox_layer_of_name(struct str name, struct digest *ret)
     return digest_parse(str_of(text), ret, NULL) == 0;
 }
 
-/* Opens the next layer of the listing; -1: there is none. */
+/* Opens the next layer of the listing. Returns -1 at the end. */
 static int next_layer(DIR *layers, struct digest *ret)
 {
     const struct dirent *entry;
@@ -68,8 +68,8 @@ enum layer_sync sandbox_layer_next_marked(DIR *layers, struct digest *ret)
     return mark;
 }
 
-/* Returns how many layers it has synced, or -Exxx. The layers are opened before the sync: a name
- * may afterwards be that of a layer which was removed and unpacked again. */
+/* Syncs a batch of marked layers. Returns how many, or -Exxx. They are opened before the sync,
+ * because afterwards a name may refer to a layer that was removed and unpacked again. */
 static int sync_some(DIR *layers)
 {
     int roots[SYNC_LAYERS_MAX];
@@ -87,14 +87,15 @@ static int sync_some(DIR *layers)
     const int synced = len > 0 && syncfs(roots[0]) < 0 ? -errno : 0;
     int rc = synced;
     for (int i = 0; i < len; i++) {
-        if (synced < 0) { /* the kernel reports a write error once: no later sync may count */
+        /* The kernel reports a write error only once, so a later sync would wrongly succeed. */
+        if (synced < 0) {
             (void)fsetxattr(roots[i], mark_name, &mark_failed, 1, 0);
         } else if (fremovexattr(roots[i], mark_name) < 0 && errno != ENODATA) {
             rc = -errno;
         }
     }
     for (int i = 0; i < len; i++) {
-        (void)fsync(roots[i]); /* a mark that comes back only costs another unpack */
+        (void)fsync(roots[i]); /* if this fails, the worst case is another unpack */
         fd_close(roots[i]);
     }
     return rc < 0 ? rc : len;

@@ -1,9 +1,9 @@
 /*
- * The memory of all runs together (README.md, "Memory").
+ * Limits the memory of all runs together (README.md, "Memory").
  *
- * The kernel holds a sandbox to its own limit, which for a job without "memory" is the most that
- * it may ever have. So no allocation waits for the launcher. The launcher holds all sandboxes
- * together to the node's memory for runs: it looks at their use, more often the less is free, and
+ * The kernel enforces each sandbox's own limit, which for a job without "memory" is the most that
+ * it may ever grow to. So no allocation waits for the launcher. The launcher enforces the node's
+ * total: it polls the usage, more often as free memory shrinks, and when the total is exceeded it
  * kills the sandbox that is furthest above its reservation.
  */
 #include <signal.h>
@@ -16,8 +16,8 @@
 enum {
     TICK_MIN_MS = 10,
     TICK_MAX_MS = 1000,
-    FILL_BYTES_PER_MS = 4 << 20, /* more than one processor can allocate */
-    COMMON_OOM_MS = 1000,        /* the kernel has counted its kill by then */
+    FILL_BYTES_PER_MS = 4 << 20, /* an upper bound on one CPU's allocation rate */
+    COMMON_OOM_MS = 1000,        /* time for the kernel to count its OOM kill */
     MIB_SHIFT = 20,
 };
 
@@ -45,8 +45,8 @@ static void read_into(int group, enum telemetry_file file, struct telemetry_read
     }
 }
 
-/* What a group uses without its page cache. While all that it has is at most `enough`, that is
- * returned instead, which spares the slower of the two files. */
+/* Returns a cgroup's memory use without page cache. If even the total is at most `enough`, returns
+ * the total instead, which avoids reading the slower memory.stat. */
 static uint64_t group_use(const struct launcher *l, int group, uint64_t enough)
 {
     const bool v2 = l->cg.version == 2;
@@ -91,7 +91,8 @@ void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_b
 {
     const uint64_t total = l->memory.total_bytes;
 
-    /* Below the kernel's limit, so that the launcher is first to choose. */
+    /* Stay below the kernel's limit, so that the launcher picks the victim before the kernel
+     * does. */
     l->memory.room_bytes =
         lesser(lesser(room_bytes, total) + lesser(idle_bytes, total), total - total / 16);
     look_soon(l);
@@ -107,8 +108,8 @@ void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits)
     }
 }
 
-/* The order comes first, so that init knows why its job dies. init itself would wait for the
- * kernel's kill, while the job went on allocating. */
+/* Sends the OOM order first, so that init knows why its job dies. Then kills the job directly,
+ * because init would wait for a kill by the kernel while the job kept allocating. */
 void sandbox_memory_kill(struct slot *s)
 {
     pid_t pids[256];
@@ -124,7 +125,8 @@ void sandbox_memory_kill(struct slot *s)
     }
 }
 
-/* Kills at most one sandbox. The memory of those that were killed or have ended counts as free. */
+/* If the runs exceed the total, kills the one furthest above its reservation. The memory of killed
+ * or ended runs counts as free. */
 static void make_room(struct launcher *l)
 {
     struct slot *victim = NULL;
@@ -153,8 +155,8 @@ static void make_room(struct launcher *l)
     }
 }
 
-/* v1 tells every group below when a limit above them is reached. Only the counters say in which
- * group the kernel then killed a process. */
+/* Ends the runs in which the kernel has killed a process. When a parent's limit is hit, v1 notifies
+ * every child cgroup, so only the kill counters identify those runs. */
 static void end_killed(struct launcher *l)
 {
     for (uint32_t i = 0; i < l->slots_len; i++) {
@@ -190,7 +192,7 @@ static bool any_may_grow(const struct launcher *l)
     return false;
 }
 
-/* Returns the time until the next look; 0: none is needed. */
+/* Checks memory use. Returns the milliseconds until the next check; 0: none is needed. */
 static uint64_t look(struct launcher *l, uint64_t now)
 {
     struct launcher_memory *m = &l->memory;

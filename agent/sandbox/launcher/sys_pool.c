@@ -1,7 +1,8 @@
 /*
- * Sandboxes built ahead. Each kind of run in use has a key: the spec that its sandboxes are built
- * from, without a run's own words. A free slot builds one when more of a kind are wanted than there
- * are; a run takes the one of its kind, or a slot without one, or has another kind's dropped.
+ * Sandboxes built ahead of time. Each kind of run in use has a key: the spec that its sandboxes are
+ * built from, without anything specific to one run. A free slot builds a sandbox when a kind has
+ * fewer than it needs. A run takes a sandbox of its kind, or else a slot without a sandbox, or else
+ * has a sandbox of another kind discarded.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -34,7 +35,8 @@ static void key_release(struct launcher *l, struct box_key *k)
     buf_release(&k->blob);
 }
 
-/* Without the run's arguments, environment and payload: those are nobody else's business. */
+/* Stores the spec in the key without the run's arguments, environment and payload, which other runs
+ * must not see. */
 static int key_fill(struct box_key *k, const struct sandbox_spec *spec)
 {
     static const char *const argv[] = { "-" };
@@ -80,7 +82,7 @@ struct box_key *sandbox_pool_key(struct launcher *l, const struct sandbox_spec *
     return oldest;
 }
 
-/* Slots whose run is over are wanted at once. */
+/* A run needs a slot now, so make the inits of all ended runs exit. */
 static void pool_hurry(struct launcher *l)
 {
     for (uint32_t i = 0; i < l->slots_len; i++) {
@@ -90,27 +92,28 @@ static void pool_hurry(struct launcher *l)
     }
 }
 
-/* v1: its spawner may exchange its memory group while it cleans, and limits that are set meanwhile
- * would go to the old one. Runs wait for its report. */
+/* v1: the spawner may replace the slot's memory cgroup while it cleans, and limits set meanwhile
+ * would go to the old cgroup. So a run must wait for the CLEANED report. */
 static bool changes_groups(const struct slot *s)
 {
     return s->dirs.fd[CG_MEMORY] >= 0;
 }
 
-/* Its spawner has an /etc/resolv.conf that the host has replaced. Nothing is built ahead in it, so
- * that sandbox_slot_trim() finds it free. */
+/* Does the slot's spawner have an outdated /etc/resolv.conf? Nothing is built ahead in such a slot,
+ * so that sandbox_slot_trim() finds it free and ends the spawner. */
 static bool is_stale(const struct slot *s)
 {
     return s->resolv_seen != s->l->resolv_changes;
 }
 
-/* To free a large disk takes seconds. */
+/* May cleaning this slot be slow? Freeing a large disk takes seconds. */
 static bool cleans_long(const struct slot *s)
 {
     return changes_groups(s) || s->outfitted;
 }
 
-/* Extra slots are for more sandboxes at a time, not for those that come while slots are cleaned. */
+/* Extra slots are added only when live runs fill all normal slots, not when slots are just being
+ * cleaned. */
 static bool may_add_slot(const struct launcher *l, bool worker)
 {
     uint32_t live = 0;
@@ -125,7 +128,7 @@ static bool may_add_slot(const struct launcher *l, bool worker)
 struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *spec,
                                  const struct box_key *key)
 {
-    /* How good each state is for a run: the highest wins. */
+    /* How suitable a slot is for the run, from worst to best. */
     enum { NONE, OTHERS, SOON, DIRTY, EMPTY, FREE, FITTING, COMING, READY };
     bool nat = spec->limits.network == SANDBOX_NETWORK_NAT;
     struct slot *best = NULL;
@@ -145,7 +148,7 @@ struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *
                 : s->state == SLOT_FREE      ? (sandbox_nat_ready(s) == nat ? FITTING : FREE)
                 : s->state == SLOT_EMPTY     ? EMPTY
                 : s->state == SLOT_DIRTY     ? DIRTY
-                /* The request waits in the spawner's socket for a moment. */
+                /* The build request can wait briefly in the spawner's socket. */
                 : s->state == SLOT_MAKING || (s->state == SLOT_CLEANING && !cleans_long(s)) ? SOON
                                                                                             : NONE;
         if (w > worth) {
@@ -181,8 +184,8 @@ static uint32_t boxes_of(const struct launcher *l, const struct box_key *k)
     return n;
 }
 
-/* The kind that lacks most; one without any sandbox goes first, or a busier kind would get every
- * slot that becomes free. */
+/* Returns the kind with the largest shortfall of prepared sandboxes. A kind with none at all comes
+ * first, or a busier kind would get every slot that becomes free. */
 static struct box_key *key_wanted(struct launcher *l, uint64_t now)
 {
     struct box_key *best = NULL;

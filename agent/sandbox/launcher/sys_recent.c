@@ -1,10 +1,10 @@
 /*
- * The file `recent` in data_dir names the last run of each slot. Only these can be alive, or have
- * totals that nobody has read: a launcher that starts opens their directories and no other. The
- * file is never synced, for nothing is alive after a power cut.
+ * The file `recent` in data_dir names the last run of each slot. Only those runs can be alive or
+ * have unread totals, so a starting launcher opens only their directories. The file is never
+ * synced, because no run survives a power cut.
  *
- * Release 0.2.0 does not write it, but sets the mode of the folder `slots` at each start. So that
- * folder's sticky bit says that the file is complete.
+ * Release 0.2.0 does not write the file, but resets the mode of the folder `slots` at each start.
+ * So we set that folder's sticky bit to record that the file is complete.
  */
 #include <dirent.h>
 #include <errno.h>

@@ -1,10 +1,10 @@
 /*
- * Cache and memory bandwidth of runs, by resctrl: its directories are made and removed here, tasks
- * are moved, files opened. What is decided is sandbox_rdt.c's.
+ * Measures and limits the cache use and memory bandwidth of runs through resctrl. This file creates
+ * and removes resctrl's directories, moves tasks and opens files; sandbox_rdt.c makes the
+ * decisions.
  *
- * Nothing of the file system is held open but the files of live runs: names are looked up from the
- * host's root each time, so that an unmount is noticed (and not in the way), and a mount that comes
- * later is found.
+ * Only the counter files of live runs are kept open. All other paths are looked up from the host's
+ * root each time, so that we neither block nor miss an unmount, and find a later mount.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -23,7 +23,7 @@
 
 enum { TICK_AGAIN_MS = 30000, TASKS_MAX = 16, PATH_CAP = 512, MAGIC = 0x7655821 };
 
-/* What is said once in a life of the file system. */
+/* Problems that are logged only once per mount of resctrl. */
 enum said {
     SAID_ABSENT = 1,
     SAID_MAKE = 2,
@@ -36,34 +36,35 @@ enum said {
     SAID_CONFINE = 256
 };
 
-/* What the polluters' schemata say. */
+/* Whether the polluter class's schemata currently restrict it. */
 enum confinement { CONFINEMENT_UNKNOWN, CONFINEMENT_ON, CONFINEMENT_OFF };
 
 struct resctrl {
-    char path[SETTINGS_PATH_MAX]; /* from the host's root, without the leading '/' */
+    char path[SETTINGS_PATH_MAX]; /* the mount point, without the leading '/' */
     char prefix[32];
     bool on;
-    uint32_t life; /* counts the mounts that were seen */
+    uint32_t life; /* incremented each time resctrl is found mounted */
     uint64_t tick_ms;
     unsigned said;
     struct hardware_rdt info;
     struct rdt_schemata root;
     bool parted;
-    struct rdt_class polluter; /* what the polluters' class gets while it is confined */
-    bool there;                /* that class's group is there: ours to remove at the end */
-    bool made;                 /* and the kernel has accepted those limits */
+    struct rdt_class polluter; /* the polluter class's limits while it is confined */
+    bool there;                /* the polluter class's directory exists; we remove it at the end */
+    bool made;                 /* the kernel has accepted the class's limits */
     enum confinement confinement;
     uint64_t class_retry_ms;
     bool measures;
     uint32_t domain[TELEMETRY_RDT_DOMAINS];
-    uint32_t domains; /* of the last level cache; not listed when there are more than places */
+    uint32_t domains; /* number of L3 cache domains; may exceed the size of `domain` */
     struct rdt_pool pool;
-    struct rdt_group *groups; /* of the pool */
+    struct rdt_group *groups; /* storage for the pool */
 };
 
-/* ---- paths and words ---- */
+/* ---- paths and error messages ---- */
 
-/* PATH/A/B…; a path that does not fit is cut, and then not found. */
+/* Formats a path below the resctrl mount. A path that is too long is truncated, and then not
+ * found. */
 static const char *at(const struct resctrl *r, char dst[PATH_CAP], const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 static const char *at(const struct resctrl *r, char dst[PATH_CAP], const char *format, ...)
@@ -77,7 +78,7 @@ static const char *at(const struct resctrl *r, char dst[PATH_CAP], const char *f
     return dst;
 }
 
-/* The class's directory below the root, with its '/'; "" of the default. */
+/* The class's directory relative to the mount, with a trailing '/'; "" for the default class. */
 static const char *class_dir(const struct resctrl *r, enum sandbox_cache_class class,
                              char dst[RDT_NAME_CAP + 1])
 {
@@ -100,7 +101,7 @@ static const char *group_path(const struct resctrl *r, enum sandbox_cache_class 
     return at(r, dst, "%smon_groups/%s%s", class_dir(r, class, dir), name, file);
 }
 
-/* What the kernel says of the call that just failed. */
+/* Classifies the call that just failed, and copies the kernel's message for it to `line`. */
 static enum rdt_answer answer_of(struct launcher *l, int rc, char line[SANDBOX_TEXT_MAX])
 {
     struct resctrl *r = l->resctrl;
@@ -114,7 +115,7 @@ static enum rdt_answer answer_of(struct launcher *l, int rc, char line[SANDBOX_T
     }
     sandbox_rdt_status_line(status, line, SANDBOX_TEXT_MAX);
     enum rdt_answer a = sandbox_rdt_answer(rc, status);
-    /* A name that is missing in a file system that is there: somebody removed that group. */
+    /* If resctrl is still readable, a missing path means that another program removed the group. */
     return a == RDT_GONE && n >= 0 ? RDT_TASK : a;
 }
 
@@ -167,7 +168,7 @@ static DIR *list(struct launcher *l, const char *path)
     return d;
 }
 
-/* The cache domains that are monitored; false: there is none. */
+/* Finds the monitored cache domains. Returns false if there are none. */
 static bool find_domains(struct launcher *l, struct resctrl *r)
 {
     char path[PATH_CAP];
@@ -207,8 +208,9 @@ static uint32_t count_ours(struct launcher *l, struct resctrl *r, const char *pa
     return n;
 }
 
-/* Groups that count bandwidth, where the processor has few counters and each group takes its own
- * when it is made (AMD's mbm_event mode). What an earlier life left has some already. */
+/* How many groups can count bandwidth in AMD's mbm_event mode, where each new group takes some of a
+ * few hardware counters. Groups left by an earlier launcher already have theirs. Returns UINT32_MAX
+ * in other modes. */
 static uint32_t counted_groups(struct launcher *l, struct resctrl *r)
 {
     char path[PATH_CAP];
@@ -230,8 +232,8 @@ static uint32_t counted_groups(struct launcher *l, struct resctrl *r)
     return sandbox_rdt_counted((struct str){ free, n > 0 ? (size_t)n : 0 }, ours);
 }
 
-/* Is it there, and resctrl? Another path than the usual one is taken at its word: it may be an
- * emulation. */
+/* Checks that resctrl is mounted at the path. The file system type is checked only for the default
+ * path, since another path may be an emulation. */
 static int look(struct launcher *l, struct resctrl *r)
 {
     struct statfs fs;
@@ -257,7 +259,8 @@ static void describe(const struct resctrl *r)
     log_info("resctrl at '/%s': %u monitoring groups for runs, %s", r->path, r->pool.len, classes);
 }
 
-/* Before the first time, and when it was gone. */
+/* Reads resctrl's capabilities and resets our state. Called at start-up, and again while resctrl is
+ * missing. */
 static int begin(struct launcher *l, struct resctrl *r)
 {
     struct buf AUTO_BUF text = BUF_INIT(RDT_TEXT_MAX);
@@ -268,10 +271,10 @@ static int begin(struct launcher *l, struct resctrl *r)
     }
     rc = sys_read_file(l->host_root, at(r, path, "schemata"), RDT_TEXT_MAX, &text, NULL);
     if (rc < 0 || sandbox_rdt_schemata_parse(buf_str(&text), &r->root) < 0) {
-        r->root = (struct rdt_schemata){ .has = { false } }; /* a machine that only monitors */
+        r->root = (struct rdt_schemata){ .has = { false } }; /* this machine can only monitor */
     }
     read_info(l, r);
-    /* Intel's limits are linear where there are any; AMD's say no. */
+    /* delay_linear is 1 on Intel and 0 on AMD. Assume 1 if the file is missing. */
     char linear[8] = "1";
     (void)sys_read_text(l->host_root, at(r, path, "info/MB/delay_linear"), linear, sizeof(linear));
     const enum rdt_bandwidth bandwidth = sandbox_rdt_bandwidth(&r->root, linear[0] != '0');
@@ -299,7 +302,7 @@ bool sandbox_resctrl_start(struct launcher *l)
     const char *path = l->settings->telemetry.resctrl_path;
     struct resctrl *r = mem_zalloc(sizeof(*r));
     if (r == NULL || l->cg.version == 0) {
-        /* Without groups nobody can say which processes are a sandbox's. */
+        /* Without cgroups we cannot list a sandbox's processes. */
         log_info("cache use and memory bandwidth of runs are not measured: %s",
                  r == NULL ? "out of memory" : "there are no cgroups");
         mem_free(r);
@@ -318,7 +321,7 @@ bool sandbox_resctrl_start(struct launcher *l)
     return rc == 0;
 }
 
-/* ---- what an earlier life left ---- */
+/* ---- groups that an earlier launcher left ---- */
 
 static void remove_at(struct launcher *l, const char *path)
 {
@@ -339,8 +342,8 @@ static bool has_tasks(struct launcher *l, const char *path)
     return n == -EFBIG || n > 0;
 }
 
-/* Live runs' groups were found before: all else is free, or goes. A group that is empty is worth
- * keeping: a new one would need an id that may be in limbo. */
+/* Reuses or removes our monitoring groups in one class; those of live runs are already marked USED.
+ * An empty group is worth keeping, because a new one needs an id, which may still be in limbo. */
 static void sweep_groups_of(struct launcher *l, enum sandbox_cache_class class, const char *dir)
 {
     struct resctrl *r = l->resctrl;
@@ -367,7 +370,8 @@ static void sweep_groups_of(struct launcher *l, enum sandbox_cache_class class, 
     }
 }
 
-/* Classes of ours that this life does not have, with all in them. */
+/* Removes our classes that this launcher does not use, with their groups, and sweeps the polluter
+ * class. */
 static void sweep_classes(struct launcher *l)
 {
     struct resctrl *r = l->resctrl;
@@ -404,7 +408,8 @@ void sandbox_resctrl_sweep(struct launcher *l)
     sweep_groups_of(l, SANDBOX_CACHE_DEFAULT, "");
     sweep_classes(l);
     confine_as_needed(l);
-    /* Half of them now, when nobody waits; the classes take of the rest. */
+    /* Create half of the groups now, while no run is waiting. The rest are created on demand, in
+     * either class. */
     for (uint32_t i = 0; r->on && i < (r->pool.len + 1) / 2; i++) {
         const struct rdt_step step = { .act = RDT_MAKE, .group = i };
         if (r->pool.groups[i].state != RDT_ABSENT) {
@@ -435,7 +440,7 @@ static bool class_failed(struct launcher *l, int rc, const char *doing)
     return false;
 }
 
-/* Limits the polluters' class, or gives it what the root group has now. */
+/* Restricts the polluter class, or gives it the root group's current allocation. */
 static int set_confinement(struct launcher *l, enum confinement to)
 {
     struct resctrl *r = l->resctrl;
@@ -459,9 +464,9 @@ static int set_confinement(struct launcher *l, enum confinement to)
     return rc;
 }
 
-/* Polluters are confined while each of them has another run beside it. They share one class, so a
- * single write does that, and no process has to be moved. A worker is nobody's neighbour: the
- * launcher does not know whether a worker is idle. */
+/* Confines the polluter class while every polluter has another run beside it, and releases it
+ * otherwise. All polluters share one class, so that takes one write and moves no process. Workers
+ * do not count as neighbours, because the launcher cannot tell whether they are idle. */
 static void confine_as_needed(struct launcher *l)
 {
     struct resctrl *r = l->resctrl;
@@ -495,8 +500,8 @@ static void confine_as_needed(struct launcher *l)
     }
 }
 
-/* The polluters' class: made once, or again when somebody removed it. Its limits are tried at once,
- * so that no run is in a class that could not be confined. */
+/* Creates the polluter class, the first time or after another program removed it. Its limits are
+ * tested at once, so that no run joins a class that cannot be confined. */
 static bool make_class(struct launcher *l)
 {
     struct resctrl *r = l->resctrl;
@@ -572,7 +577,7 @@ static bool make_group(struct launcher *l, const struct rdt_step *step,
         rc = -errno;
     }
     if (rc < 0) {
-        /* ENOENT: somebody removed the class. */
+        /* ENOENT: another program removed the class. */
         r->made = r->made && (class == SANDBOX_CACHE_DEFAULT || rc != -ENOENT);
         group_failed(l, rc);
     }
@@ -582,7 +587,7 @@ static bool make_group(struct launcher *l, const struct rdt_step *step,
     return rc == 0;
 }
 
-/* A group for a run, now USED. UINT32_MAX: none. */
+/* Takes a monitoring group for a run and marks it USED. Returns UINT32_MAX if none is available. */
 static uint32_t take_group(struct launcher *l, enum sandbox_cache_class class)
 {
     struct resctrl *r = l->resctrl;
@@ -598,8 +603,9 @@ static uint32_t take_group(struct launcher *l, enum sandbox_cache_class class)
 
 /* ---- a run ---- */
 
-/* One file of each domain, or the directory of all. Files without a number now ("Unavailable")
- * stay: they may have one later, and until then there is no sum. */
+/* Opens the group's counter files for each domain, or its mon_data directory if there are too many
+ * domains. A file that reads "Unavailable" stays open, since it may have a value later; until then
+ * the run has no sum. */
 static void open_files(struct launcher *l, enum sandbox_cache_class class, uint32_t group,
                        struct telemetry_fds *fds)
 {
@@ -630,7 +636,7 @@ static void close_files(struct telemetry_fds *fds)
     }
 }
 
-/* What the group's counters say before the run. */
+/* Adds the group's current counters to the run's baseline reading. */
 static void base_here(struct slot *s)
 {
     struct telemetry_reading now = { 0 };
@@ -644,7 +650,7 @@ static void base_here(struct slot *s)
     s->file.base.mbm_bytes = now.mbm_bytes;
 }
 
-/* One write per task: older kernels take no list. */
+/* Uses one write per task, because older kernels do not accept a list. */
 static int move_tasks(struct launcher *l, const char *path, const pid_t *pids, size_t n)
 {
     char text[24];
@@ -662,12 +668,12 @@ static void move_failed(struct launcher *l, int rc)
     char line[SANDBOX_TEXT_MAX];
     if (answer_of(l, rc, line) == RDT_GONE) {
         gone(r, rc);
-    } else if (rc != -ESRCH && say(r, SAID_TASK)) { /* ESRCH: it died, which is told elsewhere */
+    } else if (rc != -ESRCH && say(r, SAID_TASK)) { /* a process's death is reported elsewhere */
         log_warn("resctrl: move a run's processes: %s %s", err_name(rc), line);
     }
 }
 
-/* Into the polluters' class: the tasks file of its group. */
+/* Moves the processes into the polluter class. Returns false on failure. */
 static bool enter_class(struct slot *s, const pid_t *pids, size_t n)
 {
     struct launcher *l = s->l;
@@ -681,7 +687,7 @@ static bool enter_class(struct slot *s, const pid_t *pids, size_t n)
             return true;
         }
         if (rc == -ENOENT) {
-            r->made = false; /* removed by somebody: made once more */
+            r->made = false; /* another program removed the class: create it again */
         }
         move_failed(l, rc);
     }
@@ -696,7 +702,8 @@ static void enter_group(struct slot *s, const pid_t *pids, size_t n)
     if (l->frugal && !sandbox_launcher_has_files(l)) {
         return;
     }
-    /* Somebody may have removed every free group: each is tried, and then a new one is made. */
+    /* Another program may have removed every free group, so try each of them, and then a new
+     * one. */
     for (uint32_t i = 0; i <= r->pool.len && r->on; i++) {
         uint32_t group = take_group(l, s->file.cache);
         if (group == UINT32_MAX) {
@@ -716,7 +723,7 @@ static void enter_group(struct slot *s, const pid_t *pids, size_t n)
             if (rc != -ENOENT) {
                 return;
             }
-            r->pool.groups[group].state = RDT_ABSENT; /* removed by somebody: another one */
+            r->pool.groups[group].state = RDT_ABSENT; /* it was removed; try another group */
         }
     }
 }
@@ -765,7 +772,7 @@ void sandbox_resctrl_adopt(struct slot *s)
 {
     struct resctrl *r = s->l->resctrl;
     s->rdt_live = true;
-    if (s->file.cache == SANDBOX_CACHE_RETIRED) { /* the sweep removes that class with its groups */
+    if (s->file.cache == SANDBOX_CACHE_RETIRED) { /* the sweep removes that class and its groups */
         s->file.cache = SANDBOX_CACHE_DEFAULT;
         s->file.rdt_group = 0;
     }
@@ -800,7 +807,7 @@ uint32_t sandbox_resctrl_free(struct launcher *l)
     return r == NULL || !r->on || !r->measures ? 0 : 1 + sandbox_rdt_free(&r->pool);
 }
 
-/* ---- the end ---- */
+/* ---- shutdown ---- */
 
 void sandbox_resctrl_end(struct launcher *l)
 {

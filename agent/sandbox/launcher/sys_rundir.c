@@ -1,5 +1,5 @@
-/* A run's directory: made by the launcher, read by the agent, written by init through descriptors.
- */
+/* A run's directory. The launcher creates it, init writes to it through descriptors, and the agent
+ * reads it. */
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -19,14 +19,16 @@ static const struct {
     { "index", SPAWN_FD_INDEX },   { "exit", SPAWN_FD_EXIT },
 };
 
-/* A file that the agent may read: root:agent 0640. The directory hands its group down. */
+/* Creates a file that the agent may read: root:agent, 0640. The group is inherited from the
+ * directory. */
 static int make_file(int dir, const char *name)
 {
     int fd = openat(dir, name, O_RDWR | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0640);
     return fd < 0 ? -errno : fd;
 }
 
-/* Small enough to be copied into the smallest sandbox: a memory file cannot become a layer. */
+/* Checks and duplicates a payload that came as a memory file. Such a file cannot become a layer, so
+ * it must be small enough to be copied into the smallest sandbox. */
 static int payload_take(int given, uint64_t *ret_bytes, struct err *e)
 {
     enum { GIVEN_MAX = 32 * 1024, SEALS = F_SEAL_WRITE | F_SEAL_SHRINK | F_SEAL_GROW };
@@ -55,7 +57,8 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, 
     if (fd < 0 || fstat(fd, &st) < 0) {
         return err_set(e, fd < 0 ? fd : -errno, "open the payload 'spool/%s'", id);
     }
-    /* Earlier attempts hold links of their own. Somebody else's file it cannot be: the owner. */
+    /* The link count proves nothing, because earlier attempts have hard links to the file. The
+     * owner check rules out another user's file. */
     if (!S_ISREG(st.st_mode) || st.st_uid != l->agent_uid) {
         return err_say(e, -EINVAL, "the payload 'spool/%s' is not a plain file of the agent's", id);
     }
@@ -66,7 +69,7 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, 
 int sandbox_rundir_payload_link(int dir, int payload, const char *named, struct err *e)
 {
     char second[sizeof SANDBOX_PAYLOAD_DIR + NAME_MAX + 8];
-    char file[32]; /* by its descriptor: its name is the agent's to give to another */
+    char file[32]; /* link by descriptor: the agent could point the name at another file */
     snprintf(file, sizeof(file), "/proc/self/fd/%d", payload);
     if (fchmod(payload, 0444) < 0 || mkdirat(dir, "in", 0755) < 0 ||
         mkdirat(dir, "in/run", 0755) < 0 || mkdirat(dir, "in/run/agent", 0755) < 0 ||
@@ -168,7 +171,7 @@ bool sandbox_rundir_refill(struct launcher *l)
 {
     struct err e = { 0 };
     if (l->spares_len >= SPARES_MAX / 2 || spare_make(l, &l->spares[l->spares_len], &e) < 0) {
-        return false; /* failed: the run that needs one says why */
+        return false; /* a failure is reported when a run needs the directory */
     }
     l->spares_len++;
     return true;
@@ -181,12 +184,11 @@ void sandbox_rundir_drop_spares(struct launcher *l)
     }
 }
 
-/* The file as it was when it was made, open; -EBUSY: somebody else has it open, who would see
- * another run's bytes in it. A write lease is given to the only one (fcntl(2)); nobody can open the
- * file by name meanwhile. Of records a zero byte is left: blocks that are given back cost a request
- * to the disk where it is mounted with "discard". The file system writes its new size no later than
- * the directory's next name, so that the machine may go down at any moment: a run never has another
- * one's record. */
+/* Empties a file for reuse and returns it open. Returns -EBUSY if another process has it open and
+ * would see the next run's data. A write lease detects that (fcntl(2)), and nobody can open the
+ * file by name meanwhile. A record file keeps one zero byte, because freeing its block costs a disk
+ * request on mounts with "discard". The file system persists the new size no later than the
+ * directory's next name, so even after a crash no run has another run's record. */
 static int file_reuse(int dir, const char *name, bool record)
 {
     struct stat st;
@@ -260,7 +262,7 @@ bool sandbox_rundir_recycle(struct launcher *l, const char *name, int dir)
 int sandbox_rundir_spare_take(struct launcher *l, struct spare *ret, struct err *e)
 {
     if (l->spares_len == 0) {
-        (void)sandbox_helper_chore(l); /* using one again takes less than making one */
+        (void)sandbox_helper_chore(l); /* recycling a directory is cheaper than creating one */
     }
     if (l->spares_len > 0) {
         *ret = l->spares[--l->spares_len];
@@ -314,7 +316,7 @@ int sandbox_rundir_record_read(int dir, struct sandbox_result *ret)
 {
     uint8_t bytes[SANDBOX_RECORD_SIZE] = { 0 };
     ssize_t n = read_whole(dir, "exit", bytes, sizeof(bytes));
-    if (n >= 0 && bytes[0] == 0) { /* empty, or a zero: in a directory used again */
+    if (n >= 0 && bytes[0] == 0) { /* empty, or zeroed in a recycled directory */
         return -ENOENT;
     }
     return n < 0 ? (int)n : sandbox_record_decode(bytes, (size_t)n, ret);

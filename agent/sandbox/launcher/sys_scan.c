@@ -1,7 +1,8 @@
 /*
- * The survey: a process of the launcher's looks at the host's disk, volumes, caches and devices,
- * and writes the inventory into a memory file. The launcher reads none of it: it hands that file to
- * the agent process and to spawners. A share that hangs stops the survey and nothing else.
+ * The inventory scan: a child of the launcher examines the host's disk, volumes, caches and
+ * devices, and writes the inventory into a memory file. The launcher does not read that file; it
+ * passes it to the agent process and to spawners. So a hung network file system blocks only the
+ * scan.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -29,20 +30,21 @@
 
 enum {
     EVERY_MS = 30000,
-    APART_MS = 100,       /* however often one is asked for */
-    FIRST_WAIT_MS = 2000, /* the node starts without an inventory after that */
+    APART_MS = 100,       /* minimum interval between scans */
+    FIRST_WAIT_MS = 2000, /* after this, the node starts without an inventory */
     UNHEALTHY_MAX = 65536,
-    CACHES_PART = 5, /* of the disk, at most */
+    CACHES_PART = 5, /* caches get at most 1/CACHES_PART of the disk */
 };
 
-/* ---- in the survey's process ---- */
+/* ---- in the scan's process ---- */
 
 static uint64_t least(uint64_t a, uint64_t b)
 {
     return a < b ? a : b;
 }
 
-/* The disk's size changes with every file that somebody writes; other nodes hear of two digits. */
+/* Rounds down to about two significant digits. Free space changes with every write, and other nodes
+ * need not hear of each change. */
 static uint64_t roughly(uint64_t bytes)
 {
     uint64_t unit = 1 << 20;
@@ -52,7 +54,9 @@ static uint64_t roughly(uint64_t bytes)
     return bytes / unit * unit;
 }
 
-/* What is free, or taken by runs and caches, can be theirs. */
+/* Writes the inventory's members "disk" and "caches". Unless node.disk sets a size, runs may have
+ * nine tenths of the space that is free or already used by runs and caches, less
+ * store.min_free_bytes. */
 static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
 {
     const struct settings *s = l->scan.settings;
@@ -88,7 +92,8 @@ static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
                        s->caches.age_ms, w);
 }
 
-/* CDI files are parsed without a right, under the filter of strict jobs. */
+/* Reads the CDI files as root, then parses them without privileges and under the strict seccomp
+ * filter. */
 static int scan_devices(const struct launcher *l, struct json_w *w, struct err *e)
 {
     const struct settings_devices *s = &l->scan.settings->devices;
@@ -105,8 +110,8 @@ static int scan_devices(const struct launcher *l, struct json_w *w, struct err *
     return rc;
 }
 
-/* Keeps the descriptors at v as 3, 4, …, and no other: what a survey that hangs held open, sockets
- * or the files of runs, would seem alive to everybody. */
+/* Moves the descriptors in v to 3, 4, … and closes all others. Otherwise a hung scan would keep
+ * sockets and runs' files open, and they would seem to be in use. */
 static void keep_only(int *v, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
@@ -150,7 +155,7 @@ static int scan_main(const struct launcher *l, int file, struct err *e)
 
 /* ---- in the launcher ---- */
 
-/* Another number when a CDI file or the list of unhealthy devices has changed. */
+/* A fingerprint that changes when a CDI file or the list of unhealthy devices changes. */
 static uint64_t stamp_of(const struct launcher *l)
 {
     const struct settings_devices *s = &l->scan.settings->devices;
@@ -206,7 +211,7 @@ void sandbox_scan_on_exit(struct launcher *l)
     struct scan *s = &l->scan;
     int status = -1;
 
-    (void)waitpid(s->pid, &status, 0); /* it has ended: this does not wait */
+    (void)waitpid(s->pid, &status, 0); /* the scan has exited, so this does not block */
     sandbox_launcher_unwatch(l, &s->watch);
     if (status == 0 && fcntl(s->making, F_ADD_SEALS, seals) == 0) {
         fd_close(s->inventory);

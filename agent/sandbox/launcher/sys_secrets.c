@@ -1,8 +1,7 @@
 /*
- * A run's secrets, on the launcher's side: from the memory file that came with the run into the
- * empty tmpfs that its sandbox was built with, before the job's process is told to go on. Then the
- * file system as a whole becomes read-only, for its owner as well. The bytes go from file to file
- * in the kernel: the launcher never has them.
+ * The launcher's side of a run's secrets. Before the job may start, the launcher copies them from
+ * the run's memory file into the sandbox's empty tmpfs. It then makes that file system read-only,
+ * even for its owner. The kernel copies from file to file, so the bytes are never in the launcher.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -31,9 +30,9 @@ int sandbox_secrets_check(int fd, struct sandbox_secret_at v[SANDBOX_SECRETS_MAX
     return 0;
 }
 
-/* ssh refuses a key that its user owns and others can read. A job that begins as root may read its
- * secrets after it has become another user, so there the files are readable and belong to nobody.
- */
+/* Copies one secret into its file. A job that starts as root may read its secrets after switching
+ * users, so its files are world-readable by default. They then belong to "nobody", because ssh
+ * refuses a key that its user owns and others can read. */
 static int put_one(int dir, int fd, const struct sandbox_secret_at *s,
                    const struct sandbox_secrets_owner *owner)
 {
@@ -58,7 +57,7 @@ static int put_one(int dir, int fd, const struct sandbox_secret_at *s,
                : 0;
 }
 
-/* The superblock, not the mount: that is another namespace's. */
+/* Makes the superblock read-only. We cannot change the mount, which is in another namespace. */
 static int make_readonly(int dir)
 {
     AUTO_FD int fs = fspick(dir, "", FSPICK_EMPTY_PATH | FSPICK_CLOEXEC);
@@ -93,7 +92,8 @@ int sandbox_secrets_drop(int fd)
     static const char zeroes[4096];
     struct stat st;
     off_t at = 0;
-    /* A larger file was refused, and would keep us busy for as long as its sender likes. */
+    /* A larger file was rejected anyway, and overwriting it could block the launcher for
+     * arbitrarily long. */
     if (fd >= 0 && fstat(fd, &st) == 0 && st.st_size <= SANDBOX_SECRETS_FILE_MAX) {
         while (at < st.st_size) {
             off_t left = st.st_size - at;

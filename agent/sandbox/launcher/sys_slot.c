@@ -1,6 +1,5 @@
-/* A slot's life: given a sandbox, cleaned, used again; or taken over from an earlier
- * launcher.
- */
+/* A slot's state machine: starting a run, handling the reports of the spawner and of init, and
+ * cleaning up for the next run. */
 #include <errno.h>
 #include <fcntl.h>
 #include <sched.h>
@@ -51,7 +50,7 @@ void sandbox_slot_trim(struct launcher *l)
         struct slot *s = &l->slots[i];
         if (s->state == SLOT_FREE &&
             (now - s->free_since_ms > IDLE_MS || s->resolv_seen != l->resolv_changes)) {
-            sandbox_launcher_unwatch(l, &s->sock); /* it reads the end of the stream, and leaves */
+            sandbox_launcher_unwatch(l, &s->sock); /* the spawner exits on end of file */
             sandbox_nat_slot_drop(s);
             s->state = SLOT_ENDING;
         }
@@ -62,7 +61,7 @@ static void slot_set_free(struct slot *s)
 {
     s->state = SLOT_FREE;
     if (s->outfitted) {
-        sandbox_scan_ask(s->l); /* its caches rest; or it has not found what it needs */
+        sandbox_scan_ask(s->l); /* caches are idle now, or an attachment was missing */
     }
     s->outfitted = false;
     s->free_since_ms = sys_mono_ms();
@@ -99,7 +98,7 @@ bool sandbox_slot_uses_layer(const struct slot *s, const struct digest *id)
 void sandbox_slot_forget_layer(struct slot *s, const struct digest *id)
 {
     struct spawn_request r = { .kind = SPAWN_FORGET, .layer = *id };
-    /* One that cannot be told would show later runs what was removed. */
+    /* A spawner that cannot be notified would show later runs the removed layer, so kill it. */
     if (s->sock.fd >= 0 && sys_send_fds(s->sock.fd, &r, sizeof(r), NULL, 0) < 0) {
         (void)sys_pidfd_signal(s->spawner.fd, SIGKILL);
     }
@@ -107,7 +106,8 @@ void sandbox_slot_forget_layer(struct slot *s, const struct digest *id)
 
 /* ---- a sandbox ---- */
 
-/* What PREPARING, READY and DROPPING end with: the directory was never a run's. */
+/* Forgets a sandbox that never got a run (PREPARING, READY or DROPPING), and removes its spare
+ * directory. */
 static void slot_unbox(struct slot *s)
 {
     sandbox_launcher_unwatch(s->l, &s->job);
@@ -126,7 +126,7 @@ void sandbox_slot_drop(struct slot *s)
 {
     REQUIRE(s->state == SLOT_PREPARING || s->state == SLOT_READY);
     s->state = SLOT_DROPPING;
-    sandbox_launcher_unwatch(s->l, &s->job); /* it reads the end of the stream, and leaves */
+    sandbox_launcher_unwatch(s->l, &s->job); /* the sandbox exits on end of file */
     if (s->init.fd >= 0) {
         (void)sys_pidfd_signal(s->init.fd, SIGKILL);
     }
@@ -170,7 +170,8 @@ static void slot_forget_init(struct slot *s)
     s->based = false;
 }
 
-/* The sandbox's UTS namespace is entered for a moment: nobody inside has the right to name it. */
+/* Sets the sandbox's host name by briefly entering its UTS namespace. No process inside has the
+ * privilege to do so. */
 static int name_host(struct slot *s, const char *hostname)
 {
     if (s->uts < 0 || (s->key != NULL && strcmp(hostname, s->key->spec.hostname) == 0)) {
@@ -186,8 +187,8 @@ static int name_host(struct slot *s, const char *hostname)
     return rc;
 }
 
-/* Gives the job's process, and so all that it starts, a core-scheduling cookie of its own. Jobs
- * have no right to that. ENODEV: this machine's cores have no sibling threads. */
+/* Gives the job's process, and so all its descendants, its own core-scheduling cookie. Jobs may not
+ * do that themselves. ENODEV is not an error: it means that the cores have no sibling threads. */
 static int slot_isolate(const struct slot *s)
 {
     pid_t pids[4]; /* init and the job's process */
@@ -211,7 +212,7 @@ static int slot_send_start(struct slot *s, const char *hostname, int spec_fd, in
     const int fds[] = { spec_fd, payload };
     struct err e = { 0 };
     int rc = name_host(s, hostname);
-    sandbox_resctrl_enter(s); /* init and the job's process are there, and wait */
+    sandbox_resctrl_enter(s); /* init and the job's process both exist and are waiting */
     s->start.isolated = s->start.isolated > 0 ? slot_isolate(s) : 0;
     if (rc == 0 && *secrets >= 0) {
         enum { NOBODY = 65534 };
@@ -235,8 +236,8 @@ static int slot_send_start(struct slot *s, const char *hostname, int spec_fd, in
     return rc;
 }
 
-/* The run's words go to its sandbox: now, or when its note has a pid and it can be named. So a
- * later launcher finds every job that began. */
+/* Sends the start request to a READY sandbox. Otherwise saves it until the state file has init's
+ * pid and the host name can be set. So a restarted launcher can find every job that has started. */
 static int slot_give(struct slot *s, const struct run_order *o, enum slot_state from)
 {
     int payload = sandbox_slot_layered(o) ? -1 : o->payload;
@@ -257,17 +258,18 @@ static int slot_give(struct slot *s, const struct run_order *o, enum slot_state 
     return 0;
 }
 
-/* A secret that cannot be handed over ends the sandbox: it would wait for its run for ever. */
+/* Sends the saved start request. On failure, for example to copy the secrets, kills the sandbox,
+ * which would otherwise wait for its run forever. */
 static void slot_start_pending(struct slot *s)
 {
     int rc = slot_send_start(s, s->pend_hostname, s->pend_spec, s->pend_payload, &s->pend_secrets);
     if (rc < 0 && s->init.fd >= 0) {
         (void)sys_pidfd_signal(s->init.fd, SIGKILL);
     }
-    pend_close(s); /* when it failed: init's end tells */
+    pend_close(s); /* a failure is reported when init's death is seen */
 }
 
-/* Takes the reading that the run of a sandbox built ahead counts from, and writes its note. */
+/* Takes the baseline reading of a sandbox that was built ahead, and writes its state file. */
 static int slot_note_base(struct slot *s)
 {
     sandbox_groups_base(s);
@@ -276,7 +278,7 @@ static int slot_note_base(struct slot *s)
     return rc;
 }
 
-/* A sandbox built ahead becomes this run's. */
+/* Assigns a sandbox that was built ahead to this run. */
 static int slot_claim(struct slot *s, const struct run_order *o, struct err *e)
 {
     int rc = sandbox_groups_limit(s, &o->spec->limits, e);
@@ -301,7 +303,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
     int rc = sandbox_nat_run(s, o->spec, e);
     if (rc < 0) {
         if (ahead) {
-            sandbox_slot_drop(s); /* what it was built in may be gone */
+            sandbox_slot_drop(s); /* the network namespace that it was built in may be gone */
         }
         return rc;
     }
@@ -315,7 +317,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
     sandbox_memory_begin(s, &o->spec->limits);
     s->file.kind = from == SLOT_READY ? SLOT_KIND_WARM : SLOT_KIND_CACHED;
     rc = slot_give(s, o, from);
-    if (rc < 0) { /* it died this very moment: another slot */
+    if (rc < 0) { /* the sandbox has just died; -EAGAIN asks for another slot */
         sandbox_nat_run_over(s);
         sandbox_resctrl_over(s);
         pend_close(s);
@@ -353,12 +355,13 @@ void sandbox_slot_report_started(struct slot *s, bool adopted)
     m.number[SANDBOX_N_RDT] = sandbox_resctrl_free(s->l);
     m.number[SANDBOX_N_CACHE] = s->file.cache;
     m.base = s->file.base;
-    const bool over = s->state == SLOT_ENDED; /* nothing can be read of it any more */
+    const bool over = s->state == SLOT_ENDED; /* an ended run has no descriptors to pass on */
     if (!over) {
         sandbox_groups_open(s);
     }
     for (size_t i = 0; i < TELEMETRY_FILE_COUNT && n < SYS_FDS_MAX && !over; i++) {
-        /* Those two are writable, to reset the peak: the agent does that for a worker's runs. */
+        /* The two peak files are writable (to reset the peak), so the agent gets them only for a
+         * worker, whose peak it resets for each run. */
         bool ours = (s->door < 0 || !sandbox_launcher_is_worker_slot(s->l, s->box.slot)) &&
                     (i == TELEMETRY_V1_MEMORY_MAX_USAGE || i == TELEMETRY_V2_MEMORY_PEAK);
         if (s->fds.fd[i] >= 0 && !ours) {
@@ -406,7 +409,7 @@ static void slot_cloned(struct slot *s, const struct slot_report *r, int pidfd)
 {
     s->cloned = true;
     if (s->outfitted) {
-        sandbox_scan_ask(s->l); /* it may have made or dropped a cache */
+        sandbox_scan_ask(s->l); /* the spawner may have created or deleted a cache */
     }
     s->file.pid = r->pid;
     if (s->file.kind != SLOT_KIND_WARM) {
@@ -461,7 +464,9 @@ static bool slot_take_report(struct slot *s)
     size_t fds = 0;
     ssize_t n = sys_recv_fds(s->sock.fd, &r, sizeof(r), &pidfd, 1, &fds);
     if (n != (ssize_t)sizeof(r)) {
-        if (n != -EAGAIN) { /* its end tells the rest, also when no file was left for a pidfd */
+        /* Kill the spawner; its exit handler cleans up. This also covers having no free descriptor
+         * for the pidfd. */
+        if (n != -EAGAIN) {
             (void)epoll_ctl(s->l->epoll, EPOLL_CTL_DEL, s->sock.fd, NULL);
             (void)sys_pidfd_signal(s->spawner.fd, SIGKILL);
         }
@@ -498,13 +503,14 @@ void sandbox_slot_on_spawner(struct slot *s)
         log_warn("slot %u: its spawner ended", s->box.slot);
     }
     if (waits_for_clone(s)) {
-        sandbox_slot_on_sock(s); /* it may have told of its clone */
+        sandbox_slot_on_sock(s); /* a CLONED report may still be queued */
     }
-    if (waits_for_clone(s)) { /* or have died in between: nobody would know of that sandbox */
+    /* The spawner may have died after cloning but before reporting it. Kill any such sandbox. */
+    if (waits_for_clone(s)) {
         (void)sandbox_cgroup_kill(&s->l->cg, &s->dirs, 0);
     }
     slot_close_spawner(s);
-    bool alive = s->cloned; /* init follows its own socket, or its run */
+    bool alive = s->cloned; /* a cloned init does not depend on the spawner */
     if (s->state == SLOT_SETUP && !alive) {
         slot_report_failed(s, -EIO, "the slot's spawner ended");
         s->state = SLOT_EMPTY;
@@ -516,18 +522,18 @@ void sandbox_slot_on_spawner(struct slot *s)
         s->state = SLOT_EMPTY;
     } else if (s->state != SLOT_RUNNING && s->state != SLOT_SETUP && s->state != SLOT_ENDED &&
                s->state != SLOT_DROPPING) {
-        s->mounts = fd_close(s->mounts); /* DIRTY */
+        s->mounts = fd_close(s->mounts); /* still open if the slot was DIRTY */
         s->state = SLOT_EMPTY;
     }
     sandbox_agent_slot_free(s->l);
 }
 
-/* The limit was hit: in v1 the kernel takes one process, but the run is over as a whole. */
+/* v1: the memory limit was hit. The kernel kills only one process, but we end the whole run. */
 void sandbox_slot_on_oom(struct slot *s)
 {
     uint64_t count;
     if (read(s->oom.fd, &count, sizeof(count)) < 0) {
-        return; /* the event was of a group that is gone */
+        return; /* the event belonged to a cgroup that no longer exists */
     }
     if (sandbox_memory_common_oom(s->l)) {
         return;
@@ -539,9 +545,9 @@ void sandbox_slot_on_oom(struct slot *s)
 
 /* ---- the sandbox's own reports ---- */
 
-/* It was built under the score of its job; init alone shall outlive the memory limit, to say what
- * happened. Hosts that forbid it (no CAP_SYS_RESOURCE) are asked once: the launcher then writes the
- * record. */
+/* Exempts init from the OOM killer, so that it can record an OOM kill. Until now it had the job's
+ * score, for the job to inherit. If the host forbids this (no CAP_SYS_RESOURCE), we do not try
+ * again, and the launcher writes the record of a killed init. */
 static void slot_spare_init(struct slot *s)
 {
     char path[48];
@@ -564,7 +570,7 @@ static void slot_started(struct slot *s, const struct slot_report *r)
     }
 }
 
-/* fds: the UTS namespace, the directory for secrets or -1; taken. */
+/* Handles PREPARED. Takes ownership of fds: the UTS namespace, and the secrets directory or -1. */
 static void slot_prepared(struct slot *s, const struct slot_report *r, int fds[2])
 {
     s->uts = fd_take(&fds[0]);
@@ -573,14 +579,14 @@ static void slot_prepared(struct slot *s, const struct slot_report *r, int fds[2
     s->job_gid = r->gid < IDS_PER_SLOT ? r->gid : IDS_PER_SLOT - 1;
     if (s->state == SLOT_PREPARING) {
         s->state = SLOT_READY;
-        (void)slot_note_base(s); /* building it is not the run's to pay for */
+        (void)slot_note_base(s); /* the run is not charged for building the sandbox */
     } else if (s->pend_spec >= 0) {
         slot_start_pending(s);
     }
 }
 
-/* Totals, record, answer; the run is over for the agent. report: of init, with the record; NULL:
- * that is to be read. */
+/* Reads the run's totals, completes its exit record and sends ENDED to the agent. `report` is
+ * init's report with the record; if it is NULL, the record is read from the run's directory. */
 static void slot_report_end(struct slot *s, const struct slot_report *report)
 {
     struct sandbox_result r;
@@ -597,7 +603,7 @@ static void slot_report_end(struct slot *s, const struct slot_report *report)
     } else {
         sandbox_adopt_end(s->l, s->run_dir, s->run, s->attempt, &usage, false);
     }
-    if (s->l->agent_sock.fd < 0) { /* nobody else keeps it until there is an agent again */
+    if (s->l->agent_sock.fd < 0) { /* with no agent to store the result, make the record durable */
         AUTO_FD int record = openat(s->run_dir, "exit", O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
         (void)fdatasync(record);
     }
@@ -614,7 +620,8 @@ static bool another_waits_ready(const struct slot *s)
     return false;
 }
 
-/* init told its end, and waits. In a burst of runs that find a sandbox ready it is in their way. */
+/* init has reported the run's end and waits for permission to exit. If another sandbox is READY,
+ * the exit is deferred, because the teardown would delay the next start in a burst. */
 static void slot_ended(struct slot *s, const struct slot_report *report)
 {
     slot_report_end(s, report);
@@ -628,15 +635,16 @@ static void slot_ended(struct slot *s, const struct slot_report *report)
 static bool box_take_report(struct slot *s)
 {
     struct slot_report r;
-    int fd[2] = { -1, -1 }; /* the first of STARTED and ENDED: the mount namespace */
+    int fd[2] = { -1, -1 }; /* the descriptors that come with the report */
     size_t fds = 0;
     ssize_t n = sys_recv_fds(s->job.fd, &r, sizeof(r), fd, 2, &fds);
     if (n != (ssize_t)sizeof(r)) {
-        if (n != -EAGAIN) { /* init's end tells the rest */
+        if (n != -EAGAIN) { /* cleanup follows when init's death is seen */
             (void)epoll_ctl(s->l->epoll, EPOLL_CTL_DEL, s->job.fd, NULL);
         }
         if (n == -EMSGSIZE && (s->state == SLOT_PREPARING || s->pend_spec >= 0)) {
-            /* No file was left for what PREPARED brings: it would wait for its run for ever. */
+            /* We had no free descriptor for those that PREPARED carries. Kill the sandbox, which
+             * would otherwise wait for its run forever. */
             (void)sys_pidfd_signal(s->init.fd, SIGKILL);
         }
         fd_close(fd[0]);
@@ -672,16 +680,16 @@ static bool box_take_report(struct slot *s)
 
 void sandbox_slot_on_box(struct slot *s)
 {
-    sandbox_slot_on_sock(s); /* CLONED comes before what its sandbox says */
+    sandbox_slot_on_sock(s); /* handle the spawner's CLONED before the sandbox's reports */
     while (s->cloned && s->job.fd >= 0 && box_take_report(s)) {
     }
 }
 
-/* ---- its end ---- */
+/* ---- the end of a sandbox ---- */
 
-/* Whoever closes a mount namespace last waits for the kernel, twice for all processors and then
- * until the run's files are freed. So the spawner gets it, and is told to go on only when the
- * launcher has closed its own descriptor. */
+/* The last close of a mount namespace blocks: the kernel waits twice for all CPUs, then frees the
+ * run's files. So pass the namespace to the spawner, close our descriptor, and only then send the
+ * request that makes the spawner close it. */
 static void slot_pass_mounts(struct slot *s, enum spawn_kind then)
 {
     struct spawn_request r = { .kind = SPAWN_HOLD };
@@ -718,7 +726,8 @@ void sandbox_slot_drop_mounts(struct slot *s)
     }
 }
 
-/* By a signal, too: an errand that was forked meanwhile holds the socket open. */
+/* Closing the socket is not enough, because a helper process forked meanwhile may hold it open. So
+ * init is also killed. */
 void sandbox_slot_let_go(struct slot *s)
 {
     REQUIRE(s->state == SLOT_ENDED);
@@ -766,7 +775,7 @@ bool sandbox_slot_chore_base(struct launcher *l)
     return false;
 }
 
-/* A sandbox built ahead is gone: we dropped it, or it could not be built. */
+/* The init of a prepared sandbox has died, because we dropped it or because its build failed. */
 static void slot_box_gone(struct slot *s)
 {
     struct sandbox_result r;
@@ -795,7 +804,7 @@ void sandbox_slot_on_init(struct slot *s)
     siginfo_t si;
     bool adopted = s->state == SLOT_ADOPTED;
     if (!adopted) {
-        sandbox_slot_on_box(s); /* STARTED may still wait there: it comes before the end */
+        sandbox_slot_on_box(s); /* a queued STARTED report must be handled before the end */
     }
     (void)waitid(P_PIDFD, (id_t)s->init.fd, &si, WEXITED | WNOHANG); /* ECHILD when adopted */
     if (s->state == SLOT_PREPARING || s->state == SLOT_READY || s->state == SLOT_DROPPING) {
@@ -818,7 +827,7 @@ void sandbox_slot_on_init(struct slot *s)
         sandbox_agent_slot_free(l);
     } else {
         s->state = SLOT_DIRTY;
-        if (s->outfitted) { /* the next run may wait for the room of its disk */
+        if (s->outfitted) { /* clean at once: the next run may be waiting for this disk space */
             sandbox_slot_clean(s);
         }
         sandbox_agent_slot_free(l);

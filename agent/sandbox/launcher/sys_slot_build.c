@@ -1,4 +1,4 @@
-/* A free slot gets a sandbox: its limits, its directory, and the request to its spawner. */
+/* Builds a sandbox in a free slot: sets its limits, gives it a directory, and asks the spawner. */
 #include <string.h>
 
 #include "agent/sandbox/launcher/sys_launcher.h"
@@ -33,7 +33,8 @@ bool sandbox_slot_layered(const struct run_order *o)
            copies * o->payload_bytes > o->spec->limits.disk_bytes / 2;
 }
 
-/* The sandbox's directory; for a run, under the run's name and with its note. */
+/* Gives the sandbox a spare directory. If it is built for a run, also writes the state file and
+ * renames the directory to the run's name. */
 static int build_directory(struct slot *s, const struct sandbox_spec *spec,
                            const struct run_order *o, struct err *e)
 {
@@ -58,7 +59,8 @@ static int build_directory(struct slot *s, const struct sandbox_spec *spec,
     return rc == 0 ? sandbox_rundir_add_data(&s->home, spec, e) : rc;
 }
 
-/* The spawner gathers the outfit: it may wait, and the launcher may not. */
+/* Adds to the request what the spawner needs to gather the attachments. That work may block, so the
+ * launcher cannot do it. */
 static void build_attachments(struct slot *s, const struct sandbox_limits *limits,
                               struct spawn_request *r, int fds[SPAWN_FDS_MAX])
 {
@@ -131,7 +133,8 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
         s->outfitted = false;
         return err_set(e, rc, "ask slot %u's spawner", s->box.slot);
     }
-    /* Not read before CLONED, which may be late: the spawner can be slower than what it cloned. */
+    /* The socket is not watched until CLONED arrives, which may be after the sandbox's first
+     * report. */
     s->job = (struct watch){ .kind = WATCH_SLOT_BOX, .fd = sock[0], .owner = s };
     return 0;
 }
@@ -151,7 +154,7 @@ int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_ord
         if (o != NULL && !s->based) {
             sandbox_groups_base(s);
         }
-        s->based = o != NULL; /* a sandbox that is built ahead counts from when it is ready */
+        s->based = o != NULL; /* a prepared sandbox takes its baseline when it is ready */
         rc = build_directory(s, spec, o, e);
         named = rc == 0 && o != NULL;
     }

@@ -1,4 +1,5 @@
-/* How many slots a node has for runs and for workers, by its processors, memory and descriptors. */
+/* Decides the number of slots for runs and for workers, from the CPUs, memory and descriptor
+ * limit. */
 #include <errno.h>
 #include <sys/epoll.h>
 #include <sys/mount.h>
@@ -30,19 +31,21 @@ static uint64_t open_files_max(void)
     return getrlimit(RLIMIT_NOFILE, &limit) < 0 ? UINT64_MAX : (uint64_t)limit.rlim_cur;
 }
 
-enum { OWN_FILES = 512 }; /* the launcher's, beside those of slots */
+enum { OWN_FILES = 512 }; /* descriptors reserved for the launcher itself */
 enum { OF_A_SLOT = 48 + 2 * TELEMETRY_RDT_DOMAINS, OF_A_FRUGAL_SLOT = 19 };
 
 bool sandbox_launcher_has_files(const struct launcher *l)
 {
-    AUTO_FD int lowest = fcntl(l->epoll, F_DUPFD_CLOEXEC, 3); /* about as many are open */
+    /* The lowest free descriptor number is roughly the number of open descriptors. */
+    AUTO_FD int lowest = fcntl(l->epoll, F_DUPFD_CLOEXEC, 3);
     return lowest >= 0 && (uint64_t)lowest + OWN_FILES / 2 < open_files_max();
 }
 
-/* A slot in use holds up to forty descriptors; 17, and for a moment a few more, when its groups'
- * files are opened for each reading and it has no interface (sandbox_launcher_has_files() is asked
- * before it gets one). Slots keep their files open only if that leaves room for as many workers as
- * runs. Never so many slots that the launcher has none left for a new agent process. */
+/* Limits the number of slots so that the launcher always has descriptors left to start a new agent
+ * process. A slot in use holds up to forty. A frugal slot, which opens its cgroup files for each
+ * reading, holds 17 and briefly a few more, plus those of a network interface if
+ * sandbox_launcher_has_files() allows one. Slots are frugal unless there are enough descriptors for
+ * as many workers as runs. */
 static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
 {
     uint64_t max = open_files_max();
@@ -64,7 +67,7 @@ static uint64_t slots_by_files(const struct launcher *l)
     return (files > OWN_FILES ? files - OWN_FILES : 0) / (l->frugal ? OF_A_FRUGAL_SLOT : OF_A_SLOT);
 }
 
-/* As many of `all` slots as descriptors and ids reach for. */
+/* Caps `all` at the number of slots for which there are enough descriptors and user ids. */
 static uint64_t slots_within_bounds(const struct launcher *l, uint64_t all)
 {
     const uint64_t bounds[] = {
@@ -78,8 +81,8 @@ static uint64_t slots_within_bounds(const struct launcher *l, uint64_t all)
     return all;
 }
 
-/* Each run may be in a worker, and others wait idle beside these. Workers get the descriptors and
- * ids that runs leave. */
+/* The number of worker slots: one per run slot, plus those for idle workers. Workers get only the
+ * descriptors and ids that the run slots leave. */
 static uint32_t worker_slots(const struct launcher *l)
 {
     const uint64_t idle = settings_idle_workers(l->settings, l->run_slots);
@@ -101,9 +104,9 @@ uint64_t sandbox_launcher_memory(const struct launcher *l)
     return memory < l->cg.memory_limit ? memory : l->cg.memory_limit;
 }
 
-/* With node.slots = auto, runs that mostly wait get up to eight times the slots of busy runs, and
- * their workers as many more. These slots come last, so that the numbers, ids and addresses of the
- * other slots do not depend on them: live sandboxes keep all three across an upgrade. */
+/* With node.slots = auto, runs that mostly wait may use up to eight times the normal number of
+ * slots, and each extra run slot comes with an extra worker slot. Extra slots come last, so that
+ * they do not shift the numbers, ids and addresses that live sandboxes keep across an upgrade. */
 static uint32_t extra_slots(const struct launcher *l)
 {
     enum { TIMES = 8, SLOT_BYTES = 16 << 20 };
@@ -124,8 +127,8 @@ static uint32_t extra_slots(const struct launcher *l)
     return extra - extra % 2;
 }
 
-/* Of the storage range: no job has them. The two above are the unpacker's, and that of inits of
- * agents up to 0.2. */
+/* The inits' ids count down from here, within the storage range, which no job has. The two ids
+ * above belong to the unpacker and to the inits of releases up to 0.2. */
 enum { INIT_ID_TOP = IDS_PER_SLOT - 3 };
 _Static_assert((int)INIT_ID_TOP > (int)SANDBOX_SLOTS_MAX, "an id for each slot's init");
 

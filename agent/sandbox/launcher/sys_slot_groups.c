@@ -1,5 +1,4 @@
-/* A slot's cgroups around a run: limits before it, the reading that it counts from, what goes after
- * it. */
+/* Manages a slot's cgroups for each run: sets limits, takes the baseline reading, and cleans up. */
 #include "agent/sandbox/launcher/sys_launcher.h"
 #include "common/log.h"
 
@@ -29,7 +28,7 @@ int sandbox_groups_limit(struct slot *s, const struct sandbox_limits *limits, st
     if (rc == 0 && cg->version != 0 && !(s->limited && limits_same(limits, &s->applied))) {
         uint64_t weight = limits->cpu_weight != 0 ? limits->cpu_weight : CGROUP_WEIGHT;
         rc = sandbox_cgroup_limit(cg, &s->dirs, limits, e);
-        /* A new group has the usual one. */
+        /* A new v2 cgroup already has the default weight, so that write can be skipped. */
         if (weight != CGROUP_WEIGHT || s->limited || cg->version == 1) {
             sandbox_cgroup_weight(cg, &s->dirs, weight);
         }
@@ -55,8 +54,8 @@ void sandbox_groups_follow(struct slot *s)
     s->limited = false;
 }
 
-/* "max 3": so often a fork was refused in the slot's group. Groups of version 1 live on from run to
- * run, and their counts with them. */
+/* Reads how often the slot's cgroup has refused a fork, from the line "max N" of pids.events. A v1
+ * cgroup is reused, so its count includes earlier runs. */
 static bool pids_refused(const struct cgroup_dirs *d, uint32_t *ret)
 {
     int dir = d->fd[CG_PIDS] >= 0 ? d->fd[CG_PIDS] : d->fd[CG_V2];
@@ -139,7 +138,7 @@ void sandbox_groups_open(struct slot *s)
 void sandbox_groups_rest(struct slot *s)
 {
     for (size_t i = 0; s->l->frugal && i < TELEMETRY_NET_RX_BYTES; i++) {
-        if (i != TELEMETRY_V2_MEMORY_PEAK) { /* the kernel resets it for one descriptor only */
+        if (i != TELEMETRY_V2_MEMORY_PEAK) { /* kept open: a peak reset applies per descriptor */
             s->fds.fd[i] = fd_close(s->fds.fd[i]);
         }
     }

@@ -1,4 +1,4 @@
-/* A slot is made: its namespaces, its groups, and its spawner. */
+/* Sets a slot up: creates its namespaces and cgroups, and starts its spawner. */
 #include <errno.h>
 #include <fcntl.h>
 #include <sched.h>
@@ -10,8 +10,8 @@
 #include "agent/sandbox/launcher/sys_launcher.h"
 #include "common/log.h"
 
-/* A node may run under a real-time policy, its jobs do not: one that spins would hold a processor,
- * and a version 1 group without a real-time budget takes no such process. */
+/* Leaves any real-time scheduling policy inherited from the launcher. A spinning real-time job
+ * would monopolize a CPU, and a v1 cgroup without a real-time budget refuses such a process. */
 static void be_ordinary(void)
 {
     const struct sched_param none = { .sched_priority = 0 };
@@ -21,7 +21,8 @@ static void be_ordinary(void)
     }
 }
 
-/* In the launcher's child: into the slot's groups, then a fresh start from a mount of its own. */
+/* Runs in the launcher's child: joins the slot's cgroups, then executes the spawner from a private
+ * mount of the agent's binary. */
 static void spawner_child(struct slot *s, int sock)
 {
     struct err e = { 0 };
@@ -67,7 +68,7 @@ static int slot_namespaces(struct slot *s, struct err *e)
 void sandbox_slot_watch_oom(struct slot *s)
 {
     int event = sandbox_cgroup_oom_event(&s->dirs);
-    sandbox_launcher_unwatch(s->l, &s->oom); /* of the slot's last life */
+    sandbox_launcher_unwatch(s->l, &s->oom); /* the event of the slot's previous cgroup */
     if (event >= 0) {
         (void)sandbox_launcher_watch(s->l, &s->oom, WATCH_SLOT_OOM, event, s, EPOLLIN);
     }
@@ -79,7 +80,7 @@ int sandbox_slot_make(struct slot *s, struct err *e)
     int sock[2] = { -1, -1 };
     int rc = slot_namespaces(s, e);
     if (rc == 0 && l->cg.version == 1) {
-        sandbox_cgroup_close(&s->dirs); /* of its last life */
+        sandbox_cgroup_close(&s->dirs); /* left from the slot's previous spawner */
         rc = sandbox_cgroup_open(&l->cg, s->box.slot, &s->dirs, e);
     }
     if (rc == 0 && (rc = sys_seqpacket_pair(sock)) < 0) {
@@ -109,7 +110,7 @@ int sandbox_slot_make(struct slot *s, struct err *e)
         telemetry_perf_close(&s->perf);
         s->spawner_pid = 0;
         s->state = SLOT_EMPTY;
-        fd_close(sock[0]); /* it reads the end of the stream, and leaves */
+        fd_close(sock[0]); /* the spawner exits on end of file */
         return err_set(e, rc, "watch slot %u's spawner", s->box.slot);
     }
     rc = sandbox_launcher_watch(l, &s->sock, WATCH_SLOT_SOCK, sock[0], s, EPOLLIN);

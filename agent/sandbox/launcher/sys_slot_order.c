@@ -1,7 +1,7 @@
 /*
- * Orders to a sandbox's init are queued signals, so that any launcher can give them. Where its
- * queue has no room the order is tried again for as long as the job might have had to end; then
- * init is killed, and everything in the sandbox with it.
+ * Orders to a sandbox's init are queued signals, so that a restarted launcher can send them too. If
+ * init's signal queue is full, the order is retried for as long as the job would have had to end.
+ * After that init is killed, and with it everything in the sandbox.
  */
 #include <errno.h>
 #include <signal.h>
@@ -52,7 +52,7 @@ void sandbox_slot_order_over(struct slot *s)
 static void order_again(struct slot *s, uint64_t now)
 {
     if (s->pending_until_ms == 0) {
-        return; /* it is dying */
+        return; /* init has already been killed */
     }
     if (order_send(s, s->pending) != -EAGAIN) {
         sandbox_slot_order_over(s);

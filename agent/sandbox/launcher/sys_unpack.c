@@ -1,8 +1,8 @@
 /*
- * Unpacking one layer, in an errand. Two children do what touches the blob's bytes: one
- * decompresses and hashes, one reads the tar; neither can reach the other's input, a network, a
- * process or a file but its own. The errand only compares, marks and renames; another
- * errand syncs the layer later (sys_layer_sync.c).
+ * Unpacks one layer, in a helper process. Only its two confined children touch the blob's bytes:
+ * one decompresses and hashes, and the other extracts the tar. Neither can reach the other's input,
+ * the network, other processes, or any file but its own. The helper itself only compares the
+ * digest, sets attributes and renames. Another helper syncs the layer later (sys_layer_sync.c).
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -38,10 +38,10 @@ struct unpack {
     char tmp[DIGEST_TEXT_CAP + 8];
     int blob;
     int pipe[2];
-    int result;  /* memfd: what the children answer, at fixed places */
-    int opaque;  /* memfd */
-    int index;   /* memfd */
-    bool marked; /* as unsynced: it may get its name before it is on the disk */
+    int result;  /* memfd with each child's struct child_answer, at a fixed offset */
+    int opaque;  /* memfd with the paths of opaque directories */
+    int index;   /* memfd with the layer's index */
+    bool marked; /* the layer is marked as unsynced, so it may be renamed before a sync */
 };
 
 struct child_answer {
@@ -79,7 +79,7 @@ static void child_limits(const struct unpack *u)
     }
 }
 
-/* Enters `root` as its root directory, the storage ids' user namespace, and keeps only caps. */
+/* Chroots into `root`, enters the storage ids' user namespace as `id`, and keeps only `caps`. */
 static int child_confine(const struct unpack *u, const char *root, uint32_t id, uint64_t caps,
                          struct err *e)
 {
@@ -102,7 +102,7 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
     }
     struct __user_cap_header_struct h = { .version = _LINUX_CAPABILITY_VERSION_3 };
     struct __user_cap_data_struct d[2] = { { (uint32_t)caps, (uint32_t)caps, 0 }, { 0 } };
-    /* It follows the errand: the change of ids has cleared that. */
+    /* Set the parent-death signal again, because the change of ids has cleared it. */
     if (syscall(SYS_capset, &h, d) < 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ||
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) < 0) {
         return err_set(e, -errno, "give rights up");
@@ -110,7 +110,7 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
     return 0;
 }
 
-/* Descriptors in[] become 3, 4, …; all else is closed. */
+/* Moves the descriptors in fds to 3, 4, … and closes all others. */
 static void child_descriptors(int *fds[], size_t n)
 {
     int high[8];
@@ -124,7 +124,7 @@ static void child_descriptors(int *fds[], size_t n)
     (void)syscall(SYS_close_range, 3 + n, ~0u, 0);
 }
 
-/* From here on the child can do only what it is for. */
+/* Applies the rlimits and the seccomp filter, which completes the child's confinement. */
 static int child_settle(const struct unpack *u, int rc, struct err *e)
 {
     child_limits(u);
@@ -173,7 +173,7 @@ static void child_tar(struct unpack *u)
         err_set(&e, rc, "report opaque directories");
     }
     if (rc == 0 && sys_write_full(u->index, index.data, index.len) == 0) {
-        a.index_len = index.len; /* without it the layer is as good */
+        a.index_len = index.len; /* the layer is usable without an index, too */
     }
     a.opaque_len = opaque.len;
     answer(u, 1, &a, &e);
@@ -213,7 +213,7 @@ static pid_t child_start(struct unpack *u, void (*body)(struct unpack *))
     return pid < 0 ? (pid_t)-errno : (pid_t)pid;
 }
 
-/* After the child's end. */
+/* Waits for a child to exit and reads its result. */
 static void child_end(const struct unpack *u, int place, pid_t pid, const char *what,
                       struct child_answer *a)
 {
@@ -246,7 +246,8 @@ static int run_children(struct unpack *u, struct child_answer a[2], struct err *
     return second < 0 ? err_set(e, (int)second, "start the unpacking processes") : 0;
 }
 
-/* Whose error says more? Each sees the other's end as a broken pipe or a cut-off stream. */
+/* Picks the more informative of the children's errors, then checks the digest. When one child
+ * fails, the other sees only a broken pipe or a truncated stream. */
 static int judge(const struct unpack *u, const struct child_answer a[2], struct err *e)
 {
     if (a[0].rc < 0 && a[0].rc != -EPIPE) {
@@ -276,7 +277,7 @@ static int mark_opaque(const struct unpack *u, int root, uint64_t len, struct er
         AUTO_FD int fd = sys_open_beneath(root, paths + at, O_RDONLY | O_DIRECTORY, 0,
                                           SYS_IN_ROOT | SYS_NO_XDEV);
         if (fd == -ENOENT || fd == -ENOTDIR || fd == -ELOOP) {
-            continue; /* the layer took it away again */
+            continue; /* a later entry of the layer removed the directory */
         }
         if (fd < 0 || fsetxattr(fd, "trusted.overlay.opaque", "y", 1, 0) < 0) {
             return err_set(e, fd < 0 ? fd : -errno, "mark an opaque directory");
@@ -285,9 +286,8 @@ static int mark_opaque(const struct unpack *u, int root, uint64_t len, struct er
     return 0;
 }
 
-/* A layer is of today's form when its directory says so: a release that knows nothing of forms
- * makes layers without it, removes it with the layer, and lets it be. Without it the layer is
- * looked at again. */
+/* This attribute marks a layer as being in the current format. Earlier releases neither set it nor
+ * touch it. A layer without it is checked and repaired by mend(). */
 static const char form_name[] = "trusted.agent.form";
 
 static void mark_form(int root)
@@ -297,11 +297,12 @@ static void mark_form(int root)
 
 static bool has_form(int root)
 {
-    /* Where there are no such attributes, files cannot have capabilities either. */
+    /* Without extended attributes, files have no capabilities that could need repair. */
     return fgetxattr(root, form_name, NULL, 0) >= 0 || errno == ENOTSUP;
 }
 
-/* Beside the layer, for every UNPACKED to come, and synced with it. The layer counts without it. */
+/* Stores the layer's index beside it, to be sent with every UNPACKED and synced with the layer.
+ * Failure is ignored: the layer is usable without an index. */
 static void keep_index(const struct unpack *u, uint64_t len)
 {
     char name[SANDBOX_INDEX_NAME_CAP];
@@ -364,13 +365,14 @@ static int prepare(struct unpack *u, struct err *e)
                     fchownat(u->l->layers, u->tmp, id, id, AT_SYMLINK_NOFOLLOW) < 0)) {
         rc = err_set(e, -errno, "make '%s'", u->tmp);
     }
-    /* Now, while the mark's sync has none of the layer's files to wait for. */
+    /* Set the mark now, while its fsync has none of the layer's files to wait for. */
     AUTO_FD int root = rc == 0 ? sys_open_dir(u->l->layers, u->tmp, false) : -1;
     u->marked = root >= 0 && sandbox_layer_mark_unsynced(root) == 0;
     return rc;
 }
 
-/* The layer is there. One that cannot be mended is used as it is: most programs do not care. */
+/* Repairs the file capabilities of an existing layer that an earlier release unpacked. If that
+ * fails the layer is used as it is, since most programs do not need them. */
 static void mend(struct unpack *u)
 {
     struct child_answer a;
@@ -404,10 +406,10 @@ void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int 
     struct err e = { 0 };
     char hex[DIGEST_TEXT_CAP];
     const struct itimerval most = { .it_value = { .tv_sec = UNPACK_SECONDS } };
-    (void)setitimer(ITIMER_REAL, &most, NULL); /* ends this errand, and with it the children */
+    (void)setitimer(ITIMER_REAL, &most, NULL); /* SIGALRM kills this helper and its children */
     if (faccessat(l->layers, digest_hex(diff_id, hex), F_OK, 0) == 0) {
         mend(&u);
-        return; /* rc 0 */
+        return; /* already unpacked: ret->rc stays 0 */
     }
     int rc = prepare(&u, &e);
     if (rc == 0) {

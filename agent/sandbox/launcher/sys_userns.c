@@ -1,7 +1,7 @@
 /*
- * Pooled namespaces. A child enters the new user namespace, waits for its maps, then makes a
- * network namespace in it; the descriptors are opened through /proc/<child> before it ends. Off the
- * path of a run: a slot keeps them.
+ * Creates reusable namespaces. A child enters a new user namespace, waits for its id maps, and then
+ * creates a network namespace in it. The parent opens both through /proc/<child> before the child
+ * exits. A slot keeps its namespaces, so this is not repeated for each run.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -29,8 +29,8 @@ static int loopback_up(void)
     return 0;
 }
 
-/* Ping and low ports need no capability inside, as Docker has it. Old kernels and odd hosts may
- * lack the files: then only these two things do not work. */
+/* As under Docker, ping and low ports need no capability inside. Some kernels and hosts lack these
+ * sysctls; then only those two features are missing. */
 static void net_sysctls(void)
 {
     (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv4/ping_group_range", "0 65535");
@@ -39,9 +39,10 @@ static void net_sysctls(void)
     (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv4/tcp_max_tw_buckets", "0");
 }
 
-/* The kernel counts what is inside (queued signals, message queues, inotify, locked memory) against
- * the namespace's maker as well. Were that root, one job could take all that others have, and the
- * signals that stop them. The maker keeps the right that some hosts ask for. */
+/* Creates the user namespace as user `maker`. The kernel also charges what is used inside (queued
+ * signals, message queues, inotify, locked memory) to the creator. If that were root, one job could
+ * exhaust these for all jobs, including the signals that stop them. CAP_SYS_ADMIN is kept because
+ * some hosts require it. */
 static int userns_enter(uint32_t maker, uint64_t pids_max)
 {
     sandbox_rlimits_of_namespace(pids_max);
@@ -50,7 +51,8 @@ static int userns_enter(uint32_t maker, uint64_t pids_max)
     return rc == 0 && sandbox_keyed_unshare(CLONE_NEWUSER) < 0 ? -errno : rc;
 }
 
-/* In the child: says 'u' when it is in the user namespace, waits, says 'n' (or an error). */
+/* The child: sends 'u' once it is in the user namespace, waits for the id maps, then sends 'n' for
+ * success. On failure it sends an errno value. */
 static void userns_child(int sock, uint32_t maker, uint64_t pids_max, bool with_net)
 {
     char c = 'u';
@@ -59,7 +61,7 @@ static void userns_child(int sock, uint32_t maker, uint64_t pids_max, bool with_
         _exit(1);
     }
     if (rc == 0 && with_net) {
-        /* Nothing inside may ever make namespaces of its own, seccomp or not. */
+        /* Forbid nested user namespaces, as a second defence behind seccomp. */
         if (sys_write_text(AT_FDCWD, "/proc/sys/user/max_user_namespaces", "0") < 0 ||
             sandbox_keyed_unshare(CLONE_NEWNET) < 0) {
             rc = errno != 0 ? -errno : -EIO;
@@ -70,14 +72,14 @@ static void userns_child(int sock, uint32_t maker, uint64_t pids_max, bool with_
     }
     c = rc == 0 ? 'n' : (char)(-rc & 0x7f);
     if (write(sock, &c, 1) == 1) {
-        (void)!read(sock, &c, 1); /* until the parent has the descriptors */
+        (void)!read(sock, &c, 1); /* wait until the parent has opened the namespaces */
     }
     _exit(0);
 }
 
-/* Interfaces that come later: their addresses are ours alone, and no router is believed. Without a
- * link-local address there is no network beside them, of whose neighbours a job could ask for more
- * than the whole machine has room for. */
+/* Sets the IPv6 defaults for the interface that is added later: no duplicate address detection, no
+ * router advertisements and no link-local address. With a link-local network, a job could fill the
+ * machine's neighbour table. */
 static void net_sysctls_nat(void)
 {
     (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv6/conf/default/addr_gen_mode", "1");
@@ -163,7 +165,8 @@ int sandbox_userns_make(const struct userns_ids *ids, uint64_t pids_max, int *re
     return rc;
 }
 
-/* In the child: says 'n' when the namespace is there, and waits until it was opened. */
+/* The child: sends 'n' once the network namespace exists, then waits until the parent has opened
+ * it. */
 static void netns_child(int sock, int userns)
 {
     int rc =

@@ -1,7 +1,7 @@
 /*
- * What iptables' FORWARD (in nf_tables) does with a packet that none of its rules names: firewalls
- * drop it there, by the chain's policy (ufw, CIS, Docker) or by a last rule (Oracle Cloud's
- * images).
+ * Works out whether iptables' FORWARD chain (in nf_tables) drops packets that no specific rule
+ * matches. Firewalls do that with the chain's policy (ufw, CIS, Docker) or with a final rule
+ * (Oracle Cloud's images).
  */
 #include <linux/netfilter.h>
 #include <linux/netfilter/nf_tables.h>
@@ -13,8 +13,8 @@
 #include "common/insist.h"
 #include "common/str.h"
 
-/* What a rule does with every packet; PASSES also when it is for some packets only. LEAVES: none
- * comes to the rules behind it, and none was dropped. */
+/* What a rule does with all packets. PASSES: nothing, or it matches only some packets. ENDS: it
+ * drops or rejects them. LEAVES: it accepts or returns them, so none reaches later rules. */
 enum does { PASSES, ENDS, JUMPS, LEAVES };
 
 static struct str text_of(const void *attrs, size_t n, uint16_t type)
@@ -46,8 +46,8 @@ static enum does verdict_of(const void *data, size_t n, struct str *ret_to)
                                                                 : PASSES;
 }
 
-/* One expression: *does stays as it is where it says nothing. False: what follows is for some
- * packets only. */
+/* Updates *does from one expression of a rule, if that has a verdict. Returns false if the
+ * expression may restrict the rule to some packets. */
 static bool expression(const void *expr, size_t n, enum does *does, struct str *to)
 {
     size_t len = 0;

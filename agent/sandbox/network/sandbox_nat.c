@@ -1,4 +1,4 @@
-/* Names and addresses of the slots' interfaces: all follow from the tag and the slot's number. */
+/* Derives the names and addresses of the slots' interfaces from the tag and the slot's number. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -24,7 +24,8 @@ static int pool_parse(const char *text, uint8_t kind, const char *key, struct eg
     return 0;
 }
 
-/* RFC 4193: fd and 40 bits that no other site has; here the same after every start. */
+/* Derives a unique local prefix (RFC 4193): 0xfd and 40 hashed bits, the same after every
+ * restart. */
 static void pool6_auto(uint32_t tag, struct str machine_id, struct nat_plan *p)
 {
     char text[64];
@@ -39,7 +40,8 @@ static void pool6_auto(uint32_t tag, struct str machine_id, struct nat_plan *p)
     p->pool6_bits = 48;
 }
 
-/* base + n, in the last four bytes; pools are aligned and large enough. */
+/* Stores base + n in dst. An OR into the last four bytes suffices, because pools are aligned and
+ * large enough. */
 static void add(uint8_t *dst, const uint8_t *base, size_t len, uint32_t n)
 {
     memcpy(dst, base, len);
@@ -57,7 +59,7 @@ static unsigned bits_for(uint32_t slots)
     return bits;
 }
 
-/* The pool in parts that hold all slots: the tag says which one is ours. */
+/* Divides the pool into parts that each hold all run slots, and picks ours by the tag. */
 static void bases(uint32_t tag, uint32_t slots, struct nat_plan *p)
 {
     const unsigned bits = bits_for(slots);
@@ -119,13 +121,15 @@ bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots)
     if (bits >= pool_bits) {
         return false;
     }
-    /* Its neighbour among the parts of this size, beside the one in which the runs' part lies. */
+    /* Among the aligned blocks of this size, take the neighbour of the one that holds the runs'
+     * part. */
     const uint32_t own = (tag % (UINT32_C(1) << (pool_bits - own_bits))) << own_bits;
     add(p->workers4, p->pool4, 4, ((own >> bits) ^ 1) << bits);
     return true;
 }
 
-/* The third part is no smaller than the block that holds the two other parts. */
+/* The size of the extra slots' part, in address bits. It is at least as large as the block that
+ * holds the other two parts. */
 static unsigned extra_bits(uint32_t runs, uint32_t workers, uint32_t extra)
 {
     const unsigned block = bits_for(workers > runs ? workers : runs) + 1;
@@ -185,7 +189,7 @@ size_t sandbox_nft_closed(struct egress_net *dst, size_t cap)
         "169.254.0.0/16",      /* link-local, and most clouds' metadata */
         "192.0.0.192/32",      /* metadata: Oracle */
         "100.100.100.200/32",  /* metadata: Alibaba */
-        "168.63.129.16/32",    /* the host's agent: Azure */
+        "168.63.129.16/32",    /* Azure's host agent endpoint */
         "224.0.0.0/4",         /* multicast */
         "240.0.0.0/4",         /* reserved, broadcast */
         "::/32",               /* unspecified, loopback, IPv4 in IPv6 */
@@ -209,7 +213,7 @@ size_t sandbox_nft_closed(struct egress_net *dst, size_t cap)
     return n;
 }
 
-/* Networks are nested or apart, never half in each other. */
+/* This relies on any two networks being either nested or disjoint. */
 size_t sandbox_nft_nets(const struct nft_common *c, const struct egress_net *pool, uint8_t kind,
                         struct egress_net dst[NFT_CLOSED_MAX + 1])
 {

@@ -1,6 +1,6 @@
 /*
- * The rule set, as nf_tables messages. In nft's own words, for slot 3 of a node with the tag
- * 12345678 (names in capitals are constants of this file):
+ * Builds the rule set as nf_tables messages. Here it is in nft's syntax, for slot 3 of a node with
+ * the tag 12345678 (names in capitals are constants of this file):
  *
  *     table inet agent_12345678 {
  *         set closed4 { type ipv4_addr; flags interval; … }    set closed6 { … }
@@ -40,17 +40,17 @@
  *         chain i3 { ct original zone ZONE ct direction reply accept; drop }
  *     }
  *
- * What a job sends is judged packet by packet, never by "established": a connection of the slot's
- * last run opens nothing for the next one. The zone does the same for what comes back.
+ * Every packet that a job sends is checked, with no shortcut for "established", so a connection of
+ * the slot's last run opens nothing for the next. The conntrack zone does the same for replies.
  *
- * The machine has one table of tracked connections for all: a slot's are bounded in number and, as
- * closed ones stay for two minutes, by time. What is too much waits: a dropped SYN comes again.
+ * The machine has one connection tracking table, so a slot's connections are limited in number and,
+ * as closed ones stay for two minutes, in rate. Excess SYNs are dropped, and TCP sends them again.
  *
- * Both ends of a connection are told the MTU of the way between them, because the kernel's ICMP
- * does not come through everywhere. The mark says that these rules were there when a packet passed:
- * an interface of ours takes no other (sys_nat_filter.c).
+ * The TCP segment size is clamped to the route's MTU in both directions, because the kernel's ICMP
+ * errors do not get through everywhere. The mark NFT_PASSED proves that a packet went through these
+ * rules; our interfaces drop unmarked packets from the node itself (sys_nat_filter.c).
  *
- * Where other programs can remove that table, a second one stays (sys_nat_table.c says why):
+ * If other programs can remove that table, there is a second one (sys_nat_table.c says why):
  *
  *     table inet anchor_12345678 { flags owner
  *         chain translate { type nat hook postrouting priority srcnat; }
@@ -74,22 +74,22 @@
 enum {
     REG = NFT_REG_1,
     IFNAME = 16,
-    TYPE_IFNAME = 41, /* these three are only for nft's own listing */
+    TYPE_IFNAME = 41, /* these three types only matter for nft's listing */
     TYPE_IP4 = 7,
     TYPE_IP6 = 8,
     ICMP6 = 58,
     ICMP6_SOLICIT = 135,
     ICMP6_ADVERT = 136,
-    TCP_FLAGS = 13, /* where they are in the header */
+    TCP_FLAGS = 13, /* offset of the flags in the TCP header */
     TCP_SYN = 2,
     TCP_RST = 4,
-    TCP_MAXSEG = 2, /* the option's kind; its value is 2 bytes behind 2 others */
+    TCP_MAXSEG = 2, /* the MSS option's kind; its 2-byte value is at offset 2 */
     PRIORITY_RAW = -300,
-    PRIORITY_MANGLE = -150, /* the packet's connection is known by then */
+    PRIORITY_MANGLE = -150, /* after connection tracking */
     PRIORITY_SRCNAT = 100,
-    PRIORITY_PASSED = 250, /* behind everybody who reads a mark */
-    TABLE_OWNER = 2,       /* Linux 5.12: nobody else changes or removes the table */
-    TABLE_PERSIST = 4,     /* Linux 6.9: it stays when its owner is gone, for anybody to take */
+    PRIORITY_PASSED = 250, /* after all other chains that may read the mark */
+    TABLE_OWNER = 2,       /* Linux 5.12: only the owning socket can change the table */
+    TABLE_PERSIST = 4,     /* Linux 6.9: the table outlives its owner and can be claimed */
 };
 
 enum { SET_CLOSED4 = 1, SET_CLOSED6, SET_ZONE, SET_EGRESS, SET_INBOUND, SET_TRACKED };
@@ -122,7 +122,7 @@ void sandbox_nft_begin(struct netlink *n)
     batch(n, NFNL_MSG_BATCH_BEGIN);
 }
 
-/* The last message: a no-op that is answered when the whole has been committed. */
+/* Ends the batch with a no-op, whose acknowledgement tells us that the batch was committed. */
 void sandbox_nft_commit(struct netlink *n, const struct nat_plan *p)
 {
     sandbox_nft_message(n, NFT_MSG_NEWTABLE, NLM_F_CREATE | NLM_F_ACK);
@@ -164,7 +164,7 @@ static void base_chain(struct netlink *n, const struct nat_plan *p, const char *
     netlink_end(n);
 }
 
-/* Every rule of the chain. */
+/* Deletes all rules of the chain. */
 static void flush_chain(struct netlink *n, const struct nat_plan *p, const char *name)
 {
     sandbox_nft_message(n, NFT_MSG_DELRULE, 0);
@@ -173,7 +173,7 @@ static void flush_chain(struct netlink *n, const struct nat_plan *p, const char 
     netlink_end(n);
 }
 
-/* For nft's listing alone: the key's bytes are in the host's order, which it takes as text. */
+/* Set metadata for nft's listing: the key is in host byte order, so nft prints it as text. */
 static const uint8_t key_is_text[] = { 0, 4, 1, 0, 0, 0 };
 
 static void make_set(struct netlink *n, const struct nat_plan *p, unsigned set)
@@ -281,7 +281,7 @@ static void x_payload(struct netlink *n, uint32_t base, uint32_t offset, uint32_
     expr_end(n);
 }
 
-/* The largest segment that the packet's way takes, there and back. */
+/* Loads the largest TCP segment size that the packet's route allows in both directions. */
 static void x_route_mss(struct netlink *n)
 {
     expr(n, "rt");
@@ -297,7 +297,7 @@ static void x_route_mss(struct netlink *n)
     expr_end(n);
 }
 
-/* Only ever makes it smaller. */
+/* Sets the TCP MSS option from the register. The kernel only ever lowers it. */
 static void x_set_maxseg(struct netlink *n)
 {
     expr(n, "exthdr");
@@ -332,7 +332,7 @@ static void x_ct(struct netlink *n, uint32_t key, int direction)
     expr_end(n);
 }
 
-/* The packet goes in this direction of a connection that began in this zone. */
+/* Matches packets in this direction of a connection that began in this conntrack zone. */
 static void x_zone(struct netlink *n, uint8_t direction, uint16_t zone)
 {
     x_ct(n, NFT_CT_DIRECTION, -1);
@@ -341,7 +341,7 @@ static void x_zone(struct netlink *n, uint8_t direction, uint16_t zone)
     x_cmp(n, NFT_CMP_EQ, &zone, sizeof(zone));
 }
 
-/* Is the register's value in the set; of a map: what it says of it is the verdict. */
+/* Matches if the register's value is in the set. For a map, the value's entry is the verdict. */
 static void x_lookup(struct netlink *n, unsigned set)
 {
     expr(n, "lookup");
@@ -370,9 +370,9 @@ static void x_verdict(struct netlink *n, int code, const char *to)
     expr_end(n);
 }
 
-/* Goes on while the interface in the register has no more connections, of which half may be new at
- * once and a quarter in each minute: those that closed, or that the slot's last run left, are gone
- * before they use up what it may have. */
+/* Matches while the interface in the register has at most `max` connections. New ones are limited
+ * to max / 2 in a burst and max / 4 per minute, so closed ones expire before they fill the
+ * quota. */
 static void x_tracked(struct netlink *n, uint32_t max)
 {
     const uint64_t rate = htobe64(max / 4);
@@ -402,7 +402,7 @@ static void x_byte(struct netlink *n, uint32_t meta_key, uint8_t is)
     x_cmp(n, NFT_CMP_EQ, &is, 1);
 }
 
-/* Is (or is not) one of our interfaces. */
+/* Matches if the interface is one of ours (NFT_CMP_EQ), or is not (NFT_CMP_NEQ). */
 static void x_link(struct netlink *n, const struct nat_plan *p, uint32_t meta_key, uint32_t op)
 {
     x_meta(n, meta_key);
@@ -415,7 +415,7 @@ static void x_map(struct netlink *n, uint32_t meta_key, unsigned set)
     x_lookup(n, set);
 }
 
-/* The source (or destination) lies (does not lie) in the network; the family is checked before. */
+/* Compares the source or destination address with a network. Match the address family first. */
 static void x_addr(struct netlink *n, bool source, uint32_t op, const uint8_t *addr, size_t len,
                    unsigned prefix)
 {
@@ -458,8 +458,8 @@ static void x_net(struct netlink *n, const struct egress_net *d, uint8_t proto)
     }
 }
 
-/* One rule, or two (TCP, UDP), that say the verdict of what goes to d: allowed, or (a map) what it
- * says of the interface. */
+/* Appends a rule for packets to d, or two (TCP, UDP) if d has ports but no protocol. The rule goes
+ * to "allowed" or, if `map` is not 0, takes that map's verdict for the interface. */
 static void net_rules(struct netlink *n, const struct nat_plan *p, const char *in,
                       const struct egress_net *d, unsigned map, uint16_t where)
 {
@@ -491,8 +491,8 @@ static void element(struct netlink *n, const void *key, size_t len, bool end)
     netlink_unnest(n);
 }
 
-/* An interval is its first address, and the one behind its last as an end; none where the addresses
- * are over. */
+/* Fills an interval set with the closed networks. Each is its first address, and the address after
+ * its last as the end; the end is omitted at the top of the address space. */
 static void closed_set(struct netlink *n, const struct nat_plan *p, const struct nft_common *c,
                        const struct egress_net *pool, unsigned set)
 {
@@ -500,7 +500,7 @@ static void closed_set(struct netlink *n, const struct nat_plan *p, const struct
     uint8_t kind = set == SET_CLOSED4 ? EGRESS_IP4 : EGRESS_IP6;
     size_t len = set == SET_CLOSED4 ? 4 : 16;
     size_t count = sandbox_nft_nets(c, pool, kind, nets);
-    elements(n, p, set, NFT_MSG_DELSETELEM); /* all of them */
+    elements(n, p, set, NFT_MSG_DELSETELEM); /* deletes all elements */
     netlink_end(n);
     if (count == 0) {
         return;
@@ -554,7 +554,7 @@ static void table_chains(struct netlink *n, const struct nat_plan *p)
 
 static void table_local(struct netlink *n, const struct nat_plan *p, const struct nft_common *c)
 {
-    /* Neighbour discovery: without it no IPv6 at all. */
+    /* Allow neighbour discovery, without which IPv6 does not work. */
     static const uint8_t types[] = { ICMP6_SOLICIT, ICMP6_ADVERT };
     for (size_t i = 0; i < ARRAY_LEN(types); i++) {
         rule(n, p, "local");
@@ -583,8 +583,8 @@ static void table_local(struct netlink *n, const struct nat_plan *p, const struc
     done(n);
 }
 
-/* Of a connection's packets only the first finds it unconfirmed. One without a connection
- * ("invalid") would leave with the slot's own address: it ends here, too. */
+/* Only a connection's first packet is unconfirmed, so only it counts against the limit. A packet
+ * without a connection ("invalid") is dropped, as it would leave with the slot's own address. */
 static void table_allowed(struct netlink *n, const struct nat_plan *p, const struct nft_common *c)
 {
     const uint32_t confirmed = IPS_CONFIRMED;
@@ -649,7 +649,7 @@ static void map_rule(struct netlink *n, const struct nat_plan *p, const char *in
     done(n);
 }
 
-/* How much a segment may hold, and that the rules were there. */
+/* Appends the rules that clamp the TCP segment size, and the rule that sets the NFT_PASSED mark. */
 static void table_links(struct netlink *n, const struct nat_plan *p)
 {
     static const uint8_t flags = TCP_SYN | TCP_RST;
@@ -701,7 +701,7 @@ static void table_hooks(struct netlink *n, const struct nat_plan *p, const struc
             continue;
         }
         chain(n, p, NFT_MSG_NEWCHAIN, sandbox_nft_marks[k]);
-        for (unsigned i = 0; i < 2; i++) { /* other agents' on this machine */
+        for (unsigned i = 0; i < 2; i++) { /* accept other agents' interfaces ("ag…") */
             rule(n, p, "forward");
             x_meta(n, i == 0 ? NFT_META_IIFNAME : NFT_META_OIFNAME);
             x_cmp(n, NFT_CMP_EQ, p->prefix, 2);
@@ -771,7 +771,7 @@ void sandbox_nft_anchor(struct netlink *n, const struct nat_plan *p)
 /* ---- a slot ---- */
 
 struct slot_names {
-    char link[IFNAME]; /* zeroes behind it: a key of the maps */
+    char link[IFNAME]; /* zero-padded, as the maps' keys must be */
     char zone[16], egress[16], inbound[16];
 };
 
@@ -898,7 +898,7 @@ void sandbox_nft_egress(struct netlink *n, const struct nat_plan *p, uint32_t sl
     struct slot_names s;
     names_of(p, slot, &s);
     for (size_t i = 0; i < nets_len; i++) {
-        net_rules(n, p, s.egress, &nets[i], 0, 0); /* in front: before what refuses the rest */
+        net_rules(n, p, s.egress, &nets[i], 0, 0); /* prepend, ahead of the final refusal */
     }
 }
 
@@ -972,7 +972,7 @@ void sandbox_nft_forward(struct netlink *n, const struct nat_plan *p, const stru
 void sandbox_nft_drop(struct netlink *n, const struct nat_plan *p)
 {
     batch(n, NFNL_MSG_BATCH_BEGIN);
-    table(n, p, 0); /* so that what follows finds it */
+    table(n, p, 0); /* create it first, so that the delete cannot fail */
     sandbox_nft_message(n, NFT_MSG_DELTABLE, NLM_F_ACK);
     netlink_text(n, NFTA_TABLE_NAME, p->table);
     netlink_end(n);

@@ -1,4 +1,4 @@
-/* Questions to nf_tables, and what is made again of its answers. */
+/* Builds requests that query nf_tables, and messages that recreate rules from its responses. */
 #include <linux/netfilter.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>

@@ -1,3 +1,4 @@
+/* Creates, reuses and removes each slot's namespace and veth pair for network nat. */
 #include "agent/sandbox/network/sys_nat.h"
 
 #include <arpa/inet.h>
@@ -55,7 +56,7 @@ static int link_drop(struct nat *n, const char *name)
     return sandbox_nat_call(n, &m, n->route, NULL);
 }
 
-/* The host's end, and inside netns its peer, "eth0". */
+/* Creates a veth pair: `name` on the host, and its peer "eth0" inside netns. */
 static int link_make(struct nat *n, const char *name, int netns, struct err *e)
 {
     const struct ifinfomsg peer = { .ifi_family = AF_UNSPEC };
@@ -88,7 +89,7 @@ static void add_addr(struct netlink *m, unsigned index, const uint8_t *addr, siz
     netlink_put(m, IFA_LOCAL, addr, len);
     netlink_put(m, IFA_ADDRESS, addr, len);
     if (len == 16) {
-        netlink_u32(m, IFA_FLAGS, IFA_F_NODAD); /* nobody else is there */
+        netlink_u32(m, IFA_FLAGS, IFA_F_NODAD); /* no other host is on this link */
     }
     netlink_end(m);
 }
@@ -126,7 +127,8 @@ static void take_index(void *arg, const struct nlmsghdr *h)
     }
 }
 
-/* Addresses, the way out, and up: in the slot's namespace. */
+/* Configures eth0 in the slot's namespace: sets its addresses and default routes, and brings it
+ * up. */
 static int inside_setup(struct nat *n, const struct slot_nat *sn, const struct nat_addrs *a,
                         struct err *e)
 {
@@ -163,7 +165,8 @@ static int outside_setup(struct nat *n, const struct nat_addrs *a, struct err *e
     if (index == 0) {
         return err_set(e, -errno, "find the interface '%s'", a->link);
     }
-    /* Ours alone: it routes, believes no router, and need not wait to be sure of its addresses. */
+    /* Make the interface forward, ignore router advertisements, and skip duplicate address
+     * detection. */
     snprintf(path, sizeof(path), "/proc/sys/net/ipv4/conf/%s/forwarding", a->link);
     (void)sys_write_text(AT_FDCWD, path, "1");
     snprintf(path, sizeof(path), "/proc/sys/net/ipv6/conf/%s/accept_ra", a->link);
@@ -238,8 +241,8 @@ static int nat_fill(struct launcher *l, struct nat *n, struct err *e)
     return 0;
 }
 
-/* What every call of this file needs, made when it is first asked for; NULL: no nat on this
- * machine. */
+/* Returns the launcher's nat state, creating it on first use. Returns NULL if nat cannot be set
+ * up. */
 static struct nat *nat_get(struct launcher *l, struct err *e)
 {
     struct nat *n = l->nat;
@@ -266,7 +269,7 @@ static struct nat *nat_get(struct launcher *l, struct err *e)
 
 /* ---- a slot ---- */
 
-/* The counters as the sandbox sees them: what it receives, the host's end has sent. */
+/* Opens the interface's counters from the sandbox's point of view: the host end's tx is its rx. */
 static void slot_files(struct nat *n, struct slot_nat *sn, const char *link)
 {
     static const char *const names[NET_FILES] = { "tx_bytes", "rx_bytes", "tx_packets",
@@ -311,8 +314,9 @@ static struct slot_nat *slot_nat_new(void)
     return sn;
 }
 
-/* What a run's resolver asks: nothing of the node's own network is in the way, nor is its resolver
- * within reach. The agent answers. The address may still be held by an agent that is going. */
+/* Opens a socket for the run's DNS queries, which the agent answers. It is inside the slot's
+ * namespace, so the run needs no access to the node's resolver. SO_REUSEADDR is needed because an
+ * exiting agent may still hold the address. */
 static int dns_open(int type)
 {
     enum { BACKLOG = 16 };
@@ -328,7 +332,7 @@ static int dns_open(int type)
     return fd_take(&fd);
 }
 
-/* Sockets that belong to the slot's namespace. */
+/* Enters the slot's network namespace briefly, to open the sockets that must belong to it. */
 static int slot_sockets(struct nat *n, struct slot_nat *sn)
 {
     int rc = setns(sn->netns, CLONE_NEWNET) < 0 ? -errno : 0;
@@ -340,7 +344,7 @@ static int slot_sockets(struct nat *n, struct slot_nat *sn)
         sandbox_nat_icmp_open(sn);
         rc = sn->route < 0 ? sn->route : 0;
         int back = setns(n->own, CLONE_NEWNET);
-        INSIST(back == 0); /* in the wrong namespace nothing that follows would be right */
+        INSIST(back == 0); /* we cannot continue in the wrong namespace */
     }
     return rc;
 }
@@ -362,7 +366,7 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
         err_set(e, rc, "enter the sandbox's network namespace");
     }
     if (rc == 0) {
-        (void)link_drop(n, a.link); /* of a namespace that is still going */
+        (void)link_drop(n, a.link); /* may be left from a namespace that is being destroyed */
         rc = link_make(n, a.link, sn->netns, e);
     }
     rc = rc == 0 ? outside_setup(n, &a, e) : rc;
@@ -377,7 +381,7 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
     return 0;
 }
 
-/* What the run may reach, for a table that has to be made again. */
+/* Saves destinations that the run may reach, in case the table has to be recreated. */
 static int slot_remember(struct slot_nat *sn, const struct egress_net *nets, size_t len)
 {
     struct egress_net *all = NULL;
@@ -410,7 +414,7 @@ static int slot_rules(struct nat *n, struct slot *s, const struct sandbox_egress
     return sandbox_nat_call(n, &m, n->nft, e);
 }
 
-/* NULL: it cannot be had. */
+/* Makes sure that the table and the slot's nat namespace exist. Returns NULL on failure. */
 static struct nat *slot_place(struct slot *s, struct err *e)
 {
     struct launcher *l = s->l;
@@ -452,7 +456,7 @@ int sandbox_nat_run(struct slot *s, const struct sandbox_spec *spec, struct err 
     }
     sn->zone = sn->zone == UINT16_MAX || sn->zone == 0 ? 1 : (uint16_t)(sn->zone + 1);
     rc = slot_rules(n, s, &spec->egress, e);
-    if (rc == -ENOENT) { /* somebody took the table away */
+    if (rc == -ENOENT) { /* another program has removed the table */
         rc = sandbox_nat_table_again(s->l, n, e);
         rc = rc == 0 ? slot_rules(n, s, &spec->egress, e) : rc;
     }
@@ -561,7 +565,7 @@ void sandbox_nat_run_over(struct slot *s)
         *fd = fd_close(*fd);
     }
     if (s->nat->netns < 0) {
-        sandbox_nat_slot_drop(s); /* the next run gets another namespace */
+        sandbox_nat_slot_drop(s); /* the next run gets a new namespace */
     }
 }
 
@@ -644,7 +648,7 @@ static void take_ours(void *arg, const struct nlmsghdr *h)
     }
 }
 
-/* Interfaces of ours that no live run has. */
+/* Deletes those of our interfaces that no live run uses. */
 static void sweep_links(struct launcher *l, struct nat *n)
 {
     const struct ifinfomsg any = { .ifi_family = AF_UNSPEC };

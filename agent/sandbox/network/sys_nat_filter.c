@@ -1,15 +1,15 @@
 /*
- * What the node itself sends to a job is dropped at the job's interface unless it passed our table,
- * which leaves a mark. So a job gets no answer from the node's own ports, nor from another slot,
- * while the table is away: another program removed it, and the launcher has not made it again yet,
- * or does not run. In words of a program for tc's egress hook:
+ * The interface filter: a packet that the node itself sends to a job is dropped at the job's
+ * interface unless it has the mark that our table sets. This matters while the table is missing,
+ * because another program removed it and no launcher has recreated it yet. Even then a job gets no
+ * response from the node's own ports or from another slot. The BPF program at tc's egress hook:
  *
- *     marked, or ARP                            let it go
- *     made by this node, or from our addresses  drop it
- *     else                                      let it go
+ *     marked, or ARP                            pass
+ *     made by this node, or from our addresses  drop
+ *     anything else                             pass
  *
- * What is forwarded from elsewhere needs no mark: a flowtable of the node's may take it past all
- * rules, and without our table no question went out that it could answer.
+ * Packets forwarded from elsewhere need no mark. A flowtable on the node may carry them past all
+ * rules, and without our table no request can have gone out for them to answer.
  */
 #include <arpa/inet.h>
 #include <errno.h>
@@ -27,17 +27,17 @@
 #include "common/log.h"
 #include "common/sys/sys_netlink.h"
 
-enum { NO_GATE = -2 }; /* the kernel was asked, and cannot */
+enum { NO_GATE = -2 }; /* value of nat.gate: the kernel cannot run the filter */
 
-/* Of <linux/bpf.h>, which cannot be included here: its list of helpers has words that banned.h
- * forbids. The kernel's interface, so these values stay. */
+/* Copied from <linux/bpf.h>, which we cannot include because its list of BPF helpers has names that
+ * banned.h forbids. These values are stable kernel ABI. */
 enum { EBPF_JMP32 = 6, EBPF_ALU64 = 7, EBPF_MOV = 0xb0, EBPF_EXIT = 0x90, EBPF_JNE = 0x50 };
 enum { EBPF_PROG_LOAD = 5, EBPF_SCHED_CLS = 3 };
-enum { SKB_MARK = 8, SKB_PROTOCOL = 16, SKB_INGRESS_IFINDEX = 36 }; /* of struct __sk_buff */
+enum { SKB_MARK = 8, SKB_PROTOCOL = 16, SKB_INGRESS_IFINDEX = 36 }; /* in struct __sk_buff */
 
 struct ebpf_insn {
     uint8_t code;
-    uint8_t regs; /* where to, and where from in the upper half */
+    uint8_t regs; /* destination register in the low 4 bits, source in the high 4 */
     int16_t off;
     int32_t imm;
 };
@@ -52,7 +52,7 @@ struct ebpf_load {
 
 enum { IP4_SOURCE = ETH_HLEN + 12, IP6_SOURCE = ETH_HLEN + 8 };
 
-/* The first 32 bits of a network, as LD_ABS gives them. */
+/* The first 32 bits of a network's address, in the byte order that LD_ABS loads them in. */
 static int32_t first_bits(const uint8_t *addr)
 {
     uint32_t v =
@@ -90,7 +90,7 @@ static int program_load(const struct nat_plan *p)
         /*  2 */ JUMP(BPF_JEQ, 2, NFT_PASSED, 12), /* to 15 */
         /*  3 */ LOAD(7, SKB_PROTOCOL),
         /*  4 */ JUMP(BPF_JEQ, 7, htons(ETH_P_ARP), 10),
-        /*  5 */ LOAD(2, SKB_INGRESS_IFINDEX), /* 0: it is this node's own */
+        /*  5 */ LOAD(2, SKB_INGRESS_IFINDEX), /* 0: made by this node */
         /*  6 */ JUMP(BPF_JEQ, 2, 0, 10),      /* to 17 */
         /*  7 */ JUMP(EBPF_JNE, 7, htons(ETH_P_IP), 3),
         /*  8 */ { .code = BPF_LD | BPF_ABS, /* a word */ .imm = IP4_SOURCE },

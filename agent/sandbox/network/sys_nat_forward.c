@@ -1,8 +1,8 @@
 /*
- * Beside a firewall that lets nothing be forwarded but what its own rules name (Docker, ufw, CIS,
- * Oracle Cloud's images), from whenever it is loaded: two rules of ours in iptables' FORWARD say
- * that our interfaces are judged by our table. They stand behind its other rules, before the one
- * that ends the rest: what an operator's rule drops there, it drops.
+ * Cooperates with firewalls that drop all forwarded packets except those that their rules name
+ * (Docker, ufw, CIS, Oracle Cloud's images), even if they are loaded after us. We add two rules to
+ * iptables' FORWARD that accept our interfaces and so leave the decision to our table. They come
+ * after the other rules but before the final drop, so an operator's own drop rules still apply.
  */
 #include <linux/netfilter.h>
 #include <linux/netfilter/nf_tables.h>
@@ -54,7 +54,8 @@ static int look(int nft, const struct nat_plan *p, const char *name, struct forw
     return sys_netlink_dump(nft, &out, take_rule, &a);
 }
 
-/* The chain, its policy, and whether a chain that all packets are sent through ends them. */
+/* Reads FORWARD's policy and rules. An unconditional jump to a chain that drops everything counts
+ * as the final drop. */
 static int look_forward(int nft, const struct nat_plan *p, struct forward_chain *f)
 {
     struct buf AUTO_BUF out = BUF_INIT(4096);

@@ -1,6 +1,6 @@
 /*
- * sys_nat_internal - what the files sys_nat*.c share: the machine's side (one table of rules,
- * forwarding) and a slot's.
+ * sys_nat_internal - shared by the files sys_nat*.c: the machine-wide state (the table of rules,
+ * forwarding) and the state of each slot.
  */
 #ifndef AGENT_SANDBOX_NETWORK_SYS_NAT_INTERNAL_H
 #define AGENT_SANDBOX_NETWORK_SYS_NAT_INTERNAL_H
@@ -12,35 +12,36 @@
 struct nat {
     struct nat_plan plan;
     struct nft_common common;
-    bool table;        /* our table is there */
-    bool anchored;     /* so is the anchor (sys_nat_table.c) */
+    bool table;        /* our table exists */
+    bool anchored;     /* the anchor table exists (see sys_nat_table.c) */
     bool forward6;     /* IPv6 is forwarded */
     bool has_workers;  /* the pool has addresses for workers' slots */
-    int route, nft;    /* netlink, in our own network namespace */
-    int own;           /* that namespace */
-    int sysfs;         /* an instance of it that shows our namespace's interfaces; -1 */
-    int gate;          /* the program of sys_nat_filter.c; -1: not loaded */
-    struct watch news; /* of tables that were removed, where ours is not protected */
-    struct buf out;    /* what is sent next */
+    int route, nft;    /* netlink sockets in the launcher's network namespace */
+    int own;           /* the launcher's network namespace */
+    int sysfs;         /* a sysfs mount that shows that namespace's interfaces, or -1 */
+    int gate;          /* the BPF interface filter (sys_nat_filter.c); negative: not loaded */
+    struct watch news; /* reports removed tables; used only if ours has no owner */
+    struct buf out;    /* the netlink messages to send next */
     uint32_t seq;
 };
 
 enum { NET_FILES = TELEMETRY_NET_TX_PACKETS - TELEMETRY_NET_RX_BYTES + 1 };
 
 struct slot_nat {
-    int netns; /* -1: of an adopted run, unknown */
-    int route; /* netlink in it */
+    int netns; /* the nat namespace; -1 if an adopted run's could not be opened */
+    int route; /* a netlink socket in that namespace */
     struct slot_tcp tcp;
-    bool rules; /* the slot's chains are there */
-    bool live;  /* a run is in it */
+    bool rules; /* the slot's chains exist */
+    bool live;  /* a run is using the namespace */
     uint16_t zone;
-    uint32_t added; /* destinations, since the run began */
-    int dns;        /* where its resolver asks */
-    int dns_tcp;    /* the same over TCP; it listens */
+    uint32_t added; /* destinations added since the run began */
+    int dns;        /* UDP socket that receives the run's DNS queries */
+    int dns_tcp;    /* listening TCP socket for the same */
     int icmp[2];    /* raw sockets for IPv4 and IPv6 that see the node's refusals */
     int files[NET_FILES];
-    /* What the table has of the live run, should somebody remove it: its list with what was added,
-     * or, of an adopted run, the messages that make its rules again. */
+    /* What is needed to restore the live run's rules if another program removes the table: its
+     * egress list with the added destinations or, for an adopted run, the messages that recreate
+     * its rules. */
     bool limited;
     struct egress_net *nets;
     size_t nets_len;
@@ -49,35 +50,36 @@ struct slot_nat {
 
 /* ---- messages ---- */
 
-/* The next one goes into n->out. */
+/* _message() starts a new request in n->out; _call() sends it on fd and waits for the result. */
 void sandbox_nat_message(struct nat *n, struct netlink *m);
 int sandbox_nat_call(struct nat *n, struct netlink *m, int fd, struct err *e);
 
 /* ---- sys_nat_table.c ---- */
 
-/* The table, and forwarding. */
+/* Creates the table and turns forwarding on, as far as either is needed. */
 int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e);
-/* As it was before us, or before the first agent here when we are the last. */
+/* Removes our rules. Turns forwarding off again if an agent turned it on and no other agent needs
+ * it. */
 void sandbox_nat_table_down(struct nat *n);
-/* Somebody removed the table: it is made again, with the rules of all live runs. */
+/* Recreates the table, with the rules of all live runs, after another program has removed it. */
 int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e);
-/* Where the table is not protected: after live runs of an earlier launcher were taken up, or got
- * more destinations. */
+/* Saves the rules of adopted runs, unless the table is protected by an owner. Call it after
+ * adoption, and when a run gets more destinations. */
 void sandbox_nat_table_keep(struct launcher *l, struct nat *n);
-/* Is the table still there, where it is not protected? Else it is made again. */
+/* Recreates the table if it has no owner and another program has removed it. */
 void sandbox_nat_check(struct launcher *l);
-/* At start: what an earlier launcher switched on. */
+/* At start-up, finds out whether an earlier launcher turned forwarding on. */
 void sandbox_nat_forward_known(struct nat *n);
 
 /* ---- sys_nat_refused.c ---- */
 
-void sandbox_nat_icmp_open(struct slot_nat *sn);          /* in the slot's network namespace */
-void sandbox_nat_icmp_discard(const struct slot_nat *sn); /* what came for earlier runs */
+void sandbox_nat_icmp_open(struct slot_nat *sn);          /* call in the slot's namespace */
+void sandbox_nat_icmp_discard(const struct slot_nat *sn); /* drops errors left from earlier runs */
 
 /* ---- sys_nat_filter.c ---- */
 
-/* The interface takes nothing from this node that did not pass our table. Where the kernel cannot
- * do that, it is left out. */
+/* Makes the interface drop packets from this node that did not pass through our table. If the
+ * kernel cannot do that, this is logged and skipped. */
 void sandbox_nat_filter(struct nat *n, unsigned index);
 
 #endif

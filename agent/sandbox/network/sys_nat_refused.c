@@ -1,7 +1,7 @@
 /*
- * Which connections of a run did the node refuse? The rules answer each with an ICMP error that
- * quotes the refused packet. Raw sockets in the slot's namespace queue those errors, and the
- * launcher reads them when the run has ended. A run that is refused nothing costs four empty reads.
+ * Finds out which of a run's connections the node refused. The rules answer each with an ICMP error
+ * that quotes the refused packet. Raw sockets in the slot's namespace queue those errors, and the
+ * launcher reads them when the run has ended. A run without refusals costs four empty reads.
  */
 #include <arpa/inet.h>
 #include <netinet/icmp6.h>
@@ -24,12 +24,12 @@ union address {
 /* The destination of the packet that an ICMP error quotes. */
 struct destination {
     uint8_t addr[16];
-    uint16_t port; /* 0: it is neither TCP nor UDP */
+    uint16_t port; /* 0: the packet is neither TCP nor UDP */
 };
 
 void sandbox_nat_icmp_open(struct slot_nat *sn)
 {
-    enum { ICMP_FILTER_OPTION = 1 }; /* of <linux/icmp.h>, which conflicts with libc's headers */
+    enum { ICMP_FILTER_OPTION = 1 }; /* from <linux/icmp.h>, which conflicts with libc's headers */
     const int type = SOCK_RAW | SOCK_NONBLOCK | SOCK_CLOEXEC;
     const uint32_t blocked = ~(UINT32_C(1) << ICMP_DEST_UNREACH);
     struct icmp6_filter filter;
@@ -52,7 +52,7 @@ void sandbox_nat_icmp_discard(const struct slot_nat *sn)
     }
 }
 
-/* Skips an IPv4 header, and returns its protocol. */
+/* Reads an IPv4 header: copies its destination address, and returns its protocol. */
 static uint8_t read_ip4(struct cur *c, uint8_t destination[4])
 {
     const size_t len = (size_t)(cur_u8(c) & 15) * 4;
@@ -74,7 +74,8 @@ static uint8_t read_ip6(struct cur *c, uint8_t destination[16])
     return protocol;
 }
 
-/* False: it is no "administratively prohibited". A raw IPv6 socket gives no outer IP header. */
+/* Parses an ICMP error into *ret. Returns false unless it is "administratively prohibited". A raw
+ * IPv6 socket delivers no outer IP header. */
 static bool read_refusal(const uint8_t *packet, size_t len, bool six, struct destination *ret)
 {
     struct cur c;
@@ -92,7 +93,8 @@ static bool read_refusal(const uint8_t *packet, size_t len, bool six, struct des
                                                : ICMP_DEST_UNREACH << 8 | ICMP_PKT_FILTERED);
 }
 
-/* Is the address one of this node's? On a slot's link the node is the only neighbour. */
+/* Is the address one of this node's? A link-local address is, since the node is the slot's only
+ * neighbour. */
 static bool is_of_node(bool six, const void *addr)
 {
     union address a = { .six = { .sin6_family = six ? AF_INET6 : AF_INET } };
@@ -124,7 +126,8 @@ static void describe(const struct slot *s, bool six, const struct destination *t
     }
 }
 
-/* Firewalls of other machines send the same error, so its source has to be the node. */
+/* Counts the queued refusals. Other machines' firewalls send the same error, so only those from
+ * this node count. */
 static void count_refusals(const struct slot *s, bool six, struct sandbox_refused *ret)
 {
     for (int i = 0; i < PACKETS_MAX; i++) {

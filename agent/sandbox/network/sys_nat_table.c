@@ -1,17 +1,16 @@
 /*
- * The one table of rules that all slots share, and forwarding. Rules are changed in batches: a
- * packet meets the old ones or the new.
+ * Manages the one nf_tables table that all slots share, and IP forwarding. Rules change in atomic
+ * batches, so a packet sees either the old rules or the new ones.
  *
- * Other programs remove tables that are not theirs ("flush ruleset", with which Debian's
- * /etc/nftables.conf begins). Where the kernel knows owners of tables that outlive their sockets
- * (Linux 6.9), ours is left alone while a launcher is there. Elsewhere the launcher hears of its
- * end and makes it again with the rules of all live runs; until then nothing that the node itself
- * answers reaches a job (sys_nat_filter.c).
+ * Other programs may remove our table, as Debian's /etc/nftables.conf does with "flush ruleset".
+ * From Linux 6.9 a table can have an owner and still outlive it, so ours is protected while a
+ * launcher runs. On older kernels the launcher is notified of the removal and recreates the table
+ * with the rules of all live runs. Meanwhile sys_nat_filter.c keeps the node's responses from jobs.
  *
- * The kernel stops translating addresses when the last nat chain goes. The node would then take a
- * peer's next packet for its own and answer with a reset. So a second table, the anchor, keeps an
- * empty nat chain, and drops what jobs send while no rule judges it. It goes with the launcher's
- * socket, and so it can have an owner from Linux 5.12 on.
+ * The kernel stops translating addresses when the last nat chain is removed. The node would then
+ * take a remote host's next packet as its own, and answer with a reset. So a second table, the
+ * anchor, keeps an empty nat chain, and drops what jobs send while our rules are missing. The
+ * anchor need not outlive the launcher's socket, so it can have an owner from Linux 5.12 on.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -26,7 +25,7 @@
 #include "common/log.h"
 #include "common/sys/sys_netlink.h"
 
-/* ---- the machine ---- */
+/* ---- IP forwarding ---- */
 
 static bool sysctl_on(const char *path)
 {
@@ -34,8 +33,8 @@ static bool sysctl_on(const char *path)
     return sys_read_text(AT_FDCWD, path, text, sizeof(text)) > 0 && text[0] != '0';
 }
 
-/* Switching IPv6 forwarding on makes the kernel forget the routes that it has from router
- * advertisements: never where there are any. */
+/* Looks for routes learned from router advertisements. Turning IPv6 forwarding on would make the
+ * kernel forget them, so we never do that if there are any. */
 static void has_ra_route(void *arg, const struct nlmsghdr *h)
 {
     struct rtmsg r;
@@ -60,7 +59,7 @@ static bool routes_by_ra(struct nat *n)
 static const char ip4_forward[] = "/proc/sys/net/ipv4/ip_forward";
 static const char ip6_forward[] = "/proc/sys/net/ipv6/conf/all/forwarding";
 
-/* Which agents here live on forwarding that an agent switched on: marks in their tables. */
+/* Marker chains show which agents on this machine depend on forwarding that an agent turned on. */
 struct marks {
     const char *own;
     bool ours[NFT_MARKS], others[NFT_MARKS];
@@ -95,8 +94,8 @@ static struct marks find_marks(struct nat *n)
     return w;
 }
 
-/* What the table must know before anything is switched on: the machine then still routes nothing
- * but our slots. *ret_on: something is to be switched on. */
+/* Decides which forwarding we turn on. The table must be built with that knowledge first, so that
+ * the machine never routes anything but our slots. *ret_on: forwarding has to be turned on. */
 static int nat_forwarding(const struct settings *s, struct nat *n, bool *ret_on, struct err *e)
 {
     struct nft_common *c = &n->common;
@@ -110,7 +109,9 @@ static int nat_forwarding(const struct settings *s, struct nat *n, bool *ret_on,
     if (!on) {
         c->forward4_ours = *ret_on = true;
     }
-    if (!n->table) { /* what another agent switched on is ours, too: the last one ends it */
+    /* Share responsibility for forwarding that another agent turned on. The last agent turns it
+     * off. */
+    if (!n->table) {
         struct marks w = find_marks(n);
         c->forward4_ours = c->forward4_ours || w.others[NFT_MARK_FORWARD4];
         c->forward6_ours = c->forward6_ours ||
@@ -167,8 +168,9 @@ static int table_make(struct nat *n, uint32_t tracked_max, struct err *e)
     return sandbox_nat_call(n, &m, n->nft, e);
 }
 
-/* Its socket's own, where the kernel can: then no "flush ruleset" takes it away. Not where an
- * earlier release made it, which live runs still use. */
+/* Creates the table with our socket as its owner, which protects it from "flush ruleset". Falls
+ * back to no owner on older kernels, or if live runs still use a table that an earlier release
+ * made. */
 static int table_first(struct nat *n, struct err *e)
 {
     n->common.owned = true;
@@ -180,8 +182,9 @@ static int table_first(struct nat *n, struct err *e)
     return rc < 0 ? err_prefix(e, "make the table '%s' (nf_tables)", n->plan.table) : 0;
 }
 
-/* One slot's share of the connections that the machine can track, which a job would else use up for
- * everybody. Known, and the rule to be had, only once a table of ours has brought the modules. */
+/* Limits each slot to a share of the machine's connection tracking table, so that one job cannot
+ * fill it. This is a second step, because the table's size is known and the rule is available only
+ * after our first table has loaded the kernel modules. */
 static void table_limit(struct nat *n)
 {
     enum { SHARE = 8 };
@@ -198,7 +201,7 @@ static void table_limit(struct nat *n)
     }
 }
 
-/* ---- when somebody removes it ---- */
+/* ---- recovering when another program removes the table ---- */
 
 static void take_kept(void *arg, const struct nlmsghdr *h)
 {
@@ -209,7 +212,7 @@ static void take_kept(void *arg, const struct nlmsghdr *h)
     }
 }
 
-/* Only the kernel knows the rules of a run that an earlier launcher started. */
+/* Fetches and saves an adopted run's rules, which only the kernel knows. */
 static void keep_adopted(struct nat *n, struct slot *s)
 {
     struct slot_nat *sn = s->nat;
@@ -255,7 +258,7 @@ static void table_anchor(struct nat *n)
     }
 }
 
-/* A table of nobody's is watched. */
+/* Subscribes to nf_tables notifications, if our table has no owner and so could be removed. */
 static void table_watch(struct launcher *l, struct nat *n)
 {
     const int group = NFNLGRP_NFTABLES;
@@ -280,7 +283,7 @@ static bool table_gone(struct nat *n)
     return n->table && sandbox_nat_call(n, &m, n->nft, NULL) == -ENOENT;
 }
 
-/* Appends what the table has of a slot's live run. */
+/* Appends the messages that restore the rules of the slot's live run. */
 static void slot_again(struct nat *n, struct netlink *m, struct slot *s)
 {
     struct slot_nat *sn = s->nat;
@@ -307,7 +310,8 @@ int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e)
         if (l->slots[i].nat != NULL) {
             slot_again(n, &m, &l->slots[i]);
         }
-        if (n->out.len > CHUNK) { /* what has no rules yet is closed */
+        /* Send a large batch now. Slots whose rules come in a later batch stay blocked. */
+        if (n->out.len > CHUNK) {
             sandbox_nft_commit(&m, &n->plan);
             rc = sandbox_nat_call(n, &m, n->nft, e);
             sandbox_nat_message(n, &m);
@@ -336,14 +340,14 @@ void sandbox_nat_check(struct launcher *l)
              n->plan.table);
 }
 
-/* Does the datagram, n bytes, tell of a table's end? */
+/* Does this datagram of n bytes report the deletion of a table? */
 static bool tells_of_end(const char *p, size_t n)
 {
     while (n >= sizeof(struct nlmsghdr)) {
         struct nlmsghdr h;
         memcpy(&h, p, sizeof(h));
         if (h.nlmsg_len < sizeof(h) || h.nlmsg_len > n) {
-            return true; /* cannot be read: better look */
+            return true; /* unparsable: check the table to be safe */
         }
         if (h.nlmsg_type == (NFNL_SUBSYS_NFTABLES << 8 | NFT_MSG_DELTABLE)) {
             return true;
@@ -365,7 +369,7 @@ void sandbox_nat_on_news(struct launcher *l)
         if (len < 0 && errno == EINTR) {
             continue;
         }
-        if (len < 0 && errno != ENOBUFS) { /* that one says that messages were lost */
+        if (len < 0 && errno != ENOBUFS) { /* ENOBUFS means that notifications were lost */
             break;
         }
         look = look || len < 0 || tells_of_end(text, (size_t)len);
@@ -382,7 +386,7 @@ void sandbox_nat_forked(const struct launcher *l)
     }
 }
 
-/* ---- up and down ---- */
+/* ---- setting up and tearing down ---- */
 
 int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e)
 {
@@ -416,6 +420,6 @@ void sandbox_nat_table_down(struct nat *n)
     sandbox_nft_drop(&m, &n->plan);
     (void)sandbox_nat_call(n, &m, n->nft, NULL);
     n->table = false;
-    nat_forward_off(n); /* two that end at once saw each other's mark */
+    nat_forward_off(n); /* again: two agents that stop together each saw the other's marker */
     n->common.forward4_ours = n->common.forward6_ours = false;
 }

@@ -1,9 +1,9 @@
 /*
- * Does a job's packet come out of this machine? Looked at from where a job is: a network namespace
- * of its own, joined to the host's like a job's, through whatever firewall is loaded there, with
- * the rules in iptables' FORWARD that jobs get. The packet is a TCP SYN to an address for
- * documentation (RFC 5737); a table of ours counts it behind all other rules, and drops it there:
- * nothing leaves. Interface and table go with this process.
+ * Tests whether a job's packet would leave this machine. It sets up a network namespace connected
+ * to the host like a job's, with the same rules in iptables' FORWARD, and sends a TCP SYN through
+ * the host's firewall to a documentation address (RFC 5737). Our own table counts the packet after
+ * all other rules and drops it, so nothing really leaves. The interface and table end with this
+ * process.
  */
 #include "agent/sandbox/sys_nat_try.h"
 
@@ -29,7 +29,8 @@
 #include "common/sys/sys.h"
 #include "common/sys/sys_netlink.h"
 
-/* Of no data directory: the last part of the pool, which agents reach last. */
+/* A tag that belongs to no data directory. It selects the last part of the pool, which agents use
+ * last. */
 static const uint32_t try_tag = 0xd0ffffff;
 enum { WAIT_MS = 1500, STEP_MS = 50 };
 
@@ -37,7 +38,7 @@ struct trial {
     struct nat_plan plan;
     struct nat_addrs addrs;
     int host, inside; /* network namespaces */
-    int route, nft;   /* netlink in the host's */
+    int route, nft;   /* netlink sockets in the host's namespace */
     struct buf out;
     struct netlink m;
 };
@@ -49,7 +50,7 @@ static struct netlink *fresh(struct trial *t)
     return &t->m;
 }
 
-/* ---- the way of a job's packet ---- */
+/* ---- building the packet's path ---- */
 
 static void add_link(struct netlink *m, unsigned index, const uint8_t *addr)
 {
@@ -85,7 +86,7 @@ static int pair_make(struct trial *t)
     return sys_netlink_call(t->route, &t->out, NULL);
 }
 
-/* Of an earlier look, whose end is still going on; and ours. */
+/* Deletes the test's veth pair, whether ours or one left by an earlier test. */
 static void pair_drop(struct trial *t)
 {
     const struct ifinfomsg any = { .ifi_family = AF_UNSPEC };
@@ -128,12 +129,12 @@ static int inside_setup(struct trial *t)
     return sys_netlink_call(route, &t->out, NULL);
 }
 
-/* ---- what came through ---- */
+/* ---- sending and counting the packet ---- */
 
 static int table_make(struct trial *t)
 {
     int rc = -EOPNOTSUPP;
-    for (int owned = 1; owned >= 0 && rc < 0; owned--) { /* owned: it goes with our socket */
+    for (int owned = 1; owned >= 0 && rc < 0; owned--) { /* an owned table ends with our socket */
         struct netlink *m = fresh(t);
         m->family = NFPROTO_IPV4;
         sandbox_nft_begin(m);
@@ -152,7 +153,7 @@ static void table_drop(struct trial *t)
     (void)sys_netlink_call(t->nft, &t->out, NULL);
 }
 
-/* The rule's counter: its packets are behind its name, in big-endian. */
+/* Sets *arg to true if the rule's counter expression has counted any packet. */
 static void take_packets(void *arg, const struct nlmsghdr *h)
 {
     static const uint8_t none[8];
@@ -189,7 +190,8 @@ static bool came_through(struct trial *t)
     return sys_netlink_dump(t->nft, &t->out, take_packets, &seen) == 0 && seen;
 }
 
-/* 0: it came through; ETIMEDOUT: it was dropped; or what the network said. */
+/* Sends the SYN. Returns 0 if it came through, ETIMEDOUT if it was dropped, or the socket's
+ * errno. */
 static int send_one(struct trial *t)
 {
     const struct sockaddr_in to = { .sin_family = AF_INET,

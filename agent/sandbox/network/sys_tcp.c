@@ -1,7 +1,7 @@
 /*
- * TCP connections that outlive their run. A slot's network namespaces serve one run after another.
- * A socket that was closed with unacknowledged data stays in the kernel for minutes, where it goes
- * on sending and keeps its port from the next run. (TIME_WAIT is switched off: sys_userns.c.)
+ * Destroys TCP connections that outlive their run. A slot's network namespaces are reused for later
+ * runs. A socket closed with unacknowledged data stays in the kernel for minutes, where it keeps
+ * sending and blocks its port for the next run. (sys_userns.c turns TIME_WAIT off.)
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -17,7 +17,7 @@
 #include "common/sys/sys_netlink.h"
 
 enum {
-    BATCH_SOCKETS = 128, /* the kernel's answers to one batch must fit the socket's buffer */
+    BATCH_SOCKETS = 128, /* the kernel's responses to one batch must fit the socket's buffer */
     BATCH_BYTES = 32768,
     BATCHES_MAX = 1024,
     STATE_LISTEN = 10,
@@ -40,8 +40,9 @@ void sandbox_tcp_close(struct slot_tcp *t)
     *t = SLOT_TCP_NONE;
 }
 
-/* Reads the namespace's counts, which costs next to nothing, where listing its sockets walks the
- * whole machine's table. True also when the counts cannot be read. */
+/* Does the namespace have leftover TCP sockets? Reading its counters is much cheaper than listing
+ * sockets, which walks the whole machine's table. Also returns true if the counters are
+ * unreadable. */
 static bool has_leftovers(const struct slot_tcp *t, bool has_listener)
 {
     const char *none4 = has_listener ? "TCP: inuse 1 " : "TCP: inuse 0 ";
@@ -70,7 +71,8 @@ struct batch {
     struct netlink m; /* one request for each socket */
 };
 
-/* Listeners are ours: no job's outlives its process. */
+/* Adds a destroy request for one socket. Listeners are skipped: they are ours, since a job's
+ * listener ends with its process. */
 static void batch_add(void *arg, const struct nlmsghdr *h)
 {
     struct batch *batch = arg;
@@ -91,7 +93,7 @@ static void batch_add(void *arg, const struct nlmsghdr *h)
     netlink_end(&batch->m);
 }
 
-/* Ends up to BATCH_SOCKETS sockets. Returns how many, or -Exxx. */
+/* Destroys up to BATCH_SOCKETS sockets. Returns how many, or -Exxx. */
 static int batch_end(int diag)
 {
     static const uint8_t families[] = { AF_INET, AF_INET6 };
@@ -113,7 +115,7 @@ static int batch_end(int diag)
     }
     if (rc == 0 && batch.count > 0) {
         rc = sys_netlink_call(diag, &requests, NULL);
-        rc = rc == -ENOENT ? 0 : rc; /* it ended by itself meanwhile */
+        rc = rc == -ENOENT ? 0 : rc; /* a socket closed by itself meanwhile */
     }
     return rc < 0 ? rc : (int)batch.count;
 }
