@@ -43,7 +43,7 @@ int sandbox_secrets_encode(const struct sandbox_secret *v, size_t n, struct buf 
     buf_add_le32(&head, (uint32_t)n);
     for (size_t i = 0; i < n; i++) {
         if (!sandbox_secret_name_ok(v[i].file)) {
-            return err_say(e, -EINVAL, "secret %zu has no file name", i + 1);
+            return err_say(e, -EINVAL, "secret %zu has an invalid file name", i + 1);
         }
         total += v[i].bytes.n;
         if (v[i].bytes.n > SANDBOX_SECRETS_BYTES || total > SANDBOX_SECRETS_BYTES) {

@@ -242,7 +242,7 @@ static void report_inventory(struct sandbox_client *c, int fd)
         return;
     }
     if (sandbox_inventory_read(fd, &doc, &e) < 0) {
-        log_warn("the node's inventory is passed over: %s", e.text);
+        log_warn("ignoring the node's unreadable inventory: %s", e.text);
         return;
     }
     c->events->inventory(c->arg, doc);

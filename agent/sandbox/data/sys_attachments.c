@@ -110,7 +110,7 @@ static void gather_cache(struct sandbox_job *job, const struct needs_mount *m,
                                               : SANDBOX_CACHES_FOUND;
     job->attachments->caches = how > job->attachments->caches ? how : job->attachments->caches;
     if (mount < 0) {
-        log_warn("a run of '%s' does without its cache '%s': %s", order.job, m->name, e.text);
+        log_warn("a run of '%s' starts without its cache '%s': %s", order.job, m->name, e.text);
     }
 }
 
@@ -271,7 +271,8 @@ static int host_open(const struct sandbox_job *job, struct attachments_part *p, 
     AUTO_FD int top = sys_open_beneath(root, p->source, O_PATH | (data ? O_DIRECTORY : 0), 0,
                                        SYS_IN_ROOT | (data ? SYS_NO_SYMLINKS : 0));
     if (top < 0 || fstat(top, &st) < 0 || (p->kind == PART_NODE && !S_ISCHR(st.st_mode))) {
-        return err_say(e, -ENODEV, "'%.60s' has lost '%.150s'", p->name, p->source);
+        return err_say(e, -ENODEV, "'%.60s' needs '%.150s', which is missing on this node", p->name,
+                       p->source);
     }
     p->device = st.st_rdev; /* the number may have changed if the driver was reloaded */
     if (p->kind == PART_NODE) {

@@ -82,7 +82,9 @@ static int make_device(const char *path, unsigned major_number, unsigned minor_n
     if (fd < 0 || fstat(fd, &st) < 0) {
         return err_set(e, -errno, "open device '%s'", path);
     }
-    return S_ISCHR(st.st_mode) && st.st_rdev == dev ? 0 : err_say(e, -EINVAL, "'%s' is odd", path);
+    return S_ISCHR(st.st_mode) && st.st_rdev == dev
+               ? 0
+               : err_say(e, -EINVAL, "'%s' is the wrong device", path);
 }
 
 /* Mounts a devpts instance for this slot alone. A terminal disappears with the processes that hold

@@ -368,7 +368,7 @@ static int box_write(const struct slot_box *box, const int fds[SPAWNER_FDS], str
     if (rc == 0) {
         rc = sys_write_full(fd, box->resolv_conf, f.resolv_len);
     }
-    return rc < 0 ? err_set(e, rc, "write the spawner's box") : fd_take(&fd);
+    return rc < 0 ? err_set(e, rc, "write the spawner's configuration") : fd_take(&fd);
 }
 
 int sandbox_spawner_exec(const struct slot_box *box, int exe_tree, struct err *e)

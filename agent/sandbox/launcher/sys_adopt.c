@@ -184,7 +184,8 @@ static bool adopt_live(struct launcher *l, int dir, const struct sandbox_state *
     }
     if (state->slot >= l->slots_len || worker != sandbox_launcher_is_worker_slot(l, state->slot) ||
         l->slots[state->slot].state != SLOT_EMPTY) {
-        log_warn("slot %u is no more (node.slots): its run ends", state->slot);
+        log_warn("cannot adopt the run in slot %u (was node.slots changed?); killing it",
+                 state->slot);
         (void)sys_pidfd_signal(pidfd, SIGKILL);
         fd_close(pidfd);
         return false;

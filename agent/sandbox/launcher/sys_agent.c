@@ -53,7 +53,7 @@ static int agent_drop_rights(const struct launcher *l, struct err *e)
     }
     if (prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) < 0 ||
         prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "give rights up");
+        return err_set(e, -errno, "drop privileges");
     }
     return 0;
 }

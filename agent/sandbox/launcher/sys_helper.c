@@ -229,7 +229,7 @@ static void helpers_next(struct launcher *l)
         if (a.rc < 0) {
             struct err e;
             l->unfinished = l->unfinished || a.rc != -EBUSY;
-            err_set(&e, a.rc, a.rc == -EBUSY ? "a live sandbox uses it" : "start an errand");
+            err_set(&e, a.rc, a.rc == -EBUSY ? "a live sandbox uses it" : "start a helper process");
             sandbox_text(a.text, e.text);
             helper_notify(l, w, &a);
             helper_free(w);
@@ -397,7 +397,7 @@ void sandbox_helper_on_exit(struct helper *w)
     struct helper_answer a;
     ssize_t n = sys_read_full(w->report, &a, sizeof(a));
     if (n != (ssize_t)sizeof(a)) {
-        a = (struct helper_answer){ .rc = -EIO, .text = "the errand was killed" };
+        a = (struct helper_answer){ .rc = -EIO, .text = "the helper process was killed" };
     }
     a.text[sizeof(a.text) - 1] = '\0';
     a.rc = a.rc > 0 || a.rc < -4095 ? -EIO : a.rc;

@@ -238,7 +238,7 @@ void sandbox_pool_trim(struct launcher *l)
     l->pressed = sys_read_file(AT_FDCWD, "/proc/meminfo", 16383, &text, NULL) == 0 &&
                  sandbox_pool_pressed(buf_str(&text));
     if (l->pressed && !before) {
-        log_info("memory is short: no sandbox waits ready until there is more");
+        log_info("memory is low: no sandboxes are built ahead until more is free");
     }
     for (uint32_t i = 0; i < l->slots_len; i++) {
         struct slot *s = &l->slots[i];

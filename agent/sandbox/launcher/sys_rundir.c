@@ -35,7 +35,7 @@ static int payload_take(int given, uint64_t *ret_bytes, struct err *e)
     const int seals = fcntl(given, F_GET_SEALS);
     struct stat st;
     if (seals < 0 || (seals & SEALS) != SEALS || fstat(given, &st) < 0 || st.st_size > GIVEN_MAX) {
-        return err_say(e, -EINVAL, "the payload is no sealed memory file of up to %d bytes",
+        return err_say(e, -EINVAL, "the payload is not a sealed memory file of up to %d bytes",
                        GIVEN_MAX);
     }
     *ret_bytes = (uint64_t)st.st_size;

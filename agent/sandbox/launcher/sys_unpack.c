@@ -105,7 +105,7 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
     /* Set the parent-death signal again, because the change of ids has cleared it. */
     if (syscall(SYS_capset, &h, d) < 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ||
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "give rights up");
+        return err_set(e, -errno, "drop privileges");
     }
     return 0;
 }
