@@ -350,7 +350,7 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
                                                    str_trim(buf_str(&line)), create_written, c, &e);
     if (rc != 0) {
         /* Pool: only admins write tokens. */
-        api_fail(c, rc == -ENOBUFS || rc == -ENOSPC ? 507 : 503, "table_full",
+        api_fail(c, rc == -ENOBUFS || rc == -ENOSPC || rc == -EDQUOT ? 507 : 503, "table_full",
                  "the cluster's table takes no more tokens: %s", e.text);
     }
 }
