@@ -44,40 +44,41 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     EXAMPLES(serve_examples) },
     [CLI_STATUS] = { .name = "status",
                      .usage = "[--watch] [-o json]",
-                     .summary = "show what needs a look, then nodes and jobs",
-                     .text =
-                         "First comes what needs a look: nodes that do not answer, runs and images "
-                         "with too few replicas, schedules whose runs are refused, the nodes' "
-                         "warnings, and the jobs of the last ten failures. A failure counts for "
-                         "an hour, and beyond that until its job has a newer run.\n"
-                         "Then come the cluster, its nodes, its jobs with their "
-                         "counts, and the runs that failed last. CAN names what a processor can "
-                         "do that others may not: aes, sha, avx2, avx512, and rdt where cache and "
-                         "memory bandwidth of a run are seen; 'agent nodes NODE' has all of it. "
-                         "Other nodes are shown as the shared table knows them, KNOWN is how old "
-                         "that may be; nobody is asked, so a dead node is not waited for.",
+                     .summary = "show problems, then nodes and jobs",
+                     .text = "Problems come first: nodes that do not respond, runs and images "
+                             "with too few replicas, schedules whose runs are refused, warnings "
+                             "of nodes, and the jobs of the last ten failures. A failure is "
+                             "listed for an hour, and after that until its job has a newer run.\n"
+                             "Then come the cluster, its nodes, its jobs with their run counts, "
+                             "and the latest failed runs. CAN lists notable processor features: "
+                             "aes, sha, avx2, avx512, and rdt (a run's cache use and memory "
+                             "bandwidth can be measured); 'agent nodes NODE' lists all features. "
+                             "Other nodes are not contacted, so a dead node causes no delay. "
+                             "Their data comes from the shared table, and KNOWN is its age.",
                      OPTIONS(status_options),
                      .groups = TABLE,
                      EXAMPLES(status_examples) },
     [CLI_SUBMIT] = { .name = "submit",
                      .usage = "JOB|IMAGE [options] [[--] ARG ...]",
                      .summary = "start a run of a job or of an image",
-                     .text =
-                         "A name with '/', ':' or '@' is an image, any other a job. The words "
-                         "behind an image, or behind '--', replace its Cmd; its Entrypoint stays. "
-                         "Behind a job they follow the command of its document. Options "
-                         "marked 'image' describe a one-off run of an image; a job says these "
-                         "things in its document. The others count for this one run; with a token "
-                         "that may only submit, as far as the job's \"callers\" lets them.\n"
-                         "Without --wait the run's id is printed. A file on stdin (agent submit JOB < "
-                         "FILE) or a pipeline (COMMAND | agent submit JOB) is the payload. The list "
-                         "of a loop, a script on stdin and a pipe into sudo are left alone; "
-                         "'-p -' reads stdin in any case.\n"
-                         "With --wait whatever is on stdin is the payload, unless it is a terminal, "
-                         "and the run's stdout and stderr come out as they are. Ctrl-C cancels the "
-                         "run, a second one leaves at once. --payload and --data go before stdin.\n"
-                         "Exit code with --wait: the run's own; 124 timed out, 125 the agent's side "
-                         "failed, 126 not executable, 127 not found, 128+n ended by signal n.",
+                     .text = "A name with '/', ':' or '@' is an image; any other name is a job. "
+                             "Arguments after an image, or after '--', replace the image's Cmd "
+                             "and keep its Entrypoint. Arguments after a job are appended to the "
+                             "job's command. Options marked 'image' apply only to a one-off run "
+                             "of an image; a job sets these in its document. The other options "
+                             "apply to this one run. A token that may only submit can use them as "
+                             "far as the job's \"callers\" allows.\n"
+                             "Without --wait the run's id is printed. A file on stdin (agent "
+                             "submit JOB < FILE) or a pipeline (COMMAND | agent submit JOB) "
+                             "becomes the payload. The input of a shell loop, a script on stdin "
+                             "and a pipe into sudo are not read; '-p -' always reads stdin.\n"
+                             "With --wait, stdin is the payload unless it is a terminal, and the "
+                             "run's stdout and stderr are passed through. Ctrl-C cancels the run; "
+                             "a second Ctrl-C exits at once. --payload and --data take precedence "
+                             "over stdin.\n"
+                             "Exit code with --wait: the run's own; 124 timed out, 125 the "
+                             "agent's side failed, 126 not executable, 127 not found, 128+n ended "
+                             "by signal n.",
                      OPTIONS(submit_options),
                      .groups = TABLE,
                      .args_min = 1,
@@ -99,20 +100,21 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_RUNS] = { .name = "runs",
                    .usage = "[-j JOB] [-s STATE,...] [-n N]",
                    .summary = "list runs, newest first",
-                   .text =
-                       "Wherever a command takes a RUN: 'last' for the newest of all, a job's or an "
-                       "image's name for its newest one, an id, or the beginning or the end of an "
-                       "id (at least 4 characters, any case, unique among the newest 1,000).",
+                   .text = "In every command, a RUN may be 'last' (the newest run), the name of "
+                           "a job or an image (its newest run), an id, or the beginning or end "
+                           "of an id (at least 4 characters, any case, unique among the newest "
+                           "1,000 runs).",
                    OPTIONS(runs_options),
                    .groups = LISTING,
                    EXAMPLES(runs_examples) },
     [CLI_BATCHES] = { .name = "batches",
                       .usage = "[-j JOB] [-s STATE,...] [-n N]",
-                      .summary = "list batches, newest first, and how far they are",
-                      .text =
-                          "A batch is what 'agent submit --each' makes: many runs of a job. Where "
-                          "a command takes a RUN, a batch may stand: cancel, retry (what did not "
-                          "succeed), output (of all runs, in the order of their lines), logs, inspect; pause and resume take its whole id.",
+                      .summary = "list batches and their progress, newest first",
+                      .text = "A batch is a set of runs of one job, created by 'agent submit "
+                              "--each'. These commands accept a batch instead of a RUN: cancel, "
+                              "retry (the runs that did not succeed), output (of all runs, in "
+                              "input order), logs and inspect. pause and resume need the batch's "
+                              "full id.",
                       OPTIONS(batches_options),
                       .groups = LISTING,
                       EXAMPLES(batches_examples) },
@@ -193,14 +195,17 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       EXAMPLES(inspect_examples) },
     [CLI_EXPLAIN] = { .name = "explain",
                       .usage = "RUN | --job JOB",
-                      .summary = "say why a run went where it went",
-                      .text =
-                          "Every node that came into question: expected wait, cold start (~: not "
-                          "measured there yet), the time that was reckoned with and the learned one with its spread, "
-                          "runs on such nodes, health, age of what was known; what was ruled "
-                          "out and why. Basis: learned, explore (it may be better there than "
-                          "we know), require, prefer, local (as good as any), wait.\n"
-                          "For a job with a worker, VERDICT also says whether one is idle there, or how long a run would wait for one (~: the node has not measured that itself).",
+                      .summary = "explain why a run was placed on its node",
+                      .text = "Lists each candidate node with its expected wait, its cold start "
+                              "time (~: not measured there yet), the run time used for the "
+                              "decision, the learned run time and its spread, the number of runs "
+                              "on such nodes, its health, and the age of this data. It also says "
+                              "which nodes were ruled out and why. The basis of the decision is "
+                              "one of: learned, explore (the node may be better than known so "
+                              "far), require, prefer, local (as good as any other), wait.\n"
+                              "For a job with a worker, VERDICT also says whether a worker is idle "
+                              "on the node, or how long a run would wait for one (~: not measured "
+                              "by that node).",
                       OPTIONS(explain_options),
                       .groups = TABLE,
                       .args_max = 1,
@@ -219,10 +224,11 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_ADVISE] = { .name = "advise",
                      .usage = "",
                      .summary = "show what the jobs cost on each node class",
-                     .text = "From this cluster's own runs: processor time at equal size, its cost "
-                             "by the setting node.price, which class to add or retire, and which "
-                             "jobs ask for far more than they use. Ranges are 95 % intervals. What "
-                             "the runs do not show clearly is left out.",
+                     .text = "Compares node classes using this cluster's own runs: CPU time at "
+                             "equal input size, and its cost according to the setting node.price. "
+                             "Suggests which class to add or retire, and lists jobs that request "
+                             "far more than they use. Ranges are 95 % intervals. Results that the "
+                             "runs do not clearly support are left out.",
                      .groups = TABLE,
                      .words = CLI_NO_WORDS,
                      EXAMPLES(advise_examples) },
@@ -259,11 +265,12 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_RETRY] = { .name = "retry",
                     .usage = "[--current] [--new] RUN ...",
                     .summary = "run finished runs again",
-                    .text =
-                        "Only a run that has ended can be tried again, and none that "
-                        "succeeded. --new makes a new run of any, with the same payload and "
-                        "document.\n"
-                        "A retry keeps the run's revision and image. With --current it gets the job as it is now, and keeps its payload and its own options.",
+                    .text = "A run can be retried if it has ended and did not succeed. --new "
+                            "creates a new run with the same payload and document instead, which "
+                            "also works for a run that succeeded.\n"
+                            "A retry keeps the run's revision and image. With --current it uses "
+                            "the job's current document, and keeps its payload and its own "
+                            "options.",
                     OPTIONS(retry_options),
                     .groups = LISTING,
                     .args_min = 1,
@@ -273,9 +280,13 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_DEBUG] = { .name = "debug",
                     .usage = "[--current] RUN [-- COMMAND ...]",
                     .summary = "open a shell in a new sandbox of a run",
-                    .text =
-                        "The sandbox has the run's image, payload, variables, secrets, mounts and limits. Nobody enters the run itself. Mounts and the network are real.\n"
-                        "On a terminal the command gets a terminal; otherwise stdin, stdout and stderr are passed on. The exit code is the command's. It needs the scope apply, and is audited. It starts no job that comes after, and no call-back.",
+                    .text = "Starts a new sandbox with the run's image, payload, variables, "
+                            "secrets, mounts and limits. The original run is not entered. Mounts "
+                            "and the network are the real ones.\n"
+                            "On a terminal the command gets a terminal; otherwise stdin, stdout "
+                            "and stderr are passed through. The exit code is the command's. This "
+                            "needs the scope apply, and is audited. A debug run triggers no "
+                            "other job and no call-back.",
                     OPTIONS(debug_options),
                     .groups = CLI_HAS_NODE,
                     .args_min = 1,
@@ -285,7 +296,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     EXAMPLES(debug_examples) },
     [CLI_PAUSE] = { .name = "pause",
                     .usage = "JOB|BATCH ... [--triggers]",
-                    .summary = "hold a job's queue: its runs are taken in and wait",
+                    .summary = "pause a job's queue: new runs are accepted and wait",
                     .text = "Applies to every node and survives restarts. Runs that have started "
                             "continue, and \"queue_timeout\" keeps counting.",
                     OPTIONS(pause_options),
@@ -321,12 +332,12 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_APPLY] = { .name = "apply",
                     .usage = "-f FILE ...",
                     .summary = "create or change jobs from JSON or YAML documents",
-                    .text =
-                        "FILE holds one document, an array of them, or several one after another; "
-                        "each needs a \"name\". It is JSON, in which comments and a last comma may "
-                        "stand, or YAML 1.2. All are checked before the first is put in force. A "
-                        "revision is added only when something changed. What a run would lack now "
-                        "(its image, a secret, a node for it) is a warning.",
+                    .text = "FILE holds one document, an array of documents, or several one "
+                            "after another; each needs a \"name\". The format is YAML 1.2, or "
+                            "JSON with optional comments and trailing commas. All documents are "
+                            "checked before the first is applied. A revision is added only when "
+                            "something changed. A warning is printed if a run would now lack its "
+                            "image, a secret or a suitable node.",
                     OPTIONS(apply_options),
                     .groups = TABLE,
                     .args_max = CLI_POS_MAX,
@@ -380,13 +391,14 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_NODES] = { .name = "nodes",
                     .usage = "[NODE | rm NODE ...]",
                     .summary = "list nodes, show one, or remove missing ones",
-                    .text =
-                        "DISK is what runs and caches may take of a node's disk; HAS names its "
-                        "volumes and devices. What is out stands below the table, with the reason. "
-                        "One node is shown with its processor, memory, caches and capabilities.\n"
-                        "A node that does not answer stays in the list, and KNOWN is how long it has been away. "
-                        "'rm' removes it, so that its runs and images get new replicas at once and no run waits for it. "
-                        "Otherwise it goes a day after they have got them.",
+                    .text = "DISK is the disk space that runs and caches may use on a node; HAS "
+                            "lists its volumes and devices. Unusable ones are listed below the "
+                            "table, with the reason. With NODE, shows that node's processor, "
+                            "memory, caches and capabilities.\n"
+                            "A node that does not respond stays in the list, and KNOWN shows for "
+                            "how long. 'rm' removes it, so that its runs and images get new "
+                            "replicas at once and no run waits for it. Otherwise it is removed a "
+                            "day after they got new replicas.",
                     .groups = LISTING,
                     .args_max = CLI_POS_MAX,
                     .words = CLI_WORD_NODE,
@@ -442,17 +454,17 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     EXAMPLES(table_examples) },
     [CLI_TRIGGER] = { .name = "trigger",
                       .usage = "[ls [JOB]] | test|fire TRIGGER [-p FILE] | pause|resume TRIGGER",
-                      .summary = "list, test, set off, pause what sets jobs off",
-                      .text =
-                          "'ls': schedules with their next time, web hooks, sensors, events, and "
-                          "jobs after jobs, as the documents of the jobs say (\"triggers\"). "
-                          "TRIGGER is JOB/NAME, or JOB/KIND/NAME where names are the same; JOB "
-                          "alone is its only one, for 'pause' and 'resume' all of them. 'test' says "
-                          "whether an input would set it off, and what each part of the condition "
-                          "met; it starts nothing. 'fire' sets it off "
-                          "now, with the input as the run's payload, and prints the run. 'pause' "
-                          "holds it on every node, over restarts, until 'resume'; what a schedule "
-                          "missed meanwhile is not made up for.",
+                      .summary = "list, test, fire or pause the triggers of jobs",
+                      .text = "'ls' lists the \"triggers\" of the jobs' documents: schedules with "
+                              "their next time, web hooks, sensors, events, and jobs that follow "
+                              "other jobs. TRIGGER is JOB/NAME, or JOB/KIND/NAME if names clash. "
+                              "JOB alone means the job's only trigger, or all its triggers for "
+                              "'pause' and 'resume'. 'test' says whether an input would fire the "
+                              "trigger, with the result of each part of the condition; it starts "
+                              "nothing. 'fire' starts a run now, with the input as its payload, "
+                              "and prints the run. 'pause' disables the trigger on every node, "
+                              "across restarts, until 'resume'; a schedule does not catch up on "
+                              "times that it missed meanwhile.",
                       OPTIONS(trigger_options),
                       .groups = LISTING,
                       .args_max = 3,
@@ -475,15 +487,15 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_HOOK] = { .name = "hook",
                    .usage =
                        "[deliveries [JOB[/HOOK]]] | show|redeliver ID | test JOB/HOOK [-p FILE]",
-                   .summary = "list what came to web hooks, send it again, test them",
-                   .text =
-                       "'deliveries' lists what came to the web hooks of all nodes in the last "
-                       "days, with its run or the reason why there is none. 'show' prints one "
-                       "with its headers, but for secrets, and its body; 'redeliver' takes it as "
-                       "if it came once more now, and prints the run.\n"
-                       "'test' prints the curl command that does what the hook's sender would do "
-                       "with this body, signed with the hook's secret and the node's clock. Needs "
-                       "the scope admin.",
+                   .summary = "list, repeat or test web hook deliveries",
+                   .text = "'deliveries' lists the web hook requests that all nodes received in "
+                           "the last days, each with its run or the reason why there is none. "
+                           "'show' prints one request with its headers (except secrets) and its "
+                           "body. 'redeliver' processes it again as if it had just arrived, and "
+                           "prints the run.\n"
+                           "'test' prints a curl command that sends this body as the hook's "
+                           "sender would, signed with the hook's secret and the node's clock. "
+                           "It needs the scope admin.",
                    OPTIONS(hook_options),
                    .groups = LISTING,
                    .args_max = CLI_POS_MAX,
@@ -510,10 +522,10 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_AUDIT] = { .name = "audit",
                     .usage = "[TEXT] [--by NAME] [--since TIME]",
                     .summary = "search who did what, on all nodes",
-                    .text =
-                        "Every change, every read of a run's payload, output or files, and refusals; "
-                        "the newest first. TEXT is a part of the request's path, or of what it made, "
-                        "such as a run's id. Needs an admin token.",
+                    .text = "Lists, newest first, every change, every read of a run's payload, "
+                            "output or files, and refused requests. TEXT matches a part of the "
+                            "request's path, or of what the request created, such as a run's id. "
+                            "Needs an admin token.",
                     OPTIONS(audit_options),
                     .groups = LISTING,
                     .args_max = 1,
@@ -536,11 +548,12 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_SECRET] = { .name = "secret",
                      .usage = "set NAME | ls | rm NAME ...",
                      .summary = "set, list or delete secrets",
-                     .text =
-                         "'set' reads the secret from stdin and keeps its bytes; only a single "
-                         "line of text loses its line break. It is sealed under the cluster's key before it goes anywhere, "
-                         "and nobody can read it back. Several lines: the new one and those "
-                         "that are being replaced; web hooks accept each.",
+                     .text = "'set' reads the secret from stdin and stores it unchanged, except "
+                             "that a single line of text loses its line break. The secret is "
+                             "encrypted with the cluster's key before it is stored or passed on, "
+                             "and cannot be read back. To rotate a web hook's secret, give the "
+                             "new one and the old ones on separate lines: web hooks accept each "
+                             "of them.",
                      .groups = LISTING,
                      .args_min = 1,
                      .args_max = CLI_POS_MAX,
@@ -551,26 +564,28 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_TOKEN] = { .name = "token",
                     .usage = "create|new --name NAME --scope SCOPE,... | ls | revoke NAME ...",
                     .summary = "make, list and revoke tokens for the API",
-                    .text =
-                        "'create' makes a token that every node of the cluster knows, and prints "
-                        "it, once: nobody can get it back, for nodes keep its hash. 'ls' shows what "
-                        "there is, 'revoke' ends some: at once on the node that is asked, within "
-                        "seconds on the others. These need a token with the scope admin.\n"
-                        "'new' asks no node: it prints a token and the line for auth.tokens_file, "
-                        "which is where a node's first admin token comes from; --append adds it "
-                        "there. Send SIGHUP to 'agent serve' then; take the line away again to "
-                        "revoke the token.\n"
-                        "read: see jobs, runs, their outputs, nodes and metrics, and pull images. "
-                        "call: only start registered jobs. submit: start, cancel and retry runs, also "
-                        "one-off runs of any command. apply: create, change and delete "
-                        "jobs. push: push, pull and delete images. admin: everything, also drain, "
-                        "prune and tokens. No other scope implies another: 'agent submit --wait' "
-                        "needs read and submit. A token with a prefix is a tenant's: it sees and "
-                        "uses the jobs, secrets, volumes and images whose names begin so, and no "
-                        "others. It starts no one-off runs.\n"
-                        "Commands show the token in AGENT_TOKEN or in the file of --token-file; it "
-                        "is never taken from a command line, where others can see it. Clients of "
-                        "the registry log in with any user name and the token as the password.",
+                    .text = "'create' makes a token that is valid on every node of the cluster, "
+                            "and prints it once. It cannot be shown again, because nodes store "
+                            "only its hash. 'ls' lists the tokens. 'revoke' invalidates tokens: "
+                            "at once on the queried node, and within seconds on the others. "
+                            "These three need a token with the scope admin.\n"
+                            "'new' works without a node: it prints a token and its line for "
+                            "auth.tokens_file, which is how a node gets its first admin token. "
+                            "--append adds the line to that file. Then send SIGHUP to 'agent "
+                            "serve'. Remove the line to revoke the token.\n"
+                            "The scopes are as follows. read: see jobs, runs, their outputs, "
+                            "nodes and metrics, and pull images. call: only start registered "
+                            "jobs. submit: start, cancel and retry runs, including one-off runs "
+                            "of any command. apply: create, change and delete jobs. push: push, "
+                            "pull and delete images. admin: everything, including drain, prune "
+                            "and tokens. No other scope implies another: 'agent submit --wait' "
+                            "needs read and submit. A token with a prefix belongs to a tenant: "
+                            "it sees and uses only the jobs, secrets, volumes and images whose "
+                            "names begin with the prefix, and cannot start one-off runs.\n"
+                            "Commands send the token from AGENT_TOKEN or from --token-file. It "
+                            "is never taken from the command line, where other users can see it. "
+                            "Registry clients log in with any user name and the token as the "
+                            "password.",
                     OPTIONS(token_options),
                     .groups = LISTING,
                     .args_min = 1,
@@ -582,11 +597,10 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_QUOTA] = { .name = "quota",
                     .usage = "[ls | set PREFIX [OPTIONS] | rm PREFIX]",
                     .summary = "limit the combined use of jobs with a name prefix",
-                    .text =
-                        "A quota counts for all jobs whose names begin with PREFIX, in the whole "
-                        "cluster. 'set' replaces the quota: what it does not name has no limit. "
-                        "'set' and 'rm' need a token with the scope admin; 'ls' shows a tenant "
-                        "its own.",
+                    .text = "A quota applies to all jobs whose names begin with PREFIX, in the "
+                            "whole cluster. 'set' replaces the quota: anything that is not given "
+                            "is unlimited. 'set' and 'rm' need a token with the scope admin; "
+                            "'ls' shows a tenant only its own quota.",
                     OPTIONS(quota_options),
                     .groups = LISTING,
                     .args_max = 2,
@@ -611,11 +625,11 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_LOGIN] = { .name = "login",
                     .usage = "NODE [--tls-ca FILE] [--token-file FILE] [--name NAME]",
                     .summary = "save a node's address, authority and token for all commands",
-                    .text =
-                        "Asks the node whether it takes the token, saves all three as a context, "
-                        "and makes that the current one. When the node wants a token and none was "
-                        "given, it is read from the terminal unseen, or from stdin. The token "
-                        "stands in a file below ~/.config/agent that only you can read.",
+                    .text = "Checks the token with the node, saves address, CA certificates and "
+                            "token as a context, and makes that context the current one. If the "
+                            "node requires a token and none was given, it is read from the "
+                            "terminal without echo, or from stdin. The token is stored in a file "
+                            "below ~/.config/agent that only you can read.",
                     OPTIONS(login_options),
                     .args_min = 1,
                     .args_max = 1,
@@ -649,8 +663,12 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_JOIN] = { .name = "join",
                    .usage = "ADDRESS --token TOKEN [--config FILE] [--section.key=value ...]",
                    .summary = "make this machine a node of a cluster",
-                   .text =
-                       "Gets the cluster's keys from the member at ADDRESS (HOST[:PORT] of its API, several with commas, or exec:PROGRAM), and writes conf.d/cluster.conf. The token names the cluster's authority, so no other server gets to see it. Restarts the service, if there is one. Needs root. Where nobody logs in, give 'agent serve' the variables AGENT_JOIN and AGENT_JOIN_TOKEN.",
+                   .text = "Gets the cluster's keys from the member at ADDRESS (HOST[:PORT] of "
+                           "its API, several separated by commas, or exec:PROGRAM), and writes "
+                           "conf.d/cluster.conf. The token identifies the cluster's certificate "
+                           "authority, so it is never sent to another server. Restarts the "
+                           "service, if there is one. Needs root. For unattended setup, give "
+                           "'agent serve' the variables AGENT_JOIN and AGENT_JOIN_TOKEN instead.",
                    OPTIONS(join_options),
                    .args_min = 1,
                    .args_max = 1,
@@ -700,17 +718,19 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_BACKUP] = { .name = "backup",
                      .usage = "FILE [--cluster | [--config FILE] [--section.key=value ...]]",
                      .summary = "write this node's data, or the cluster's, to one file",
-                     .text =
-                         "Job documents, tokens' hashes, secrets (sealed), profiles, runs with "
-                         "their payloads and ended outputs; each database as of one moment. FILE "
-                         "is a tar archive with a checksum, mode 0600; one that exists is never "
-                         "replaced. Without secrets.key_file nobody can open the secrets: keep "
-                         "it, or take it along with --keys, which makes FILE as precious. So is "
-                         "FILE where that is not set: the node's own key is in its data.\n"
-                         "With --cluster any node is asked, with an admin token, for the cluster's "
-                         "job documents, tags with their images, secrets (sealed), tokens' hashes, "
-                         "quotas and pauses; not for runs. An image that no node can supply is "
-                         "named and left out, and the exit code is 1.",
+                     .text = "Saves job documents, token hashes, encrypted secrets, profiles, and "
+                             "runs with their payloads and finished outputs. Each database is a "
+                             "consistent snapshot. FILE is a tar archive with a checksum, mode "
+                             "0600; an existing file is never replaced. The secrets cannot be "
+                             "decrypted without secrets.key_file: keep that file, or include it "
+                             "with --keys and protect FILE like the key. If secrets.key_file is "
+                             "not set, FILE always contains the node's own key and needs the same "
+                             "protection.\n"
+                             "With --cluster and an admin token, saves the cluster's job "
+                             "documents, tags with their images, encrypted secrets, token hashes, "
+                             "quotas and pauses through any node. Runs are not included. An image "
+                             "that no node can supply is reported and left out, and the exit code "
+                             "is 1.",
                      .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                      OPTIONS(backup_options),
                      .args_min = 1,
@@ -721,15 +741,15 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .usage =
                           "FILE [--secrets-key FILE | [--config FILE] [--section.key=value ...]]",
                       .summary = "restore a backup of a node, or of a cluster",
-                      .text =
-                          "Checks all of FILE, then unpacks it for node.user. node.data_dir has "
-                          "to be missing or empty, so the node stopped and its data moved away. "
-                          "What the cluster has that is newer comes by itself. Never let two nodes "
-                          "of one name run.\n"
-                          "A backup of a cluster goes into any running cluster, with an admin "
-                          "token. Everything is checked first, then written anew; nothing is "
-                          "deleted, and tokens that exist stay. The jobs' schedules are paused, "
-                          "as the old cluster may still run them; -q prints only their names.",
+                      .text = "Verifies all of FILE, then unpacks it for node.user. node.data_dir "
+                              "must be missing or empty, so first stop the node and move its data "
+                              "away. The node then gets newer data from the cluster automatically. "
+                              "Never run two nodes with the same name.\n"
+                              "A backup of a cluster can be restored into any running cluster, "
+                              "with an admin token. Everything is checked first and then written; "
+                              "nothing is deleted, and existing tokens stay. The jobs' schedules "
+                              "are paused, because the old cluster may still run them; -q prints "
+                              "only their names.",
                       .groups = CLI_HAS_NODE | CLI_HAS_QUIET,
                       OPTIONS(restore_options),
                       .args_min = 1,

@@ -29,7 +29,7 @@ static const struct {
     { NULL, CLI_CACHE },
     { "Images", CLI_PUSH },
     { NULL, CLI_IMAGES },
-    { "What sets jobs off, and who is told", CLI_TRIGGER },
+    { "Triggers and notifications", CLI_TRIGGER },
     { NULL, CLI_SCHEDULE },
     { NULL, CLI_HOOK },
     { NULL, CLI_SECRET },

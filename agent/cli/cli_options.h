@@ -58,7 +58,7 @@ static const struct cli_option submit_options[] = {
     { "label", 'l', "KEY=VALUE", true, "a label" },
     { "require", 0, "WHAT", true, "a capability or label=value that the node must have" },
     { "priority", 0, "N", false, "0 to 100, higher runs first" },
-    { "size", 0, "SIZE", false, "of its input, where the payload only names that: 3GiB" },
+    { "size", 0, "SIZE", false, "the real input's size, if the payload only refers to it: 3GiB" },
     { "delay", 0, "TIME", false, "start after this delay: 10m; up to 90 days" },
     { "at", 0, "TIME", false, "begin at this time: 2027-01-01T08:00Z" },
     { "entrypoint", 0, "PROGRAM", false, "image: run this instead of the image's entrypoint" },
@@ -74,7 +74,8 @@ static const struct cli_example submit_examples[] = {
     { "agent submit resize -e Q=9 -t 5m -p a.jpg -- -w 800", "this run with its own arguments" },
     { "agent submit report --delay 10m", "in ten minutes" },
     { "seq 1000 | agent submit --each resize --wait", "a run for each line; results in order" },
-    { "ls *.jpg | agent submit --each resize -- {} -w 800", "the line stands in the words" },
+    { "ls *.jpg | agent submit --each resize -- {} -w 800",
+      "each line replaces {} in the arguments" },
     { "agent submit team/tools:1 --wait -- sha256sum < file", "one run of an image" },
 };
 
@@ -111,7 +112,7 @@ static const struct cli_option batches_options[] = {
     { "limit", 'n', "N", false, "at most N, newest first (default 50)" },
 };
 static const struct cli_example batches_examples[] = {
-    { "agent batches", "how far they are" },
+    { "agent batches", "show their progress" },
     { "agent runs --batch 7QK2 -s failed", "the failed runs of one batch" },
     { "agent retry 7QK2", "retry those runs" },
 };
@@ -189,7 +190,8 @@ static const struct cli_example cache_examples[] = {
 };
 
 static const struct cli_option inspect_options[] = {
-    { "tree", 0, NULL, false, "only the run's chain: its first cause, and all that came of it" },
+    { "tree", 0, NULL, false,
+      "show only the run's chain: its root cause and all runs that followed" },
 };
 static const struct cli_example inspect_examples[] = {
     { "agent inspect 7QK2", "one run: times, limits, resources" },
@@ -200,7 +202,7 @@ static const struct cli_option explain_options[] = {
     { "job", 'j', "JOB", false, "where a run of this job would go now" },
 };
 static const struct cli_example explain_examples[] = {
-    { "agent explain 7QK2", "why this run went where it went" },
+    { "agent explain 7QK2", "why this run was placed on its node" },
     { "agent explain --job encrypt", "where the next one would go" },
 };
 static const struct cli_example profile_examples[] = {
@@ -327,7 +329,7 @@ static const struct cli_option hook_options[] = {
     { "limit", 0, "N", false, "deliveries: at most this many (100)" },
 };
 static const struct cli_example hook_examples[] = {
-    { "agent hook deliveries deploy/github", "what came, and what became of it" },
+    { "agent hook deliveries deploy/github", "the received requests and their results" },
     { "agent hook test deploy/github -p push.json | sh", "send a signed test request" },
 };
 static const struct cli_option callback_options[] = {
@@ -336,7 +338,7 @@ static const struct cli_option callback_options[] = {
     { "limit", 0, "N", false, "at most this many (1000)" },
 };
 static const struct cli_example callback_examples[] = {
-    { "agent callback ls --state failed", "what nobody took" },
+    { "agent callback ls --state failed", "call-backs that could not be delivered" },
     { "agent callback ls -q -s failed | xargs agent callback retry", "send them all again" },
 };
 static const struct cli_option audit_options[] = {
@@ -370,13 +372,14 @@ static const struct cli_option drain_options[] = {
     { "resume", 0, NULL, false, "take runs again" },
 };
 static const struct cli_example drain_examples[] = {
-    { "agent drain node-a", "before its maintenance: what runs there goes on" },
+    { "agent drain node-a", "before maintenance: running runs continue" },
     { "agent drain node-a --keep", "the same, but stay drained across reboots" },
     { "agent drain node-a --resume", "accept runs again" },
 };
 
 static const struct cli_option leave_options[] = {
-    { "wait", 0, NULL, false, "let what runs there end, and return when the machine can go" },
+    { "wait", 0, NULL, false,
+      "let running runs finish, and return when the machine can be shut down" },
     { "deadline", 0, "DURATION", false,
       "like --wait, but with a time limit; runs get two thirds of it" },
 };
@@ -403,10 +406,10 @@ static const struct cli_example table_examples[] = {
 };
 
 static const struct cli_option quota_options[] = {
-    { "runs", 0, "N", false, "runs at work at a time" },
+    { "runs", 0, "N", false, "the most runs that may be active at once" },
     { "queued", 0, "N", false, "the most runs that may be queued; more are refused" },
-    { "memory", 0, "SIZE", false, "the memory limits of the runs at work, together" },
-    { "disk", 0, "SIZE", false, "the disks of the runs at work, together" },
+    { "memory", 0, "SIZE", false, "the most that the memory limits of active runs may add up to" },
+    { "disk", 0, "SIZE", false, "the most that the disks of active runs may add up to" },
 };
 static const struct cli_example quota_examples[] = {
     { "agent quota set shop- --runs 8 --queued 1000 --memory 16GiB", "for the tenant shop-" },
@@ -551,7 +554,7 @@ static const struct cli_example restore_examples[] = {
 };
 
 static const struct cli_option version_options[] = {
-    { "deps", 0, NULL, false, "and of the libraries that are linked into it" },
+    { "deps", 0, NULL, false, "also print the versions of the linked libraries" },
     { "output", 'o', "FORMAT", false, "table (default) or json" },
 };
 static const struct cli_example version_examples[] = {
