@@ -177,7 +177,7 @@ static struct json_doc *command_copy(const struct json *command)
     struct json_doc *copy = NULL;
     struct json_w w;
 
-    json_w_begin(&w, &text);
+    json_w_init(&w, &text, false);
     json_w_value(&w, command);
     if (buf_error(&text) != 0 || json_parse(text.data, text.len, NULL, &copy, NULL) != 0) {
         base_out_of_memory("the command of a debug run");
