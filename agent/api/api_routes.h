@@ -54,10 +54,10 @@
     ROUTE("POST", "/v1/runs/{id}/retry/current", api_run_retry, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/runs/{id}/again/current", api_run_again, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/runs/{id}/debug", api_run_debug, TOKEN_APPLY, RUN, LOOKED_UP) \
-    ROUTE("GET", "/v1/nodes/{node}/terminals/{id}", api_terminal_read, TOKEN_APPLY, ANY, COMMON, \
-          DATA) \
-    ROUTE("POST", "/v1/nodes/{node}/terminals/{id}", api_terminal_write, TOKEN_APPLY, ANY, COMMON, \
-          .is_keystrokes = true) \
+    ROUTE("GET", "/v1/nodes/{node}/terminals/{id}", api_terminal_read, TOKEN_APPLY, ANY, \
+          LOOKED_UP, DATA) \
+    ROUTE("POST", "/v1/nodes/{node}/terminals/{id}", api_terminal_write, TOKEN_APPLY, ANY, \
+          LOOKED_UP, .is_keystrokes = true) \
     ROUTE("GET", "/v1/runs/{id}/payload", api_run_payload, TOKEN_READ | TOKEN_SUBMIT, RUN, \
           LOOKED_UP, DATA) \
     ROUTE("GET", "/v1/runs/{id}/files", api_run_files, TOKEN_READ, RUN, LOOKED_UP, DATA) \
