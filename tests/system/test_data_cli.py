@@ -68,7 +68,7 @@ def cached(where, *names):
 def test_nodes(pair):
     lines = text(pair["gamma"], "nodes").splitlines()
     assert lines[0].split()[-2:] == ["DISK", "HAS"]
-    assert lines[2].startswith("alpha") and lines[2].endswith(" data(ro),1*example.com/toy")
+    assert lines[1].startswith("alpha") and lines[1].endswith(" data(ro),1*example.com/toy")
     assert lines[3].startswith("alpha: device example.com/toy=gone is out: ")
     assert "broken.json has a problem: " in lines[4]
     one = rows(pair["gamma"], "nodes", "alpha")

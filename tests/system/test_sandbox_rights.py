@@ -113,7 +113,7 @@ def test_root_sets_up_and_steps_down(box, mode):
 def test_secrets_of_a_user(box, mode):
     _, out, log = sh(box, "cat /run/agent/secrets/password; stat -c ' %a %U' "
                           "/run/agent/secrets/password", user="app", secrets=SECRETS)
-    assert out == b"open sesame " + (b"444" if mode == "usual" else b"400") + b" app\n", log
+    assert out == b"open sesame 400 app\n", log
 
 
 def test_a_working_directory_that_only_root_may_enter(box):

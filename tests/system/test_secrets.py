@@ -62,7 +62,7 @@ def seen(request, node_with_image):
 @pytest.mark.parametrize("user", ["0", "1000:1001"])
 def test_a_run_reads_its_secrets(seen, user):
     put(seen, "reads", LOOK, secrets={"db": "db", "tls-key": "key.pem"}, user=user)
-    mode = "444 65534:65534" if user == "0" else f"400 {user}"
+    mode = "444 65534:0" if user == "0" else f"400 {user}"
     starts = set()
     for _ in range(30 if seen.prepares else 2):
         run = run_of(seen, "reads")
