@@ -180,7 +180,8 @@ static int set_value(const struct conf_key *k, struct str value, void *obj)
     case CONF_LIST:
         return set_text(k, value, obj);
     case CONF_NAMED:
-        return value.n == 0 ? 0 : -EINVAL; /* only reached for the default value */
+        /* reached only for the default; assign_named() does the rest */
+        return value.n == 0 ? 0 : -EINVAL;
     case CONF_CHOICE:
         return set_choice(k, value, obj);
     case CONF_BOOL: {
@@ -308,8 +309,9 @@ static struct str named_line(const char *lines, struct str name)
     return STR("");
 }
 
-/* Sets or removes one entry of a CONF_NAMED key. *own counts the bytes at the end of the key's text
- * that come from the current file, which may not repeat a name. own is NULL for an override. */
+/* Sets one entry of a CONF_NAMED key, whose text is a series of "name=value" lines, or removes it
+ * if the value is empty. *own counts the bytes at the end of that text that come from the current
+ * file, which may not repeat a name. own is NULL for a command-line override. */
 static int assign_named(const struct conf_key *k, const char *where, struct str name,
                         struct str value, uint32_t *own, void *obj, struct err *e)
 {
@@ -344,7 +346,8 @@ static int assign_named(const struct conf_key *k, const char *where, struct str 
     return 0;
 }
 
-/* Applies one assignment from a file or an override. For `line`, see struct conf_seen. */
+/* Applies one assignment to obj. `line` is its line number in the file, or UINT32_MAX for a
+ * command-line override. */
 static int assign(const struct conf_table *t, const char *where, struct str section, struct str key,
                   struct str value, uint32_t line, void *obj, struct conf_seen *seen, struct err *e)
 {

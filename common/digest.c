@@ -11,7 +11,7 @@
 
 struct digest_ctx {
     enum digest_algo algo;
-    EVP_MD *md; /* fetched once: a fetch costs more than hashing a small message */
+    EVP_MD *md; /* looked up once: EVP_MD_fetch() costs more than hashing a small message */
     EVP_MD_CTX *ctx;
 };
 
@@ -34,7 +34,8 @@ const char *digest_algo_name(enum digest_algo algo)
     return (size_t)algo < ARRAY_LEN(digest_algos) ? digest_algos[algo].name : "none";
 }
 
-/* OCI: algorithm ::= component (separator component)*, component ::= [a-z0-9]+ */
+/* Is this a well-formed name of a digest algorithm? OCI's grammar is: algorithm ::= component
+ * (separator component)*, component ::= [a-z0-9]+ */
 static bool digest_name_ok(struct str name)
 {
     bool component = false;

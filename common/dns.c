@@ -72,8 +72,8 @@ static int question_take(const uint8_t *p, size_t n, struct dns_question *ret)
         be16(p + at + 2) != CLASS_IN) {
         return -EBADMSG;
     }
-    /* The first name cannot be compressed, so its encoded length must match the length of its text.
-     */
+    /* Refuse a question whose name uses compression, which a message's first name cannot: its
+     * encoded length must match the length of its text. */
     if (at != DNS_HEADER + strlen(ret->name) + (ret->name[0] != '\0' ? 2 : 1)) {
         return -EBADMSG;
     }
@@ -97,8 +97,8 @@ int dns_query_parse(const void *p, size_t n, struct dns_question *ret)
     return 0;
 }
 
-/* Parses one record of the answer section. `name` is the name to match; a CNAME record replaces it.
- */
+/* Parses the answer record at *at and advances *at. Records that are not about `name` are skipped.
+ * An A or AAAA record is appended to dst; a CNAME record replaces `name` with its target. */
 static int record_take(const uint8_t *p, size_t n, size_t *at, char name[DNS_NAME_CAP],
                        struct dns_addr dst[DNS_ADDRS_MAX], size_t *count)
 {

@@ -2,7 +2,8 @@
 
 #include "common/insist.h"
 
-/* `words` is a space-separated list of the options and members that get the hint. */
+/* Advice for users who type something from Docker, Compose or Kubernetes. `words` is a
+ * space-separated list of the commands, options and document members that get the hint. */
 static const struct {
     const char *words;
     const char *hint;

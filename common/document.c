@@ -2,8 +2,9 @@
 
 #include "common/limits.h"
 
-/* The members that release 0.2 reads as durations. Members added later need not be listed: every
- * node that knows them accepts all forms. */
+/* The members of a job's "retries" and of its triggers that release 0.2 reads as durations, and
+ * accepts only in the short form ("5m"). Members added later need not be listed: every node that
+ * knows them accepts all forms. */
 #define OF_RETRIES "delay max_delay"
 #define OF_TRIGGERS "tolerance jitter start_deadline run_every for debounce every"
 
@@ -91,7 +92,9 @@ static void write_env(struct json_w *w, const struct json *env)
     json_w_end(w);
 }
 
-/* `names` lists the members that are durations. NULL selects those of the document's top level. */
+/* Writes the value of one member, normalizing it if it is a duration, "cron", "env" or "cpus".
+ * `names` lists the members that are durations; NULL means the durations of the document's top
+ * level. */
 static void write_value(struct json_w *w, const struct json *v, const char *names)
 {
     char text[DURATION_CAP];
@@ -120,8 +123,9 @@ static void write_members(struct json_w *w, const struct json *v, const char *na
     }
 }
 
-/* A sensor without `when` fires on each message. Release 0.2.0 disables all triggers of the job if
- * `when` is missing, so the condition is written out. */
+/* Writes one trigger with its durations normalized. An MQTT sensor without `when` fires on each
+ * message, and gets "when": "true", because release 0.2.0 disables all triggers of the job if
+ * `when` is missing. */
 static void write_trigger(struct json_w *w, const struct json *v, bool sensor)
 {
     if (v->type != JSON_OBJECT) {

@@ -66,8 +66,8 @@ int egress_name_parse(struct str text, char dst[EGRESS_NAME_CAP], struct err *e)
  * trailing dot. */
 bool egress_name_matches(const struct egress_rule *r, struct str name);
 
-/* Parse an address. Return -EINVAL if the text is not one (IPv4: four decimal numbers without
- * leading zeroes). */
+/* Parse an IPv4 or IPv6 address into dst. Return -EINVAL if the text is not one (IPv4: four decimal
+ * numbers without leading zeroes). */
 int egress_ip4_parse(struct str text, uint8_t dst[4]);
 int egress_ip6_parse(struct str text, uint8_t dst[16]);
 /* Parses "a.b.c.d/n" or "x::/n" as a network, or a single address without "/n". Returns -EINVAL

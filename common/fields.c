@@ -427,7 +427,8 @@ int fields_read_row(struct fields_reader *r, const struct fields_row *f, const s
     return rc;
 }
 
-/* Searches from `next` to the end of the table, and then from its start. */
+/* Returns the row with this name, or NULL. The search begins at `next` and wraps around, so members
+ * that come in the table's order are found at once. */
 static const struct fields_row *find_row(const struct fields_row *rows,
                                          const struct fields_row *next, struct str name)
 {

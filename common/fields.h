@@ -19,7 +19,7 @@
 
 enum fields_type {
     FIELDS_CUSTOM,      /* handled only by .write and .read; not read if .read is NULL */
-    FIELDS_UINT,        /* integer of any width, .min to .max; JSON has the value * .unit */
+    FIELDS_UINT,        /* integer of any width, .min to .max; multiplied by .unit in JSON */
     FIELDS_INT,         /* int64_t */
     FIELDS_BOOL,        /* bool, or an integer */
     FIELDS_MILLI,       /* thousandths up to .max, written as a number: 1500 is 1.500 */
@@ -42,7 +42,7 @@ enum fields_type {
 enum {
     FIELDS_NULL = 1,     /* an empty value is written as null */
     FIELDS_OMIT = 2,     /* an empty value is not written */
-    FIELDS_INTERNAL = 4, /* written only for the store and for other nodes */
+    FIELDS_INTERNAL = 4, /* only in JSON for the store and for other nodes */
     FIELDS_EXTERNAL = 8, /* written only for clients */
     FIELDS_REQUIRED = 16,
     FIELDS_STRICT = 32,  /* a bad value is an error also for a lenient reader */
@@ -69,7 +69,8 @@ struct fields_row {
     uint32_t item_size;
     /* The member that counts a list's items. Without it, the whole array is written and read. */
     struct fields_place len;
-    /* See FIELDS_IF(). */
+    /* With `bit` set, that bit of the member `bits` says whether the value is present: see
+     * FIELDS_IF(). */
     struct fields_place bits;
     uint32_t bit;
     bool bit_means_empty;
@@ -77,12 +78,12 @@ struct fields_row {
     const char *const *words; /* ends with NULL */
     const struct fields_row *rows;
     const char *label; /* if set, a client shows the member's text verbatim under this label */
-    /* These callbacks get the struct that the row belongs to, and override the type's default
-     * behaviour. */
+    /* The next three callbacks are optional, and override the default behaviour of the row's type.
+     * `s` is the struct that the table describes. */
     bool (*has)(const void *s); /* is the value non-empty? Default: not zero and not "" */
     /* Writes key and value. It may write several members, or none. */
     void (*write)(struct json_w *w, const struct fields_row *f, const void *s);
-    /* Reads v, which is never null. Returns 0, -EINVAL or -ENOMEM. */
+    /* Reads v, which is never JSON null, into the struct. Returns 0, -EINVAL or -ENOMEM. */
     int (*read)(struct fields_reader *r, const struct json *v, void *s);
 };
 
@@ -111,8 +112,9 @@ struct fields_row {
 /* For a FIELDS_LIST: the array, and the member that counts its used items. */
 #define FIELDS_ITEMS(s, array) .item_size = FIELDS_SIZE(s, array[0])
 #define FIELDS_LEN(s, array, count) FIELDS_ITEMS(s, array), .len = { FIELDS_AT(s, count) }
-/* The value counts as empty unless (or, for FIELDS_UNLESS, if) `mask` is set in the member
- * `flags`. Reading the value sets (or clears) the mask. */
+/* Row initializers that tie a value to a flag bit. With FIELDS_IF, the value is present only if
+ * `mask` is set in the struct's member `flags`, and reading the value sets the mask. FIELDS_UNLESS
+ * is the opposite: the mask marks the value as empty, and reading clears it. */
 #define FIELDS_IF(s, flags, mask) .bits = { FIELDS_AT(s, flags) }, .bit = (mask)
 #define FIELDS_UNLESS(s, flags, mask) FIELDS_IF(s, flags, mask), .bit_means_empty = true
 /* NOLINTEND(bugprone-macro-parentheses) */
@@ -139,8 +141,9 @@ void fields_format(struct buf *out, const struct fields_row *rows, const void *s
  * or -EINVAL with a message that begins with `what` and names the bad or missing member. */
 int fields_read(const struct json *o, const struct fields_row *rows, void *s, bool lenient,
                 const char *what, struct err *e);
-/* Like a lenient fields_read(), but first parses a text, which must be an object. If ret_doc is not
- * NULL, the caller owns the JSON tree, even after a failure. */
+/* Parses a JSON text, which must be an object, and reads it into s like fields_read() with
+ * `lenient` set. If ret_doc is not NULL, it receives the JSON tree, which the caller owns even
+ * after a failure. */
 int fields_parse(struct str text, const struct fields_row *rows, void *s, struct json_doc **ret_doc,
                  const char *what, struct err *e);
 /* For use in a row's .read callback: reads the value v, which may be NULL, as the row f describes.

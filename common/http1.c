@@ -214,8 +214,8 @@ static size_t head_limit(const struct http1 *h)
     return head_first_line(h) && h->side == HTTP1_REQUEST ? REQUEST_LINE_MAX + 2 : HTTP1_HEAD_MAX;
 }
 
-/* RFC 9112, 2.2: one empty line before a request is ignored. *ret_used is the number of bytes
- * skipped. */
+/* Skips one empty line (CR LF) before a request, as RFC 9112, 2.2 allows. *ret_used is the number
+ * of bytes skipped. */
 static int head_skip_blank(struct http1 *h, const char *p, size_t n, size_t *ret_used,
                            struct err *e)
 {
@@ -315,7 +315,7 @@ static int feed_head(struct http1 *h, const char *p, size_t n, size_t *ret_used,
     return HTTP1_HEAD;
 }
 
-/* Consumes and discards the bytes of a dropped header line, up to its LF. */
+/* Discards the value of the header named by opt.drop_header, up to the line's LF. */
 static int drop_value(struct http1 *h, const char *p, size_t n, size_t *ret_used, struct err *e)
 {
     size_t i = 0;
@@ -335,8 +335,9 @@ static int drop_value(struct http1 *h, const char *p, size_t n, size_t *ret_used
     return HTTP1_MORE;
 }
 
-/* Consumes bytes up to the end of a line, or up to where the colon of drop_header would be. If the
- * line turns out to be that header, its name is removed from the buffer again. */
+/* Feeds the head parser while looking for the header to discard (opt.drop_header): consumes bytes
+ * up to the end of a line, or up to where that header's colon would be. If the line turns out to be
+ * that header, removes its name from the buffer again and sets h->dropping. */
 static int drop_find(struct http1 *h, const char *p, size_t n, size_t *ret_used, struct err *e)
 {
     size_t name_n = strlen(h->opt.drop_header);

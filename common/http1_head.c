@@ -8,7 +8,7 @@
 #include "common/http1_internal.h"
 #include "common/insist.h"
 
-/* RFC 9110, 5.6.2 */
+/* May c appear in a token, such as a method or a header name (RFC 9110, 5.6.2)? */
 static bool token_char(unsigned char c)
 {
     if ((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')) {
@@ -241,8 +241,8 @@ static size_t count_header(const struct http1_head *head, const char *name, stru
     return n;
 }
 
-/* Accepts only a lone "chunked". No client needs more, and combinations of codings are used for
- * attacks. */
+/* Checks the value of Transfer-Encoding, of which the head has `fields` lines. Accepts only a lone
+ * "chunked": no client needs more, and combinations of codings are used for attacks. */
 static int parse_coding(struct http1 *h, struct str value, size_t fields, struct err *e)
 {
     if (h->head.minor == 0) {

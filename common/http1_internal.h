@@ -36,7 +36,7 @@ struct http1 {
     bool blank_line;   /* the CR of an empty line before the request was consumed */
     bool blank_done;   /* the LF of that empty line was consumed too */
     bool complete;     /* http-parser saw the end of the head */
-    bool dropping;     /* the bytes belong to a line of opt.drop_header */
+    bool dropping;     /* a line of the header opt.drop_header is being discarded */
     size_t dropped;    /* bytes of opt.drop_header lines discarded so far */
     struct http1_header *headers;
     size_t headers_cap;
@@ -44,7 +44,7 @@ struct http1 {
 
     /* The body. */
     uint64_t left;   /* bytes left in the body or chunk; in a size line, the size parsed so far */
-    uint64_t waste;  /* chunk overhead that the data does not justify */
+    uint64_t waste;  /* accumulated excess of chunk size lines over the data; see chunk_waste() */
     size_t overhead; /* bytes of this size line, or of all trailers */
     unsigned digits;
     bool in_extension;

@@ -29,7 +29,8 @@ struct ulid ulid_next(struct ulid_gen *g, uint64_t now_ms, uint64_t entropy)
 {
     if (now_ms > g->last_ms) {
         g->last_ms = now_ms & ulid_tail_mask;
-        /* The top bit stays free, so that a millisecond holds at least 2^47 ids. */
+        /* Start the id's 48-bit counter at a random value with the top bit clear, so that it can
+         * count at least 2^47 ids in this millisecond. */
         g->last_tail = entropy & (ulid_tail_mask >> 1);
     } else if (g->last_tail == ulid_tail_mask) {
         g->last_ms++;
@@ -47,7 +48,8 @@ struct ulid ulid_next(struct ulid_gen *g, uint64_t now_ms, uint64_t entropy)
 struct ulid ulid_block(struct ulid_gen *g, uint64_t now_ms, uint64_t entropy, uint32_t n)
 {
     if (ulid_tail_mask - g->last_tail <= n) {
-        g->last_tail = ulid_tail_mask; /* makes ulid_next() move on to the next millisecond */
+        /* n ids do not fit: make ulid_next() use the next millisecond */
+        g->last_tail = ulid_tail_mask;
     }
     struct ulid id = ulid_next(g, now_ms, entropy);
     g->last_tail += n;
@@ -230,7 +232,8 @@ static const int64_t us_per_s = 1000000;
 static const int64_t s_per_day = 86400;
 static const int64_t time_max_us = 253402300799999999; /* 9999-12-31T23:59:59.999999Z */
 
-/* Days since 1970-01-01. Years begin in March here, so that the leap day is the last one. */
+/* Converts a date to days since 1970-01-01. In this calculation years begin in March, so that the
+ * leap day is a year's last day. */
 static int64_t days_of(int64_t y, unsigned m, unsigned d)
 {
     y -= m <= 2;

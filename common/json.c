@@ -353,8 +353,8 @@ static int key_order(const void *a, const void *b)
     return str_cmp(**x, **y);
 }
 
-/* Checks a large object for duplicate keys by sorting, which is never quadratic. A hash table would
- * need a secret seed. */
+/* yajl's callback for '}'. Checks a large object for duplicate keys by sorting them, which is never
+ * quadratic (a hash table would need a secret seed). Small objects are checked in on_key(). */
 static int on_close_object(void *ctx)
 {
     struct json_parser *p = ctx;

@@ -98,7 +98,7 @@ void json_w_end(struct json_w *w)
     }
 }
 
-/* Can this byte be written without escaping? */
+/* Can this byte be written in a JSON string without escaping? */
 static bool plain(unsigned char c)
 {
     return c >= 0x20 && c < 0x7f && c != '"' && c != '\\';
@@ -145,7 +145,8 @@ static size_t plain_span(struct str s)
     return n;
 }
 
-/* Fast path for a string that needs no escaping, which is nearly every string. */
+/* Writes a string that needs no escaping, with its quotes. This is the fast path, which nearly
+ * every string takes. */
 static void w_plain(struct buf *out, struct str s)
 {
     char *p = buf_reserve(out, s.n + 2);
@@ -287,8 +288,9 @@ void json_w_u64(struct json_w *w, uint64_t v)
     w_integer(w->out, v, false);
 }
 
-/* Fast path for "%.*f". Returns false, writing nothing, if v is negative or large, or so near a
- * rounding tie that the multiplication below could round it the wrong way. */
+/* Writes v as printf's "%.*f" would, but faster. Returns false, writing nothing, if v is negative
+ * or large, or so near a rounding tie that the multiplication below could round it the wrong way.
+ */
 static bool w_fixed(struct buf *out, double v, int decimals)
 {
     static const uint32_t scales[] = { 1, 10, 100, 1000, 10000, 100000, 1000000 };
@@ -412,7 +414,8 @@ static void w_tree(struct json_w *w, const struct json *v, size_t depth)
     buf_addc(w->out, object ? '}' : ']');
 }
 
-/* Bypasses state[], so that a deeply nested untrusted tree cannot fail an INSIST. */
+/* Writes a parsed JSON tree. Its nesting is not tracked in w->state[], whose depth is limited, so
+ * that a deeply nested untrusted tree cannot fail an INSIST. */
 void json_w_value(struct json_w *w, const struct json *v)
 {
     w_value(w);

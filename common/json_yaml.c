@@ -20,7 +20,7 @@ enum {
     ANCHORS_MAX = 64,
     ANCHOR_CAP = 64,
     NUMBER_MAX = 100,
-    COPIED_MAX = 1024 * 1024, /* bytes that aliases may add */
+    COPIED_MAX = 1024 * 1024, /* most bytes that expanding aliases may add to the output */
     TEXT_MAX = 64 * 1024 * 1024,
 };
 
@@ -41,7 +41,7 @@ struct level {
 struct key {
     size_t at, len; /* in yaml.key_text */
     yaml_mark_t mark;
-    struct str text; /* set only while a map is being closed */
+    struct str text; /* the key itself; set only in close_keys(), for sorting */
 };
 
 struct yaml {
@@ -340,7 +340,8 @@ static int scalar(struct yaml *y, const yaml_event_t *ev)
                       (const char *)ev->data.scalar.tag);
     }
     if (y->depth == 0) {
-        /* An empty document, or none at all. */
+        /* The scalar is the whole document. An empty document is ignored; anything else is refused.
+         */
         return s.n == 0 && plain ? 0 : refuse(y, ev->start_mark, "%s", y->wanted);
     }
     if (str_find(s, '\0') >= 0) {
@@ -377,7 +378,8 @@ static struct str key_at(const struct yaml *y, size_t depth)
     return str_slice(buf_str(&y->key_text), keys[end - 1].at, keys[end - 1].len);
 }
 
-/* Is the value that begins now the "env" of a job, or of one of its trigger_options? */
+/* Is the YAML value that begins now the "env" member of a job document, or of an entry in its
+ * "trigger_options"? */
 static bool is_env(const struct yaml *y)
 {
     const size_t top = y->levels[0].map ? 0 : 1; /* a file may hold a list of documents */

@@ -48,7 +48,7 @@ static bool emit_text(yaml_emitter_t *y, struct str s)
                                               : YAML_DOUBLE_QUOTED_SCALAR_STYLE);
 }
 
-/* Numbers, true, false and null are written as JSON writes them. */
+/* Emits a number, true, false or null, unquoted and spelt as in JSON. */
 static bool emit_word(yaml_emitter_t *y, const struct json *v)
 {
     AUTO_BUF struct buf word = BUF_INIT(NUMBER_MAX);
@@ -59,7 +59,8 @@ static bool emit_word(yaml_emitter_t *y, const struct json *v)
     return buf_error(&word) == 0 && emit_scalar(y, buf_str(&word), YAML_PLAIN_SCALAR_STYLE);
 }
 
-/* Recursion is safe here: the JSON parser has limited the tree's depth. */
+/* Emits v and everything nested in it. Recursion is safe here: the JSON parser has limited the
+ * tree's depth. */
 static bool emit_value(yaml_emitter_t *y, const struct json *v)
 {
     const bool map = v->type == JSON_OBJECT;

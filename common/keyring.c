@@ -80,7 +80,8 @@ void keyring_advance(struct keyring *r)
 
 /* ---- comparing and merging rings ---- */
 
-/* The stamp is visible in the shared table, so it uses a keyed hash. */
+/* The stamp is the ring's version, then a hash of its rotation step and its secrets keys. The hash
+ * is keyed with the gossip key, because the stamp is published in the shared table. */
 char *keyring_stamp(const struct keyring *r, char dst[KEYRING_STAMP_CAP])
 {
     uint64_t key[2];
@@ -100,7 +101,7 @@ void keyring_keep_secrets_key(struct keyring *r, const uint8_t key[SEAL_KEY_BYTE
             return;
         }
     }
-    insert(&r->secrets, 2, key); /* index 1 may hold a staged key */
+    insert(&r->secrets, 2, key); /* index 0 is in use, and index 1 may hold a rotation's new key */
     r->version++;
 }
 
@@ -231,7 +232,7 @@ static bool ring_read(const struct json *root, struct keyring *r)
 int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    /* The parser's error message is discarded, because it may quote a key. */
+    /* The JSON parser's error message is discarded, because it may quote a secret key. */
     const int rc = json_parse(text.p, text.n, NULL, &doc, NULL);
 
     if (rc != 0) {

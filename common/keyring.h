@@ -6,9 +6,9 @@
  * A key rotation passes through three versions of the keyring. Any member makes the next version
  * once all live members have the current one, and all members compute the same result:
  *
- *   STEADY --keyring_rotate()--> STAGED --keyring_advance()--> ACTIVE --keyring_advance()--> STEADY
- *                                new keys are accepted         new keys are used    old keys
- * dropped
+ *   STEADY --keyring_rotate()---> STAGED    the new keys are accepted
+ *   STAGED --keyring_advance()--> ACTIVE    the new keys are used
+ *   ACTIVE --keyring_advance()--> STEADY    the old keys are dropped
  *
  * Old keys of secrets are kept, up to a limit: they decrypt backups, and secrets that a node
  * encrypted while it was partitioned. Pure. The structs hold no pointers; wipe them after use.
@@ -27,7 +27,9 @@
 
 enum {
     KEYRING_PEM_CAP = 1024,
-    KEYRING_PIN_CAP = 33, /* the first 128 bits of a certificate's SHA-256 in hex, and a NUL */
+    /* Size of a pin, which identifies a certificate: the first 128 bits of its SHA-256 in hex, and
+     * a NUL. */
+    KEYRING_PIN_CAP = 33,
     KEYRING_FORMER_MAX = 16,
     KEYRING_PEERS_MAX = 16,
     KEYRING_ADDRESS_CAP = 280,
@@ -46,11 +48,14 @@ struct keyring {
     uint64_t version; /* starts at 1 */
     enum keyring_step step;
     struct seal_keys gossip, secrets; /* the first key of each set is in use */
-    /* One key that rotations leave unchanged, for cluster_secret_derive(). */
+    /* A single key, from which cluster_secret_derive() derives values. Rotations leave it
+     * unchanged, so those values stay the same. */
     struct seal_keys tasks;
-    struct keyring_authority authorities[2]; /* the first signs; both are trusted */
+    /* certificate authorities: the first signs; both are trusted */
+    struct keyring_authority authorities[2];
     size_t authorities_len;
-    char former[KEYRING_FORMER_MAX][KEYRING_PIN_CAP]; /* pins of past authorities, newest first */
+    /* the pins (certificate fingerprints) of past certificate authorities, newest first */
+    char former[KEYRING_FORMER_MAX][KEYRING_PIN_CAP];
 };
 
 /* The content of the file db/keyring, and of a member's response to a node that requests the keys.
@@ -65,32 +70,34 @@ struct keyring_file {
     char tokens[1024];
 };
 
-/* Begins a rotation of a STEADY ring. If authority is NULL, the current authority stays. */
+/* Begins a key rotation: adds the new gossip key, secrets key and certificate authority to a STEADY
+ * ring, which becomes STAGED. If authority is NULL, the current authority stays. */
 void keyring_rotate(struct keyring *r, const uint8_t gossip[SEAL_KEY_BYTES],
                     const uint8_t secrets[SEAL_KEY_BYTES],
                     const struct keyring_authority *authority);
 void keyring_advance(struct keyring *r);
-/* Formats a stamp that is equal for equal rings. Of two rings, the one whose stamp is greater by
- * strcmp() wins a merge. */
+/* Formats the ring's stamp, a text made of its version and a hash of its keys, and returns dst.
+ * Equal rings have equal stamps. Of two rings, the one whose stamp is greater by strcmp() wins a
+ * merge. */
 char *keyring_stamp(const struct keyring *r, char dst[KEYRING_STAMP_CAP]);
-/* Replaces *r with the other ring if that ring's stamp is greater. Returns true if *r has changed.
- */
+/* Replaces *r with the other ring if that ring's keyring_stamp() is greater. Returns true if *r has
+ * changed. */
 bool keyring_merge(struct keyring *r, const struct keyring *other);
 /* Makes sure that the ring can decrypt secrets sealed with this key. Adding the key makes a new
  * version. */
 void keyring_keep_secrets_key(struct keyring *r, const uint8_t key[SEAL_KEY_BYTES]);
-/* Is or was this the pin of one of the ring's authorities? */
+/* Is `pin` the fingerprint of one of the ring's certificate authorities, current or past? */
 bool keyring_has_had(const struct keyring *r, struct str pin);
 const char *keyring_step_name(enum keyring_step step);
 
-/* Returns 0 or the buffer's error. */
+/* Appends the keyring file as JSON. Returns 0 or the buffer's error. */
 int keyring_file_write(struct buf *out, const struct keyring_file *f);
-/* Returns 0, -EINVAL, -EPROTONOSUPPORT (a newer format) or -ENOMEM. *ret is undefined after a
- * failure. */
+/* Parses the JSON text of a keyring file. Returns 0, -EINVAL, -EPROTONOSUPPORT (a newer format) or
+ * -ENOMEM. *ret is undefined after a failure. */
 int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e);
 
-/* Splits a join token, which is an API token, a dot, and the authority's pin. Fails with a message
- * and -EINVAL, or -EILSEQ if the token is mistyped. */
+/* Splits a join token, which is an API token, a dot, and the pin (fingerprint) of the cluster's
+ * certificate authority. Fails with a message and -EINVAL, or -EILSEQ if the token is mistyped. */
 int keyring_join_token_split(struct str text, struct str *ret_token, struct str *ret_pin,
                              struct err *e);
 bool keyring_is_pin(struct str text);

@@ -32,7 +32,7 @@
           .max = INT64_MAX, .optional = true) \
     /* The run's CPU share under contention: 100 is one processor; 0: unknown. */ \
     OTHER(uint64_t, cpu_weight, .record = "cpu_weight", .max = 10000, .optional = true) \
-    /* 0: no limit. */ \
+    /* The CPU limit in thousandths of a processor; 0: no limit. */ \
     OPTION(uint64_t, cpus_milli, "cpus", 0, "N", "CPU limit, such as 1.5", .record = "cpus", \
            .kind = LIMITS_MILLI, .min = 10, .max = 1024 * 1000) \
     OPTION(uint64_t, pids, "pids", 0, "N", "image: most processes and threads", .record = "pids", \
@@ -40,7 +40,7 @@
     OPTION(uint64_t, disk_bytes, "disk", 0, "SIZE", \
            "image: most bytes written; over 1GiB on a disk", .record = "disk_bytes", \
            .kind = LIMITS_BYTES, .min = 1 << 20, .max = INT64_MAX) \
-    /* 0: the node's default. */ \
+    /* The size of /dev/shm; 0: the node's default. */ \
     OPTION(uint64_t, shm_bytes, "shm", 0, "SIZE", "image: size of /dev/shm", \
            .record = "shm_bytes", .kind = LIMITS_BYTES, .min = 1 << 16, .max = INT64_MAX, \
            .optional = true) \
@@ -51,16 +51,16 @@
     OPTION(uint64_t, grace_ms, "grace", 0, "TIME", \
            "image: time between the stop signal and SIGKILL", .record = "grace_seconds", \
            .kind = LIMITS_TIME, .max = 3600000) \
-    /* Values are those of enum run_network and enum sandbox_network. */ \
+    /* The network mode, with the values of enum run_network and enum sandbox_network. */ \
     OPTION(uint8_t, network, "network", 0, "MODE", "image: none, nat or host", \
            .record = "network", .kind = LIMITS_WORD, .words = { "none", "host", "nat" }) \
     /* The run's CPU cache class of service: enum run_cache, enum sandbox_cache_class. */ \
     OTHER(uint8_t, cache, .record = "cache_class", .kind = LIMITS_WORD, \
           .words = { "default", "sensitive", "polluter" }) \
-    /* Past the output limit: drop the rest instead of ending the run. */ \
+    /* If set, output beyond the output limit is dropped, instead of ending the run. */ \
     OTHER(uint8_t, output_truncate, .document = "output_overflow", .record = "output_overflow", \
           .kind = LIMITS_WORD, .words = { "fail", "truncate" }) \
-    /* On a kernel without core scheduling (CONFIG_SCHED_CORE), the run's set-up fails. */ \
+    /* Needs core scheduling in the kernel (CONFIG_SCHED_CORE), or the run's set-up fails. */ \
     OPTION(uint8_t, isolate, "isolate", 0, NULL, \
            "image: nobody else on the sibling threads of its cores", .record = "isolate", \
            .kind = LIMITS_SWITCH, .optional = true) \
@@ -102,13 +102,13 @@ struct limits_row {
     uint8_t at, size; /* offset and size of the struct member */
 };
 
-/* Ends with a row of size 0. */
+/* The rows of all limits. The table ends with a row of size 0. */
 extern const struct limits_row limits_table[];
 
 /* Returns the row for a field of job documents, or NULL. */
 const struct limits_row *limits_find(struct str field);
-/* `limits` points to a struct that begins with LIMITS_MEMBERS. limits_set() clamps the value to the
- * member's maximum. */
+/* Get and set the limit that `row` describes. `limits` points to a struct that begins with
+ * LIMITS_MEMBERS. limits_set() clamps the value to the maximum of the member's type. */
 uint64_t limits_get(const void *limits, const struct limits_row *row);
 void limits_set(void *limits, const struct limits_row *row, uint64_t value);
 

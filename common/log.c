@@ -62,8 +62,8 @@ static void line_adds(struct line *l, const char *s)
     l->n += n;
 }
 
-/* Escapes control characters, C1 controls and malformed UTF-8, so that none reaches a terminal or a
- * log shipper. */
+/* Appends s to the line, escaping control characters, C1 controls and malformed UTF-8, so that none
+ * reaches a terminal or a log shipper. */
 static void line_add_escaped(struct line *l, const char *s, bool json)
 {
     struct str rest = str_of(s);

@@ -63,8 +63,9 @@ static char take(struct str *in)
     return c;
 }
 
-/* Returns the next bytes that are not part of a delimiter; empty while the input still matches one.
- * A delimiter has CR and LF only at its start, so no other can begin inside the bytes held back. */
+/* Consumes input and returns the next bytes of content, or an empty slice while the input still
+ * matches the start of a delimiter. Such bytes are held back, and returned if the match fails. A
+ * delimiter has CR and LF only at its start, so no other can begin inside the bytes held back. */
 static struct str read_content(struct multipart *f, struct str *in)
 {
     if (f->matched == 0) {

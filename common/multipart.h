@@ -28,15 +28,15 @@ struct multipart {
     bool is_file;                              /* the current part has a file name */
     char mark[4 + MULTIPART_BOUNDARY_MAX + 1]; /* the delimiter: CR LF, "--" and the boundary */
     size_t mark_len;
-    size_t from, matched; /* mark[from, matched) has arrived and is held back */
+    size_t from, matched; /* the input so far ends with mark[from, matched), perhaps a delimiter */
     size_t head_len;
     size_t line_len;
     char line[MULTIPART_HEAD_MAX];
     char name[MULTIPART_HEAD_MAX];
 };
 
-/* Returns 0, -ENOTSUP for another content type, or -EINVAL if the boundary is missing or invalid.
- */
+/* Prepares to parse a body with this Content-Type and at most parts_max parts. Returns 0, -ENOTSUP
+ * if the type is not multipart/form-data, or -EINVAL if the boundary is missing or invalid. */
 int multipart_init(struct multipart *f, struct str content_type, unsigned parts_max, struct err *e);
 /* Consumes bytes from *in up to the next event, and returns that event; MULTIPART_MORE means that
  * all input was consumed. *ret is the name of a PART ("" if it has none) or the BYTES, valid until

@@ -18,7 +18,9 @@ enum {
     NEEDS_KINDS_MAX = 8,    /* most kinds of devices per job, and per node */
     NEEDS_DEVICES_MAX = 64, /* most devices of one kind that a job may request */
     NEEDS_SERVICES_MAX = 8, /* most services per job */
-    NEEDS_API_PORT = 61002, /* the API's port on a run's loopback; above the ephemeral ports */
+    /* The TCP port at which a run reaches the agent's API on its own loopback interface. It lies
+     * above the ephemeral ports. */
+    NEEDS_API_PORT = 61002,
     NEEDS_NAME_CAP = STR_NAME_MAX + 1,
     NEEDS_PATH_CAP = 256,
     NEEDS_NAMES_CAP = 512,
@@ -54,7 +56,7 @@ struct needs {
     struct needs_device devices[NEEDS_KINDS_MAX];
 };
 
-/* n may be NULL. */
+/* Is any of the mounts a cache? n may be NULL. */
 bool needs_has_cache(const struct needs *n);
 /* Is this a relative path in which no component is empty, ".", ".." or has a control character? */
 bool needs_is_below(struct str path);
@@ -63,9 +65,11 @@ bool needs_path_within(struct str path, struct str dir);
 /* Checks a path in a sandbox as a mount point or a folder of results. Returns the reason why it is
  * not allowed, or NULL. */
 const char *needs_place_problem(struct str at);
-/* Like needs_place_problem(), for the link to a secret, whose path may also begin with "~/". */
+/* Like needs_place_problem(), for the path in a sandbox at which a link to a secret is placed. That
+ * path may also begin with "~/". */
 const char *needs_secret_place_problem(struct str at);
-/* Check the CDI syntax of a device kind ("vendor.example/class") and of a device name. */
+/* Is s valid in the Container Device Interface (CDI) as a device kind ("vendor.example/class"), or
+ * as a device name? */
 bool needs_is_kind(struct str s);
 bool needs_is_device(struct str s);
 

@@ -23,7 +23,7 @@ struct netlink {
     size_t depth;
 };
 
-/* The first message gets seq + 1. */
+/* Prepares to append messages to `out`. The first message gets the sequence number seq + 1. */
 void netlink_init(struct netlink *n, struct buf *out, uint32_t seq);
 /* Starts a message: appends the netlink header and a family header (ifinfomsg, nfgenmsg, …) of len
  * bytes. */
@@ -35,7 +35,7 @@ void netlink_text(struct netlink *n, uint16_t attr, const char *text); /* with i
 void netlink_u8(struct netlink *n, uint16_t attr, uint8_t v);
 void netlink_u32(struct netlink *n, uint16_t attr, uint32_t v); /* host byte order */
 void netlink_be32(struct netlink *n, uint16_t attr, uint32_t v);
-void netlink_nest(struct netlink *n, uint16_t attr); /* opens a nest; adds NLA_F_NESTED */
+void netlink_nest(struct netlink *n, uint16_t attr); /* opens a nested attribute (NLA_F_NESTED) */
 void netlink_unnest(struct netlink *n);
 /* Finds an attribute by type in the n bytes at p. Returns its payload and sets *ret_len, or returns
  * NULL. */

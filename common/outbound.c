@@ -7,7 +7,8 @@
 #include "common/egress.h"
 #include "common/http1.h"
 
-/* Strips ":PORT" and an IPv6 address's brackets from *text. *ret_port is 0 if there is no port. */
+/* Strips ":PORT" and an IPv6 address's brackets from *text. *ret_port is 0 if there is no port.
+ * Returns false if the port or the brackets are malformed. */
 static bool split_port(struct str *text, uint64_t *ret_port)
 {
     const bool has_brackets = str_starts(*text, "[");

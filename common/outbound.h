@@ -43,8 +43,8 @@ int outbound_proxy_parse(struct str url, struct outbound_proxy *ret, struct err 
  * with an optional ":PORT". */
 const struct outbound_proxy *outbound_proxy_for(const struct outbound *o, bool tls,
                                                 const char *host, uint16_t port);
-/* Returns the CA file for a service: its own setting `own`, or the system's bundle if that is "" or
- * NULL. */
+/* Returns the path of the CA file with which to verify a server: `own`, the ca_file setting for
+ * that kind of server, or the system's bundle if `own` is "" or NULL. */
 const char *outbound_authorities(const struct outbound *o, const char *own);
 
 /* Appends "HOST:PORT", with brackets around an IPv6 address. */

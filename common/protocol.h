@@ -12,7 +12,7 @@ enum protocol_level {
     PROTOCOL_0_3 = 1,
     PROTOCOL_0_4 = 2,
 
-    PROTOCOL_OLDEST = PROTOCOL_0_3, /* a member below this level is refused */
+    PROTOCOL_OLDEST = PROTOCOL_0_3, /* a cluster member below this level is refused */
     PROTOCOL_CURRENT = PROTOCOL_0_4,
 };
 

@@ -9,7 +9,8 @@ uint64_t rendezvous_key(struct str key)
     return map_hash(0x72656e64657a766f, 0x75732d6b65792d31, key.p, key.n);
 }
 
-/* This is the finalizer of splitmix64: every input bit affects every bit of the result. */
+/* Mixes the key and the node id with the finalizer of splitmix64, in which every input bit affects
+ * every bit of the result. */
 uint64_t rendezvous_weight(uint64_t key, uint32_t node)
 {
     uint64_t z = key ^ ((uint64_t)node + 1) * UINT64_C(0x9e3779b97f4a7c15);

@@ -36,7 +36,7 @@ uint64_t rng_u64(struct rng *r)
 uint64_t rng_below(struct rng *r, uint64_t n)
 {
     REQUIRE(n > 0);
-    /* Draws below 2^64 mod n would favour small results. */
+    /* Reject random values below 2^64 mod n: with them, v % n would favour small results. */
     uint64_t skip = (0 - n) % n;
     uint64_t v;
     do {

@@ -26,8 +26,8 @@ struct service {
     uint16_t run_port; /* the port on the run's own 127.0.0.1 */
 };
 
-/* Consumes and parses the next valid line of `lines`, which is in the settings' "name=value" form.
- * Returns false if none is left. */
+/* Consumes and parses the next valid line of `lines`, the text of [services] with one "name=value"
+ * per line. Returns false if none is left. */
 bool service_next(struct str *lines, struct service *ret);
 /* Finds the service with this name for a job ("" for a one-off run). Returns -ENOENT if there is
  * none, or -EPERM if the job may not use it. */

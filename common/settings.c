@@ -59,7 +59,7 @@ bool settings_addr_is_loopback(const char *addr)
         return false;
     }
     struct str s = str_of(host);
-    /* "127.evil.example" is a name, not an address. */
+    /* Require digits and dots after "127.", because "127.evil.example" is a host name. */
     return str_ieqs(s, "localhost") || str_eqs(s, "::1") ||
            (str_starts(s, "127.") && all_in(s, "0123456789."));
 }
@@ -182,7 +182,8 @@ static int check_limits(const struct settings *s, struct err *e)
     if (b->memory_max != 0 && b->memory > b->memory_max) {
         return err_say(e, -EINVAL, "sandbox.memory is larger than sandbox.memory_max");
     }
-    /* User ids have 32 bits, and the highest value is reserved. */
+    /* Each slot maps 65536 user ids from uid_base on. They must fit in 32 bits, whose highest value
+     * is reserved. */
     if (s->node.slots > (UINT32_MAX - b->uid_base) / 65536) {
         return err_say(e, -EINVAL,
                        "sandbox.uid_base leaves no room for node.slots times 65536 ids");
@@ -190,7 +191,8 @@ static int check_limits(const struct settings *s, struct err *e)
     return 0;
 }
 
-/* The messages do not quote the URL, because users put passwords into it. */
+/* Checks the [mqtt] settings. The messages do not quote the URL, because users put passwords into
+ * it. */
 static int check_mqtt(const struct settings_mqtt *m, struct err *e)
 {
     struct str url = str_of(m->url);

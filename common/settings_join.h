@@ -4,12 +4,15 @@
 
 #include "common/settings.h"
 
-/* Checks that the list has at most one exec: entry, with an absolute path. Returns 0 or -EINVAL. */
+/* Checks that `list`, the value of the setting `key` (gossip.join or cluster.join), has at most one
+ * exec:PROGRAM entry, with an absolute path. Returns 0 or -EINVAL. */
 int settings_programs_check(const char *key, const char *list, struct err *e);
 int settings_managed_check(const struct settings *s, struct err *e);
-/* A managed node is protected by its keys, so by default it listens on all addresses. */
+/* Sets the defaults of a node in a managed cluster (one that makes its own keys): HTTP and gossip
+ * listen on all addresses, because those keys protect them. */
 void settings_managed_defaults(struct settings *s);
-/* If gossip.join is not set, fills it with the hosts of cluster.join. */
+/* Sets cluster.managed and, if gossip.join is not set, fills that with the hosts of cluster.join.
+ */
 void settings_managed_complete(struct settings *s);
 
 #endif

@@ -14,10 +14,12 @@
 
 #include "common/list.h"
 
-/* May a prefix take `more`? `used` is the total of all callers, and `held` that of this prefix. If
- * held = used gives true, the caller need not compute the real `held`. */
+/* May the callers with one token prefix take `more` of a resource of size `capacity`? `used` is
+ * what all callers hold, and `held` what this prefix holds. Shortcut: if the answer is true with
+ * held = used, it is also true with the real `held`. */
 bool share_admits(uint64_t capacity, uint64_t used, uint64_t held, uint64_t more);
-/* Returns how much the prefix may still take, provided that no other caller takes any. */
+/* Returns how much more the callers with one token prefix, who hold `held` of the `used` total, may
+ * take if nobody else takes any. */
 uint64_t share_left(uint64_t capacity, uint64_t used, uint64_t held);
 
 struct share_pool {
@@ -25,7 +27,8 @@ struct share_pool {
     uint64_t used;
 };
 
-/* One holder's part of the pool. Embed it in the holder; a zeroed claim holds nothing. */
+/* The amount that one holder has taken from a pool. Embed it in the holder's struct; a zeroed claim
+ * holds nothing. */
 struct share_claim {
     struct list link;
     struct share_pool *pool;
@@ -33,11 +36,12 @@ struct share_claim {
     uint64_t amount;
 };
 
-/* Claims an amount for a prefix ("" for none). Returns false if it is refused. The prefix string
- * must stay valid until share_give(). */
+/* Takes `amount` from the pool for a caller with this token prefix ("" for none), and records it in
+ * *claim. Returns false if it is refused. The prefix string must stay valid until share_give(). */
 bool share_take(struct share_pool *pool, uint64_t capacity, struct share_claim *claim,
                 const char *prefix, uint64_t amount);
-/* Transfers a claim from `from` to `to`. prefix is the same text, in the new holder's memory. */
+/* Transfers the amount held by `from` to the empty claim `to`. `prefix` must equal the old claim's
+ * prefix, and stay valid as long as `to`. */
 void share_move(struct share_claim *from, struct share_claim *to, const char *prefix);
 void share_give(struct share_claim *claim); /* releases the claim; an empty claim is fine */
 

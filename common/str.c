@@ -376,7 +376,8 @@ static size_t letters(struct str s)
 static int read_duration(struct str s, uint64_t *ret_ms, bool *ret_plain)
 {
     uint64_t total = 0;
-    size_t next = 0; /* units must get smaller: "1h30m", each at most once */
+    /* first entry of duration_units still allowed: units must get smaller, as in "1h30m" */
+    size_t next = 0;
     bool plain = true;
 
     do {

@@ -25,8 +25,8 @@ static bool has_mark(struct str s)
 
 /* --- text --- */
 
-/* Computes the 20-bit checksum at the end of a token. It is derived from the rest, so it reveals
- * nothing more. */
+/* Computes the 20-bit checksum that ends a token, as four base-32 characters. It is a hash of the
+ * rest of the token, so it reveals nothing more. */
 static int check_of(const char *p, char ret[CHECK_LEN])
 {
     struct digest d;

@@ -54,11 +54,12 @@ enum token_scope {
 /* One token's entry. It holds no pointers and may be copied. */
 struct token {
     char name[TOKEN_NAME_CAP];
-    char prefix[TOKEN_PREFIX_CAP]; /* limits the job and repository names; "": no limit */
-    unsigned scopes;               /* enum token_scope */
-    int64_t expires_us;            /* microseconds since 1970; 0: never */
-    int64_t created_us;            /* 0: not known */
-    char by[TOKEN_NAME_CAP];       /* name of the token that created this one; "": unknown */
+    /* the token reaches only jobs and repositories whose names begin with this; "": all */
+    char prefix[TOKEN_PREFIX_CAP];
+    unsigned scopes;         /* enum token_scope */
+    int64_t expires_us;      /* microseconds since 1970; 0: never */
+    int64_t created_us;      /* 0: not known */
+    char by[TOKEN_NAME_CAP]; /* name of the token that created this one; "": unknown */
     uint8_t hash[TOKEN_HASH_BYTES];
     bool tenant; /* the prefix names a tenant (see agent/api/api_tenant.h) */
 };
@@ -85,11 +86,11 @@ int token_from_header(struct str value, bool basic, char dst[TOKEN_TEXT_CAP]);
 int token_scopes_parse(struct str text, unsigned *ret, struct err *e);
 /* Appends the scopes as a list such as "read,submit". */
 void token_scopes_write(struct buf *out, unsigned set);
-/* A valid name has 1 to 64 letters, digits and "._@-", begins with a letter or a digit, and does
- * not contain "agt_". */
+/* Is this a valid name for a token? It must have 1 to 64 letters, digits and "._@-", begin with a
+ * letter or a digit, and not contain "agt_". */
 bool token_name_ok(struct str name);
-/* A valid prefix (the start of job and repository names) has 1 to 128 letters, digits and "._/-".
- */
+/* Is this a valid prefix for a token (the start of the job and repository names that it may use)?
+ * It must have 1 to 128 letters, digits and "._/-". */
 bool token_prefix_ok(struct str prefix);
 /* Does the token have admin or one of the scopes in `needs`? Always true if needs is 0. */
 bool token_has(const struct token *t, unsigned needs);

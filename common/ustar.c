@@ -42,7 +42,8 @@ size_t ustar_padding(uint64_t size)
     return (size_t)((USTAR_BLOCK - size % USTAR_BLOCK) % USTAR_BLOCK);
 }
 
-/* A pax record begins with its own length, which counts the digits of that number, too. */
+/* Returns the length of the pax record "LENGTH key=value\n". LENGTH counts the whole record,
+ * including its own digits. */
 static size_t record_len(const char *key, struct str value)
 {
     const size_t rest = strlen(key) + value.n + 3;

@@ -26,7 +26,7 @@ struct volume {
     uint32_t uid, gid;
 };
 
-/* Parses a line in the settings' "name=value" form. Returns 0 or -EINVAL. */
+/* Parses one "name=value" line of [volumes]. Returns 0 or -EINVAL. */
 int volume_parse(struct str line, struct volume *ret, struct err *e);
 /* Returns the protected directory (a system directory or data_dir) that a volume at this path would
  * expose, or NULL if the path is allowed. */

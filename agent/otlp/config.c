@@ -67,7 +67,7 @@ static bool is_reserved(struct str name)
     return false;
 }
 
-/* Appends a text and its NUL to h->text, and returns its offset. */
+/* Copies s and a NUL to h->text at offset *used, advances *used, and returns the copy's offset. */
 static size_t text_add(struct otlp_headers *h, size_t *used, struct str s)
 {
     const size_t at = *used;

@@ -54,7 +54,8 @@ struct otlp_ids {
 /* Computes the ids of the span of a run's current attempt. Returns 0 or -ENOMEM. */
 int otlp_attempt_ids(const struct run *attempt, struct otlp_ids *ret);
 
-/* Describes the node that ran an attempt. Unknown values are "". */
+/* Describes the node that ran an attempt: its class (shared by the nodes with the same processor)
+ * and its processor's name. Unknown values are "". */
 struct otlp_machine {
     char class_id[32];
     char processor[96];
@@ -76,7 +77,9 @@ enum { OTLP_TAIL_BYTES = 64 * 1024, OTLP_TAIL_LINES = 1000 };
 struct otlp_tail {
     uint64_t skipped; /* bytes of the log that precede `text` */
     size_t len;
-    size_t lines; /* non-empty lines so far; `starts` is a ring buffer of the latest */
+    /* number of non-empty lines so far; `starts` is a ring of the offsets and times of the latest
+     * lines */
+    size_t lines;
     struct {
         size_t at;
         int64_t wall_us;
@@ -95,9 +98,9 @@ struct otlp_source {
     char job[RUN_JOB_CAP];
     char node[RUN_NODE_CAP];
 };
-/* Appends a log record for each line, in the way that the functions above append spans. If the log
- * was longer than the tail, the first record says how many bytes are left out. Returns 0 or the
- * buffer's error. */
+/* Appends a log record for each line of t to `out`, separated by commas, and adds their number to
+ * *records. If the log was longer than the tail, the first record says how many bytes are left out.
+ * Returns 0 or the buffer's error. */
 int otlp_log_records(const struct otlp_source *source, const struct otlp_tail *t, struct buf *out,
                      uint64_t *records);
 
@@ -121,14 +124,15 @@ enum {
     OTLP_BACKOFF_MIN_MS = 1000,
     OTLP_BACKOFF_MAX_MS = 30 * 1000,
     OTLP_RETRY_AFTER_MAX_MS = 5 * 60 * 1000,
-    OTLP_EXPIRE_MS = 15 * 60 * 1000, /* after a failed request, older records are dropped */
+    /* after a failed request, records that have been queued for this long are dropped */
+    OTLP_EXPIRE_MS = 15 * 60 * 1000,
 };
 
 enum otlp_drop { OTLP_DROP_FULL, OTLP_DROP_REFUSED, OTLP_DROP_EXPIRED, OTLP_DROPS };
 
-/* The queued records of one signal, oldest first. The owner embeds the struct and may read its
- * members. Each record that was added is counted in exactly one of `records`, `sent` and `dropped`.
- */
+/* The queued records of one OTLP signal (traces or logs), oldest first. Embed it in another struct;
+ * its members may be read. Each record that was added is counted in exactly one of `records`,
+ * `sent` and `dropped`. */
 struct otlp_queue {
     struct list items;
     size_t bytes;
@@ -146,9 +150,9 @@ bool otlp_queue_add(struct otlp_queue *q, struct str text, uint64_t records, uin
 /* Returns when the next batch is due, or UINT64_MAX if the queue is empty or a batch is being sent.
  */
 uint64_t otlp_queue_deadline_ms(const struct otlp_queue *q);
-/* Appends the next batch to an empty buffer. The queue must have a deadline, and keeps the records
- * until otlp_queue_answered(). Returns 0 or the buffer's error; the batch counts as being sent
- * either way. */
+/* Appends the next batch to an empty buffer. The queue must not be empty, nor be sending a batch.
+ * It keeps the records until otlp_queue_answered(). Returns 0 or the buffer's error; the batch
+ * counts as being sent either way. */
 int otlp_queue_take(struct otlp_queue *q, struct buf *out);
 
 struct otlp_answer {

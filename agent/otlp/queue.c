@@ -88,8 +88,9 @@ int otlp_queue_take(struct otlp_queue *q, struct buf *out)
     return buf_error(out);
 }
 
-/* Exponential backoff with jitter (50 to 100 % of the delay), so that nodes do not all retry at
- * once. A longer Retry-After wins. */
+/* Returns how long to wait before a retry: exponential backoff with jitter (50 to 100 % of the
+ * delay), so that nodes do not all retry at once. If the response's Retry-After asks for longer,
+ * that is used. */
 static uint64_t backoff_ms(unsigned failures, const struct otlp_answer *a)
 {
     uint64_t most = (uint64_t)OTLP_BACKOFF_MIN_MS << (failures < 16 ? failures - 1 : 15);

@@ -13,7 +13,8 @@ enum { KIND_INTERNAL = 1, KIND_CONSUMER = 5, STATUS_ERROR = 2, FLAG_SAMPLED = 1 
 
 /* ---- ids ---- */
 
-/* Derives a span id from the run's id, for a span that no other code refers to. */
+/* Derives a span id by hashing the run's id, the span's name `what` and `number`. This suits spans
+ * whose id is not passed on to the job or to other runs. */
 static int span_id(const struct run *r, const char *what, uint32_t number, char *ret_hex)
 {
     char id[ULID_TEXT_CAP];
@@ -29,8 +30,8 @@ static int span_id(const struct run *r, const char *what, uint32_t number, char 
     return rc;
 }
 
-/* Gets the caller's trace id and span id. If the caller gave none, uses the run's own trace id and
- * an empty span id. */
+/* Gets the trace id and span id from the traceparent that the run's submitter sent. If it sent
+ * none, uses the run's own trace id and an empty span id. */
 static int caller_ids(const struct run *r, struct run_trace *given, struct otlp_ids *ret)
 {
     struct str fields[4];
@@ -71,8 +72,10 @@ int otlp_attempt_ids(const struct run *attempt, struct otlp_ids *ret)
     return rc;
 }
 
-/* A run that a user retries ends again in a new epoch, and so gets another span id. A batch has no
- * attempt, so its own span uses the id that it passes on. */
+/* Computes the id of the span that covers the whole run. It depends on the run's epoch, because a
+ * run that a user retries ends a second time, in a new epoch, and needs a new span. A batch of runs
+ * has no attempts, so its span takes the attempt's span id, which is the id that is passed on as a
+ * parent. */
 static int run_span_id(const struct run *r, char *ret_hex)
 {
     if (run_is_batch(r)) {
@@ -338,8 +341,9 @@ int otlp_attempt_spans(const struct run *attempt, const struct otlp_machine *mac
         return rc;
     }
     attempt_span_id(r, own);
-    /* An attempt that ended in the queue has only this span. It gets the attempt's id, which later
-     * jobs use as their parent. */
+    /* Write the span for the wait in the queue. An attempt that ended before it was placed on a
+     * node has no other span, so then this one gets the attempt's span id, which later jobs use as
+     * their parent. */
     span_begin(&s, &(struct span){ "wait", placed ? wait : own, s.run_span, KIND_INTERNAL,
                                    r->queued_us, placed ? r->placed_us : r->ended_us });
     span_end(&s, !placed);

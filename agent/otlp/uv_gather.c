@@ -1,8 +1,6 @@
-/*
- * Builds the records of a run that has ended. Its earlier attempts are fetched from the store, and
- * its logs are read in a pool thread. Each of the two gets only one request at a time, so that this
- * work does not delay runs.
- */
+/* Builds the spans and log records of a run that has ended. Its earlier attempts are fetched from
+ * the store, and its logs are read in a pool thread. The store and the pool each get only one
+ * request at a time, so that this work does not delay runs. */
 #include <errno.h>
 
 #include "agent/base/uv_bodies.h"
@@ -46,7 +44,8 @@ static int tail_read(const struct node_dirs *dirs, const struct otlp_source *sou
     int rc = bodies_open_output(dirs, source->run, source->attempt, &output, NULL);
 
     rc = rc == 0 ? sandbox_output_stat(output, SANDBOX_STDERR, &stat, NULL) : rc;
-    /* Leave space for the marker that stands where the stored log itself was truncated. */
+    /* Read a little less than the tail holds, to leave space for the marker that the reader inserts
+     * where the stored log was truncated. */
     const uint64_t room = OTLP_TAIL_BYTES - SANDBOX_READ_MIN;
     t->skipped = merge.pos[SANDBOX_STDERR] = stat.total > room ? stat.total - room : 0;
     for (bool more = rc == 0; more;) {
@@ -159,8 +158,8 @@ static void machine_of(struct node *n, const char *name, struct otlp_machine *re
 }
 
 /* Queues the spans and logs of a run. `earlier` holds its attempts before the last, oldest first.
- * Attempts of another epoch are skipped: they were sent when the run ended before, or belong to an
- * owner that has died. */
+ * Attempts of an earlier epoch of the run are skipped: they were exported when the run ended before
+ * a user retried it, or date from an owner node that has since died. */
 static void run_gather(struct otlp *o, const struct run *run, const struct run *earlier, size_t len)
 {
     AUTO_BUF struct buf text = BUF_INIT(OTLP_ITEM_BYTES);
@@ -169,7 +168,7 @@ static void run_gather(struct otlp *o, const struct run *run, const struct run *
     size_t first = 0;
 
     while (len > 0 && earlier[len - 1].attempt >= run->attempt) {
-        len--; /* the run has been retried since it ended */
+        len--; /* drop attempts of a retry that began after the end that is being exported */
     }
     while (first < len && earlier[first].epoch != run->epoch) {
         first++;
@@ -203,7 +202,8 @@ struct retried {
     struct run run;
 };
 
-/* Queues only the last attempt, when there are no earlier attempts or they could not be fetched. */
+/* Queues the records of a run with only its last attempt, and counts the others as skipped. Used
+ * when there are no earlier attempts or they could not be fetched. */
 static void last_gather(struct otlp *o, const struct run *run)
 {
     o->attempts_skipped += run->attempt - 1;

@@ -299,8 +299,9 @@ static void on_run_ended(struct node *n, const struct run *run)
     }
 }
 
-/* Reports completion at once, so that the other parts can close while the last batches are sent.
- * The node ends only after our loop_owner releases the node's. */
+/* Begins the exporter's shutdown, which sends the queued records for at most CLOSE_MS. Calls done()
+ * at once, so that the node's other parts can close meanwhile. The node still waits for the
+ * exporter, which holds n->owner until owner_closed(). */
 static void close_part(struct node *n, void (*done)(struct node *n))
 {
     if (n->otlp != NULL) {

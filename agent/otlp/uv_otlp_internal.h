@@ -21,8 +21,9 @@ struct otlp_lane {
  * the store can still use it. */
 struct otlp {
     struct node *node;
-    struct loop_owner owner; /* keeps the node's owner open while the other parts close */
-    struct scope scope;      /* a root scope, which ends after the last batch */
+    /* keeps the node alive until the exporter has closed, even after the node's other parts have */
+    struct loop_owner owner;
+    struct scope scope; /* not a child of the node's scope: it ends only after the last batch */
     struct loop_timer timer;
     struct otlp_endpoint endpoint;
     struct otlp_headers headers;
@@ -33,8 +34,11 @@ struct otlp {
     uint64_t close_by_ms; /* deadline of the shutdown; 0: the node is not closing */
     bool closed;
 
-    /* used by uv_gather.c */
-    struct list retried; /* runs that wait for their earlier attempts; the first is being fetched */
+    /* The remaining members belong to uv_gather.c. */
+
+    /* ended runs whose earlier attempts must be fetched from the store; the request for the first
+     * run is in progress */
+    struct list retried;
     size_t retried_len;
     struct list logs; /* attempts whose logs are to be read */
     size_t logs_len;

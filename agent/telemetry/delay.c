@@ -56,7 +56,8 @@ void telemetry_delay_init(struct telemetry_delay *d, const struct telemetry_read
     remember(d, base, 0);
 }
 
-/* Returns whether the run was delayed noticeably since the last reading. */
+/* Adds the `elapsed` microseconds since the last reading to d's sums. `edge` is set for the run's
+ * first and last interval. Returns whether the run was delayed noticeably in the interval. */
 static bool add_interval(struct telemetry_delay *d, const struct telemetry_reading *now,
                          uint64_t elapsed, bool edge)
 {
@@ -65,7 +66,8 @@ static bool add_interval(struct telemetry_delay *d, const struct telemetry_readi
     const bool has_full = (d->has & TELEMETRY_HAS_PSI_CPU_FULL) != 0;
     uint64_t full = has_full ? lesser((uint32_t)(now->psi_cpu_full_us - d->full_us), some) : some;
     const uint64_t own = some - full; /* time that threads waited for other threads of this run */
-    /* Add a quarter as a margin, because the kernel weights processors by whole ticks. */
+    /* The number of processors over which the kernel may have averaged the wait. A quarter is added
+     * as a margin, because the kernel weights processors by whole ticks. */
     const double spread = within(cpus_of(d), 2, SPREAD_MAX) + 0.25;
 
     /* The first and the last interval also include the sandbox's set-up and teardown, which are not
@@ -109,9 +111,11 @@ void telemetry_delay_add(struct telemetry_delay *d, const struct telemetry_readi
 
 static double by_pressure(const struct telemetry_delay *d)
 {
-    /* CPU time beyond the time without a wait comes from parallel threads, so take the smaller. */
+    /* The time in which the run was executing: its CPU time, but at most the elapsed time minus the
+     * wait, because any more CPU time comes from parallel threads. */
     const double running = (double)lesser(d->busy.cpu_us, d->busy.elapsed_us - d->busy.full_us);
-    /* On an otherwise idle node, threads that had to share a processor would have had one each. */
+    /* The fraction of that time in which the run's threads waited for each other. On an otherwise
+     * idle node they would have had a processor each. */
     const double shared = running > 0 ? within((double)d->busy.own_us / running, 0, 1) : 0;
     const double elapsed = (double)d->busy.elapsed_us;
     const double least = (double)d->busy.cpu_us / cpus_of(d);
@@ -124,7 +128,8 @@ static double by_load(const struct telemetry_delay *d, const struct telemetry_to
 {
     const double elapsed = (double)t->elapsed_us;
     const double cpu = (double)t->cpu_total_us;
-    /* CPU time and throttled time are both sums over the run's threads. */
+    /* Estimate the wait from how overloaded the node was, plus the throttled time. Like the CPU
+     * time, this is a sum over the run's threads. */
     const double waited = cpu * (d->crowded_us / (double)d->at_us - 1) + (double)t->throttled_us;
     const double threads = within((cpu + waited) / elapsed, 1, cpus_of(d));
 
@@ -142,8 +147,8 @@ void telemetry_delay_end(const struct telemetry_delay *d, const struct telemetry
     }
     const double delay = (end.has & PRESSURE) == PRESSURE ? by_pressure(&end) : by_load(&end, t);
     const double elapsed = (double)t->elapsed_us;
-    /* Even alone, the run needs its CPU time divided by the number of processors, and at least 1
-     * us. */
+    /* Cap the delay: even alone, the run would need its CPU time divided by the number of
+     * processors, and at least 1 us. */
     const double least = within((double)t->cpu_total_us / cpus_of(d), 1, elapsed);
     t->delayed_us = (uint64_t)within(delay, 0, elapsed - least);
     t->has |= TELEMETRY_HAS_DELAY;

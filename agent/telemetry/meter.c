@@ -189,15 +189,15 @@ static void sample_fill(const struct telemetry_meter *m, const struct telemetry_
     }
 }
 
-/* Adds bytes * dt_us to a sum in KiB x ms. The product cannot overflow, because the caller caps
- * dt_us at an hour. */
+/* Returns sum + bytes * dt_us, in units of KiB x ms, for a time-weighted mean. The product cannot
+ * overflow, because the caller caps dt_us at an hour. */
 static uint64_t held(uint64_t sum, uint64_t bytes, uint64_t dt_us)
 {
     return bytes >> 10 < UINT32_MAX ? sat_add(sum, (bytes >> 10) * dt_us / 1000) : UINT64_MAX;
 }
 
-/* Adds the cache occupancy of a reading that has one to the maximum and to the time-weighted mean.
- */
+/* Adds the sample's last-level cache occupancy to the meter's maximum and to its time-weighted
+ * mean. */
 static void llc_add(struct telemetry_meter *m, const struct telemetry_sample *s, uint64_t dt_us)
 {
     m->has |= TELEMETRY_HAS_LLC;
@@ -266,8 +266,9 @@ static uint64_t mean_bytes(const struct telemetry_meter *m, uint64_t kib_ms, uin
     return mean < m->mem_peak ? mean : m->mem_peak; /* rounding must not exceed the peak */
 }
 
-/* Chooses the memory peak. The kernel's high-water mark belongs to this run only if it was reset
- * before the run or has risen since. */
+/* Sets the memory peak in t: the kernel's high-water mark if it belongs to this run, else the
+ * largest sample. The mark belongs to this run only if it was reset before the run or has risen
+ * since. */
 static void peak_fill(const struct telemetry_meter *m, const struct telemetry_reading *now,
                       struct telemetry_totals *t)
 {
@@ -333,7 +334,7 @@ void telemetry_meter_end(const struct telemetry_meter *m, const struct telemetry
     t.mbm_bytes = end.last.mbm_bytes;
     t.mem_mean_bytes = m->samples > 0 ? mean_bytes(m, m->mem_kib_ms, m->last.mem_bytes)
                                       : mean_bytes(&end, end.mem_kib_ms, end.last.mem_bytes);
-    if (m->samples > 0) { /* otherwise only the usage after the run's end is known */
+    if (m->samples > 0) { /* without samples, memory was read only after the run had ended */
         t.mem_mean_anon = mean_bytes(m, m->anon_kib_ms, m->last.mem_anon);
         t.mem_mean_file = mean_bytes(m, m->file_kib_ms, m->last.mem_file);
         t.mem_mean_kernel = mean_bytes(m, m->kernel_kib_ms, m->last.mem_kernel);
@@ -386,8 +387,8 @@ static void series_halve(struct telemetry_series *s)
         s->s[i] = a;
     }
     if (odd) {
-        /* The odd last sample has no partner yet: it becomes the first half of the next kept
-         * sample. */
+        /* The last sample has no partner to merge with. Move it into s->open, where new samples are
+         * merged until they make up the next stored sample. */
         struct telemetry_sample a = s->s[s->n - 1];
         if (s->pending > 0) {
             sample_join(&a, &s->open);

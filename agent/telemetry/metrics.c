@@ -221,7 +221,7 @@ struct cell {
     struct list link; /* in its family's list */
     uint64_t value;   /* for a histogram, the number of observations */
     struct histogram *h;
-    struct str key; /* the family's number, then the NUL-terminated label values */
+    struct str key; /* the family's index as one byte, then the NUL-terminated label values */
     char text[];
 };
 
@@ -254,8 +254,9 @@ static size_t value_len(const char *v)
     return v != NULL ? strnlen(v, TELEMETRY_LABEL_LEN_MAX) : 0;
 }
 
-/* Returns the label value for a job: its name, or "other". If add is not NULL (it is then m,
- * without const), a new name is registered while there is space. */
+/* Returns the label value for a job: its name if it is registered, else "other". `add` is NULL for
+ * a mere lookup, or a writable pointer to m, in which case a new name is registered while there is
+ * space. */
 static const char *job_name(const struct telemetry_metrics *m, struct telemetry_metrics *add,
                             const char *job)
 {
@@ -466,7 +467,7 @@ void telemetry_forget_job(struct telemetry_metrics *m, const char *job)
 
     REQUIRE(m != NULL && m->magic == METRICS_MAGIC);
     if (map_get(&m->jobs, name) == NULL) {
-        return; /* the job was counted under "other" */
+        return; /* the job has no series of its own: it was counted under "other" */
     }
     for (size_t i = 0; i < TELEMETRY_METRIC_COUNT; i++) {
         const char *first = families[i].labels[0];

@@ -193,7 +193,8 @@ static uint32_t v2_memory_stat(struct str text, struct telemetry_reading *r)
     return seen;
 }
 
-/* In v1 the plain lines exclude child groups, so read the total_ lines, which include them. */
+/* Parses memory.stat of cgroup v1. Its plain lines exclude child groups, so this reads the total_
+ * lines, which include them. */
 static uint32_t v1_memory_stat(struct str text, struct telemetry_reading *r)
 {
     static const struct key keys[] = {
@@ -229,7 +230,8 @@ struct io_sum {
     uint64_t bottom, top;
 };
 
-/* Counts each access once, by taking the larger sum. LVM and LUKS pass I/O on in the job's name, so
+/* Returns the counter's value with each access counted once: the larger of the sums over the bottom
+ * disks and the top disks. LVM and LUKS charge the I/O that they pass down to the job's cgroup, so
  * both sums agree; with RAID the bottom shows what was really moved. A layer that writes from its
  * own thread may charge the kernel instead, and then only the top has the job's I/O. */
 static uint64_t io_once(const struct io_sum *s)
@@ -256,7 +258,8 @@ static void io_add(struct io_sum *s, enum telemetry_disk_place place, uint64_t v
     }
 }
 
-/* "259:0 rbytes=90112 wbytes=0 rios=22 wios=0 dbytes=0 dios=0", a line per device. */
+/* Parses io.stat of cgroup v2, which has a line per device: "259:0 rbytes=90112 wbytes=0 rios=22
+ * wios=0 dbytes=0 dios=0". */
 static uint32_t v2_io_stat(struct str text, const struct telemetry_disks *disks,
                            struct telemetry_reading *r)
 {
@@ -295,8 +298,8 @@ static uint32_t v2_io_stat(struct str text, const struct telemetry_disks *disks,
     return seen;
 }
 
-/* "254:0 Read 4096", "254:0 Write 0", … a line per device and kind; "Total 4096" alone at the end.
- */
+/* Parses a blkio file of cgroup v1. It has a line per device and kind of access ("254:0 Read 4096",
+ * "254:0 Write 0", …), and a last line "Total 4096". */
 static uint32_t v1_io(struct str text, const struct telemetry_disks *disks, uint64_t *reads,
                       uint64_t *writes)
 {
@@ -327,7 +330,9 @@ static uint32_t v1_io(struct str text, const struct telemetry_disks *disks, uint
     return seen;
 }
 
-/* "some avg10=0.36 avg60=0.45 avg300=0.25 total=4150530" */
+/* Finds the line of a pressure file that begins with `which`, such as "some avg10=0.36 avg60=0.45
+ * avg300=0.25 total=4150530", and stores its total in *dst. Returns `part`, or 0 if there is no
+ * such line. */
 static uint32_t pressure(struct str text, const char *which, uint64_t *dst, uint32_t part)
 {
     struct str line;
@@ -369,7 +374,9 @@ static uint32_t cpuacct_usage(struct str text, struct telemetry_reading *r)
     return seen;
 }
 
-/* Adds one cache domain's figure to the sum over all domains. */
+/* Parses the resctrl counter file of one cache domain (one last-level cache), and adds its number
+ * to r's sum over all domains. Returns the sum's TELEMETRY_HAS_* bit, or 0 if the text is no
+ * number. */
 static uint32_t rdt_number(enum telemetry_file file, struct str text, struct telemetry_reading *r)
 {
     bool llc = file < TELEMETRY_RDT_MBM;

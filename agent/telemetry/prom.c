@@ -110,7 +110,7 @@ struct live_sum {
 
 struct run_family {
     const char *name;
-    bool seconds; /* the field is in microseconds */
+    bool seconds; /* the field holds microseconds, and is written as seconds */
     size_t offset;
     const char *help;
     uint32_t rdt; /* TELEMETRY_HAS_LLC or TELEMETRY_HAS_MBM if the family needs that measurement */

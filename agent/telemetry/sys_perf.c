@@ -50,8 +50,9 @@ int telemetry_perf_open(pid_t pid, struct telemetry_perf *ret, struct err *e)
     return telemetry_perf_open_events(pid, PERF_TYPE_HARDWARE, events, ret, e);
 }
 
-/* The kernel multiplexes counters if the processor has too few. Scales a value up to the whole time
- * enabled. */
+/* Extrapolates a count from the time that its counter was running to the whole time that it was
+ * enabled. The two differ if the processor has too few counters, so that the kernel multiplexes
+ * them. */
 static uint64_t scaled(uint64_t value, uint64_t enabled_ns, uint64_t running_ns)
 {
     if (running_ns == 0 || running_ns >= enabled_ns) {

@@ -27,7 +27,8 @@ ssize_t telemetry_rdt_pread(int fd, char *dst, size_t cap)
     return n;
 }
 
-/* Adds one file of a domain to r. Returns false if the file holds no number. */
+/* Reads the counter file `name` in the directory of one cache domain, and adds its number to r.
+ * Returns false if the file holds no number. */
 static bool domain_read(int dir, const char *domain, const char *name, enum telemetry_file file,
                         struct telemetry_reading *r)
 {

@@ -10,8 +10,9 @@
  * group gives "Unavailable", so that result is retried once. */
 ssize_t telemetry_rdt_pread(int fd, char *dst, size_t cap);
 
-/* Adds the group's figures from all cache domains to r; dir is the group's mon_data. Returns the
- * TELEMETRY_HAS_* bits of the sums that are invalid because a domain gave no number. */
+/* Adds a resctrl monitoring group's figures from all cache domains to r; dir is the group's
+ * mon_data directory. Returns the TELEMETRY_HAS_* bits of the sums that are invalid because a
+ * domain gave no number. */
 uint32_t telemetry_rdt_read(int dir, struct telemetry_reading *r);
 
 #endif

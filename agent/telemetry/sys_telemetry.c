@@ -118,8 +118,9 @@ static bool is_wanted(enum telemetry_file f, enum telemetry_depth depth)
     return f != TELEMETRY_PROCS && (depth == TELEMETRY_ALL || in_sample(f));
 }
 
-/* Reads one file into r. Returns the TELEMETRY_HAS_* bits of the sums that are invalid because a
- * cache domain gave no number. */
+/* Reads one file into r. Returns 0, except if a resctrl counter of some cache domain gave no
+ * number: then it returns TELEMETRY_HAS_LLC or TELEMETRY_HAS_MBM (or both), because that sum over
+ * the domains is invalid. */
 static uint32_t read_file(int fd, enum telemetry_file file, struct telemetry_reading *r)
 {
     char text[READ_MAX];
@@ -168,7 +169,7 @@ int telemetry_read(const struct telemetry_fds *fds, enum telemetry_depth depth,
             cut |= read_file(fds->fd[i], file, &r);
         }
     }
-    r.has &= ~cut; /* a sum that lacks a domain would look like a counter reset */
+    r.has &= ~cut; /* drop sums that lack a cache domain: they would look like a counter reset */
     if (r.has == 0) {
         return -ENODATA;
     }

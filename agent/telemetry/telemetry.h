@@ -32,8 +32,8 @@
 
 /* ---- cgroup files --------------------------------------------------------------------------- */
 
-/* Each kind of file has a name and a format. The launcher's messages use these numbers, so only
- * append. */
+/* The kinds of files that figures are read from; V1 and V2 are the cgroup versions. Each has a name
+ * and a format. The launcher's messages use these numbers, so only append. */
 enum telemetry_file {
     TELEMETRY_V2_CPU_STAT,
     TELEMETRY_V2_MEMORY_CURRENT,
@@ -51,8 +51,9 @@ enum telemetry_file {
     TELEMETRY_V1_MEMORY_KMEM_USAGE,
     TELEMETRY_V1_IO_SERVICE_BYTES,
     TELEMETRY_V1_IO_SERVICED,
-    TELEMETRY_PIDS_CURRENT, /* the same in v1 and v2 */
-    /* v2 only. On a v1 host, a slot also has a v2 group without controllers. */
+    TELEMETRY_PIDS_CURRENT, /* the same in cgroup v1 and v2 */
+    /* Pressure files exist only in cgroup v2. On a cgroup v1 host, a slot also has a v2 group
+     * without controllers, which provides them. */
     TELEMETRY_CPU_PRESSURE,
     TELEMETRY_MEMORY_PRESSURE,
     TELEMETRY_IO_PRESSURE,
@@ -67,8 +68,9 @@ enum telemetry_file {
     TELEMETRY_RDT_LLC_LAST = TELEMETRY_RDT_LLC + 7,
     TELEMETRY_RDT_MBM,
     TELEMETRY_RDT_MBM_LAST = TELEMETRY_RDT_MBM + 7,
-    /* The group's directory of all domains, for machines with more than TELEMETRY_RDT_DOMAINS. An
-     * AMD EPYC has one last-level cache for every 3 to 16 cores. */
+    /* The resctrl group's mon_data directory, used instead of the files above on machines with more
+     * than TELEMETRY_RDT_DOMAINS cache domains. An AMD EPYC has one last-level cache for every 3 to
+     * 16 cores. */
     TELEMETRY_RDT_ALL,
     TELEMETRY_PROCS, /* a line for each process; only telemetry_processes() reads it */
     TELEMETRY_FILE_COUNT
@@ -79,9 +81,9 @@ struct telemetry_fds {
     int fd[TELEMETRY_FILE_COUNT]; /* -1: the file is not available */
 };
 
-/* Directory descriptors of one slot's cgroup: the v2 group, and the v1 groups by controller. -1
- * means none; one descriptor may appear several times. A controller is read from its v1 directory
- * if it has one, else from v2. */
+/* Directory descriptors of one slot's cgroups: the cgroup v2 group, and the cgroup v1 groups by
+ * controller. -1 means none; one descriptor may appear several times. A controller is read from its
+ * v1 directory if it has one, else from v2. */
 struct telemetry_dirs {
     int v2;
     int cpu, cpuacct, memory, blkio, pids;
@@ -106,18 +108,18 @@ enum telemetry_part {
     TELEMETRY_HAS_PSI_IO = 1 << 11,
     TELEMETRY_HAS_FAULTS = 1 << 12,
     TELEMETRY_HAS_NET = 1 << 13,
-    TELEMETRY_HAS_LLC = 1 << 14,          /* cache occupancy, from every opened domain */
-    TELEMETRY_HAS_MBM = 1 << 15,          /* memory bandwidth, from every opened domain */
+    TELEMETRY_HAS_LLC = 1 << 14,          /* cache occupancy, read for all cache domains */
+    TELEMETRY_HAS_MBM = 1 << 15,          /* memory traffic, read for all cache domains */
     TELEMETRY_HAS_PERF = 1 << 16,         /* hardware performance counters */
-    TELEMETRY_HAS_PSI_CPU_FULL = 1 << 17, /* since Linux 5.13 */
+    TELEMETRY_HAS_PSI_CPU_FULL = 1 << 17, /* cpu.pressure's "full" line (Linux 5.13+) */
     TELEMETRY_HAS_DELAY = 1 << 18         /* set only in totals */
 };
 
 /* The kernel's raw figures. Counters run from the creation of the cgroup. */
 struct telemetry_reading {
     uint32_t has; /* enum telemetry_part bits */
-    /* v1 counts user and system time in ticks of 10 ms, so their sum may exceed the total by two
-     * ticks. */
+    /* cgroup v1 counts user and system time in ticks of 10 ms, so their sum may exceed the total by
+     * two ticks. */
     uint64_t cpu_total_us, cpu_user_us, cpu_system_us;
     uint64_t throttled_us, nr_throttled;
     uint64_t mem_bytes; /* all charged memory, including page cache */
@@ -129,10 +131,12 @@ struct telemetry_reading {
     uint64_t oom_kills;
     uint64_t io_read_bytes, io_write_bytes, io_read_ops, io_write_ops;
     uint64_t pids;
-    uint64_t psi_cpu_us, psi_memory_us, psi_io_us; /* the totals of the "some" lines */
-    uint32_t psi_cpu_full_us; /* wraps around: the launcher's files store only 32 bits */
+    uint64_t psi_cpu_us, psi_memory_us, psi_io_us; /* "some" totals of the *.pressure files */
+    /* the "full" total of cpu.pressure; wraps around, because the launcher's files store only 32
+     * bits */
+    uint32_t psi_cpu_full_us;
     uint64_t net_rx_bytes, net_tx_bytes, net_rx_packets, net_tx_packets;
-    uint64_t llc_bytes; /* a gauge, summed over the cache domains */
+    uint64_t llc_bytes; /* last-level cache occupancy: a gauge, summed over the cache domains */
     uint64_t mbm_bytes;
     uint64_t cycles, instructions, cache_misses; /* cache_misses: last-level cache */
 };
@@ -192,9 +196,9 @@ void telemetry_read_memory(const struct telemetry_fds *fds, bool parts,
 /* Returns the memory that the kernel cannot reclaim: everything except page cache. Files in a tmpfs
  * are included. */
 uint64_t telemetry_memory_used(const struct telemetry_reading *r);
-/* Resets the kernel's memory peak to the current usage. v1 always supports this; v2 does since
- * Linux 6.12, and only for reads through the same descriptor. Returns 0, or -EOPNOTSUPP (older
- * kernel, or no such file). */
+/* Resets the kernel's memory peak to the current usage. cgroup v1 always supports this; cgroup v2
+ * does since Linux 6.12, and only for reads through the same descriptor. Returns 0, or -EOPNOTSUPP
+ * (older kernel, or no such file). */
 int telemetry_peak_reset(const struct telemetry_fds *fds);
 /* Counts the cgroup's processes, not their threads. Returns -ENOENT if the list cannot be read. */
 int telemetry_processes(const struct telemetry_fds *fds, uint64_t *ret);
@@ -222,8 +226,8 @@ void telemetry_perf_read(const struct telemetry_perf *p, struct telemetry_readin
  * (mem_*, pids, llc_bytes) are copied from now. ret->has holds the bits set in both readings. */
 void telemetry_delta(const struct telemetry_reading *base, const struct telemetry_reading *now,
                      struct telemetry_reading *ret);
-/* Scales the growth since base of *now's CPU time, faults, I/O, network and memory traffic by
- * `part` (0 to 1). */
+/* Reduces *now's counters of CPU time, faults, I/O, network and memory traffic, so that only the
+ * fraction `part` (0 to 1) of their growth since `base` remains. */
 void telemetry_reading_share(const struct telemetry_reading *base, struct telemetry_reading *now,
                              double part);
 
@@ -245,8 +249,9 @@ struct telemetry_sample {
     uint64_t pids;      /* processes and threads */
     uint64_t llc_bytes; /* last-level cache occupancy */
     uint64_t mbm_bytes; /* bytes moved to and from memory */
-    uint32_t rdt;       /* TELEMETRY_HAS_LLC, TELEMETRY_HAS_MBM: which of the two are known */
-    uint32_t has;       /* enum telemetry_part: which of the other figures are known */
+    /* whether llc_bytes (TELEMETRY_HAS_LLC) and mbm_bytes (TELEMETRY_HAS_MBM) are known */
+    uint32_t rdt;
+    uint32_t has; /* enum telemetry_part: which of the other figures are known */
 };
 
 enum telemetry_peak_source {
@@ -273,14 +278,14 @@ struct telemetry_totals {
     uint64_t io_read_bytes, io_write_bytes, io_read_ops, io_write_ops;
     uint64_t net_rx_bytes, net_tx_bytes, net_rx_packets, net_tx_packets;
     uint64_t psi_cpu_us, psi_memory_us, psi_io_us;
-    uint64_t switches_voluntary,
-        switches_involuntary; /* from the exit record; the caller sets them */
-    uint64_t pids_peak;       /* the largest sample */
+    /* Context switches. The meter leaves them 0: they are in the sandbox's exit record. */
+    uint64_t switches_voluntary, switches_involuntary;
+    uint64_t pids_peak; /* the largest sample */
     /* With TELEMETRY_HAS_LLC: the time-weighted mean and the maximum of the samples from
      * TELEMETRY_RDT_SETTLE_US on. Before that, the cache may still hold lines of the previous run.
      */
     uint64_t llc_mean_bytes, llc_max_bytes;
-    uint64_t mbm_bytes; /* with TELEMETRY_HAS_MBM */
+    uint64_t mbm_bytes; /* bytes moved to and from memory; valid with TELEMETRY_HAS_MBM */
     uint64_t cycles, instructions, cache_misses;
     uint32_t samples;
 };
@@ -292,16 +297,16 @@ struct telemetry_meter {
     bool peak_reset;
     struct telemetry_sample last;
     uint64_t mem_peak, fixed_peak, pids_peak;
-    uint64_t mem_kib_ms; /* sum of KiB x ms, saturating */
+    uint64_t mem_kib_ms; /* memory usage integrated over time, in KiB x ms; saturates */
     uint64_t anon_kib_ms, file_kib_ms, kernel_kib_ms;
     uint64_t llc_kib_ms, llc_us, llc_max;
     uint32_t samples;
     uint32_t has;
 };
 
-/* base is the reading before the run, or NULL for a fresh cgroup (all zero). peak_was_reset says
- * that the kernel's memory peak counts from now: the cgroup is fresh, or telemetry_peak_reset()
- * succeeded. */
+/* Starts a meter for one run. base is the reading before the run, or NULL for a fresh cgroup (all
+ * zero). peak_was_reset says that the kernel's memory peak counts from now: the cgroup is fresh, or
+ * telemetry_peak_reset() succeeded. */
 void telemetry_meter_init(struct telemetry_meter *m, const struct telemetry_reading *base,
                           int64_t start_wall_us, bool peak_was_reset);
 /* Adds a reading and returns its sample in *ret (ret may be NULL). at_us is the time since the
@@ -333,7 +338,8 @@ struct telemetry_delay {
     /* elapsed time, each interval weighted by the node's CPU overload (at least 1) */
     double crowded_us;
 };
-/* base is the reading taken before the run. */
+/* Starts measuring a run's delay. base is the reading taken before the run, and cpus_milli the
+ * node's processors, in thousandths. */
 void telemetry_delay_init(struct telemetry_delay *d, const struct telemetry_reading *base,
                           uint32_t cpus_milli);
 /* Adds a reading taken at about d->due_us. held_milli is the CPU that the node's runs hold,
@@ -363,8 +369,8 @@ struct telemetry_series {
 
 void telemetry_series_init(struct telemetry_series *s, uint32_t max); /* 0: TELEMETRY_SERIES_MAX */
 void telemetry_series_release(struct telemetry_series *s);
-/* When out of memory, merges pairs instead of growing. Returns -ENOMEM only if not even 2 samples
- * fit. */
+/* Adds a sample to the series. When out of memory, merges pairs of samples instead of growing.
+ * Returns -ENOMEM only if not even 2 samples fit. */
 int telemetry_series_add(struct telemetry_series *s, const struct telemetry_sample *sample);
 
 /* ---- Prometheus text ------------------------------------------------------------------------ */
@@ -446,16 +452,16 @@ struct telemetry_labels {
 /* The registry of the agent's own metrics. Not thread-safe: use it only on the loop's thread. */
 struct telemetry_metrics;
 
-/* jobs_max limits the distinct job labels (0: 200); later jobs share job="other". cells_max limits
- * the number of series (0: 8,192); updates beyond it are counted in agent_metrics_dropped_total.
- * version and revision go into agent_build_info and must be static strings. k0 and k1 are a random
- * hash key. */
+/* Creates the registry. jobs_max limits the distinct job labels (0: 200); later jobs share
+ * job="other". cells_max limits the number of series (0: 8,192); updates beyond it are counted in
+ * agent_metrics_dropped_total. version and revision go into agent_build_info and must be static
+ * strings. k0 and k1 are a random hash key. */
 int telemetry_metrics_new(uint32_t jobs_max, uint32_t cells_max, const char *version,
                           const char *revision, uint64_t k0, uint64_t k1,
                           struct telemetry_metrics **ret, struct err *e);
 struct telemetry_metrics *telemetry_metrics_free(struct telemetry_metrics *m);
-/* Update a counter or a gauge; using a metric of another type is a bug. When out of memory, the
- * update is counted as dropped. */
+/* Add n to a counter, or set a gauge to v; using a metric of another type is a bug. When out of
+ * memory, the update is counted as dropped. */
 void telemetry_count(struct telemetry_metrics *m, enum telemetry_metric id,
                      const struct telemetry_labels *labels, uint64_t n);
 void telemetry_gauge(struct telemetry_metrics *m, enum telemetry_metric id,
@@ -489,7 +495,7 @@ struct telemetry_used {
     uint32_t rdt; /* TELEMETRY_HAS_MBM: the bandwidth is measured */
     bool any;     /* at least one run of this job has been counted */
 };
-/* Adds what a run has used between two of its samples. */
+/* Adds what a run has used between two of its samples to its job's total usage. */
 void telemetry_use(struct telemetry_metrics *m, const char *job,
                    const struct telemetry_sample *before, const struct telemetry_sample *now,
                    uint64_t oom_kills);

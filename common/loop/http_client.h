@@ -57,7 +57,8 @@ struct http_client_options {
     void *arg; /* passed to may_connect and open */
 };
 
-/* Returns 0 or -ENOMEM. opt may be NULL; members that are zero get their defaults. */
+/* Creates a client. opt may be NULL; members that are zero get their defaults. Returns 0 or
+ * -ENOMEM. */
 int http_client_start(struct loop *loop, const struct http_client_options *opt,
                       struct http_client **ret, struct err *e);
 /* Ends the remaining calls with -ECANCELED, then frees the client and calls on_closed. */
@@ -67,7 +68,8 @@ struct http_target {
     const char *host; /* a literal address or a name; copied */
     uint16_t port;
     struct tls_context *tls; /* NULL: plain. Referenced until the call's connection is closed */
-    const char *tls_name;    /* the certificate must carry this SAN; NULL: host. Copied */
+    /* the name that the server's certificate must carry; NULL: host. Copied */
+    const char *tls_name;
 };
 
 struct http_call_events {
@@ -80,10 +82,10 @@ struct http_call_events {
     /* With http_call_body_stream(): called when everything written so far has been sent. May be
      * NULL. */
     void (*on_drain)(void *arg, struct http_call *call);
-    /* rc is 0 if the response is complete. Otherwise it is -Exxx (-ECONNREFUSED, -ETIMEDOUT,
-     * -EPROTO: not HTTP or truncated, -EFBIG: over body_max, -EACCES: TLS refused, …) and `why` is
-     * a message that names the host and the stage. status is the HTTP status, or 0 if none arrived.
-     */
+    /* Called once, when the call has ended. rc is 0 if the response is complete. Otherwise it is
+     * -Exxx (-ECONNREFUSED, -ETIMEDOUT, -EPROTO: not HTTP or truncated, -EFBIG: over body_max,
+     * -EACCES: TLS refused, …) and `why` is a message that names the host and the stage. status is
+     * the HTTP status, or 0 if none arrived. */
     void (*on_done)(void *arg, struct http_call *call, int rc, int status, const char *why);
     void *arg;
     struct scope *scope; /* the call is cancelled when this scope ends; may be NULL */
@@ -112,8 +114,8 @@ void http_call_body_file(struct http_call *call, int fd, uint64_t offset, uint64
 void http_call_body_stream(struct http_call *call, uint64_t length);
 /* Deadline for the whole call from now on, in ms; 0: none (the default). */
 void http_call_deadline(struct http_call *call, uint64_t ms);
-/* Waits `times` * response_timeout_ms for the response's head, for requests that take the server
- * long. */
+/* Makes the call wait `times` * response_timeout_ms for the response's head, for requests that the
+ * server needs long to answer. */
 void http_call_wait_limit(struct http_call *call, unsigned times);
 /* Sends the request, or queues it for a connection. Failures are reported through on_done. */
 void http_call_send(struct http_call *call);
@@ -122,8 +124,8 @@ void http_call_send(struct http_call *call);
  * on_drain before writing more. */
 bool http_call_write(struct http_call *call, const void *p, size_t n);
 void http_call_write_end(struct http_call *call);
-/* started: the request's head has been written to a connection. flushed: everything written so far
- * has also left libuv's queue. */
+/* http_call_started() says whether the request's head has been written to a connection.
+ * http_call_flushed() says whether everything written so far has also left libuv's queue. */
 bool http_call_started(const struct http_call *call);
 bool http_call_flushed(const struct http_call *call);
 void http_call_pause(struct http_call *call);

@@ -60,14 +60,14 @@ struct http_place {
 enum http_link_state {
     HTTP_LINK_RESOLVE,
     HTTP_LINK_CONNECT,
-    HTTP_LINK_TUNNEL, /* the proxy has not answered the CONNECT */
+    HTTP_LINK_TUNNEL, /* waiting for the proxy's response to CONNECT */
     HTTP_LINK_HANDSHAKE,
     HTTP_LINK_OPEN, /* a call uses it, or it is idle */
 };
 
 /* What an open connection is waiting for, which selects its timeout. */
 enum http_link_wait {
-    HTTP_LINK_WAIT_NONE, /* the call's owner must act: resume the response or write the body */
+    HTTP_LINK_WAIT_NONE, /* no timeout: the caller must resume the call or write its body */
     HTTP_LINK_WAIT_IDLE,
     HTTP_LINK_WAIT_OUT,    /* request bytes are still queued */
     HTTP_LINK_WAIT_ANSWER, /* the request is sent; waiting for the response's head */
@@ -91,7 +91,7 @@ struct http_link {
     struct loop_defer kick;
     struct http_due due;
     uv_tcp_t *tcp;         /* the socket that connected; NULL until one has */
-    struct list dials;     /* struct http_dial: the sockets of this connection */
+    struct list dials;     /* struct http_dial: a socket for each address being tried */
     unsigned sockets;      /* number of sockets that are open or being closed */
     struct http_due later; /* when to try the next address in parallel */
     uv_getaddrinfo_t resolve;
@@ -105,8 +105,8 @@ struct http_link {
     uint64_t out_total; /* bytes given to libuv */
     uint64_t out_seen;  /* bytes that had been sent when HTTP_LINK_WAIT_OUT began */
     unsigned interims;
-    int broken_rc; /* the connection has failed, but pending bytes are still parsed */
-    int write_rc;  /* a write has failed, but a response may still be readable */
+    int broken_rc; /* the connection's error or UV_EOF; acted on once `pending` is parsed */
+    int write_rc;  /* error of a failed write; a response may still be readable */
     enum http_link_state state;
     enum http_link_wait wait;
     bool resolving; /* the lookup in `resolve` is running in the thread pool */
@@ -128,7 +128,7 @@ struct http_call {
     struct loop_defer end;    /* posted to call on_done from the loop */
     struct http_due due;      /* http_call_deadline() */
     struct http_call_events ev;
-    struct scope_hook hook; /* in ev.scope */
+    struct scope_hook hook; /* cancels the call when ev.scope ends */
     char *host;
     char *tls_name;
     uint16_t port;
@@ -137,7 +137,8 @@ struct http_call {
     struct buf out; /* HTTP_CALL_BYTES: the body. HTTP_CALL_STREAM: data that awaits a connection */
     uint64_t body_max;
     uint64_t body_seen;
-    uint64_t stream_left;        /* bytes that the owner has yet to write; UINT64_MAX: chunked */
+    /* bytes of a streamed body that the caller has yet to write; UINT64_MAX: chunked */
+    uint64_t stream_left;
     struct http_call_file *file; /* the reader of a file body, with its buffer */
     int fd;                      /* -1: none */
     uint64_t file_offset, file_len;
@@ -152,7 +153,7 @@ struct http_call {
     bool started;    /* the request's head was written to `link` */
     bool body_ended; /* the whole body has been passed to libuv */
     bool answered;   /* at least one byte of the response has arrived */
-    bool fresh;      /* needs a new connection, because a reused one was closed */
+    bool fresh;      /* being retried: needs a new connection, as a reused one was closed */
     bool paused;
     bool keep; /* the response allows the connection to be reused */
     bool want_drain;
@@ -221,11 +222,12 @@ size_t http_link_queued(const struct http_link *l);
 void http_link_break(struct http_link *l);
 /* Was the connection made with a certificate that has since been replaced? */
 bool http_link_is_outdated(const struct http_link *l);
-/* After a call has been detached: gives the connection to the next call, makes it idle, or closes
- * it. */
+/* Releases a connection whose call has been detached. If `keep` is set and the connection is still
+ * usable, it goes to the next waiting call or becomes idle; otherwise it is closed. */
 void http_link_free_for_next(struct http_link *l, bool keep);
 void http_link_kick(struct http_link *l);
-/* Closes a failed connection, and retries or fails its call. Called from the pump. */
+/* Closes a failed connection, and retries its call or fails it with rc and the formatted message.
+ * Called only inside libuv callbacks, such as http_link_pump(). */
 void http_link_lost(struct http_link *l, int rc, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 void http_link_reading(struct http_link *l);
@@ -246,7 +248,8 @@ void http_call_flow(struct http_call *call);
  * reported. */
 void http_call_fail(struct http_call *call, int rc, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
-/* Calls on_done at once and frees the call. For use from the pump. */
+/* Calls on_done at once and frees the call. Use it only inside a libuv callback, such as
+ * http_link_pump(), never inside a public function. */
 void http_call_done(struct http_call *call);
 /* If the call may be retried on another connection, resets it for that and returns true. */
 bool http_call_rewind(struct http_call *call);

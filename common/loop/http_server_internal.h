@@ -22,12 +22,12 @@ enum {
     HTTP_FILE_BUF = 256 * 1024,
     HTTP_QUEUE_MAX = 256 * 1024,      /* above this, http_res_write() returns false */
     HTTP_RES_HEADERS_MAX = 16 * 1024, /* bytes of headers that a handler may add */
-    HTTP_POOL_MAX = 64,               /* parsers and requests kept for the next connection */
-    HTTP_POOL_KEEP = 4096,            /* largest header buffer that a pooled request keeps */
+    HTTP_POOL_MAX = 64,               /* most parsers, and requests, cached for reuse */
+    HTTP_POOL_KEEP = 4096,            /* a request with a larger header buffer is not cached */
     HTTP_LINGER_MS = 2000,
     HTTP_LINGER_BYTES = 8 * 1024 * 1024,
     HTTP_HALF_CLOSED_MS = 5000,
-    HTTP_SLOWEST_OF = 64,       /* clients compared when the slowest must be dropped */
+    HTTP_SLOWEST_OF = 64,       /* clients compared to find the slowest reader */
     HTTP_REFUSED_MAX = 64,      /* most connections over the limit that are sent a 503 at a time */
     HTTP_TLS_SLICE = 64 * 1024, /* plaintext bytes encrypted at a time */
     HTTP_TLS_STAGE = 16 * 1024, /* writes up to this size are combined into one TLS record */
@@ -50,7 +50,7 @@ enum http_wait {
 enum http_body_mode {
     HTTP_BODY_UNASKED, /* the handler has not requested the body yet */
     HTTP_BODY_WANTED,
-    HTTP_BODY_REFUSED, /* on_end was called with -EFBIG */
+    HTTP_BODY_REFUSED, /* the body was refused: on_end has reported an error */
     HTTP_BODY_DONE,
 };
 
@@ -74,7 +74,7 @@ struct http_conn {
     uint32_t linger_bytes; /* bytes discarded while lingering */
     uint64_t out_total;    /* bytes given to libuv */
     uint64_t out_seen;     /* bytes that the client had received when the wait began */
-    size_t held;           /* this connection's part of server->held */
+    size_t held;           /* queued response bytes: this connection's part of server->held */
     uint64_t body_at_ms;   /* start of the interval in which body_bytes are counted */
     uint64_t body_bytes;   /* body bytes read in that interval, for the rate check */
     uint8_t wait;          /* enum http_wait */
@@ -85,7 +85,7 @@ struct http_conn {
     bool greeted;  /* the first byte, which selects TLS or plain, has been seen */
     bool linger;   /* the last response is sent; further input is discarded */
     bool refused;  /* refused with 503 for exceeding connections_max */
-    bool inner;    /* made by http_server_connect() */
+    bool inner;    /* an in-process connection, from http_server_connect() */
 };
 
 struct http_req {
@@ -99,7 +99,7 @@ struct http_req {
     char user[HTTP_USER_CAP];
     char group[HTTP_GROUP_CAP];
     unsigned mark;
-    bool is_kept; /* set by http_req_keep() */
+    bool is_kept; /* outlives a lost connection until it responds: see http_req_keep() */
     bool has_credential;
     uint8_t credential[HTTP_CREDENTIAL_BYTES];
     const char *revoked; /* the message given to http_req_revoke(); NULL: not revoked */
@@ -110,7 +110,7 @@ struct http_req {
     uint64_t body_seen; /* body bytes so far, including discarded bytes */
     bool asked;         /* http_req_read() was called */
     bool paused;
-    bool refusal_due; /* on_end(-EFBIG) has to be called */
+    bool refusal_due; /* the body is too long, and on_end(-EFBIG) has yet to be called */
     bool end_due;     /* the body is complete, and on_end has yet to be called */
     struct buf whole; /* the body collected by http_req_read_all() */
     size_t partial;   /* bytes in `whole` while the body is incomplete */
@@ -143,16 +143,18 @@ struct http_server {
     } uv;
     uv_timer_t timer; /* fires at the earliest deadline */
     uv_timer_t grace;
-    uv_idle_t idle; /* active while `kicked` is not empty */
+    uv_idle_t idle; /* active while connections in `kicked` wait for http_conn_pump() */
     bool is_pipe;
     bool closing;
     bool accept_stalled; /* an accept was postponed for lack of memory */
     bool spare_used;
     unsigned handles; /* number of open handles: listener, timers, idle */
     unsigned files;   /* number of file reads running in the thread pool */
-    uint64_t partial; /* the sum of http_req.partial */
-    uint64_t held;    /* queued response bytes, as of each connection's last pump */
-    unsigned refused; /* connections that linger after a 503 */
+    uint64_t partial; /* bytes buffered for incomplete request bodies, over all requests */
+    /* bytes of responses queued for sending, over all connections, as of each one's last
+     * http_conn_pump() */
+    uint64_t held;
+    unsigned refused; /* connections over the limit that got a 503 and are not closed yet */
     struct http_server_options opt;
     char name[64];
     struct http_server_handler handler;
@@ -174,7 +176,8 @@ struct http_server {
     char *plain;       /* with TLS: the decrypted bytes of one read */
     struct buf cipher; /* with TLS: scratch buffer for encrypted output */
     /* A read buffer of HTTP_READ_BUF bytes shared by all connections; the read callback parses or
-     * copies its content. NULL in a small server, which allocates a buffer for each read. */
+     * copies its content. NULL if connections_max is at most HTTP_SERVER_SMALL: such a server
+     * allocates a buffer for each read. */
     char *rbuf;
 };
 
@@ -183,17 +186,18 @@ void http_conn_wait(struct http_conn *c, enum http_wait w);
 void http_server_conn_closed(struct http_conn *c);
 void http_server_maybe_gone(struct http_server *s);
 const char *http_server_date(struct http_server *s);
-/* Records that the connection has n response bytes queued. While the server's total exceeds its
- * limit, the slowest client is disconnected. */
+/* Records that the connection has n response bytes queued. While the total of all connections
+ * exceeds opt.answers_max, the slowest client is disconnected. */
 void http_conn_hold(struct http_conn *c, size_t n);
-/* Returns how many bytes of one response may be buffered: `most`, or less while the server's total
- * is high. */
+/* Returns how many bytes of one response may be buffered: `most`, or a sixteenth of it while all
+ * queued responses together exceed half of opt.answers_max. */
 size_t http_server_share(const struct http_server *s, size_t most);
 
 /* -- uv_http_conn.c -- */
 void http_conn_start(struct http_conn *c);
 void http_conn_pump(struct http_conn *c);
-/* Schedules the pump for this connection, unless it is running now. */
+/* Schedules http_conn_pump(), which parses input and fires callbacks, unless it is running for this
+ * connection now. */
 void http_conn_kick(struct http_conn *c);
 /* Encrypts the bytes and appends them to out. On failure, closes the connection and returns false.
  */
@@ -211,15 +215,16 @@ size_t http_conn_queued(const struct http_conn *c);
 uint64_t http_conn_taken(const struct http_conn *c);
 
 /* -- uv_http_req.c -- */
-/* NULL when there is no memory. */
+/* Creates the request whose head the connection has just parsed. Returns NULL when out of memory.
+ */
 struct http_req *http_req_new(struct http_conn *c);
-/* Calls on_done, then frees the request or returns it to the pool. */
+/* Calls on_done, then frees the request or caches it for reuse. */
 void http_req_finish(struct http_req *req, bool aborted);
-struct http_req *http_req_discard(struct http_req *req); /* frees a pooled request; returns NULL */
+struct http_req *http_req_discard(struct http_req *req); /* frees req's memory; returns NULL */
 /* Can the rest of the body be discarded so that the connection serves another request? False if the
  * rest is too long or of unknown length. */
 bool http_req_rest_fits(const struct http_req *req);
-/* Writes "127.0.0.1:40312" (or "unix") into dst[64]. */
+/* Writes the client's address, such as "127.0.0.1:40312" (or "unix"), into dst. */
 void http_conn_peer(struct http_conn *c, char dst[64]);
 /* Parses one step of the body from p[0, n) and returns the bytes consumed. Sets *ret_stop if it
  * cannot continue. */
@@ -228,7 +233,8 @@ size_t http_req_feed(struct http_req *req, const char *p, size_t n, bool *ret_st
 /* -- uv_http_res.c -- */
 /* Has the whole response been sent? */
 bool http_res_done(const struct http_req *req);
-/* Called when the connection's write queue has become empty. */
+/* Called when the connection's write queue has become empty. Marks on_drain as due if the handler
+ * is waiting for it. */
 void http_res_drained(struct http_req *req);
 /* Detaches a file body from a request that is ending. If a read is running, its callback frees the
  * file. */

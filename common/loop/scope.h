@@ -31,7 +31,8 @@
 
 typedef void scope_fn(void *arg);
 
-/* Public so that a root can be embedded in its owner. The members are private to uv_scope.c. */
+/* The lifetime of one asynchronous operation. The struct is public only so that a root scope can be
+ * embedded in another struct; the members are private to uv_scope.c. */
 struct scope {
     struct loop_owner *owner;
     struct scope *parent; /* NULL: a root */
@@ -49,8 +50,8 @@ void scope_init(struct scope *root, struct loop_owner *o);
 /* Creates a child scope, which ends with its parent at the latest. Returns NULL when out of memory.
  */
 struct scope *scope_new(struct scope *parent);
-/* Ends the children, then runs the hooks, newest first. s may be NULL, and a second call is
- * harmless while the memory is valid. Returns NULL. */
+/* Ends a scope: first ends its children, then runs its hooks (scope_hook_add()), newest first. s
+ * may be NULL, and a second call is harmless while the memory is valid. Returns NULL. */
 struct scope *scope_end(struct scope *s);
 /* Like scope_end(), but the memory of s and its descendants stays valid until scope_end(s). For a
  * shutdown in steps, during which modules that do not use scopes can make their last callbacks. */
@@ -102,7 +103,8 @@ struct scope_timer {
     scope_fn *fn;
     void *arg;
 };
-/* Like loop_timer_start(). A timer must always be started with the same scope. */
+/* Starts or restarts a timer that calls fn(arg) after delay_ms, then every repeat_ms (0: only
+ * once), until s ends. A timer must always be started with the same scope. */
 void scope_timer_start(struct scope *s, struct scope_timer *t, uint64_t delay_ms,
                        uint64_t repeat_ms, scope_fn *fn, void *arg);
 void scope_timer_stop(struct scope_timer *t);
@@ -114,7 +116,8 @@ struct scope_defer {
     scope_fn *fn; /* NULL: not pending */
     void *arg;
 };
-/* Like loop_defer_post(), but the call is cancelled when s ends. */
+/* Calls fn(arg) once, soon, from the loop, like loop_defer_post(). The call is cancelled if s ends
+ * first. */
 void scope_defer_post(struct scope *s, struct scope_defer *d, scope_fn *fn, void *arg);
 void scope_defer_cancel(struct scope_defer *d);
 
@@ -129,8 +132,9 @@ struct scope_poll {
     scope_fn *fn;
     void *arg;
 };
-/* Takes ownership of fd, even on failure, makes it non-blocking, and closes it when s ends. Returns
- * 0 or a libuv error. */
+/* Prepares to watch fd; scope_poll_want() selects the events that call fn(arg). Takes ownership of
+ * fd, even on failure, makes it non-blocking, and closes it when s ends. Returns 0 or a libuv
+ * error. */
 int scope_poll_start(struct scope *s, struct scope_poll *p, int fd, scope_fn *fn, void *arg);
 /* Selects the events to watch: fn(arg) is called for as long as fd is readable or writable, as
  * requested. After an error on fd, fn is called once, and not again until the next
@@ -139,8 +143,9 @@ void scope_poll_want(struct scope_poll *p, bool readable, bool writable);
 
 /* --- pool jobs --- */
 
-/* Runs jobs one at a time, in the order in which they were started; a job begins when done() of the
- * previous job has returned. Initially zeroed. It must outlive the scopes of its jobs. */
+/* Serializes thread-pool jobs (see SCOPE_WORK_IN): they run one at a time, in the order in which
+ * they were started, and a job begins when done() of the previous job has returned. Initially
+ * zeroed. It must outlive the scopes of its jobs. */
 struct scope_queue {
     struct list waiting;
     bool busy;
@@ -154,7 +159,8 @@ struct scope_queue {
 #define SCOPE_WORK_IN(queue, job, work, done, arg) \
     ((void)sizeof(**(job)), scope_work(queue, job, work, done, arg))
 void scope_work(struct scope_queue *queue, void *job, scope_fn *work, scope_fn *done, void *arg);
-/* Starts a fire-and-forget job that came from scope_open(), and ends its scope. */
+/* Runs work(job) in a pool thread without a completion callback, and ends the job's scope, so that
+ * the job is freed afterwards. `job` must come from scope_open(). */
 void scope_work_last(void *job, scope_fn *work);
 
 #endif

@@ -28,7 +28,7 @@ struct tls_session;
 
 enum {
     TLS_RECORD_MAX = 16 * 1024 + 256, /* largest record on the wire */
-    TLS_HELLO = 0x16,                 /* first byte of a connection that starts with a hello */
+    TLS_HELLO = 0x16,                 /* first byte of a TLS handshake */
     TLS_NAME_CAP = 256,
 };
 
@@ -43,13 +43,15 @@ struct tls_config {
      * chain to them; if empty, it requests none. */
     struct str ca;
     struct str crl; /* revocation lists; if any is given, each certificate's issuer needs one */
-    /* 32 to 64 hex digits, not PEM. A client without `ca` trusts the authority in the server's
-     * chain whose SHA-256 begins with these digits. Only tls_context_new() uses this member. */
+    /* A certificate fingerprint: 32 to 64 hex digits, not PEM. A client without `ca` trusts the
+     * authority in the server's chain whose SHA-256 begins with these digits. Only
+     * tls_context_new() uses this member. */
     struct str pin;
 };
 
-/* Returns 0, -ENOMEM, or -EINVAL with a message that names the problem (a server without a
- * certificate, a key that does not match, text that is not PEM, ...). */
+/* Creates a context with one reference. Returns 0, -ENOMEM, or -EINVAL with a message that names
+ * the problem (a server without a certificate, a key that does not match, text that is not PEM,
+ * ...). */
 int tls_context_new(const struct tls_config *config, struct tls_context **ret, struct err *e);
 /* Creates a client context for third-party servers that trusts the authorities in this file.
  * Blocks. Returns 0, -EINVAL or another -Exxx. */
@@ -62,8 +64,8 @@ struct tls_context *tls_context_unref(struct tls_context *c); /* NULL is fine; r
 /* Returns when this side's certificate expires, in seconds since 1970, or 0 if it has none. */
 int64_t tls_context_not_after(const struct tls_context *c);
 
-/* Returns the authority (PEM) that a server presented and that matched the pin; empty if there was
- * none yet. */
+/* Returns the certificate (PEM) of the authority that a server presented and that matched
+ * tls_config.pin; empty if there was none yet. */
 struct str tls_context_pinned(const struct tls_context *c);
 
 struct tls_stats {
@@ -81,11 +83,11 @@ int tls_session_client(struct tls_context *c, const char *name, uint16_t port,
 int tls_session_server(struct tls_context *c, struct tls_session **ret, struct err *e);
 struct tls_session *tls_session_free(struct tls_session *s); /* NULL is fine; returns NULL */
 
-/* Consumes all n bytes read from the connection. Plaintext goes to `plain`; cap must be at least n
- * + TLS_RECORD_MAX. Bytes to send are appended to out, even after a failure (an alert). Returns 0;
- * -EACCES if either side refused a certificate; -EPROTO for input that is not TLS, no common
- * version or a bad record; or -ENOMEM. The *ret_n bytes of plaintext are valid even after a
- * failure. */
+/* Decrypts n bytes read from the connection, or advances the handshake with them; all are consumed.
+ * Plaintext goes to `plain`, whose cap must be at least n + TLS_RECORD_MAX. Bytes to send are
+ * appended to out, even after a failure (an alert). Returns 0; -EACCES if either side refused a
+ * certificate; -EPROTO for input that is not TLS, no common version or a bad record; or -ENOMEM.
+ * The *ret_n bytes of plaintext are valid even after a failure. */
 int tls_session_feed(struct tls_session *s, const void *p, size_t n, char *plain, size_t cap,
                      size_t *ret_n, struct buf *out, struct err *e);
 /* Is the handshake complete? Writing is allowed only after that. */

@@ -127,8 +127,9 @@ static bool write_failed(const struct http_link *l)
     return l->write_rc != 0 && l->write_rc != UV_EPIPE && l->write_rc != UV_ECONNRESET;
 }
 
-/* Does one step of the pump. Returns false if no more progress is possible with the available
- * input. */
+/* Does one step on a connection: fires a due on_drain, or parses the next piece of the response
+ * from p[0, n) and fires its callback. Returns false if no more progress is possible with the
+ * available input. */
 static bool link_step(struct http_link *l, const char *p, size_t n, size_t *ret_used)
 {
     struct http_call *call = l->call;
@@ -201,7 +202,7 @@ static void wait_update(struct http_link *l, bool progress)
     const struct http_call *call = l->call;
     enum http_link_wait w = HTTP_LINK_WAIT_NONE;
     if (l->state != HTTP_LINK_OPEN) {
-        return; /* the connect timeout is running */
+        return; /* still connecting: the connect timeout stays in force */
     }
     if (call == NULL) {
         w = HTTP_LINK_WAIT_IDLE;
@@ -258,7 +259,7 @@ void http_link_timeout(struct http_due *due)
         [HTTP_LINK_WAIT_IN] = "the rest of its answer",
     };
     const char *what = l->state == HTTP_LINK_OPEN ? waits[l->wait] : stages[l->state];
-    l->used = false; /* the server did not close the connection, so do not retry */
+    l->used = false; /* only calls on reused connections are retried; a timeout must not be */
     http_link_lost(l, -ETIMEDOUT, "%s: waited too long for %s",
                    http_link_name(l->place, name, sizeof(name)), what);
 }

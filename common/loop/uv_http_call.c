@@ -80,8 +80,9 @@ static bool method_repeats(const char *method)
     return false;
 }
 
-/* Host omits the scheme's default port, as other clients do, because object stores sign the
- * header's exact text. */
+/* Starts the request's head with the request line, Host and, if needed, Proxy-Authorization and
+ * User-Agent. Host omits the scheme's default port, as other clients do, because object stores sign
+ * the header's exact text. */
 static void head_begin(struct http_call *call, const char *method, const char *target)
 {
     bool six = strchr(call->host, ':') != NULL;
@@ -362,8 +363,8 @@ void http_call_begin(struct http_call *call)
     if (chunked) {
         (void)snprintf(length, sizeof(length), "Transfer-Encoding: chunked\r\n\r\n");
     } else if (call->body != HTTP_CALL_NONE) {
-        /* Bytes written before there was a connection are in `out`, and no longer count in
-         * stream_left. */
+        /* A stream's length includes the bytes written before there was a connection: they wait in
+         * `out`, and have already been subtracted from stream_left. */
         n += call->body == HTTP_CALL_STREAM ? call->out.len : 0;
         (void)snprintf(length, sizeof(length), "Content-Length: %llu\r\n\r\n",
                        (unsigned long long)n);
@@ -502,7 +503,7 @@ bool http_call_write(struct http_call *call, const void *p, size_t n)
     }
     size_t queued = call->started ? http_link_queued(call->link) : call->out.len;
     if (call->started) {
-        http_link_kick(call->link); /* the pump updates the timeout */
+        http_link_kick(call->link); /* http_link_pump() will update the timeout */
     }
     if (queued > HTTP_CALL_QUEUE_MAX) {
         call->want_drain = true;

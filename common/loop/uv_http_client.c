@@ -181,7 +181,8 @@ int http_client_start(struct loop *loop, const struct http_client_options *opt,
     if (c == NULL) {
         return err_set(e, -ENOMEM, "start the HTTP client");
     }
-    /* Leave the large buffers untouched: most clients never read anything. */
+    /* Zero all but the large read buffers at the struct's end, so that their pages stay untouched:
+     * most clients never read anything. */
     memset(c, 0, offsetof(struct http_client, rbuf));
     c->user_agent = mem_strdup(o->user_agent != NULL ? o->user_agent : "");
     if (c->user_agent == NULL) {

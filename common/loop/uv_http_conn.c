@@ -47,7 +47,7 @@ static void conn_write_raw(struct http_conn *c, const uv_buf_t *iov, unsigned n)
         c->server->stats.bytes_out += iov[i].len;
     }
     if (rc > 0) {
-        http_conn_kick(c); /* the pump sets the write timeout */
+        http_conn_kick(c); /* some bytes were queued: http_conn_pump() will set the write timeout */
     }
 }
 
@@ -154,8 +154,8 @@ static void conn_closed(uv_handle_t *h)
 
 static void conn_reading(struct http_conn *c);
 
-/* Must the request stay open for its handler even though the connection is lost? See
- * http_req_keep(). */
+/* Is the handler still working on a request that it marked with http_req_keep()? Such a request
+ * must stay open even if its connection is lost or its credential is revoked. */
 static bool is_acting(const struct http_conn *c)
 {
     const struct http_req *req = c->req;
@@ -168,8 +168,8 @@ void http_conn_break(struct http_conn *c)
     if (c->closing) {
         return;
     }
-    /* Treat a kept request's connection as half closed. That state's timeout calls this function
-     * again. */
+    /* The handler still needs its request (http_req_keep()), so do not close yet: treat the
+     * connection as half closed. That state's timeout calls this function again. */
     if (is_acting(c)) {
         c->peer_eof = true;
         conn_reading(c);
@@ -179,8 +179,8 @@ void http_conn_break(struct http_conn *c)
     c->closing = true;
     http_conn_hold(c, 0);
     http_conn_wait(c, HTTP_WAIT_NONE);
-    /* If the close marks the end of the body, send a reset, so that a truncated body does not look
-     * complete. */
+    /* A streamed response without chunked encoding ends where the connection closes. If it is
+     * unfinished, send a TCP reset, so that the truncated body does not look complete. */
     bool cut = c->req != NULL && c->req->streaming && !c->req->chunked && !http_res_done(c->req);
     if (!cut || c->server->is_pipe || uv_tcp_close_reset(&c->uv.tcp, conn_closed) != 0) {
         uv_close(&c->uv.handle, conn_closed);
@@ -194,9 +194,9 @@ static void conn_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
     struct http_conn *c = h->data;
     bool wanted = c->req != NULL && c->req->body == HTTP_BODY_WANTED && !c->req->paused;
     bool small = c->server->rbuf == NULL;
-    /* A small server allocates each read buffer, and avoids HTTP_READ_BUF because malloc() would
-     * map and unmap that size each time. If base is NULL, libuv reports UV_ENOBUFS and the
-     * connection is closed. */
+    /* A server with few connections (HTTP_SERVER_SMALL) allocates a buffer for each read, and
+     * avoids HTTP_READ_BUF because malloc() would map and unmap that size each time. If base is
+     * NULL, libuv reports UV_ENOBUFS and the connection is closed. */
     buf->len = !small && (wanted || c->linger) ? HTTP_READ_BUF : HTTP_READ_AHEAD;
     buf->base = small ? mem_alloc(buf->len) : c->server->rbuf;
 }
@@ -330,8 +330,9 @@ static bool conn_after(struct http_conn *c, const char *p, size_t n, size_t *ret
     return true;
 }
 
-/* Does one step of the pump. Returns false if no more progress is possible with the available
- * input. */
+/* Does one step on a connection with the input p[0, n): parses a head or a piece of a body, fires a
+ * due callback, or finishes a request. Returns false if no more progress is possible with the
+ * available input. */
 static bool conn_step(struct http_conn *c, const char *p, size_t n, size_t *ret_used)
 {
     struct http_req *req = c->req;
@@ -360,8 +361,9 @@ static bool conn_step(struct http_conn *c, const char *p, size_t n, size_t *ret_
     return !stop;
 }
 
-/* Checks that the body arrives at body_rate or faster, averaged over each body_timeout. Otherwise a
- * client that trickles bytes could keep its connection for ever. */
+/* Counts n more bytes of the request's body, and returns false if it arrives slower than
+ * opt.body_rate, averaged over each body timeout. `begins` starts the measurement. Without this
+ * check a client that trickles bytes could keep its connection for ever. */
 static bool body_keeps_up(struct http_conn *c, bool begins, size_t n)
 {
     const struct http_server_options *opt = &c->server->opt;
@@ -412,7 +414,8 @@ static void conn_wait_update(struct http_conn *c, size_t used)
         }
         http_conn_wait(c, w);
     }
-    /* With TLS, count double: a file's plaintext stays in memory beside its ciphertext. */
+    /* Charge the queued bytes to the server's memory limit. With TLS they count double: a file's
+     * plaintext stays in memory beside its ciphertext. */
     http_conn_hold(c, http_conn_queued(c) << (c->tls != NULL));
 }
 
@@ -505,7 +508,8 @@ static bool conn_greet(struct http_conn *c, char first)
     bool hello = (unsigned char)first == TLS_HELLO;
     c->greeted = true;
     if (hello && (s->opt.tls == NULL || tls_session_server(s->opt.tls, &c->tls, NULL) != 0)) {
-        /* Close at once, or a client that tries HTTPS first would wait for a reply to its hello. */
+        /* We cannot speak TLS here. Close at once, or a client that tries HTTPS first would wait
+         * for a reply to its ClientHello. */
         http_conn_break(c);
     } else if (hello) {
         http_conn_wait(c, HTTP_WAIT_HEAD);

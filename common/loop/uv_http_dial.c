@@ -109,8 +109,8 @@ static void dial_next(struct http_link *l)
         int rc = dial(l, to);
         if (rc == 0) {
             if (l->addrs_tried < l->addrs_len) {
-                /* If this fails for lack of memory, the next address is tried only after this one
-                 * fails. */
+                /* Try the next address in parallel after NEXT_MS. If setting that deadline fails
+                 * for lack of memory, the next address is tried only after this one fails. */
                 (void)http_client_due(l->client, &l->later, NEXT_MS);
             }
             return;
@@ -118,7 +118,7 @@ static void dial_next(struct http_link *l)
         l->dial_rc = rc;
     }
     if (list_empty(&l->dials)) {
-        l->broken_rc = l->dial_rc; /* the pump reports the error */
+        l->broken_rc = l->dial_rc; /* no address is left: http_link_pump() reports the error */
         http_link_kick(l);
     }
 }
@@ -164,8 +164,8 @@ static const struct addrinfo *of_family(const struct addrinfo *ai, bool six)
     return ai;
 }
 
-/* Alternates between IPv4 and IPv6, starting with the first address's family, because often a whole
- * family is unreachable. */
+/* Copies the resolved addresses to l->addrs. Alternates between IPv4 and IPv6, starting with the
+ * first address's family, because often a whole family is unreachable. */
 static void take_addresses(struct http_link *l, const struct addrinfo *found)
 {
     const struct addrinfo *left[2] = { of_family(found, false), of_family(found, true) };
@@ -237,7 +237,7 @@ void http_dial_start(struct http_link *l)
     if (l->place->proxy != NULL && opt->may_connect != NULL &&
         address_parse(l->place->host, &l->addrs[0]) &&
         !opt->may_connect(opt->arg, &l->addrs[0].any)) {
-        dial_begin(l); /* with no addresses, this fails with -EPERM */
+        dial_begin(l); /* the host is refused: with addrs_len 0, this fails with -EPERM */
         return;
     }
     if (address_parse(host, &l->addrs[0])) {

@@ -366,7 +366,7 @@ int http_link_new(struct http_place *p, struct http_call *call)
      * connect timeout. */
     uv_update_time(c->loop->uv);
     if (!http_client_due(c, &l->due, c->opt.connect_timeout_ms)) {
-        l->broken_rc = UV_ENOMEM; /* the pump reports the error */
+        l->broken_rc = UV_ENOMEM; /* http_link_pump() reports the error */
         http_link_kick(l);
         return 0;
     }
@@ -384,8 +384,8 @@ void http_link_take(struct http_link *l, struct http_call *call)
     call->link = l;
     http_call_begin(call);
     if (!l->closing) {
-        /* Schedule the pump to set the timeout and fire on_drain. Do so even inside the pump, which
-         * may be past those steps. */
+        /* Schedule http_link_pump() to set the timeout and fire on_drain. http_link_kick() would do
+         * nothing inside a running pump, which may already be past those steps. */
         loop_defer_post(l->client->loop, &l->kick);
     }
 }

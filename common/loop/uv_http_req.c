@@ -339,7 +339,8 @@ size_t http_req_feed(struct http_req *req, const char *p, size_t n, bool *ret_st
 bool http_req_rest_fits(const struct http_req *req)
 {
     const struct http1_head *head = req->head;
-    /* A client that was not sent 100 Continue may or may not send its body. */
+    /* A client that sent "Expect: 100-continue" and got no 100 response may or may not send its
+     * body. */
     bool unsure = head->expect_continue && !req->lead_out && req->body_seen == 0;
     return req->body == HTTP_BODY_DONE ||
            (!unsure && head->has_length &&

@@ -14,8 +14,8 @@ struct http_file {
     struct http_server *server;
     int fd;
     bool reading;
-    unsigned writing; /* buffers that libuv holds */
-    unsigned fill;    /* the buffer to be filled next */
+    unsigned writing; /* number of buffers that libuv is writing */
+    unsigned fill;    /* index in bufs of the buffer to fill next */
     size_t buf_size;
     uint64_t offset;
     uint64_t left; /* bytes still to be read */
@@ -404,7 +404,7 @@ static void file_came(uv_fs_t *fs)
     }
 }
 
-/* Fills the next buffer if it is free. */
+/* Starts reading the next piece of the file into the next buffer, if that buffer is free. */
 static void file_read(struct http_file *f)
 {
     struct http_file_buf *b = &f->bufs[f->fill];

@@ -97,8 +97,9 @@ size_t http_server_share(const struct http_server *s, size_t most)
     return s->held > s->opt.answers_max / 2 ? most / 16 : most;
 }
 
-/* Returns the client with the lowest read rate among those that have waited longest. Adding
- * HTTP_READ_BUF to each count protects a client that has only just started. */
+/* Returns the connection whose client reads its response most slowly, among the HTTP_SLOWEST_OF
+ * that have waited longest to write. Adding HTTP_READ_BUF to each byte count protects a client that
+ * has only just started. */
 static struct http_conn *slowest_reader(struct http_server *s)
 {
     struct http_conn *slowest = NULL;
@@ -173,8 +174,8 @@ static int accept_one(struct http_server *s)
     bool spare = c == NULL;
     if (spare) {
         if (s->spare_used) {
-            /* libuv keeps the descriptor until uv_accept(), which is retried when a connection
-             * closes. */
+            /* Out of memory, and the spare connection is in use. libuv keeps the new descriptor
+             * until uv_accept(), which is retried when a connection closes. */
             s->accept_stalled = true;
             return -ENOMEM;
         }
@@ -266,7 +267,8 @@ void http_server_conn_closed(struct http_conn *c)
 static void kicked_run(uv_idle_t *idle)
 {
     struct http_server *s = idle->data;
-    /* Connections that are kicked during this round wait for the next round. */
+    /* Take over the list of connections to process, so that those that http_conn_kick() adds
+     * meanwhile wait for the next loop iteration. */
     struct list now;
     list_init(&now);
     list_move_all(&now, &s->kicked);

@@ -16,8 +16,8 @@ static void run_deferred(uv_idle_t *idle)
     struct loop *l = idle->data;
     struct list round;
 
-    /* Calls posted from now on wait for the next round, so that no chain of calls can starve the
-     * loop. */
+    /* Move the pending calls to a local list. Calls posted from now on wait for the next loop
+     * iteration, so that no chain of calls can starve the loop. */
     list_init(&round);
     if (!list_empty(&l->deferred)) {
         list_insert_before(&l->deferred, &round);
@@ -26,7 +26,7 @@ static void run_deferred(uv_idle_t *idle)
     while (!list_empty(&round)) {
         struct loop_defer *d = LIST_ITEM(round.next, struct loop_defer, link);
         list_remove(&d->link);
-        d->fn(d); /* may cancel other calls of this round, and may free d */
+        d->fn(d); /* may cancel other calls in `round`, and may free d */
     }
     if (list_empty(&l->deferred)) {
         uv_idle_stop(idle);
@@ -112,8 +112,8 @@ void loop_owner_init(struct loop_owner *o, struct loop *l, loop_closed_fn *on_cl
 
 void loop_hold(struct loop_owner *o)
 {
-    /* A closing owner may get a new hold only while it still has one. Otherwise its final close may
-     * already have begun. */
+    /* Once an owner is closing, a hold (a reference that delays its on_closed) may be added only
+     * while another one exists. Otherwise its final uv_close() may already have begun. */
     REQUIRE(!o->closing || o->open != 0);
     o->open++;
 }
@@ -213,7 +213,7 @@ static void work_done(uv_work_t *req, int status)
     struct loop_owner *o = w->owner;
     w->busy = false;
     w->done(w, status == UV_ECANCELED ? -ECANCELED : 0);
-    loop_drop(o); /* last, because closing o frees the memory of w */
+    loop_drop(o); /* last, because o's on_closed may free the memory of w */
 }
 
 int loop_work_start(struct loop_work *w, struct loop_owner *o, loop_work_fn *work,

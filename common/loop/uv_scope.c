@@ -19,7 +19,7 @@ struct block {
     struct loop_work work;
     scope_fn *work_fn, *done;
     void *arg;
-    void *home; /* the address of the loop's pointer to the job */
+    void *home; /* where the caller keeps its pointer to the job; restored when the job is done */
     max_align_t data[];
 };
 
@@ -38,8 +38,9 @@ static struct block *block_of(const void *p)
 
 /* --- scopes --- */
 
-/* Makes a root scope hold its owner open. Code that runs while the owner closes may use a root
- * again after it has released that hold. */
+/* Makes a root scope hold a reference to its loop_owner, unless it already does. scope_init() takes
+ * the first; it is taken again if code that runs while the owner closes uses a root that has
+ * already dropped it. */
 static void keep_owner(struct scope *s)
 {
     if (s->parent == NULL && !s->holds_owner) {

@@ -17,7 +17,8 @@ static void poll_close(void *arg)
     uv_close((uv_handle_t *)&p->uv, poll_closed);
 }
 
-/* After an error libuv has stopped watching; the owner's next read or write reports that error. */
+/* libuv's poll callback: calls the user's function. After an error libuv has stopped watching, and
+ * the user's next read or write reports that error. */
 static void poll_fired(uv_poll_t *handle, int status, int events)
 {
     struct scope_poll *p = handle->data;

@@ -210,8 +210,9 @@ static void set_server(SSL_CTX *ssl, const struct tls_config *config)
     (void)SSL_CTX_set_purpose(ssl, X509_PURPOSE_SSL_CLIENT);
 }
 
-/* Many load balancers lack TLS 1.3. Allow only those parts of TLS 1.2 that 1.3 has kept: ephemeral
- * keys, authenticated ciphers, and no renegotiation. */
+/* Lets a client use TLS 1.2 as well, because many load balancers lack TLS 1.3. Allows only those
+ * parts of 1.2 that 1.3 has kept: ephemeral keys, authenticated ciphers, and no renegotiation.
+ * Returns false on failure. */
 static bool allow_tls12(SSL_CTX *ssl)
 {
     (void)SSL_CTX_set_options(ssl, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
@@ -279,8 +280,9 @@ static void pinned_keep(struct tls_context *c, X509 *authority)
     (void)BIO_free(out);
 }
 
-/* Adds the certificate that matches the pin to the trust store, then verifies the chain as usual.
- */
+/* OpenSSL's verify callback for a client that knows only the authority's fingerprint (c->pin). Adds
+ * the certificate in the server's chain that matches it to the trust store, then verifies the chain
+ * as usual. */
 static int verify_by_pin(X509_STORE_CTX *verifying, void *arg)
 {
     struct tls_context *c = arg;

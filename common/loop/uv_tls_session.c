@@ -197,8 +197,9 @@ int tls_session_client(struct tls_context *c, const char *name, uint16_t port,
 
 /* -- reading and writing -- */
 
-/* SSL_get_error() needs an empty error queue. ERR_clear_error() walks all 16 entries even if none
- * is used, which is too slow to do for every record. */
+/* Empties OpenSSL's error queue, as SSL_get_error() requires. It peeks first, because
+ * ERR_clear_error() walks all 16 entries even if none is used, which is too slow to do for every
+ * record. */
 static void errors_forget(void)
 {
     if (ERR_peek_error() != 0) {
@@ -336,8 +337,9 @@ static bool first_name(X509 *cert, char dst[TLS_NAME_CAP])
     return found;
 }
 
-/* A node's certificate has the extended key usages of both server and client. A certificate without
- * them, or for clients only, may have been issued by the same authority for another purpose. */
+/* Is this a node's certificate: not a CA, and with the extended key usages of both server and
+ * client? A certificate without them, or for clients only, may have been issued by the same
+ * authority for another purpose. */
 static bool is_node(X509 *cert)
 {
     const uint32_t both = XKU_SSL_SERVER | XKU_SSL_CLIENT;

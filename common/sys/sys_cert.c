@@ -161,8 +161,8 @@ static bool name_ok(const char *name)
     return n > 0 && n <= 64 && strspn(name, set) == n && name[0] != '.' && name[0] != '-';
 }
 
-/* Builds a subjectAltName entry directly. OpenSSL's configuration syntax would let a name inject
- * further entries. */
+/* Appends an IP address or a DNS name to a subjectAltName list. The entry is built directly,
+ * because OpenSSL's configuration syntax would let a name inject further entries. */
 static bool add_san(GENERAL_NAMES *names, const char *text)
 {
     GENERAL_NAME *g = GENERAL_NAME_new();
@@ -303,8 +303,8 @@ static bool add_revoked(X509_CRL *crl, const struct sys_cert_revoked *r)
     return done;
 }
 
-/* Records which key signed the list, because during a rotation two authorities may have the same
- * name. */
+/* Adds the authority key identifier to a revocation list. It says which key signed the list,
+ * because during a rotation two authorities may have the same name. */
 static bool add_crl_key(X509_CRL *crl, X509 *ca)
 {
     X509V3_CTX ctx;

@@ -64,8 +64,8 @@ struct sys_cert_info {
 /* Describes the nth certificate of a PEM text. Returns -ENOENT if there are fewer, or -EINVAL if
  * the text is not PEM. */
 int sys_cert_read(struct str pem, size_t nth, struct sys_cert_info *ret, struct err *e);
-/* Writes the pin of the first certificate: the first cap - 1 hex digits of its SHA-256. cap is at
- * most 65. */
+/* Writes the pin (fingerprint) of the first certificate in `pem`: the first cap - 1 hex digits of
+ * its SHA-256. cap is at most 65. Returns false if there is no valid certificate. */
 bool sys_cert_pin(struct str pem, char *dst, size_t cap);
 /* Is this name or address valid as a subject alternative name? */
 bool sys_cert_san_ok(const char *text);

@@ -15,8 +15,9 @@ int sys_keyring_read(const char *data_dir, struct keyring_file *ret, struct err 
 int sys_keyring_write(const char *data_dir, const struct keyring_file *f, struct err *e);
 
 struct sys_cert_request;
-/* Appends a new key and its certificate, followed by the authority's certificate for clients that
- * know only the authority's pin. */
+/* Issues a certificate signed by the ring's current authority. Appends the new private key to `key`
+ * and the certificate to `cert`, followed by the authority's own certificate, for clients that know
+ * only the authority's pin (fingerprint). */
 int sys_keyring_issue(const struct keyring *r, const struct sys_cert_request *request,
                       struct buf *cert, struct buf *key, struct err *e);
 /* Appends the certificates of all authorities that the ring trusts. */

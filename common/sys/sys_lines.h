@@ -14,9 +14,11 @@ struct sys_lines {
     bool ended;
 };
 
-/* Takes ownership of fd. `longest` is the longest line allowed, in bytes. */
+/* Prepares to read lines from fd, and takes ownership of it. `longest` is the longest line allowed,
+ * in bytes. */
 void sys_lines_open(struct sys_lines *l, int fd, size_t longest);
-/* Harmless if l is already closed, or zeroed with fd set to -1. */
+/* Closes the file and frees the buffer. Harmless if l is already closed, or zeroed with fd set to
+ * -1. */
 void sys_lines_close(struct sys_lines *l);
 /* Gets the next line without its newline, valid until the next call. Returns 1, 0 at the end of the
  * file, or an error such as -E2BIG or -EIO. */

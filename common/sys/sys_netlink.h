@@ -12,8 +12,8 @@
 #include "common/buf.h"
 #include "common/err.h"
 
-/* protocol is NETLINK_ROUTE, NETLINK_NETFILTER or NETLINK_SOCK_DIAG. Returns the descriptor or
- * -Exxx. */
+/* Opens a netlink socket. protocol is NETLINK_ROUTE, NETLINK_NETFILTER or NETLINK_SOCK_DIAG.
+ * Returns the descriptor or -Exxx. */
 int sys_netlink_open(int protocol);
 /* Sends the messages and reads the replies. At least one message must request an acknowledgement
  * (NLM_F_ACK). Returns 0, or the first error with the kernel's message if it has one. */

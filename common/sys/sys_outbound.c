@@ -65,8 +65,8 @@ void sys_outbound_read(struct outbound *ret)
 
     memset(ret, 0, sizeof *ret);
     (void)snprintf(ret->bundle, sizeof ret->bundle, "%s", find_bundle());
-    /* If no_proxy is too long, use no proxy at all: it would get requests that must not leave the
-     * site. */
+    /* If no_proxy is too long to store, use no proxy at all. Otherwise the proxy would get requests
+     * for hosts that no_proxy excludes, which must not leave the site. */
     if (str_copy(ret->no_proxy, sizeof ret->no_proxy, str_of(value_of(exceptions))) != 0) {
         (void)snprintf(ret->problem, sizeof ret->problem,
                        "no proxy is used: %s is longer than %d bytes", exceptions,

@@ -30,7 +30,8 @@ int sys_pidfd_signal(int pidfd, int sig)
 
 int sys_proc_start_time(pid_t pid, uint64_t *ret_ticks)
 {
-    enum { FIELD = 22, FIRST = 3 }; /* starttime, and the first field after "(name) " */
+    /* field numbers in /proc/PID/stat: starttime, and the first field after "(name) " */
+    enum { FIELD = 22, FIRST = 3 };
     char path[32];
     char text[1024];
 
@@ -91,8 +92,9 @@ void sys_proc_rest(void)
 
 void sys_proc_give_back(void)
 {
-    /* Setting the thresholds fixes them. Otherwise glibc raises the mmap and trim thresholds to
-     * tens of MiB when the first large block is freed. */
+    /* Make malloc() return freed memory to the kernel early. Setting these thresholds stops glibc
+     * from adjusting them: it would raise the mmap and trim thresholds to tens of MiB when the
+     * first large block is freed. */
     (void)mallopt(M_MMAP_THRESHOLD, 64 * 1024);
     (void)mallopt(M_TOP_PAD, 64 * 1024);
     (void)mallopt(M_TRIM_THRESHOLD, 1024 * 1024);

@@ -55,8 +55,9 @@ static bool has_conf_d(const char *absolute)
     return absolute[0] == '/' && str_ends(str_of(absolute), "/agent/" MAIN_NAME);
 }
 
-/* Makes path absolute without resolving its last component, which may be a link. Returns false if
- * conf.d does not apply to this path. */
+/* Stores the absolute form of path in ret, without resolving its last component, which may be a
+ * link. Returns true if it ends in /agent/agent.conf, the only case in which the directory conf.d
+ * beside the file is read too. */
 static bool beside_conf_d(const char *path, char ret[PATH_MAX])
 {
     char dir[PATH_MAX];
@@ -81,7 +82,8 @@ int sys_settings_path(const char *path, char ret[PATH_MAX])
     return -errno;
 }
 
-/* Returns the descriptor or -Exxx, and does not wait for the writer of a pipe. */
+/* Opens path for reading, treating the directory `root` as "/" unless it is AT_FDCWD. Does not wait
+ * for the writer of a pipe. Returns the descriptor or -Exxx. */
 static int open_in(int root, const char *path, int flags)
 {
     if (root != AT_FDCWD) {

@@ -8,8 +8,8 @@
 #include "common/insist.h"
 #include "common/sys/sys_fd.h"
 
-/* The kernel passes at most 253 descriptors in one message. Receiving has space for all, so none is
- * dropped unnoticed. */
+/* The kernel passes at most 253 descriptors in one message. sys_recv_fds() has space for that many,
+ * so none is dropped unnoticed. */
 enum { KERNEL_FDS_MAX = 253 };
 
 int sys_seqpacket_pair(int ret_fds[2])

@@ -174,7 +174,7 @@ static int migrate(sqlite3 *c, const struct sys_sqlite_file *f, struct err *e)
  */
 static int make(const struct sys_sqlite_file *f, struct err *e)
 {
-    /* two offsets in the file header, and the value that selects WAL */
+    /* the offsets of two bytes in SQLite's file header, and their value for write-ahead logging */
     enum { WRITE_VERSION = 18, READ_VERSION = 19, WAL = 2 };
     char log[4096 + 8];
     sqlite3 *c = NULL;

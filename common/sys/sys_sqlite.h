@@ -25,12 +25,14 @@ struct sys_sqlite_file {
     const char *remedy;  /* advice if a newer program wrote the file: "restore a backup" */
     const char *first;   /* pragmas that must run before the first table is created; or NULL */
     const char *pragmas; /* extra pragmas for each connection; or NULL */
-    const char *beside;  /* unversioned "CREATE … IF NOT EXISTS" that a writer runs; or NULL */
-    int value_max;       /* largest value or row, in bytes */
+    /* "CREATE … IF NOT EXISTS" statements outside the versioned schema, which a writer runs after
+     * the migrations; or NULL */
+    const char *beside;
+    int value_max; /* largest value or row, in bytes */
 };
 
-/* Call this before opening any file, while the process has one thread. It makes page caches
- * allocate pages as needed instead of 20 at once. */
+/* Configures SQLite so that page caches allocate pages as needed instead of 20 at once. Call it
+ * before opening any database, while the process has one thread. */
 void sys_sqlite_init(void);
 
 /* Maps the SQLite result code rc to an errno: 0 for OK, ROW and DONE; -ENOSPC (also over quota),

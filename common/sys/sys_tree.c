@@ -88,8 +88,8 @@ static int tree_push(struct tree *t, int fd, const char *name)
     return 0;
 }
 
-/* Opens one directory. Going down never crosses a mount, not even a bind mount of the same file
- * system. */
+/* Opens the directory `name`. With `down` (descending into the tree) it refuses to cross a mount,
+ * even a bind mount of the same file system. */
 static int open_step(int dirfd, const char *name, bool down)
 {
     if (!down) {
