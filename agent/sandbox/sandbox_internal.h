@@ -36,7 +36,7 @@ struct sandbox_secret_at {
 int sandbox_secrets_decode(const uint8_t head[SANDBOX_SECRETS_HEAD], uint64_t size,
                            struct sandbox_secret_at v[SANDBOX_SECRETS_MAX], size_t *ret_n);
 
-/* ---- the plan: what the set-up process does, in order, in its new mount namespace ---- */
+/* ---- the mount plan: the steps that build a sandbox's file tree, in a new mount namespace ---- */
 
 enum plan_op {
     PLAN_TMPFS = 1, /* mount a tmpfs at path, with size, inodes and mode */
@@ -48,8 +48,8 @@ enum plan_op {
     PLAN_OVERLAY,   /* mount an overlay at path with the options in text; uses nosuid */
     PLAN_MOVE,      /* move the mount at text, with its submounts, to path */
     PLAN_PROC,      /* mount the new pid namespace's /proc at path */
-    /* Mount the process's own cgroup at path, read-only: v2 if text is "", else the v1 hierarchy
-     * with the controllers in text. A failure is ignored. */
+    /* Mount the process's own cgroup at path, read-only: cgroup v2 if text is "", else the cgroup
+     * v1 hierarchy with the controllers in text. A failure is ignored. */
     PLAN_CGROUP,
     PLAN_SEAL,     /* make the mount at path read-only */
     PLAN_MASK,     /* cover path, if it exists, so that it reads as empty */
@@ -60,7 +60,7 @@ enum plan_op {
 
 struct plan_step {
     enum plan_op op;
-    const char *path; /* relative to the set-up namespace's root */
+    const char *path; /* relative to the root of the spawner's mount namespace */
     const char *text;
     uint64_t size;
     uint64_t inodes;
@@ -79,32 +79,37 @@ struct sandbox_plan {
     int error;
 };
 
-/* Inputs of a plan that do not come from the spec. */
+/* The inputs of a sandbox's mount plan that do not come from its spec. */
 struct plan_facts {
     uint32_t proc_needless;  /* bit i: sandbox_masked_proc[i] needs no mask on this host */
-    const unsigned *layers;  /* each n of "l/<n>", in spec->layers' order */
+    const unsigned *layers;  /* for each of spec->layers, the n of its mount point "l/<n>" */
     const char *payload_dir; /* relative path of the top layer with the payload, or NULL */
     bool strict;             /* sandbox.strict: ignore the image's set-uid bits */
-    bool groups_v2;          /* the sandbox has a v2 cgroup */
+    bool groups_v2;          /* the sandbox has a cgroup v2 leaf of its own */
     int disk;                /* with limits.on_disk: the detached mount of the run's disk */
 };
 
-/* Inputs that are the same for all runs of a slot. The strings must outlive the plan. */
+/* The inputs of a slot's mount plan, which are the same for all runs in that slot. The strings must
+ * outlive the plan. */
 struct plan_slot {
     uint32_t slot;
     const char *resolv_conf; /* the text of /etc/resolv.conf */
     const char *resolv_nat;  /* the text of /etc/resolv.conf for runs on network nat */
-    struct str groups; /* the spawner's /proc/self/cgroup, which names the slot's v1 cgroups */
+    /* the spawner's /proc/self/cgroup; it names the slot's cgroups under cgroup v1 */
+    struct str groups;
 };
 /* Plans the mounts that are made once per slot: the shared base layers "b/own" and (for network
- * nat) "b/nat", and the view of the slot's v1 cgroups in /sys. Returns 0 or -E2BIG. */
+ * nat) "b/nat", and the slot's cgroup v1 directories in /sys. Returns 0 or -E2BIG. */
 int sandbox_plan_slot(const struct plan_slot *s, struct sandbox_plan *p, struct err *e);
-/* Does this slot plan mount v1 cgroups? If so, it must be applied in a new cgroup namespace. */
+/* Does this plan from sandbox_plan_slot() mount cgroup v1 hierarchies? If so, it must be applied in
+ * a new cgroup namespace. */
 bool sandbox_plan_has_groups(const struct sandbox_plan *p);
-/* Where cgroups are mounted. Each v1 hierarchy gets a directory named after all its controllers. */
+/* Where cgroups are mounted in a sandbox. Each cgroup v1 hierarchy gets a directory named after all
+ * its controllers. */
 #define PLAN_GROUPS "sys/fs/cgroup"
 enum { PLAN_GROUP_CAP = 160 };
-/* The directory name of the v1 hierarchy with the memory controller; "" if the plan has none. */
+/* Returns the directory name of the cgroup v1 hierarchy that has the memory controller; "" if the
+ * plan mounts none. */
 const char *sandbox_plan_memory_group(const struct sandbox_plan *p);
 /* Plans a sandbox's mounts into *p. Returns -E2BIG if there are too many steps or too much text. */
 int sandbox_plan_make(const struct sandbox_spec *s, const struct plan_facts *f,
@@ -136,22 +141,25 @@ enum {
     POOL_BAD_MS = 10000 /* pause after a sandbox of a kind failed to build */
 };
 
-/* Can this spec's sandbox be built ahead of time? Not if it needs attachments (a disk, mounts or
- * devices), a worker or terminal socket, or ports. */
+/* Can this spec's sandbox be built ahead of time? Not if it needs a disk, mounts or devices, a
+ * worker or terminal socket, or ports. */
 bool sandbox_pool_has_kind(const struct sandbox_spec *s);
 /* Are two specs of the same kind, so that one prepared sandbox fits both? Compares the layers,
  * user, working directory, network, file system sizes, use of secrets and links to them, volume
  * directories, results folder and process_one. */
 bool sandbox_pool_same(const struct sandbox_spec *a, const struct sandbox_spec *b);
 
-/* Recent demand for one kind of sandbox. Initialize it with zeroes. */
+/* Recent demand for one kind of sandbox, that is, for specs that sandbox_pool_same() finds alike.
+ * Initialize it with zeroes. */
 struct pool_use {
     uint64_t used_ms; /* when the last run began */
     uint64_t since_ms;
     uint64_t burst_ms;
-    uint32_t live;              /* runs that are live now */
-    uint32_t burst;             /* runs started since burst_ms */
-    uint32_t peak, peak_before; /* maximum of live and burst in this and the previous window */
+    uint32_t live;  /* runs that are live now */
+    uint32_t burst; /* runs started since burst_ms */
+    /* The highest value of `live` or `burst` in the current window of POOL_WINDOW_MS, which began
+     * at since_ms, and in the window before. */
+    uint32_t peak, peak_before;
 };
 void sandbox_pool_begin(struct pool_use *u, uint64_t now_ms);
 void sandbox_pool_end(struct pool_use *u);
@@ -170,7 +178,7 @@ struct sandbox_user {
     size_t groups_len;
     char home[256]; /* "/" when unknown */
     bool homeless;  /* a non-root user that /etc/passwd does not list */
-    bool unnamed;   /* the same, and /etc/passwd is not empty */
+    bool unnamed;   /* like `homeless`, but only if /etc/passwd is not empty */
 };
 /* Resolves `user` (as written in an image's config) against the image's passwd and group files,
  * which are "" if missing. -ENOENT: no such user or group. -EINVAL: an id above 65535, or
@@ -178,7 +186,7 @@ struct sandbox_user {
 int sandbox_user_find(const char *user, struct str passwd, struct str group,
                       struct sandbox_user *ret, struct err *e);
 
-/* ---- the log's two files ---- */
+/* ---- the two files that store a run's log (its stderr) ---- */
 
 /* The file `stderr` holds the log's first `head` bytes. The file `stderr.tail` holds a header, then
  * a ring buffer with the most recent of the later bytes. */
@@ -189,9 +197,9 @@ struct log_shape {
     uint64_t ring; /* capacity of the ring buffer */
 };
 struct log_shape sandbox_log_shape_of(uint64_t log_bytes);
-/* The number of a full ring's oldest bytes that readers skip while the run is live, because init
- * may overwrite them at any moment. init writes at most half as many at a time (but at least
- * one). */
+/* Returns how many of the oldest bytes in the log's full ring buffer readers must skip while the
+ * run is live, because init may overwrite them at any moment. init writes at most half as many at a
+ * time (but at least one). */
 uint64_t sandbox_log_margin(const struct log_shape *s);
 void sandbox_log_header_encode(const struct log_shape *s, uint64_t total, uint8_t dst[LOG_HEADER]);
 int sandbox_log_header_decode(const uint8_t src[LOG_HEADER], struct log_shape *ret,
@@ -217,8 +225,9 @@ void sandbox_index_entry_encode(enum sandbox_stream s, int64_t wall_us, uint64_t
 void sandbox_index_entry_decode(const uint8_t src[INDEX_ENTRY], enum sandbox_stream *ret_s,
                                 int64_t *ret_wall_us, uint64_t *ret_offset);
 
-/* For a run that a worker executed, the file `exit` also holds the worker's id and the run's
- * number, between the progress note and the response note. */
+/* For a run that a worker executed, the file `exit` also holds the worker's id and which of the
+ * worker's runs this was. They lie between the job's stored progress text and response text (see
+ * sys_notes.c). */
 enum { ANSWER_WORKER_AT = 896, ANSWER_SIZE = ANSWER_WORKER_AT + sizeof(struct ulid) + 4 };
 _Static_assert(ANSWER_SIZE <= (int)SANDBOX_RESPONSE_AT, "before the response");
 void sandbox_answer_encode(const struct sandbox_answer *a, uint8_t dst[ANSWER_SIZE]);
@@ -236,7 +245,7 @@ struct sandbox_state {
     uint32_t kind;
     bool peak_was_reset;
     bool nat;           /* the run is on network nat */
-    uint32_t rdt_group; /* its RDT monitoring group plus 1; 0: none */
+    uint32_t rdt_group; /* the number of its resctrl monitoring group plus 1; 0: none */
     enum sandbox_cache_class cache;
     /* How many forks the slot's cgroup had refused before the run began, modulo STATE_REFUSED_MAX +
      * 1. pids_known is false if the counter was not read, as by release 0.2.0. */
@@ -252,7 +261,8 @@ enum { STATE_MAX = 128 + 8 * SANDBOX_READING_WORDS + 72 * SANDBOX_LAYERS_MAX };
 size_t sandbox_state_encode(const struct sandbox_state *s, uint8_t dst[STATE_MAX]);
 int sandbox_state_decode(const void *p, size_t n, struct sandbox_state *ret);
 
-/* If the program failed by itself and r->text is empty, lists the limits in r->hits there. */
+/* Explains a failure by the limits that the run reached: writes the names of the bits in r->hits to
+ * r->text. Does so only if the program failed by itself and r->text is empty. */
 void sandbox_hits_say(struct sandbox_result *r);
 
 /* The file `usage`: a run's resource counters at its start and at its end. */

@@ -15,10 +15,11 @@
 
 enum { SANDBOX_LDCACHE_BYTES_MAX = 4 * 1024 * 1024, SANDBOX_LDCACHE_ADDED_MAX = 1024 };
 
-/* Appends to the empty `out` a copy of glibc's /etc/ld.so.cache that also lists these libraries.
- * `paths` are absolute, each with its NUL, and a library is listed by the last part of its path.
- * Among equal names the new entries come first, in their order. Pure.
- * -EBADMSG: `cache` is in no known format. -E2BIG: too many paths. Or the error of `out`. */
+/* Appends to the empty `out` a copy of `cache`, the contents of glibc's /etc/ld.so.cache, that also
+ * lists the libraries in `paths`. The paths are absolute, each with its NUL, and a library is
+ * listed by the last part of its path. Among equal names the new entries come first, in their
+ * order. Pure. -EBADMSG: `cache` is in no known format. -E2BIG: too many paths. Or the error of
+ * `out`. */
 int sandbox_ldcache_add(struct str cache, struct str paths, struct buf *out);
 
 #endif

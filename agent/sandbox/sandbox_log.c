@@ -133,7 +133,8 @@ size_t sandbox_state_encode(const struct sandbox_state *s, uint8_t dst[STATE_MAX
     put_words(dst, &at, head, ARRAY_LEN(head));
     memset(dst + at, 0, 40);
     memcpy(dst + at, s->boot_id, sizeof(s->boot_id) - 1);
-    sandbox_put_le(dst + at + 36, s->reserved_mib, 4); /* release 0.3.0 writes 0 and ignores it */
+    /* Release 0.3.0 writes 0 in place of reserved_mib, and ignores it when reading. */
+    sandbox_put_le(dst + at + 36, s->reserved_mib, 4);
     at += 40;
     sandbox_reading_to_words(&s->base, words);
     put_words(dst, &at, words, SANDBOX_READING_WORDS);
@@ -223,8 +224,8 @@ int sandbox_usage_decode(const void *p, size_t n, struct sandbox_usage *ret)
     }
     uint64_t flags = cur_le64(&c);
     ret->peak_was_reset = (flags & 1) != 0;
-    /* With these bits set, release 0.2.0 reads peak_was_reset as false and treats the peak as
-     * sampled. */
+    /* `hits` shares its word with the flag peak_was_reset. If any bit of `hits` is set, release
+     * 0.2.0 reads that flag as false, and treats the run's memory peak as sampled. */
     ret->hits = (uint8_t)(flags >> 8);
     get_reading(&c, &ret->base);
     get_reading(&c, &ret->end);

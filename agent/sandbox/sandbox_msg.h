@@ -40,8 +40,9 @@ enum sandbox_msg_type {
     SANDBOX_MSG_LAYER_REMOVED = 38,   /* digest, rc, text */
     SANDBOX_MSG_ADOPTED = 39,
     SANDBOX_MSG_EGRESS_SET = 40, /* run, attempt, rc, text */
-    SANDBOX_MSG_INVENTORY = 41,  /* fd: a sealed memory file */
-    SANDBOX_MSG_FULLNESS = 48,   /* run, attempt, number: SANDBOX_FILL_… in percent, then hits */
+    SANDBOX_MSG_INVENTORY = 41,  /* fd: a sealed memory file with the inventory's JSON */
+    /* run, attempt, number: a percentage for each SANDBOX_FILL_…, then enum sandbox_hit bits */
+    SANDBOX_MSG_FULLNESS = 48,
 };
 
 enum sandbox_msg_side { SANDBOX_FROM_AGENT, SANDBOX_FROM_LAUNCHER };
@@ -57,11 +58,14 @@ enum {
     SANDBOX_N_PEAK_RESET, /* also used by ENDED */
     SANDBOX_N_FILES,      /* bit n: a descriptor for enum telemetry_file n is attached, in order */
     SANDBOX_N_DNS,        /* how many DNS sockets follow the telemetry descriptors */
-    SANDBOX_N_RDT,        /* free monitoring groups plus 1; 0: no resctrl. Also used by ENDED */
-    SANDBOX_N_CACHE,      /* the run's enum sandbox_cache_class */
-    SANDBOX_N_DOOR,       /* 1: the last two descriptors are the worker's socket and its log pipe */
-    SANDBOX_N_PORTS,      /* how many listening sockets precede the worker's socket */
-    SANDBOX_N_REFUSED,    /* ENDED only: sandbox_refused.count; the refused address is in `text` */
+    /* The number of free resctrl monitoring groups plus 1; 0: no resctrl. Also used by ENDED. */
+    SANDBOX_N_RDT,
+    SANDBOX_N_CACHE, /* the run's enum sandbox_cache_class */
+    SANDBOX_N_DOOR,  /* 1: the last two descriptors are the worker's socket and its log pipe */
+    SANDBOX_N_PORTS, /* how many listening sockets precede the worker's socket */
+    /* ENDED only: how many of the run's connections the node refused. The first refused address is
+     * in `text`. */
+    SANDBOX_N_REFUSED,
     SANDBOX_N_REFUSED_WHY,
 };
 
@@ -103,8 +107,9 @@ struct sandbox_msg {
 };
 
 void sandbox_msg_encode(const struct sandbox_msg *m, uint8_t dst[SANDBOX_MSG_SIZE]);
-/* `fds` is the number of descriptors that arrived with the message. On -EBADMSG the caller must
- * drop the message and end the connection. */
+/* Decodes and validates the n bytes at p as a message that the side `from` has sent. `fds` is the
+ * number of descriptors that arrived with it. On -EBADMSG the caller must drop the message and end
+ * the connection. */
 int sandbox_msg_decode(const void *p, size_t n, size_t fds, enum sandbox_msg_side from,
                        struct sandbox_msg *ret);
 

@@ -156,9 +156,10 @@ int sandbox_record_decode(const void *p, size_t n, struct sandbox_result *ret)
     r.switches_involuntary = cur_le64(&c);
     cur_copy(&c, r.text, SANDBOX_TEXT_MAX);
     r.text[SANDBOX_TEXT_MAX - 1] = '\0';
-    cur_copy(&c, r.retry_after, SANDBOX_RETRY_MAX); /* zeroes from an older launcher */
+    /* The record of an older release has zeroes in place of retry_after and hits. */
+    cur_copy(&c, r.retry_after, SANDBOX_RETRY_MAX);
     r.retry_after[SANDBOX_RETRY_MAX - 1] = '\0';
-    r.hits = (uint8_t)cur_le64(&c); /* also 0 from an older launcher */
+    r.hits = (uint8_t)cur_le64(&c);
     r.caches = (uint8_t)cur_le64(&c);
     r.disk_peak_bytes = cur_le64(&c);
     r.disk_peak_files = cur_le64(&c);

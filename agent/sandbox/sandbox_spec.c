@@ -27,8 +27,9 @@ enum {
     SPEC_PROCESS_ONE = 16,
     SPEC_NEWER_LIMITS = 32,
     SPEC_DATA = 64,
-    SPEC_DOOR = 128,  /* multiplied by the enum sandbox_door value */
-    SPEC_GROWS = 512, /* memory_learned is set; the reservation follows the data section */
+    SPEC_DOOR = 128, /* two bits: this times the spec's enum sandbox_door value */
+    /* limits.memory_learned is set; memory_reserve_bytes follows the data section */
+    SPEC_GROWS = 512,
     SPEC_LINKS = 4096,
     SPEC_PORTS = 8192,
     SPEC_PTY = 16384,
@@ -84,8 +85,8 @@ static const struct limits_row words[] = {
     { .size = 0 },
 };
 
-/* The rows of limits_table after `isolate`. They are encoded in an optional section, which is
- * present only if one of them is not 0. */
+/* Returns the first row of limits_table after the one for `isolate`. The limits from that row on
+ * are encoded in an optional section, which is present only if one of them is not 0. */
 static const struct limits_row *newer_limits(void)
 {
     const struct limits_row *r = limits_table;

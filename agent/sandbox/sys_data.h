@@ -40,7 +40,7 @@ enum { CACHE_NAME_CAP = 2 * NEEDS_NAME_CAP, CACHES_HELD_MAX = 2 * NEEDS_MOUNTS_M
  * earlier runs, so that the next run finds their pages in memory. Initialize it with zeroes. */
 struct cache_holds {
     struct cache_hold {
-        int file; /* locked while the run lives */
+        int file; /* the cache's file; it has a lock while a run uses the cache */
         int mount;
         uint64_t until_ms; /* when to release the cache (monotonic clock); 0: a run is using it */
     } v[CACHES_HELD_MAX];
@@ -57,10 +57,11 @@ struct cache_order {
  * that `h` keeps owning, or -Exxx (-ENOSPC: no space for the cache). */
 int sandbox_cache_open(int dir, const struct cache_order *o, struct cache_holds *h, bool *ret_made,
                        struct err *e);
-/* Call when the run has ended. Its caches stay mounted for one more minute. */
+/* Marks the caches in `h` as no longer in use, when their run has ended. They stay mounted for one
+ * more minute. */
 void sandbox_cache_rest(struct cache_holds *h);
-/* Releases caches whose minute has passed or that were deleted. Returns the milliseconds until the
- * next check is due, or -1 if none is needed. */
+/* Releases the caches in `h` that have been unused for a minute or were deleted. Returns the
+ * milliseconds until the next check is due, or -1 if none is needed. */
 int sandbox_cache_check(struct cache_holds *h);
 /* Deletes caches that no run uses, least recently used first, until the total is at most
  * room_bytes. Returns how many were deleted. */
@@ -69,8 +70,9 @@ unsigned sandbox_cache_trim(int dir, uint64_t room_bytes);
 bool sandbox_cache_drop_one(int dir);
 /* The total size of all caches. */
 uint64_t sandbox_cache_bytes(int dir);
-/* Deletes caches that are too old, over the size limit or forgotten. Then writes the inventory's
- * member "caches". */
+/* Deletes caches that are older than age_ms, over the size limit or hidden by
+ * sandbox_cache_forget(). Then describes the rest in w, as the member "caches" of the node's
+ * inventory. */
 void sandbox_cache_scan(int dir, uint64_t room_bytes, uint64_t age_ms, struct json_w *w);
 /* Hides the cache "JOB/NAME", or all caches of "JOB", from later runs. This only renames files, so
  * the launcher may call it; the next inventory scan deletes them. */
@@ -81,9 +83,10 @@ void sandbox_cache_forget(int dir, const char *which);
 /* How the owners of a mount's files appear inside the sandbox. */
 enum mount_ids {
     MOUNT_IDS_PLAIN, /* unmapped, as they are on disk */
-    MOUNT_IDS_ALL,   /* the storage id range is mapped to the slot's range */
-    MOUNT_IDS_ONE,   /* one user and one group on disk are mapped to the job's */
-    MOUNT_IDS_HOST,  /* 0 to 65535 on disk are the same numbers inside */
+    /* the ids that own layers on disk (from sandbox.uid_base on) are mapped to the slot's ids */
+    MOUNT_IDS_ALL,
+    MOUNT_IDS_ONE,  /* one user and one group on disk are mapped to the job's */
+    MOUNT_IDS_HOST, /* 0 to 65535 on disk are the same numbers inside */
 };
 extern const char *const sandbox_mount_ids_names[MOUNT_IDS_HOST + 1];
 
@@ -91,9 +94,10 @@ struct volume_host {
     const char *data_dir;
     uint32_t storage_id;
     int userns;      /* any user namespace, to test whether a file system supports id mapping */
-    bool shared_ids; /* no id mapping: all jobs run with the storage ids */
+    bool shared_ids; /* no id mapping: all jobs run with the ids from storage_id on */
 };
-/* Writes the inventory's member "volumes". */
+/* Checks the volumes that `lines`, the configuration's section [volumes], defines. Describes each
+ * in w, as the member "volumes" of the node's inventory. */
 void sandbox_volume_scan(const char *lines, const struct volume_host *host, struct json_w *w);
 
 /* ---- walking paths that a job or an image controls (sys_walk.c) ---- */
@@ -108,8 +112,8 @@ struct walk_rights {
     int userns;
     uint32_t uid, gid;
 };
-/* Like sandbox_walk_dir(), but with these permissions in place of the caller's (root's). -EACCES:
- * they do not suffice. */
+/* Like sandbox_walk_dir(), but with the permissions in `rights` in place of the caller's (root's).
+ * -EACCES: they do not suffice. */
 int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *path, bool make);
 /* Like sandbox_walk_dir(), for a volume with ids=host, where a job can be any user up to 65535.
  * Creates no directories. */
@@ -151,8 +155,8 @@ struct attachments_part {
     bool gives_top; /* if the mount's top directory is empty, the job's user becomes its owner */
 };
 
-/* All attachments of one run. The strings point into the spec and into `inventory`, which this
- * struct owns. */
+/* The disk, mounts and devices of one run. The strings point into the spec and into `inventory`,
+ * which this struct owns. */
 struct attachments {
     struct json_doc *inventory;
     int disk; /* a detached mount; -1: the writable layer is a tmpfs */
@@ -162,17 +166,18 @@ struct attachments {
     struct attachments_part parts[ATTACHMENTS_PARTS_MAX];
 };
 
-/* Gathers what job->spec needs into a new job->attachments. -ENOSPC: no space for the run's disk.
- * -ENODEV: a volume or device is missing on this node. */
+/* Collects the disk, mounts and devices that job->spec asks for in a new job->attachments. -ENOSPC:
+ * no space for the run's disk. -ENODEV: a volume or device is missing on this node. */
 int sandbox_attachments_gather(struct sandbox_job *job, struct cache_holds *caches, struct err *e);
 /* Closes all descriptors, including the disk unless the caller has taken it, and frees `o`. Accepts
  * NULL; returns NULL. */
 struct attachments *sandbox_attachments_free(struct attachments *o);
-/* Attaches each part at its path. Runs in the set-up process, as root, inside the sandbox's
- * root. */
+/* Puts each mount, device node and link of job->attachments at its path. Runs in the set-up
+ * process, as root, inside the sandbox's root. */
 int sandbox_attachments_attach(const struct sandbox_job *job, struct err *e);
-/* Does the work of the devices' CDI hooks (sys_driver.c). Runs after the parts are attached, as
- * root of the job's user namespace. */
+/* Makes the driver libraries of the run's devices usable in the image, in place of the hook
+ * programs that the devices' CDI (Container Device Interface) files name. Runs after
+ * sandbox_attachments_attach() has mounted the files, as root of the job's user namespace. */
 int sandbox_driver_install(const struct sandbox_job *job, struct err *e);
 /* The MOUNT_ATTR_… flags of a part's mount. */
 uint64_t sandbox_attachments_flags(const struct attachments_part *p);

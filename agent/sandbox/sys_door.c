@@ -138,8 +138,9 @@ static int socket_of_init(const struct slot *s, int number, bool *ret_listens)
     return fd_take(&fd);
 }
 
-/* INIT_FD_DOOR is a debug run's terminal socket, unless it listens: an init of release 0.3.0 keeps
- * an IronWorker task's port at that number. */
+/* Fetches the socket at INIT_FD_DOOR from the init of an adopted run that is not a worker. It is a
+ * debug run's terminal socket, unless it listens: an init of release 0.3.0 keeps the listening
+ * socket for an IronWorker task's port at that number. */
 void sandbox_door_adopt_of_run(struct slot *s)
 {
     bool listens = false;
@@ -164,8 +165,9 @@ void sandbox_ports_adopt(struct slot *s)
     }
 }
 
-/* Uses shutdown() as well as close(), because the agent may still hold its copies of the sockets
- * when the slot's next sandbox needs the same ports. */
+/* Closes the slot's worker or terminal socket, its log pipe and its ports. Uses shutdown() as well
+ * as close(), because the agent may still hold its copies of the sockets when the slot's next
+ * sandbox needs the same ports. */
 void sandbox_door_shut(struct slot *s)
 {
     if (s->door >= 0) {

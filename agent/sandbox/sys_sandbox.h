@@ -24,16 +24,18 @@ enum { SLOT_LITTLE_BYTES = 2 * 1024 * 1024 };
 /* Everything about a slot that its spawner needs; filled by the launcher before the fork. */
 struct slot_box {
     uint32_t slot;
-    uint32_t root_id;    /* host id of the sandbox's root */
-    uint32_t init_id;    /* init's id, which no job has mapped; it owns userns */
-    uint32_t storage_id; /* first id of the range that owns the files in layers/ */
+    uint32_t root_id; /* host id of the sandbox's root */
+    uint32_t init_id; /* init's id, which no job has mapped; it owns userns */
+    /* the first of the ids that own the files in layers/ on disk ("storage ids") */
+    uint32_t storage_id;
     uint32_t agent_gid;
-    int sock;         /* socket for the launcher's requests and the spawner's reports */
-    int userns;       /* user namespace made by init_id; maps 0..65535 to root_id and up */
-    int idmap;        /* user namespace for id-mapped mounts; maps storage ids to root_id and up */
-    int netns;        /* network namespace with only a loopback; owned by userns */
-    int host_netns;   /* the host's network namespace; -1: jobs may not use it */
-    int memory_dir;   /* v1 memory cgroup, to reclaim leftover page cache; -1: none */
+    int sock;       /* socket for the launcher's requests and the spawner's reports */
+    int userns;     /* user namespace made by init_id; maps 0..65535 to root_id and up */
+    int idmap;      /* user namespace for id-mapped mounts; maps storage ids to root_id and up */
+    int netns;      /* network namespace with only a loopback; owned by userns */
+    int host_netns; /* the host's network namespace; -1: jobs may not use it */
+    /* cgroup v1: the slot's memory cgroup, to reclaim leftover page cache; -1: none */
+    int memory_dir;
     bool limit_nproc; /* there is no pids controller, so use RLIMIT_NPROC */
     bool strict;      /* sandbox.strict: root in a job has no capabilities */
     int job_oom_score;
@@ -47,7 +49,7 @@ enum spawn_kind {
     SPAWN_CLEAN = 2,  /* remove what the last run left, then report CLEANED */
     SPAWN_FORGET = 3, /* detach a layer */
     SPAWN_HOLD = 4,   /* hold a dead sandbox's mount namespace; CLEAN or DROP follows */
-    SPAWN_DROP = 5,   /* close that namespace, without a report */
+    SPAWN_DROP = 5,   /* close the namespace from SPAWN_HOLD, without a report */
 };
 enum spawn_fd {
     SPAWN_FD_SPEC, /* the spec to build from, without arguments or environment */
@@ -57,25 +59,27 @@ enum spawn_fd {
     SPAWN_FD_TAIL,
     SPAWN_FD_INDEX,
     SPAWN_FD_EXIT,
-    SPAWN_FD_CGROUP, /* the sandbox's cgroup; v2 only */
+    SPAWN_FD_CGROUP, /* the sandbox's cgroup; only with cgroup v2 */
     SPAWN_FD_NET,    /* network nat: the namespace to run in */
     SPAWN_FD_FILES,  /* the file that receives the tar archive of results */
-    /* Needed only for attachments. The set-up process closes these right after the clone. */
+    /* The descriptors from here on are needed only for a run with a disk, mounts or devices. The
+     * set-up process closes them right after the clone. */
     SPAWN_FD_INVENTORY,
     SPAWN_FD_DISKS,
     SPAWN_FD_HOST_MOUNTS,
     SPAWN_FD_HOST_ROOT,
-    SPAWN_FD_STORAGE_USERNS, /* maps the ids that volumes without an owner have on disk */
+    /* a user namespace that maps the on-disk ids of volumes without an owner */
+    SPAWN_FD_STORAGE_USERNS,
     SPAWN_FDS_MAX
 };
 struct spawn_request {
     uint32_t kind;
-    uint32_t ahead;         /* BUILD: the sandbox reports PREPARED before it waits for its run */
+    uint32_t ahead; /* BUILD: if set, the sandbox reports PREPARED before it waits for its run */
     uint32_t payload_layer; /* BUILD: the payload is the topmost layer, at <dir>/in */
     uint32_t has;           /* BUILD: one bit for each enum spawn_fd that is attached */
     uint32_t freeing;       /* BUILD: the disk of an ended run is still being freed */
     uint64_t disks_bytes;   /* BUILD: disk size of all live runs, including this one */
-    uint32_t proc_needless; /* BUILD: see struct plan_facts */
+    uint32_t proc_needless; /* BUILD: bit i is set if sandbox_masked_proc[i] needs no mask */
     char dir[SANDBOX_DIR_CAP];
     char hostname[64];   /* BUILD: the host name; "": use the spec's */
     struct digest layer; /* FORGET: the layer to detach */
@@ -99,11 +103,11 @@ enum report_kind {
     REPORT_STARTED = 3, /* the job's program runs; carries the sandbox's mount namespace */
     REPORT_FAILED = 4,  /* the spawner could not clone: rc, text */
     REPORT_CLEANED = 5,
-    /* The sandbox waits for its run: uid, gid. Carries its UTS namespace, and its secrets directory
-     * if it has one. */
+    /* The sandbox is built and waits for its run; sets uid and gid. Carries its UTS namespace, and
+     * its secrets directory if it has one. */
     REPORT_PREPARED = 6,
-    /* The exit record is written and only init is left: record. For a run that ended at once, this
-     * also has everything that STARTED has. */
+    /* The exit record is written and only init is left; sets `record`. For a run that ended at
+     * once, this also has everything that STARTED has. */
     REPORT_ENDED = 7,
     REPORT_DOOR = 8, /* carries the worker's socket and its log pipe; sent before PREPARED */
     REPORT_PORT = 9, /* carries the listening socket of one port; sent before PREPARED */
@@ -114,7 +118,7 @@ struct slot_report {
     int64_t pid;
     int64_t wall_us;
     uint64_t setup_us;
-    uint32_t attached; /* CLONED: how many layers had to be attached */
+    uint32_t attached; /* CLONED: how many image layers had to be newly mounted */
     uint32_t uid, gid; /* PREPARED: the job's ids inside the sandbox */
     union {
         char text[SANDBOX_TEXT_MAX];         /* READY, FAILED */
@@ -139,7 +143,8 @@ struct sandbox_job {
     struct sandbox_spec spec; /* the spec that the sandbox was built from; later the run's spec */
     struct sandbox_plan plan;
     int fd[SPAWN_FDS_MAX];
-    struct attachments *attachments; /* see sys_data.h; NULL: none */
+    /* the run's disk, mounts and devices (sys_data.h); NULL: none */
+    struct attachments *attachments;
     /* The members below are used from the set-up process on. */
     int null_fd;
     int uts;        /* the sandbox's UTS namespace, or -1 */
@@ -147,12 +152,12 @@ struct sandbox_job {
     int out_pipe[2];
     int err_pipe[2];
     int exec_pipe[2]; /* the job's process reports errors here; its exec closes the pipe */
-    /* Only with process_one: an empty directory for masking paths, and the socket pair (init's end
-     * first) over which init and the job's process take turns. */
+    /* Only with spec.process_one: an empty directory for masking paths, and the socket pair (init's
+     * end first) over which init and the job's process take turns to drop their privileges. */
     int empty_fd, turn[2];
     /* Files that are filled in when the run arrives. They are opened early, in directories that the
-     * image cannot interfere with. */
-    int hostname_fd, hosts_fd, payload_in, payload_out; /* payload_out is -1 for a payload layer */
+     * image cannot interfere with. payload_out is -1 if the payload is mounted as a layer. */
+    int hostname_fd, hosts_fd, payload_in, payload_out;
     int secrets_fd;   /* the secrets directory; -1: the run has no secrets */
     void *secret_env; /* pages that hold the job's secret variables until its exec; NULL: none */
     int retry_fd;     /* /run/agent/retry-after, which init reads at the end */
@@ -167,7 +172,8 @@ struct sandbox_job {
 
 /* The launcher sends orders to init as this queued signal, with an enum init_order in sigval. */
 #define INIT_SIGNAL SIGRTMIN
-enum init_order { INIT_STOP = 1 << 8, INIT_OOM = 3 << 8 }; /* also understood by an older init */
+/* An init that an older release started also understands these values. */
+enum init_order { INIT_STOP = 1 << 8, INIT_OOM = 3 << 8 };
 
 /* sys_spawner.c: the launcher's child executes the spawner with these descriptors, numbered from
  * SPAWNER_FD on. SPAWNER_BOX is a memory file with the struct slot_box, the seccomp filter and
@@ -194,7 +200,8 @@ int sandbox_init_confine(uint32_t id, struct err *e);
 /* sys_job.c: the job's first process, from clone() to exec. `arg` is the struct sandbox_job. Never
  * returns. It shares init's memory until exec, so init blocks on exec_pipe meanwhile. */
 int sandbox_job_main(void *arg);
-/* Makes the caller root of the job's user namespace, and erases the seccomp key (sys_keyed.h). */
+/* Makes the caller root of the job's user namespace. Also erases the random key with which the
+ * seccomp filter allows the system calls that build a sandbox (sys_keyed.h). */
 int sandbox_job_enter(int userns, struct err *e);
 /* Looks the spec's user up in the image. Call it after sandbox_job_enter(). */
 int sandbox_job_user(const struct sandbox_spec *s, struct sandbox_user *ret, struct err *e);
@@ -232,8 +239,8 @@ int sandbox_links_to_secrets(const struct sandbox_spec *s, const struct sandbox_
 /* sys_extensions.c: starts a Lambda worker's extensions. Runs in the job's process, right before
  * its exec. `hosts` is /etc/hosts, open for writing. */
 int sandbox_extensions_start(struct sandbox_job *job, char **env, int hosts, struct err *e);
-/* init calls this for a child that it has reaped. Returns true if the child was an extension, and
- * then writes a message to x->ended. */
+/* Was the child `pid`, which init has just reaped, a Lambda extension? If so, also writes a message
+ * about its end to x->ended. */
 bool sandbox_extensions_ended(struct sandbox_extensions *x, pid_t pid, int status);
 
 /* sys_results.c: writes the folder's contents to `out` as a tar file, and stores their size and
@@ -271,7 +278,8 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
 /* Mounts a new, still writable /dev for this sandbox over the slot's. Call it before the plan is
  * applied. */
 int sandbox_mount_own_dev(const struct slot_box *box, struct err *e);
-/* Mounts layers/<hex> read-only at l/<n>, with its owners mapped to the slot's ids. */
+/* Mounts the image layer layers/<hex> read-only at l/<n>, with its owners mapped to the slot's ids.
+ */
 int sandbox_mount_attach_layer(const struct slot_box *box, const char *hex, unsigned n,
                                struct err *e);
 int sandbox_mount_detach_layer(unsigned n);
@@ -280,9 +288,9 @@ int sandbox_mount_detach_layer(unsigned n);
  * current cgroup. */
 void sandbox_mount_group_again(const char *controllers);
 
-/* sys_cgroup.c, v1 only: replaces the slot's memory cgroup `dir`, which must hold only the caller,
- * with a new one of the same name. `dir` then refers to the new cgroup. The old cgroup's page cache
- * stays in memory but is charged to no slot. On -Exxx nothing has changed. */
+/* sys_cgroup.c, only for cgroup v1: replaces the slot's memory cgroup `dir`, which must hold only
+ * the caller, with a new one of the same name. `dir` then refers to the new cgroup. The old
+ * cgroup's page cache stays in memory but is charged to no slot. On -Exxx nothing has changed. */
 int sandbox_cgroup_renew(int dir, uint32_t slot);
 
 /* sys_caps.c */
@@ -297,12 +305,14 @@ int sandbox_caps_keep_only(uint64_t caps, struct err *e); /* sets permitted and 
 /* sys_seccomp.c: the launcher builds the seccomp filters once. These flags select the variant. */
 enum filter_kind {
     FILTER_STRICT = 1, /* also refuses chroot, ptrace and process_vm_* */
-    FILTER_GATED = 2,  /* allows the calls that build sandboxes, given the key (sys_keyed.h) */
+    /* Also allows the calls that build sandboxes, if they pass a secret key (sys_keyed.h). */
+    FILTER_GATED = 2,
 };
 int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e);
 /* Loads a filter built without FILTER_GATED. Needs no_new_privs or root's privileges. */
 int sandbox_filter_load(const struct sock_fprog *filter, struct err *e);
-/* Loads a FILTER_GATED filter with a new random key. Only sandbox_seccomp_key() keeps the key. */
+/* Loads a FILTER_GATED filter, with a new random key for the calls that build sandboxes. Afterwards
+ * only sandbox_seccomp_key() knows that key. */
 int sandbox_filter_load_gated(const struct sock_fprog *filter, struct err *e);
 
 /* sys_ipc.c: moves the caller into a new IPC namespace, unless its current one is empty. No process
@@ -344,8 +354,8 @@ int sandbox_userns_netns(int userns, int *ret_netns, struct err *e);
 void sandbox_rlimits_apply(const struct sandbox_limits *l, bool limit_nproc);
 /* Sets RLIMIT_MEMLOCK. Call it in the set-up process, which may still raise a hard limit. */
 void sandbox_rlimit_memlock(const struct sandbox_spec *s);
-/* Sets the limits that will apply to all ids of a new user namespace together. Call it before
- * creating the namespace. pids_max 0: no process limit. */
+/* Sets the rlimits for pending signals and processes that will apply to all ids of a new user
+ * namespace together. Call it before creating the namespace. pids_max 0: no process limit. */
 void sandbox_rlimits_of_namespace(uint64_t pids_max);
 void sandbox_rlimit_raise_nofile(void);
 

@@ -32,8 +32,9 @@ int sandbox_dns_start(struct loop *l, struct sandbox_client *client, const char 
 /* Closes the proxy. on_closed is called from the loop, after the proxy has been freed. */
 void sandbox_dns_close(struct sandbox_dns *d, void (*on_closed)(void *arg), void *arg);
 
-/* Serves a run's UDP queries until sandbox_dns_end(). Takes ownership of fd. Copies the rules of
- * kind EGRESS_NAME. On -ENOMEM or another -Exxx, the run's queries get no answers. */
+/* Serves the DNS queries that a run sends to the UDP socket fd, until sandbox_dns_end(). Takes
+ * ownership of fd. `rules` is the run's egress list, of which the entries of kind EGRESS_NAME are
+ * copied. On -ENOMEM or another -Exxx, the run's queries get no answers. */
 int sandbox_dns_serve(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int fd,
                       const struct egress_rule *rules, size_t n);
 /* Also serves the run over TCP. Takes ownership of fd, a bound socket; does nothing if fd is -1. */
@@ -42,7 +43,8 @@ void sandbox_dns_serve_tcp(struct sandbox_dns *d, struct ulid run, uint32_t atte
 struct sandbox_refused sandbox_dns_refused(struct sandbox_dns *d, struct ulid run,
                                            uint32_t attempt);
 void sandbox_dns_end(struct sandbox_dns *d, struct ulid run, uint32_t attempt);
-/* Call this from the sandbox client's egress_set event. */
+/* Sends the run the DNS answers that were held back until the launcher had opened their addresses.
+ * Call this from the sandbox client's egress_set event. */
 void sandbox_dns_egress_set(struct sandbox_dns *d, struct ulid run, uint32_t attempt, int rc);
 
 #endif

@@ -17,12 +17,12 @@ static const char *const names[SANDBOX_PARTS] = { "stdout", "stderr", "stderr.ta
                                                   "exit" };
 
 struct sandbox_output {
-    int dir; /* the attempt's directory; -1: the output comes from a row */
+    int dir; /* the attempt's directory; -1: the output was one stored value (a "row") */
     struct body parts[SANDBOX_PARTS];
 };
 
-/* Returns one part, opening its file now if necessary: the output may have been opened while its
- * directory was still being filled. */
+/* Returns one of the output's files, opening it now if necessary: the output may have been opened
+ * while its directory was still being filled. */
 static const struct body *part_of(struct sandbox_output *o, enum sandbox_part part)
 {
     if (!body_exists(&o->parts[part]) && o->dir >= 0) {
@@ -36,14 +36,15 @@ static const struct body *part_of(struct sandbox_output *o, enum sandbox_part pa
  * it deletes or reuses the files, and it never reuses an open file. */
 static int open_parts(struct sandbox_output *o, int runs_dirfd, const char *name)
 {
-    /* When the agent fills a directory, it creates stdout last. */
+    /* Open stdout first: when the agent fills a directory, it creates stdout last. */
     int rc = body_of_file(o->dir, names[SANDBOX_PART_STDOUT], &o->parts[0]);
 
     for (size_t i = 1; rc == 0 && i < SANDBOX_PARTS; i++) {
         rc = body_of_file(o->dir, names[i], &o->parts[i]);
         rc = rc == -ENOENT ? 0 : rc;
     }
-    /* If the directory is removed without a rename, stdout is deleted first. */
+    /* Check the name through stdout: if the directory is removed without a rename, that file is
+     * deleted first. */
     char path[SANDBOX_DIR_CAP + 8];
     (void)snprintf(path, sizeof path, "%s/stdout", name);
     return faccessat(runs_dirfd, path, F_OK, 0) != 0 ? -errno : rc;
@@ -160,8 +161,9 @@ void sandbox_output_worker(const struct sandbox_output *o, struct ulid *ret_work
     *ret_number = cur_le32(&c);
 }
 
-/* Can the streams be read yet? A replica received by release 0.3.0 has no file for an empty log,
- * but it is complete once it has its exit record, which was written last. */
+/* Can stdout and stderr be read yet? They can once the file `stderr` exists. An output that release
+ * 0.3.0 copied from another node has no such file if the log is empty, but it is complete once it
+ * has its exit record, which was written last. */
 static bool has_streams(struct sandbox_output *o)
 {
     struct sandbox_result r;
@@ -170,8 +172,8 @@ static bool has_streams(struct sandbox_output *o)
     return body_exists(part_of(o, SANDBOX_PART_STDERR)) || sandbox_output_result(o, &r, NULL) == 0;
 }
 
-/* The log's layout and current length. Until the tail has a header, the whole log is in the
- * head. */
+/* The layout and current length of a run's log. Until the file `stderr.tail` has a header, the
+ * whole log is in the file `stderr`. */
 struct log_state {
     struct log_shape shape;
     uint64_t total;
@@ -188,7 +190,8 @@ static struct log_state log_state(struct sandbox_output *o, enum sandbox_stream 
         st.shape = (struct log_shape){ .head = UINT64_MAX, .ring = 1 };
         return st;
     }
-    /* The agent's output writer creates the tail only when the log outgrows its head. */
+    /* The file `stderr.tail` may be missing: for a worker's run, the agent creates it only when the
+     * log outgrows the file `stderr`. */
     if (body_pread(part_of(o, SANDBOX_PART_TAIL), header, sizeof(header), 0) != LOG_HEADER ||
         sandbox_log_header_decode(header, &st.shape, &st.total) < 0) {
         st.total = body_size(&o->parts[SANDBOX_PART_STDERR]);
@@ -221,8 +224,9 @@ int sandbox_output_stat(struct sandbox_output *o, enum sandbox_stream s,
     return 0;
 }
 
-/* Reading the log's ring buffer can race with init's writes. So this reads the header again
- * afterwards, and retries if the bytes may have been overwritten. */
+/* Reads the log's next bytes from *pos on, or the marker for a gap in it. Reading the ring buffer
+ * can race with init's writes. So this reads the header again afterwards, and retries if the bytes
+ * may have been overwritten. */
 static int read_log(struct sandbox_output *o, uint64_t *pos, void *dst, size_t n, size_t *ret_n,
                     struct err *e)
 {
@@ -293,9 +297,9 @@ static bool index_read(const struct sandbox_output *o, uint64_t entry, enum sand
     return true;
 }
 
-/* Returns the offset where the current index entry's bytes end: that of the stream's next entry, or
- * UINT64_MAX. That entry may be far away and is needed for every chunk, so the search resumes at
- * m->next. */
+/* Returns the offset in stream s where the bytes of index entry m->entry end: the offset in that
+ * stream's next entry, or UINT64_MAX if there is none. The next entry may be far away and is needed
+ * for every chunk, so the search resumes at m->next. */
 static uint64_t index_end(const struct sandbox_output *o, struct sandbox_merge *m,
                           enum sandbox_stream s)
 {
@@ -324,7 +328,8 @@ static int merge_take(struct sandbox_output *o, struct sandbox_merge *m, enum sa
         return rc;
     }
     if (pos == m->pos[s] + *ret_n && *ret_n > want) {
-        pos = m->pos[s] + want; /* not a gap marker: return only this entry's bytes */
+        /* We read more than `want`, and it is not a "bytes left out" marker: cut it at `end`. */
+        pos = m->pos[s] + want;
         *ret_n = want;
     }
     m->pos[s] = *ret_n > 0 ? pos : m->pos[s];

@@ -60,8 +60,8 @@ int sandbox_scribe_new(int dirfd, struct ulid run, uint32_t attempt, uint64_t lo
     s->dir = sys_open_dir(dirfd, name, true);
     const struct log_shape shape = sandbox_log_shape_of(log_bytes);
     /* The directory of a small output is removed when the run ends, so a reader must be able to
-     * open all its files at once. An output can be small and have a tail only if the log's head is
-     * short, so only then is the tail created up front. */
+     * open all its files at once. A small output can need `stderr.tail` only if the file `stderr`
+     * has little capacity (shape.head), so only then is `stderr.tail` created up front. */
     const int tail = s->dir >= 0 && shape.head < SANDBOX_ROW_PARTS_MAX
                          ? make_file(s->dir, "stderr.tail", 0)
                          : -1;
@@ -103,8 +103,8 @@ int sandbox_scribe_add(struct sandbox_scribe *s, enum sandbox_stream stream, str
                        int64_t wall_us)
 {
     struct pump_stream *to = stream == SANDBOX_STDOUT ? &s->pump.out : &s->pump.err;
-    /* Create the tail on demand: few logs outgrow their head, and creating a file takes longer than
-     * a short run. */
+    /* Create `stderr.tail` on demand: few logs outgrow the file `stderr`, and creating a file takes
+     * longer than a short run. */
     if (stream == SANDBOX_STDERR && to->tail < 0 && to->error == 0 &&
         to->total + bytes.n > to->shape.head) {
         to->tail = make_file(s->dir, "stderr.tail", 0);

@@ -143,8 +143,9 @@ static bool is_open(const struct dns_run *r, const struct egress_net *net)
     return false;
 }
 
-/* Asks the launcher to open those of the answer's addresses that are not open yet. Returns how many
- * addresses the run's rules allow, new or not, or -ENOBUFS if the run's address list is full. */
+/* Asks the launcher to let the run reach those of a DNS answer's addresses that its firewall rules
+ * do not allow yet. Returns how many addresses the run's egress list covers, new or not, or
+ * -ENOBUFS if the run's address list is full. */
 static int open_addresses(struct dns_run *r, const struct dns_question *question,
                           const struct dns_addr *addrs, size_t n)
 {
@@ -185,8 +186,10 @@ static int open_addresses(struct dns_run *r, const struct dns_question *question
     return full ? -ENOBUFS : listed;
 }
 
-/* Some names resolve to different addresses every time, and eventually fill the run's list of open
- * addresses. Once it is full, substitute the last answer whose addresses were all opened. */
+/* Makes sure that q's answer has addresses that the run may reach; `listed` is the result of
+ * open_addresses(). Some names resolve to different addresses every time, and eventually fill the
+ * run's list of open addresses. So this saves answers whose addresses were all opened, and
+ * substitutes the name's last one once the list is full. */
 static void answer_usable(struct dns_query *q, int listed)
 {
     struct dns_run *r = q->run;

@@ -11,7 +11,7 @@
 
 enum { RESOLVERS_MAX = 4 };
 
-/* A saved answer whose addresses have all been opened for the run. */
+/* A saved DNS answer whose addresses have all been opened for the run in the firewall. */
 struct dns_kept {
     struct dns_question question;
     size_t len;
@@ -31,11 +31,11 @@ struct dns_run {
     struct ulid run;
     uint32_t attempt;
     unsigned under_way;
-    uint64_t asked, set; /* egress requests sent to the launcher, and responses received */
+    uint64_t asked, set; /* requests to the launcher to open addresses, and its responses */
     struct egress_rule *rules;
     size_t rules_len;
     bool only_names;         /* the egress list has only names, so other names get NXDOMAIN */
-    struct egress_net *open; /* addresses already requested, to avoid duplicate requests */
+    struct egress_net *open; /* addresses that the launcher was already asked to open */
     size_t open_len;
     struct dns_kept *kept; /* KEPT_MAX saved answers; NULL until `open` is half full */
     size_t kept_len;
@@ -60,8 +60,10 @@ struct dns_query {
     struct dns_question question;
     struct sockaddr_storage from;
     struct dns_conn *conn; /* the query's TCP connection; NULL: it came by UDP from `from` */
-    uint64_t waits_for;    /* hold the answer until run->set reaches this; 0: no answer yet */
-    size_t len;            /* length of the message: first the query, later the answer */
+    /* Hold the answer back until run->set reaches this number, when the launcher has opened its
+     * addresses; 0: no answer yet. */
+    uint64_t waits_for;
+    size_t len; /* length of the message: first the query, later the answer */
     uint8_t message[DNS_MESSAGE_MAX];
     uint8_t *large; /* an answer too large for `message`; else NULL */
 };

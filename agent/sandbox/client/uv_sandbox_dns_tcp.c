@@ -166,7 +166,8 @@ static void conn_take(struct dns_run *r)
     }
 }
 
-/* A connection has closed: accepts waiting connections as far as the limits allow. */
+/* Accepts the runs' waiting connections as far as the limits allow. Called when a connection has
+ * closed. */
 static void accept_next(struct sandbox_dns *d)
 {
     LIST_EACH_SAFE (at, &d->runs) {

@@ -35,8 +35,9 @@ struct ext4_volume {
     uint8_t uuid[16];
 };
 
-/* Generates the nth block to write (n counts from 0), and gives its byte offset. Returns false when
- * there are no more blocks. The last block holds the superblock. */
+/* Generates the nth of the file system's non-zero blocks (counting from 0) in dst, and gives its
+ * byte offset on the device. Returns false when there are no more blocks. The last block holds the
+ * superblock. */
 bool sandbox_ext4_block(const struct ext4_volume *v, uint32_t nth, uint8_t dst[EXT4_BLOCK],
                         uint64_t *ret_offset);
 

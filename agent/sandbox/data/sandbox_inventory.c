@@ -1,4 +1,5 @@
-/* Looking things up in an inventory (DATA.md). Pure. */
+/* Looks devices up in a node's inventory, the JSON that describes its disk, volumes, caches and
+ * devices (DATA.md). Pure. */
 #include "agent/sandbox/sandbox.h"
 
 const struct json *sandbox_inventory_device(const struct json_doc *inventory, struct str id)

@@ -22,7 +22,7 @@ enum {
     OLD_COUNT_AT = 12,
     OLD_HEADER_BYTES = 16,
     OLD_ENTRY_BYTES = 12,
-    SECTION_BYTES = 16, /* tag, flags, offset, size */
+    SECTION_BYTES = 16, /* an entry of the extension: tag, flags, offset, size */
     SECTIONS_MAX = 16,
     TAG_HWCAPS = 1, /* the tag of a section that lists string offsets */
 #if defined(__aarch64__)

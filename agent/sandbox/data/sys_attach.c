@@ -56,7 +56,8 @@ static struct answer ask_child(const struct sandbox_job *job,
     return answer;
 }
 
-/* Looks up the job's ids. If the image has no such user, the job's process reports that later. */
+/* Looks up the job's user and group ids in the image. If it has no such user, the job's process
+ * reports that later. */
 static void find_user(const struct sandbox_job *job, struct answer *ret)
 {
     static struct sandbox_user u;
@@ -121,8 +122,8 @@ static int make_entry(const struct attach *a, const struct attachments_part *p)
         return dir;
     }
     if (p->kind == PART_NODE) {
-        /* A job may have several users. The host's root owns the node, so the mode applies equally
-         * to all of them. */
+        /* A device node. A job may have several users; the host's root owns the node, so the mode
+         * applies equally to all of them. */
         const mode_t mode = (p->no_read ? 0 : 0444) | (p->read_only ? 0 : 0222);
         return mknodat(dir, name, S_IFCHR | mode, p->device) < 0 && errno != EEXIST ? -errno : 0;
     }
@@ -136,8 +137,8 @@ static int make_entry(const struct attach *a, const struct attachments_part *p)
 
 /* ---- mounts ---- */
 
-/* Sets *ret to a user namespace that maps the part's file owners. Leaves *ret unchanged if no
- * mapping is needed. */
+/* Sets *ret to a user namespace that maps the owners of the files in the mount p. Leaves *ret
+ * unchanged if no mapping is needed. */
 static int map_of(const struct attach *a, const struct attachments_part *p, int *ret, struct err *e)
 {
     const struct userns_ids one = { .inside = p->uid,

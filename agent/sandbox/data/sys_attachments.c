@@ -1,7 +1,7 @@
 /*
- * Gathers a run's attachments in the spawner, before the clone. Each disk, volume, cache and device
- * in the spec becomes a detached mount or a step for sys_attach.c. The spec has only names; the
- * paths come from the inventory, which only root writes.
+ * Gathers a run's "attachments" (its disk, volumes, caches and devices) in the spawner, before the
+ * clone. Each of them becomes a detached mount or a step for sys_attach.c. The spec has only names;
+ * the paths come from the node's inventory, which only root writes.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -33,8 +33,9 @@ static uint64_t less(uint64_t a, uint64_t b)
     return a > b ? a - b : 0;
 }
 
-/* Adds a part, unless its path is already taken, as devices of one kind share most of their parts.
- * Returns NULL for a duplicate, or if the list is full (check o->len). */
+/* Adds a part (a mount, device node or link) at the path `at`, unless that path is already taken,
+ * as devices of one kind share most of their parts. Returns NULL for a duplicate, or if the list is
+ * full (check o->len). */
 static struct attachments_part *part_add(struct attachments *o, enum part_kind kind, const char *at,
                                          const char *name)
 {
@@ -88,7 +89,8 @@ static int gather_disk(struct sandbox_job *job, struct cache_holds *caches, stru
     return disk < 0 ? disk : 0;
 }
 
-/* A missing cache never fails the run: the job then gets an ordinary directory. */
+/* Mounts the cache that m names, creating it if necessary, and stores the mount in p. A missing
+ * cache never fails the run: the job then gets an ordinary directory. */
 static void gather_cache(struct sandbox_job *job, const struct needs_mount *m,
                          struct attachments_part *p, struct cache_holds *caches)
 {
@@ -261,8 +263,9 @@ static int clone_recursive(const struct attachments_part *p, int dir)
                : -1;
 }
 
-/* Opens a part's source on the host and clones its mount. The inventory has a volume's resolved
- * path, so a symbolic link in that path is new, and is refused. */
+/* Opens p->source on the host, and clones its mount into p->fd; for a device node it only reads the
+ * device number. The inventory has a volume's resolved path, so a symbolic link in that path is
+ * new, and is refused. */
 static int host_open(const struct sandbox_job *job, struct attachments_part *p, struct err *e)
 {
     const bool data = p->kind == PART_DATA;
@@ -274,7 +277,7 @@ static int host_open(const struct sandbox_job *job, struct attachments_part *p, 
         return err_say(e, -ENODEV, "'%.60s' needs '%.150s', which is missing on this node", p->name,
                        p->source);
     }
-    p->device = st.st_rdev; /* the number may have changed if the driver was reloaded */
+    p->device = st.st_rdev; /* the device number may have changed if the driver was reloaded */
     if (p->kind == PART_NODE) {
         return 0;
     }
@@ -314,8 +317,9 @@ static int host_main(void *arg)
     return 0;
 }
 
-/* A mount can be cloned only from inside its namespace. So a child that shares our memory and
- * descriptors enters the host's namespace while we wait, and the spawner itself never does. */
+/* Opens the host's files and clones its mounts for job->attachments. A mount can be cloned only
+ * from inside its namespace. So a child that shares our memory and descriptors enters the host's
+ * namespace while we wait, and the spawner itself never does. */
 static int host_visit(struct sandbox_job *job, struct err *e)
 {
     static char stack[HOST_STACK] __attribute__((aligned(64)));

@@ -29,7 +29,8 @@ enum {
     TICK_MS = 500, /* how often a spawner checks whether a cache that it holds was deleted */
     BYTES_A_FILE = 8192,
     FILES_LEAST = 8192,
-    AGAIN_TRIES = 3000, /* 10 ms apart, while an ending mount writes its dirty pages */
+    /* tries to mount a cache, 10 ms apart, while its last mount is still flushing */
+    AGAIN_TRIES = 3000,
 };
 
 static const char making[] = ".new";
@@ -257,7 +258,8 @@ static int cache_make(int dir, const char *name, const struct cache_order *o,
                       const struct ext4_shape *shape, struct err *e)
 {
     const uint64_t size = sandbox_ext4_size(shape);
-    /* The requested size counts file contents. The file system's metadata may exceed the limit. */
+    /* `others` is the space that other caches may keep. The requested size counts only file
+     * contents, so the new cache's metadata may exceed the limit. */
     const uint64_t others = o->room_bytes > o->bytes ? o->room_bytes - o->bytes : 0;
     AUTO_MEM struct caches *all = list_read(dir);
     if (all != NULL && o->bytes <= o->room_bytes) {
@@ -327,8 +329,9 @@ static void hold_end(struct cache_holds *h, size_t i)
     h->v[i] = h->v[--h->len];
 }
 
-/* Records that the run uses a cache, and takes ownership of `file` and `mount`. An earlier run's
- * hold on the same cache is released only now, so that its file system stays mounted throughout. */
+/* Records in h that the run uses a cache, and takes ownership of `file` and `mount`. An earlier
+ * run's entry for the same cache is released only now, so that its file system stays mounted
+ * throughout. */
 static void hold_add(struct cache_holds *h, int file, int mount)
 {
     struct flock lock = first_byte(F_RDLCK);

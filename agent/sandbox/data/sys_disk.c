@@ -184,8 +184,9 @@ static const char *loop_next(DIR *d, char path[PATH_MAX])
 
 /* ---- mounts ---- */
 
-/* Mounts the loop device's node in `nodes`. The kernel resolves the source's name from the working
- * directory, so this changes it briefly. */
+/* Mounts the ext4 on the loop device whose node is in the directory `nodes`. Returns the detached
+ * mount or -Exxx. The kernel resolves the node's name from the working directory, so this changes
+ * that briefly. */
 static int ext4_mount(int nodes, bool durable, struct err *e)
 {
     AUTO_FD int here = sys_open_dir(AT_FDCWD, ".", true);
@@ -210,8 +211,10 @@ int sandbox_disk_mount(int file, bool durable, struct err *e)
     return loop < 0 ? loop : ext4_mount(nodes, durable, e);
 }
 
-/* Two loop devices on one file would corrupt it, whereas two mounts of one device share the file
- * system. An open device keeps its backing file, so the file that we compare is the one mounted. */
+/* Finds the loop device that already has `file` as its backing file, and mounts that device again.
+ * A second loop device on the file would corrupt it, whereas two mounts of one device share the
+ * file system. The device is held open from the comparison of inodes until the mount, so its
+ * backing file cannot change in between. */
 int sandbox_disk_mount_again(int file, const char *name, struct err *e)
 {
     char path[PATH_MAX];
@@ -257,7 +260,8 @@ int sandbox_disk_end(int mount)
 
 /* ---- for the inventory ---- */
 
-/* This test mounts nothing, because the kernel logs every ext4 mount and unmount. */
+/* Tests whether runs can have disks in `dir`: that needs loop devices, ext4 and fallocate(). It
+ * mounts no disk, because the kernel logs every ext4 mount and unmount. */
 int sandbox_disk_try(int dir, struct err *e)
 {
     AUTO_FD int nodes = nodes_open(e);

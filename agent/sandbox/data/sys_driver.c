@@ -1,5 +1,6 @@
 /*
- * Does the work of the devices' CDI hooks once their files are mounted. It sets up the folder of
+ * Makes a device's driver usable in the image once its files are mounted. This replaces the hook
+ * programs that the device's CDI (Container Device Interface) file names. It sets up the folder of
  * the driver's libraries, CUDA's compatibility libraries, the linker's cache and NVIDIA's
  * application profile. All of that reads or changes the image, so it runs as root of the job's user
  * namespace, without privileges on the host.
@@ -117,8 +118,8 @@ static int link_libraries(struct driver *d, const struct json *device, struct er
         if (rc < 0 && rc != -EEXIST) {
             return err_set(e, rc, "link the library '%.100s'", name);
         }
-        /* Prefer the library's real folder in the cache, because scripts look for other driver
-         * files there. */
+        /* In /etc/ld.so.cache, prefer the library's real folder to our folder of links, because
+         * scripts look for other driver files there. */
         const struct str folder =
             str_slice(str_of(target), 0, (size_t)str_rfind(str_of(target), '/'));
         const bool is_there = strcmp(target + folder.n + 1, name) == 0;
@@ -158,7 +159,8 @@ static int update_cache(struct driver *d, struct err *e)
 
 /* ---- the application profile ---- */
 
-/* Tells EGL and Vulkan which of the machine's GPUs the run has, with one bit per minor number. */
+/* Writes NVIDIA's application profile, which tells EGL and Vulkan which of the machine's GPUs the
+ * run has, with one bit per minor number. */
 static int write_profile(const struct driver *d, const struct attachments *o, struct err *e)
 {
     static const char path[] = "/etc/nvidia/nvidia-application-profiles-rc.d/10-container.conf";

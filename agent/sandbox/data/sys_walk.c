@@ -61,8 +61,8 @@ int sandbox_walk_dir(int root, const char *path, bool make)
     return fd_take(&dir);
 }
 
-/* Uses raw system calls: the C library's wrappers would act on the threads of the process whose
- * memory the caller shares. */
+/* Gives the calling process the file permissions in `rights`. Uses raw system calls: the C
+ * library's wrappers would act on the threads of the process whose memory the caller shares. */
 static int take_rights(const struct walk_rights *rights)
 {
     const bool as_root = rights->userns >= 0;
@@ -100,8 +100,8 @@ static int walk_main(void *arg)
     return 0;
 }
 
-/* A process cannot leave a user namespace, so a child that shares our memory and descriptors
- * walks. */
+/* Opens `path` below `root` with the permissions in `rights`. A process cannot leave a user
+ * namespace again, so a child that shares our memory and descriptors does that. */
 int sandbox_walk_dir_as(const struct walk_rights *rights, int root, const char *path, bool make)
 {
     static char stack[64 * 1024] __attribute__((aligned(64)));
@@ -128,7 +128,8 @@ static bool some_user_enters(const struct stat *st)
            (st->st_gid < IDS_PER_SLOT && (st->st_mode & S_IXGRP) != 0);
 }
 
-/* Walks as the host's root, and then checks each directory on the way back up. */
+/* Opens `path` below `root` as the host's root. Then checks, on the way back up, that some user of
+ * a job could enter each directory; -EACCES if not. */
 int sandbox_walk_dir_of_host(int root, const char *path)
 {
     AUTO_FD int dir = open_dir(root, path);

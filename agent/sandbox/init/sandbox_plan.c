@@ -116,7 +116,8 @@ static void plan_upper(struct sandbox_plan *p, const struct sandbox_spec *s,
     char hosts[SANDBOX_HOSTS_CAP];
     (void)sandbox_plan_hosts(s->hostname, hosts);
     add_file(p, "u/d/etc/hosts", keep(p, "%s", hosts), 0644);
-    add_file(p, "u/d/run/agent/retry-after", "", 0666); /* init reads it at the end */
+    /* The job may write a retry delay here, which init reads when the job has ended. */
+    add_file(p, "u/d/run/agent/retry-after", "", 0666);
     if (s->secrets) {
         add_dir(p, "u/d/run/agent/secrets", 0555);
     }
@@ -142,7 +143,7 @@ static void plan_base(struct sandbox_plan *p, const char *at, const char *resolv
     add_file(p, keep(p, "%s/run/agent/response", at), "", 0666);
 }
 
-/* The v1 controllers in which programs look up their own limits. */
+/* The cgroup v1 controllers in which programs look up their own limits. */
 static const char *const groups_wanted[] = { "memory", "cpu", "cpuacct", "cpuset", "pids" };
 
 static bool has_one_of(struct str controllers, const char *const wanted[], size_t n)
@@ -158,8 +159,8 @@ static bool has_one_of(struct str controllers, const char *const wanted[], size_
     return false;
 }
 
-/* Mounts a v1 hierarchy at a directory named after all its controllers ("cpu,cpuacct"), and adds a
- * link to it for each controller. */
+/* Plans the mount of a cgroup v1 hierarchy at a directory named after all its controllers
+ * ("cpu,cpuacct"), and a link to it for each controller. */
 static void plan_group(struct sandbox_plan *p, struct str controllers)
 {
     const char *all = keep(p, "%.*s", STR_ARG(controllers));
@@ -174,9 +175,9 @@ static void plan_group(struct sandbox_plan *p, struct str controllers)
     }
 }
 
-/* Plans /sys/fs/cgroup as on a v1 host: a tmpfs with a directory per hierarchy. Each line of
- * s->groups looks like "4:memory:/path". A hierarchy in which the spawner is not in the slot's
- * cgroup is skipped, since it would show the names of other cgroups. */
+/* Plans /sys/fs/cgroup as on a host with cgroup v1: a tmpfs with a directory per hierarchy. Each
+ * line of s->groups looks like "4:memory:/path". A hierarchy in which the spawner is not in the
+ * slot's cgroup is skipped, since it would show the names of other cgroups. */
 static void plan_groups(struct sandbox_plan *p, const struct plan_slot *s)
 {
     struct str rest = s->groups;
@@ -270,7 +271,8 @@ static void plan_kernel(struct sandbox_plan *p, const struct sandbox_spec *s,
     shm->size = s->limits.shm_bytes;
     shm->inodes = SHM_INODES;
     shm->mode = 01777;
-    /* Mounted empty and owned by the sandbox's root. The launcher fills it (sys_secrets.c). */
+    /* The tmpfs for secrets is mounted empty and owned by the sandbox's root. The launcher fills it
+     * (sys_secrets.c). */
     if (s->secrets) {
         struct plan_step *secrets = add(p, PLAN_SECRETS, "r/run/agent/secrets", "");
         secrets->size = SANDBOX_SECRETS_BYTES + SANDBOX_SECRETS_MAX * 4096;

@@ -42,7 +42,8 @@ static bool next_entry(struct str *text, size_t *lines, struct str *f, size_t n)
     return false;
 }
 
-/* Finds a passwd entry by *uid, or by name if `uid` is NULL. */
+/* Finds a passwd entry by *uid, or by name if `uid` is NULL, and stores its ids and home in *ret.
+ * Returns false if there is none. */
 static bool passwd_find(struct str text, struct str name, const uint32_t *uid,
                         struct sandbox_user *ret)
 {

@@ -70,9 +70,9 @@ static int list(const char *folder, struct sandbox_extensions *x, size_t *ret_le
     return rc;
 }
 
-/* Posts the extensions' names to the agent, which holds the first payload back until they have
- * registered. The agent gets the listening socket only after our exec, so we do not wait for a
- * response. The request stays queued there, ahead of all others. */
+/* Posts the names of the Lambda extensions to the agent, which holds the worker's first payload
+ * back until they have registered. The agent gets the listening socket only after our exec, so we
+ * do not wait for a response. The request stays queued there, ahead of all others. */
 static int announce(const struct sandbox_extensions *x, size_t len, struct err *e)
 {
     const struct sockaddr_in door = { .sin_family = AF_INET,

@@ -16,7 +16,8 @@ static uint8_t hits_of(const struct statfs *s, uint8_t full)
                      (s->f_files != 0 && s->f_ffree == 0 ? SANDBOX_HIT_FILES : 0));
 }
 
-/* statfs() on the overlay at "/" reports the upper layer's file system. */
+/* Updates r's disk peaks and, with `hits`, flags the file systems that are full. statfs() on the
+ * overlay at "/" reports the file system of its upper, writable layer. */
 void sandbox_hits_check(struct sandbox_result *r, bool hits)
 {
     struct statfs s;

@@ -30,8 +30,8 @@ enum { PIPE_BYTES = 1 << 20, OOM_GRACE_US = 50000, JOB_STACK = 128 * 1024 };
  * is taken to have been ended by the shutdown. */
 enum { SHUTDOWN_US = 90 * 1000000 };
 
-/* STARTED is reported this long after the start, so that a very short run needs only one
- * message. */
+/* init reports STARTED to the launcher this long after the job's exec, so that a very short run
+ * needs only one message. */
 enum { REPORT_AFTER_US = 1000 };
 
 enum { PROGRESS_US = 1000000 };
@@ -53,7 +53,9 @@ struct init {
     uint64_t all_us;      /* when all remaining processes get the stop signal; 0: not pending */
     uint64_t shutdown_us; /* when SIGTERM came from outside the sandbox; 0: never */
     enum sandbox_reason why; /* why init ended the job; 0: it ended by itself */
-    uint64_t filter_key;     /* the seccomp key, kept only to read the job's results at the end */
+    /* The key that the seccomp filter demands for setns() (sys_keyed.h). It is kept only to enter
+     * the job's user namespace at the end, to read the job's results. */
+    uint64_t filter_key;
 };
 
 /* Sends a STARTED or ENDED report. Whichever comes first carries the mount namespace. */
@@ -199,9 +201,9 @@ static void init_bequeath(const struct init *in)
     sandbox_rlimit_memlock(&in->job->spec);
 }
 
-/* init switches to an id that no job has, and stays outside the job's user namespace, so no job
- * process has any rights over it. That id owns the namespace, so init has full rights over the
- * job. */
+/* Switches the caller to user and group `id` and drops all capabilities. init does so with an id
+ * that no job has, and stays outside the job's user namespace, so no job process has any rights
+ * over it. That id owns the namespace, so init has full rights over the job. */
 int sandbox_init_confine(uint32_t id, struct err *e)
 {
     if (setgroups(0, NULL) < 0 || setresgid(id, id, id) < 0 || setresuid(id, id, id) < 0 ||
@@ -216,15 +218,18 @@ static bool has_results(const struct init *in)
     return in->job->fd[SPAWN_FD_FILES] >= 0;
 }
 
-/* A job that is process 1 was cloned as root, in order to mount its own /proc. It shares our
- * memory, so we take turns: it drops its privileges, then init does, then the job continues. */
+/* Drops init's privileges when the job is process 1. Such a job was cloned as root, in order to
+ * mount its own /proc. It shares our memory, so we take turns: it drops its privileges, then init
+ * does, then the job continues. */
 static int init_take_turns(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
     char c = 0;
     (void)close(job->turn[1]); /* not set to -1: the job's process shares this memory */
     (void)close(job->empty_fd);
-    (void)!read(job->turn[0], &c, 1); /* end of file: it failed, and reports that in exec_pipe */
+    /* Wait for our turn. On end of file the job's process has failed, and reports that in
+     * exec_pipe. */
+    (void)!read(job->turn[0], &c, 1);
     int rc = sandbox_init_confine(job->box->init_id, e);
     if (rc == 0) {
         (void)send(job->turn[0], &c, 1, MSG_NOSIGNAL);
@@ -233,8 +238,9 @@ static int init_take_turns(struct init *in, struct err *e)
     return rc;
 }
 
-/* A sandbox that is built ahead reads the job's note files once as a warm-up. At the end of the
- * run, when latency matters, the overlay has then cached both names and this code is paged in. */
+/* Reads the job's progress and response files once, as a warm-up in a sandbox that is built ahead.
+ * At the end of the run, when latency matters, the overlay has then cached both names and this code
+ * is paged in. */
 static void init_rehearse(const struct init *in)
 {
     sandbox_note_take(in->job->fd[SPAWN_FD_EXIT], SANDBOX_NOTE_PROGRESS);
@@ -297,8 +303,8 @@ static void init_await_exec(struct init *in)
     if (n != (ssize_t)sizeof(report)) {
         init_fail(in, 125, "the set-up was cut off");
     }
-    /* No run came. Write a record anyway, because the directory may have been given to a run by
-     * now. */
+    /* The launcher closed the socket without sending a run. Write an exit record anyway, because it
+     * may have given the sandbox's directory to a run by now. */
     if (report.exit_code == 0) {
         uint8_t record[SANDBOX_RECORD_SIZE];
         in->result = sandbox_result_not_begun(sys_wall_us());
@@ -369,8 +375,8 @@ static void init_kill(struct init *in, enum sandbox_reason why)
     (void)kill(-1, SIGKILL);
 }
 
-/* Handles the OOM order. The kernel is about to kill one process and count the kill, so wait
- * briefly for that before killing the rest. */
+/* Handles the launcher's order INIT_OOM by scheduling SIGKILL for all processes. The kernel is
+ * about to kill one process and count the kill, so that is given a moment to happen first. */
 static void init_out_of_memory(struct init *in)
 {
     uint64_t at = sys_mono_us() + OOM_GRACE_US;
@@ -381,8 +387,8 @@ static void init_out_of_memory(struct init *in)
     }
 }
 
-/* The job's process has ended. During a stop, the remaining processes get the rest of the grace
- * period. */
+/* Decides, once the job's first process has ended, whether to wait for the remaining processes.
+ * During a stop, they get the stop signal and the rest of the grace period. */
 static void init_child_ended(struct init *in)
 {
     const bool stopping = in->kill_us != 0 && sys_mono_us() < in->kill_us;
@@ -475,8 +481,9 @@ static int init_timers(struct init *in)
     return next == 0 ? -1 : (int)((next - now + 999) / 1000);
 }
 
-/* Copies output to the files. The response note is saved before the first stdout bytes, so that a
- * reader who sees output also finds the note that the job wrote before it. */
+/* Copies the job's output from the pipes to the files. The text of /run/agent/response is saved
+ * before the first stdout bytes, so that a reader who sees output also finds the response text that
+ * the job wrote before it. */
 static void init_pump(struct init *in, short out_events)
 {
     struct pump_stream *out = &in->pump.out;
@@ -559,8 +566,8 @@ static void init_drain(struct init *in)
     }
 }
 
-/* The launcher shuts the sandbox's sockets down when the run ends. So first make sure that the
- * agent has received the sockets, and the data that the job sent through them. */
+/* Waits until the agent has received the sandbox's terminal and port sockets, and the data that the
+ * job sent through them. The launcher shuts those sockets down when the run ends. */
 static void init_drain_sockets(struct init *in)
 {
     const bool has_terminal = in->job->spec.door == SANDBOX_DOOR_TERMINAL;
@@ -586,10 +593,11 @@ static void result_status(struct init *in, struct sandbox_result *r)
     if (in->why == 0 && r->exit_code != 0 && in->shutdown_us != 0 &&
         r->ended_mono_us - in->shutdown_us < SHUTDOWN_US) {
         r->reason = SANDBOX_LOST;
-        r->signal = SIGTERM; /* no retry is charged; same as in sys_adopt.c */
+        /* With SIGTERM the agent retries without charging the attempt, as in sys_adopt.c. */
+        r->signal = SIGTERM;
         sandbox_text(r->text, "the machine was shut down");
     }
-    if (in->why == SANDBOX_EXIT) { /* init stopped the command because an extension ended */
+    if (in->why == SANDBOX_EXIT) { /* init stopped the command because a Lambda extension ended */
         r->exit_code = 1;
         r->signal = 0;
         sandbox_text(r->text, in->job->extensions.ended);
@@ -616,8 +624,9 @@ static void result_text(const struct init *in, struct sandbox_result *r)
     }
 }
 
-/* Reads retry-after through the descriptor opened before the job started. A file that the job put
- * in its place is ignored. */
+/* Copies the printable text that the job wrote to /run/agent/retry-after into r. It is read through
+ * the descriptor opened before the job started, so a file that the job put in its place is ignored.
+ */
 static void result_retry(const struct init *in, struct sandbox_result *r)
 {
     char text[SANDBOX_RETRY_MAX - 1];
@@ -726,8 +735,9 @@ static int init_prepare(struct init *in, struct err *e)
         rc = init_build(in, e);
     }
     if (rc == 0) {
-        /* The last close of a disk's mount blocks until the disk is freed. The launcher must not
-         * block, so it gets no mount namespace that has attachments. */
+        /* Open our mount namespace, to send it to the launcher, unless the run has a disk, mounts
+         * or devices. The last close of a disk's mount blocks until the disk is freed, and the
+         * launcher must not block. */
         in->mounts = sandbox_spec_has_outfit(&job->spec)
                          ? -1
                          : open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);

@@ -241,8 +241,9 @@ static int exec_any_shell(char **env, struct err *e)
     return err_say(e, -ENOENT, "the image has no shell: name a command behind '--'");
 }
 
-/* Explains ENOENT from exec for a program that does exist. Then its dynamic loader is missing, or
- * the interpreter in its first line, which may end in a Windows carriage return. */
+/* Explains in e why exec gave ENOENT for a program that does exist: either its dynamic loader is
+ * missing, or the interpreter named in its first line, which may end in a Windows carriage return.
+ */
 static void say_missing(const char *program, struct err *e)
 {
     char head[128] = "";
@@ -369,7 +370,8 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
     if (rc == 0 && job->spec.pty && ioctl(STDIN_FILENO, TIOCSCTTY, 0) < 0) {
         rc = err_set(e, -errno, "give the job its terminal");
     }
-    if (rc == 0) { /* while still root: the job's user may lack permission to enter it */
+    /* Enter the working directory while still root: the job's user may lack the permission. */
+    if (rc == 0) {
         rc = enter_workdir(workdir, e);
     }
     if (rc == 0 && job->box->strict && prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0) {
@@ -381,19 +383,20 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
     if (rc == 0) {
         rc = become_user(u, e);
     }
-    /* Root regains its capabilities at exec anyway. But a process that gains capabilities at exec
-     * becomes non-dumpable (no core dumps, no access to /proc/self), so root keeps them now. */
+    /* Drop all capabilities, unless the job runs as root. Root would regain them at exec anyway,
+     * but a process that gains capabilities at exec becomes non-dumpable (no core dumps, no access
+     * to /proc/self). */
     return rc == 0 ? sandbox_caps_keep_only(u->uid == 0 ? caps : 0, e) : rc;
 }
 
-/* Switches SCHED_BATCH on or off. A batch process does not preempt the process that wakes it. So
- * the launcher is asleep again by the time of the exec, and the kernel has no reason to migrate it
- * to another CPU. */
+/* Switches SCHED_BATCH on or off, around the wait for the start request. A batch process does not
+ * preempt the process that wakes it, here the launcher. So the launcher is asleep again by the time
+ * of the job's exec, and the kernel has no reason to migrate it to another CPU. */
 static void job_be_batch(bool batch)
 {
     const struct sched_param none = { .sched_priority = 0 };
     const int from = batch ? SCHED_OTHER : SCHED_BATCH;
-    if (sched_getscheduler(0) == from) { /* otherwise the node uses a policy that we keep */
+    if (sched_getscheduler(0) == from) { /* any other policy is the node's choice, and stays */
         (void)sched_setscheduler(0, batch ? SCHED_BATCH : SCHED_OTHER, &none);
     }
 }
@@ -532,7 +535,9 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
         return;
     }
     if (job->spec.secrets) {
-        job->spec.limits.core_bytes = 1; /* neither a core file nor the host's core handler */
+        /* A core dump would hold the secrets. The limit 1 prevents both a core file and the host's
+         * core handler. */
+        job->spec.limits.core_bytes = 1;
     }
     sandbox_rlimits_apply(&job->spec.limits, job->box->limit_nproc);
     sigemptyset(&none);

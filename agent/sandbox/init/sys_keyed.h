@@ -18,7 +18,7 @@ struct clone_args;
 struct mount_attr;
 
 uint64_t sandbox_seccomp_key(void);
-void sandbox_seccomp_set_key(uint64_t key); /* 0 erases the key */
+void sandbox_seccomp_set_key(uint64_t key); /* sets the key that the wrappers pass; 0 erases it */
 
 int sandbox_keyed_mount(const char *from, const char *to, const char *type, unsigned long flags,
                         const char *options);

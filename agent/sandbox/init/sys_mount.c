@@ -33,8 +33,9 @@ static int mount_bind(const char *from, const char *to)
     return sandbox_keyed_mount(from, to, NULL, MS_BIND, NULL) < 0 ? -errno : 0;
 }
 
-/* A file that only the host's root may open needs no mask. No sandbox id maps to the host's root,
- * and capabilities in the sandbox's user namespace do not apply to the host's files. */
+/* Can this file be left unmasked? It can if only the host's root may open it. No sandbox id maps to
+ * the host's root, and capabilities in the sandbox's user namespace do not apply to the host's
+ * files. */
 static bool mask_needless(const struct stat *st)
 {
     return S_ISREG(st->st_mode) && st->st_uid == 0 && (st->st_mode & (S_IRWXG | S_IRWXO)) == 0;
@@ -98,7 +99,8 @@ static int prepare_terminals(const struct slot_box *box, struct err *e)
     return mount_at("devpts", "dev/pts", MS_NOSUID | MS_NOEXEC, options, e);
 }
 
-/* We create /dev ourselves, so that no image can decide what /dev/null is. */
+/* Mounts a tmpfs at "dev" and fills it with the standard devices and links. We create /dev
+ * ourselves, so that no image can decide what /dev/null is. */
 int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
 {
     static const struct {
@@ -114,8 +116,8 @@ int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
         { "pts/ptmx", "dev/ptmx" },
     };
     int rc = mount_at("tmpfs", "dev", MS_NOSUID | MS_NOEXEC, "size=64k,nr_inodes=4096,mode=755", e);
-    /* /dev/tty is the opener's controlling terminal. We have none, so make_device() could not test
-     * it. */
+    /* /dev/tty is created directly, not with make_device(), which opens a device to test it. It
+     * stands for the opener's controlling terminal, and we have none. */
     if (rc == 0 &&
         (mknod("dev/tty", S_IFCHR | 0666, makedev(5, 0)) < 0 || chmod("dev/tty", 0666) < 0)) {
         rc = err_set(e, -errno, "make device 'dev/tty'");
@@ -290,10 +292,10 @@ static int step_link(const struct plan_step *s, struct err *e)
     return 0;
 }
 
-/* Mounts the real cgroup file system rather than copies of its files. Programs that look up their
- * limits also check the file system type and mountinfo, and a prepared sandbox must show the limits
- * that it gets later. If the mount is refused, as in some containers, the job still runs and sees
- * the machine's totals. */
+/* Carries out a PLAN_CGROUP step. It mounts the real cgroup file system rather than copies of its
+ * files, because programs that look up their limits also check the file system type and mountinfo,
+ * and a prepared sandbox must show the limits that it gets later. If the mount is refused, as in
+ * some containers, the job still runs and sees the machine's totals. */
 static void step_cgroup(const struct plan_step *s)
 {
     const unsigned long flags = MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_RDONLY;
@@ -324,7 +326,8 @@ uint32_t sandbox_mount_proc_needless(void)
     uint32_t needless = 0;
     struct stat st;
     AUTO_FD int proc = open("/proc", O_PATH | O_DIRECTORY | O_CLOEXEC);
-    /* A /proc mounted with subset=pid does not show which files a sandbox's /proc will have. */
+    /* A /proc mounted with subset=pid lacks meminfo, and does not show which files a sandbox's
+     * /proc will have. Then all masks stay. */
     const bool whole = proc >= 0 && faccessat(proc, "meminfo", F_OK, 0) == 0;
     for (size_t i = 0; whole && sandbox_masked_proc[i] != NULL; i++) {
         if (fstatat(proc, sandbox_masked_proc[i], &st, AT_SYMLINK_NOFOLLOW) < 0
@@ -415,8 +418,9 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
     }
 }
 
-/* Steps that create files run with the file system ids of the sandbox's root, in a tmpfs that it
- * owns. That saves a chown and a chmod per file. All other steps need the host's root. */
+/* Does this step create a file, directory or link? Such steps run with the file system ids of the
+ * sandbox's root, in a tmpfs that it owns. That saves a chown and a chmod per file. All other steps
+ * need the host's root. */
 static bool step_makes_file(const struct plan_step *s)
 {
     return s->op == PLAN_DIR || s->op == PLAN_FILE || s->op == PLAN_LINK;

@@ -95,8 +95,8 @@ int sandbox_mount_place(int tree, uint64_t flags, int userns, int place)
                : add_by_remount(path, flags);
 }
 
-/* Sets the flags without mount_setattr(): attaches the mount at `spare`, remounts it and detaches
- * it again. The mount keeps its flags. */
+/* Makes the detached mount fd noexec and read-only without mount_setattr(): attaches it at `spare`,
+ * remounts it and detaches it again. The mount keeps its flags. */
 static int forbid_by_remount(int fd, const char *spare)
 {
     if (sandbox_keyed_unshare(CLONE_NEWNS) < 0 ||

@@ -41,8 +41,9 @@ bool sandbox_note_read(const struct body *exit_file, enum sandbox_note_kind kind
     return text.n != 0;
 }
 
-/* Reads the job's note file. The job may have replaced it with anything, so only a regular file is
- * read. init's working directory is the sandbox's root. */
+/* Reads the job's progress or response file into dst, and returns the length. The job may have
+ * replaced it with anything, so only a regular file is read. init's working directory is the
+ * sandbox's root. */
 static size_t job_file_read(enum sandbox_note_kind kind, uint8_t *dst)
 {
     const size_t max = kinds[kind].max;

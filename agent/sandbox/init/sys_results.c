@@ -200,8 +200,8 @@ static int put_next(struct pack *p)
                                  : leave_out(p);
 }
 
-/* Mentions the left-out entries in r->text, unless a signal or a limit better explains the run's
- * end. */
+/* Mentions in r->text the entries that were left out of the archive, unless a signal or a limit
+ * better explains why the run ended. */
 static void say_left_out(const struct pack *p, struct sandbox_result *r)
 {
     if (p->left_out != 0 && r->text[0] == '\0' && r->reason == SANDBOX_EXIT &&

@@ -33,8 +33,8 @@ static uint64_t signals_max(void)
 void sandbox_rlimits_apply(const struct sandbox_limits *l, bool limit_nproc)
 {
     rlimit_set(RLIMIT_NOFILE, l->nofile);
-    /* Never 0: the kernel would still start the host's core handler, as root. A limit of 1 prevents
-     * that. */
+    /* The core limit is never 0: the kernel would still start the host's core handler, as root. A
+     * limit of 1 prevents that. */
     rlimit_set(RLIMIT_CORE, l->core_bytes > 1 ? l->core_bytes : 1);
     rlimit_set(RLIMIT_MSGQUEUE, 819200);
     rlimit_set(RLIMIT_SIGPENDING, signals_max());
@@ -44,17 +44,17 @@ void sandbox_rlimits_apply(const struct sandbox_limits *l, bool limit_nproc)
     }
 }
 
-/* A run with devices may lock all of its memory, because drivers lock the pages that a device
- * accesses. Locked pages are charged to the run. */
+/* Sets RLIMIT_MEMLOCK. A run with devices may lock all of its memory, because drivers lock the
+ * pages that a device accesses. Locked pages are charged to the run. */
 void sandbox_rlimit_memlock(const struct sandbox_spec *s)
 {
     const bool all = str_of(s->devices).n != 0 && s->limits.memory_bytes != 0;
     rlimit_set(RLIMIT_MEMLOCK, all ? s->limits.memory_bytes : 8u << 20);
 }
 
-/* The kernel counts these limits per user id, and a job has many ids. The limit for a whole user
- * namespace is its creator's soft limit, so lower that. Signals queued for init count against it
- * too. */
+/* Lowers the caller's soft limits for pending signals and processes, before it creates a user
+ * namespace. The kernel counts both per user id, and a job has many ids; the limit for a whole
+ * namespace is its creator's soft limit. Signals queued for init count against it too. */
 void sandbox_rlimits_of_namespace(uint64_t pids_max)
 {
     enum { OF_INIT = 16 };

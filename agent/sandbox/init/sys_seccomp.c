@@ -409,8 +409,8 @@ static const char *const usual[] = {
     "ptrace",
 };
 
-/* The calls that build a sandbox, apart from clone3. A slot's filter allows them only with the
- * key. */
+/* The calls that build a sandbox, apart from clone3. A slot's filter allows them only if their
+ * sixth argument is the spawner's secret key (sys_keyed.h). */
 static const char *const gated[] = {
     "chroot",     "fsconfig",  "fsmount",     "fsopen", "keyctl",  "mount",   "mount_setattr",
     "move_mount", "open_tree", "sethostname", "setns",  "umount2", "unshare",
@@ -457,7 +457,8 @@ static const struct sock_filter prologue[] = {
     RET(SECCOMP_RET_ERRNO | EPERM), /* end of the ioctl block, 6 instructions */
     JEQ(SYS_prctl, 0, 6),
     LOAD(args[0]),
-    JEQ(PR_SCHED_CORE, 0, 3), /* a job could force its core's sibling thread to stay idle */
+    /* With core scheduling, a job could force its core's sibling thread to stay idle. */
+    JEQ(PR_SCHED_CORE, 0, 3),
     LOAD(args[1]),
     JEQ(PR_SCHED_CORE_GET, 1, 0),
     RET(SECCOMP_RET_ERRNO | EPERM),
@@ -503,15 +504,17 @@ static const struct sock_filter prologue[] = {
     JEQ(0 /* NETLINK_ROUTE */, 0, 2),
     RET(SECCOMP_RET_ALLOW),
     RET(SECCOMP_RET_ERRNO | EPERM),
-    RET(SECCOMP_RET_ERRNO |
-        EPROTONOSUPPORT), /* as if built without audit, which useradd and sudo accept */
+    /* Other netlink protocols look absent, as in a kernel built without audit, which useradd and
+     * sudo accept. */
+    RET(SECCOMP_RET_ERRNO | EPROTONOSUPPORT),
 };
 
 /* Calls that the prologue does not handle are looked up by number. All numbers from CALLS_MAX on
  * count as unknown. */
 enum { CALLS_MAX = 1024, RANGES_MAX = 256 };
-/* Placeholder actions, which put_gates() replaces with jumps to the key checks. Without the key,
- * clone3 gets ENOSYS, so that C libraries fall back to clone, whose flags the filter can read. */
+/* Placeholder actions for calls that need the secret key of sys_keyed.h; put_gates() replaces them
+ * with jumps to the checks of that key. Without the key, clone3 gets ENOSYS, so that C libraries
+ * fall back to clone, whose flags the filter can read. */
 enum { NEEDS_KEY_EPERM = 1, NEEDS_KEY_ENOSYS = 2 };
 struct range {
     uint32_t from;
@@ -575,8 +578,9 @@ static size_t put_ranges(const struct range *r, size_t n, struct sock_filter *ou
     return 1 + lower + put_ranges(r + half, n - half, out + 1 + lower);
 }
 
-/* A gate allows a call whose sixth argument is the key. It tests both halves in one comparison, so
- * that timing reveals nothing about either half. */
+/* A "gate" is a block of GATE instructions that allows a call only if its sixth argument is the
+ * secret key of sys_keyed.h. The instructions at KEY_LOW and KEY_HIGH hold the key's halves. Both
+ * are tested in one comparison, so that timing reveals nothing about either half. */
 enum { KEY_LOW = 1, KEY_HIGH = 4, GATE = 9, GATES = 2 };
 static void put_gate(uint32_t refusal, struct sock_filter out[GATE])
 {
@@ -594,8 +598,8 @@ static void put_gate(uint32_t refusal, struct sock_filter out[GATE])
     memcpy(out, gate, sizeof(gate));
 }
 
-/* Appends both gates to the first `len` instructions, and turns the placeholder actions into jumps
- * to them. Returns the new length. */
+/* Appends the two key checks (one refuses with EPERM, one with ENOSYS) to the first `len`
+ * instructions, and turns the NEEDS_KEY_… actions into jumps to them. Returns the new length. */
 static size_t put_gates(struct sock_filter *code, size_t len)
 {
     for (size_t i = 0; i < len; i++) {

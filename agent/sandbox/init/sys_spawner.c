@@ -1,9 +1,10 @@
 /*
- * A slot's spawner. The launcher forks it once; it lives in the slot's v1 cgroups, and in a mount
- * namespace with the slot's prepared mounts and id-mapped layers. For each run it clones a set-up
- * process into new namespaces, as the launcher's child (CLONE_PARENT). The clone inherits the
- * cgroups, so starting a run never writes cgroup.procs. The spawner holds a live run's disk and
- * caches, and keeps nothing else of a run. It runs under the jobs' seccomp filter (sys_keyed.h).
+ * A slot's spawner. The launcher forks it once; it lives in the slot's cgroups (under cgroup v1),
+ * and in a mount namespace with the slot's prepared mounts and id-mapped layers. For each run it
+ * clones a set-up process into new namespaces, as the launcher's child (CLONE_PARENT). The clone
+ * inherits the cgroups, so starting a run never writes cgroup.procs. The spawner holds a live run's
+ * disk and caches, and keeps nothing else of a run. It runs under the jobs' seccomp filter
+ * (sys_keyed.h).
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -36,11 +37,13 @@ struct spawner {
     int disk;   /* the disk of the live or just ended run, or -1 */
     int mounts; /* an ended sandbox's mount namespace, from SPAWN_HOLD; or -1 */
     struct cache_holds caches;
-    int queues; /* the IPC namespace's message queues; -1: there is no namespace to share */
-    struct slot_tcp tcp; /* for the slot's network namespace for runs without a network */
+    /* The message queue directory of the IPC namespace that the slot's sandboxes share; -1: each
+     * gets its own namespace. */
+    int queues;
+    struct slot_tcp tcp; /* to end connections left in the slot's loopback-only network namespace */
     bool tcp_empty;      /* no sandbox has used that namespace since its connections were ended */
     bool had_door;       /* the last sandbox had sockets that the agent may still be reading */
-    /* v1: the memory hierarchy's directory name in /sys/fs/cgroup */
+    /* cgroup v1: the memory hierarchy's directory name in /sys/fs/cgroup */
     char memory_view[PLAN_GROUP_CAP];
     size_t spec_len;
     char spec[SANDBOX_SPEC_MAX];
@@ -206,8 +209,9 @@ static void spawner_let_go(struct spawner *s)
     sandbox_ipc_renew(&s->queues);
 }
 
-/* Cleans up after a build. A sandbox without a kind was built from the run's full spec, which is
- * wiped so that later sandboxes do not inherit it. */
+/* Cleans up after building a sandbox. One that could not have been built ahead
+ * (sandbox_pool_has_kind()) was built from the run's full spec, which is wiped so that later
+ * sandboxes do not inherit it. */
 static void spawner_built(struct spawner *s, struct sandbox_job *job)
 {
     if (!sandbox_pool_has_kind(&job->spec)) {
@@ -259,15 +263,16 @@ static void spawner_renew(struct spawner *s)
 {
     if (sandbox_cgroup_renew(s->box->memory_dir, s->box->slot) == 0) {
         sandbox_mount_group_again(s->memory_view);
-    } else { /* another process is in the cgroup */
+    } else { /* another process is in the cgroup, so keep it and drop its page cache */
         (void)sys_write_text(s->box->memory_dir, "memory.force_empty", "0");
     }
 }
 
 /* Does the cleanup that was deferred so as not to delay the last run's end. It releases the run's
- * mounts, and replaces the v1 memory cgroup so that leftover page cache is not charged to the next
- * run. The pages stay cached, since they are mostly the image's and will be needed again. Replacing
- * the cgroup takes milliseconds, so it is skipped if little memory is charged. */
+ * mounts and, under cgroup v1, replaces the memory cgroup so that leftover page cache is not
+ * charged to the next run. The pages stay cached, since they are mostly the image's and will be
+ * needed again. Replacing the cgroup takes milliseconds, so it is skipped if little memory is
+ * charged. */
 static void spawner_clean(struct spawner *s)
 {
     char text[32];
@@ -297,8 +302,8 @@ static void spawner_await(struct spawner *s)
     }
 }
 
-/* The n descriptors arrived without gaps. Moves each to the index given by its bit in
- * request.has. */
+/* Moves each of the n descriptors that came with a request, which fill job->fd without gaps, to the
+ * index given by its bit in request.has. */
 static void spread_fds(struct sandbox_job *job, size_t n)
 {
     for (size_t i = SPAWN_FDS_MAX; i > 0 && n > 0; i--) {
@@ -344,7 +349,8 @@ static void spawner_serve(struct spawner *s, struct sandbox_job *job)
 
 /* ---- starting ---- */
 
-/* The header of the memory file SPAWNER_BOX. The filter's code and resolv.conf's text follow. */
+/* The header of the memory file SPAWNER_BOX, which configures a spawner. The seccomp filter's
+ * instructions and resolv.conf's text follow. */
 struct box_file {
     struct slot_box box;
     uint32_t has; /* bit n: descriptor SPAWNER_FD + n is open */
@@ -477,8 +483,8 @@ static void spawner_main(const struct slot_box *box)
     if (s == NULL || job == NULL) {
         _exit(1);
     }
-    /* init inherits this mask, so an order that arrives before its signalfd exists stays
-     * pending. */
+    /* Block all signals. init inherits this mask, so an order from the launcher (a signal) that
+     * arrives before init's signalfd exists stays pending. */
     sigfillset(&all);
     sigprocmask(SIG_SETMASK, &all, NULL);
     s->box = box;
@@ -496,7 +502,8 @@ static void spawner_main(const struct slot_box *box)
         (void)str_copy(s->memory_view, sizeof(s->memory_view),
                        str_of(sandbox_plan_memory_group(&job->plan)));
     }
-    sandbox_tcp_open(&s->tcp); /* before loading the filter, which refuses sock_diag */
+    /* This must precede loading the seccomp filter, which refuses sock_diag sockets. */
+    sandbox_tcp_open(&s->tcp);
     /* As root we can load the filter without no_new_privs, which the job's process would
      * inherit. */
     rc = rc == 0 ? sandbox_filter_load_gated(box->filter, &e) : rc;

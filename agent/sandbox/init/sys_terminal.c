@@ -87,7 +87,8 @@ static void input_receive(struct sandbox_job *job)
     }
 }
 
-/* Input for a job that has closed its stdin is dropped. */
+/* Writes as much of the buffered input to the job's stdin as fits. Input for a job that has closed
+ * its stdin is dropped. */
 static void input_write(const struct sandbox_job *job, short events)
 {
     const ssize_t n = write(job->in_pipe[1], input.bytes + input.at, input.len - input.at);

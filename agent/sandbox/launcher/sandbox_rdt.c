@@ -10,9 +10,10 @@
 enum {
     POLLUTER_WAYS = 2,
     POLLUTER_PERCENT = 50,
-    OTHER_WAYS_MIN = 3, /* confining polluters gains nothing if other runs keep fewer ways */
+    OTHER_WAYS_MIN = 3, /* the fewest cache ways that other runs must keep for confinement to pay */
     PERCENT_ALL = 100,
-    CONTROL_GROUPS = 2 /* the root and polluter groups; each takes a class and a monitoring id */
+    /* The root group and the polluter class; each takes a class id and a monitoring id. */
+    CONTROL_GROUPS = 2
 };
 
 const char *sandbox_cache_class_name(enum sandbox_cache_class c)
@@ -245,8 +246,8 @@ enum rdt_answer sandbox_rdt_answer(int rc, struct str status)
     status = str_slice(status, 0, RDT_TEXT_MAX);
     for (size_t i = 0; i < ARRAY_LEN(known); i++) {
         if (holds(status, known[i].words)) {
-            /* With EBUSY the ids are in the kernel's limbo and will soon be free again. Ids that
-             * other programs hold will not. */
+            /* With EBUSY the kernel is only holding freed monitoring ids back ("limbo"), and they
+             * will soon be usable again. Ids that other programs hold will not. */
             bool limbo = known[i].answer == RDT_NO_MORE && rc == -EBUSY;
             return limbo ? RDT_LATER : known[i].answer;
         }

@@ -30,8 +30,9 @@ enum {
     RDT_GROUPS_MAX = 1024,
     RDT_TEXT_MAX = 8192, /* most bytes read of a schemata file; enough for large machines */
     RDT_NAME_CAP = 64,
-    RDT_RETRY_MS = 1000,       /* the kernel rechecks freed monitoring ids once a second */
-    RDT_CLASS_RETRY_MS = 60000 /* wait before retrying a class that could not be created */
+    RDT_RETRY_MS = 1000, /* the kernel rechecks freed monitoring ids once a second */
+    /* wait before retrying a class of service that could not be created */
+    RDT_CLASS_RETRY_MS = 60000
 };
 
 /* ---- schemata ---- */
@@ -56,7 +57,8 @@ struct rdt_schemata {
  * resources (L2, SMBA) and lines without values ("L3:uninitialized"). Returns 0, or -EINVAL if no
  * line was understood. */
 int sandbox_rdt_schemata_parse(struct str text, struct rdt_schemata *ret);
-/* Works out the bandwidth unit. `linear` is info/MB/delay_linear, which is 0 only on AMD. */
+/* Works out the unit of the memory bandwidth values in `root`, the root group's schemata. `linear`
+ * is resctrl's info/MB/delay_linear, which is 0 only on AMD. */
 enum rdt_bandwidth sandbox_rdt_bandwidth(const struct rdt_schemata *root, bool linear);
 
 /* The limits of a class of service. A member that is 0 keeps the root group's value. */
@@ -65,9 +67,9 @@ struct rdt_class {
     uint32_t percent; /* memory bandwidth; 0: all */
 };
 
-/* Computes the limits of the polluter class on this machine. Returns false, with *ret zeroed, if
- * the cache cannot be partitioned (no L3 allocation, too few ways or too few classes of
- * service). */
+/* Computes the limits on this machine of the "polluter" class, which confines runs with high memory
+ * bandwidth. Returns false, with *ret zeroed, if the cache cannot be partitioned (no L3 allocation,
+ * too few ways or too few classes of service). */
 bool sandbox_rdt_polluter_class(const struct hardware_rdt *r, enum rdt_bandwidth bandwidth,
                                 struct rdt_class *ret);
 /* Appends the text to write to a class's schemata file in a single write: one line per resource,
@@ -94,7 +96,8 @@ enum rdt_answer {
  * afterwards ("" if unreadable). A known message, in upper or lower case, takes precedence over
  * rc. */
 enum rdt_answer sandbox_rdt_answer(int rc, struct str status);
-/* Formats the status as one printable line for the log, of at most cap - 1 bytes. */
+/* Formats `status`, the text of info/last_cmd_status, as one printable line for the log, of at most
+ * cap - 1 bytes. */
 void sandbox_rdt_status_line(struct str status, char *dst, size_t cap);
 
 /* ---- monitoring groups ---- */
@@ -128,19 +131,21 @@ struct rdt_step {
     enum sandbox_cache_class was;
 };
 
-/* How many monitoring groups to keep: at most one per slot, and at most RDT_GROUPS_MAX. A quarter
- * of the ids is left to other programs, and each class takes one id. */
+/* Returns how many monitoring groups to keep, given the processor's number of monitoring ids
+ * (`rmids`): at most one per slot, and at most RDT_GROUPS_MAX. A quarter of the ids is left to
+ * other programs, and each class of service takes one id. */
 uint32_t sandbox_rdt_pool_len(uint32_t rmids, uint32_t slots);
-/* How many groups can count bandwidth on hardware where each takes two of a domain's few counters.
- * `available` is info/L3_MON/available_mbm_cntrs ("0=28;1=30"), and `ours` is the number of our
- * groups that already have counters. Counters for our class are set aside. */
+/* Returns how many monitoring groups can count memory bandwidth, on hardware where each group takes
+ * two of a cache domain's few counters. `available` is info/L3_MON/available_mbm_cntrs
+ * ("0=28;1=30"), and `ours` is the number of our groups that already have counters. Counters for
+ * the polluter class itself are set aside. */
 uint32_t sandbox_rdt_counted(struct str available, uint32_t ours);
 /* Chooses a monitoring group in this class. Prefers the group that has been free longest, whose
  * cache lines are most likely gone; then a new group; then a free group of another class. */
 struct rdt_step sandbox_rdt_want(struct rdt_pool *p, enum sandbox_cache_class class,
                                  uint64_t now_ms);
-/* Records the result of RDT_MAKE or RDT_REPLACE. If rc is 0, the group becomes USED. `removed`:
- * RDT_REPLACE has removed the old group. */
+/* Records the result rc of the step RDT_MAKE or RDT_REPLACE from sandbox_rdt_want(). If rc is 0,
+ * the group becomes USED. `removed`: RDT_REPLACE has removed the old group. */
 void sandbox_rdt_made(struct rdt_pool *p, uint32_t group, enum sandbox_cache_class class, int rc,
                       bool removed, uint64_t now_ms);
 void sandbox_rdt_over(struct rdt_pool *p, uint32_t group, uint64_t now_ms); /* USED -> FREE */

@@ -73,7 +73,8 @@ static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usag
         changed = true;
     }
     r->hits |= usage->hits;
-    sandbox_hits_say(r); /* not counted as a change: it is redone for every report */
+    /* Adding that text does not set `changed`, because it is redone for every report. */
+    sandbox_hits_say(r);
     return changed;
 }
 
@@ -96,7 +97,8 @@ static void report_ended(struct launcher *l, struct ulid run, uint32_t attempt,
     sandbox_agent_send(l, &m, NULL, 0);
 }
 
-/* Returns the limits that an ended run hit. Valid only if no later run has used its cgroups. */
+/* Returns the enum sandbox_hit bits of the limits that an ended run hit, from its slot's cgroups.
+ * Valid only if no later run has used those cgroups. */
 static uint8_t hits_of(const struct launcher *l, const struct sandbox_state *state)
 {
     struct cgroup_dirs groups;
@@ -118,16 +120,16 @@ void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_
     struct sandbox_usage kept = *usage;
     (void)sandbox_rundir_state_read(run_dir, &state);
     int rc = sandbox_rundir_record_read(run_dir, &r);
-    /* A job never starts before its state file has a pid. That proves nothing after a reboot, when
-     * the file may be out of date. */
+    /* A job never starts before its state file has init's pid, so without a pid it has not begun.
+     * That proves nothing after a reboot, when the file may be out of date. */
     if (rc < 0 && adopted && state.pid == 0 && strcmp(state.boot_id, l->boot_id) == 0) {
         r = sandbox_result_not_begun(sys_wall_us());
         (void)sandbox_rundir_record_write(run_dir, &r);
         rc = 0;
     }
-    /* Prefer the usage file written at the run's end. Without that file no launcher saw the end. If
-     * the run is also from an earlier boot, assume a planned reboot after the launcher had
-     * stopped. */
+    /* Prefer the usage file that a launcher wrote when the run ended. Without that file, no
+     * launcher saw the run end. If the run is also from an earlier boot, assume a planned reboot
+     * after the launcher had stopped. */
     bool unseen = sandbox_rundir_usage_read(run_dir, &kept) < 0;
     bool shutdown = unseen && (l->stopping || strcmp(state.boot_id, l->boot_id) != 0);
     if (unseen) {
@@ -155,8 +157,9 @@ void sandbox_adopt_end_reported(struct launcher *l, const struct slot *s, struct
 
 /* ---- at start ---- */
 
-/* v1: at the memory limit the kernel kills only one process. If its counter shows such a kill while
- * no launcher was running, end the whole run now. */
+/* cgroup v1: watches an adopted run for OOM kills. At the memory limit the kernel kills only one
+ * process, so if its counter shows such a kill while no launcher was running, this ends the whole
+ * run now. */
 static void adopt_oom(struct slot *s)
 {
     struct telemetry_reading now;
@@ -319,7 +322,8 @@ void sandbox_adopt_begin(struct launcher *l, int names)
     sandbox_adopt_continue(l);
 }
 
-/* Reports live runs before ended ones, because an ended attempt may have a later, live attempt. */
+/* Sends the next messages of the response to ADOPT, while the agent's socket accepts them. Reports
+ * live runs before ended ones, because an ended attempt may have a later, live attempt. */
 void sandbox_adopt_continue(struct launcher *l)
 {
     char name[SANDBOX_DIR_CAP + 1] = "";

@@ -106,8 +106,8 @@ static void agent_child(struct launcher *l, int sock, pid_t parent)
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     if (rc == 0) {
-        /* Set this after changing ids, which would clear it. An orphaned agent also sees end of
-         * file on its socket. */
+        /* Die with the launcher. This must be set after changing ids, which would clear it. An
+         * orphaned agent also sees end of file on its socket. */
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
         if (getppid() != parent) {
             _exit(1);
@@ -263,7 +263,8 @@ void sandbox_agent_on_exit(struct launcher *l)
         l->agent_backoff_ms = BACKOFF_MAX_MS;
     }
     l->agent_restart_ms = now + l->agent_backoff_ms;
-    (void)sys_sd_notify("WATCHDOG=1"); /* no pings arrive until the next agent process is up */
+    /* Feed systemd's watchdog: no pings arrive until the next agent process is up. */
+    (void)sys_sd_notify("WATCHDOG=1");
     log_error("the agent process ended (%s %d); again in %llu ms",
               WIFSIGNALED(status) ? "signal" : "exit",
               WIFSIGNALED(status) ? WTERMSIG(status) : WEXITSTATUS(status),
@@ -305,7 +306,7 @@ void sandbox_agent_send(struct launcher *l, const struct sandbox_msg *m, const i
 {
     uint8_t bytes[SANDBOX_MSG_SIZE];
     if (l->agent_sock.fd < 0) {
-        return; /* the next agent process catches up with ADOPT */
+        return; /* no agent process now; the next one catches up with an ADOPT request */
     }
     sandbox_msg_encode(m, bytes);
     int rc = list_empty(&l->queue)

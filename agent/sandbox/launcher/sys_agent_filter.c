@@ -311,8 +311,8 @@ int sandbox_agent_confine(struct err *e)
     const struct sigaction sa = { .sa_sigaction = on_refused, .sa_flags = SA_SIGINFO };
     scmp_filter_ctx ctx = seccomp_init(SCMP_ACT_TRAP);
 
-    /* The process has keys and secrets in memory. RLIMIT_CORE keeps them out of core files and core
-     * handlers, but not out of a core dump socket (Linux 6.16). */
+    /* Forbid core dumps, because the process has keys and secrets in memory. RLIMIT_CORE keeps them
+     * out of core files and core handlers, but not out of a core dump socket (Linux 6.16). */
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
     if (ctx == NULL || sigaction(SIGSYS, &sa, NULL) < 0) {
         seccomp_release(ctx);

@@ -60,7 +60,8 @@ static bool is_below(struct str root, struct str *own)
 }
 
 /* Finds a mount of the hierarchy that contains the cgroup `own`. Writes the mount point to dst, and
- * makes *own relative to it. A container on v1 has only its own cgroup mounted. */
+ * makes *own relative to it: under cgroup v1, a container has only its own cgroup mounted. Returns
+ * false if there is no such mount. */
 static bool find_mount(struct str mountinfo, enum cgroup_kind kind, struct str *own, char *dst,
                        size_t cap)
 {
@@ -90,7 +91,8 @@ static bool find_mount(struct str mountinfo, enum cgroup_kind kind, struct str *
     return false;
 }
 
-/* Our own group in a hierarchy, as /proc/self/cgroup names it. */
+/* Finds our own cgroup's path in a hierarchy, given `self`, the text of /proc/self/cgroup. Returns
+ * false if that hierarchy is not listed. */
 static bool find_own(struct str self, enum cgroup_kind kind, struct str *ret)
 {
     struct str line;
@@ -150,8 +152,8 @@ static uint64_t read_number(int dir, const char *name, uint64_t otherwise)
     return v;
 }
 
-/* Reads a cgroup's CPU limit in thousandths of a CPU; UINT64_MAX: no limit. v2 has the quota and
- * the period in one file. */
+/* Reads a cgroup's CPU limit in thousandths of a CPU; UINT64_MAX: no limit. cgroup v2 has the quota
+ * and the period in one file, cgroup v1 in two. */
 static uint64_t cpu_limit(int dir)
 {
     char text[64];
@@ -193,8 +195,9 @@ static void take_limits(struct cgroups *c, int group)
     }
 }
 
-/* A new v1 cpuset has no CPUs and cannot be joined. This copies the parent's CPUs and memory nodes,
- * and sets clone_children so that the slots' cgroups inherit them. */
+/* Copies the CPUs and memory nodes of the cpuset `above` to its child `group`, because under cgroup
+ * v1 a new cpuset has none and cannot be joined. Also sets clone_children, so that the slots'
+ * cgroups inherit them. */
 static int fill_cpuset(int above, int group)
 {
     static const char *const files[] = { "cpuset.cpus", "cpuset.mems" };
@@ -250,7 +253,8 @@ static int open_v1(struct cgroups *c, enum cgroup_kind kind, struct str mountinf
     return rc;
 }
 
-/* v1 has no cpu.pressure. If v2 is mounted too, slots also get a v2 cgroup, to measure pressure. */
+/* If cgroup v2 is mounted beside v1, creates a parent for the slots there too. It serves only to
+ * measure pressure, since v1 has no cpu.pressure. */
 static void open_unified(struct cgroups *c, struct str mountinfo, struct str self,
                          const char *group)
 {
@@ -356,8 +360,8 @@ static bool has_all_controllers(const char *path)
     return has_word(on, ' ', "memory") && has_word(on, ' ', "cpu") && has_word(on, ' ', "pids");
 }
 
-/* The slots' parent cgroup is not below our own, so copy the limits of our cgroup and its ancestors
- * to it. */
+/* Copies the memory and CPU limits of our own cgroup (at the path `own`) and its ancestors to the
+ * slots' parent cgroup, for when that is not below our own. */
 static int hold_limits(struct cgroups *c, const char *own)
 {
     char memory[32] = "max";
@@ -423,8 +427,8 @@ int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t ta
     if (rc < 0) {
         return rc;
     }
-    /* Prefer v2 unless v1 has the memory or pids controller. Other v1 hierarchies, such as a
-     * freezer, limit nothing. */
+    /* Prefer cgroup v2 unless cgroup v1 has the memory or pids controller. Other v1 hierarchies,
+     * such as a freezer, limit nothing. */
     if (!find_group(buf_str(&mountinfo), buf_str(&self), CG_MEMORY, mount, &own) &&
         !find_group(buf_str(&mountinfo), buf_str(&self), CG_PIDS, mount, &own) &&
         open_v2(c, s, buf_str(&mountinfo), buf_str(&self), group) == 0) {
@@ -461,7 +465,7 @@ static void slot_name(uint32_t slot, char dst[24])
     snprintf(dst, 24, "slot-%" PRIu32, slot);
 }
 
-/* v1: the temporary name of the cgroup that is about to replace the slot's. */
+/* cgroup v1: writes the temporary name of the memory cgroup that is about to replace the slot's. */
 static void next_name(uint32_t slot, char dst[24])
 {
     snprintf(dst, 24, "next-%" PRIu32, slot);
@@ -501,7 +505,8 @@ int sandbox_cgroup_open(const struct cgroups *c, uint32_t slot, struct cgroup_di
     }
     for (size_t i = 0; i < CG_COUNT; i++) {
         int rc = c->parent[i] < 0 ? 0 : make_and_open(c->parent[i], name, &ret->fd[i]);
-        if (rc < 0 && (i != CG_V2 || c->version == 2)) { /* next to v1, the v2 cgroup is optional */
+        /* Beside cgroup v1, the cgroup in v2 only measures pressure and is optional. */
+        if (rc < 0 && (i != CG_V2 || c->version == 2)) {
             sandbox_cgroup_close(ret);
             return err_set(e, rc, "make cgroup '%s' (%s)", name, i == CG_V2 ? "v2" : names[i]);
         }
@@ -520,7 +525,7 @@ int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e)
         }
     }
     if (d->fd[CG_V2] >= 0 && d->fd[CG_CPUACCT] >= 0) {
-        (void)sys_write_text(d->fd[CG_V2], "cgroup.procs", "0"); /* see open_unified() */
+        (void)sys_write_text(d->fd[CG_V2], "cgroup.procs", "0"); /* only to measure pressure */
     }
     /* Joining a cpuset resets the CPU affinity to all its CPUs, but the agent may have been given
      * fewer. */
@@ -599,7 +604,8 @@ static int write_u64(int dir, const char *name, uint64_t v)
 
 static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l, struct err *e)
 {
-    /* A separate cap, because a run that may grow has the node's whole memory as its limit. */
+    /* The most bytes of socket buffers for a run whose memory may grow (memory_learned). It needs
+     * this separate cap, because its memory limit is the node's whole memory. */
     enum { GROWN_SOCKETS_MAX = 128 << 20 };
     int rc = 0;
     if (d->fd[CG_MEMORY] >= 0) {
@@ -607,8 +613,8 @@ static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l,
         (void)sys_write_text(d->fd[CG_MEMORY], "memory.memsw.limit_in_bytes", "-1");
         rc = write_u64(d->fd[CG_MEMORY], "memory.limit_in_bytes", l->memory_bytes);
         (void)write_u64(d->fd[CG_MEMORY], "memory.memsw.limit_in_bytes", l->memory_bytes);
-        /* That limit does not cover TCP and UDP buffers, which could otherwise take all the
-         * machine's socket memory. This is a soft limit: each socket may exceed it by one
+        /* The memory limit does not cover TCP and UDP buffers, which could otherwise take all the
+         * machine's socket memory. Theirs is a soft limit: each socket may exceed it by one
          * segment. */
         (void)write_u64(
             d->fd[CG_MEMORY], "memory.kmem.tcp.limit_in_bytes",
@@ -660,7 +666,7 @@ static int limit_v2(const struct cgroups *c, int dir, const struct sandbox_limit
 
 void sandbox_cgroup_weight(const struct cgroups *c, const struct cgroup_dirs *d, uint64_t weight)
 {
-    enum { SHARES = 1024 }; /* v1's cpu.shares for a weight of 100 */
+    enum { SHARES = 1024 }; /* cgroup v1's cpu.shares for a weight of 100 */
 
     if (c->version == 2 && c->can[CG_CPU]) {
         (void)write_u64(d->fd[CG_V2], "cpu.weight", weight);
@@ -698,7 +704,8 @@ int sandbox_cgroup_remove(const struct cgroups *c, uint32_t slot)
     if (c->earlier >= 0 && unlinkat(c->earlier, name, AT_REMOVEDIR) < 0 && errno != ENOENT) {
         rc = -errno;
     }
-    if (c->parent[CG_MEMORY] >= 0) { /* left over if a spawner died while replacing its cgroup */
+    /* Remove the temporary cgroup that is left if a spawner died in sandbox_cgroup_renew(). */
+    if (c->parent[CG_MEMORY] >= 0) {
         next_name(slot, name);
         (void)unlinkat(c->parent[CG_MEMORY], name, AT_REMOVEDIR);
     }

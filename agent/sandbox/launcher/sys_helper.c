@@ -28,7 +28,8 @@ static const char removing[] = "rm-";
 static void helper_notify(struct launcher *l, const struct helper *w, const struct helper_answer *a)
 {
     struct sandbox_msg m = { .rc = a->rc };
-    if (w->kind == HELPER_SYNC_LAYERS) { /* the agent did not request it */
+    /* The agent does not request syncs of layers, so it gets no reply. */
+    if (w->kind == HELPER_SYNC_LAYERS) {
         if (a->rc < 0) {
             log_warn("%s: new layers will be unpacked again", a->text);
         }
@@ -81,8 +82,9 @@ static int moved_name(const struct helper *w, char name[DIGEST_TEXT_CAP + SANDBO
     return w->kind == HELPER_REMOVE_RUN ? w->l->runs : w->l->layers;
 }
 
-/* Renames the tree before the launcher handles another request, so that no run can start in a layer
- * that is being removed. If the removal is interrupted, the next start's sweep finishes it. */
+/* Renames the directory that w is to remove to its temporary name. This happens before the launcher
+ * handles another request, so that no run can start in a layer that is being removed. If the
+ * removal is interrupted, sandbox_helpers_sweep() finishes it at the next start. */
 static int move_away(const struct helper *w)
 {
     char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP];
@@ -103,8 +105,9 @@ static void close_sockets(struct launcher *l)
     }
 }
 
-/* Closes all descriptors but two. A sync cannot be interrupted and may outlive the launcher, so it
- * must not keep the launcher's sockets and files open. */
+/* Closes all descriptors above stderr except `one` and `other`. The helper that syncs layers cannot
+ * be interrupted and may outlive the launcher, so it must not keep the launcher's sockets and files
+ * open. */
 static void close_all_but(int one, int other)
 {
     const unsigned low = (unsigned)(one < other ? one : other);
@@ -165,15 +168,16 @@ static int helper_start(struct helper *w)
                    : sandbox_launcher_watch(w->l, &w->watch, WATCH_HELPER, pidfd, w, EPOLLIN);
     if (rc == 0) {
         w->l->helpers_running++;
-    } else if (pid > 0) { /* a later helper may work on the same layer */
+    } else if (pid > 0) { /* kill it: a later helper may work on the same layer */
         (void)kill(pid, SIGKILL);
         (void)waitpid(pid, NULL, 0);
     }
     return rc;
 }
 
-/* Returns -EBUSY for the removal of a live run, or of a layer that a live sandbox uses. Otherwise a
- * layer to be removed is also dropped from prepared sandboxes and spawners. */
+/* Checks whether helper w may start. Returns -EBUSY for the removal of a live run, or of a layer
+ * that a live sandbox uses. Otherwise returns 0, after dropping a layer that is to be removed from
+ * prepared sandboxes and spawners. */
 static int helper_allowed(const struct helper *w)
 {
     struct launcher *l = w->l;
@@ -195,8 +199,8 @@ static int helper_allowed(const struct helper *w)
     return 0;
 }
 
-/* Is an earlier helper working on the same layer? Two syncs also match, as their digests are
- * empty. */
+/* Must w wait, because a helper ahead of it in the queue has the same layer? Two helpers that sync
+ * layers also match, as their digests are empty. */
 static bool helper_must_wait(const struct helper *w)
 {
     LIST_EACH (pos, &w->l->helpers) {
@@ -379,7 +383,8 @@ void sandbox_helper_keep_layers(struct launcher *l, int list_fd)
     map_release(&keep);
 }
 
-/* Queues a sync unless one is already waiting. One sync covers all the layers that it finds. */
+/* Queues a helper that syncs new layers to disk, unless one is already waiting. One such helper
+ * covers all the layers that it finds. */
 static void sync_layers(struct launcher *l)
 {
     LIST_EACH (pos, &l->helpers) {
@@ -413,8 +418,8 @@ void sandbox_helper_on_exit(struct helper *w)
     helpers_next(l);
 }
 
-/* Closes the listening sockets: the sweep may outlive this launcher, and the next must be able to
- * bind. */
+/* Closes the node's listening sockets in the process that deletes leftovers. That process may
+ * outlive this launcher, and the next launcher must be able to bind them. */
 static void let_go(struct launcher *l)
 {
     for (size_t i = 0; i < l->config->listen_fds_len; i++) {
@@ -422,8 +427,8 @@ static void let_go(struct launcher *l)
     }
 }
 
-/* Renames half-unpacked layers to names that the sweep removes, because a new unpack may soon need
- * their old names. */
+/* Renames half-unpacked layers to names that sandbox_helpers_sweep() removes, because a new unpack
+ * may soon need their old names. */
 static void move_unfinished(struct launcher *l)
 {
     int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -441,7 +446,8 @@ static void move_unfinished(struct launcher *l)
     }
 }
 
-/* Renames a layer away and deletes its index. The sweep removes the files later. */
+/* Renames a layer to a name that sandbox_helpers_sweep() removes later, and deletes its index file.
+ */
 static void discard_layer(struct launcher *l, const struct digest *layer)
 {
     char name[DIGEST_TEXT_CAP];
@@ -459,9 +465,9 @@ static void discard_layer(struct launcher *l, const struct digest *layer)
     }
 }
 
-/* Discards layers that are not known to be on disk. Those that a live sandbox uses are synced
- * instead. Returns true if a later sweep is needed, because a layer whose sync failed is still in
- * use. */
+/* Discards layers that are not known to be synced to disk. Those that a live sandbox uses are
+ * synced instead. Returns true if this must be repeated later, because a layer whose sync failed is
+ * still in use. */
 static bool discard_unsynced(struct launcher *l)
 {
     int fd = openat(l->layers, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);

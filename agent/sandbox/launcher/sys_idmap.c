@@ -47,8 +47,9 @@ static int try_owner(const struct launcher *l, uint32_t id, struct err *e)
     return rc;
 }
 
-/* The job gets the storage ids. Its init, which also creates the namespaces, must be out of the
- * job's reach, so it gets an id from the slot's own range, which is otherwise unused. */
+/* Makes a slot's jobs run with the storage ids, which own the layers' files on disk. The slot's
+ * init, whose id also creates the namespaces, must be out of the job's reach. So it gets an id from
+ * the slot's own range, which is otherwise unused. */
 void sandbox_idmap_share(struct slot_box *b)
 {
     b->init_id = b->root_id + IDS_PER_SLOT - 1;

@@ -16,6 +16,7 @@
  * start on this machine. */
 int sandbox_idmap_find(struct launcher *l, struct err *e);
 bool sandbox_idmap_shared(const struct launcher *l); /* do all slots have the same ids? */
-void sandbox_idmap_share(struct slot_box *box);      /* makes a slot use the storage ids */
+/* Makes a slot's jobs run with the storage ids, which own the layers' files on disk. */
+void sandbox_idmap_share(struct slot_box *box);
 
 #endif

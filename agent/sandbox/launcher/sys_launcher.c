@@ -345,7 +345,7 @@ void sandbox_launcher_refresh(struct launcher *l, bool asked)
 {
     const struct sandbox_launcher_config *c = l->config;
     l->news = (c->refresh != NULL && c->refresh(c->refresh_arg, l->host_root, asked)) || l->news;
-    if (l->news && l->agent_ready) { /* SIGUSR1 would kill an agent that is not ready */
+    if (l->news && l->agent_ready) { /* SIGUSR1 would kill an agent process that is not ready */
         l->news = false;
         (void)kill(l->agent, SIGUSR1);
     }
@@ -425,8 +425,8 @@ static void on_event(struct launcher *l, struct watch *w, uint32_t events)
     }
 }
 
-/* Does one piece of deferred work. While runs keep arriving (`busy`), it only builds a sandbox for
- * a kind that has none. Returns false if there is nothing to do. */
+/* Does one piece of deferred work. While runs keep arriving (`busy`), it only builds a sandbox
+ * ahead, and only of a kind that has none prepared. Returns false if there is nothing to do. */
 static bool do_chore(struct launcher *l, bool busy)
 {
     if (busy) {
@@ -436,7 +436,9 @@ static bool do_chore(struct launcher *l, bool busy)
         return true;
     }
     if (sandbox_slot_is_going(l)) {
-        return false; /* an exiting init still holds files of a run that may be removed next */
+        /* Wait: an exiting init still holds the files of a run whose directory may be removed next.
+         */
+        return false;
     }
     return sandbox_helper_chore(l) || sandbox_pool_refill(l, false) || sandbox_slot_chore_base(l) ||
            sandbox_rundir_refill(l);

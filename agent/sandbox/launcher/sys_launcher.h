@@ -61,10 +61,11 @@ enum cgroup_kind {
 };
 
 struct cgroups {
-    int version;           /* cgroup version 2 or 1; 0: no cgroups */
-    int parent[CG_COUNT];  /* directories that hold the slots' cgroups, or -1 */
-    bool can[CG_COUNT];    /* which controllers are usable for limits or accounting */
-    int earlier;           /* v2: a top-level parent cgroup made by an older agent, or -1 */
+    int version;          /* cgroup version 2 or 1; 0: no cgroups */
+    int parent[CG_COUNT]; /* directories that hold the slots' cgroups, or -1 */
+    bool can[CG_COUNT];   /* which controllers are usable for limits or accounting */
+    /* cgroup v2: the parent cgroup that an older release made at the top level, or -1 */
+    int earlier;
     uint64_t memory_limit; /* lowest limit of our cgroup and its ancestors; UINT64_MAX: none */
     uint64_t cpus_milli;   /* likewise for CPU time, in thousandths of a CPU */
     char group[32];        /* name of the parent directories */
@@ -77,15 +78,17 @@ int sandbox_cgroup_find(struct cgroups *c, const struct settings *s, uint32_t ta
 /* The CPU capacity for all jobs, in thousandths of a CPU: the CPUs that the launcher may run on,
  * capped by the CPU limit of its cgroups. */
 uint64_t sandbox_cgroup_cpus(const struct cgroups *c);
-/* Creates or opens the slot's cgroups. With v2 it always creates a new, empty leaf. */
+/* Creates or opens the slot's cgroups. With cgroup v2 it always creates a new, empty leaf. */
 int sandbox_cgroup_open(const struct cgroups *c, uint32_t slot, struct cgroup_dirs *ret,
                         struct err *e);
 /* Opens those of the slot's cgroups that exist, and creates none. */
 void sandbox_cgroup_open_existing(const struct cgroups *c, uint32_t slot, struct cgroup_dirs *ret);
 void sandbox_cgroup_close(struct cgroup_dirs *d);
-/* Moves the calling process into the slot's v1 cgroups. Each spawner does this once. */
+/* Moves the calling process into the slot's cgroups under cgroup v1. Each spawner does this once.
+ */
 int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e);
-/* Did the slot's spawner call sandbox_cgroup_renew() since d was opened? */
+/* Has the slot's spawner replaced the slot's memory cgroup (sandbox_cgroup_renew()) since d was
+ * opened? */
 bool sandbox_cgroup_renewed(const struct cgroups *c, uint32_t slot, const struct cgroup_dirs *d);
 int sandbox_cgroup_limit(const struct cgroups *c, const struct cgroup_dirs *d,
                          const struct sandbox_limits *l, struct err *e);
@@ -94,7 +97,7 @@ void sandbox_cgroup_limit_all(const struct cgroups *c, uint64_t memory_bytes);
 enum { CGROUP_WEIGHT = 100 }; /* the default CPU weight */
 /* Sets the CPU weight, 1 to 10000. Failure is ignored: all runs then have the same weight. */
 void sandbox_cgroup_weight(const struct cgroups *c, const struct cgroup_dirs *d, uint64_t weight);
-/* v2: removes the slot's leaf cgroup. -EBUSY: it still has processes. */
+/* cgroup v2: removes the slot's leaf cgroup. -EBUSY: it still has processes. */
 int sandbox_cgroup_remove(const struct cgroups *c, uint32_t slot);
 /* Kills every process in the slot's cgroups except `spare`. Returns how many it found. */
 unsigned sandbox_cgroup_kill(const struct cgroups *c, const struct cgroup_dirs *d, pid_t spare);
@@ -106,7 +109,7 @@ void sandbox_cgroup_end(const struct cgroups *c);
  * in a container that is a configuration mistake. */
 int sandbox_cgroup_require(const struct cgroups *c, const struct settings *s, struct err *e);
 void sandbox_cgroup_telemetry(const struct cgroup_dirs *d, struct telemetry_dirs *ret);
-/* v1: returns an eventfd that fires when the memory limit is hit, or -1. */
+/* cgroup v1: returns an eventfd that fires when the memory limit is hit, or -1. */
 int sandbox_cgroup_oom_event(const struct cgroup_dirs *d);
 
 /* Stores up to `max` pids from the slot's cgroups in ret, except `spare`, and returns how many.
@@ -158,12 +161,14 @@ struct spare {
     int fds[SPAWN_FDS_MAX];
 };
 
-/* A kind of sandbox: the part of a spec that prepared sandboxes are built from (sys_pool.c). */
+/* A "kind" of sandbox: the part of a spec that runs must have in common to use the same prepared
+ * (built ahead) sandbox. See sys_pool.c. */
 struct box_key {
     struct sandbox_spec spec; /* points into blob; has a dummy command and no environment */
     struct buf blob;
-    int fd;                       /* memory file with blob, for spawners; -1: unused entry */
-    struct sandbox_limits limits; /* limits of the last run, which the next usually shares */
+    int fd; /* memory file with blob, for spawners; -1: unused entry */
+    /* limits of this kind's last run; the next usually has the same */
+    struct sandbox_limits limits;
     struct pool_use use;
     uint64_t bad_until_ms; /* after a failed build, none is built ahead until this time */
 };
@@ -178,20 +183,24 @@ struct slot {
     uint64_t free_since_ms; /* when the slot became FREE (monotonic clock) */
     struct cgroup_dirs dirs;
     struct telemetry_fds fds;
-    struct telemetry_perf perf;    /* perf counters of the spawner, inherited by its sandboxes */
-    struct sandbox_limits applied; /* v1: the limits that the cgroups currently have */
+    struct telemetry_perf perf; /* perf counters of the spawner, inherited by its sandboxes */
+    /* cgroup v1: the limits that the slot's cgroups currently have */
+    struct sandbox_limits applied;
     bool limited;
     bool based;       /* the baseline reading file.base was taken since the last run */
     bool left_little; /* its last run ended with at most SLOT_LITTLE_BYTES of memory in use */
     /* The sandbox. Valid in PREPARING, READY, DROPPING, and from SETUP to ENDED. */
-    struct watch job;    /* the sandbox's own socket */
-    struct spare home;   /* PREPARING, READY, DROPPING: the future run's directory */
-    struct box_key *key; /* the sandbox's kind; NULL: none, or no longer known */
-    int uts;             /* READY: the sandbox's UTS namespace, or -1 */
+    struct watch job;  /* the sandbox's own socket */
+    struct spare home; /* PREPARING, READY, DROPPING: the future run's directory */
+    /* which runs the sandbox fits; NULL: it has no kind, or that was forgotten */
+    struct box_key *key;
+    int uts; /* READY: the sandbox's UTS namespace, or -1 */
     struct start_request start;
-    int pend_spec, pend_payload, pend_secrets; /* held until CLONED or PREPARED; else -1 */
-    int secrets;                               /* READY: the secrets directory, or -1 */
-    uint32_t job_uid, job_gid;                 /* READY: the job's ids inside the sandbox */
+    /* The run's spec, payload and secrets, held for the start request until the report CLONED or
+     * PREPARED arrives; else -1. */
+    int pend_spec, pend_payload, pend_secrets;
+    int secrets;               /* READY: the secrets directory, or -1 */
+    uint32_t job_uid, job_gid; /* READY: the job's ids inside the sandbox */
     char pend_hostname[64];
     bool cloned;          /* init exists */
     bool outfitted;       /* the spawner holds a run's disk and caches, until CLEANED */
@@ -208,15 +217,19 @@ struct slot {
     size_t ports_len;
     unsigned resolv_seen; /* launcher.resolv_changes when the spawner was started */
     bool stop_asked;
-    bool out_of_room;          /* sandbox_memory_kill() has killed the run */
-    uint64_t grace_ms;         /* the run's grace period; 0: unknown, as for an adopted run */
-    enum init_order pending;   /* an order that did not fit into init's signal queue; 0: none */
+    bool out_of_room;  /* sandbox_memory_kill() has killed the run to free memory */
+    uint64_t grace_ms; /* the run's grace period; 0: unknown, as for an adopted run */
+    /* an order (a signal) that did not fit into init's signal queue; 0: none */
+    enum init_order pending;
     uint64_t pending_until_ms; /* when to kill init (monotonic clock); 0: already killed */
-    /* The start request is held back until the sandbox reports PREPARED. That is needed if it is
-     * built ahead, gets secrets, or needs both its processes to exist for RDT or core isolation. */
+    /* If set, the start request is held back until the sandbox reports PREPARED. That is needed if
+     * it is built ahead or gets secrets, or if init and the job's process must both exist first, to
+     * be put into resctrl groups or isolated on their cores. */
     bool tells_prepared;
     bool rdt_live; /* the slot has a run or worker; set by sandbox_resctrl_enter() and _adopt() */
-    uint32_t rdt_life; /* which mount of resctrl file.rdt_group belongs to */
+    /* The value of resctrl.life, which counts mounts of resctrl, when the run got file.rdt_group.
+     */
+    uint32_t rdt_life;
 };
 
 /* A RUN request from the agent, decoded and checked. */
@@ -233,19 +246,19 @@ int sandbox_slot_make(struct slot *s, struct err *e);
 /* Is the run's payload mounted as a layer instead of being copied in? False if o is NULL. */
 bool sandbox_slot_layered(const struct run_order *o);
 /* Builds a sandbox in a free slot, for the run in `order`, or ahead of time if order is NULL. `key`
- * is NULL for a run that cannot use a prepared sandbox, such as a worker or one with
- * attachments. */
+ * is the sandbox's kind from sandbox_pool_key(). It is NULL for a run that cannot use a prepared
+ * sandbox, such as a worker or one with a disk, mounts or devices. */
 int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_order *order,
                        struct err *e);
 /* Starts a run in a slot that is FREE or that sandbox_pool_choose() returned. */
 int sandbox_slot_start(struct slot *s, const struct run_order *order, struct err *e);
 /* Will a slot become free without any further run having to end? */
 bool sandbox_slot_soon_free(const struct launcher *l);
-/* Does one chore: lets an ended init exit, or cleans a DIRTY slot. False: there was nothing to
- * do. */
+/* Does one piece of deferred work: lets the init of an ENDED slot exit, or cleans a DIRTY slot.
+ * Returns false if there was nothing to do. */
 bool sandbox_slot_chore(struct launcher *l);
-/* Takes the baseline reading for the next run of one free slot. Returns false if no slot needs
- * one. */
+/* Reads the cgroup counters of one free slot, as the baseline for its next run's usage. Returns
+ * false if no slot needs that. */
 bool sandbox_slot_chore_base(struct launcher *l);
 bool sandbox_slot_is_going(const struct launcher *l); /* is any slot in the state ENDED? */
 /* Makes the init of an ENDED slot exit. */
@@ -264,14 +277,14 @@ void sandbox_slot_on_sock(struct slot *s);
 void sandbox_slot_on_spawner(struct slot *s);
 void sandbox_slot_on_init(struct slot *s);
 void sandbox_slot_on_box(struct slot *s);
-void sandbox_slot_watch_oom(struct slot *s); /* v1: watches the memory cgroup's OOM event */
+void sandbox_slot_watch_oom(struct slot *s); /* cgroup v1: watches the memory cgroup's OOM event */
 void sandbox_slot_on_oom(struct slot *s);
 struct slot *sandbox_slot_find(struct launcher *l, struct ulid run, uint32_t attempt);
 void sandbox_slot_report_started(struct slot *s, bool adopted);
 bool sandbox_slot_uses_layer(const struct slot *s, const struct digest *id);
 void sandbox_slot_forget_layer(struct slot *s, const struct digest *id);
 
-/* ---- orders to a slot's init (sys_slot_order.c) ---- */
+/* ---- orders (stop, out of memory) to a slot's init, sent as signals (sys_slot_order.c) ---- */
 
 /* Sends an order to init. If the order cannot be delivered in time, init is killed instead. -ESRCH:
  * the slot has no init. */
@@ -279,8 +292,8 @@ int sandbox_slot_order(struct slot *s, enum init_order order);
 /* Retries orders that did not fit into an init's signal queue. Returns how long the loop may sleep,
  * at most `ms` (-1: no limit). */
 int sandbox_slot_orders(struct launcher *l, int ms);
-/* Call when init is gone. If it was killed because a stop order could not be delivered, this writes
- * the exit record. */
+/* Writes the exit record for an init that was killed because a stop order could not be delivered;
+ * otherwise does nothing. Call it when init is gone. */
 void sandbox_slot_order_record(struct slot *s);
 void sandbox_slot_order_over(struct slot *s);
 
@@ -294,7 +307,8 @@ void sandbox_door_shut(struct slot *s);
 
 /* ---- a slot's cgroups (sys_slot_groups.c) ---- */
 
-/* Applies these limits to the slot's cgroups. With v2 it first creates a leaf if there is none. */
+/* Applies `limits` to the slot's cgroups. With cgroup v2 it first creates a leaf if there is none.
+ */
 int sandbox_groups_limit(struct slot *s, const struct sandbox_limits *limits, struct err *e);
 /* Takes the baseline reading from which the next run's usage is counted. */
 void sandbox_groups_base(struct slot *s);
@@ -309,8 +323,8 @@ void sandbox_groups_count(struct slot *s);
  * descriptors, the files stay open and these do nothing. */
 void sandbox_groups_open(struct slot *s);
 void sandbox_groups_rest(struct slot *s);
-/* Call when the slot has become free. With v1 the spawner may have replaced the memory cgroup to
- * shed the last run's page cache; the slot then opens the new cgroup. */
+/* Reopens the slot's cgroups if the spawner has replaced the memory cgroup, which it does under
+ * cgroup v1 to shed the last run's page cache. Call it when the slot has become free. */
 void sandbox_groups_follow(struct slot *s);
 
 /* ---- the memory of all runs together (sys_memory.c) ---- */
@@ -319,18 +333,25 @@ struct launcher_memory {
     uint64_t total_bytes; /* the machine's memory, or our own cgroup's limit */
     uint64_t room_bytes;  /* limit for all sandboxes together; 0: not yet set by the agent */
     uint64_t fill_bytes_per_ms;
-    uint64_t due_ms;       /* next check (monotonic clock); 0: no run may grow */
-    struct watch oom;      /* v1: fires when a limit above the slots' cgroups is hit */
-    uint64_t oom_until_ms; /* keep looking for the kernel's OOM kill until then; 0: not looking */
+    /* next check (monotonic clock); 0: no live run may grow beyond its reservation */
+    uint64_t due_ms;
+    /* cgroup v1: fires when the limit of an ancestor of the slots' cgroups is hit */
+    struct watch oom;
+    /* After `oom` has fired, look until this time for the run that the kernel killed; 0: not
+     * looking. */
+    uint64_t oom_until_ms;
 };
 void sandbox_memory_start(struct launcher *l);
-/* See sandbox_client_memory(). */
+/* Sets the memory that all sandboxes together may use, to room_bytes plus idle_bytes (what idle
+ * workers hold). See sandbox_client_memory(). */
 void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_bytes);
-void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits); /* a run starts */
-void sandbox_memory_kill(struct slot *s); /* the slot must have an init */
-/* v1: was a limit above the slots' cgroups just hit? If so, a slot's own OOM event does not mean
- * that its run exceeded its limit. This module then finds and ends the run in which the kernel
- * killed a process. */
+/* Records the memory reservation of a run that is starting in the slot. */
+void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits);
+/* Kills the slot's run as out of memory. The slot must have an init. */
+void sandbox_memory_kill(struct slot *s);
+/* cgroup v1: was the memory limit of an ancestor of the slots' cgroups just hit? If so, a slot's
+ * own OOM event does not mean that its run exceeded its limit. sys_memory.c then finds and ends the
+ * run in which the kernel killed a process. */
 bool sandbox_memory_common_oom(struct launcher *l);
 /* Checks memory use if a check is due. Returns how long the loop may sleep, at most `ms` (-1: no
  * limit). */
@@ -361,46 +382,52 @@ int sandbox_secrets_drop(int fd);
 
 /* Looks for resctrl at telemetry.resctrl_path. Returns false if runs cannot be measured. */
 bool sandbox_resctrl_start(struct launcher *l);
-/* Call after adoption. Reuses or removes the groups that an earlier launcher left and that no live
- * run uses. */
+/* Reuses or removes the resctrl groups that an earlier launcher left and that no live run uses.
+ * Call it after sandbox_adopt_at_start(). */
 void sandbox_resctrl_sweep(struct launcher *l);
 /* Are runs put into resctrl groups? While resctrl is missing, this checks for it now and then. */
 bool sandbox_resctrl_on(struct launcher *l);
-/* Moves a sandbox's waiting processes into its class (file.cache, reset to the default class on
- * failure) and into a monitoring group, and takes the baseline in file.base. The polluter class is
- * confined or released here, in the sweep, and when a run ends. */
+/* Moves a sandbox's waiting processes into its class of service (file.cache, reset to the default
+ * class on failure) and into a monitoring group, and stores that group's counters in file.base.
+ * Like sandbox_resctrl_sweep() and sandbox_resctrl_over(), it also applies or lifts the limits of
+ * the class for runs with high memory bandwidth ("polluters"). */
 void sandbox_resctrl_enter(struct slot *s);
-void sandbox_resctrl_adopt(struct slot *s); /* reclaims the group in file.rdt_group */
-/* Opens the counter files of an ended run, if its monitoring group still exists. */
+/* Marks an adopted run's monitoring group (file.rdt_group) as in use, and opens its counters. */
+void sandbox_resctrl_adopt(struct slot *s);
+/* Opens the resctrl counter files of an ended run, if its monitoring group still exists. */
 void sandbox_resctrl_open(struct launcher *l, const struct sandbox_state *state,
                           struct telemetry_fds *fds);
-void sandbox_resctrl_over(struct slot *s);         /* call after the run's totals were read */
-uint32_t sandbox_resctrl_free(struct launcher *l); /* the value of SANDBOX_N_RDT */
-void sandbox_resctrl_end(struct launcher *l);      /* removes groups that no live run is in */
+/* Releases the run's monitoring group. Call it after the run's totals were read. */
+void sandbox_resctrl_over(struct slot *s);
+/* Returns the number of free monitoring groups plus 1, or 0 if runs are not measured. */
+uint32_t sandbox_resctrl_free(struct launcher *l);
+void sandbox_resctrl_end(struct launcher *l); /* removes groups that no live run is in */
 
 /* ---- sandboxes built ahead (sys_pool.c) ---- */
 
-/* Finds or registers the spec's kind of sandbox. Returns NULL if out of memory. */
+/* Finds or registers the spec's kind of sandbox: the entry that it shares with all specs that the
+ * same prepared sandbox fits. Returns NULL if out of memory. */
 struct box_key *sandbox_pool_key(struct launcher *l, const struct sandbox_spec *spec);
-/* Chooses the best slot for a run, or returns NULL if none is available now. `key` is NULL if the
- * run cannot use a prepared sandbox. */
+/* Chooses the best slot for a run, or returns NULL if none is available now. `key` is the run's
+ * kind from sandbox_pool_key(), or NULL if the run cannot use a prepared sandbox. */
 struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *spec,
                                  const struct box_key *key);
-/* Builds one sandbox ahead in a free slot, of the kind with the largest shortfall. With `busy`,
- * only if that kind has no prepared sandbox at all. Returns false if none is needed or no slot is
- * free. */
+/* Builds one sandbox ahead in a free slot, of the kind that lacks the most prepared sandboxes. With
+ * `busy`, only if that kind has none at all. Returns false if none is needed or no slot is free. */
 bool sandbox_pool_refill(struct launcher *l, bool busy);
 /* Discards prepared sandboxes that are no longer needed, or all of them if memory is short. */
 void sandbox_pool_trim(struct launcher *l);
-/* Forgets the kinds that use this layer, and discards their prepared sandboxes. */
+/* Forgets the kinds of sandbox that use this image layer, and discards their prepared sandboxes. */
 void sandbox_pool_forget_layer(struct launcher *l, const struct digest *id);
 void sandbox_pool_release(struct launcher *l);
 
 /* ---- runs on disk (sys_rundir.c) ---- */
 
-/* The name prefix of spare directories. The launcher's pid follows it. */
+/* The name prefix of spare directories, which wait in runs/ until a run takes one. The launcher's
+ * pid follows it. */
 #define SANDBOX_SPARE ".spare-"
-/* Creates one spare directory. Returns false if there are enough already, or on failure. */
+/* Creates one spare run directory, for a later run. Returns false if there are enough already, or
+ * on failure. */
 bool sandbox_rundir_refill(struct launcher *l);
 int sandbox_rundir_spare_take(struct launcher *l, struct spare *ret, struct err *e);
 void sandbox_rundir_spare_close(struct spare *s);
@@ -439,8 +466,9 @@ int sandbox_rundir_usage_read(int dir, struct sandbox_usage *ret);
 /* At start-up, turns live sandboxes into ADOPTED slots and kills what is left in other slots'
  * cgroups. */
 void sandbox_adopt_at_start(struct launcher *l);
-/* These start and abort the response to an ADOPT request. Ownership of `names` passes to the
- * callee. */
+/* These start and abort the response to the agent's ADOPT request, which asks for the state of runs
+ * from before the agent's start. `names` is the request's file of run directory names, and its
+ * ownership passes to the callee. */
 void sandbox_adopt_begin(struct launcher *l, int names);
 void sandbox_adopt_stop(struct launcher *l);
 /* Continues the response to ADOPT for as long as the agent's socket accepts messages. */
@@ -490,7 +518,8 @@ void sandbox_helper_on_exit(struct helper *w);
 void sandbox_helpers_sweep(struct launcher *l); /* removes leftovers; no helper may be running */
 /* The name prefix, in layers/, of layers that are still being unpacked. */
 #define SANDBOX_UNPACKING "tmp-"
-/* The name of a layer's index file, which lies beside the layer in layers/. */
+/* Writes the name of a layer's index file to dst. That file describes the layer's contents to the
+ * agent, and lies beside the layer in layers/. */
 enum { SANDBOX_INDEX_NAME_CAP = DIGEST_TEXT_CAP + 8 };
 void sandbox_index_name(const struct digest *layer, char dst[SANDBOX_INDEX_NAME_CAP]);
 /* sys_unpack.c: unpacks and verifies one layer. Runs in a helper process. */
@@ -499,9 +528,11 @@ void sandbox_unpack_layer(struct launcher *l, const struct digest *diff_id, int 
 /* sys_layer_sync.c: runs may use a new layer before it is synced to disk. Until then, the layer's
  * directory is marked with an extended attribute. */
 enum layer_sync { LAYER_SYNCED, LAYER_UNSYNCED, LAYER_SYNC_FAILED };
-/* Sets the mark durably. -ENOTSUP: the file system has no extended attributes. */
+/* Durably marks the layer directory `root` as not yet synced. -ENOTSUP: the file system has no
+ * extended attributes. */
 int sandbox_layer_mark_unsynced(int root);
-/* Finds the next marked layer in the listing of layers/. Returns LAYER_SYNCED if there is none. */
+/* Finds the next layer in the listing of layers/ that is marked as not synced, and returns its
+ * state. Returns LAYER_SYNCED if there is none. */
 enum layer_sync sandbox_layer_next_marked(DIR *layers, struct digest *ret);
 int sandbox_layers_sync(int layers, struct err *e); /* runs in a helper process */
 bool sandbox_layer_of_name(struct str name, struct digest *ret);
@@ -525,15 +556,17 @@ void sandbox_scan_await(struct launcher *l);
 void sandbox_scan_on_exit(struct launcher *l);
 void sandbox_scan_report(struct launcher *l); /* sends the inventory to the agent process */
 void sandbox_scan_ask(struct launcher *l);    /* schedules another scan soon */
-void sandbox_scan_tick(struct launcher *l);   /* schedules one if device files have changed */
-void sandbox_scan_reload(struct launcher *l); /* call on SIGHUP */
+/* Schedules a scan if the files that describe devices have changed. */
+void sandbox_scan_tick(struct launcher *l);
+/* Rereads the settings and schedules a scan. Call it on SIGHUP. */
+void sandbox_scan_reload(struct launcher *l);
 /* Starts a scan if one is due. Returns how long the loop may sleep, at most `ms` (-1: no limit). */
 int sandbox_scan_due(struct launcher *l, int ms);
 
 /* ---- the agent process (sys_agent.c) ---- */
 
 int sandbox_agent_user_find(struct launcher *l, const char *user, struct err *e);
-/* Only starts the process; nothing is sent or read before sandbox_agent_start(). */
+/* Only starts the agent process; nothing is sent or read before sandbox_agent_start(). */
 int sandbox_agent_fork(struct launcher *l, struct err *e);
 int sandbox_agent_start(struct launcher *l, struct err *e);
 void sandbox_agent_on_exit(struct launcher *l);
@@ -543,7 +576,7 @@ void sandbox_agent_on_sock(struct launcher *l, uint32_t events);
 void sandbox_agent_send(struct launcher *l, const struct sandbox_msg *m, const int *fds,
                         size_t fds_len);
 bool sandbox_agent_send_room(const struct launcher *l);
-/* Call when a slot has become free. Starts runs that are waiting for a slot. */
+/* Starts runs that are waiting for a slot. Call it when a slot has become free. */
 void sandbox_agent_slot_free(struct launcher *l);
 
 /* ---- the launcher itself ---- */
@@ -568,8 +601,8 @@ struct waiting_run {
     bool stop_asked;
 };
 
-/* The lock file in data_dir. It holds the directory's random number. `agent restore` checks it
- * too. */
+/* The lock file in data_dir. It holds a random number that goes into launcher.tag. `agent restore`
+ * checks the lock too. */
 #define SANDBOX_LOCK "lock"
 
 struct launcher {
@@ -582,7 +615,7 @@ struct launcher {
     int agent_end; /* our end of the agent's socket, until agent_sock owns it */
     uint32_t agent_uid, agent_gid;
     bool agent_ready;
-    bool news; /* refresh() found a change before the agent process was ready */
+    bool news; /* config->refresh() found a change that the agent process is not yet ready for */
     bool hup;  /* SIGHUP arrived before the agent process was ready */
     uint64_t agent_started_ms, agent_restart_ms, agent_backoff_ms;
     struct list queue; /* struct queued_msg */
@@ -598,7 +631,7 @@ struct launcher {
     struct launcher_memory memory;
     struct sock_fprog filter;     /* seccomp filter for unpacking layers and scanning devices */
     struct sock_fprog job_filter; /* seccomp filter for spawners and jobs */
-    uint32_t proc_needless;       /* see struct plan_facts */
+    uint32_t proc_needless;       /* bit i: sandbox_masked_proc[i] needs no mask on this host */
     uint64_t proc_due_ms;         /* when to recheck /proc, since a kernel module may add files */
     char resolv_conf[RESOLV_MAX]; /* the text of the host's resolv.conf */
     unsigned resolv_changes;      /* how often that text has changed */
@@ -611,9 +644,11 @@ struct launcher {
     uint32_t slots_len; /* grows from extra_at to slots_max, as extra slots are needed */
     uint32_t slots_max;
     uint32_t run_slots; /* this many slots, from 0 on, are for runs; workers' slots follow */
-    uint32_t extra_at; /* index of the first extra slot; these alternate between runs and workers */
-    bool perf_off;     /* perf counters are not available on this machine */
-    bool frugal;       /* descriptors are scarce: slots do not keep cgroup files open */
+    /* The index of the first extra slot. Extra slots are added only when all others are in use, and
+     * alternate between runs and workers. */
+    uint32_t extra_at;
+    bool perf_off; /* perf counters are not available on this machine */
+    bool frugal;   /* descriptors are scarce: slots do not keep cgroup files open */
     struct box_key keys[BOX_KEYS_MAX];
     bool pressed;        /* memory is short: nothing is built ahead */
     bool cannot_spare;   /* the host does not allow lowering oom_score_adj */
@@ -621,7 +656,7 @@ struct launcher {
     uint32_t waiting_len;
     struct list helpers; /* struct helper, the oldest first */
     size_t helpers_len, helpers_running;
-    bool unfinished; /* a helper failed, and may have left files behind */
+    bool unfinished; /* a helper process failed, and may have left files behind */
     struct removal removals[REMOVALS_MAX];
     size_t removals_len;
     uint64_t ordered_us; /* when the last RUN request arrived (monotonic clock) */
@@ -633,16 +668,16 @@ struct launcher {
         uint64_t at;   /* read offset in that file */
         uint32_t slot; /* the next slot to report */
     } adopt;
-    int recent, slots_dir; /* sys_recent.c */
+    int recent, slots_dir; /* the file `recent` and the folder `slots`: see sys_recent.c */
     bool recent_whole;
 };
 
-/* sys_recent.c: remembers each slot's last run. Call this before data_dir's folders get their
- * modes. */
+/* sys_recent.c: opens the file `recent` in data_dir, where sandbox_recent_note() records each
+ * slot's last run. Call this before data_dir's folders get their modes. */
 int sandbox_recent_open(struct launcher *l, int data, struct err *e);
 int sandbox_recent_note(struct launcher *l, uint32_t slot, struct ulid run, uint32_t attempt);
-/* Called once at start-up. Calls fn for each run directory whose run may still be alive; a name may
- * come twice. */
+/* Calls fn for each run directory whose run may still be alive; a name may come twice. Call it
+ * once, at start-up. */
 void sandbox_recent_each(struct launcher *l, void (*fn)(struct launcher *l, const char *name));
 
 int sandbox_launcher_watch(struct launcher *l, struct watch *w, enum watch_kind kind, int fd,

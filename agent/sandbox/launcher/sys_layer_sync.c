@@ -31,7 +31,8 @@ static enum layer_sync mark_of(int root)
     return mark == mark_waits ? LAYER_UNSYNCED : LAYER_SYNC_FAILED;
 }
 
-/* A layer's directory name is its digest in hex, and the length identifies the algorithm. */
+/* Parses a layer's directory name, which is its digest in hex; the length identifies the algorithm.
+ * Returns false if the name is not a layer's. */
 bool sandbox_layer_of_name(struct str name, struct digest *ret)
 {
     char text[DIGEST_TEXT_CAP];
@@ -68,8 +69,9 @@ enum layer_sync sandbox_layer_next_marked(DIR *layers, struct digest *ret)
     return mark;
 }
 
-/* Syncs a batch of marked layers. Returns how many, or -Exxx. They are opened before the sync,
- * because afterwards a name may refer to a layer that was removed and unpacked again. */
+/* Syncs a batch of the layers that are marked as unsynced, and clears their marks. Returns how
+ * many, or -Exxx. They are opened before the sync, because afterwards a name may refer to a layer
+ * that was removed and unpacked again. */
 static int sync_some(DIR *layers)
 {
     int roots[SYNC_LAYERS_MAX];
@@ -87,7 +89,8 @@ static int sync_some(DIR *layers)
     const int synced = len > 0 && syncfs(roots[0]) < 0 ? -errno : 0;
     int rc = synced;
     for (int i = 0; i < len; i++) {
-        /* The kernel reports a write error only once, so a later sync would wrongly succeed. */
+        /* Record a failed sync in the layer's mark. The kernel reports a write error only once, so
+         * a later sync would wrongly succeed. */
         if (synced < 0) {
             (void)fsetxattr(roots[i], mark_name, &mark_failed, 1, 0);
         } else if (fremovexattr(roots[i], mark_name) < 0 && errno != ENODATA) {

@@ -91,8 +91,8 @@ void sandbox_memory_set(struct launcher *l, uint64_t room_bytes, uint64_t idle_b
 {
     const uint64_t total = l->memory.total_bytes;
 
-    /* Stay below the kernel's limit, so that the launcher picks the victim before the kernel
-     * does. */
+    /* Use at most 15/16 of the memory. That is below the kernel's limit, so the launcher picks the
+     * run to kill before the kernel does. */
     l->memory.room_bytes =
         lesser(lesser(room_bytes, total) + lesser(idle_bytes, total), total - total / 16);
     look_soon(l);
@@ -108,8 +108,9 @@ void sandbox_memory_begin(struct slot *s, const struct sandbox_limits *limits)
     }
 }
 
-/* Sends the OOM order first, so that init knows why its job dies. Then kills the job directly,
- * because init would wait for a kill by the kernel while the job kept allocating. */
+/* Kills the slot's run as out of memory. Sends init the OOM order first, so that it knows why its
+ * job dies. Then kills the job's processes directly, because init would wait for a kill by the
+ * kernel while the job kept allocating. */
 void sandbox_memory_kill(struct slot *s)
 {
     pid_t pids[256];
@@ -125,8 +126,8 @@ void sandbox_memory_kill(struct slot *s)
     }
 }
 
-/* If the runs exceed the total, kills the one furthest above its reservation. The memory of killed
- * or ended runs counts as free. */
+/* If all runs together use more than memory.room_bytes, kills the one that is furthest above its
+ * memory reservation. The memory of killed or ended runs counts as free. */
 static void make_room(struct launcher *l)
 {
     struct slot *victim = NULL;
@@ -155,8 +156,8 @@ static void make_room(struct launcher *l)
     }
 }
 
-/* Ends the runs in which the kernel has killed a process. When a parent's limit is hit, v1 notifies
- * every child cgroup, so only the kill counters identify those runs. */
+/* Ends the runs in which the kernel has killed a process. When a parent cgroup's limit is hit,
+ * cgroup v1 notifies every child cgroup, so only the OOM kill counters identify those runs. */
 static void end_killed(struct launcher *l)
 {
     for (uint32_t i = 0; i < l->slots_len; i++) {

@@ -1,8 +1,9 @@
 /*
- * Sandboxes built ahead of time. Each kind of run in use has a key: the spec that its sandboxes are
- * built from, without anything specific to one run. A free slot builds a sandbox when a kind has
- * fewer than it needs. A run takes a sandbox of its kind, or else a slot without a sandbox, or else
- * has a sandbox of another kind discarded.
+ * Sandboxes built ahead of time. Runs that the same sandbox fits are of one "kind". Each kind in
+ * use has a struct box_key with the spec that its sandboxes are built from, without anything
+ * specific to one run. A free slot builds a sandbox when a kind has fewer than it needs. A run
+ * takes a sandbox of its kind, or else a slot without a sandbox, or else has a sandbox of another
+ * kind discarded.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -35,8 +36,8 @@ static void key_release(struct launcher *l, struct box_key *k)
     buf_release(&k->blob);
 }
 
-/* Stores the spec in the key without the run's arguments, environment and payload, which other runs
- * must not see. */
+/* Stores a copy of the spec in k, to build sandboxes ahead from. The copy lacks the run's
+ * arguments, environment and payload, which other runs must not see. */
 static int key_fill(struct box_key *k, const struct sandbox_spec *spec)
 {
     static const char *const argv[] = { "-" };
@@ -82,7 +83,7 @@ struct box_key *sandbox_pool_key(struct launcher *l, const struct sandbox_spec *
     return oldest;
 }
 
-/* A run needs a slot now, so make the inits of all ended runs exit. */
+/* Makes the inits of all ended runs exit, because a new run needs a slot now. */
 static void pool_hurry(struct launcher *l)
 {
     for (uint32_t i = 0; i < l->slots_len; i++) {
@@ -92,8 +93,9 @@ static void pool_hurry(struct launcher *l)
     }
 }
 
-/* v1: the spawner may replace the slot's memory cgroup while it cleans, and limits set meanwhile
- * would go to the old cgroup. So a run must wait for the CLEANED report. */
+/* May cleaning this slot replace its memory cgroup? That happens only under cgroup v1, where the
+ * slot has a CG_MEMORY directory. Limits set meanwhile would go to the old cgroup, so a run must
+ * wait until the spawner reports CLEANED. */
 static bool changes_groups(const struct slot *s)
 {
     return s->dirs.fd[CG_MEMORY] >= 0;
@@ -106,14 +108,15 @@ static bool is_stale(const struct slot *s)
     return s->resolv_seen != s->l->resolv_changes;
 }
 
-/* May cleaning this slot be slow? Freeing a large disk takes seconds. */
+/* May cleaning this slot be slow? It may if its memory cgroup can be replaced, or if its last run
+ * had a disk, mounts or devices: freeing a large disk takes seconds. */
 static bool cleans_long(const struct slot *s)
 {
     return changes_groups(s) || s->outfitted;
 }
 
-/* Extra slots are added only when live runs fill all normal slots, not when slots are just being
- * cleaned. */
+/* May an extra slot be added for a run, or for a worker if `worker` is set? Only when live
+ * sandboxes fill as many slots as there normally are, not when slots are just being cleaned. */
 static bool may_add_slot(const struct launcher *l, bool worker)
 {
     uint32_t live = 0;
@@ -148,7 +151,7 @@ struct slot *sandbox_pool_choose(struct launcher *l, const struct sandbox_spec *
                 : s->state == SLOT_FREE      ? (sandbox_nat_ready(s) == nat ? FITTING : FREE)
                 : s->state == SLOT_EMPTY     ? EMPTY
                 : s->state == SLOT_DIRTY     ? DIRTY
-                /* The build request can wait briefly in the spawner's socket. */
+                /* Usable soon: a build request can wait briefly in the spawner's socket. */
                 : s->state == SLOT_MAKING || (s->state == SLOT_CLEANING && !cleans_long(s)) ? SOON
                                                                                             : NONE;
         if (w > worth) {
@@ -184,8 +187,8 @@ static uint32_t boxes_of(const struct launcher *l, const struct box_key *k)
     return n;
 }
 
-/* Returns the kind with the largest shortfall of prepared sandboxes. A kind with none at all comes
- * first, or a busier kind would get every slot that becomes free. */
+/* Returns the kind of sandbox that lacks the most prepared sandboxes, or NULL if none lacks any. A
+ * kind with none at all comes first, or a busier kind would get every slot that becomes free. */
 static struct box_key *key_wanted(struct launcher *l, uint64_t now)
 {
     struct box_key *best = NULL;

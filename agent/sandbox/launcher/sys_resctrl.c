@@ -36,7 +36,7 @@ enum said {
     SAID_CONFINE = 256
 };
 
-/* Whether the polluter class's schemata currently restrict it. */
+/* Whether the polluter class (for runs with high memory bandwidth) is currently restricted. */
 enum confinement { CONFINEMENT_UNKNOWN, CONFINEMENT_ON, CONFINEMENT_OFF };
 
 struct resctrl {
@@ -101,7 +101,8 @@ static const char *group_path(const struct resctrl *r, enum sandbox_cache_class 
     return at(r, dst, "%smon_groups/%s%s", class_dir(r, class, dir), name, file);
 }
 
-/* Classifies the call that just failed, and copies the kernel's message for it to `line`. */
+/* Classifies the error rc of the resctrl operation that just failed, and copies the kernel's
+ * message for it to `line`. */
 static enum rdt_answer answer_of(struct launcher *l, int rc, char line[SANDBOX_TEXT_MAX])
 {
     struct resctrl *r = l->resctrl;
@@ -208,9 +209,9 @@ static uint32_t count_ours(struct launcher *l, struct resctrl *r, const char *pa
     return n;
 }
 
-/* How many groups can count bandwidth in AMD's mbm_event mode, where each new group takes some of a
- * few hardware counters. Groups left by an earlier launcher already have theirs. Returns UINT32_MAX
- * in other modes. */
+/* Returns how many monitoring groups can count bandwidth in AMD's mbm_event mode, where each new
+ * group takes some of a few hardware counters. Groups left by an earlier launcher already have
+ * theirs. Returns UINT32_MAX in other modes. */
 static uint32_t counted_groups(struct launcher *l, struct resctrl *r)
 {
     char path[PATH_CAP];
@@ -232,8 +233,8 @@ static uint32_t counted_groups(struct launcher *l, struct resctrl *r)
     return sandbox_rdt_counted((struct str){ free, n > 0 ? (size_t)n : 0 }, ours);
 }
 
-/* Checks that resctrl is mounted at the path. The file system type is checked only for the default
- * path, since another path may be an emulation. */
+/* Returns 0 if resctrl is mounted at r->path, else -Exxx. The file system type is checked only for
+ * the default path, since another path may be an emulation. */
 static int look(struct launcher *l, struct resctrl *r)
 {
     struct statfs fs;
@@ -342,8 +343,9 @@ static bool has_tasks(struct launcher *l, const char *path)
     return n == -EFBIG || n > 0;
 }
 
-/* Reuses or removes our monitoring groups in one class; those of live runs are already marked USED.
- * An empty group is worth keeping, because a new one needs an id, which may still be in limbo. */
+/* Reuses or removes the monitoring groups that an earlier launcher left in one class; those of live
+ * runs are already marked USED. An empty group is worth keeping, because a new one needs a
+ * monitoring id, and the kernel holds freed ids back for a while. */
 static void sweep_groups_of(struct launcher *l, enum sandbox_cache_class class, const char *dir)
 {
     struct resctrl *r = l->resctrl;
@@ -370,8 +372,8 @@ static void sweep_groups_of(struct launcher *l, enum sandbox_cache_class class, 
     }
 }
 
-/* Removes our classes that this launcher does not use, with their groups, and sweeps the polluter
- * class. */
+/* Removes the classes of service with our prefix that this launcher does not use, with their
+ * monitoring groups. The polluter class stays, and its groups are reused or removed one by one. */
 static void sweep_classes(struct launcher *l)
 {
     struct resctrl *r = l->resctrl;
@@ -408,8 +410,8 @@ void sandbox_resctrl_sweep(struct launcher *l)
     sweep_groups_of(l, SANDBOX_CACHE_DEFAULT, "");
     sweep_classes(l);
     confine_as_needed(l);
-    /* Create half of the groups now, while no run is waiting. The rest are created on demand, in
-     * either class. */
+    /* Create half of the monitoring groups now, while no run is waiting. The rest are created on
+     * demand, in the default or the polluter class. */
     for (uint32_t i = 0; r->on && i < (r->pool.len + 1) / 2; i++) {
         const struct rdt_step step = { .act = RDT_MAKE, .group = i };
         if (r->pool.groups[i].state != RDT_ABSENT) {
@@ -440,7 +442,8 @@ static bool class_failed(struct launcher *l, int rc, const char *doing)
     return false;
 }
 
-/* Restricts the polluter class, or gives it the root group's current allocation. */
+/* Writes the polluter class's schemata: its limits for CONFINEMENT_ON, else the root group's
+ * current allocation. Returns 0 or -Exxx. */
 static int set_confinement(struct launcher *l, enum confinement to)
 {
     struct resctrl *r = l->resctrl;
@@ -464,9 +467,10 @@ static int set_confinement(struct launcher *l, enum confinement to)
     return rc;
 }
 
-/* Confines the polluter class while every polluter has another run beside it, and releases it
- * otherwise. All polluters share one class, so that takes one write and moves no process. Workers
- * do not count as neighbours, because the launcher cannot tell whether they are idle. */
+/* Restricts the class of "polluters" (runs with high memory bandwidth) while every polluter has
+ * another run beside it, and lifts its limits otherwise. All polluters share one class, so that
+ * takes one write and moves no process. Workers do not count as neighbours, because the launcher
+ * cannot tell whether they are idle. */
 static void confine_as_needed(struct launcher *l)
 {
     struct resctrl *r = l->resctrl;
@@ -500,8 +504,9 @@ static void confine_as_needed(struct launcher *l)
     }
 }
 
-/* Creates the polluter class, the first time or after another program removed it. Its limits are
- * tested at once, so that no run joins a class that cannot be confined. */
+/* Creates the polluter class, the first time or after another program removed it. Returns true if
+ * the class is usable. Its limits are tested at once, so that no run joins a class that cannot be
+ * confined. */
 static bool make_class(struct launcher *l)
 {
     struct resctrl *r = l->resctrl;
@@ -603,9 +608,9 @@ static uint32_t take_group(struct launcher *l, enum sandbox_cache_class class)
 
 /* ---- a run ---- */
 
-/* Opens the group's counter files for each domain, or its mon_data directory if there are too many
- * domains. A file that reads "Unavailable" stays open, since it may have a value later; until then
- * the run has no sum. */
+/* Opens a monitoring group's counter files for each cache domain, or its mon_data directory if
+ * there are too many domains. A file that reads "Unavailable" stays open, since it may have a value
+ * later; until then the run gets no total over all domains. */
 static void open_files(struct launcher *l, enum sandbox_cache_class class, uint32_t group,
                        struct telemetry_fds *fds)
 {
@@ -636,7 +641,8 @@ static void close_files(struct telemetry_fds *fds)
     }
 }
 
-/* Adds the group's current counters to the run's baseline reading. */
+/* Stores the current counters of the run's monitoring group in file.base, the reading from which
+ * the run's usage is counted. */
 static void base_here(struct slot *s)
 {
     struct telemetry_reading now = { 0 };
@@ -650,7 +656,8 @@ static void base_here(struct slot *s)
     s->file.base.mbm_bytes = now.mbm_bytes;
 }
 
-/* Uses one write per task, because older kernels do not accept a list. */
+/* Moves the processes into the resctrl group whose `tasks` file is at `path`. Uses one write for
+ * each, because older kernels do not accept a list. */
 static int move_tasks(struct launcher *l, const char *path, const pid_t *pids, size_t n)
 {
     char text[24];
@@ -702,8 +709,8 @@ static void enter_group(struct slot *s, const pid_t *pids, size_t n)
     if (l->frugal && !sandbox_launcher_has_files(l)) {
         return;
     }
-    /* Another program may have removed every free group, so try each of them, and then a new
-     * one. */
+    /* Another program may have removed any of our free monitoring groups, so try each of them, and
+     * then a new one. */
     for (uint32_t i = 0; i <= r->pool.len && r->on; i++) {
         uint32_t group = take_group(l, s->file.cache);
         if (group == UINT32_MAX) {
@@ -772,7 +779,9 @@ void sandbox_resctrl_adopt(struct slot *s)
 {
     struct resctrl *r = s->l->resctrl;
     s->rdt_live = true;
-    if (s->file.cache == SANDBOX_CACHE_RETIRED) { /* the sweep removes that class and its groups */
+    /* The run is in a class of service of an older release. sandbox_resctrl_sweep() removes that
+     * class and its monitoring groups. */
+    if (s->file.cache == SANDBOX_CACHE_RETIRED) {
         s->file.cache = SANDBOX_CACHE_DEFAULT;
         s->file.rdt_group = 0;
     }

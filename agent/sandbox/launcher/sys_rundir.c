@@ -57,8 +57,8 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, 
     if (fd < 0 || fstat(fd, &st) < 0) {
         return err_set(e, fd < 0 ? fd : -errno, "open the payload 'spool/%s'", id);
     }
-    /* The link count proves nothing, because earlier attempts have hard links to the file. The
-     * owner check rules out another user's file. */
+    /* Accept only a regular file that the agent owns, which rules out another user's file. The link
+     * count would prove nothing, because earlier attempts have hard links to the file. */
     if (!S_ISREG(st.st_mode) || st.st_uid != l->agent_uid) {
         return err_say(e, -EINVAL, "the payload 'spool/%s' is not a plain file of the agent's", id);
     }
@@ -69,7 +69,8 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, 
 int sandbox_rundir_payload_link(int dir, int payload, const char *named, struct err *e)
 {
     char second[sizeof SANDBOX_PAYLOAD_DIR + NAME_MAX + 8];
-    char file[32]; /* link by descriptor: the agent could point the name at another file */
+    /* The payload is linked by descriptor: the agent could point its name at another file. */
+    char file[32];
     snprintf(file, sizeof(file), "/proc/self/fd/%d", payload);
     if (fchmod(payload, 0444) < 0 || mkdirat(dir, "in", 0755) < 0 ||
         mkdirat(dir, "in/run", 0755) < 0 || mkdirat(dir, "in/run/agent", 0755) < 0 ||
@@ -184,11 +185,12 @@ void sandbox_rundir_drop_spares(struct launcher *l)
     }
 }
 
-/* Empties a file for reuse and returns it open. Returns -EBUSY if another process has it open and
- * would see the next run's data. A write lease detects that (fcntl(2)), and nobody can open the
- * file by name meanwhile. A record file keeps one zero byte, because freeing its block costs a disk
- * request on mounts with "discard". The file system persists the new size no later than the
- * directory's next name, so even after a crash no run has another run's record. */
+/* Empties a file of an ended run for the next run, and returns it open. Returns -EBUSY if another
+ * process has it open and would see the next run's data. A write lease detects that (fcntl(2)), and
+ * nobody can open the file by name meanwhile. With `record` (the files exit, usage and sandbox) one
+ * zero byte is kept, because freeing its block costs a disk request on mounts with "discard". The
+ * file system persists the new size no later than the directory's next name, so even after a crash
+ * no run has another run's record. */
 static int file_reuse(int dir, const char *name, bool record)
 {
     struct stat st;
@@ -262,7 +264,8 @@ bool sandbox_rundir_recycle(struct launcher *l, const char *name, int dir)
 int sandbox_rundir_spare_take(struct launcher *l, struct spare *ret, struct err *e)
 {
     if (l->spares_len == 0) {
-        (void)sandbox_helper_chore(l); /* recycling a directory is cheaper than creating one */
+        /* Do a queued removal, which may yield a spare: recycling is cheaper than creating. */
+        (void)sandbox_helper_chore(l);
     }
     if (l->spares_len > 0) {
         *ret = l->spares[--l->spares_len];

@@ -92,8 +92,8 @@ static void scan_disk(const struct launcher *l, int dir, struct json_w *w)
                        s->caches.age_ms, w);
 }
 
-/* Reads the CDI files as root, then parses them without privileges and under the strict seccomp
- * filter. */
+/* Describes the host's devices in w. Reads their CDI (Container Device Interface) files as root,
+ * then parses them without privileges and under the strict seccomp filter. */
 static int scan_devices(const struct launcher *l, struct json_w *w, struct err *e)
 {
     const struct settings_devices *s = &l->scan.settings->devices;
@@ -155,7 +155,8 @@ static int scan_main(const struct launcher *l, int file, struct err *e)
 
 /* ---- in the launcher ---- */
 
-/* A fingerprint that changes when a CDI file or the list of unhealthy devices changes. */
+/* Returns a fingerprint that changes when a device's CDI (Container Device Interface) file or the
+ * list of unhealthy devices changes. */
 static uint64_t stamp_of(const struct launcher *l)
 {
     const struct settings_devices *s = &l->scan.settings->devices;

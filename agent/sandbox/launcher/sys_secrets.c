@@ -57,7 +57,8 @@ static int put_one(int dir, int fd, const struct sandbox_secret_at *s,
                : 0;
 }
 
-/* Makes the superblock read-only. We cannot change the mount, which is in another namespace. */
+/* Makes the file system of `dir` read-only, through its superblock. We cannot change the mount,
+ * which is in another namespace. */
 static int make_readonly(int dir)
 {
     AUTO_FD int fs = fspick(dir, "", FSPICK_EMPTY_PATH | FSPICK_CLOEXEC);
@@ -92,8 +93,8 @@ int sandbox_secrets_drop(int fd)
     static const char zeroes[4096];
     struct stat st;
     off_t at = 0;
-    /* A larger file was rejected anyway, and overwriting it could block the launcher for
-     * arbitrarily long. */
+    /* Overwrite the secrets with zeroes. A file above the size limit is skipped: it was rejected
+     * anyway, and overwriting it could block the launcher for arbitrarily long. */
     if (fd >= 0 && fstat(fd, &st) == 0 && st.st_size <= SANDBOX_SECRETS_FILE_MAX) {
         while (at < st.st_size) {
             off_t left = st.st_size - at;

@@ -61,7 +61,9 @@ static void slot_set_free(struct slot *s)
 {
     s->state = SLOT_FREE;
     if (s->outfitted) {
-        sandbox_scan_ask(s->l); /* caches are idle now, or an attachment was missing */
+        /* Scan the inventory again: the run's caches are idle now, or a volume or device that it
+         * needed was missing. */
+        sandbox_scan_ask(s->l);
     }
     s->outfitted = false;
     s->free_since_ms = sys_mono_ms();
@@ -236,8 +238,9 @@ static int slot_send_start(struct slot *s, const char *hostname, int spec_fd, in
     return rc;
 }
 
-/* Sends the start request to a READY sandbox. Otherwise saves it until the state file has init's
- * pid and the host name can be set. So a restarted launcher can find every job that has started. */
+/* Sends the start request at once if the slot was READY (`from`). Otherwise saves it until the
+ * state file has init's pid and the host name can be set. So a restarted launcher can find every
+ * job that has started. */
 static int slot_give(struct slot *s, const struct run_order *o, enum slot_state from)
 {
     int payload = sandbox_slot_layered(o) ? -1 : o->payload;
@@ -269,7 +272,8 @@ static void slot_start_pending(struct slot *s)
     pend_close(s); /* a failure is reported when init's death is seen */
 }
 
-/* Takes the baseline reading of a sandbox that was built ahead, and writes its state file. */
+/* Reads the cgroup counters of a sandbox that was built ahead, as the baseline for its run's usage,
+ * and writes its state file. */
 static int slot_note_base(struct slot *s)
 {
     sandbox_groups_base(s);
@@ -303,7 +307,9 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
     int rc = sandbox_nat_run(s, o->spec, e);
     if (rc < 0) {
         if (ahead) {
-            sandbox_slot_drop(s); /* the network namespace that it was built in may be gone */
+            /* Discard the prepared sandbox: the network namespace that it was built in may be gone.
+             */
+            sandbox_slot_drop(s);
         }
         return rc;
     }
@@ -360,8 +366,8 @@ void sandbox_slot_report_started(struct slot *s, bool adopted)
         sandbox_groups_open(s);
     }
     for (size_t i = 0; i < TELEMETRY_FILE_COUNT && n < SYS_FDS_MAX && !over; i++) {
-        /* The two peak files are writable (to reset the peak), so the agent gets them only for a
-         * worker, whose peak it resets for each run. */
+        /* The cgroup's memory peak file (one per cgroup version) is writable, to reset the peak. So
+         * the agent gets it only for a worker, whose peak it resets for each run. */
         bool ours = (s->door < 0 || !sandbox_launcher_is_worker_slot(s->l, s->box.slot)) &&
                     (i == TELEMETRY_V1_MEMORY_MAX_USAGE || i == TELEMETRY_V2_MEMORY_PEAK);
         if (s->fds.fd[i] >= 0 && !ours) {
@@ -409,7 +415,8 @@ static void slot_cloned(struct slot *s, const struct slot_report *r, int pidfd)
 {
     s->cloned = true;
     if (s->outfitted) {
-        sandbox_scan_ask(s->l); /* the spawner may have created or deleted a cache */
+        /* Scan the inventory again: the spawner may have created or deleted a cache. */
+        sandbox_scan_ask(s->l);
     }
     s->file.pid = r->pid;
     if (s->file.kind != SLOT_KIND_WARM) {
@@ -442,7 +449,8 @@ static bool waits_for_clone(const struct slot *s)
            (s->state == SLOT_SETUP || s->state == SLOT_PREPARING || s->state == SLOT_DROPPING);
 }
 
-/* The spawner could not clone. */
+/* Handles the spawner's report that it could not clone a sandbox: fails the run or, for a sandbox
+ * built ahead, pauses building its kind. The slot is free again. */
 static void slot_build_failed(struct slot *s, const struct slot_report *r)
 {
     if (s->state == SLOT_SETUP) {
@@ -464,8 +472,8 @@ static bool slot_take_report(struct slot *s)
     size_t fds = 0;
     ssize_t n = sys_recv_fds(s->sock.fd, &r, sizeof(r), &pidfd, 1, &fds);
     if (n != (ssize_t)sizeof(r)) {
-        /* Kill the spawner; its exit handler cleans up. This also covers having no free descriptor
-         * for the pidfd. */
+        /* No whole report came. Unless the socket is just empty, kill the spawner; its exit handler
+         * cleans up. This also covers having no free descriptor for the pidfd. */
         if (n != -EAGAIN) {
             (void)epoll_ctl(s->l->epoll, EPOLL_CTL_DEL, s->sock.fd, NULL);
             (void)sys_pidfd_signal(s->spawner.fd, SIGKILL);
@@ -528,7 +536,8 @@ void sandbox_slot_on_spawner(struct slot *s)
     sandbox_agent_slot_free(s->l);
 }
 
-/* v1: the memory limit was hit. The kernel kills only one process, but we end the whole run. */
+/* Handles the cgroup v1 event that the slot's memory limit was hit. The kernel kills only one
+ * process, but we end the whole run. */
 void sandbox_slot_on_oom(struct slot *s)
 {
     uint64_t count;
@@ -570,7 +579,8 @@ static void slot_started(struct slot *s, const struct slot_report *r)
     }
 }
 
-/* Handles PREPARED. Takes ownership of fds: the UTS namespace, and the secrets directory or -1. */
+/* Handles the sandbox's report that it is built and waits for its run. Takes ownership of fds: the
+ * UTS namespace, and the secrets directory or -1. */
 static void slot_prepared(struct slot *s, const struct slot_report *r, int fds[2])
 {
     s->uts = fd_take(&fds[0]);
@@ -579,7 +589,8 @@ static void slot_prepared(struct slot *s, const struct slot_report *r, int fds[2
     s->job_gid = r->gid < IDS_PER_SLOT ? r->gid : IDS_PER_SLOT - 1;
     if (s->state == SLOT_PREPARING) {
         s->state = SLOT_READY;
-        (void)slot_note_base(s); /* the run is not charged for building the sandbox */
+        /* Take the usage baseline now, so that the run is not charged for building the sandbox. */
+        (void)slot_note_base(s);
     } else if (s->pend_spec >= 0) {
         slot_start_pending(s);
     }
@@ -620,8 +631,9 @@ static bool another_waits_ready(const struct slot *s)
     return false;
 }
 
-/* init has reported the run's end and waits for permission to exit. If another sandbox is READY,
- * the exit is deferred, because the teardown would delay the next start in a burst. */
+/* Handles init's report that the run has ended, and tells the agent. init then waits for permission
+ * to exit. If another sandbox is READY, that is deferred, because the teardown would delay the next
+ * start in a burst. */
 static void slot_ended(struct slot *s, const struct slot_report *report)
 {
     slot_report_end(s, report);
@@ -643,8 +655,8 @@ static bool box_take_report(struct slot *s)
             (void)epoll_ctl(s->l->epoll, EPOLL_CTL_DEL, s->job.fd, NULL);
         }
         if (n == -EMSGSIZE && (s->state == SLOT_PREPARING || s->pend_spec >= 0)) {
-            /* We had no free descriptor for those that PREPARED carries. Kill the sandbox, which
-             * would otherwise wait for its run forever. */
+            /* We could not receive the descriptors of the PREPARED report, having no free ones.
+             * Kill the sandbox, which would otherwise wait for its run forever. */
             (void)sys_pidfd_signal(s->init.fd, SIGKILL);
         }
         fd_close(fd[0]);
@@ -687,9 +699,9 @@ void sandbox_slot_on_box(struct slot *s)
 
 /* ---- the end of a sandbox ---- */
 
-/* The last close of a mount namespace blocks: the kernel waits twice for all CPUs, then frees the
- * run's files. So pass the namespace to the spawner, close our descriptor, and only then send the
- * request that makes the spawner close it. */
+/* Hands an ended sandbox's mount namespace to the spawner, and then sends it the request `then`,
+ * which makes it close the namespace. Our own descriptor is closed in between, because the last
+ * close blocks: the kernel waits twice for all CPUs, then frees the run's files. */
 static void slot_pass_mounts(struct slot *s, enum spawn_kind then)
 {
     struct spawn_request r = { .kind = SPAWN_HOLD };
@@ -726,8 +738,8 @@ void sandbox_slot_drop_mounts(struct slot *s)
     }
 }
 
-/* Closing the socket is not enough, because a helper process forked meanwhile may hold it open. So
- * init is also killed. */
+/* Makes the init of an ENDED slot exit. Closing its socket is not enough, because a helper process
+ * forked meanwhile may hold it open. So init is also killed. */
 void sandbox_slot_let_go(struct slot *s)
 {
     REQUIRE(s->state == SLOT_ENDED);
@@ -775,7 +787,8 @@ bool sandbox_slot_chore_base(struct launcher *l)
     return false;
 }
 
-/* The init of a prepared sandbox has died, because we dropped it or because its build failed. */
+/* Frees the slot of a prepared sandbox whose init has died, because we dropped the sandbox or
+ * because its build failed. */
 static void slot_box_gone(struct slot *s)
 {
     struct sandbox_result r;
@@ -797,7 +810,8 @@ static void slot_box_gone(struct slot *s)
     }
 }
 
-/* init is gone, and with it everything in the sandbox. */
+/* Handles the exit of the slot's init, and so of everything in the sandbox. Reports the run's end
+ * unless init did so itself, and moves the slot on towards its next run. */
 void sandbox_slot_on_init(struct slot *s)
 {
     struct launcher *l = s->l;
@@ -827,7 +841,9 @@ void sandbox_slot_on_init(struct slot *s)
         sandbox_agent_slot_free(l);
     } else {
         s->state = SLOT_DIRTY;
-        if (s->outfitted) { /* clean at once: the next run may be waiting for this disk space */
+        /* Clean a run with a disk, mounts or devices at once: the next run may be waiting for its
+         * disk space. */
+        if (s->outfitted) {
             sandbox_slot_clean(s);
         }
         sandbox_agent_slot_free(l);

@@ -21,7 +21,8 @@ static void slot_state_file(struct slot *s, const struct sandbox_spec *spec)
     memcpy(s->file.layers, spec->layers, spec->layers_len * sizeof(*spec->layers));
 }
 
-/* Large payloads are not copied: they become a layer, which only a sandbox built for it has. */
+/* Is the run's payload too large to be copied into the sandbox? It is then mounted as a layer,
+ * which needs a sandbox built for that run. */
 bool sandbox_slot_layered(const struct run_order *o)
 {
     enum { COPY_MAX = 256 * 1024 };
@@ -59,8 +60,8 @@ static int build_directory(struct slot *s, const struct sandbox_spec *spec,
     return rc == 0 ? sandbox_rundir_add_data(&s->home, spec, e) : rc;
 }
 
-/* Adds to the request what the spawner needs to gather the attachments. That work may block, so the
- * launcher cannot do it. */
+/* Adds to the request what the spawner needs to set up the run's disk, mounts and devices. That
+ * work may block, so the launcher cannot do it. */
 static void build_attachments(struct slot *s, const struct sandbox_limits *limits,
                               struct spawn_request *r, int fds[SPAWN_FDS_MAX])
 {
@@ -133,8 +134,8 @@ static int build_send(struct slot *s, const struct run_order *o, struct err *e)
         s->outfitted = false;
         return err_set(e, rc, "ask slot %u's spawner", s->box.slot);
     }
-    /* The socket is not watched until CLONED arrives, which may be after the sandbox's first
-     * report. */
+    /* Keep the sandbox's socket, but do not add it to epoll until the spawner reports CLONED, which
+     * may be after the sandbox's first report. */
     s->job = (struct watch){ .kind = WATCH_SLOT_BOX, .fd = sock[0], .owner = s };
     return 0;
 }
@@ -154,7 +155,8 @@ int sandbox_slot_build(struct slot *s, struct box_key *key, const struct run_ord
         if (o != NULL && !s->based) {
             sandbox_groups_base(s);
         }
-        s->based = o != NULL; /* a prepared sandbox takes its baseline when it is ready */
+        /* A sandbox that is built ahead reads its usage baseline later, when it is ready. */
+        s->based = o != NULL;
         rc = build_directory(s, spec, o, e);
         named = rc == 0 && o != NULL;
     }

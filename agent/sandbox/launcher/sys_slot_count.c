@@ -41,11 +41,11 @@ bool sandbox_launcher_has_files(const struct launcher *l)
     return lowest >= 0 && (uint64_t)lowest + OWN_FILES / 2 < open_files_max();
 }
 
-/* Limits the number of slots so that the launcher always has descriptors left to start a new agent
- * process. A slot in use holds up to forty. A frugal slot, which opens its cgroup files for each
- * reading, holds 17 and briefly a few more, plus those of a network interface if
- * sandbox_launcher_has_files() allows one. Slots are frugal unless there are enough descriptors for
- * as many workers as runs. */
+/* Returns how many of the `wanted` slots fit while the launcher always has descriptors left to
+ * start a new agent process. A slot in use holds up to forty. Unless there are enough descriptors
+ * for as many workers as runs, this also sets l->frugal: slots then open their cgroup files for
+ * each reading. Such a slot holds 17 descriptors and briefly a few more, plus those of a network
+ * interface if sandbox_launcher_has_files() allows one. */
 static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
 {
     uint64_t max = open_files_max();
@@ -104,9 +104,10 @@ uint64_t sandbox_launcher_memory(const struct launcher *l)
     return memory < l->cg.memory_limit ? memory : l->cg.memory_limit;
 }
 
-/* With node.slots = auto, runs that mostly wait may use up to eight times the normal number of
- * slots, and each extra run slot comes with an extra worker slot. Extra slots come last, so that
- * they do not shift the numbers, ids and addresses that live sandboxes keep across an upgrade. */
+/* Returns the number of extra slots. With node.slots = auto, runs that mostly wait may use up to
+ * eight times the normal number of slots, and each extra run slot comes with an extra worker slot.
+ * Extra slots come last, so that they do not shift the numbers, ids and addresses that live
+ * sandboxes keep across an upgrade. */
 static uint32_t extra_slots(const struct launcher *l)
 {
     enum { TIMES = 8, SLOT_BYTES = 16 << 20 };
@@ -127,8 +128,9 @@ static uint32_t extra_slots(const struct launcher *l)
     return extra - extra % 2;
 }
 
-/* The inits' ids count down from here, within the storage range, which no job has. The two ids
- * above belong to the unpacker and to the inits of releases up to 0.2. */
+/* The user id of slot i's init is sandbox.uid_base + INIT_ID_TOP - i. That is within the range that
+ * owns the layers on disk, which no job has. The two ids above belong to the layer unpacker and to
+ * the inits of releases up to 0.2. */
 enum { INIT_ID_TOP = IDS_PER_SLOT - 3 };
 _Static_assert((int)INIT_ID_TOP > (int)SANDBOX_SLOTS_MAX, "an id for each slot's init");
 

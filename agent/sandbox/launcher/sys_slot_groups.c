@@ -28,7 +28,8 @@ int sandbox_groups_limit(struct slot *s, const struct sandbox_limits *limits, st
     if (rc == 0 && cg->version != 0 && !(s->limited && limits_same(limits, &s->applied))) {
         uint64_t weight = limits->cpu_weight != 0 ? limits->cpu_weight : CGROUP_WEIGHT;
         rc = sandbox_cgroup_limit(cg, &s->dirs, limits, e);
-        /* A new v2 cgroup already has the default weight, so that write can be skipped. */
+        /* Under cgroup v2 a new cgroup already has the default CPU weight, so that write can be
+         * skipped. */
         if (weight != CGROUP_WEIGHT || s->limited || cg->version == 1) {
             sandbox_cgroup_weight(cg, &s->dirs, weight);
         }
@@ -54,8 +55,9 @@ void sandbox_groups_follow(struct slot *s)
     s->limited = false;
 }
 
-/* Reads how often the slot's cgroup has refused a fork, from the line "max N" of pids.events. A v1
- * cgroup is reused, so its count includes earlier runs. */
+/* Reads how often the slot's cgroup has refused a fork, from the line "max N" of pids.events.
+ * Returns false if that is unreadable. Under cgroup v1 the cgroup is reused, so its count includes
+ * earlier runs. */
 static bool pids_refused(const struct cgroup_dirs *d, uint32_t *ret)
 {
     int dir = d->fd[CG_PIDS] >= 0 ? d->fd[CG_PIDS] : d->fd[CG_V2];
@@ -138,7 +140,8 @@ void sandbox_groups_open(struct slot *s)
 void sandbox_groups_rest(struct slot *s)
 {
     for (size_t i = 0; s->l->frugal && i < TELEMETRY_NET_RX_BYTES; i++) {
-        if (i != TELEMETRY_V2_MEMORY_PEAK) { /* kept open: a peak reset applies per descriptor */
+        /* memory.peak stays open, because a reset of the peak applies only to its descriptor. */
+        if (i != TELEMETRY_V2_MEMORY_PEAK) {
             s->fds.fd[i] = fd_close(s->fds.fd[i]);
         }
     }

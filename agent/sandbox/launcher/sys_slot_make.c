@@ -11,7 +11,8 @@
 #include "common/log.h"
 
 /* Leaves any real-time scheduling policy inherited from the launcher. A spinning real-time job
- * would monopolize a CPU, and a v1 cgroup without a real-time budget refuses such a process. */
+ * would monopolize a CPU, and under cgroup v1 a cgroup without a real-time budget refuses such a
+ * process. */
 static void be_ordinary(void)
 {
     const struct sched_param none = { .sched_priority = 0 };

@@ -39,8 +39,8 @@ struct unpack {
     int blob;
     int pipe[2];
     int result;  /* memfd with each child's struct child_answer, at a fixed offset */
-    int opaque;  /* memfd with the paths of opaque directories */
-    int index;   /* memfd with the layer's index */
+    int opaque;  /* memfd with the paths of opaque directories, which hide lower layers' files */
+    int index;   /* memfd with the layer's index, which describes its contents to the agent */
     bool marked; /* the layer is marked as unsynced, so it may be renamed before a sync */
 };
 
@@ -79,7 +79,8 @@ static void child_limits(const struct unpack *u)
     }
 }
 
-/* Chroots into `root`, enters the storage ids' user namespace as `id`, and keeps only `caps`. */
+/* Chroots into `root`, becomes user `id` in the user namespace of the ids that own layers on disk,
+ * and keeps only the capabilities in `caps`. */
 static int child_confine(const struct unpack *u, const char *root, uint32_t id, uint64_t caps,
                          struct err *e)
 {
@@ -246,8 +247,9 @@ static int run_children(struct unpack *u, struct child_answer a[2], struct err *
     return second < 0 ? err_set(e, (int)second, "start the unpacking processes") : 0;
 }
 
-/* Picks the more informative of the children's errors, then checks the digest. When one child
- * fails, the other sees only a broken pipe or a truncated stream. */
+/* Returns the result of an unpack, given those of the decompressing child (a[0]) and the extracting
+ * child (a[1]). Picks the more informative of their errors, since when one child fails, the other
+ * sees only a broken pipe or a truncated stream. Then checks the digest. */
 static int judge(const struct unpack *u, const struct child_answer a[2], struct err *e)
 {
     if (a[0].rc < 0 && a[0].rc != -EPIPE) {
@@ -286,8 +288,8 @@ static int mark_opaque(const struct unpack *u, int root, uint64_t len, struct er
     return 0;
 }
 
-/* This attribute marks a layer as being in the current format. Earlier releases neither set it nor
- * touch it. A layer without it is checked and repaired by mend(). */
+/* This extended attribute marks a layer's directory as being in the current format. Earlier
+ * releases neither set it nor touch it. A layer without it is checked and repaired by mend(). */
 static const char form_name[] = "trusted.agent.form";
 
 static void mark_form(int root)
@@ -297,12 +299,14 @@ static void mark_form(int root)
 
 static bool has_form(int root)
 {
-    /* Without extended attributes, files have no capabilities that could need repair. */
+    /* A file system without extended attributes counts as current too: its files have no
+     * capabilities that could need repair. */
     return fgetxattr(root, form_name, NULL, 0) >= 0 || errno == ENOTSUP;
 }
 
-/* Stores the layer's index beside it, to be sent with every UNPACKED and synced with the layer.
- * Failure is ignored: the layer is usable without an index. */
+/* Stores the layer's index, which describes its contents, in a file beside it. That file is synced
+ * with the layer, and sent to the agent with every UNPACKED message. Failure is ignored: the layer
+ * is usable without an index. */
 static void keep_index(const struct unpack *u, uint64_t len)
 {
     char name[SANDBOX_INDEX_NAME_CAP];
@@ -365,7 +369,8 @@ static int prepare(struct unpack *u, struct err *e)
                     fchownat(u->l->layers, u->tmp, id, id, AT_SYMLINK_NOFOLLOW) < 0)) {
         rc = err_set(e, -errno, "make '%s'", u->tmp);
     }
-    /* Set the mark now, while its fsync has none of the layer's files to wait for. */
+    /* Mark the directory as unsynced now, while it is empty and the mark's fsync has none of the
+     * layer's files to wait for. */
     AUTO_FD int root = rc == 0 ? sys_open_dir(u->l->layers, u->tmp, false) : -1;
     u->marked = root >= 0 && sandbox_layer_mark_unsynced(root) == 0;
     return rc;

@@ -29,13 +29,15 @@ static int loopback_up(void)
     return 0;
 }
 
-/* As under Docker, ping and low ports need no capability inside. Some kernels and hosts lack these
- * sysctls; then only those two features are missing. */
+/* Sets sysctls of a new network namespace so that, as under Docker, ping and low ports need no
+ * capability inside. Some kernels and hosts lack these sysctls; then only those two features are
+ * missing. */
 static void net_sysctls(void)
 {
     (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv4/ping_group_range", "0 65535");
     (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
-    /* A connection in TIME_WAIT would keep its port from the slot's next runs for a minute. */
+    /* Turn TIME_WAIT off: such a connection would keep its port from the slot's next runs for a
+     * minute. */
     (void)sys_write_text(AT_FDCWD, "/proc/sys/net/ipv4/tcp_max_tw_buckets", "0");
 }
 
@@ -51,8 +53,9 @@ static int userns_enter(uint32_t maker, uint64_t pids_max)
     return rc == 0 && sandbox_keyed_unshare(CLONE_NEWUSER) < 0 ? -errno : rc;
 }
 
-/* The child: sends 'u' once it is in the user namespace, waits for the id maps, then sends 'n' for
- * success. On failure it sends an errno value. */
+/* The child that creates a user namespace and, if with_net is set, a network namespace. Sends 'u'
+ * once it is in the user namespace, waits for the id maps, then sends 'n' for success. On failure
+ * it sends an errno value. */
 static void userns_child(int sock, uint32_t maker, uint64_t pids_max, bool with_net)
 {
     char c = 'u';
@@ -165,8 +168,8 @@ int sandbox_userns_make(const struct userns_ids *ids, uint64_t pids_max, int *re
     return rc;
 }
 
-/* The child: sends 'n' once the network namespace exists, then waits until the parent has opened
- * it. */
+/* The child that creates a network namespace inside `userns`. Sends 'n' once it exists, then waits
+ * until the parent has opened it. */
 static void netns_child(int sock, int userns)
 {
     int rc =

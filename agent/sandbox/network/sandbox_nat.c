@@ -1,4 +1,5 @@
-/* Derives the names and addresses of the slots' interfaces from the tag and the slot's number. */
+/* Derives the names and addresses of the slots' interfaces from the slot's number and the tag, a
+ * number that identifies data_dir. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -59,7 +60,8 @@ static unsigned bits_for(uint32_t slots)
     return bits;
 }
 
-/* Divides the pool into parts that each hold all run slots, and picks ours by the tag. */
+/* Divides the IPv4 address pool into parts that are each large enough for all run slots, and picks
+ * ours by the tag, which identifies this agent. Sets p->base4 and p->base6. */
 static void bases(uint32_t tag, uint32_t slots, struct nat_plan *p)
 {
     const unsigned bits = bits_for(slots);
@@ -121,15 +123,15 @@ bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots)
     if (bits >= pool_bits) {
         return false;
     }
-    /* Among the aligned blocks of this size, take the neighbour of the one that holds the runs'
-     * part. */
+    /* Divide the address pool into aligned blocks of 2^bits addresses. The workers get the
+     * neighbour of the block that holds the run slots' addresses, which begin at offset `own`. */
     const uint32_t own = (tag % (UINT32_C(1) << (pool_bits - own_bits))) << own_bits;
     add(p->workers4, p->pool4, 4, ((own >> bits) ^ 1) << bits);
     return true;
 }
 
-/* The size of the extra slots' part, in address bits. It is at least as large as the block that
- * holds the other two parts. */
+/* Returns log2 of the number of IPv4 addresses for the extra slots. They get at least as many as
+ * the block that holds the addresses of both run and worker slots. */
 static unsigned extra_bits(uint32_t runs, uint32_t workers, uint32_t extra)
 {
     const unsigned block = bits_for(workers > runs ? workers : runs) + 1;
@@ -213,7 +215,8 @@ size_t sandbox_nft_closed(struct egress_net *dst, size_t cap)
     return n;
 }
 
-/* This relies on any two networks being either nested or disjoint. */
+/* Collects c->closed and the pool in dst: only networks of this kind, sorted, and none inside
+ * another. This relies on any two networks being either nested or disjoint. */
 size_t sandbox_nft_nets(const struct nft_common *c, const struct egress_net *pool, uint8_t kind,
                         struct egress_net dst[NFT_CLOSED_MAX + 1])
 {

@@ -173,7 +173,7 @@ static void flush_chain(struct netlink *n, const struct nat_plan *p, const char 
     netlink_end(n);
 }
 
-/* Set metadata for nft's listing: the key is in host byte order, so nft prints it as text. */
+/* A set's metadata for `nft list`: its keys are in host byte order, so nft prints them as text. */
 static const uint8_t key_is_text[] = { 0, 4, 1, 0, 0, 0 };
 
 static void make_set(struct netlink *n, const struct nat_plan *p, unsigned set)
@@ -491,8 +491,8 @@ static void element(struct netlink *n, const void *key, size_t len, bool end)
     netlink_unnest(n);
 }
 
-/* Fills an interval set with the closed networks. Each is its first address, and the address after
- * its last as the end; the end is omitted at the top of the address space. */
+/* Fills an interval set with the networks that are closed to jobs. Each has two elements: its first
+ * address, and the address after its last, which is omitted at the top of the address space. */
 static void closed_set(struct netlink *n, const struct nat_plan *p, const struct nft_common *c,
                        const struct egress_net *pool, unsigned set)
 {
@@ -583,8 +583,9 @@ static void table_local(struct netlink *n, const struct nat_plan *p, const struc
     done(n);
 }
 
-/* Only a connection's first packet is unconfirmed, so only it counts against the limit. A packet
- * without a connection ("invalid") is dropped, as it would leave with the slot's own address. */
+/* Fills the chain "allowed", which limits a slot's connections. Only a connection's first packet is
+ * unconfirmed, so only it counts against the limit. A packet without a connection ("invalid") is
+ * dropped, as it would leave with the slot's own address. */
 static void table_allowed(struct netlink *n, const struct nat_plan *p, const struct nft_common *c)
 {
     const uint32_t confirmed = IPS_CONFIRMED;

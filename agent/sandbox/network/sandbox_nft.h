@@ -17,15 +17,15 @@ enum { NFT_BATCH_MAX = 2 << 20 }; /* most bytes in one netlink batch */
 
 /* ---- one slot's addresses ---- */
 
-/* Names and addresses depend only on the node's tag and the slot's number, so that a restarted
- * launcher finds them again. */
+/* The names and address ranges for network nat. They depend only on the tag (a number that
+ * identifies data_dir) and the slot's number, so that a restarted launcher finds them again. */
 struct nat_plan {
     char table[16];  /* "agent_<tag>" */
     char anchor[16]; /* "anchor_<tag>" */
     char prefix[10]; /* name prefix of our interfaces: "ag<6 hex digits of tag>-" */
     uint8_t pool4[4];
     unsigned pool4_bits;
-    uint8_t base4[4]; /* the run slots' part of the pool: it differs between agents */
+    uint8_t base4[4]; /* start of the run slots' part of the address pool: differs by agent */
     uint32_t slots;   /* number of run slots; worker slots use a second part, at workers4 */
     uint8_t workers4[4];
     uint32_t extra_at; /* first extra slot (they use a third part, at extra4); 0: none */
@@ -48,14 +48,16 @@ struct nat_addrs {
  * pool is not a network, or is too small for the slots. */
 int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text,
                      const char *pool6_text, uint32_t slots, struct nat_plan *ret, struct err *e);
-/* Assigns a part of the pool to `slots` worker slots. Returns false if the pool is too small. */
+/* Assigns a part of the IPv4 address pool to `slots` worker slots. Returns false if the pool is too
+ * small. */
 bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots);
-/* How many of `wanted` extra slots fit into a third part of the pool, beside the parts for run and
- * worker slots. An unparsable pool sets no limit, since no run gets an address from it anyway. */
+/* Returns how many of `wanted` extra slots fit into a third part of the IPv4 address pool, beside
+ * the parts for run and worker slots. An unparsable pool sets no limit, since no run gets an
+ * address from it anyway. */
 uint32_t sandbox_nat_extra_fit(const char *pool4_text, uint32_t runs, uint32_t workers,
                                uint32_t wanted);
-/* Assigns the third part of the pool to `extra` extra slots. Does nothing if the pool is too
- * small. */
+/* Assigns the third part of the IPv4 address pool to `extra` extra slots. Does nothing if the pool
+ * is too small. */
 void sandbox_nat_plan_extra(struct nat_plan *p, uint32_t tag, uint32_t workers, uint32_t extra);
 void sandbox_nat_addrs(const struct nat_plan *p, uint32_t slot, struct nat_addrs *ret);
 
@@ -81,9 +83,10 @@ struct nft_common {
     /* An agent turned IPv4 or IPv6 forwarding on, so the machine must forward only for slots. An
      * empty marker chain records this for a restarted launcher (sandbox_nft_chains()). */
     bool forward4_ours, forward6_ours;
-    /* The sending socket owns the table: while it is open, no other program can change or remove
-     * the table, not even with "flush ruleset" (Linux 6.9). Fails with -EOPNOTSUPP on older
-     * kernels, and if the table already exists without an owner. */
+    /* If set, the netlink socket that sends the rules owns the table: while it is open, no other
+     * program can change or remove the table, not even with "flush ruleset" (Linux 6.9). Creating
+     * the table then fails with -EOPNOTSUPP on older kernels, and if it already exists without an
+     * owner. */
     bool owned;
 };
 
@@ -91,8 +94,9 @@ struct nft_common {
  * clouds' metadata addresses. Returns their number. */
 size_t sandbox_nft_closed(struct egress_net *dst, size_t cap);
 
-/* Collects c's closed networks and the pool: only those of one kind (EGRESS_IP4 or EGRESS_IP6),
- * sorted by address, and without any that lies inside another. Returns their number. */
+/* Collects in dst the networks that jobs may not reach: c->closed and the slots' address pool: only
+ * those of one kind (EGRESS_IP4 or EGRESS_IP6), sorted by address, and without any that lies inside
+ * another. Returns their number. */
 size_t sandbox_nft_nets(const struct nft_common *c, const struct egress_net *pool, uint8_t kind,
                         struct egress_net dst[NFT_CLOSED_MAX + 1]);
 
@@ -110,8 +114,9 @@ void sandbox_nft_commit(struct netlink *n, const struct nat_plan *p);
 /* Appends messages that create the table, or empty and refill it, except for the slots' own
  * chains. */
 void sandbox_nft_table(struct netlink *n, const struct nat_plan *p, const struct nft_common *c);
-/* Appends a complete batch that creates the anchor: a second table that lives as long as the
- * sending socket, and that no other program can remove. It needs Linux 5.12. */
+/* Appends a complete batch that creates the "anchor": a second table that drops what jobs send
+ * while our main table is missing. It lives as long as the sending socket, and no other program can
+ * remove it. It needs Linux 5.12. */
 void sandbox_nft_anchor(struct netlink *n, const struct nat_plan *p);
 /* Appends the rules for one run in a slot. `make`: the slot's chains do not exist yet. `zone` (1 to
  * 65535) is the run's own conntrack zone, which separates it from earlier runs' connections. */
@@ -140,9 +145,9 @@ void sandbox_nft_chains(struct netlink *n);
 /* Appends a request that lists the rules of the chain `in`. */
 void sandbox_nft_rules(struct netlink *n, uint8_t family, const char *table, const char *in);
 
-/* These save and restore an adopted run's rules, which only the kernel knows. _rules_of_slot()
- * requests one of the slot's chains, _rule_again() turns a listed rule into a message that
- * recreates it, and _slot_again() recreates the chains from such messages. */
+/* These save and restore the rules of a run adopted from an earlier launcher, which only the kernel
+ * knows. _rules_of_slot() requests one of the slot's chains, _rule_again() turns a listed rule into
+ * a message that recreates it, and _slot_again() recreates the chains from such messages. */
 enum { NFT_SLOT_CHAINS = 3 };
 void sandbox_nft_rules_of_slot(struct netlink *n, const struct nat_plan *p, uint32_t slot,
                                unsigned which);
@@ -160,7 +165,7 @@ struct forward_chain {
     uint8_t family; /* NFPROTO_IPV4 or NFPROTO_IPV6 */
     bool drops;     /* the chain's policy is DROP */
     uint64_t end;   /* big-endian handle of the first rule that drops all packets; 0: none */
-    size_t end_at;  /* position of that rule */
+    size_t end_at;  /* position in the chain of the rule `end` */
     bool left;      /* a rule accepts or returns all packets, so later rules never apply */
     uint64_t own[FORWARD_OWN_MAX]; /* handles of our rules */
     size_t own_len;

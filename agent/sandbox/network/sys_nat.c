@@ -366,7 +366,8 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
         err_set(e, rc, "enter the sandbox's network namespace");
     }
     if (rc == 0) {
-        (void)link_drop(n, a.link); /* may be left from a namespace that is being destroyed */
+        /* An interface of this name may be left from a namespace that is being destroyed. */
+        (void)link_drop(n, a.link);
         rc = link_make(n, a.link, sn->netns, e);
     }
     rc = rc == 0 ? outside_setup(n, &a, e) : rc;

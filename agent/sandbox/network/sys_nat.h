@@ -18,15 +18,16 @@ struct nat;
 struct nat_plan;
 struct slot_nat;
 
-/* Call at start-up, after adoption. Keeps the interfaces and rules of live sandboxes and removes
- * the rest. A failure is logged, and later fails the runs that need the network. */
+/* Keeps the interfaces and rules of live sandboxes, and removes the rest. Call it at start-up,
+ * after sandbox_adopt_at_start(). A failure is logged, and later fails the runs that need the
+ * network. */
 void sandbox_nat_start(struct launcher *l);
-/* Call before building a sandbox. For SANDBOX_NETWORK_NAT, creates the slot's namespace and
- * interface if they are missing; otherwise does nothing. Returns -EPERM if the node does not allow
- * nat, or another -Exxx, with a message for the run's record. */
+/* For SANDBOX_NETWORK_NAT, creates the slot's network namespace and interface if they are missing;
+ * otherwise does nothing. Call it before building a sandbox. Returns -EPERM if the node does not
+ * allow nat, or another -Exxx, with a message for the run's record. */
 int sandbox_nat_place(struct slot *s, enum sandbox_network network, struct err *e);
-/* Call before a run starts. Like sandbox_nat_place(), but also installs the run's rules. On failure
- * the slot's nat namespace is discarded. */
+/* Like sandbox_nat_place(), but also installs the run's firewall rules. Call it before a run
+ * starts. On failure the slot's nat namespace is discarded. */
 int sandbox_nat_run(struct slot *s, const struct sandbox_spec *spec, struct err *e);
 /* The slot's nat network namespace, or -1. The caller must not close it. */
 int sandbox_nat_netns(const struct slot *s);
@@ -46,14 +47,16 @@ int sandbox_nat_dns(const struct slot *s);
 int sandbox_nat_dns_tcp(const struct slot *s);
 /* Adds to *ret the connections of the slot's live run that the node refused. */
 void sandbox_nat_refused(const struct slot *s, struct sandbox_refused *ret);
-/* Call when the run has ended and all its processes are dead. Its closed sockets may keep sending
- * their remaining data until the next run starts. */
+/* Marks the slot's network as unused, discards pending DNS queries, and closes the run's copies of
+ * the interface's counters. Call it when the run has ended and all its processes are dead. Its
+ * closed sockets may keep sending their remaining data until the next run starts. */
 void sandbox_nat_run_over(struct slot *s);
 /* Removes the namespace, interface and rules of a slot that no longer needs them. */
 void sandbox_nat_slot_drop(struct slot *s);
 /* Call periodically. Restores our rules if another program has removed or displaced them. */
 void sandbox_nat_keep(struct launcher *l);
-/* Call when the netlink socket that reports removed tables is readable. */
+/* Reads nf_tables' notifications, and recreates our table if another program has removed it. Call
+ * it when the netlink socket for those notifications is readable. */
 void sandbox_nat_on_news(struct launcher *l);
 /* Call in a child that may outlive the launcher. Closes the socket that owns our tables. */
 void sandbox_nat_forked(const struct launcher *l);

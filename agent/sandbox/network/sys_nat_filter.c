@@ -27,7 +27,7 @@
 #include "common/log.h"
 #include "common/sys/sys_netlink.h"
 
-enum { NO_GATE = -2 }; /* value of nat.gate: the kernel cannot run the filter */
+enum { NO_GATE = -2 }; /* value of nat.gate if the kernel cannot run the BPF filter */
 
 /* Copied from <linux/bpf.h>, which we cannot include because its list of BPF helpers has names that
  * banned.h forbids. These values are stable kernel ABI. */

@@ -84,7 +84,7 @@ void sandbox_nat_forward(int nft, const struct nat_plan *p, bool allow)
         struct netlink m;
         if (look_forward(nft, p, &f) < 0 ||
             (allow ? !sandbox_forward_wanted(&f) : f.own_len == 0)) {
-            continue; /* most machines have no such chain */
+            continue; /* nothing to change, or (as on most machines) no FORWARD chain */
         }
         netlink_init(&m, &out, 0);
         sandbox_nft_forward(&m, p, &f, allow);

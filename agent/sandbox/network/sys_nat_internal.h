@@ -12,16 +12,18 @@
 struct nat {
     struct nat_plan plan;
     struct nft_common common;
-    bool table;        /* our table exists */
-    bool anchored;     /* the anchor table exists (see sys_nat_table.c) */
-    bool forward6;     /* IPv6 is forwarded */
-    bool has_workers;  /* the pool has addresses for workers' slots */
-    int route, nft;    /* netlink sockets in the launcher's network namespace */
-    int own;           /* the launcher's network namespace */
-    int sysfs;         /* a sysfs mount that shows that namespace's interfaces, or -1 */
-    int gate;          /* the BPF interface filter (sys_nat_filter.c); negative: not loaded */
-    struct watch news; /* reports removed tables; used only if ours has no owner */
-    struct buf out;    /* the netlink messages to send next */
+    bool table;    /* our table exists */
+    bool anchored; /* the second table, which drops jobs' packets while ours is missing, exists */
+    bool forward6; /* IPv6 is forwarded */
+    bool has_workers; /* the pool has addresses for workers' slots */
+    int route, nft;   /* netlink sockets in the launcher's network namespace */
+    int own;          /* the launcher's network namespace */
+    int sysfs;        /* a sysfs mount that shows that namespace's interfaces, or -1 */
+    int gate;         /* the BPF interface filter (sys_nat_filter.c); negative: not loaded */
+    /* Notifies us of removed tables. Used only if our table is not protected by an owning socket.
+     */
+    struct watch news;
+    struct buf out; /* the netlink messages to send next */
     uint32_t seq;
 };
 
@@ -37,7 +39,7 @@ struct slot_nat {
     uint32_t added; /* destinations added since the run began */
     int dns;        /* UDP socket that receives the run's DNS queries */
     int dns_tcp;    /* listening TCP socket for the same */
-    int icmp[2];    /* raw sockets for IPv4 and IPv6 that see the node's refusals */
+    int icmp[2];    /* raw IPv4 and IPv6 sockets that get the ICMP errors for refused connections */
     int files[NET_FILES];
     /* What is needed to restore the live run's rules if another program removes the table: its
      * egress list with the added destinations or, for an adopted run, the messages that recreate
@@ -63,18 +65,22 @@ int sandbox_nat_table_up(struct launcher *l, struct nat *n, struct err *e);
 void sandbox_nat_table_down(struct nat *n);
 /* Recreates the table, with the rules of all live runs, after another program has removed it. */
 int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e);
-/* Saves the rules of adopted runs, unless the table is protected by an owner. Call it after
- * adoption, and when a run gets more destinations. */
+/* Fetches the rules of adopted runs from the kernel and saves them, in case the table has to be
+ * recreated. Does nothing if an owning socket protects the table. Call it after adoption, and when
+ * a run gets more destinations. */
 void sandbox_nat_table_keep(struct launcher *l, struct nat *n);
-/* Recreates the table if it has no owner and another program has removed it. */
+/* Recreates our table if another program has removed it, which can happen only if no socket owns
+ * it. */
 void sandbox_nat_check(struct launcher *l);
 /* At start-up, finds out whether an earlier launcher turned forwarding on. */
 void sandbox_nat_forward_known(struct nat *n);
 
 /* ---- sys_nat_refused.c ---- */
 
-void sandbox_nat_icmp_open(struct slot_nat *sn);          /* call in the slot's namespace */
-void sandbox_nat_icmp_discard(const struct slot_nat *sn); /* drops errors left from earlier runs */
+/* Opens sn->icmp. Call it in the slot's network namespace. */
+void sandbox_nat_icmp_open(struct slot_nat *sn);
+/* Drops the ICMP errors that earlier runs left in sn->icmp. */
+void sandbox_nat_icmp_discard(const struct slot_nat *sn);
 
 /* ---- sys_nat_filter.c ---- */
 

@@ -33,8 +33,8 @@ static bool sysctl_on(const char *path)
     return sys_read_text(AT_FDCWD, path, text, sizeof(text)) > 0 && text[0] != '0';
 }
 
-/* Looks for routes learned from router advertisements. Turning IPv6 forwarding on would make the
- * kernel forget them, so we never do that if there are any. */
+/* A dump callback: sets *arg to true for a route learned from a router advertisement. Turning IPv6
+ * forwarding on would make the kernel forget such routes, so we never do that if there are any. */
 static void has_ra_route(void *arg, const struct nlmsghdr *h)
 {
     struct rtmsg r;
@@ -59,7 +59,8 @@ static bool routes_by_ra(struct nat *n)
 static const char ip4_forward[] = "/proc/sys/net/ipv4/ip_forward";
 static const char ip6_forward[] = "/proc/sys/net/ipv6/conf/all/forwarding";
 
-/* Marker chains show which agents on this machine depend on forwarding that an agent turned on. */
+/* Which marker chains exist in our table (named `own`) and in other agents' tables. Such an empty
+ * chain shows that its agent depends on IP forwarding that an agent turned on. */
 struct marks {
     const char *own;
     bool ours[NFT_MARKS], others[NFT_MARKS];
@@ -94,8 +95,9 @@ static struct marks find_marks(struct nat *n)
     return w;
 }
 
-/* Decides which forwarding we turn on. The table must be built with that knowledge first, so that
- * the machine never routes anything but our slots. *ret_on: forwarding has to be turned on. */
+/* Decides whether we turn IPv4 and IPv6 forwarding on, and records that in n->common. The table
+ * must be built with that knowledge first, so that the machine never routes anything but our slots.
+ * *ret_on: forwarding has to be turned on. */
 static int nat_forwarding(const struct settings *s, struct nat *n, bool *ret_on, struct err *e)
 {
     struct nft_common *c = &n->common;
@@ -310,7 +312,8 @@ int sandbox_nat_table_again(struct launcher *l, struct nat *n, struct err *e)
         if (l->slots[i].nat != NULL) {
             slot_again(n, &m, &l->slots[i]);
         }
-        /* Send a large batch now. Slots whose rules come in a later batch stay blocked. */
+        /* The batch has grown large, so send it now and begin another. Slots whose rules come in a
+         * later batch stay blocked until then. */
         if (n->out.len > CHUNK) {
             sandbox_nft_commit(&m, &n->plan);
             rc = sandbox_nat_call(n, &m, n->nft, e);
@@ -420,6 +423,8 @@ void sandbox_nat_table_down(struct nat *n)
     sandbox_nft_drop(&m, &n->plan);
     (void)sandbox_nat_call(n, &m, n->nft, NULL);
     n->table = false;
-    nat_forward_off(n); /* again: two agents that stop together each saw the other's marker */
+    /* Check again, now that our marker chains are gone: two agents that stop together each saw the
+     * other's marker the first time, and left forwarding on. */
+    nat_forward_off(n);
     n->common.forward4_ours = n->common.forward6_ours = false;
 }

@@ -29,8 +29,8 @@
 #include "common/sys/sys.h"
 #include "common/sys/sys_netlink.h"
 
-/* A tag that belongs to no data directory. It selects the last part of the pool, which agents use
- * last. */
+/* The tag, which names an agent's interfaces and table, for the test. It belongs to no data
+ * directory, and selects the last part of the address pool, which agents use last. */
 static const uint32_t try_tag = 0xd0ffffff;
 enum { WAIT_MS = 1500, STEP_MS = 50 };
 
@@ -134,7 +134,8 @@ static int inside_setup(struct trial *t)
 static int table_make(struct trial *t)
 {
     int rc = -EOPNOTSUPP;
-    for (int owned = 1; owned >= 0 && rc < 0; owned--) { /* an owned table ends with our socket */
+    /* Prefer a table that our socket owns, because it ends with the socket. */
+    for (int owned = 1; owned >= 0 && rc < 0; owned--) {
         struct netlink *m = fresh(t);
         m->family = NFPROTO_IPV4;
         sandbox_nft_begin(m);

@@ -41,8 +41,8 @@ void sandbox_tcp_close(struct slot_tcp *t)
 }
 
 /* Does the namespace have leftover TCP sockets? Reading its counters is much cheaper than listing
- * sockets, which walks the whole machine's table. Also returns true if the counters are
- * unreadable. */
+ * sockets, which walks the whole machine's table. Also returns true if the counters are unreadable.
+ */
 static bool has_leftovers(const struct slot_tcp *t, bool has_listener)
 {
     const char *none4 = has_listener ? "TCP: inuse 1 " : "TCP: inuse 0 ";
