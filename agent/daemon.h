@@ -30,7 +30,8 @@ struct daemon_options {
     size_t overrides_len;
 };
 
-/* If gossip.join names a program, starts the process that runs it (sys_finder.c). */
+/* If the setting gossip.join has an entry exec:PROGRAM, forks a process that runs PROGRAM
+ * periodically to find other members (sys_finder.c). */
 int daemon_finder_start(const struct settings *s, struct err *e);
 
 /* If this is process 1, forks and returns only in the child; the parent stays to forward signals

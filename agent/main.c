@@ -33,7 +33,8 @@ static int serve(int argc, char **argv)
     return code;
 }
 
-/* The cli_scan_fn for `agent doctor`. It is here because cli/ must not depend on sandbox/. */
+/* Probes disks, cgroups, volumes and devices for `agent doctor`, and writes the findings to w (see
+ * cli_scan_fn). It is here because cli/ must not depend on sandbox/. */
 static int scan(const struct settings *s, const char *dir, struct json_w *w, struct err *e)
 {
     AUTO_BUF struct buf unhealthy = BUF_INIT(64 * 1024);
@@ -59,7 +60,9 @@ static int scan(const struct settings *s, const char *dir, struct json_w *w, str
 
 int main(int argc, char **argv)
 {
-    sandbox_main_hook(argc, argv); /* must come first: it does not return in a slot's spawner */
+    /* Must come first: if this binary was executed as the helper process that creates sandboxes,
+     * the call does not return. */
+    sandbox_main_hook(argc, argv);
     if (fd_fill_std() != 0) {
         return CLI_EXIT_FAILED;
     }
@@ -68,7 +71,7 @@ int main(int argc, char **argv)
     (void)__nss_configure_lookup("passwd", "files");
     (void)__nss_configure_lookup("group", "files");
     (void)__nss_configure_lookup("services", "files");
-    /* Nor may the host's openssl.cnf make it load a second libcrypto. */
+    /* Skip the host's openssl.cnf, which could make this static program load a second libcrypto. */
     (void)OPENSSL_init_crypto(OPENSSL_INIT_NO_LOAD_CONFIG, NULL);
     if (argc > 1 && strcmp(argv[1], DAEMON_AGENT_WORD) == 0) {
         return daemon_agent(argc, argv);

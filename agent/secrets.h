@@ -39,15 +39,17 @@ void daemon_secrets_release(struct daemon_secrets *s); /* wipes the contents and
 
 struct daemon_vault;
 
-/* Reads the files that the settings name; s must outlive the vault. *ret_fd is the memory file that
+/* Creates the vault, the launcher's copy of the certificates and keys, from the files that the
+ * settings name; s must outlive it. *ret_fd is the memory file (memfd) with their contents, which
  * agent processes inherit. A missing or unreadable file is an error that names its setting. Returns
  * 0, -ENOMEM, -EINVAL or another -Exxx. */
 int daemon_vault_open(const struct settings *s, struct daemon_vault **ret, int *ret_fd,
                       struct err *e);
-/* Checks the files for changes. Paths are resolved below the directory `root`, because the
- * launcher's own root is empty. If `asked`, the files are read at once; otherwise only after they
- * changed and then stayed the same for one check. Returns true if the memory file has new contents.
- * A read error or a failed daemon_secrets_check() is logged, and the old contents stay. */
+/* Reads the certificate and key files again if they have changed. Paths are resolved below the
+ * directory `root`, because the launcher's own root is empty. If `asked`, the files are read at
+ * once; otherwise only after they changed and then stayed the same for one check. Returns true if
+ * the memory file has new contents. A read error or a failed daemon_secrets_check() is logged, and
+ * the old contents stay. */
 bool daemon_vault_refresh(void *vault, int root, bool asked);
 
 /* Checks that the secret files are valid, and that node.user can read the files that the agent
@@ -60,8 +62,9 @@ int daemon_files_check(const struct settings *s, struct err *e);
 /* Reads the secrets from the memory file. Returns -EAGAIN while the launcher is writing it. */
 int daemon_secrets_take(int fd, struct daemon_secrets *ret, struct err *e);
 
-/* In a managed cluster, fills the empty *ret from the keyring. The certificate is newly issued, for
- * `address` (host:port, or "") and for the names in the settings. */
+/* For a managed cluster (one that makes its own keys and certificates): fills the empty *ret from
+ * the cluster's keyring instead of from files. The node's certificate is newly issued, for
+ * `address` (host:port, or "") and for the host names in the settings. */
 int daemon_secrets_issue(const struct keyring *ring, const struct settings *s, const char *address,
                          struct daemon_secrets *ret, struct err *e);
 

@@ -33,9 +33,9 @@
 
 enum { BACKLOG = 4096 };
 
-static char config_path[PATH_MAX]; /* from sys_settings_path(); "": there is no file */
+static char config_path[PATH_MAX]; /* absolute path of agent.conf; "": there is no file */
 
-/* ---- the unpacker that the launcher's confined children run ---- */
+/* ---- unpacking image layers: the launcher runs these functions in confined children ---- */
 
 static void limits_of(const struct sandbox_unpack_limits *in, struct image_limits *out)
 {
@@ -148,7 +148,7 @@ static int secrets_hand(const struct settings *s, struct sandbox_launcher_config
 
     if (rc == 0) {
         config->refresh = daemon_vault_refresh;
-        config->refresh_arg = vault; /* never freed */
+        config->refresh_arg = vault; /* never freed: the launcher uses it until it exits */
     }
     return rc;
 }
@@ -242,8 +242,8 @@ static int data_dir_reach(const struct settings *s, struct err *e)
 
 /* ---- SIGHUP ---- */
 
-/* Reloads the launcher's settings. Errors are ignored: the agent process reads the same files and
- * reports them. */
+/* Reloads the launcher's settings from the configuration files, on SIGHUP. Errors are ignored: the
+ * agent process reads the same files and reports them. */
 static void reload(const void *arg, int root, struct settings *s)
 {
     const struct daemon_options *opt = arg;
@@ -304,7 +304,8 @@ static int start(const struct daemon_options *opt, struct settings *s,
                        "network runs as node.user ('%s')",
                        s->node.user);
     }
-    /* Check the files here, so that the user who starts the node sees the error. */
+    /* Check the certificate, key and token files now rather than in the agent process, so that the
+     * user who starts the node sees the error. */
     if ((rc = daemon_files_check(s, e)) != 0) {
         return rc;
     }
@@ -316,7 +317,8 @@ static int start(const struct daemon_options *opt, struct settings *s,
     if ((rc = enrol(s, e)) != 0 || (rc = daemon_finder_start(s, e)) != 0) {
         return rc;
     }
-    /* only after the fork above: the program that finds members may need the proxy */
+    /* Remove the proxy variables from the environment only now: the program that finds members,
+     * whose process daemon_finder_start() has just forked, may need them. */
     sys_outbound_hide();
     int *fds = config->listen_fds;
     if ((rc = secrets_hand(s, config, e)) != 0 ||

@@ -20,8 +20,9 @@
 
 enum { PAUSE_MAX_S = 30 };
 
-/* Runs the program once and appends its addresses to out. hosts_only drops the ports: the program
- * of cluster.join prints API ports, not gossip ports. */
+/* Runs the program once and appends the addresses that it prints to out, one per line. hosts_only
+ * drops their ports. That is for a program that the setting cluster.join names too: it prints API
+ * ports, not gossip ports. */
 static int find_once(const char *program, bool hosts_only, struct buf *out, struct err *e)
 {
     AUTO_BUF struct buf printed = BUF_INIT(SETTINGS_FOUND_MAX);

@@ -1,4 +1,5 @@
-/* A managed node's certificate, which it signs itself with the cluster's authority. */
+/* Issues the certificate of a node in a managed cluster (one that makes its own keys). The node
+ * signs it itself, with the key of the cluster's certificate authority. */
 #include <errno.h>
 #include <string.h>
 
@@ -14,8 +15,8 @@ struct names {
     size_t len;
 };
 
-/* Adds a name for the certificate. Names that a certificate cannot hold, such as patterns, are
- * skipped. */
+/* Adds a host name or address to those that the certificate will be valid for. Names that a
+ * certificate cannot hold, such as patterns, are skipped. */
 static void name_add(struct names *names, struct str name)
 {
     if (names->len == SYS_CERT_SANS_MAX || str_eqs(name, "0.0.0.0") || str_eqs(name, "::") ||

@@ -27,8 +27,8 @@
 enum {
     FILE_MAX = 1 << 20,
     TICK_MS = 1000,
-    /* Layout of the memory file: a checksum of the rest, then each file's length (u32) and bytes.
-     */
+    /* Layout of the memory file (memfd) that passes the secrets to the agent process: a checksum of
+     * the rest, then each file's length (u32) and bytes. */
     MEMORY_HEAD = sizeof(uint64_t),
     MEMORY_MAX = MEMORY_HEAD + DAEMON_SECRETS * (FILE_MAX + 8),
 };
@@ -50,8 +50,8 @@ struct stamp {
 struct daemon_vault {
     const struct settings *settings;                  /* valid for the life of the process */
     char path[DAEMON_SECRETS][SETTINGS_PATH_MAX * 2]; /* absolute; "": not set */
-    struct stamp read[DAEMON_SECRETS];                /* when the files were last read */
-    struct stamp seen[DAEMON_SECRETS];                /* at the last check */
+    struct stamp read[DAEMON_SECRETS]; /* the files' metadata when they were last read */
+    struct stamp seen[DAEMON_SECRETS]; /* their metadata at the last check */
     struct daemon_secrets secrets;
     int memory;
     uint64_t looked_ms;
@@ -138,7 +138,8 @@ static int files_read(const struct daemon_vault *v, int root, struct daemon_secr
 
 /* ---- the memory file ---- */
 
-/* The checksum by which a reader detects a half-written memory file. */
+/* Computes the checksum by which the agent process detects that the launcher has only half written
+ * the memory file. */
 static uint64_t memory_sum(const char *body, size_t n)
 {
     return map_hash(0, 0, body, n);

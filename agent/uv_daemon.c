@@ -37,7 +37,8 @@ enum {
     GOSSIP_TCP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_TCP,
     CERT_SOON_S = 30 * 86400,
     RENEWAL_TICK_MS = 1000,
-    LINGER_MS = 1000,      /* delay after a leave, so that a polling client reads the result */
+    /* delay of the exit after leaving the cluster, so that a polling client can read the result */
+    LINGER_MS = 1000,
     CLOSE_GRACE_MS = 1000, /* time for open requests to finish after the last run has ended */
 };
 
@@ -59,10 +60,12 @@ struct daemon {
     struct iron *iron;
     struct gossip_shell *gossip; /* NULL when gossip.listen is not set */
     struct scope_timer linger;
-    struct scope_timer renewal; /* renews a managed node's certificate */
+    struct scope_timer renewal; /* renews the certificate, if the node issues its own */
     int64_t issued_us;
     bool draining, closing;
-    bool leaving;  /* a leave was requested through the API: the service is not restarted */
+    /* the API has asked the node to leave the cluster: the launcher exits too, and does not restart
+     * this process */
+    bool leaving;
     bool stopping; /* a signal has begun the shutdown */
     int status;
 };
@@ -71,7 +74,7 @@ struct daemon {
 
 static void signals_closed(struct loop_owner *o)
 {
-    (void)o; /* the loop runs empty and uv_run() returns */
+    (void)o; /* nothing to do: with the last handles closed, uv_run() returns */
 }
 
 static void node_closed(void *arg)
@@ -84,7 +87,9 @@ static void node_closed(void *arg)
     loop_handle_close(&d->owner, (uv_handle_t *)&d->quit);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->hup);
     loop_handle_close(&d->owner, (uv_handle_t *)&d->usr1);
-    (void)signal(SIGHUP, SIG_IGN); /* unhandled, these two would kill the process during its exit */
+    /* Ignore the two signals from now on: without a handler they would kill the process during its
+     * exit. */
+    (void)signal(SIGHUP, SIG_IGN);
     (void)signal(SIGUSR1, SIG_IGN);
     loop_owner_close(&d->owner);
 }
@@ -163,8 +168,9 @@ static void hand_over(struct daemon *d, uint64_t grace_ms)
     runs_leave(d->node, grace_ms, on_handed_over, d);
 }
 
-/* With cluster.leave_on_stop, the first stop signal begins a leave or lets a running leave
- * continue. Returns true if it did. */
+/* Handles the first stop signal if the setting cluster.leave_on_stop is on: the node begins, or
+ * continues, to leave the cluster by handing its runs over. Returns false if the caller must handle
+ * the signal. */
 static bool leaves_on_stop(struct daemon *d)
 {
     if (!d->settings.cluster.leave_on_stop || d->stopping || d->closing) {
@@ -193,7 +199,8 @@ static void on_term(uv_signal_t *h, int signum)
     runs_drain(d->node, d->settings.sandbox.grace_ms, on_drained, d);
 }
 
-/* POST /v1/nodes/{node}/leave */
+/* Begins to leave the cluster, for POST /v1/nodes/{node}/leave. *grace_ms is the time that running
+ * runs get to finish; NULL: sandbox.grace. */
 static void leave(void *arg, const uint64_t *grace_ms)
 {
     struct daemon *d = arg;
@@ -214,8 +221,8 @@ static void on_quit(uv_signal_t *h, int signum)
     }
 }
 
-/* Loads the API tokens. *ret is NULL if the node requires no tokens; a managed node always requires
- * them. */
+/* Loads the API tokens from auth.tokens_file. *ret is NULL if the node requires no tokens. With
+ * cluster.managed it always requires them, so *ret is then at least an empty table. */
 static int tokens_load(const struct daemon *d, const struct settings *s, struct token_table **ret,
                        struct err *e)
 {
@@ -260,7 +267,8 @@ static int reload(struct daemon *d, size_t *ret_taken, struct buf *kept,
 
 /* ---- certificates and keys ---- */
 
-/* Creates the TLS contexts, or loads the new secrets into the existing ones. */
+/* Creates the TLS contexts from the certificate and key in s, or loads those into the existing
+ * contexts. */
 static int tls_take(struct daemon *d, const struct daemon_secrets *s, struct err *e)
 {
     const struct tls_config server = daemon_secrets_tls(s, true);
@@ -279,8 +287,8 @@ static int tls_take(struct daemon *d, const struct daemon_secrets *s, struct err
     return rc;
 }
 
-/* Issues a managed node's secrets. Before the node has started, the keyring is read from its file.
- */
+/* For a node with cluster.managed: fills *ret with a new certificate and the keys from the
+ * cluster's keyring. Before the node has started, the keyring is read from its file. */
 static int secrets_issue(struct daemon *d, struct daemon_secrets *ret, struct err *e)
 {
     struct keyring_file stored = { .peers_len = 0 };
@@ -333,8 +341,9 @@ static void renew(void *arg)
     }
 }
 
-/* Renews the certificate at half its lifetime. It uses the wall clock, so it also renews when that
- * clock was set back. */
+/* Renews the node's self-issued certificate once half of its lifetime has passed. The age is
+ * measured by the wall clock, so it also renews when that clock was set back to before the issue.
+ */
 static void renew_if_due(void *arg)
 {
     const struct daemon *d = arg;
@@ -386,7 +395,7 @@ static void on_hup(uv_signal_t *h, int signum)
     node_reload(d->node, &d->settings);
     api_reload(d->api);
     if (d->settings.cluster.managed) {
-        renew(d); /* http.names may have changed */
+        renew(d); /* issue a new certificate: http.names may have changed */
     }
     proxy(d);
     log_info("SIGHUP: %zu settings changed, %zu tokens known", taken, known);
@@ -435,7 +444,7 @@ static void to_iron(void *arg, struct http_req *req, const struct api_run_caller
     iron_handle(d->iron, req, task);
 }
 
-/* The members, for GET /v1/members. */
+/* Writes the cluster's members as a JSON array, for GET /v1/members. */
 static void members_json(void *arg, struct json_w *w)
 {
     const struct daemon *d = arg;
@@ -448,7 +457,8 @@ static void members_json(void *arg, struct json_w *w)
     }
 }
 
-/* The rows of the shared table, for GET /v1/table. */
+/* Appends rows of the cluster's shared table to out as JSON, for GET /v1/table. Returns -EINVAL for
+ * an unknown row type. */
 static int table_rows(void *arg, struct str type, struct str after, size_t limit, struct buf *out)
 {
     const struct daemon *d = arg;
@@ -548,7 +558,8 @@ static void to_member(void *arg, struct str peer, struct str bytes, bool reliabl
     }
 }
 
-/* A managed node also joins the members that its keyring remembers. */
+/* Fills *ret with the gossip settings. If the node has a keyring (cluster.managed), the addresses
+ * of the members recorded in it are added to those to join. */
 static void gossip_settings(const struct daemon *d, struct settings_gossip *ret)
 {
     const struct keyring_file *keys = cluster_keyring(d->node);
@@ -624,7 +635,7 @@ static int start(struct daemon *d, struct err *e)
         return rc;
     }
     if (d->settings.cluster.managed) {
-        renew(d); /* the certificate can now name the address that gossip found */
+        renew(d); /* issue the certificate again, now also for the address that gossip found */
         cluster_keyring_watch(d->node, renew, d);
         scope_timer_start(&d->node->scope, &d->renewal, RENEWAL_TICK_MS, RENEWAL_TICK_MS,
                           renew_if_due, d);

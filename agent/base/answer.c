@@ -79,8 +79,8 @@ struct answer_error answer_of_store(int status, enum answer_code not_found, cons
         break;
     case -ENOBUFS:
     case -ECANCELED:
-        /* Pool: the store's queue holds more requests than the API admits, and the API's request
-         * slots are shared fairly. */
+        /* Pool: no tenant can fill the store's queue for the others. That queue holds more requests
+         * than the API admits at once, and the API shares those admissions fairly. */
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = 1;
         (void)snprintf(e.detail, sizeof e.detail, "the store of this node is busy");

@@ -20,7 +20,7 @@
 enum answer_code {
     ANSWER_OK,
     ANSWER_BAD_JSON,         /* 400: detail has line and column */
-    ANSWER_INVALID_DOCUMENT, /* 422: problems names each field */
+    ANSWER_INVALID_DOCUMENT, /* 422: answer_error.problems names each bad field */
     ANSWER_UNKNOWN_JOB,      /* 404 */
     ANSWER_UNKNOWN_RUN,      /* 404 */
     ANSWER_UNKNOWN_IMAGE,    /* 422 */
@@ -33,7 +33,7 @@ enum answer_code {
     ANSWER_DRAINING,         /* 503 + Retry-After */
     ANSWER_CONFLICT,         /* 409: the run's state, or an older node, does not allow it */
     ANSWER_STARTING,         /* 503 + Retry-After: not ready yet */
-    ANSWER_FORBIDDEN,        /* 403: switched off by configuration */
+    ANSWER_FORBIDDEN,        /* 403: the configuration or the caller's rights forbid it */
     ANSWER_UNAUTHORIZED,     /* 401: a web hook's sender could not be authenticated */
     ANSWER_REPLAYED,         /* 409: a web hook's signed timestamp is too far from now */
     ANSWER_IGNORED,          /* 200: a web hook that starts no run; detail says why */
@@ -57,8 +57,9 @@ enum answer_code {
 struct answer_error {
     enum answer_code code;
     char detail[ERR_TEXT_MAX];
-    unsigned retry_after_s;              /* 0: none */
-    const struct job_problems *problems; /* with ANSWER_INVALID_…, else NULL */
+    unsigned retry_after_s; /* 0: none */
+    /* the mistakes found in a job document or in a run's options; or NULL */
+    const struct job_problems *problems;
 };
 
 const char *answer_code_name(enum answer_code code); /* e.g. "unknown_job" */
@@ -67,15 +68,17 @@ int answer_code_status(enum answer_code code);       /* the HTTP status, e.g. 40
  * "run"; not_found is the code for -ENOENT. */
 struct answer_error answer_of_store(int status, enum answer_code not_found, const char *what);
 
-/* When one of these callbacks gets an error, its result pointers are NULL. */
+/* The callback types that deliver a response. If `error` is set, the result pointers are NULL. */
 
-/* created: the job is new. changed: the job is new, or differs from its previous revision. */
+/* Delivers one job. created: the job is new. changed: the job is new, or differs from its previous
+ * revision. */
 typedef void answer_job_fn(void *arg, const struct answer_error *error, const struct job *job,
                            bool created, bool changed);
 typedef void answer_jobs_fn(void *arg, const struct answer_error *error,
                             const struct job *const *jobs, size_t jobs_len,
-                            const char *next /* cursor or NULL */);
-/* replayed: the idempotency key was already known, and `run` is the run that it created then. */
+                            const char *next /* the next page's cursor, or NULL */);
+/* Delivers one run. replayed: the request's idempotency key was already known, and `run` is the run
+ * that the first request with that key created. */
 typedef void answer_run_fn(void *arg, const struct answer_error *error, const struct run *run,
                            bool replayed);
 typedef void answer_runs_fn(void *arg, const struct answer_error *error, const struct run *runs,

@@ -10,9 +10,10 @@
 #include "common/token.h"
 
 struct caller {
-    char name[TOKEN_NAME_CAP];     /* the token's name; "": no token was required */
-    char prefix[TOKEN_PREFIX_CAP]; /* the names that it may use begin with this; "": all */
-    unsigned lacks;                /* the scopes that the token lacks (enum token_scope bits) */
+    char name[TOKEN_NAME_CAP]; /* the token's name; "": no token was required */
+    /* it may use only names (of jobs, secrets, …) that begin with this; "": all */
+    char prefix[TOKEN_PREFIX_CAP];
+    unsigned lacks; /* permissions that the token lacks (enum token_scope bits) */
     bool tenant;
 };
 
@@ -24,9 +25,10 @@ static inline bool caller_has(const struct caller *c, enum token_scope scope)
     return (c->lacks & scope) == 0;
 }
 
-/* Returns true if the document `now` still grants every secret, volume, device, service, job to
- * submit and network that `old` granted. now is NULL for a deleted job. On false, e names the first
- * grant that was withdrawn. */
+/* Compares two revisions of a job's document. Returns true if `now` still gives the job every
+ * secret, volume, device, service and network access that `old` gave it, and every right to submit
+ * other jobs. now is NULL for a deleted job. On false, e names the first thing that was withdrawn.
+ */
 bool caller_grants_hold(const struct job *old, const struct job *now, struct err *e);
 
 #endif

@@ -17,7 +17,8 @@ struct event_head {
     const char *job; /* the job's name: our own extension attribute */
     int64_t time_us;
 };
-/* Begins the object, up to the key "data": the caller writes its value, then json_w_end(). */
+/* Writes the event's JSON object up to and including the key "data". The caller writes that key's
+ * value, then calls json_w_end(). */
 void event_open(struct json_w *w, const struct event_head *h);
 
 #endif

@@ -1,7 +1,7 @@
 /*
- * results - lists the tar file that holds an attempt's results, and finds single files in it.
- * These functions block: call them on a pool thread. Only tar headers are read, so large files cost
- * no more than small ones.
+ * results - lists the tar file that holds an attempt's results (the files that its program left to
+ * be kept), and finds single files in it. These functions block: call them on a pool thread. Only
+ * tar headers are read, so large files cost no more than small ones.
  */
 #ifndef AGENT_BASE_RESULTS_H
 #define AGENT_BASE_RESULTS_H

@@ -1,4 +1,5 @@
-/* Payload, note and output files in the data directory; see files.h. */
+/* Reads and writes the files in the data directory: payloads, outputs of attempts, and small files
+ * of state ("notes"); see files.h. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -39,7 +40,8 @@ int files_new(int dirfd, const char *name)
     AUTO_FD int fd =
         openat(dirfd, name, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | O_NOFOLLOW, 0444);
 
-    /* Jobs read their payload as other users; the directory lets only the agent in. */
+    /* Make the file readable for all despite the umask, because a job reads its payload as another
+     * user. That is safe: only the agent can enter the directory. */
     return fd < 0 || fchmod(fd, 0444) != 0 ? -errno : fd_take(&fd);
 }
 
@@ -296,7 +298,8 @@ int files_output_gather(const struct sandbox_output *o, struct bytes files[OUTPU
         files[i].n = 0;
         sent[i] = true;
     }
-    /* Go backwards, because the last parts are the small ones and should get the space first. */
+    /* Go backwards: the last files (exit, index) are small, and should get their part of the byte
+     * budget `left` before stdout uses it up. */
     for (size_t i = OUTPUT_INSIDE; wrote && rc == 0 && i-- > 0;) {
         rc = gather_one(sandbox_output_part(o, (enum sandbox_part)i), &left, &files[i], &sent[i]);
     }

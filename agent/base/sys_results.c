@@ -22,8 +22,8 @@ static int walk_with(struct image_tar *t, int fd, char *piece, entry_fn *fn, voi
 
     for (;;) {
         if (rest.n == 0) {
-            /* The tar parser only counts content bytes, so within a file's content the read is
-             * skipped. */
+            /* If the whole next chunk lies within a file's content, skip the read and feed the
+             * buffer as it is: the tar parser only counts content bytes. */
             ssize_t n = content_end >= at + CHUNK ? CHUNK : sys_pread_full(fd, piece, CHUNK, at);
             if (n <= 0) {
                 return n < 0 ? err_set(e, (int)n, "read the results") : image_tar_finish(t, e);
@@ -99,8 +99,9 @@ struct search {
     uint64_t at, bytes;
 };
 
-/* Returns 1 at the entry with the searched path. At a link, that path is replaced by the link's
- * target. */
+/* An entry_fn that stops the walk (returns 1) at the entry whose path is s->path, and records its
+ * type and position. If the entry is a link, s->path becomes the link's target, for the next walk.
+ */
 static int find_one(void *arg, const struct image_tar_entry *entry, uint64_t at)
 {
     struct search *s = arg;

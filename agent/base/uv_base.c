@@ -1,4 +1,5 @@
-/* Small functions for all parts: allocation that aborts on failure, and closing in steps. */
+/* Small helpers for all subsystems of a node: allocation that aborts on failure, and struct
+ * base_closing for an asynchronous shutdown. */
 #include "agent/base/uv_base.h"
 
 #include <stdlib.h>

@@ -32,21 +32,24 @@ struct member_news {
     const struct member *member;
     bool came; /* the member has become reachable, or has restarted */
     bool went; /* the member is no longer reachable */
-    bool died; /* the member failed without announcing a leave, or was forgotten */
+    bool died; /* the member was alive and is not any more, without having announced a leave */
 };
 
 /* A job document has been applied (agent/node/uv_node_jobs.c). */
 struct job_news {
     const struct job *job;
-    bool here;    /* the document was applied at this node */
+    bool here;    /* a client applied it at this node, not at another */
     bool changed; /* false: the same document was applied again */
 };
 
-/* The hooks of one part of a node. Any of them may be NULL. */
+/* The callbacks by which one part (subsystem) of a node is started, notified of events, and
+ * stopped. Any of them may be NULL. */
 struct node_part {
-    /* Called in the order of the parts. The process exits if a start() fails. */
+    /* Sets the part up. Parts are started in the order of node.parts; the process exits if one
+     * fails. */
     int (*start)(struct node *n, struct err *e);
-    /* Called when the stored runs have been recovered. New runs are accepted from then on. */
+    /* Called when the runs in the store have been reloaded after the start. New runs are accepted
+     * from then on. */
     void (*ready)(struct node *n);
     /* Called four times a second, once the node is ready. */
     void (*tick)(struct node *n);
@@ -55,24 +58,28 @@ struct node_part {
     void (*job)(struct node *n, const struct job_news *news);
     void (*job_gone)(struct node *n, const char *name);
     /* Validates a job document, and may rewrite it in an equivalent form. Returns 0; -EINVAL with
-     * every mistake in problems and the first in e; -EBUSY if older members would ignore a part of
-     * the document; or -ENOMEM. */
+     * every mistake in problems and the first in e; -EBUSY if cluster members of an older release
+     * would ignore some of the document; or -ENOMEM. */
     int (*check)(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
     void (*run_recovered)(struct node *n,
-                          const struct run *run);             /* unfinished from before a restart */
-    void (*run_ended)(struct node *n, const struct run *run); /* the end is durable */
+                          const struct run *run);             /* it was unfinished at a restart */
+    void (*run_ended)(struct node *n, const struct run *run); /* the run's final state is on disk */
     void (*run_let_go)(struct node *n, struct ulid run);      /* another node owns the run now */
-    void (*adopted)(struct node *n, const struct run *run);   /* taken over; it may have ended */
+    /* This node has become the run's owner in place of another node. The run may already have
+     * ended. */
+    void (*adopted)(struct node *n, const struct run *run);
     /* Lowers *at_us to the next time at which a schedule of this job fires. */
     void (*next_firing)(struct node *n, const char *job, int64_t *at_us);
-    void (*forget)(struct node *n, const void *arg); /* called by query_forget() */
-    /* The part starts no new requests, and calls done(n) when its pending ones have completed.
-     * Parts are closed in reverse order. */
+    /* the caller with this callback argument has gone (query_forget()): do not call it back */
+    void (*forget)(struct node *n, const void *arg);
+    /* Begins the part's shutdown: it starts no new requests, and calls done(n) when its pending
+     * ones have completed. Parts are closed in the reverse of their start order. */
     void (*close)(struct node *n, void (*done)(struct node *n));
     void (*release)(struct node *n); /* frees the part's state: the last hook, in reverse order */
 };
 
-/* Calls `hook` of each part that has one, the lowest part first. */
+/* Calls the member `hook` of each struct node_part that has it, in the order in which the parts
+ * start. */
 #define BASE_NOTIFY(n, hook, ...) \
     do { \
         for (const struct node_part *const *part_ = (n)->parts; *part_ != NULL; part_++) { \
@@ -82,48 +89,53 @@ struct node_part {
         } \
     } while (0)
 
-/* Where run data is stored: descriptors of directories below node.data_dir, and rows of the store.
- * Any thread may use them. */
+/* Where the data of runs is stored: `rows` is in the database, and the rest are descriptors of
+ * directories below node.data_dir. Any thread may use them. */
 struct node_dirs {
     struct job_bodies *rows; /* small payloads, outputs and samples (uv_bodies.h) */
     int runs;                /* output of attempts on this node; the launcher owns it */
     int spool;               /* large payloads, named by run id */
-    int samples;             /* resource samples of ended attempts */
-    int remote_attempts;     /* notes about attempts that run here for other nodes */
+    int samples;             /* resource measurements of ended attempts */
+    int remote_attempts;     /* a state file for each attempt that runs here for another node */
     int outputs;             /* output of attempts that ran on other nodes */
-    int answers;             /* local workers' output and logs by attempt; their own logs */
-    int workers;             /* notes about the workers on this node */
-    int copies;              /* payloads of replicas of other nodes' runs */
-    int ahead;               /* replica payloads that arrived before their records */
-    int programs;            /* what the programs in images require */
+    /* output and logs of the attempts that local workers ran, and the workers' own logs */
+    int answers;
+    int workers;  /* a state file for each worker on this node */
+    int copies;   /* payloads of other nodes' runs that are replicated here */
+    int ahead;    /* such payloads that arrived before the run's record */
+    int programs; /* for each scanned image, the CPU features that its programs need */
 };
 
 struct node {
     struct loop *loop;
-    struct loop_owner owner; /* counts the loop resources that the parts hold open */
-    /* The parent scope of all operations of the parts. It is stopped before the first part's
-     * close(), and its memory is freed between the last close() and the first release(). */
+    struct loop_owner owner; /* counts the event loop's resources that are still open */
+    /* The parent of the scopes (common/loop/scope.h) of all asynchronous operations of the node. At
+     * shutdown it is stopped before the first node_part.close(), and its memory is freed between
+     * the last close() and the first release(). */
     struct scope scope;
     struct settings settings;
     struct tls_context *tls; /* for calls to other nodes; NULL: plain HTTP */
     void (*on_ready)(void *arg);
     void (*on_broken)(void *arg, const char *why); /* fatal error: the process must exit */
     void *arg;                                     /* passed to on_ready and on_broken */
-    int launcher_fd;                               /* until the launcher client takes ownership */
-    const struct node_part *const *parts;          /* NULL-terminated */
+    /* the socket to the launcher process, until `launcher` below takes ownership of it */
+    int launcher_fd;
+    /* the node's subsystems in start order; NULL-terminated */
+    const struct node_part *const *parts;
     uint64_t started_ms;
     struct log_limit warnings; /* the rate limit of base_may_warn() */
     bool ready, draining, closing;
     bool loading; /* ready, but the triggers are still being read: clients get "starting" */
 
-    /* Set by the API, for uv_tenants.h. tokens is NULL if no tokens are required, or the API has
-     * closed. */
+    /* Set by the API, for the checks in uv_tenants.h: the known API tokens, and the function that
+     * checks a job document against the rules for tenants. tokens is NULL if no tokens are
+     * required, or the API has closed. */
     const struct token_table *tokens;
     int (*tenant_check)(const struct node *n, const char *prefix, const struct job *job,
                         struct job_problems *problems, struct err *e);
 
     /* This machine's identity, hardware and metrics. */
-    uint32_t id32; /* cluster_id_of() the node's name */
+    uint32_t id32; /* the node's id: a hash of its name (cluster_id_of()) */
     char class_id[HARDWARE_CLASS_LEN + 1];
     struct hardware_facts facts;
     struct telemetry_metrics *metrics;
@@ -179,7 +191,8 @@ static inline const char *base_id_text(struct ulid id, char dst[ULID_TEXT_CAP])
     ulid_format(id, dst);
     return dst;
 }
-/* For a part whose close() takes several asynchronous steps. The last step calls base_closed(). */
+/* Remembers the done() callback of a node_part.close() that takes several asynchronous steps. The
+ * last step passes this struct to base_closed(). */
 struct base_closing {
     struct node *node;
     void (*done)(struct node *n);
@@ -194,7 +207,8 @@ bool base_may_warn(struct node *n);
 
 enum { QUERY_TEXT_MAX = 8 * 1024 * 1024 };
 
-/* A request in progress. Whatever is needed to serve it belongs to its scope, scope_of(q). */
+/* A request in progress, from the API or from another node. The memory and the asynchronous
+ * operations that serve it belong to its scope, scope_of(q), and end with it. */
 struct query {
     struct list link;
     struct scope_hook unlink;
@@ -202,7 +216,7 @@ struct query {
     void *arg; /* the caller's argument for fn */
     bool forgotten;
     struct ulid id;   /* the run that the request is about */
-    uint32_t attempt; /* of that run; 0: its last */
+    uint32_t attempt; /* which attempt of that run; 0: the last */
     struct scope_defer later;
     struct answer_error error;     /* the error response, unless its code is ANSWER_OK */
     struct job_problems *problems; /* owned storage for error.problems, or NULL */
@@ -218,24 +232,26 @@ struct query {
     struct json_w json;
     void *state; /* state between those steps; freed with the query */
 };
-/* Creates a query, which ends when one of the functions below sends its response. If fn is NULL,
- * the caller sets q->fn, calls it unless q->forgotten, and frees the query. */
+/* Creates a query, which ends when query_answer() or one of its relatives passes the response to
+ * fn. For a response that is not a text, pass NULL as fn; then set a member of q->fn, call it
+ * unless q->forgotten (the requester has gone), and free the query. */
 struct query *query_new(struct node *n, answer_text_fn *fn, void *arg);
-void query_free(struct query *q); /* ends the query's scope */
-/* Delivers q->error or q->text at once and frees the query. Call it only from a loop callback. */
+void query_free(struct query *q); /* frees it and cancels its pending operations */
+/* Passes q->error, or else q->text, to the query's callback at once and frees the query. Call it
+ * only from a callback of the event loop, never inside the call that made the request. */
 void query_answer(struct query *q);
 void query_text(struct query *q); /* like query_answer(), but deferred to the event loop */
 void query_refuse(struct query *q, enum answer_code code, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 /* Sends an error response because a write that the query waited for failed with -Exxx. */
 void query_not_durable(struct query *q, int status);
-/* A callback for a write, with the query as arg. Responds with "{}", or calls query_not_durable().
- */
+/* The completion callback for a write that the query `arg` waits for. Responds with "{}" if status
+ * is 0, else calls query_not_durable(). */
 void query_written(void *arg, int status);
 /* Cancels all pending callbacks with this arg, because their caller has gone away. */
 void query_forget(struct node *n, const void *arg);
 
-/* -- uv_watch.c -- */
+/* -- uv_watch.c: subscriptions to the state changes of runs -- */
 
 /* A watch calls fn for every later state change of one run, or of all runs if id is NULL. It lives
  * until watch_end(), which may be called from the callback. watch_run() returns NULL beyond 65,536

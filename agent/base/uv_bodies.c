@@ -30,9 +30,9 @@ static int open_row(const struct node_dirs *from, struct job_body_key key, bool 
     return rc != 0 ? err_set(e, rc, "read the run's output from the store") : 0;
 }
 
-/* The row is tried first, because a power cut may leave an unsynced directory beside it. It is
- * tried again last, because the row may be committed and the directory removed between the two
- * lookups. */
+/* Looks in the database first, because a power cut may leave an unsynced directory of the same
+ * output beside the database row. Looks there again after the directories, because the row may have
+ * been committed and the directory removed in between. */
 int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret, struct err *e)
 {

@@ -1,7 +1,7 @@
 /*
- * uv_bodies - opens a run's payload or output, wherever it is stored. Small bodies are rows of the
- * store; large ones, and those written by earlier releases, are files. These functions block like a
- * file read, and any thread may call them.
+ * uv_bodies - opens a run's payload or output (its "bodies"), wherever it is stored. Small ones are
+ * rows in the store's database; large ones, and those written by earlier releases, are files. These
+ * functions block like a file read, and any thread may call them.
  */
 #ifndef AGENT_BASE_UV_BODIES_H
 #define AGENT_BASE_UV_BODIES_H
@@ -17,12 +17,14 @@ int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct bod
  * Returns -ENOENT otherwise. */
 int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret, struct err *e);
-/* Like bodies_open_output(), but never blocks, so the loop may call it. Returns -ENOENT unless the
- * output is in memory, as it is from the attempt's end until some time after the commit. */
+/* Like bodies_open_output(), but never blocks, so the event loop may call it. Returns -ENOENT
+ * unless the store has the output in memory, as it does from the attempt's end until some time
+ * after writing it to the database. */
 int bodies_peek_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret);
 
-/* Are the output and the log of this attempt small enough for a row? */
+/* Are an attempt's output and log together small enough to be stored in the database instead of
+ * files? */
 static inline bool bodies_output_is_small(uint64_t output_bytes, uint64_t log_bytes)
 {
     return output_bytes <= JOB_BODY_MAX && log_bytes <= JOB_BODY_MAX - output_bytes;

@@ -25,7 +25,7 @@ struct feed_reader {
     struct node *node;
     void (*fn)(void *arg);
     void *arg;
-    bool reported; /* fn has been called in the current round of report() */
+    bool reported; /* the current call of report() has already called fn */
 };
 
 struct feed {
@@ -82,7 +82,9 @@ struct json_w *feed_event_begin(struct node *n, const char *type, const char *su
     char source[RUN_NODE_CAP + 16];
 
     if (!warm(v)) {
-        v->first = ++v->next; /* skip a number, so that a returning reader sees the gap */
+        /* Nobody reads the feed, so create no event. Use up its sequence number, so that a reader
+         * that returns sees the gap. */
+        v->first = ++v->next;
         return NULL;
     }
     INSIST(v->open == NULL);

@@ -33,7 +33,8 @@ void feed_progress(struct node *n, const struct run *run);
 void feed_member(struct node *n, const char *what, const char *name);
 /* Emits agent.job.<what>, where what is applied or deleted. */
 void feed_job(struct node *n, const char *what, const char *job, uint32_t revision);
-/* Emits agent.job.profile_updated: this node has measured a run of the job. */
+/* Emits agent.job.profile_updated: this node has added a run's measurements to what it has learned
+ * about the job. */
 void feed_profile(struct node *n, const char *job, uint32_t revision);
 
 /* -- reading -- */

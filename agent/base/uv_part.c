@@ -1,4 +1,6 @@
-/* The base's own struct node_part: it starts before all other parts and closes after them. */
+/* Opens and closes what all subsystems of a node share: hardware facts, directories, metrics, the
+ * event feed and the store. This struct node_part starts before all others and closes after them.
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>

@@ -1,4 +1,5 @@
-/* Checks of tenant prefixes and of their share of the shared table; see uv_tenants.h. */
+/* Checks on callers whose token is limited to a name prefix: what their job documents may name, and
+ * how much of the cluster's shared table they may fill. See uv_tenants.h. */
 #include "agent/base/uv_tenants.h"
 
 #include <errno.h>
@@ -42,8 +43,8 @@ void base_tenants_write(const struct node *n, struct buf *out)
     }
 }
 
-/* Checks that the job's runs may start only jobs within the prefix. Otherwise a caller could use
- * them to start jobs that it may not start itself. */
+/* Checks that the job's runs may start only jobs whose names begin with the caller's prefix.
+ * Otherwise the caller could use those runs to start jobs that it may not start itself. */
 static int check_reach(const char *prefix, const struct job *job, struct job_problems *problems,
                        struct err *e)
 {
@@ -113,7 +114,7 @@ int base_rows_admit(const struct node *n, const char *prefix, unsigned type, str
     const struct table *t = table_core(n->table);
     const uint64_t used = table_bytes(t, type);
     if (share_admits(info->rows_bytes, used, used, key.n + bytes) ||
-        /* + 1: "true" to "false" */
+        /* Always admit an update that does not grow the row. The + 1 lets "true" become "false". */
         (table_get(t, type, STR(""), key, &row) && bytes <= row.value.n + 1)) {
         return 0;
     }

@@ -39,13 +39,14 @@ int cli_is_serve(int argc, char **argv);
 int cli_serve_parse(int argc, char **argv, struct cli_serve *ret);
 
 struct settings;
-/* Validates the settings whose values other modules parse, so that `agent serve` and `agent config
- * check` reject the same values. Returns 0, -EINVAL or -ENOMEM. */
+/* Validates the settings whose values other modules parse (registry.upstreams,
+ * node.capabilities_mask), so that `agent serve` and `agent config check` reject the same values.
+ * Returns 0, -EINVAL or -ENOMEM. */
 int cli_config_words(const struct settings *s, struct err *e);
 
-/* For `agent serve` on a managed node. If the node lacks the cluster's keys, fetches them with the
- * join token ("": none), and waits indefinitely for a member to respond. Returns -EINVAL if the
- * token is refused. */
+/* If the node lacks its cluster's keys, fetches them from a member with the join token ("": none),
+ * and waits indefinitely for one to respond. `agent serve` calls this if cluster.managed is set.
+ * Returns -EINVAL if the token is refused. */
 int cli_enrol_if_needed(const struct settings *s, const char *token, struct err *e);
 
 /* Checks the files that the settings name, as `agent serve` would. main.c supplies this function
@@ -60,8 +61,8 @@ typedef int cli_files_fn(const struct settings *s, struct err *e);
 struct json_w;
 typedef int cli_scan_fn(const struct settings *s, const char *dir, struct json_w *w, struct err *e);
 
-/* Runs any other command; returns the exit code. Uses stdin, stdout, stderr and the environment
- * (AGENT_ADDR, AGENT_CA, AGENT_TOKEN, NO_COLOR, TERM, TMPDIR). */
+/* Runs any command but `agent serve`; returns the exit code. Uses stdin, stdout, stderr and the
+ * environment (AGENT_ADDR, AGENT_CA, AGENT_TOKEN, NO_COLOR, TERM, TMPDIR). */
 int cli_main(int argc, char **argv, cli_files_fn *files, cli_scan_fn *scan);
 
 #endif

@@ -112,7 +112,8 @@ static int take_long(struct walk *w, const struct cli_command *c, const char *ar
 /* Parses short options: "-f", "-fq", "-n5", "-n 5". */
 static int take_letters(struct walk *w, const struct cli_command *c, const char *arg, struct err *e)
 {
-    int rc = docker_option(c, str_of(arg), e); /* catches -ti before it is read as "-t i" */
+    /* catches docker's -ti before it is read as "-t i" */
+    int rc = docker_option(c, str_of(arg), e);
     for (const char *p = arg + 1; *p != '\0' && rc == 0; p++) {
         const struct cli_option *o = find_letter(c, *p);
         if (o == NULL) {
@@ -151,7 +152,7 @@ static int take_pos(struct walk *w, const char *arg, struct err *e)
         return err_say(e, -EINVAL, "more than %d arguments", (int)CLI_POS_MAX);
     }
     size_t at = w->a->pos_len++;
-    if (!is_setting(w->a->command, arg)) { /* keep settings after all other arguments */
+    if (!is_setting(w->a->command, arg)) { /* insert it before any --section.key=value arguments */
         for (; at > 0 && is_setting(w->a->command, w->a->pos[at - 1]); at--) {
             w->a->pos[at] = w->a->pos[at - 1];
         }

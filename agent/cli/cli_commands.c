@@ -1,4 +1,5 @@
-/* The one table of commands: help, completion and agent(8) come from it. */
+/* The table of all commands. Help, shell completion and the manual page agent(8) are generated from
+ * it. */
 #include "agent/cli/cli_internal.h"
 #include "agent/cli/cli_options.h"
 #include "common/insist.h"

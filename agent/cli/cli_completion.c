@@ -37,11 +37,12 @@ static void option_names(struct buf *out, const struct cli_command *c)
     }
 }
 
-/* The completions for an option's value, by the value's placeholder in help. */
+/* The completions for options' values. `value` is the placeholder that help shows
+ * (cli_option.value), and `words` are the fixed choices. */
 static const struct {
     const char *value;
     const char *words;
-    const char *ask; /* if words is NULL: the agent command that lists them */
+    const char *ask; /* if words is NULL: the agent command that prints the choices */
 } values[] = {
     { "FORMAT", "table json yaml name", NULL },
     { "WHEN", "auto always never", NULL },
@@ -61,8 +62,9 @@ static bool is_file(const struct cli_option *o)
     return o->value != NULL && strcmp(o->value, "FILE") == 0;
 }
 
-/* Appends the completions for the option's value: fixed words, or a command between open and close,
- * such as "$(" and ")". Returns false if there are none. */
+/* Appends the completions for the option's value: fixed words, or a command that prints them,
+ * between `open` and `close`, the shell's command substitution such as "$(" and ")". Returns false
+ * if there are none. */
 static bool value_words(struct buf *out, const struct cli_option *o, const char *open,
                         const char *close)
 {

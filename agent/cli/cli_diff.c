@@ -34,7 +34,7 @@ bool cli_documents_same(const struct json *a, const struct json *b)
            str_eq(buf_str(&first), buf_str(&second));
 }
 
-/* A member that is missing or null writes nothing. */
+/* Appends the value as compact JSON; nothing if it is missing or null. */
 static void write_value(struct buf *out, const struct json *value)
 {
     struct json_w w;
@@ -76,8 +76,8 @@ static bool is_object(const struct json *v)
     return v != NULL && v->type == JSON_OBJECT;
 }
 
-/* Lists of objects, such as schedules, are compared element by element if they have the same
- * length. Other lists, such as a command, are easier to read whole. */
+/* Should a and b be compared element by element? Yes if they are lists of objects, such as
+ * schedules, of the same length. Other lists, such as a command, are easier to read whole. */
 static bool are_rows(const struct json *a, const struct json *b)
 {
     return a != NULL && b != NULL && a->type == JSON_ARRAY && b->type == JSON_ARRAY &&
@@ -101,7 +101,8 @@ static struct str path_to(struct buf *ret, struct str path, struct str key)
     return buf_str(ret);
 }
 
-/* Recursive; the JSON parser has limited the depth. */
+/* Prints the differences between the old and the new value at `path`. It recurses; the JSON parser
+ * has limited the depth. */
 static void diff(struct cli_view *v, struct str path, const struct json *old,
                  const struct json *now)
 {

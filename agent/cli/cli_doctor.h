@@ -55,29 +55,34 @@ enum cli_verdict { CLI_SKIPPED, CLI_OK, CLI_WARN, CLI_BAD };
 struct cli_finding {
     enum cli_verdict verdict;
     char found[256];
-    const char *fix; /* advice specific to this machine; NULL: the row's general advice */
+    const char *fix; /* how to mend it on this machine; NULL: the check's general advice */
 };
 
 struct cli_doctor {
     struct cli_finding rows[CLI_CHECKS];
-    char devices_out[32 * 1024]; /* a line for each unusable device and CDI file */
+    /* a line for each unusable device or device description (CDI) file */
+    char devices_out[32 * 1024];
 };
 
-/* The internal command `agent WORD POOL`. The doctor runs it to test a job's NAT network
+/* The name of the internal command `agent try-network POOL`, where POOL is the address range
+ * sandbox.nat_pool4. `agent doctor` runs it to test a job's NAT network
  * (agent/sandbox/sys_nat_try.h); its exit code is an errno value. */
 #define CLI_DOCTOR_NAT_WORD "try-network"
 
 /* Records the result of a check. A text that is too long is truncated. */
 void cli_doctor_note(struct cli_doctor *d, enum cli_check check, enum cli_verdict verdict,
                      const char *fmt, ...) __attribute__((format(printf, 4, 5)));
-/* Replaces a row's general advice by advice for this machine. The text must outlive d. */
+/* Replaces the general advice on how to make a check pass by advice for this machine. The text must
+ * outlive d. */
 void cli_doctor_fix(struct cli_doctor *d, enum cli_check check, const char *fix);
-/* Fills the devices row from the JSON members "devices" and "device_problems" of a node. */
+/* Records the result of CLI_CHECK_DEVICES from the JSON members "devices" and "device_problems" of
+ * `node`. */
 void cli_doctor_devices(struct cli_doctor *d, const struct json *node);
 /* Prints the rows as JSON or as a table. The table shows, under each row that is not ok, what is
  * lost and how to get it. */
 void cli_doctor_view(const struct cli_doctor *d, struct cli_view *v);
-/* CLI_EXIT_OK, or CLI_EXIT_FAILED when a row is bad. */
+/* Returns the exit code of `agent doctor`: CLI_EXIT_FAILED if a check is CLI_BAD, else CLI_EXIT_OK.
+ */
 int cli_doctor_exit(const struct cli_doctor *d);
 
 /* ---- interpreting what the system reports ---- */

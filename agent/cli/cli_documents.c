@@ -132,7 +132,8 @@ int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e)
     }
     ptrdiff_t end = value_end(s);
     if (end < 0) {
-        /* Return the whole rest, so that the JSON parser reports where the error is. */
+        /* The brackets do not balance. Return the whole rest as the document, so that the JSON
+         * parser reports where the error is. */
         *ret_doc = s;
         *rest = str_slice(s, s.n, 0);
         return 1;

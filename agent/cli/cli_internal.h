@@ -78,7 +78,7 @@ enum cli_id {
     CLI_COMMANDS, /* the number of commands */
 };
 
-/* What a command's arguments are, for completion. */
+/* What kind of positional arguments a command takes, for shell completion. */
 enum cli_words {
     CLI_NO_WORDS,
     CLI_WORD_JOB,
@@ -110,7 +110,7 @@ struct cli_example {
 
 struct cli_command {
     const char *name;
-    const char *usage;   /* after "agent NAME" */
+    const char *usage;   /* the synopsis that follows "agent NAME" in help */
     const char *summary; /* one line, no full stop */
     const char *text;    /* paragraphs, '\n' between them */
     const struct cli_option *options;
@@ -120,14 +120,15 @@ struct cli_command {
     bool rest; /* accepts further arguments after "--" */
     enum cli_words words;
     const char *list; /* subcommands to complete as the first argument, e.g. "ls rm prune" */
-    const char *then; /* the command that lists completions after a subcommand: "secret ls -q" */
+    /* the agent command whose output completes the words after a subcommand, e.g. "secret ls -q" */
+    const char *then;
     const struct cli_example *examples;
     size_t examples_len;
 };
 
 extern const struct cli_command cli_commands[CLI_COMMANDS]; /* by enum cli_id */
 extern const struct cli_option cli_common_options[];
-/* each common option's CLI_HAS_… group; 0: all commands */
+/* For each of cli_common_options, the CLI_HAS_… bit of the commands that accept it; 0: all do. */
 extern const unsigned cli_common_groups[];
 extern const size_t cli_common_options_len;
 
@@ -135,19 +136,21 @@ extern const size_t cli_common_options_len;
 const struct cli_command *cli_command_find(struct str name);
 /* Returns the command that other tools call by this name (ps, kill, …), or NULL. */
 const struct cli_command *cli_command_synonym(struct str name);
-/* The command that was probably meant, or NULL. */
+/* Returns the command that a user who typed this unknown name probably meant, or NULL. */
 const struct cli_command *cli_command_guess(struct str name);
-/* The i-th option of a command, its own first, then those of its groups; NULL at the end. */
+/* Returns the i-th option that a command accepts: its own first, then the common ones. NULL at the
+ * end. */
 const struct cli_option *cli_command_option(const struct cli_command *c, size_t i);
 
 /* ---- command lines (cli_args.c) ---- */
 
-/* CLI_POS_MAX is large because xargs passes several thousand ids at a time. */
+/* The most options and positional arguments on a command line. The latter is large because xargs
+ * passes several thousand ids at a time. */
 enum { CLI_GIVEN_MAX = 512, CLI_POS_MAX = 16384 };
 
 struct cli_given {
     const struct cli_option *option;
-    const char *value; /* NULL for a switch */
+    const char *value; /* NULL for an option that takes no value */
 };
 
 /* A parsed command line. All strings point into argv. */
@@ -156,7 +159,7 @@ struct cli_args {
     const char *word;                  /* the command as typed */
     size_t given_len;
     size_t pos_len;
-    char **rest; /* after "--" */
+    char **rest; /* the arguments after "--" */
     size_t rest_len;
     bool rest_given; /* there was a "--" */
     struct cli_given given[CLI_GIVEN_MAX];
@@ -168,7 +171,7 @@ struct cli_args {
  * counted. ret->command is set even on failure if the command was found. */
 int cli_args_parse(int argc, char **argv, struct cli_args *ret, struct err *e);
 bool cli_args_has(const struct cli_args *a, const char *option);
-/* The last value given, or NULL. */
+/* Returns the last value that was given for the option, or NULL. */
 const char *cli_args_value(const struct cli_args *a, const char *option);
 /* Iterates over the values of a repeated option; start with *i = 0. Returns NULL at the end. */
 const char *cli_args_next(const struct cli_args *a, const char *option, size_t *i);
@@ -179,7 +182,8 @@ void cli_help_all(struct buf *out);
 void cli_help_command(const struct cli_command *c, struct buf *out);
 void cli_man(struct buf *out);      /* agent(8), roff */
 void cli_man_conf(struct buf *out); /* agent.conf(5), roff */
-/* shell: "bash", "zsh", "fish"; -EINVAL otherwise. */
+/* Appends the completion script for the shell "bash", "zsh" or "fish". Returns -EINVAL for any
+ * other. */
 int cli_completion(struct str shell, struct buf *out);
 
 /* ---- names (cli_names.c) ---- */
@@ -194,10 +198,10 @@ int cli_addr_parse(const char *text, char *host, size_t host_cap, uint16_t *ret_
 void cli_addr_format(const char *host, uint16_t port, char *dst, size_t cap);
 /* Do the two addresses have the same host and port? */
 bool cli_addr_same(const char *a, const char *b);
-/* A name with '/', ':' or '@' is an image, any other a job. */
+/* Does the name mean an image rather than a job? It does if it contains '/', ':' or '@'. */
 bool cli_is_image(struct str name);
-/* Appends the full image reference. If the user's text `said` began with a registry's HOST:PORT,
- * that is kept for the node to interpret. */
+/* Appends the full text of the image reference *ref, which was parsed from the user's text `said`.
+ * If that began with a registry's HOST:PORT, this prefix is kept for the node to interpret. */
 void cli_image_format(struct buf *out, struct str said, const struct image_ref *ref);
 /* Strips the registry from an image name found in an archive. The first component is removed if it
  * has a dot or a colon or is "localhost"; so is Docker Hub's "library/". */
@@ -205,8 +209,8 @@ struct str cli_image_strip(struct str image);
 /* Does the run id begin or end with `abbreviated`? Case is ignored, and at least 4 characters are
  * required. */
 bool cli_run_matches(struct str id, struct str abbreviated);
-/* cli_duration() rewrites a duration in a form that older nodes understand too. It returns any
- * other text unchanged. */
+/* cli_duration() rewrites a duration that the user typed into the short form that nodes of every
+ * release understand, and returns dst. It returns any other text unchanged. */
 enum { CLI_DURATION_CAP = 64 };
 const char *cli_duration(const char *text, char dst[CLI_DURATION_CAP]);
 /* Percent-encodes all but unreserved characters. If slash is true, '/' is kept as well. */
@@ -240,7 +244,8 @@ void cli_text_json(struct buf *out, size_t from);
 bool cli_text_is_safe_document(struct str s);
 /* Appends one word, quoted for a shell if necessary. */
 void cli_text_shell(struct buf *out, struct str word);
-/* Columns that the text takes on a terminal (code points; safe text only). */
+/* Returns the columns that s takes on a terminal, counted as code points. s must already be escaped
+ * by cli_text_safe(). */
 size_t cli_text_width(struct str s);
 /* Appends the time since then_us as "4s", "3m", "5h", "2d", "6w" or "3y"; "-" if then_us is 0. */
 void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us);
@@ -264,15 +269,15 @@ struct cli_table {
     struct buf cells; /* an array of struct cli_cell */
 };
 
-/* heads: NULL-terminated. */
+/* Starts an empty table with these column headings (NULL-terminated; see cli_table.heads). */
 void cli_table_init(struct cli_table *t, const char *const *heads);
 void cli_table_release(struct cli_table *t);
 /* Adds the next cell; cells are added row by row. The text is escaped for the terminal. */
 void cli_table_cell(struct cli_table *t, enum cli_colour colour, struct str text);
 void cli_table_cellf(struct cli_table *t, enum cli_colour colour, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
-/* Appends the table to v->out: columns as wide as needed, two spaces between. 0 or the sticky error
- * of a buffer. */
+/* Appends the table to v->out, with columns as wide as needed and two spaces between them. Returns
+ * 0, or the error that a buffer recorded while the table was built or written. */
 struct cli_view;
 int cli_table_render(const struct cli_table *t, const struct cli_view *v);
 /* Iterates over a JSON array in the order of the elements' "name". Returns the element after `last`
@@ -318,12 +323,14 @@ void cli_view_job(struct cli_view *v, const struct json *job);
 void cli_view_files(struct cli_view *v, const struct json *list);
 void cli_view_caches(struct cli_view *v, const struct json *list);
 void cli_view_nodes(struct cli_view *v, const struct json *list);
-/* Prints the images that only other nodes hold, from the image rows of the shared table. */
+/* Prints the images that only other nodes hold. `list` is the node's response to GET /v1/images,
+ * and `table` its response to GET /v1/table?type=image, which covers all nodes. */
 void cli_view_elsewhere(struct cli_view *v, const struct json *list, const struct json *table);
 void cli_view_members(struct cli_view *v, const struct json *list);
 void cli_view_table(struct cli_view *v, const struct json *list);
-/* Prints a list if the format is not the table. Returns false if the caller has to print a table.
- */
+/* Prints a list in any output format but the table: the whole response `list` as JSON, or the
+ * member `key` of each element of `array` (after "kind/" with -o name). Returns false, having
+ * printed nothing, if the caller has to print a table. */
 bool cli_no_table(struct cli_view *v, const struct json *list, const struct json *array,
                   const char *kind, const char *key);
 void cli_view_audit(struct cli_view *v, const struct json *list);
@@ -332,7 +339,7 @@ void cli_view_deliveries(struct cli_view *v, const struct json *list);
 void cli_view_delivery(struct cli_view *v, const struct json *d);
 void cli_view_triggers(struct cli_view *v, const struct json *list);
 void cli_view_schedule(struct cli_view *v, const struct json *list);
-/* Is one of the listed triggers a schedule? */
+/* Does this response with a list of triggers contain a schedule? */
 bool cli_has_schedule(const struct json *list);
 void cli_view_secrets(struct cli_view *v, const struct json *list);
 void cli_view_contexts(struct cli_view *v, const struct json *list);
@@ -358,37 +365,41 @@ bool cli_run_progress(struct buf *out, const struct json *run);
 int64_t cli_run_due_us(const struct json *run, int64_t now_us);
 enum cli_colour cli_state_colour(struct str state);
 
-/* Prints a response that has the member "quotas" (cli_view_quotas.c). */
+/* Prints the quotas in the response's member "quotas", with their current use (cli_view_quotas.c).
+ */
 void cli_view_quotas(struct cli_view *v, const struct json *root);
 
-/* ---- disks, volumes and devices as text, not yet escaped (cli_view_data.c) ---- */
+/* ---- disks, volumes and devices as text; the caller escapes it (cli_view_data.c) ---- */
 
 /* Appends a number with thousands separators: "41,200". */
 void cli_data_count(struct buf *out, double n);
-/* Appends what a node can give to runs: "data(ro),shared,2*nvidia.com/gpu". */
+/* Appends the node's usable volumes, and its count of usable devices of each kind:
+ * "data(ro),shared,2*nvidia.com/gpu". */
 void cli_data_offered(struct buf *out, const struct json *node);
 /* Appends a device as "nvidia.com/gpu=GPU-abc". */
 void cli_data_device(struct buf *out, const struct json *device);
-/* Calls fn with a message for each unusable disk, volume, device and CDI file of the node. */
+/* Calls fn with a message for each unusable disk, volume, device and device description (CDI) file
+ * of the node. */
 void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str text), void *arg);
 
-/* ---- workers as text, not yet escaped (cli_view_workers.c) ---- */
+/* ---- workers as text; the caller escapes it (cli_view_workers.c) ---- */
 
-/* Appends "idle", or "ended (revision)". */
+/* Appends a worker's state, with the reason if it has one: "idle", "ended (revision)". */
 void cli_worker_state(struct buf *out, const struct json *worker);
-/* Appends "ID, its 312th run"; nothing when the run had no worker. */
+/* Appends which worker served the run, as "ID, its 312th run"; nothing if the run had no worker. */
 void cli_worker_of_run(struct buf *out, const struct json *run);
 
 /* ---- requests and responses (cli_request.c) ---- */
 
 enum {
-    CLI_SPEC_MAX = 6 * 1024,   /* bytes of a one-off run's escaped document in the query */
-    CLI_SUBMIT_MAX = 8 * 1024, /* the same for a run's options; nodes accept no more */
+    /* the most bytes of a one-off run's job document in a URL's query, after escaping */
+    CLI_SPEC_MAX = 6 * 1024,
+    CLI_SUBMIT_MAX = 8 * 1024, /* the same for the options of a job's run; nodes accept no more */
 };
 
-/* Turns an error response into a message: the problem document's detail and field errors, or else
- * the HTTP status. Sets e and returns -EREMOTEIO. code (64 bytes, or NULL) receives the problem's
- * code. */
+/* Turns an error response into a message: the "detail" and the field errors in its JSON body, or
+ * else the HTTP status. Sets e and returns -EREMOTEIO. code (64 bytes, or NULL) receives the
+ * error's name from the body, e.g. "unknown_job". */
 int cli_problem(int status, struct str body, char *code, struct err *e);
 /* Writes the job document of a one-off run from the options of `agent submit IMAGE`. Returns
  * -EINVAL for a bad option. */
@@ -396,23 +407,24 @@ int cli_submit_document(const struct cli_args *a, struct buf *out, struct err *e
 /* Writes the per-run options of `agent submit JOB` as JSON, or nothing if none were given. Returns
  * -EINVAL for a bad option. */
 int cli_submit_run_options(const struct cli_args *a, struct buf *out, struct err *e);
-/* Returns the first given option that is valid only with an image, or NULL. */
+/* Returns the name of the first given option that only `agent submit IMAGE` accepts and `agent
+ * submit JOB` does not, or NULL. */
 const char *cli_submit_image_flag(const struct cli_args *a);
-/* Is the run over? */
+/* Has the run reached a final state (succeeded, failed, timed_out, cancelled or lost)? */
 bool cli_run_ended(const struct json *run);
-/* The exit code that `submit --wait` ends with, and the sentence for stderr in *why (empty when the
- * program simply ended by itself). */
+/* Returns the exit code of `submit --wait` for an ended run, and appends an explanation for stderr
+ * to *why (nothing if the program simply exited by itself). */
 int cli_run_exit(const struct json *run, struct buf *why);
 
 /* ---- job documents in a file (cli_documents.c) ---- */
 
-/* Overwrites comments and trailing commas with spaces. Positions are kept, so the parser's error
- * locations stay right. */
+/* Turns relaxed JSON into strict JSON in place, by overwriting comments and trailing commas with
+ * spaces. Positions are kept, so the parser's error locations stay right. */
 void cli_documents_relax(char *text, size_t n);
 /* Does the text begin like JSON rather than YAML? */
 bool cli_documents_are_json(struct str text);
-/* Appends each document of a YAML text as JSON and a newline. -EINVAL: e says "line 3, column 7:
- * …"; -ENOBUFS, -ENOMEM. */
+/* Appends each document of a YAML text as JSON and a newline. Returns 0, -ENOBUFS, -ENOMEM, or
+ * -EINVAL with a message such as "line 3, column 7: …". */
 int cli_yaml_to_json(struct str text, struct buf *out, struct err *e);
 /* Appends each JSON value in text as a YAML document that is safe for a terminal. *documents counts
  * the documents; all but the first are preceded by "---". Returns -EINVAL if the text is not JSON.

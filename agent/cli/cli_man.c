@@ -61,7 +61,7 @@ static void man_command(struct buf *out, const struct cli_command *c)
     (void)buf_addf(out, ".SS agent %s ", c->name);
     roff(out, c->usage);
     (void)buf_addc(out, '\n');
-    /* The summary is the first sentence. */
+    /* Capitalise the summary: it becomes the section's first sentence. */
     char first[2] = { c->summary[0], '\0' };
     if (first[0] >= 'a' && first[0] <= 'z') {
         first[0] = (char)(first[0] - 'a' + 'A');

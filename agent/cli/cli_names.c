@@ -153,7 +153,7 @@ const char *cli_payload_type(struct str body)
     if (s.n == 0) {
         return NULL;
     }
-    for (size_t i = 0; i < s.n; i++) { /* a form has no blanks, brackets or quotes */
+    for (size_t i = 0; i < s.n; i++) { /* form data has no blanks, brackets or quotes */
         if (s.p[i] <= ' ' || s.p[i] >= 0x7f || strchr("{}\"<>", s.p[i]) != NULL) {
             return "application/json";
         }

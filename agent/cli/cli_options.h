@@ -1,4 +1,5 @@
-/* cli_options - the options and examples of each command, for the table in cli_commands.c alone. */
+/* cli_options - the options and examples of each command. Only cli_commands.c includes this file.
+ */
 #ifndef AGENT_CLI_CLI_OPTIONS_H
 #define AGENT_CLI_CLI_OPTIONS_H
 

@@ -9,8 +9,8 @@
 #include "common/insist.h"
 #include "common/limits.h"
 
-/* Appends "field: detail" for one error of a problem document. The registry's errors have "code"
- * and "message" instead. */
+/* Appends "field: detail" for one element of the "errors" in an error response. Errors of the image
+ * registry have "code" and "message" instead. */
 static void add_error(const struct json *item, struct buf *text)
 {
     struct str field = cli_json_str(item, "field");
@@ -42,7 +42,7 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
                 AUTO_BUF struct buf one = BUF_INIT(1024);
                 add_error(item, &one);
                 if (str_eq(buf_str(&one), buf_str(&text))) {
-                    continue; /* the problem's detail already is this error */
+                    continue; /* the message so far is this same text: do not repeat it */
                 }
                 (void)buf_adds(&text, text.len > 0 ? "; " : "");
                 (void)buf_addstr(&text, buf_str(&one));
@@ -59,9 +59,9 @@ int cli_problem(int status, struct str body, char *code, struct err *e)
     return err_say(e, -EREMOTEIO, "%s (%d)", buf_cstr(&text), status);
 }
 
-/* ---- one-off documents ---- */
+/* ---- the job document of a one-off run, and the options of a job's run ---- */
 
-/* Options that are valid only with an image, in addition to the limits in common/limits.h. */
+/* Options that only `agent submit IMAGE` accepts, in addition to the limits in common/limits.h. */
 static const char *const image_flags[] = { "workdir",     "user",       "retries",
                                            "retry-delay", "entrypoint", "egress",
                                            "no-init",     "files",      "hostname" };
@@ -150,8 +150,9 @@ static int write_member(struct json_w *w, const struct cli_args *a, const char *
     return 0;
 }
 
-/* Keep the order of members the same in all releases: a request that is repeated with an
- * idempotency key must have the same bytes. */
+/* Writes the options for limits and other single values as members of the job document. Keep their
+ * order the same in all releases: a request that is repeated with an idempotency key must have the
+ * same bytes. */
 static int write_members(struct json_w *w, const struct cli_args *a, struct err *e)
 {
     int rc = 0;
@@ -419,8 +420,9 @@ int cli_run_exit(const struct json *run, struct buf *why)
         return 128 + (int)signal;
     }
     if (has_code && str_eqs(reason, "exit")) {
-        /* A program prints its own errors. Those of a worker are only in the run's record, also
-         * when the worker never started. */
+        /* An ordinary program has printed its own errors, so nothing is added. The errors of a
+         * worker (a program that serves many runs) are only in the run's "detail", also when the
+         * worker never started. */
         if (cli_json_str(run, "detail").n != 0 &&
             (!cli_json_null(run, "worker") || cli_json_null(run, "started_at"))) {
             why_of(run, "failed", why);

@@ -5,7 +5,7 @@
 #include "common/insist.h"
 
 struct cli_cell {
-    size_t at, len; /* in the table's text */
+    size_t at, len; /* the cell's offset and length in cli_table.text */
     size_t width;
     enum cli_colour colour;
 };
@@ -101,7 +101,7 @@ static void render_cell(struct buf *out, struct str text, size_t width, const st
         (void)buf_addf(out, "%*s", pad, "");
     }
     while (last && text.n == 0 && out->len > 0 && out->data[out->len - 1] == ' ') {
-        out->data[--out->len] = '\0'; /* no line ends in blanks */
+        out->data[--out->len] = '\0'; /* the last cell is empty: remove the padding before it */
     }
     (void)buf_adds(out, last ? "\n" : "  ");
 }
@@ -175,7 +175,7 @@ int cli_table_render(const struct cli_table *t, const struct cli_view *v)
 const struct json *cli_next_by_name(const struct json *array, const struct json *last)
 {
     const struct json *best = NULL;
-    bool behind_last = false; /* equal names keep their order */
+    bool behind_last = false; /* `last` was passed: an equal name now counts as after it */
 
     JSON_EACH (v, array) {
         const struct str name = json_slice(v, "name");

@@ -6,7 +6,8 @@
 
 enum { ESCAPE = 0x1b, C1_LEAD = 0xc2 };
 
-/* Flushes the held bytes, which turned out not to be a colour sequence. ESC is shown as ^[. */
+/* Writes out the bytes in t->held, which turned out not to begin a colour sequence. ESC is shown as
+ * ^[. */
 static void give_up(struct cli_terminal_text *t, struct buf *out)
 {
     if (t->len != 0 && t->held[0] == ESCAPE) {
@@ -17,7 +18,8 @@ static void give_up(struct cli_terminal_text *t, struct buf *out)
     t->len = 0;
 }
 
-/* Continues the held sequence with this byte. Returns true if the byte was consumed. */
+/* Continues the incomplete control sequence in t->held with this byte. Returns false if the byte
+ * does not belong to it. */
 static bool go_on(struct cli_terminal_text *t, unsigned char byte, struct buf *out)
 {
     if (t->held[0] != ESCAPE) {

@@ -140,7 +140,7 @@ void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us)
 {
     static const struct {
         int64_t seconds; /* the unit's length */
-        int64_t until;   /* the next bigger unit begins here */
+        int64_t until;   /* from this age in seconds on, the next unit is used */
         char unit;
     } steps[] = {
         { 1, 120, 's' },
@@ -154,7 +154,7 @@ void cli_text_age(struct buf *out, int64_t now_us, int64_t then_us)
         (void)buf_addc(out, '-');
         return;
     }
-    /* A node's clock may be ahead of ours. */
+    /* A time in the future counts as age 0: a node's clock may be ahead of ours. */
     int64_t s = now_us > then_us ? (now_us - then_us) / 1000000 : 0;
     size_t i = 0;
     while (s >= steps[i].until) {

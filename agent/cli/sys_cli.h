@@ -20,7 +20,8 @@ enum {
     CLI_TARGET_MAX = 16 * 1024,        /* bytes of a path with its query */
     CLI_CONNECT_MS = 5000,             /* timeout to connect, and again for the TLS handshake */
     CLI_ADDR_CAP = 280,
-    CLI_CONTEXT_CAP = STR_NAME_MAX + 2, /* a context's name, and the newline of its file */
+    /* size for the name of a saved login (a "context"), a newline and the NUL */
+    CLI_CONTEXT_CAP = STR_NAME_MAX + 2,
 };
 
 /* The values of AGENT_ADDR, AGENT_CA and AGENT_TOKEN, from the environment or a file. "": not set.
@@ -33,7 +34,7 @@ struct cli_access {
 
 struct cli_ctx {
     struct cli_args args;
-    struct cli_access access; /* command-line options override these values */
+    struct cli_access access; /* from the environment or a saved login; options override it */
     char host[256];
     uint16_t port;
     char addr[CLI_ADDR_CAP];    /* "host:port", for messages */
@@ -45,8 +46,8 @@ struct cli_ctx {
     const char *ca;             /* path of the file of trusted CA certificates, or NULL */
     struct buf out;             /* buffered output for stdout */
     struct cli_view view;       /* writes to out */
-    cli_files_fn *files;        /* for `agent config check` */
-    cli_scan_fn *scan;          /* for `agent doctor` */
+    cli_files_fn *files;        /* checks the files that settings name, for `agent config check` */
+    cli_scan_fn *scan;          /* probes disks and devices, for `agent doctor` */
     bool yaml;                  /* the JSON in out is printed as YAML */
     size_t yaml_documents;      /* the number of YAML documents printed so far */
     bool tty_err;
@@ -54,7 +55,7 @@ struct cli_ctx {
     bool closed; /* a write to stdout has failed: commands that loop must end */
 };
 
-/* ---- the context (sys_io.c, sys_connect.c) ---- */
+/* ---- messages, stdout, input files, choosing the node (sys_io.c, sys_connect.c) ---- */
 
 /* Prints "agent: TEXT" to stderr. Returns code. */
 int cli_fail(int code, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
@@ -86,11 +87,14 @@ int cli_check_headers(const struct cli_args *a, struct err *e);
 /* Prepares the connection to the node at addr. `from` names the address's source in error messages.
  * The CA file and the token come from the options, or else from ctx->access. */
 int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e);
-/* cli_connect() to the node that the options, the environment or the context name. */
+/* Calls cli_connect() for the node that --node, the environment or a saved login names; by default
+ * 127.0.0.1:7575. */
 int cli_use_node(struct cli_ctx *ctx, struct err *e);
-/* Sets the token that requests send. Returns -EINVAL if the text is not a valid token. */
+/* Sets the API token that requests send. Returns -EINVAL if the text is not a valid token; `from`
+ * names its source in the error message. */
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e);
-/* Evaluates --progress ("auto", "always" or "never"). Returns 0 or -EINVAL. */
+/* Sets *ret to whether a progress line is shown, according to --progress ("auto", "always" or
+ * "never"). Returns 0 or -EINVAL. */
 int cli_wants_progress(const struct cli_ctx *ctx, bool *ret, struct err *e);
 
 /* ---- deciding whether stdin is a payload (sys_stdin.c) ---- */
@@ -98,14 +102,15 @@ int cli_wants_progress(const struct cli_ctx *ctx, bool *ret, struct err *e);
 /* Should a command with --wait read stdin as its payload? Not if it is a terminal, /dev/null or
  * closed. */
 bool cli_stdin_is_payload(void);
-/* Is stdin a regular file at offset 0? A partly read file is the input of a shell loop, or the
- * script that the shell is running. */
+/* Is stdin a regular file at offset 0? A partly read file must not become a payload: it is the
+ * input of a shell loop, or the script that the shell is running. */
 bool cli_stdin_is_fresh_file(void);
 /* Is stdin a pipe that only this process reads and that will deliver data? That is so in a shell
  * pipeline, or if bytes arrive within a moment. A pipe from ssh or a CI runner may stay silent for
  * ever. */
 bool cli_stdin_is_pipeline(void);
-/* Is stdin a pipe or socket, made for this command, that has unread bytes? */
+/* Is stdin a pipe or socket that has unread bytes and is not the parent's stdin too? Then the user
+ * probably meant those bytes as a payload, and `submit` warns that it has ignored them. */
 bool cli_stdin_is_ignored(void);
 
 /* ---- the progress line (sys_terminal.c) ---- */
@@ -119,7 +124,7 @@ struct cli_progress {
 };
 
 void cli_progress_init(struct cli_progress *p, bool on);
-/* Is it time for a new text? */
+/* Is it time to update the progress line with cli_progress_show()? */
 bool cli_progress_due(const struct cli_progress *p);
 void cli_progress_show(struct cli_progress *p, const char *text);
 /* Notes that data was written to fd. If that leaves an unfinished line on the terminal, progress is
@@ -144,7 +149,8 @@ int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e);
 
 struct cli_http; /* a connection to the node; connects when it is needed */
 
-/* Reads up to n bytes of a body into p: the count, 0 at the end, -Exxx with e set. */
+/* Supplies a request's body: reads up to n bytes into p. Returns the count, 0 at the end, or -Exxx
+ * with e set. */
 typedef ssize_t cli_source_fn(void *arg, void *p, size_t n, struct err *e);
 /* Receives a chunk of a response body. Returns 0, or -Exxx to stop. */
 typedef int cli_sink_fn(void *arg, struct str data, struct err *e);
@@ -170,10 +176,10 @@ static inline void cli_http_cleanup(struct cli_http **h)
 }
 #define AUTO_HTTP __attribute__((cleanup(cli_http_cleanup)))
 
-/* Sends the request and reads the response's head; after 0, see cli_http_status(). If a kept-alive
- * connection turns out to be closed, a request without a source is sent again. Returns
- * -ECONNREFUSED or similar if no node is reachable, and -ECONNRESET or -EPIPE if the connection
- * broke. */
+/* Sends the request and reads the response's status and headers; after 0, see cli_http_status(). If
+ * a kept-alive connection turns out to be closed, the request is sent again, unless its body is
+ * streamed (req->source). Returns -ECONNREFUSED or similar if no node is reachable, and -ECONNRESET
+ * or -EPIPE if the connection broke. */
 int cli_http_request(struct cli_http *h, const struct cli_request *req, struct err *e);
 /* Like cli_http_request(), but does not wait for the response. Call cli_http_pump() to receive it.
  */
@@ -184,8 +190,8 @@ int cli_http_status(const struct cli_http *h);
 struct str cli_http_location(const struct cli_http *h); /* the Location header; may be empty */
 /* Makes every wait on this connection end with -EINTR as soon as fd is readable. */
 void cli_http_stop_on(struct cli_http *h, int fd);
-/* The descriptor to poll(2). If cli_http_pending() is true, call cli_http_pump() without polling.
- */
+/* Returns the descriptor to poll(2) for more of the response. If cli_http_pending() is true, call
+ * cli_http_pump() without polling. */
 int cli_http_fd(const struct cli_http *h);
 bool cli_http_pending(const struct cli_http *h);
 /* Passes the data that has arrived to the sink, without blocking. Returns 1 when the response is
@@ -204,21 +210,23 @@ int cli_http_call(struct cli_http *h, const struct cli_request *req, struct buf 
 
 /* Returns the value of an environment variable, or NULL if it is unset or empty. */
 const char *cli_variable(const char *name);
-/* Fills a zeroed *ret from a saved context, the environment or ~/.config/agent/env, in the order
- * given at the top of sys_env.c. *ret may stay empty. */
+/* Finds the node's address, CA file and token. Fills a zeroed *ret from a context (a login that
+ * `agent login` saved), the environment or ~/.config/agent/env, in the order given at the top of
+ * sys_env.c. *ret may stay empty. */
 int cli_access_find(const struct cli_args *a, struct cli_access *ret, struct err *e);
 int cli_access_from_variables(struct cli_access *ret, struct err *e);
 /* Returns the name of the first of AGENT_ADDR, AGENT_CA and AGENT_TOKEN that is set, or NULL. */
 const char *cli_access_variable(void);
-/* Appends the path ~/.config/agent, or that of the context's directory if context is not NULL,
- * followed by `below`. Returns -ENOENT if there is no home directory, -EINVAL for an invalid
- * context name. */
+/* Appends the path ~/.config/agent, followed by `below`. If context, the name of a saved login, is
+ * not NULL, the path is that of its directory instead. Returns -ENOENT if there is no home
+ * directory, -EINVAL for an invalid context name. */
 int cli_config_path(struct buf *ret, const char *below, const char *context, struct err *e);
-int cli_context_read(const char *name, struct cli_access *ret, struct err *e); /* or -ENOENT */
-void cli_context_current(char dst[CLI_CONTEXT_CAP]); /* "": no current one */
+/* -ENOENT: no login is saved under this name */
+int cli_context_read(const char *name, struct cli_access *ret, struct err *e);
+void cli_context_current(char dst[CLI_CONTEXT_CAP]); /* gets the current login's name; "": none */
 
-/* Saves ctx's node and token and these CA certificates (PEM, or empty) as a context, and makes it
- * the current one (sys_login.c). */
+/* Saves ctx's node address and token, and these CA certificates (PEM, or empty), as the context
+ * (saved login) `name`, and makes it the current one (sys_login.c). */
 int cli_context_save(const struct cli_ctx *ctx, const char *name, struct str authorities,
                      struct err *e);
 /* Generates a token: the text goes to `text` and its hash to *t (sys_token.c). Returns 0 or
@@ -229,9 +237,10 @@ int cli_token_make(struct token *t, char text[TOKEN_TEXT_CAP]);
 
 /* Appends before, the URL-escaped name, and after; e.g. "/v1/jobs/" NAME "/runs". */
 void cli_target(struct buf *target, const char *before, struct str name, const char *after);
-/* Appends a parameter to the query; nothing when value is NULL. */
+/* Appends name=value to the query of the URL in target; nothing if value is NULL. */
 void cli_target_add(struct buf *target, const char *name, const char *value);
-/* Appends the option's value as a parameter of the same name; nothing when it was not given. */
+/* Appends a command-line option's value to the query of the URL in target, under the option's name;
+ * nothing if the option was not given. */
 void cli_target_option(const struct cli_ctx *ctx, struct buf *target, const char *option);
 
 /* Sends a request and parses its JSON response. A status other than 2xx is an error with the
@@ -247,7 +256,7 @@ int cli_call_as(struct cli_ctx *ctx, const struct cli_request *req, struct json_
  * message. *ret_status is 0 if no response arrived. */
 int cli_stream(struct cli_ctx *ctx, const struct cli_request *req, cli_sink_fn *sink, void *arg,
                int *ret_status, struct err *e);
-/* Gets a document and prints what view makes of it. Returns the exit code. */
+/* GETs the JSON at target and prints it with the function `view`. Returns the exit code. */
 int cli_show(struct cli_ctx *ctx, const char *target,
              void (*view)(struct cli_view *v, const struct json *root));
 /* Appends the names in a response's "partial" list: the nodes whose data the response lacks. */
@@ -262,13 +271,14 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
 int cli_call_worker(struct cli_ctx *ctx, const char *method, const char *word,
                     struct json_doc **ret_doc, struct err *e);
 
-/* Fetches the chain of runs that `run` belongs to: its first cause and all that followed
- * (sys_chain.c). *ret is {"runs": [each with its "depth"], "more": false}. */
+/* Fetches the tree of runs that `run` belongs to: the run that first caused it, and all runs that
+ * this one caused directly or indirectly (sys_chain.c). *ret is {"runs": [each with its "depth"],
+ * "more": false}. */
 int cli_chain(struct cli_ctx *ctx, const struct json *run, struct json_doc **ret, struct err *e);
 
 /* cli_push_stored() pushes the image with ref's digest from an archive that stores blobs like an
- * OCI layout, and tags it if ref has a tag (sys_push.c). An index is pushed with those platforms
- * that the archive has. */
+ * OCI layout, and tags it if ref has a tag (sys_push.c). Of a multi-platform image, only the
+ * platforms that the archive has are pushed. */
 struct cli_archive;
 struct image_ref;
 int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const struct image_ref *ref,
@@ -291,9 +301,9 @@ typedef int cli_page_fn(struct cli_ctx *ctx, const struct json *root, void *arg,
  * there is more than the limit, or -Exxx from a request or from fn. */
 int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *fn, void *arg,
                   struct err *e);
-/* Print a list and return the exit code. If the list is truncated and the user gave no --limit,
- * both say so on stderr. cli_show_list() makes a single request and reads the response's "more";
- * advice says how to see the rest. */
+/* These two print a list and return the exit code. If the list is truncated and the user gave no
+ * --limit, both say so on stderr. cli_show_pages() fetches page after page. cli_show_list() makes a
+ * single request and reads the response's "more"; advice says how to see the rest. */
 int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p);
 int cli_show_list(struct cli_ctx *ctx, const char *target,
                   void (*view)(struct cli_view *v, const struct json *root), const char *advice);
@@ -302,7 +312,8 @@ void cli_warn_of_partial(const struct json *root);
 /* POSTs to /v1/runs/RUN/VERB (plus /current with --current) and prints the run. Returns false after
  * it has printed the error, in which the run is called `shown`. */
 bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb);
-/* If the response has "outdated", warns once that the run keeps an older revision or image. */
+/* Warns, once per command, if the node's response about a run has "outdated": the run keeps an
+ * older revision or image than its job now has. */
 void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run);
 
 /* POSTs to /v1/nodes/NODE followed by `what`, and prints the node's state. Returns the exit code.
@@ -370,8 +381,8 @@ void cli_dependencies(void (*fn)(void *arg, const char *name, const char *versio
 /* Waits for a submitted run to end, and copies its stdout and stderr to ours (sys_wait.c). Returns
  * the run's exit code. */
 int cli_wait_run(struct cli_ctx *ctx, const char *id, struct cli_progress *progress);
-/* Appends the headers for the command's nth submit (from 0): the idempotency key, the parent run
- * and the trace context. */
+/* Appends the HTTP headers for a request that submits runs: the idempotency key, the parent run and
+ * the trace context. nth counts this command's requests from 0, so that each gets its own key. */
 int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *headers, struct err *e);
 enum { CLI_BATCH_MAX = 100000, CLI_BATCH_FAILED_MAX = 101 };
 /* Prints the results of a batch as they arrive (sys_batch_wait.c). lines is the batch's input;

@@ -46,8 +46,8 @@ static int set_token(struct cli_ctx *ctx, struct err *e)
     return rc;
 }
 
-/* Sets up TLS if it is wanted. The node's certificate is verified against the file `ca`, or else
- * the system's CA bundle. */
+/* Sets up TLS if the address has https://, or has no scheme and `ca` is given. The node's
+ * certificate is verified against the file `ca`, or else the system's CA bundle. */
 static int set_tls(struct cli_ctx *ctx, const char *ca, enum cli_scheme scheme, struct err *e)
 {
     AUTO_BUF struct buf pem = BUF_INIT((size_t)4 * 1024 * 1024);
@@ -93,7 +93,8 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
     }
     cli_addr_format(ctx->host, ctx->port, ctx->addr, sizeof(ctx->addr));
     ctx->ca = ca != NULL ? ca : ctx->access.ca[0] != '\0' ? ctx->access.ca : NULL;
-    /* A node that was saved with https:// keeps using TLS, unless --node says http://. */
+    /* If the saved address of this node begins with https://, keep using TLS, unless --node says
+     * http://. */
     if (scheme == CLI_SCHEME_NONE && cli_addr_same(addr, ctx->access.addr) &&
         str_starts(str_of(ctx->access.addr), "https://")) {
         scheme = CLI_SCHEME_HTTPS;

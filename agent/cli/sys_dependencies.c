@@ -43,7 +43,7 @@ void cli_dependencies(void (*fn)(void *arg, const char *name, const char *versio
     fn(arg, "glibc", gnu_get_libc_version());
     fn(arg, "http-parser", text[0]);
     fn(arg, "inih", version_inih); /* inih has no version function: recorded at build time */
-    fn(arg, "libarchive", "none"); /* not linked; programs may still look the name up */
+    fn(arg, "libarchive", "none"); /* not linked; listed for programs that look the name up */
     fn(arg, "libseccomp", text[2]);
     fn(arg, "libuv", loop_uv_version());
     fn(arg, "libyaml", yaml_get_version_string());

@@ -92,7 +92,8 @@ static int take_line(struct cli_access *to, struct str line, const char *dir, st
     return rc;
 }
 
-/* Reads a context's file, or ~/.config/agent/env if context is NULL. */
+/* Reads address, CA file and token into *ret from the file of the saved login `context`, or from
+ * ~/.config/agent/env if context is NULL. */
 static int read_file(const char *context, struct cli_access *ret, struct err *e)
 {
     AUTO_BUF struct buf dir = BUF_INIT(PATH_MAX);

@@ -7,7 +7,8 @@
 
 enum { PAGE = 1000 };
 
-/* Warns that the list may lack the runs of the nodes in the response's "partial". */
+/* Warns that a list of runs may be incomplete, if the response's "partial" names nodes whose runs
+ * it lacks. */
 void cli_warn_of_partial(const struct json *root)
 {
     AUTO_BUF struct buf names = BUF_INIT(1024);

@@ -43,8 +43,8 @@ static bool parent_has(const struct stat *own, bool unknown)
     return stat(path, &its) == 0 ? is_same(&its, own) : unknown;
 }
 
-/* Does the process have the pipe open for writing? All descriptors are checked, because a shell's
- * child has the pipe at another one before it moves it to stdout. */
+/* Does the process have the pipe open for writing? All its descriptors are checked, because a child
+ * that a shell has just forked holds the pipe under another number before it moves it to stdout. */
 static bool writes_to(struct str pid, const struct stat *pipe)
 {
     char path[48];
@@ -128,6 +128,7 @@ bool cli_stdin_is_ignored(void)
         parent_has(&st, false)) {
         return false;
     }
-    /* For a pipe of our own, cli_stdin_is_pipeline() has already waited. */
+    /* Wait a moment for bytes, except for a pipe that only we read: cli_stdin_is_pipeline() has
+     * already waited for that. */
     return has_bytes_within(is_own_pipe(&st) ? 0 : WRITER_BEGINS_MS);
 }

@@ -23,8 +23,9 @@ bool cli_can_redraw(int fd)
     return cli_is_tty(fd) && term != NULL && term[0] != '\0' && strcmp(term, "dumb") != 0;
 }
 
-/* The terminal is in raw mode only during this wait, so a kill at any other time leaves it intact.
- * Ctrl-C is read as a key, and raised as SIGINT after the mode is restored. */
+/* Waits `ms` milliseconds, or until the user presses q (then returns true). The terminal is in raw
+ * mode only during this wait, so a kill at any other time leaves it intact. Ctrl-C is read as a
+ * key, and raised as SIGINT after the mode is restored. */
 bool cli_pause(int ms)
 {
     enum { CTRL_C = 3 };
@@ -53,7 +54,8 @@ bool cli_pause(int ms)
     return key == 'q' || key == 'Q';
 }
 
-/* Ctrl-C ends the line like Enter, so that echo is restored before SIGINT is raised. */
+/* Reads a line from stdin, without echo on a terminal. Ctrl-C ends the line like Enter, so that
+ * echo is restored before SIGINT is raised. */
 int cli_read_secret(const char *prompt, struct buf *out, struct err *e)
 {
     enum { CTRL_C = 3 };

@@ -19,7 +19,8 @@ enum {
     STALL_MS = 60 * 1000,   /* timeout for the node to accept a chunk of the request */
     ANSWER_MS = 300 * 1000, /* timeout for the head of a response */
     CHUNK_MAX = 128 * 1024,
-    /* bytes per pump, so that the caller can check signals despite a slow sink */
+    /* cli_http_pump() returns after this many bytes, so that its caller can check for signals even
+     * if writing them out is slow. */
     PUMP_MAX = 64 * 1024,
 };
 
@@ -28,7 +29,7 @@ struct cli_http {
     uv_loop_t uv;
     struct loop loop;
     struct http_client *client;
-    int dialed;  /* a socket that the client has not taken yet, or -1 */
+    int dialed;  /* a socket from cli_dial() that `client` has not taken yet, or -1 */
     int stop_fd; /* a wait ends when this is readable; -1: none */
     /* State of the latest request: */
     struct http_call *call; /* NULL once the request has ended */
@@ -36,18 +37,19 @@ struct cli_http {
     int status;             /* 0 until the response's head has arrived */
     int rc;                 /* how the call ended */
     bool paused;
-    size_t pumped; /* bytes, since cli_http_pump() was called */
+    size_t pumped; /* bytes passed to the sink since cli_http_pump() was called */
     struct err why;
-    bool warned; /* the warning about nodes that missed a write has been printed */
+    bool warned; /* we have warned that some nodes have not confirmed a change */
     struct buf location;
-    cli_sink_fn *sink; /* NULL: the call pauses after the response's head */
+    cli_sink_fn *sink; /* receives the response body; NULL: pause after the headers */
     void *sink_arg;
     sighandler_t sigpipe; /* the command's SIGPIPE handler, restored while the sink runs */
     char chunk[CHUNK_MAX];
 };
 
-/* SIGPIPE is ignored while libuv runs, because it uses write() on sockets. It is restored
- * afterwards, so that a closed stdout still ends the command. */
+/* The cleanup function of IGNORE_SIGPIPE, which ignores SIGPIPE until the end of the block because
+ * libuv uses write() on sockets. Restores the previous handler, so that a closed stdout still ends
+ * the command. */
 static void sigpipe_restore(sighandler_t *before)
 {
     (void)signal(SIGPIPE, *before);
@@ -189,7 +191,7 @@ static void run_loop(struct cli_http *h)
     }
 }
 
-/* Sleeps until the loop has work: 0, -ETIMEDOUT, or -EINTR when stop_fd can be read. */
+/* Sleeps until the loop has work. Returns 0, -ETIMEDOUT, or -EINTR when h->stop_fd is readable. */
 static int sleep_for_loop(struct cli_http *h, int timeout_ms)
 {
     struct pollfd p[2] = { { .fd = cli_http_fd(h), .events = POLLIN },
@@ -299,7 +301,8 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
     buf_reset(&h->location);
     run_loop(h); /* detects a kept-alive connection that the node has closed */
     h->reused = http_client_stats(h->client)->idle != 0;
-    /* Target and type are untrusted: they may come from an archive or an earlier response. */
+    /* Check the path and Content-Type, which are untrusted: they may come from an archive or an
+     * earlier response. */
     if (!str_is_printable(str_of(req->target)) || strchr(req->target, ' ') != NULL ||
         !str_is_printable(str_of(req->type))) {
         return err_say(e, -EINVAL, "the request's path or type has a character that HTTP forbids");

@@ -1,4 +1,4 @@
-/* The list of issued certificates. */
+/* Parses, changes and writes the list of certificates that `agent ca` has issued; see cli_ca.h. */
 #include "agent/cli/admin/cli_ca.h"
 
 #include <errno.h>

@@ -36,8 +36,8 @@ struct cli_ca_list {
     size_t len, cap;
 };
 
-/* Parses the file. On -EINVAL, -E2BIG or -ENOMEM, *ret is empty and e says "issued:LINE: what is
- * wrong". */
+/* Parses the text of the file `issued` into *ret. On -EINVAL, -E2BIG or -ENOMEM, *ret is empty and
+ * e says "issued:LINE: what is wrong". */
 int cli_ca_parse(struct str text, struct cli_ca_list *ret, struct err *e);
 /* Appends an entry. Returns 0, -ENOMEM or -E2BIG. */
 int cli_ca_add(struct cli_ca_list *list, const struct cli_ca_entry *entry, struct err *e);

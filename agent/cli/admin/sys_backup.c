@@ -31,10 +31,10 @@ struct backup {
     char copy[SETTINGS_PATH_MAX + 8]; /* path of a database's temporary copy */
     uint64_t bytes;
     unsigned entries;
-    bool own_key; /* the archive has the node's own key for secrets */
+    bool own_key; /* the archive has db/secrets.key, which decrypts the secrets */
     bool of_cluster;
     struct buf summary; /* the record counts of a cluster backup, as text */
-    unsigned missing;   /* the number of images that were left out */
+    unsigned missing;   /* images that could not be fetched and were left out */
     char buf[BACKUP_BUF];
 };
 
@@ -49,7 +49,7 @@ static void on_signal(int number)
             (void)unlink(made[i]);
         }
     }
-    (void)raise(number); /* SA_RESETHAND has restored the default action */
+    (void)raise(number); /* die of the signal: SA_RESETHAND has restored the default action */
 }
 
 static void clean_on_signals(void)
@@ -58,7 +58,7 @@ static void clean_on_signals(void)
     struct sigaction now;
     const struct sigaction ours = { .sa_handler = on_signal, .sa_flags = (int)SA_RESETHAND };
     for (size_t i = 0; i < ARRAY_LEN(numbers); i++) {
-        /* keeps nohup working */
+        /* Leave an ignored signal ignored, so that nohup keeps working. */
         if (sigaction(numbers[i], NULL, &now) == 0 && now.sa_handler != SIG_IGN) {
             (void)sigaction(numbers[i], &ours, NULL);
         }
@@ -179,7 +179,8 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
     struct str s = str_of(base);
     struct stat st;
     if (base[0] == '.' || str_ends(s, "-wal") || str_ends(s, "-shm") || str_ends(s, "-journal")) {
-        return 0; /* a temporary file, or one of SQLite's */
+        /* skip a temporary file, or a journal or index that SQLite keeps beside a database */
+        return 0;
     }
     if ((size_t)snprintf(name, sizeof(name), "%s/%s", dir, base) >= sizeof(name)) {
         return err_set(e, -ENAMETOOLONG, "read '%s'", base);
@@ -223,8 +224,9 @@ static int put_tree(struct backup *b, int dirfd, const char *name, unsigned dept
     return rc;
 }
 
-/* Archives the output of an attempt that ended on this node. It is stored under db/outputs, like
- * output received from peers, because the run directories belong to the launcher. */
+/* Archives the output of an attempt that ended on this node. In the archive it goes under
+ * db/outputs, like output received from other nodes, because only the launcher process may create
+ * the directories in runs/. */
 static int put_output(struct backup *b, int dirfd, const char *run, struct err *e)
 {
     static const char *const files[] = {
@@ -240,8 +242,9 @@ static int put_output(struct backup *b, int dirfd, const char *run, struct err *
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         fds[i] = openat(dir, files[i], O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     }
-    /* The launcher may reuse a small run's directory for the next run, but never a file that is
-     * open. So check the name again after opening. */
+    /* The launcher may rename a small run's directory and reuse it for the next run, but it never
+     * reuses a file that is open. So the open files are this run's if the directory still has its
+     * name. */
     const bool still_its = fstatat(dirfd, run, &st, AT_SYMLINK_NOFOLLOW) == 0;
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         char name[BACKUP_NAME_CAP];
@@ -366,7 +369,8 @@ static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
         return err_set(e, b->out, "make '%s'", b->file);
     }
     rc = write_all(b, ctx, e);
-    /* link(), unlike rename(), never replaces an existing file. */
+    /* Give the finished archive its name. link(), unlike rename(), never replaces an existing file.
+     */
     if (rc == 0 && link(b->file, to) != 0) {
         rc = err_set(e, -errno, "name it '%s'", to);
     }

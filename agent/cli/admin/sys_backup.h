@@ -42,7 +42,8 @@ int cli_backup_head_read(const char block[BACKUP_BLOCK], struct backup_entry *re
 
 /* ---- a backup of the cluster ---- */
 
-/* The kinds of records, in restore order: a job comes after everything that its runs need. */
+/* The kinds of records in a cluster's backup, in restore order: a job comes after everything that
+ * its runs need. */
 enum backup_kind {
     BACKUP_IMAGES,
     BACKUP_SECRETS,
@@ -53,14 +54,17 @@ enum backup_kind {
     BACKUP_KINDS
 };
 extern const char *const cli_backup_kinds[BACKUP_KINDS];
-/* Writes the archive name of a page of records to dst, and returns dst. */
+/* Writes "records/KIND/PAGE", the name in the archive of one page of records, to dst. Returns dst.
+ */
 char *cli_backup_page_name(char dst[BACKUP_NAME_CAP], const char *kind, unsigned page);
 /* Parses a page of records, and checks that it has the array "records". */
 int cli_backup_page_parse(struct str text, struct json_doc **ret, struct err *e);
-/* Appends "2 jobs, 1 pause, …". */
+/* Appends the number of records of each kind: "2 jobs, 1 pause, …". */
 void cli_backup_summary(struct buf *out, const size_t counts[BACKUP_KINDS]);
 
-/* The file that sys_backup.c is writing. An entry is a header block, its content, and padding. */
+/* The archive that sys_backup.c is writing. cli_backup_put() appends raw bytes,
+ * cli_backup_put_padding() the padding after `size` bytes of content, and cli_backup_put_entry() a
+ * whole tar entry: header block, content and padding. */
 struct backup;
 int cli_backup_put(struct backup *b, const void *p, size_t n, struct err *e);
 int cli_backup_put_padding(struct backup *b, uint64_t size, struct err *e);
@@ -72,8 +76,9 @@ struct cli_args;
 int cli_backup_check_options(const struct cli_args *a, bool of_cluster, struct err *e);
 
 struct cli_ctx;
-/* Writes all entries between the first and the last. An image that cannot be fetched is not an
- * error: it is reported on stderr and counted in *ret_missing. */
+/* Writes the cluster's records and images to the archive: all but its first entry and its checksum.
+ * An image that cannot be fetched is not an error: it is reported on stderr and counted in
+ * *ret_missing. */
 int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *summary,
                        unsigned *ret_missing, struct err *e);
 /* Restores a cluster backup whose checksum the caller has verified. Writes a summary to ctx->out.

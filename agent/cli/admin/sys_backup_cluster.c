@@ -10,8 +10,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* The limit on image blobs in one backup. The archive reader indexes 65,536 files, including the
- * records. */
+/* The limit on image blobs in one backup. A restore can find only 65,536 files in the archive, and
+ * the pages of records count too. */
 enum { BLOBS_MAX = 65000 };
 
 struct saving {
@@ -109,7 +109,8 @@ static int save_blob(struct saving *s, const char *repository, const struct imag
         return rc;
     }
     if (status == 404 && (image_layer_is_foreign(d) || d->has_urls)) {
-        return 0; /* another registry's layer, which a push may leave out */
+        /* not an error: the layer lives in another registry, so a push may have left it out */
+        return 0;
     }
     return cli_problem(status, buf_str(&answer), NULL, e);
 }
@@ -153,7 +154,8 @@ static int manifest_get(struct saving *s, const char *repository, const struct d
 static int save_manifest(struct saving *s, const char *repository, const struct digest *d,
                          unsigned depth, struct err *e);
 
-/* An index may name platforms that were never pushed or pulled; one platform is required. */
+/* Saves the manifests that the multi-platform index m lists. Some may never have been pushed or
+ * pulled, so this succeeds if at least one was saved. */
 static int save_platforms(struct saving *s, const char *repository, const struct image_manifest *m,
                           unsigned depth, struct err *e)
 {
@@ -170,7 +172,8 @@ static int save_platforms(struct saving *s, const char *repository, const struct
     return any && !s->broken ? 0 : rc;
 }
 
-/* A manifest is written after its blobs, so a manifest in the file means a whole image. */
+/* Saves a manifest or index, and the blobs that it refers to. The manifest is written last, so a
+ * manifest in the archive means a whole image. */
 static int save_manifest(struct saving *s, const char *repository, const struct digest *d,
                          unsigned depth, struct err *e)
 {
@@ -182,7 +185,7 @@ static int save_manifest(struct saving *s, const char *repository, const struct 
     if (map_get(&s->blobs, str_of(image_layout_blob(d, path))) != NULL) {
         return 0;
     }
-    /* fails for a SHA-512 digest: the name is too long */
+    /* Only checks that the path fits a tar header; that of a SHA-512 digest is too long. */
     int rc = cli_backup_head(head, path, 0, e);
     rc = rc == 0 ? manifest_get(s, repository, d, &text, e) : rc;
     rc = rc == 0 ? image_manifest_parse(buf_str(&text), STR(""), &m, e) : rc;
@@ -288,8 +291,8 @@ int cli_backup_cluster(struct cli_ctx *ctx, struct backup *file, struct buf *sum
     int rc = digest_ctx_new(DIGEST_SHA256, &s.hash) == 0 ? 0 : err_set(e, -ENOMEM, "begin");
 
     map_init(&s.blobs, BLOBS_MAX, sys_random_u64(), sys_random_u64());
-    /* Go in reverse, jobs first: whatever a saved job needs existed before the job, so it is saved
-     * too. */
+    /* Save the kinds of records in reverse, jobs first: whatever a saved job needs existed before
+     * the job, so it is saved too. */
     for (size_t i = BACKUP_KINDS; rc == 0 && i-- > 0;) {
         rc = save_kind(&s, cli_backup_kinds[i], &counts[i], e);
     }

@@ -33,7 +33,8 @@ struct ca {
     const char *path;
     int dir; /* the directory, locked with flock() */
     struct buf cert, key, old_key;
-    struct sys_cert_info own, old; /* old.serial "": no rotation is under way */
+    /* the current authority and, during a rotation, the previous one; else old.serial is "" */
+    struct sys_cert_info own, old;
     struct cli_ca_list list;
 };
 
@@ -322,7 +323,8 @@ static int rotate_begin(struct ca *ca, struct err *e)
     next_name(ca->own.name, next, sizeof(next));
     rc = rc == 0 ? sys_cert_ca(name != NULL ? name : next, days, &both, &key, e) : rc;
     rc = rc == 0 ? buf_addstr(&both, buf_str(&ca->cert)) : rc;
-    /* The old key is saved first; ca.pem, which says that there are two, comes last. */
+    /* Write the old key first, so that it is never lost. Write ca.pem last, because its two
+     * certificates are what marks a rotation as under way. */
     rc = rc == 0 ? sys_write_file_atomic(ca->dir, "old.key", ca->key.data, ca->key.len, 0600, e)
                  : rc;
     rc = rc == 0 ? sys_write_file_atomic(ca->dir, "ca.key", key.data, key.len, 0600, e) : rc;
@@ -531,7 +533,8 @@ int cli_cmd_ca(struct cli_ctx *ctx)
                     ctx->args.pos[0]);
 }
 
-/* A key for gossip.key_file: 32 bytes, in the form that memberlist's and Serf's keygen print. */
+/* Prints a new key for gossip.key_file: 32 random bytes in base64, as the keygen commands of
+ * memberlist and Serf do. */
 int cli_cmd_keygen(struct cli_ctx *ctx)
 {
     static const char set[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";

@@ -1,4 +1,5 @@
-/* Fetches a managed cluster's keys from a member and stores them; see sys_enrol.h. */
+/* Lets a node join a managed cluster (one that makes its own keys and certificates): fetches the
+ * keys from a member and stores them. See sys_enrol.h. */
 #include "agent/cli/admin/sys_enrol.h"
 
 #include <errno.h>
@@ -87,12 +88,12 @@ int cli_keyring_store(const struct settings *s, const struct keyring_file *f, st
 struct attempt {
     const struct settings *settings;
     struct str token, pin;
-    bool is_again;    /* the node has been a member under this name */
+    bool is_again;    /* the node already has a keyring: it rejoins under its name */
     struct err worst; /* the most informative failure so far */
 };
 
-/* Keeps the most informative failure: a refusal (-EINVAL), else another cluster's authority
- * (-EACCES), else no response. */
+/* Records e in a->worst, unless that is more informative. A refusal (-EINVAL) ranks first, then a
+ * certificate of another cluster (-EACCES), then no response. */
 static void note_failure(struct attempt *a, const struct err *e)
 {
     if (a->worst.code != -EINVAL && (a->worst.code != -EACCES || e->code == -EINVAL)) {
@@ -149,8 +150,8 @@ static int ask_address(const struct attempt *a, struct cli_ctx *ctx, struct buf 
     return judge(ctx, rc, status, buf_str(out), e);
 }
 
-/* Tries every address that the host in `place` resolves to. Returns true when a member has sent the
- * keys. */
+/* Asks for the cluster's keys at every address that the host in `place` resolves to. Returns true
+ * when a member has sent them; they are then in out. */
 static bool ask_place(struct attempt *a, struct str place, struct buf *out)
 {
     const struct addrinfo hints = { .ai_socktype = SOCK_STREAM };
@@ -234,7 +235,8 @@ static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, s
     }
 }
 
-/* files[0] receives the node's existing keyring, and files[1] the new one. */
+/* Fetches the cluster's keyring with the join token, and stores it. files is working space that the
+ * caller wipes: [0] for the node's existing keyring, [1] for the new one. */
 static int enrol(const struct settings *s, struct str token, unsigned seconds,
                  struct keyring_file files[2], struct err *e)
 {
@@ -274,8 +276,8 @@ int cli_enrol_if_needed(const struct settings *s, const char *token, struct err 
     struct str secret;
     struct str pin;
     const int rc = cli_keyring_read(s, &own, e);
-    /* The operator lets a node rejoin by giving it a join token for an authority that the node does
-     * not know yet. */
+    /* Fetch the keys if the node has none, or if the join token names a certificate authority that
+     * the node's keyring has never had. Such a token is how an operator lets a node rejoin. */
     const bool is_needed =
         rc == -ENOENT ||
         (rc == 0 && keyring_join_token_split(str_of(token), &secret, &pin, NULL) == 0 &&

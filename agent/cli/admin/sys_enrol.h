@@ -6,15 +6,15 @@
 #include "common/keyring.h"
 #include "common/settings.h"
 
-/* Reads the node's keyring. Returns -ENOENT if it has none. */
+/* Reads the node's keyring, its copy of the cluster's keys. Returns -ENOENT if it has none. */
 int cli_keyring_read(const struct settings *s, struct keyring_file *ret, struct err *e);
 /* Writes the keyring, and creates the data directory if necessary. If the node had its own key for
  * secrets, that key is kept in the keyring. */
 int cli_keyring_store(const struct settings *s, const struct keyring_file *f, struct err *e);
 
-/* Fetches the keys from an address in cluster.join, and stores them. While no member responds, it
- * retries for `seconds` (0: for ever). Returns -EINVAL if the token is refused. Nothing is written
- * on failure. */
+/* Fetches the cluster's keys from an address in the setting cluster.join, using the join token, and
+ * stores them. While no member responds, it retries for `seconds` (0: for ever). Returns -EINVAL if
+ * the token is refused. Nothing is written on failure. */
 int cli_enrol(const struct settings *s, struct str token, unsigned seconds, struct err *e);
 
 #endif

@@ -1,4 +1,5 @@
-/* init and join: the two commands that make a managed cluster. */
+/* `agent init` and `agent join`: they set up the first node and further nodes of a managed cluster,
+ * one that makes its own keys and certificates. */
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
@@ -21,7 +22,8 @@
 #define OWN_MARK "# Written by 'agent init' or 'agent join'.\n"
 enum { JOIN_S = 5, TOKEN_HOURS = 24, WORD_CAP = SETTINGS_LIST_MAX + 32 };
 
-/* What the command will write, and the settings that result. */
+/* The state of `agent init` or `agent join`: the settings that it will write (overrides), the
+ * complete settings that result, and the cluster's keys. */
 struct setup {
     const char *config;
     char dir[PATH_MAX]; /* the directory of config */
@@ -41,8 +43,8 @@ static void setup_free(struct setup **s)
 }
 #define AUTO_SETUP __attribute__((cleanup(setup_free)))
 
-/* Checks the options and loads the resulting settings; writes nothing. The caller has set s->first
- * to the command's own override. */
+/* Checks the options and loads the resulting settings into s->settings; writes nothing. The caller
+ * has put the setting that the command implies into s->first, e.g. "--cluster.managed=yes". */
 static int setup_read(const struct cli_args *a, struct setup *s, struct err *e)
 {
     AUTO_BUF struct buf had = BUF_INIT(1 << 20);
@@ -91,7 +93,8 @@ static bool is_replaced(const struct setup *s, size_t from, struct str section, 
     return false;
 }
 
-/* Keeps the lines of an earlier `agent join` that this one does not replace. */
+/* Copies to out those settings of the existing conf.d/cluster.conf (its text is `had`) that this
+ * command does not set anew. */
 static void keep_lines(const struct setup *s, struct str had, struct buf *out)
 {
     struct str section = STR("");
@@ -135,7 +138,7 @@ static int settings_write(const struct setup *s, struct err *e)
     return rc == 0 ? sys_write_file_atomic(AT_FDCWD, path, text.data, text.len, 0644, e) : rc;
 }
 
-/* ---- the service ---- */
+/* ---- starting the node's systemd service ---- */
 
 static bool has_service(const struct setup *s)
 {

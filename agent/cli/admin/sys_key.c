@@ -1,4 +1,4 @@
-/* key: shows and rotates the keys of a managed cluster. */
+/* `agent key`: shows and rotates the keys of a cluster that `agent init` has made. */
 #include <errno.h>
 #include <fcntl.h>
 #include <string.h>
@@ -42,8 +42,8 @@ static void keys_view(struct cli_view *v, const struct json *keys)
     (void)buf_addc(v->out, '\n');
 }
 
-/* Makes this command, and the saved context that it uses, trust the authorities in the node's
- * response. */
+/* Makes this command trust the CA certificates in the node's response `keys`. If the command uses a
+ * saved login, that login's CA file is replaced too. */
 static int trust(struct cli_ctx *ctx, const struct json *keys, struct err *e)
 {
     AUTO_BUF struct buf contexts = BUF_INIT(PATH_MAX);

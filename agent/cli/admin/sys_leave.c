@@ -7,8 +7,8 @@
 #include "common/sys/sys.h"
 
 enum {
-    POLL_MS = 200,        /* short, because the node exits one second after its hand-over */
-    SAY_MS = 2000,        /* the interval between progress lines */
+    POLL_MS = 200, /* short, because the node exits one second after it has handed its data over */
+    SAY_MS = 2000, /* the interval between progress lines */
     SILENT_MS = 5 * 1000, /* the node counts as gone after this long without a response */
     LEFT_CAP = 160,
 };
@@ -78,7 +78,8 @@ int cli_cmd_leave(struct cli_ctx *ctx)
         (str_duration_ms(str_of(deadline), &ms) != 0 || ms == 0 || ms > RUN_DELAY_MAX_MS)) {
         return cli_fail(CLI_EXIT_USAGE, "--deadline takes a duration such as 110s, up to 90d");
     }
-    if (ctx->args.pos_len == 0) { /* the node that we talk to is the first in its list */
+    /* no NODE given: use the node that we talk to, which lists itself first */
+    if (ctx->args.pos_len == 0) {
         if (cli_get(ctx, "/v1/nodes", &doc, &e) != 0) {
             return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
         }

@@ -67,8 +67,8 @@ static int make_file(struct restore *r, const char *name, int *ret_fd, struct er
     }
     int fd = openat(dir, base, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0 && errno == EEXIST && strncmp(name, "db/outputs/", 11) == 0) {
-        /* The archive has this output twice: the attempt ran on the node for a peer, which also
-         * sent the output to it. */
+        /* Skip the second copy. The archive has an output twice if the attempt ran on this node for
+         * another node, and that one also sent the output here. */
         return 0;
     }
     if (fd < 0 || (!key && fchown(fd, r->uid, r->gid) != 0)) {
@@ -97,7 +97,8 @@ static int take(struct restore *r, const struct backup_entry *entry, struct err 
         }
         left -= n;
     }
-    /* Keys may be on another disk. All other files become durable together, in unpack(). */
+    /* Sync a key file now, because its directory may be on another disk. All other files are synced
+     * together, in unpack(). */
     bool key = strncmp(entry->name, "keys/", 5) == 0;
     if (rc == 0 && key && fd >= 0 && fsync(fd) != 0) {
         rc = err_set(e, -errno, "write '%s'", entry->name);
@@ -212,8 +213,8 @@ static int place_free(const char *data, bool *ret_disk, struct err *e)
                          *ret_disk ? "what it has" : "it");
 }
 
-/* Moves the unpacked folders into the data directory. db goes last, because its presence marks a
- * complete node. */
+/* Moves the unpacked folders from the directory `from` into the data directory. db goes last,
+ * because its presence marks the node's data as complete. */
 static int move_up(int from, const char *data)
 {
     AUTO_FD int to = sys_open_dir(AT_FDCWD, data, false);
@@ -276,7 +277,7 @@ static int restore_node(struct restore *r, const struct cli_args *a, struct err 
     }
     rc = rc == 0 ? unpack(r, e) : rc;
     if (rc != 0 && r->keys >= 0) {
-        /* we created it; the next try creates it again */
+        /* Remove the directory that we created for the keys, or mkdir() fails at the next try. */
         (void)sys_remove_tree(AT_FDCWD, keys, NULL);
     }
     return rc;

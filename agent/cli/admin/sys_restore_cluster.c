@@ -22,7 +22,7 @@ struct restoring {
     bool has_old_key;
     struct seal_keys old_keys;
     size_t counts[BACKUP_KINDS];
-    size_t refused_tokens; /* tokens that the node refused because it uses no tokens */
+    size_t refused_tokens; /* tokens not restored, because the node has no auth.tokens_file */
     struct buf paused;     /* the names of the paused schedules, one per line */
 };
 
@@ -39,8 +39,9 @@ static int old_key_read(struct restoring *r, const char *path, struct err *e)
     return rc == 0 ? 0 : err_prefix(e, "--secrets-key");
 }
 
-/* Decrypts a secret with the old key and sets it as `agent secret set` does, so the old key never
- * leaves this machine. Returns -ENOKEY if the old key does not decrypt the secret. */
+/* Decrypts a secret with the old cluster's key (--secrets-key) and sets it as `agent secret set`
+ * does, so that key never leaves this machine. Returns -ENOKEY if the key does not decrypt the
+ * secret. */
 static int secret_set(struct restoring *r, const struct json *record, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -65,8 +66,8 @@ static int secret_set(struct restoring *r, const struct json *record, struct err
     return rc;
 }
 
-/* Returns 1 if the record was restored, 0 if it was skipped, or -Exxx. So do the next three
- * functions. */
+/* Pushes the image that the record names from the archive to the node. Returns 1 if the record was
+ * restored, 0 if it was skipped, or -Exxx; the next three functions return the same. */
 static int image_push(struct restoring *r, const struct json *record, struct err *e)
 {
     char path[IMAGE_BLOB_PATH_CAP];
@@ -183,7 +184,8 @@ static int page_restore(struct restoring *r, size_t kind, const char *member, st
     return 0;
 }
 
-/* Restores, or only checks, all pages of all kinds. Page 0 of every kind must exist. */
+/* Restores, or only checks, all records in the archive, kind by kind and page by page. Page 0 of
+ * every kind must exist. */
 static int all_restore(struct restoring *r, bool check_only, struct err *e)
 {
     char member[BACKUP_NAME_CAP];

@@ -76,7 +76,8 @@ static void cancelled_print(struct cli_ctx *ctx, const char *job, double runs, d
     (void)buf_adds(&ctx->out, " cancelled\n");
 }
 
-/* Are all nodes that did not respond known to be stopped or dead? */
+/* Are all nodes that did not respond (the response's "partial") known to be stopped or dead (its
+ * "missing")? */
 static bool are_all_missing(const struct json *root)
 {
     const struct json *partial = json_get(root, "partial");

@@ -10,8 +10,8 @@
 
 enum { DOCUMENTS_MAX = 64 * 1024 * 1024 };
 
-/* One job in apply.text: its name at offset `at`, then its document in the form that every release
- * of the agent accepts. */
+/* Where one job is in apply.text: its name (name_len bytes) at offset `at`, then its JSON document
+ * (len bytes), normalised so that nodes of every release accept it. */
 struct document {
     const char *file;
     size_t at;
@@ -222,8 +222,8 @@ static int say_dry(struct apply *a, const struct document *d, const struct json 
     return rc;
 }
 
-/* Has the node validate all documents without applying them. An older node cannot, which is an
- * error only with --dry-run. */
+/* Asks the node to validate all documents without applying them. A node of an older release cannot,
+ * which is an error only with --dry-run. */
 static int check_all(struct apply *a, bool dry, struct err *e)
 {
     const struct document *d;
@@ -317,8 +317,9 @@ static int apply_all(struct apply *a, struct err *e)
     return rc;
 }
 
-/* Warns of whatever would keep the applied jobs from running. This comes last, because one job may
- * refer to another. A failed request is ignored. */
+/* Warns of whatever would keep the applied jobs from running, such as a missing image or secret.
+ * Call it after all are applied, because one job may refer to another. A failed request is ignored.
+ */
 static void say_lacks(struct apply *a)
 {
     const struct document *d;

@@ -16,7 +16,7 @@
 
 enum {
     CHUNK = 64 * 1024,
-    INPUT_MAX = 512 * 1024 * 1024, /* bytes of one batch's lines */
+    INPUT_MAX = 512 * 1024 * 1024, /* the most bytes of input lines in one batch */
 };
 
 struct batch {
@@ -193,7 +193,9 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
     int rc = write_rules(a, &text, e);
     cli_escape_url(&target, buf_str(&text), false);
     buf_reset(&text);
-    a->rest_len = has_place(a) ? 0 : words; /* arguments with {} are sent per line instead */
+    /* Hide arguments with {} from the options that all runs share: each line of the body has its
+     * own. */
+    a->rest_len = has_place(a) ? 0 : words;
     rc = rc == 0 ? cli_submit_run_options(a, &text, e) : rc;
     a->rest_len = words;
     rc = rc == 0 ? cli_submit_headers(ctx, b->posted++, &headers, e) : rc;
@@ -215,8 +217,9 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
 
 /* ---- the command ---- */
 
-/* Blocks signals before the request is sent, so that Ctrl-C cancels the batch. Earlier, while lines
- * are read, Ctrl-C just ends the command. */
+/* Submits the batch and waits for its results. SIGINT and SIGTERM go to a signalfd from before the
+ * request is sent, so that Ctrl-C cancels the batch. Earlier, while lines are read, Ctrl-C just
+ * ends the command. */
 static int post_and_wait(struct batch *b, struct buf *body, const char *type, struct err *e)
 {
     sigset_t set;

@@ -80,8 +80,8 @@ static struct str member(const struct json *run, const char *stream, const char 
     return cli_json_str(run, key);
 }
 
-/* Prints a run's "output" or "log". The result line has it as text or in base64, or gives a URL to
- * fetch it from. */
+/* Prints a run's "output" or "log", as `stream` says. `run` is the node's line of JSON about the
+ * run, which has the data as text or in base64, or gives a URL to fetch it from. */
 static int show_stream(struct showing s, const struct json *run, const char *stream, struct err *e)
 {
     const struct cli_request req = { .method = "GET", .target = member(run, stream, "_url").p };
@@ -254,8 +254,8 @@ static int turn(struct batch *b, bool *open)
     }
     if (rc != 0) {
         *open = false;
-        /* A stream that was open counts as contact, even if it was silent. After an error response,
-         * pause before retrying. */
+        /* The response with the results has ended. If it was a 200, the node was reachable until
+         * now, even if it sent nothing. After an error response, pause before retrying. */
         if (cli_http_status(b->h) == 200) {
             b->contact_ms = sys_mono_ms();
         } else {

@@ -17,8 +17,9 @@ struct chain {
     struct level levels[DEPTH_MAX];
 };
 
-/* Follows the run's causes up to the root, into *top. *top stays NULL if the run has no cause, or
- * the cause was deleted or is hidden from this token. */
+/* Follows each run to the run that caused it, and puts the record of the first run of that chain
+ * into *top. *top stays NULL if no run caused `run`, or that run was deleted or is hidden from this
+ * token. */
 static void climb(struct cli_ctx *ctx, const struct json *run, struct json_doc **top)
 {
     for (size_t i = 1; i < DEPTH_MAX; i++) {
@@ -36,7 +37,7 @@ static void climb(struct cli_ctx *ctx, const struct json *run, struct json_doc *
     }
 }
 
-/* Writes a run, and fetches the runs that it caused as the next level. */
+/* Writes a run to c->w, and pushes the list of the runs that it caused onto c->levels. */
 static int enter(struct chain *c, const struct json *run, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);

@@ -33,8 +33,9 @@ struct session {
     int signal;  /* the signal that ended the session; 0: none */
     char id[ULID_TEXT_CAP];
     struct buf target; /* the URL path of the run's terminal */
-    struct buf frames; /* received output that is not a complete frame yet */
-    int exit_code;     /* -1 until the exit code has arrived */
+    /* received bytes that do not yet make a whole frame (type byte, 16-bit length, data) */
+    struct buf frames;
+    int exit_code; /* -1 until the exit code has arrived */
     bool input_ended;
     bool size_changed;
     size_t input_len; /* bytes in input that the node has not accepted yet */
@@ -178,8 +179,8 @@ static void next_input(struct session *s, bool stdin_is_ready)
     s->size_changed = false;
 }
 
-/* Posts the pending input. 429 means that the run has not read the earlier input, so this is kept
- * for a retry; 404 means that the run has just ended. */
+/* Posts s->input to the run's terminal. 429 means that the run has not read the earlier input, so
+ * s->input is kept for a retry; 404 means that the run has just ended. */
 static int send_input(struct session *s, struct err *e)
 {
     AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
@@ -246,8 +247,8 @@ static int attach(struct session *s, struct err *e)
     return rc;
 }
 
-/* Prints the run's detail, because the exit code alone does not reveal a missing program or an
- * exceeded limit. */
+/* Waits for the debug run to end and prints the "detail" of its record, because the exit code alone
+ * does not reveal a missing program or an exceeded limit. */
 static void say_how_it_ended(struct session *s)
 {
     struct err e = { .code = 0 };

@@ -21,7 +21,8 @@ static void quoted(struct buf *out, struct str s)
     (void)buf_addc(out, '\'');
 }
 
-/* Parses the hook's name: JOB HOOK, JOB/HOOK, or JOB/hook/HOOK as in 'agent trigger'. */
+/* Parses the web hook's name from the arguments: JOB HOOK, JOB/HOOK, or JOB/hook/HOOK as in 'agent
+ * trigger'. Returns false if the job or the hook is missing. */
 static bool hook_of(const struct cli_args *a, struct str *ret_job, struct str *ret_hook)
 {
     struct str rest = str_of(a->pos[1]);

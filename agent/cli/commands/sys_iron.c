@@ -6,9 +6,10 @@
 #include "agent/cli/sys_cli.h"
 #include "common/insist.h"
 
-enum { PROJECT_LEN = 24 }; /* both Ruby gems reject a project id of another length */
+enum { PROJECT_LEN = 24 }; /* IronWorker's two Ruby clients reject a project id of another length */
 
-/* IronWorker's clients refuse to start without a token. A node that requires none accepts any. */
+/* Returns the token to give to IronWorker's clients. They refuse to start without one, so "none"
+ * stands in if there is none: a node that requires no token accepts any. */
 static const char *token_of(const struct cli_ctx *ctx)
 {
     return ctx->token[0] != '\0' ? ctx->token : "none";

@@ -1,4 +1,5 @@
-/* login and context: the commands that write what sys_env.c reads. */
+/* `agent login` and `agent context`: they save, list, choose and remove contexts. A context is a
+ * node's address, CA certificates and token under a name; sys_env.c reads them. */
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -26,7 +27,7 @@ static int open_dir(const char *context, int *ret_fd, struct err *e)
     return rc == 0 && *ret_fd < 0 ? err_set(e, *ret_fd, "open '%s'", buf_cstr(&path)) : rc;
 }
 
-/* Makes the named context the current one. With "", no context is current. */
+/* Makes the named context (saved login) the one that later commands use. With "", they use none. */
 static int make_current(const char *name, struct err *e)
 {
     AUTO_FD int dir = -1;
@@ -144,7 +145,8 @@ static void say_logged_in(struct cli_ctx *ctx, const char *name, const struct js
     (void)buf_addc(&ctx->out, '\n');
 }
 
-/* The default name of a context: the host, plus the port if that is not the default. */
+/* Appends the default name for a new context: the node's host, plus the port if that is not the
+ * default. */
 static void default_name(const struct cli_ctx *ctx, struct buf *name)
 {
     (void)buf_addf(name, ctx->port == DEFAULT_PORT ? "%s" : "%s-%u", ctx->host, ctx->port);
@@ -222,7 +224,8 @@ static int list_names(struct buf *names, struct err *e)
                : err_say(e, -E2BIG, "%s has more than %d contexts", buf_cstr(&path), CONTEXTS_MAX);
 }
 
-/* A context that cannot be read is left out, with a warning. */
+/* Writes one context (saved login) as a JSON object. One that cannot be read is left out, with a
+ * warning. */
 static void write_context(struct json_w *w, const char *name, const char *current)
 {
     struct cli_access saved = { .addr = "" };

@@ -89,8 +89,9 @@ static int look(struct cli_ctx *ctx, const char *run, int64_t *ret_attempt, bool
     }
 }
 
-/* Follows a stream until the run ends. Each attempt is requested separately, so that a broken
- * download never resumes in another attempt's stream. */
+/* Copies a run's log or output (the URL `path`) to stdout as it grows, until the run ends. Each
+ * attempt is requested separately, so that a broken download never resumes in another attempt's
+ * stream. */
 static int follow(struct cli_ctx *ctx, const char *run, const char *path, uint64_t *bytes)
 {
     int64_t attempt = 0;
@@ -139,8 +140,8 @@ static int add_number(const struct cli_ctx *ctx, const char *option, struct buf 
     return 0;
 }
 
-/* Adds hints after a log: on a terminal, why the run failed; and if the log was empty, how to get
- * stdout, which other tools include in their logs. */
+/* Prints hints after a run's log: on a terminal, why the run failed; and if the log was empty
+ * (`nothing`), how to get stdout, which other tools include in their logs. */
 static void say_more(struct cli_ctx *ctx, const char *run, bool nothing)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
@@ -186,8 +187,8 @@ static int print_logs(struct cli_ctx *ctx, const char *run, const char *stream, 
     return code != 0 ? code : copy_stream(ctx, buf_cstr(&target), whole, bytes);
 }
 
-/* Is word a full id that belongs to no run? cli_resolve_run() accepts any full id unchecked, but it
- * may be a worker's. */
+/* Is word a full id that the node knows no run for? It may then be a worker's id. cli_resolve_run()
+ * does not tell, because it accepts any full id unchecked. */
 static bool is_id_of_no_run(struct cli_ctx *ctx, const char *word)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
@@ -307,8 +308,8 @@ int cli_cmd_files(struct cli_ctx *ctx)
     if (to != NULL) {
         return cli_unpack(ctx, buf_cstr(&target), to);
     }
-    /* Resume only with --attempt: otherwise the last attempt may be a different one after a
-     * reconnect. */
+    /* Resume a broken download only with --attempt: otherwise the run's last attempt may be a
+     * different one after a reconnect. */
     return one || tar ? copy_stream(ctx, buf_cstr(&target), cli_args_has(a, "attempt"), &bytes)
                       : cli_show(ctx, buf_cstr(&target), cli_view_files);
 }

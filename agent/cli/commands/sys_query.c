@@ -192,7 +192,8 @@ static int keep_ids(struct cli_ctx *ctx, const struct json *root, void *arg, str
     return buf_error(ids) == 0 ? 0 : err_say(e, buf_error(ids), "the list is too long");
 }
 
-/* Reads the whole list before retrying, because a retried run may fail again and reappear in it. */
+/* Retries all failed runs. It reads their whole list first, because a retried run may fail again
+ * and reappear in it. */
 static int retry_all(struct cli_ctx *ctx)
 {
     AUTO_BUF struct buf ids = BUF_INIT(8ULL * CLI_ANSWER_MAX);
@@ -245,7 +246,8 @@ int cli_cmd_failed(struct cli_ctx *ctx)
 
 typedef int remove_fn(struct cli_ctx *ctx, const char *name, struct err *e);
 
-/* Removes each name after the subcommand, and prints a line for each one that was removed. */
+/* Calls `remove` for each argument after the subcommand "rm", and prints a line for each success.
+ * Returns the exit code. */
 static int remove_each(struct cli_ctx *ctx, remove_fn *remove)
 {
     struct err e;
@@ -451,7 +453,8 @@ static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap
     cli_target(&target, job.n != 0 ? "/v1/runs?limit=1&job=" : "/v1/runs?limit=1", job, "");
     int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, e);
     if (rc != 0) {
-        return status != 0 ? -ENOENT : rc; /* an error response: not a valid job name */
+        /* an error response means that this is not a job's name */
+        return status != 0 ? -ENOENT : rc;
     }
     const struct json *runs = json_get(json_root(doc), "runs");
     return runs != NULL && runs->type == JSON_ARRAY && runs->child != NULL
@@ -485,8 +488,8 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
     /* Try a job's name before a partial id, because a run's id may happen to end with a job's name.
      */
     int rc = is_run ? -ENOENT : newest_run(ctx, w, dst, cap, e);
-    /* A job's name may look like a UUID or an IronWorker task id, so those forms are tried second.
-     */
+    /* No job of this name has a run. Only now read the word as a run id in the form of a UUID or an
+     * IronWorker task id, because a job's name may look like those. */
     if (rc == -ENOENT && !is_job &&
         (ulid_parse_uuid(w, &id) == 0 || ulid_parse_short(w, &id) == 0)) {
         char text[ULID_TEXT_CAP];
@@ -515,7 +518,8 @@ static bool get_job(struct cli_ctx *ctx, struct str name, struct json_doc **ret_
     return cli_call(ctx, "GET", buf_cstr(&target), STR(""), ret_doc, &status, e) == 0;
 }
 
-/* Prints a run, and below it its chain of causes if it has one. --tree prints only the chain. */
+/* Prints a run, and below it the tree of the runs that caused it or that it caused, if there are
+ * any. --tree prints only that tree. */
 static int show_run(struct cli_ctx *ctx, const struct json *run)
 {
     AUTO_JSON struct json_doc *chain = NULL;

@@ -104,8 +104,9 @@ static int open_payload(const struct cli_ctx *ctx, bool wait, struct payload *lo
     return rc != 0 ? rc : measure(load, e);
 }
 
-/* Is the name a job? A bare word that is not a job means the image word:latest. If the token may
- * not read jobs, a job is assumed and the submit itself gives the error. */
+/* Does the name mean a job rather than an image? Asks the node: a bare word that is not a job means
+ * the image word:latest. If the token may not read jobs, a job is assumed and the submit itself
+ * gives the error. */
 static bool is_job(struct cli_ctx *ctx, struct str name)
 {
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);

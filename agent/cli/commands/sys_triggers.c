@@ -10,7 +10,7 @@
 
 enum { BODY_MAX = 64 * 1024 * 1024 };
 
-/* Builds the target that lists the triggers of one job, or of all jobs if job is NULL. */
+/* Appends the URL path that lists the triggers of one job, or of all jobs if job is NULL. */
 static void list_target(struct buf *target, const char *job)
 {
     cli_target(target, job != NULL ? "/v1/triggers?job=" : "/v1/triggers",
@@ -80,8 +80,9 @@ static int test_print(struct cli_ctx *ctx, const struct json *root)
 
 /* ---- test, fire, pause, resume ---- */
 
-/* Posts the verb for a trigger. If `trigger` is only the job's name, `name` may give the trigger's
- * name; otherwise it is NULL. */
+/* Runs `agent trigger VERB` (test, fire, pause or resume) and returns the exit code. `trigger` is
+ * the first argument. If that is only the job's name, a second argument `name` may name the
+ * trigger; otherwise name is NULL. */
 static int trigger_do(struct cli_ctx *ctx, const char *verb, const char *trigger, const char *name)
 {
     struct err e = { 0 };
@@ -192,8 +193,9 @@ static int secret_change(struct cli_ctx *ctx, const char *method, const char *na
                           : cli_fail(code, "warning: secret '%s': %.*s", name, STR_ARG(warning));
 }
 
-/* A secret that is one line of text, as from echo or an editor, is converted to UTF-8 and loses its
- * line break. Anything else is kept unchanged: ssh refuses a key without its final line break. */
+/* Returns the value to store for the secret that was read as `raw`. One line of text, as from echo
+ * or an editor, is converted to UTF-8 (in `text`) and loses its line break. Anything else is kept
+ * unchanged: ssh refuses a key without its final line break. */
 static struct str secret_value(struct str raw, struct buf *text)
 {
     if (text_to_utf8(raw, text, NULL) != 0) {

@@ -14,7 +14,9 @@
 
 struct unpacking {
     const char *dir;
-    int root; /* -1 until the first entry, so that an error response creates no directory */
+    /* descriptor of dir; -1 until the first entry, so that an error response creates no directory
+     */
+    int root;
     struct image_tar *tar;
     int file; /* the file that is being written, or -1 */
     struct timespec modified;

@@ -30,7 +30,7 @@ enum follow_state { FOLLOW_IDLE, FOLLOW_OPEN, FOLLOW_DONE };
 
 struct wait;
 
-/* One of the run's streams. */
+/* The state of copying one of the run's two streams, stdout or stderr, to ours. */
 struct follow {
     struct wait *w;
     struct cli_http *h;
@@ -53,7 +53,8 @@ struct wait {
     int interrupted; /* the signal that cancelled the run; 0: none */
     int broken;      /* stdout or stderr could not be written: -Exxx */
     int64_t attempt;
-    /* stdout's first offset if it is a regular file without O_APPEND; else -1 */
+    /* The offset at which our stdout began, to truncate a failed attempt's output. -1 unless stdout
+     * is a regular file without O_APPEND. */
     off_t stdout_start;
     uint64_t contact_ms; /* when the node last responded */
     uint64_t state_ms;   /* when to poll the state again */
@@ -155,8 +156,8 @@ static void next_attempt(struct wait *w, int64_t attempt)
     }
 }
 
-/* Switches to the run's latest attempt. Returns true if that replaces an attempt that was being
- * followed. */
+/* Switches to the run's latest attempt, if w->run shows a newer one. Returns true if the streams of
+ * an earlier attempt were being copied and have to start over. */
 static bool check_attempt(struct wait *w)
 {
     int64_t attempt = 0;
@@ -297,8 +298,9 @@ static void turn(struct wait *w)
     }
 }
 
-/* Returns true if both streams and the run have ended. After its streams end, a run may also be
- * retried, or its end may not be recorded yet. */
+/* Returns true if the run's stdout and stderr are complete and the run has ended. Complete streams
+ * are not enough: the run may be retried, or its final state may not be recorded yet. In that case
+ * this sleeps a little. */
 static bool is_over(struct wait *w)
 {
     if (w->streams[0].state != FOLLOW_DONE || w->streams[1].state != FOLLOW_DONE) {
@@ -306,7 +308,8 @@ static bool is_over(struct wait *w)
     }
     look(w);
     if (check_attempt(w)) {
-        return false; /* even if the run has ended: the new attempt's streams are needed */
+        /* even if the run has ended, the newer attempt's output must still be copied */
+        return false;
     }
     if (w->run != NULL && cli_run_ended(json_root(w->run))) {
         return true;
@@ -350,7 +353,7 @@ static int follow_to_end(struct wait *w)
             look(w);
             (void)check_attempt(w);
         }
-        /* not `now`: look() may have just set contact_ms */
+        /* Read the clock again: look() may have just set contact_ms to a time after `now`. */
         if (waiting && sys_mono_ms() - w->contact_ms > LOST_MS) {
             cli_progress_clear(w->progress);
             return cli_fail(

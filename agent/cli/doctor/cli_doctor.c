@@ -1,4 +1,4 @@
-/* The rows of `agent doctor`. */
+/* The texts for each check of `agent doctor`, and the printing of the results; see cli_doctor.h. */
 #include "agent/cli/cli_doctor.h"
 
 #include <linux/magic.h>

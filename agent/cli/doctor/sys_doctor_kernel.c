@@ -170,7 +170,7 @@ static int try_idmap(const struct probe *p)
     if (syscall(SYS_mount_setattr, tree, "", AT_EMPTY_PATH, &attr, sizeof(attr)) != 0) {
         return errno;
     }
-    return mount_overlay(tree); /* an older kernel fails only at this step */
+    return mount_overlay(tree); /* a kernel without id-mapped overlay layers fails only here */
 }
 
 static int try_seccomp(const struct probe *p)

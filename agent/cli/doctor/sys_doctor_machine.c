@@ -1,4 +1,4 @@
-/* Clock, disk, memory, limits, user, port and data directory, as agent serve will find them. */
+/* The checks of `agent doctor` for clock, disk, memory, limits, user, port and data directory. */
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
@@ -27,7 +27,8 @@ enum {
     SYNC_SLOW_US = 20 * 1000,
     NOFILE_WANTED = 65536,
     IDS_PER_SLOT = 65536,
-    SLOTS_GUESS = 4096, /* the largest possible number of slots */
+    /* assumed if node.slots is not set: the most runs that a node can execute at once */
+    SLOTS_GUESS = 4096,
 };
 
 static const char *reason(int code)
@@ -145,8 +146,8 @@ static void files_row(struct cli_doctor *d)
     }
 }
 
-/* RLIMIT_CORE keeps a job's secrets out of core files and core handlers ("|..."), but not out of a
- * core socket ("@..."). */
+/* Warns if the kernel sends core dumps to a socket (core_pattern "@..."). RLIMIT_CORE keeps a job's
+ * secrets out of core files and core handlers ("|..."), but not out of such a socket. */
 static void core_row(struct cli_doctor *d)
 {
     char text[256] = "";
@@ -184,7 +185,9 @@ static void ids_row(struct cli_doctor *d, const struct settings *s)
     static const char *const files[] = { "/etc/subuid", "/etc/subgid" };
     uint64_t base = s->sandbox.uid_base;
     uint64_t slots = s->node.slots != 0 ? s->node.slots : SLOTS_GUESS;
-    slots += slots + settings_idle_workers(s, slots); /* workers have slots of their own */
+    /* Each sandbox has a slot with its own range of ids. Add the slots of workers, which are
+     * separate from those of runs. */
+    slots += slots + settings_idle_workers(s, slots);
     uint64_t len = (slots + 1) * IDS_PER_SLOT;
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         AUTO_BUF struct buf text = BUF_INIT(1024 * 1024);

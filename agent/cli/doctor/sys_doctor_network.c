@@ -82,8 +82,8 @@ static int try_nft(void)
     return ask(NETLINK_NETFILTER, &out);
 }
 
-/* These two run in a child process, in a new network namespace that vanishes when the child exits.
- */
+/* These two run try_veth() and try_nft() in a new network namespace. Call them in a child process,
+ * so that the namespace vanishes when it exits. */
 static int try_veth_apart(const struct settings *s)
 {
     return unshare(CLONE_NEWNET) == 0 ? try_veth() : errno;

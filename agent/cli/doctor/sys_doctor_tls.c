@@ -1,4 +1,5 @@
-/* doctor: the node's certificate, its key, the authorities that it trusts, and its proxies. */
+/* The checks of `agent doctor` for the node's certificate, its key, the certificate authorities
+ * that it trusts, and its proxies. */
 #include <fcntl.h>
 #include <string.h>
 

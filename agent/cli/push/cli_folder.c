@@ -1,10 +1,11 @@
 /*
- * A directory's small entries stay in its layer. These parts move to layers of their own:
+ * Divides a folder that is to be pushed into image layers; see cli_folder.h. A directory's small
+ * entries stay in the directory's layer. These move to layers of their own:
  *
  *   - each large file and each large directory, which is then divided in the same way;
  *   - small entries of one kind (one file extension, or directories) that are large together.
  *
- * Directories nearer to the top are divided first, as long as layers are left.
+ * Directories nearer to the top are divided first, until CLI_FOLDER_LAYERS_MAX layers are used.
  */
 #include "agent/cli/push/cli_folder.h"
 
@@ -13,7 +14,8 @@
 
 enum {
     LARGE_BYTES = 256 * 1024,
-    /* more large files or directories than this in one directory share this many layers */
+    /* If a directory has more large files, or more large subdirectories, than this, they are spread
+     * over this many layers by a hash of their names. */
     SHARED_LAYERS = 8,
     KINDS_MAX = 64,
     TEXT_MAX = 512 * 1024 * 1024,
@@ -79,8 +81,9 @@ int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str p
 
 struct division {
     struct cli_folder *folder;
-    unsigned layers;                     /* the number of layers assigned so far */
-    size_t queue[CLI_FOLDER_LAYERS_MAX]; /* the directories that have a layer of their own */
+    unsigned layers; /* the number of layers assigned so far */
+    /* entry indexes of the directories to divide: those that have a layer of their own */
+    size_t queue[CLI_FOLDER_LAYERS_MAX];
     size_t queue_len;
 };
 
@@ -88,10 +91,10 @@ struct division {
 struct group {
     struct str kind;
     uint64_t bytes;
-    uint32_t layer; /* the layer's bit; 0: not assigned yet */
+    uint32_t layer; /* a bit of cli_entry.layers; 0: not assigned yet */
 };
 
-/* Returns the bit of a new layer, or 0 if none is left. */
+/* Allocates a layer. Returns its bit for cli_entry.layers, or 0 if all layers are used. */
 static uint32_t layer_new(struct division *d)
 {
     return d->layers < CLI_FOLDER_LAYERS_MAX ? UINT32_C(1) << d->layers++ : 0;
@@ -103,7 +106,8 @@ static struct str name_of(const struct cli_folder *f, const struct cli_entry *x)
     return str_slice(path, (size_t)(str_rfind(path, '/') + 1), SIZE_MAX);
 }
 
-/* Finds or adds the group of a small entry. Returns NULL if the directory has too many kinds. */
+/* Finds or adds the group for a small entry's kind: its file extension, or "/" for a directory.
+ * Returns NULL if all KINDS_MAX groups are taken by other kinds. */
 static struct group *group_of(const struct cli_folder *f, const struct cli_entry *x,
                               struct group groups[KINDS_MAX])
 {
@@ -175,8 +179,8 @@ static void divide_large(struct division *d, size_t dir, enum ustar_type type)
     }
 }
 
-/* Entries without a layer get their directory's. Then a directory that is not empty is in exactly
- * the layers of its entries. */
+/* Gives each entry that has no layer yet that of its directory. Then puts each directory that is
+ * not empty into exactly the layers of its entries. */
 static void inherit(const struct cli_folder *f)
 {
     for (size_t dir = 0; dir < cli_folder_len(f); dir++) {

@@ -26,7 +26,8 @@ struct cli_entry {
     enum ustar_type type;
     uint32_t mode;               /* the permission bits in the image */
     struct cli_file_stamp stamp; /* set for regular files only */
-    size_t path_at, path_len;    /* in cli_folder.text; a NUL and a link's target follow */
+    /* the path's place in cli_folder.text; a NUL and a link's target follow it there */
+    size_t path_at, path_len;
     size_t link_len;
     size_t end; /* the index after this entry's last descendant */
     /* Set by cli_folder_divide(): */
@@ -35,8 +36,8 @@ struct cli_entry {
     uint32_t layers;
 };
 
-/* Entry 0 is the folder itself, with an empty path. Each directory is followed by all that is in
- * it, sorted by name. */
+/* The tree of a folder's files, as an array of struct cli_entry. Entry 0 is the folder itself, with
+ * an empty path. Each directory is followed by all that is in it, sorted by name. */
 struct cli_folder {
     struct buf entries, text;
 };
@@ -44,16 +45,17 @@ struct cli_folder {
 void cli_folder_init(struct cli_folder *f);
 void cli_folder_release(struct cli_folder *f);
 size_t cli_folder_len(const struct cli_folder *f);
-/* valid until the next add */
+/* Returns entry i. The pointer is valid until the next cli_folder_add(). */
 struct cli_entry *cli_folder_at(const struct cli_folder *f, size_t i);
-/* NUL-terminated */
+/* Returns the entry's path within the folder, NUL-terminated. */
 struct str cli_folder_path(const struct cli_folder *f, const struct cli_entry *x);
 struct str cli_folder_link(const struct cli_folder *f, const struct cli_entry *x);
 /* Adds an entry with the type, mode and stamp of *x. The caller sets a directory's `end` after
  * adding its entries. Returns -ENOBUFS if there are too many entries, or -ENOMEM. */
 int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str path,
                    struct str link);
-/* Assigns all entries to layers. Afterwards entry 0 has the bits of all non-empty layers. */
+/* Assigns all entries to image layers, in cli_entry.layers. Afterwards entry 0, the folder itself,
+ * has the bits of all non-empty layers. */
 void cli_folder_divide(struct cli_folder *f);
 
 #endif

@@ -28,7 +28,8 @@ static uint32_t char_next(struct str s, size_t *at, bool utf8)
     return c;
 }
 
-/* Is c in the POSIX class of this name? -1: there is no such class. */
+/* Returns 1 if c is in the POSIX character class `name`, such as "digit"; 0 if not; -1 if there is
+ * no such class. */
 static int class_has(struct str name, uint32_t c)
 {
     static const struct {
@@ -178,8 +179,8 @@ static bool is_well_formed(struct str pattern, bool docker)
     return true;
 }
 
-/* ends[i] says whether the pattern so far can match the first i bytes of the path. match_stars()
- * and match_char() each extend that pattern by one token. */
+/* Advances the match over one star token ("*" or "**"). ends[i] says whether the pattern's tokens
+ * so far can match the first i bytes of the path; it is updated in place. */
 static void match_stars(enum token_kind kind, struct str path, bool *ends)
 {
     bool begun = false;
@@ -193,7 +194,8 @@ static void match_stars(enum token_kind kind, struct str path, bool *ends)
     }
 }
 
-/* Returns false if the pattern can no longer match. */
+/* Advances ends[] as match_stars() does, but over a token that matches one character: a literal,
+ * "?" or a set. Returns false if the pattern can no longer match. */
 static bool match_char(enum token_kind kind, struct str token, struct str path, bool docker,
                        bool *ends)
 {
@@ -218,7 +220,8 @@ static bool match_char(enum token_kind kind, struct str token, struct str path, 
     return any;
 }
 
-/* For Docker, a pattern that matches a directory matches all below it. */
+/* Does the pattern match the path? With Docker's rules it also does if it matches one of the path's
+ * parent directories. */
 static bool matches(struct str pattern, struct str path, bool docker)
 {
     bool ends[CLI_IGNORE_PATH_MAX + 1];
@@ -277,8 +280,9 @@ static void git_line(struct str line, struct rule *r, struct buf *out)
     (void)buf_addstr(out, str_slice(line, str_starts(line, "/") ? 1 : 0, SIZE_MAX));
 }
 
-/* Docker normalises a pattern like a path: empty components and "." are dropped, and ".." removes
- * the previous component. */
+/* Parses a line of .dockerignore into *r, and appends its pattern to out. Docker normalises a
+ * pattern like a path: empty components and "." are dropped, and ".." removes the previous
+ * component. */
 static void docker_line(struct str line, struct rule *r, struct buf *out)
 {
     struct str part;

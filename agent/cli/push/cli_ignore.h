@@ -33,12 +33,14 @@ void cli_ignore_release(struct cli_ignore *ig);
  * including the final "/", in the paths that will be matched. Returns -EINVAL (e names the line),
  * -E2BIG or -ENOMEM. */
 int cli_ignore_add(struct cli_ignore *ig, size_t dir_len, struct str file, struct err *e);
-/* Drops the rules of directories whose dir_len is at least this. */
+/* Call this on leaving a directory. Drops the rules that were added with this dir_len or a greater
+ * one: those of the directory and its subdirectories. */
 void cli_ignore_leave(struct cli_ignore *ig, size_t dir_len);
 /* Is the path ignored? With git's rules, the caller must not pass a path below an ignored
  * directory. */
 bool cli_ignore_matches(const struct cli_ignore *ig, struct str path, bool is_dir);
-/* Could a rule include something below this ignored directory? */
+/* Could a "!" rule include a path below this ignored directory again? If so, the directory must
+ * still be scanned. */
 bool cli_ignore_may_include(const struct cli_ignore *ig, struct str dir);
 
 #endif

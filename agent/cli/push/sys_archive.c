@@ -65,8 +65,8 @@ static int add_entry(struct cli_archive *a, const char *name, const char *link, 
     int rc = map_add(&a->members, str_of(entry->name), entry);
     if (rc != 0) {
         mem_free(entry);
-        /* A full index is not an error: only a root file system has so many members, and that is
-         * pushed as a whole. */
+        /* A full index (-ENOBUFS) is not an error: only the tar file of a root file system has so
+         * many members, and that is pushed as a whole, without looking members up. */
         return rc == -ENOBUFS ? 0 : err_set(e, rc, "read the archive");
     }
     return 0;

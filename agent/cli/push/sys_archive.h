@@ -47,8 +47,8 @@ bool cli_archive_has(const struct cli_archive *a, const char *name);
 int cli_archive_read(const struct cli_archive *a, const char *name, size_t max, struct buf *out,
                      struct err *e);
 
-/* Decompresses in_fd to out_fd if it is gzip (all members) or zstd (all frames), as its magic
- * number shows. Other data is not copied. With out_fd -1, only *ret_compressed is set. */
+/* Decompresses in_fd to out_fd if its magic number shows gzip or zstd, including any concatenated
+ * streams. Other data is not copied. With out_fd -1, only *ret_compressed is set. */
 int cli_unzip(int in_fd, int out_fd, bool *ret_compressed, struct err *e);
 
 #endif

@@ -1,7 +1,8 @@
 /*
- * Handles "code" in a job's document. The folder is pushed under a tag that is derived from the
- * image's digest, and the node gets a document with that image. So changed code makes a new
- * revision, unchanged code does not, and the push alone changes no job.
+ * Handles the member "code" of a job's document, which names a local folder and a base image to put
+ * it on. The resulting image is pushed under a tag that is derived from its digest, and the node
+ * gets a document with that image. So a changed folder makes a new revision of the job, an
+ * unchanged one does not, and the push alone changes no job.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -11,7 +12,7 @@
 #include "agent/cli/push/sys_push_folder.h"
 #include "common/mem.h"
 
-enum { TAGS_KEPT = 10 }; /* as many as the revisions that a node keeps */
+enum { TAGS_KEPT = 10 }; /* image tags kept per job: as many as a node keeps revisions */
 
 /* ---- before the document is applied ---- */
 
@@ -37,7 +38,8 @@ static int code_check(const struct json *code, struct err *e)
                          "code.from: is missing; name the base image, such as python:3");
 }
 
-/* The repository is that of "image", or else the job's name in lower case. */
+/* Sets the repository and tag in *ret from the document's "image". Without "image", the repository
+ * is the job's name in lower case. */
 static int names_read(const struct json *document, struct cli_code *ret, struct err *e)
 {
     const struct json *image = json_given(document, "image");
@@ -70,8 +72,9 @@ static int names_read(const struct json *document, struct cli_code *ret, struct 
     return 0;
 }
 
-/* Resolves the code's dir relative to the document's file, or to the working directory if the
- * document came through stdin or a pipe. */
+/* Appends the path of the folder `dir` (the document's code.dir). A relative one starts at the
+ * directory of the document's file, or at the working directory if the document came through stdin
+ * or a pipe. */
 static void dir_write(const char *file, const char *dir, struct buf *out)
 {
     const struct str path = str_of(file);
@@ -123,7 +126,8 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
     if (rc != 0) {
         return rc;
     }
-    /* Jobs that share a repository must not remove each other's tags. */
+    /* Choose the tag's prefix. It is the job's name unless the repository already has that name, so
+     * that jobs that share a repository do not remove each other's old tags. */
     const bool is_own = strcmp(name, ret->image.repository) == 0;
     (void)snprintf(prefix, sizeof prefix, "%.63s%c", is_own ? "code" : name, is_own ? '-' : '.');
     dir_write(file, json_text(code, "dir"), &dir);
@@ -169,7 +173,8 @@ struct earlier {
     int64_t pushed_us;
 };
 
-/* Is this entry of the node's list another version of the same job's code? */
+/* Is `image`, an entry of the node's image list, from another push of the same job's folder as
+ * `now`? Its tag then has the same prefix, followed by the first digits of its own digest. */
 static bool is_earlier(const struct image_ref *now, const struct json *image)
 {
     const struct str tag = json_slice(image, "tag");
@@ -193,8 +198,8 @@ static int newest_first(const void *a, const void *b)
     return strcmp(x->tag, y->tag);
 }
 
-/* Removes all but the newest TAGS_KEPT code tags of the job. The images stay for queued runs, as
- * they do when a tag is moved. */
+/* Removes all but the newest TAGS_KEPT of the tags that pushes of this job's folder have created.
+ * The images stay for queued runs, as they do when a tag is moved. */
 static int old_tags_remove(struct cli_ctx *ctx, const struct image_ref *now, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;

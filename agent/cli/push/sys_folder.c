@@ -38,7 +38,8 @@ struct cli_file_stamp cli_file_stamp_of(const struct stat *st)
 
 /* ---- rules ---- */
 
-/* Adds the rules of the directory that the first dir_len bytes of s->path name. */
+/* Reads the .gitignore or .dockerignore in the open directory `dir`, and adds its rules. The first
+ * dir_len bytes of s->path name that directory. */
 static int rules_read(struct scan *s, int dir, size_t dir_len, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(CLI_IGNORE_BYTES_MAX + 1);
@@ -77,8 +78,9 @@ static ptrdiff_t work_tree_of(struct str path)
     return -1;
 }
 
-/* In a git work tree the .gitignore files above the folder count too. If they ignore the folder
- * itself, such as dist/, the user has overruled them by naming it. */
+/* If the folder `dir` is inside a git work tree, adds the rules of the .gitignore files above it.
+ * If they ignore the folder itself, such as dist/, they are dropped: the user has overruled them by
+ * naming it. */
 static int rules_above_read(struct scan *s, const char *dir, struct err *e)
 {
     char real[PATH_MAX];
@@ -105,12 +107,12 @@ static int rules_above_read(struct scan *s, const char *dir, struct err *e)
     return 0;
 }
 
-/* Python uses a .pyc file without reading the source if the source's time and size match, or if it
- * was compiled as "unchecked". Only .pyc files that check the source's hash are safe and useful in
- * an image. */
+/* Is this a .pyc file that Python checks against its source's hash? Only those are safe and useful
+ * in an image. Python uses any other without reading the source: if the source's time and size
+ * match, or if it was compiled as "unchecked". */
 static bool is_checked_pyc(int dir, const char *name)
 {
-    enum { FLAGS_AT = 4, CHECKED_HASH = 3 }; /* PEP 552 */
+    enum { FLAGS_AT = 4, CHECKED_HASH = 3 }; /* offset and value of the .pyc flags (PEP 552) */
     unsigned char head[FLAGS_AT + 1];
     AUTO_FD int fd = openat(dir, name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
 
@@ -120,8 +122,9 @@ static bool is_checked_pyc(int dir, const char *name)
 
 /* ---- the scan ---- */
 
-/* Files belong to root in the image, but the job may run as any user. So everyone may read them,
- * and execute what the owner may. Set-id bits are dropped, as they would grant root's rights. */
+/* Returns a file's type and mode for the image. Files belong to root there, but the job may run as
+ * any user. So everyone may read them, and execute what the owner may. Set-id bits are dropped, as
+ * they would grant root's rights. */
 static struct cli_entry entry_of(const struct stat *st)
 {
     const uint32_t mode = (st->st_mode & 01777) | 0444;
@@ -163,7 +166,8 @@ static int add(struct scan *s, int dir, const char *name, const struct stat *st,
 
 static int scan_dir(struct scan *s, int dir, size_t dir_len, unsigned depth, struct err *e);
 
-/* With only_if_filled, the directory is dropped again if none of its entries is included. */
+/* Scans the subdirectory `name`, whose own entry was just added to s->folder. With only_if_filled,
+ * that entry is removed again if nothing in the subdirectory is included. */
 static int scan_subdir(struct scan *s, int dir, const char *name, bool only_if_filled,
                        unsigned depth, struct err *e)
 {

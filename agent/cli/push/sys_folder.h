@@ -22,9 +22,10 @@ struct cli_file_stamp cli_file_stamp_of(const struct stat *st);
 
 /* ---- sys_folder_tar.c ---- */
 
-/* One layer of a folder. It borrows the folder, the descriptor and the text of `at`. */
+/* Describes one image layer of a folder. The folder, the descriptor and the text of `at` are
+ * borrowed. */
 struct cli_layer {
-    const struct cli_folder *folder; /* after cli_folder_divide() */
+    const struct cli_folder *folder; /* already divided by cli_folder_divide() */
     int fd;                          /* the folder's open directory */
     struct str at;                   /* the folder's path in the image, without "/" at either end */
     uint32_t layer;                  /* one bit of cli_entry.layers */

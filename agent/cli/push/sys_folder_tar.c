@@ -1,4 +1,5 @@
-/* The tar file of one layer of a folder, and the cache of the digests of such files. */
+/* Produces the tar file for one image layer of a local folder, and caches the digests of such tar
+ * files. */
 #include <errno.h>
 #include <fcntl.h>
 #include <unistd.h>
@@ -10,8 +11,11 @@
 
 enum {
     CHUNK = 256 * 1024,
-    MTIME_S = 315619200, /* 2 January 1980: a zip file can hold this time in any time zone */
-    MTIME_BITS = 30,     /* a hash of this many bits, added to MTIME_S, stays before 2015 */
+    /* the files' time in the tar file: 2 January 1980, which a zip file can hold in any time zone
+     */
+    MTIME_S = 315619200,
+    /* python_mtime() adds a hash of this many bits to MTIME_S; the sum stays before 2015 */
+    MTIME_BITS = 30,
     CACHED_BYTES_MIN = 256 * 1024,
     CACHE_SLOTS = 16384,
 };
@@ -58,9 +62,9 @@ static bool is_unchanged(int fd, const struct cli_entry *x)
     return memcmp(&now, &x->stamp, sizeof now) == 0;
 }
 
-/* Python treats a compiled file as valid while its source has the same time and size. If all files
- * had one fixed time, an edit that keeps the size would run old code wherever compiled files
- * outlive a run. So a Python file's time is derived from its content. */
+/* Derives a Python file's modification time in the image from a hash of its content. Python treats
+ * a compiled file as valid while its source has the same time and size. With one fixed time for all
+ * files, a change that keeps the size would run old code wherever compiled files outlive a run. */
 static int python_mtime(int fd, uint64_t *ret_s)
 {
     AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
@@ -206,7 +210,7 @@ static int hash_layer(const struct cli_layer *layer, struct digest_ctx *hash,
     return (int)n;
 }
 
-/* ---- the cache: one file of CACHE_SLOTS slots, in which a newer layer replaces an older ---- */
+/* ---- the digest cache: a file of CACHE_SLOTS hash slots; a collision overwrites ---- */
 
 struct slot {
     uint8_t key[32], digest[32];
@@ -214,16 +218,18 @@ struct slot {
     uint8_t check[8]; /* checksum of the other members, to detect a torn write */
 };
 
-/* Is the file old enough to trust its stamp? A file that was written a moment ago could be written
- * again within the same timestamp tick. */
+/* Was the file last changed long enough ago that its metadata (the stamp) will show any further
+ * change? A file that was written a moment ago could be written again within the same timestamp
+ * tick. */
 static bool has_settled(const struct cli_file_stamp *stamp, int64_t now_us)
 {
     const int64_t tick_us = stamp->ctime_ns % 1000000000 != 0 ? 50000 : 2000000;
     return stamp->ctime_ns / 1000 < now_us - tick_us;
 }
 
-/* Computes the cache key: a hash of everything that the layer depends on, with stamps instead of
- * contents. Returns false if the layer is too small or too fresh to cache. */
+/* Computes the layer's key in the digest cache: a hash of everything that its tar file depends on,
+ * with the files' metadata in place of their contents. Returns false if the layer is too small to
+ * cache, or a file has changed too recently. */
 static bool key_make(const struct cli_layer *layer, struct digest_ctx *hash, struct digest *ret)
 {
     const struct cli_folder *f = layer->folder;

@@ -53,7 +53,8 @@ static int push_blob(struct push *p, const char *member, const struct digest *d,
     return rc == 0 ? 0 : err_prefix(e, "blob %s", digest_format(d, text));
 }
 
-/* The tag, or the digest when the name has none. */
+/* Returns the reference to upload a manifest under: the target's tag, or the digest d if the target
+ * has no tag. */
 static const char *reference_of(const struct push *p, const struct digest *d,
                                 char text[DIGEST_TEXT_CAP])
 {
@@ -77,8 +78,9 @@ static const struct json *image_of(const struct json *list, const char *digest)
     return NULL;
 }
 
-/* Reports the node's analysis. A 32-bit entrypoint is an error, as no node could run the image.
- * Files whose owner is replaced by nobody get a notice. */
+/* Reports what the node found when it analysed the pushed image. A 32-bit entrypoint is an error,
+ * as no node could run the image. A notice is printed if files have owner ids above 65535, which
+ * become the user "nobody" in a run. */
 static int facts_say(struct push *p, const struct json *facts, struct err *e)
 {
     char name[IMAGE_REF_CAP];
@@ -204,7 +206,8 @@ static bool is_partial(struct push *p, const struct image_manifest *index)
     return false;
 }
 
-/* If *d is a partial index, replaces it by the manifest for this machine's platform. */
+/* If *d is a multi-platform index of which the archive lacks some platforms, replaces *d by the
+ * manifest for this machine's platform. */
 static int narrow(struct push *p, struct image_descriptor *d, struct err *e)
 {
     AUTO_BUF struct buf document = BUF_INIT(IMAGE_MANIFEST_MAX);

@@ -27,7 +27,7 @@ struct pushing {
     size_t layers_len;
     struct image_extended images[IMAGE_PLATFORMS_MAX];
     size_t images_len;
-    struct image_document index; /* empty if the base is a single image */
+    struct image_document index; /* the multi-platform index; empty if the base is a single image */
 };
 
 static void pushing_release(struct pushing *p)

@@ -36,9 +36,9 @@ int cli_cmd_push_folder(struct cli_ctx *ctx); /* returns the exit code */
 
 /* ---- sys_code.c ---- */
 
-/* What was pushed for one document. */
+/* The image that was pushed for the "code" folder of one job document. */
 struct cli_code {
-    struct image_ref image; /* an empty repository: nothing was pushed */
+    struct image_ref image; /* its repository is "" if nothing was pushed */
     bool is_index;
     char named_tag[IMAGE_TAG_MAX + 1]; /* the tag in the document's "image"; "": none */
 };
@@ -48,8 +48,9 @@ struct cli_code {
  * document's path. */
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
                   struct cli_code *ret, struct json_doc **ret_doc, struct err *e);
-/* Call this after the document has been applied. It sets the tag that the document names, and
- * removes the job's oldest tags. A failure is only a warning. */
+/* Finishes cli_code_push() after the job document has been applied: points the tag that the
+ * document's "image" names at the pushed image, and removes the oldest tags of the job's earlier
+ * pushes. A failure is only a warning. */
 void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code);
 
 #endif

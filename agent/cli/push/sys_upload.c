@@ -24,8 +24,9 @@ int cli_upload_has(struct cli_upload *u, const struct digest *d, bool *ret_there
     return rc;
 }
 
-/* Starts an upload. Sets *ret_mounted if the node mounted the blob from another repository;
- * otherwise location is where to send it. */
+/* Asks the registry to start the upload of blob d. Sets *ret_mounted if the node already had it in
+ * another repository and has linked it into this one; otherwise location receives the URL path to
+ * send it to. */
 static int open_upload(struct cli_upload *u, const struct digest *d, struct buf *location,
                        bool *ret_mounted, struct err *e)
 {

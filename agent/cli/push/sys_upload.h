@@ -16,7 +16,8 @@ struct cli_upload {
 
 /* Checks whether the repository has the blob, and counts the blob in u->blobs. */
 int cli_upload_has(struct cli_upload *u, const struct digest *d, bool *ret_there, struct err *e);
-/* Uploads a blob from the source, unless the node can mount it from another repository. */
+/* Uploads a blob whose bytes come from source(), unless the node can reuse its copy in another
+ * repository. */
 int cli_upload_blob(struct cli_upload *u, const struct digest *d, uint64_t size,
                     cli_source_fn *source, void *source_arg, struct err *e);
 /* Uploads a blob that is in memory, unless the repository has it. */

@@ -132,7 +132,7 @@ static void bytes_cell(struct cli_table *t, double bytes)
     cli_table_cell(t, CLI_PLAIN, buf_str(&b));
 }
 
-/* A size, or "-" if the member is missing. */
+/* Adds a cell with the size in the member `key`, or "-" if that is missing. */
 static void known_bytes_cell(struct cli_table *t, const struct json *o, const char *key)
 {
     bytes_cell(t, cli_json_null(o, key) ? -1 : cli_json_num(o, key));
@@ -143,7 +143,7 @@ static void text_cell(struct cli_table *t, struct str s)
     cli_table_cell(t, CLI_PLAIN, s.n > 0 ? s : STR("-"));
 }
 
-/* A timestamp without its fraction of a second. */
+/* Adds a cell with a timestamp, without its fraction of a second. */
 static void moment_cell(struct cli_table *t, struct str time)
 {
     ptrdiff_t dot = str_find(time, '.');
@@ -169,7 +169,7 @@ static void finish(struct cli_view *v, struct cli_table *t)
     cli_table_release(t);
 }
 
-/* How long the run took, or has been running. */
+/* Adds a cell that says how long the run took, or has been running. */
 static void time_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(64);
@@ -187,7 +187,8 @@ static void time_cell(struct cli_view *v, struct cli_table *t, const struct json
     cli_table_cell(t, CLI_PLAIN, buf_str(&b));
 }
 
-/* "exit 3", "signal 9", the reason, or what a queued run waits for: "in 10m", "for rate". */
+/* Adds the RESULT cell of a run: how it ended ("exit 3", "signal 9", or its reason), its progress,
+ * or what a queued run waits for ("in 10m", "for rate"). */
 static void result_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
 {
     struct str reason = cli_json_str(run, "reason");
@@ -223,7 +224,8 @@ static struct str job_or_image(const struct json *run)
     return job.n > 0 ? job : cli_json_str(run, "image");
 }
 
-/* Does another run of this depth follow, under the same parent? */
+/* For drawing the tree of `inspect --tree`: does a run of this depth follow `run` in the list,
+ * before the tree returns to a lesser depth? */
 static bool has_sibling(const struct json *run, int depth)
 {
     for (run = run->next; run != NULL && cli_json_num(run, "depth") > depth; run = run->next) {
@@ -231,7 +233,8 @@ static bool has_sibling(const struct json *run, int depth)
     return run != NULL && cli_json_num(run, "depth") >= depth;
 }
 
-/* The run's id, after the lines of a tree if the run has a depth in a chain. */
+/* Adds a cell with the run's id. A run with a "depth" (`inspect --tree`) gets the tree's branch
+ * lines before its id. */
 static void id_cell(struct cli_table *t, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
@@ -358,7 +361,8 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
         number_cell(&t, job, "revision");
         text_cell(&t, cli_json_str(job, "image"));
         for (size_t i = 0; i < 3; i++) {
-            /* A size or a time may be given as text or as a number. */
+            /* Print a limit that the document gives as text unchanged, and a number with its unit.
+             */
             static const char *const keys[] = { "memory", "cpus", "timeout" };
             const struct json *value = json_get(job, keys[i]);
             struct str s = { NULL, 0 };
@@ -384,7 +388,7 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
     finish(v, &t);
 }
 
-/* Short names of the node's processor capabilities that matter for placement. */
+/* Adds a cell with short names of the node's processor capabilities that matter for placement. */
 static void caps_cell(struct cli_table *t, const struct json *node)
 {
     static const struct {
@@ -419,7 +423,8 @@ static void data_cells(struct cli_table *t, const struct json *node)
     text_cell(t, buf_str(&b));
 }
 
-/* The DISK and HAS columns appear only if a node lists volumes; in a status response none does. */
+/* Prints the table of nodes. The DISK and HAS columns appear only if some node has the member
+ * "volumes", which none has in the response for `agent status`. */
 static void nodes_table(struct cli_view *v, const struct json *nodes)
 {
     const char *heads[] = { "NODE",    "5ADDRESS", "STATE",  "1CLASS", "4CAN",   ">CPUS",
@@ -454,7 +459,7 @@ static void nodes_table(struct cli_view *v, const struct json *nodes)
         text_cell(&t, cli_json_str(node, "version"));
         double up = cli_json_num(node, "uptime_seconds");
         age_cell(v, &t, up > 0 && up < 1e12 ? v->now_us - (int64_t)(up * 1e6) : 0);
-        /* KNOWN: the age of this information about the node. */
+        /* The column KNOWN: the age of this information about the node. */
         double age = cli_json_null(node, "age_seconds") ? -1 : cli_json_num(node, "age_seconds");
         age_cell(v, &t, age >= 0 && age < 1e12 ? v->now_us - (int64_t)(age * 1e6) : 0);
         if (data) {
@@ -613,7 +618,8 @@ void cli_view_table(struct cli_view *v, const struct json *list)
     finish(v, &t);
 }
 
-/* What a trigger waits for, in one cell. */
+/* Returns the text for a trigger's WHEN column: the member that says what makes it fire, such as a
+ * schedule's "cron"; or "-". */
 static struct str trigger_when(const struct json *t)
 {
     static const char *const members[] = { "cron", "verify", "mqtt", "node", "type", "on" };
@@ -801,7 +807,7 @@ void cli_view_secrets(struct cli_view *v, const struct json *list)
     finish(v, &t);
 }
 
-/* "repository:tag", or "repository@digest" where there is no tag. */
+/* Appends the image's name: "repository:tag", or "repository@digest" if it has no tag. */
 static void image_name(struct buf *out, const struct json *image)
 {
     struct str tag = cli_json_str(image, "tag");
@@ -810,7 +816,7 @@ static void image_name(struct buf *out, const struct json *image)
     cli_text_safe(out, tag.n > 0 ? tag : cli_json_str(image, "digest"));
 }
 
-/* The architecture or x86-64 level that the image's program needs. */
+/* Adds a cell with the architecture or x86-64 level that the image's program needs. */
 static void needs_cell(struct cli_table *t, const struct json *programs)
 {
     AUTO_BUF struct buf platforms = BUF_INIT(1024);

@@ -19,8 +19,8 @@ static struct buf *thing(struct attention *a, enum cli_colour colour, const char
     return &a->lines;
 }
 
-/* Lists missing, dead and suspect nodes. A node that drains or has left is not a problem: its
- * operator asked for that. */
+/* Adds a line for each missing, dead or suspect node, up to NODES_SHOWN. A node that drains or has
+ * left is not a problem: its operator asked for that. */
 static void add_nodes(struct attention *a, const struct json *status)
 {
     size_t silent = 0;
@@ -76,7 +76,8 @@ static const struct json *find(const struct json *first, const char *key, struct
     return first;
 }
 
-/* A failure counts for an hour, and beyond that until its job has a newer run. */
+/* Is this failed run still worth reporting? It is for an hour, and beyond that until its job has a
+ * newer run. */
 static bool still_counts(const struct json *status, const struct json *run, int64_t now_us)
 {
     const struct json *job = find(json_first(status, "jobs"), "name", cli_json_str(run, "job"));

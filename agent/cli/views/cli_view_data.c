@@ -27,7 +27,8 @@ void cli_data_offered(struct buf *out, const struct json *node)
                            read_only ? "(ro)" : "");
         }
     }
-    /* Devices of one kind are adjacent in the list. */
+    /* Devices of one kind are adjacent in the list, so write their count at the last of each kind.
+     */
     for (const struct json *d = json_first(node, "devices"); d != NULL; d = d->next) {
         usable += cli_json_null(d, "out") ? 1 : 0;
         if (usable != 0 && !str_eq(cli_json_str(d, "kind"), cli_json_str(d->next, "kind"))) {

@@ -1,7 +1,9 @@
-/* `agent history`: prints a line for each time step in which the cluster had slots. */
+/* `agent history`: prints a line for each time step in which the cluster had slots (places to
+ * execute a run). */
 #include "agent/cli/cli_internal.h"
 
-/* Sums a bucket's member `key` over all node classes. */
+/* Sums the member `key` of one time step's record, which has a number for each node class (nodes
+ * with the same processor). */
 static double sum_of(const struct json *bucket, const char *key)
 {
     const struct json *classes = json_get(bucket, key);

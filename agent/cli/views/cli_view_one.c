@@ -264,7 +264,8 @@ static void run_network(struct cli_view *v, const struct json *r)
     row(v, "network", buf_str(&b));
 }
 
-/* Prints the run's CPU cache use, memory bandwidth and class of service. */
+/* Prints the run's CPU cache use, its memory bandwidth, and the class of service (its share of that
+ * cache) that it ran in. */
 static void run_cache(struct cli_view *v, const struct json *r)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);
@@ -386,7 +387,8 @@ static void run_resources(struct cli_view *v, const struct json *run)
     }
     AUTO_BUF struct buf b = BUF_INIT(1024);
     cli_text_seconds(&b, cli_json_num(r, "cpu_seconds"));
-    /* Records of release 0.3.0 have 0 for what was not measured. */
+    /* Show the split into user and system time only if it was measured. Records of release 0.3.0
+     * have 0 for what was not. */
     if (cli_json_num(r, "cpu_user_seconds") + cli_json_num(r, "cpu_system_seconds") > 0) {
         (void)buf_adds(&b, " (user ");
         cli_text_seconds(&b, cli_json_num(r, "cpu_user_seconds"));
@@ -647,8 +649,8 @@ static void job_each(struct cli_view *v, const char *name, const struct json *li
     }
 }
 
-/* Prints a job's worker settings: "lambda, idle_timeout 5m 0s, init_timeout 1m 0s", and any others
- * that are not the default. */
+/* Prints the "worker" settings of a job document on one line, e.g. "lambda, idle_timeout 5m 0s,
+ * init_timeout 1m 0s", followed by any others that are not the default. */
 static void job_worker(struct cli_view *v, const struct json *worker)
 {
     AUTO_BUF struct buf b = BUF_INIT(1024);

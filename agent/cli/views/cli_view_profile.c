@@ -68,7 +68,8 @@ void cli_view_profiles(struct cli_view *v, const struct json *root)
     }
 }
 
-/* Adds a cell such as "aes sha avx2, 32 MiB cache, 2.4 GHz". */
+/* Adds a cell with the processor features of a node class, such as "aes sha avx2, 32 MiB cache, 2.4
+ * GHz". */
 static void features_cell(struct cli_table *t, const struct json *class_)
 {
     AUTO_BUF struct buf b = BUF_INIT(256);
@@ -93,8 +94,9 @@ static void features_cell(struct cli_table *t, const struct json *class_)
     cli_table_cell(t, CLI_PLAIN, b.len > 0 ? buf_str(&b) : STR("-"));
 }
 
-/* Appends the name of the class's processor, not yet escaped. The class id is added if two classes
- * have the same name, and is used alone if no node of the class is left to supply the name. */
+/* Appends the processor's name for a node class (the nodes that have the same processor); the
+ * caller escapes it. The class id is added if two classes have the same name, and is used alone if
+ * no node of the class is left to supply the name. */
 static void class_name(struct buf *out, const struct json *root, const struct json *class_)
 {
     const struct str brand = cli_json_str(class_, "brand");
@@ -233,7 +235,8 @@ static void limits(struct cli_view *v, const struct json *root)
     }
 }
 
-/* For a job with a profile_key, prints a row for each value of the key. */
+/* If the job groups its runs by a payload field or header (its "profile_key"), prints a table with
+ * a row for each value of that field. */
 static void keys(struct cli_view *v, const struct json *root)
 {
     static const char *const heads[] = { "KEY", ">RUNS", ">CPU", ">MEMORY", ">LIMIT", NULL };
@@ -372,8 +375,8 @@ static void image_line(struct cli_view *v, const struct json *root)
     }
 }
 
-/* The cold-start time on a node that does not have the image ready. "~" marks a guess: no cold
- * start was measured there yet. */
+/* Adds a cell with the time that the candidate node needs for a cold start, when it does not have
+ * the image ready. "~" marks a guess: no cold start was measured there yet. */
 static void cold_cell(struct cli_table *t, const struct json *candidate)
 {
     AUTO_BUF struct buf b = BUF_INIT(64);
@@ -389,8 +392,8 @@ static void cold_cell(struct cli_table *t, const struct json *candidate)
     cli_table_cell(t, CLI_PLAIN, buf_str(&b));
 }
 
-/* Appends the expected time, like ": 200 ms; no wait", if it has been learned from runs of the job.
- */
+/* Appends how long the run is expected to take on the candidate node, like ": 200 ms; no wait", if
+ * that has been learned from runs of the job. */
 static void expected(struct buf *b, const struct json *candidate)
 {
     double wait = cli_json_num(candidate, "wait_seconds") +
@@ -410,8 +413,8 @@ static void expected(struct buf *b, const struct json *candidate)
     }
 }
 
-/* Prints the reason for the placement in one sentence, for users who do not know the table's terms.
- */
+/* Prints in one sentence why the run was placed on its node, for users who do not know the terms in
+ * the table of candidate nodes. */
 static void reason(struct cli_view *v, const struct json *root)
 {
     static const struct {

@@ -27,7 +27,8 @@ static void bytes_cell(struct cli_table *t, const struct json *last, const char 
     AUTO_BUF struct buf b = BUF_INIT(64);
 
     if (last == NULL || cli_json_null(last, key)) {
-        cli_table_cell(t, CLI_PLAIN, STR("-")); /* not measured yet, or not on that node */
+        /* not measured yet, or that node cannot measure it */
+        cli_table_cell(t, CLI_PLAIN, STR("-"));
         return;
     }
     cli_text_bytes(&b, bytes);
