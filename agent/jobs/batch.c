@@ -137,7 +137,7 @@ int batch_rules_are(struct str line, struct batch_rules *ret, struct err *e)
     AUTO_JSON struct json_doc *doc = NULL;
 
     if (job_json_parse(line, &doc, NULL) != 0) {
-        return 0; /* the error is reported when the line is parsed as a run */
+        return 0; /* not JSON: batch_run() reports that later */
     }
     const struct json *v = json_get(json_root(doc), "batch");
     if (v == NULL) {

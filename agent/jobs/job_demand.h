@@ -12,7 +12,8 @@
 
 struct job_core;
 
-enum { JOB_DEMAND_ROWS_MAX = 64 }; /* requirements with a row of their own */
+/* the most distinct node requirements that get a sum of their own */
+enum { JOB_DEMAND_ROWS_MAX = 64 };
 
 struct job_demand_sum {
     uint64_t runs;
@@ -20,7 +21,8 @@ struct job_demand_sum {
     uint64_t memory_bytes;
 };
 
-/* Sums for each requirement. A zeroed struct means no demand. */
+/* The processors and memory that waiting runs need, summed for each distinct node requirement
+ * (run.requirement). A zeroed struct means no demand. */
 struct job_demand {
     struct job_demand_sum plain; /* runs without a requirement */
     struct job_demand_sum other; /* runs whose requirement did not fit into `rows` */

@@ -1,5 +1,6 @@
-/* job_fields - the parts of the field tables that other folders use. The table of a job's document
- * is in document/job_fields.c, and the table of a run's record is in run_json.c. Pure. */
+/* job_fields - what other folders need from the tables that map struct members to JSON fields. The
+ * table of a job's document is in document/job_fields.c, and the table of a run's record is in
+ * run_json.c. Pure. */
 #ifndef AGENT_JOBS_JOB_FIELDS_H
 #define AGENT_JOBS_JOB_FIELDS_H
 

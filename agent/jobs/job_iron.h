@@ -17,9 +17,10 @@ enum {
 };
 
 #define JOB_IRON_SCHEDULE_LABEL "iron.schedule"
-#define JOB_IRON_PAYLOAD_FILE "iron.payload" /* a decrypted payload, among the run's secrets */
-#define JOB_IRON_CONFIG_FILE "iron.config"   /* the configuration, among the run's secrets */
-/* The label of a run that the /2 API queued for a job without "iron". */
+#define JOB_IRON_PAYLOAD_FILE "iron.payload" /* secret file with a decrypted payload */
+#define JOB_IRON_CONFIG_FILE "iron.config"   /* secret file with the member "config" */
+/* The label that marks a run which IronWorker's API (/2) queued for a job whose document has no
+ * member "iron". */
 #define JOB_IRON_TASK_LABEL "iron.task"
 
 /* The texts are NUL-terminated, "" when they are not set, and live until job_iron_release(). */
@@ -30,8 +31,8 @@ struct job_iron {
     const char *name;    /* the name of the code package, as the client gave it */
     const char *command; /* the command line, as the client gave it */
     struct str config;
-    /* For code uploaded as a zip: the values that the client gave. The zip's files are in the job's
-     * own image. */
+    /* For an IronWorker code package that was uploaded as a zip file: the values that the client
+     * sent with the upload. The zip's files are in the job's own image. */
     const char *image, *runtime, *stack, *file_name;
 };
 
@@ -42,7 +43,8 @@ void job_iron_release(struct job_iron *iron);
 
 /* Is id made of 1 to JOB_IRON_PROJECT_MAX letters, digits, '.', '_' and '-'? */
 bool job_iron_project_ok(struct str id);
-/* Do the job's runs get a CONFIG_FILE? */
+/* Do the job's runs get "iron.config" as a file, named by the variable CONFIG_FILE? They do if the
+ * document has that member and the job has no worker. */
 bool job_iron_has_config(const struct job *j);
 /* Is this the document of a run that IronWorker's clients know as a task? */
 bool job_is_task(const struct job *j);

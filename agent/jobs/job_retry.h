@@ -35,7 +35,8 @@ struct job_budget {
     uint32_t first[2], again[2]; /* [0]: the current window, [1]: the previous window */
 };
 void job_budget_first(struct job_budget *b, uint64_t now_ms);
-/* Returns true, and counts the retry, if the budget allows one more retry. */
+/* Returns true, and counts the retry, if the job's retry budget allows one more. budget_milli: the
+ * retries allowed for each first attempt, in thousandths; 0: no limit. */
 bool job_budget_take(struct job_budget *b, uint32_t budget_milli, uint64_t now_ms);
 
 /* Looks up an exit code (1 to 255) in the policy's rules. Returns 0 if no rule matches. */

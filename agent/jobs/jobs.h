@@ -26,9 +26,10 @@ enum {
     JOB_NAME_MAX = RUN_JOB_CAP - 1,
     JOB_IMAGE_MAX = RUN_IMAGE_CAP - 1,
     JOB_DOCUMENT_MAX = 256 * 1024, /* bytes of text */
-    /* The size limit of the normalised form, wherever it is stored or sent. An incoming document
-     * may use only half of it, because it can grow: an escaped character takes up to six bytes, an
-     * override adds to its job, and a submit adds its call-back. */
+    /* The size limit of a normalised document (defaults filled in), wherever it is stored or sent.
+     * An incoming document may use only half of it, because it can grow: an escaped character takes
+     * up to six bytes, a run's options add to the job's document, and so does a call-back given
+     * with the run. */
     JOB_TEXT_MAX = 4 * JOB_DOCUMENT_MAX,
     JOB_ARGS_MAX = 1024,       /* elements of entrypoint, and of command */
     JOB_ARG_BYTES_MAX = 65536, /* bytes of one argument, or of one NAME=value */
@@ -86,15 +87,15 @@ struct job_worker {
 enum { JOB_TYPE_CAP = 128, JOB_APPLIED_BY_CAP = 65 };
 
 struct job {
-    /* The store sets these four members; until then they are 0 and "". */
+    /* The database sets the next four members; until then they are 0 and "". */
     uint32_t revision;
     int64_t created_us;
     int64_t updated_us;
     char applied_by[JOB_APPLIED_BY_CAP]; /* the name of the token that applied this revision */
 
     /* A hash of the registered document's command, environment and `cpus`; a run's options do not
-     * change it. 0 in a one-off. Together with the image's digest it identifies a variant of the
-     * job. */
+     * change it. 0 in a one-off (a run without a registered job). Together with the image's digest,
+     * it tells the job's profile whether two runs executed the same program. */
     uint32_t variant;
     char name[RUN_JOB_CAP]; /* "" in a one-off */
     char image[RUN_IMAGE_CAP];
@@ -136,7 +137,7 @@ struct job {
     char *triggers; /* registered jobs only */
     char *trigger_options;
     char *callbacks;
-    /* The delivery of the web hook that started the run, as compact JSON. It is not shown to
+    /* Data about the web hook request that started the run, as compact JSON. It is not shown to
      * clients. */
     char *delivery;
     char *iron; /* data for IronWorker's clients (job_iron.h), as compact JSON; NULL: none */
@@ -146,7 +147,8 @@ struct job {
     struct job_rate rate_per_key;   /* applies to the runs with the same profile_key value */
     char output_type[JOB_TYPE_CAP]; /* media type of a response with a run's output; "": unset */
     struct job_worker worker;
-    /* Variables such as "CE_TYPE=value", sorted. A worker receives them with the payload; an
+    /* The variables of the web hook or event that started a run, such as "CE_TYPE=value", sorted.
+     * Only a job with a worker uses this list, and the worker receives them with the payload; an
      * ordinary run finds them in `env`. */
     struct job_list context;
 
@@ -209,9 +211,10 @@ void job_to_json(struct json_w *w, const struct job *j);
  * means equal jobs. job_parse_stored() reads it. Lack of memory shows as the buffer's sticky error.
  */
 void job_to_text(const struct job *j, struct buf *out);
-/* Writes the document for other nodes, without trigger_options, callers and rates. profile_key is
- * written only together with concurrency_per_key, which needs it: release 0.1.0 refuses a document
- * with either field, and 0.2.0 refuses concurrency_per_key without profile_key. */
+/* Writes the document as it is sent to other nodes, without trigger_options, callers and rates,
+ * which are sent separately. profile_key is written only together with concurrency_per_key, which
+ * needs it: release 0.1.0 refuses a document with either field, and 0.2.0 refuses
+ * concurrency_per_key without profile_key. */
 void job_to_wire(const struct job *j, struct buf *out);
 
 /* Is this a valid job name? It must have 1 to JOB_NAME_MAX letters, digits, '.', '_' or '-', and
@@ -238,11 +241,11 @@ const char *job_speaks_name(enum job_speaks speaks); /* such as "lambda" */
  * policy. The caller adds the trigger, digest, payload size and entry node. */
 void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct run *ret);
 
-/* These three set fields that another node sends separately from the document (see job_to_wire()).
- * A NULL value changes nothing. -ENOMEM. */
+/* The next three functions fill in the fields that job_to_wire() leaves out of a document, from the
+ * JSON that another node sent beside it. A NULL value changes nothing. -ENOMEM. */
 int job_take_trigger_options(struct job *j, const struct json *v);
 int job_take_callers(struct job *j, const struct json *v);
-void job_take_rates(struct job *j, const struct json *row); /* row may have either rate */
+void job_take_rates(struct job *j, const struct json *row); /* "rate" and "rate_per_key" */
 
 /* Checks that a submit-only token may set all options in `text`, a JOB_OVERRIDE. -EPERM: e names
  * the forbidden option and lists the allowed ones. Invalid text passes, because job_parse() reports
@@ -251,14 +254,16 @@ int job_callers_check(const struct job *j, struct str text, struct err *e);
 
 /* ---- the options of a run, recovered from its document (job_options.c) ---- */
 
-/* Appends the JOB_OVERRIDE that turns `base` into `run`. Unless with_event is set, variables that a
- * web hook or an event added are left out. Lack of memory shows as the buffer's sticky error. */
+/* Appends to `out` the JSON run options (JOB_OVERRIDE) that turn the job's document `base` into the
+ * run's document `run`. Unless with_event is set, variables that a web hook or an event added are
+ * left out. Lack of memory shows as the buffer's sticky error. */
 void job_options_between(const struct job *base, const struct job *run, bool with_event,
                          struct buf *out);
-/* Appends the JOB_OVERRIDE that the job's trigger_options define for the trigger of this run. */
+/* Appends to `out` the JSON run options (JOB_OVERRIDE) that the job's trigger_options define for
+ * the trigger that started r. */
 void job_options_of_trigger(const struct job *j, const struct run *r, struct buf *out);
-/* Copies to `to` the parts of `run` that are neither in `base` nor options: the call-back given at
- * submission, and the web hook delivery. -ENOMEM. */
+/* Copies to `to` what the run's document `run` has beyond its job's document `base` and beyond run
+ * options: the call-back given at submission, and `delivery`. -ENOMEM. */
 int job_options_copy_rest(const struct job *base, const struct job *run, struct job *to);
 
 /* job_make_debug() turns a run's document into that of a debug run: `command` (a JSON array, or
@@ -272,9 +277,10 @@ struct job_debug_args {
     uint64_t timeout_ms;
 };
 int job_make_debug(struct job *j, const struct job_debug_args *d, struct err *e);
-/* Writes the cause of a debug run. It copies the cause of the run `of`, so that the job gets the
- * same variables. It adds the name of the caller's token, and "debug_of" with the other facts of
- * that run that appear in variables. */
+/* Writes run.cause, the JSON that says what triggered a run, for a run that debugs the run `of`. It
+ * copies the cause of `of`, so that the program gets the same environment variables. It adds the
+ * name of the caller's token, and "debug_of" with the other facts of `of` that appear in variables.
+ */
 void job_debug_cause(const struct run *of, const char *token, char dst[RUN_CAUSE_CAP]);
 
 /* ---- rates (job_rate.c) ---- */

@@ -56,22 +56,24 @@
 #include "common/str.h"
 
 enum {
-    /* The most PLACE effects that may await a response. After a NO_ROOM the limit drops to one,
-     * then grows again. */
+    /* The most runs that may be in placement at once (PLACE effects without a response). After a
+     * NO_ROOM event the limit drops to one, then grows again. */
     JOB_PLACING_MAX = 16,
-    JOB_PLACE_SLOW_MS = 10,    /* once a PLACE has taken this long, another may start beside it */
-    JOB_MISSES_MAX = 8,        /* after this many NO_ROOM events in a row the queue backs off */
-    JOB_PASSED_MAX = 64,       /* a run goes first once after finding no capacity here this often */
-    JOB_EFFECTS_MAX = 64,      /* effects of one step */
-    JOB_NO_ROOM_MS = 1000,     /* how long the queue backs off if no CAPACITY event comes */
-    JOB_STORE_RETRY_MS = 1000, /* delay before a failed write of an end is repeated */
+    JOB_PLACE_SLOW_MS = 10, /* once a PLACE has taken this long, another may start beside it */
+    JOB_MISSES_MAX = 8,     /* after this many NO_ROOM events in a row the queue backs off */
+    JOB_PASSED_MAX = 64,    /* a run goes first once after finding no capacity here this often */
+    JOB_EFFECTS_MAX = 64,   /* effects of one step */
+    JOB_NO_ROOM_MS = 1000,  /* how long the queue backs off if no CAPACITY event comes */
+    /* delay before an ended run's record is written again after a failure */
+    JOB_STORE_RETRY_MS = 1000,
     /* A run this long past its timeout and grace period gets STOP, repeated at this interval. */
     JOB_OVERTIME_MS = 10000,
 };
 
 struct job_core_config {
-    /* The most runs that may wait; beyond that SUBMIT gets -ENOBUFS ("queue_full"). A job that
-     * holds more than seven times the free places gets -EUSERS ("job_queue_full") earlier. */
+    /* The most runs that may wait; beyond that SUBMIT gets -ENOBUFS ("queue_full"). Before that, a
+     * job gets -EUSERS ("job_queue_full") once its waiting runs are seven times as many as the
+     * places still free in the queue. */
     size_t max_queued;
     /* The most runs in memory. RECOVER may exceed max_queued, but not this limit. 0: twice
      * max_queued plus 65,536. */
@@ -87,17 +89,18 @@ enum job_event_type {
     JOB_EV_PLACED, /* id, attempt, node, elsewhere */
     /* id, attempt: during recovery, another node has this attempt or is being asked about it */
     JOB_EV_HELD,
-    /* id, attempt, elsewhere, waits_for (RUN_WAITS_NODE; any other value means capacity). With
-     * `paused`, only this run is delayed, by JOB_NO_ROOM_MS. */
+    /* id, attempt, elsewhere, waits_for (RUN_WAITS_NODE; any other value means capacity): the
+     * attempt cannot be placed or started now, and returns to the queue. With `paused`, only this
+     * run is delayed, by JOB_NO_ROOM_MS. */
     JOB_EV_NO_ROOM,
     JOB_EV_REFUSED, /* id, attempt, result (reason, detail): no node can ever run it */
     JOB_EV_STARTED, /* id, attempt, start, started_us */
     JOB_EV_ENDED,   /* id, attempt, result */
-    /* id, token. The ANSWER is 0, -ENOENT (not in memory), -EALREADY (has ended) or -EBUSY (too
-     * many cancel requests are pending). */
+    /* id, token: a user cancels the run. The ANSWER is 0, -ENOENT (not in memory), -EALREADY (has
+     * ended) or -EBUSY (too many cancel requests are pending). */
     JOB_EV_CANCEL,
-    /* run (the stored, ended record), token. The ANSWER is 0, -EBUSY (not ended or not yet stored),
-     * -EALREADY (succeeded), -ERANGE (no attempts left), -ENOBUFS, … */
+    /* run (the stored, ended record), token: a user asks for a retry. The ANSWER is 0, -EBUSY (not
+     * ended or not yet stored), -EALREADY (succeeded), -ERANGE (no attempts left), -ENOBUFS, … */
     JOB_EV_RETRY,
     JOB_EV_RECOVER,   /* run: an unfinished run from the store */
     JOB_EV_RECOVERED, /* the launcher has reported all its attempts; recovery is complete */
@@ -113,9 +116,9 @@ enum job_event_type {
     /* id, attempt, waits_for: the response to JOB_PERMIT_ASK. RUN_WAITS_NOTHING grants the permit.
      */
     JOB_EV_PERMIT,
-    /* run: this node has durably taken over the run from another owner (replica.h). With
-     * `elsewhere` another node may have the attempt, as for HELD; with `here` this node has it;
-     * otherwise the attempt is lost. */
+    /* run: this node has durably taken over the run from another owner (replica.h). If `elsewhere`
+     * is set, the current attempt may still run on another node; if `here` is set, it runs on this
+     * node; otherwise the attempt is lost. */
     JOB_EV_TAKE,
     /* id: another node owns the run now, so this node stops and forgets it (STOP, ANSWER -ESTALE,
      * DROP) */
@@ -128,12 +131,12 @@ enum job_event_type {
 /* Flags for the kinds of limits that a job has. JOB_LIMITED is set whenever another flag is. */
 enum { JOB_LIMITED = 1, JOB_LIMITED_BY_KEY = 2, JOB_LIMITED_BY_QUOTA = 4 };
 
-/* The amount of a quota that runs use. */
+/* What runs count against a quota: their number, their memory and their disk space. */
 struct job_amount {
     uint64_t runs, memory_bytes, disk_bytes;
 };
-/* Returns the amount that one run uses, in whole MiB. A file system in memory counts as memory, not
- * as disk. */
+/* Returns what the run r counts against a quota, rounded down to whole MiB. A file system in memory
+ * counts as memory, not as disk. */
 struct job_amount job_amount_of(const struct run *r);
 struct job_amount job_amount_plus(struct job_amount a, struct job_amount b); /* saturating sum */
 bool job_amount_fits(struct job_amount a, struct job_amount most);
@@ -145,19 +148,19 @@ struct job_result {
     int signal;             /* 0: none */
     bool output_truncated;
     bool log_truncated;
-    /* The failure was not the run's fault. With NODE_LOST, the run is retried without using up a
-     * retry. With QUOTA, the node's disk was full before the run began, and the run is retried as
-     * after a lost node. */
+    /* The failure was not the run's fault. If `reason` is NODE_LOST, the run is retried without
+     * using up a retry. If it is QUOTA, the node's disk was full before the run began, and the run
+     * is retried as after a lost node. */
     bool uncharged;
-    /* With OOM: retry at once with this memory reservation and at least this limit, without using
-     * up a retry. 0: treat the end like any other. */
+    /* If `reason` is OOM: retry at once with this memory reservation and at least this limit,
+     * without using up a retry. 0: the normal retry policy applies. */
     uint64_t grow_bytes;
     /* For a run whose memory may grow: the limit and the reservation that it had at its end.
      * Otherwise 0. */
     uint64_t memory_bytes, memory_reserve_bytes;
     bool files_killed;       /* with OOM: much of the memory was files in the run's tmpfs */
     bool disk_learned;       /* the run's next attempts get a disk if the node has one free */
-    bool had_disk;           /* with disk_learned: this attempt had a disk */
+    bool had_disk;           /* if disk_learned is set: this attempt had a real disk, not a tmpfs */
     uint64_t retry_after_ms; /* the retry delay that the job asked for; 0: none */
     uint64_t output_bytes;
     uint64_t log_bytes;
@@ -173,7 +176,7 @@ struct job_result {
  */
 bool job_result_is_illegal(const struct job_result *r);
 
-/* Moves the run forward through its states until `to` is a legal next state. */
+/* Moves the run forward through placed, preparing and running, until `to` is a legal next state. */
 void job_run_advance(struct run *r, enum run_state to, int64_t now_us);
 /* Writes the outcome of a finished attempt into the run's record. */
 void job_run_end(struct run *r, enum run_reason why, const struct job_result *res, int64_t now_us);
@@ -188,14 +191,19 @@ struct job_event {
     uint64_t seq;
     int status; /* 0 or -Exxx */
     uint64_t drain_ms;
-    /* RETRY: the ended attempt's record if `run` has a new document, else NULL */
+    /* For JOB_EV_RETRY: if `run` was rebuilt from a newer job document, the record as it was when
+     * the run ended; else NULL. */
     const struct run *former;
     bool forward;
-    /* PLACED: on another node. NO_ROOM: the run waits for another node's capacity. */
+    /* For JOB_EV_PLACED: the run was placed on another node. For JOB_EV_NO_ROOM: the run waits for
+     * another node's capacity. */
     bool elsewhere;
     bool here;
-    bool lapsed;      /* JOB_EV_NO_ROOM: this node has stalled or was away; request a new permit */
-    bool handed_over; /* TAKE: the former owner handed the run over, so the record is current */
+    /* For JOB_EV_NO_ROOM: the run's permit may have expired, because this node has stalled or was
+     * away; request a new one. */
+    bool lapsed;
+    /* For JOB_EV_TAKE: the former owner handed the run over, so the record is up to date. */
+    bool handed_over;
     enum run_start start;
     int64_t started_us;
     bool paused;     /* whether the job is paused; also set in events that add a run */
@@ -203,9 +211,10 @@ struct job_event {
     enum run_waits waits_for;
     const char *job;
     const char *node;
-    const struct run *run;           /* SUBMIT, RETRY, RECOVER, TAKE, REPLICA_NODES, PROGRESS */
-    const struct job_result *result; /* REFUSED, ENDED */
-    /* ENDED: the most memory that a retry after an OOM kill may get; 0: no limit */
+    /* set for JOB_EV_SUBMIT, _RETRY, _RECOVER, _TAKE, _REPLICA_NODES and _PROGRESS */
+    const struct run *run;
+    const struct job_result *result; /* set for JOB_EV_REFUSED and JOB_EV_ENDED */
+    /* For JOB_EV_ENDED: the most memory that a retry after an OOM kill may get; 0: no limit. */
     uint64_t memory_max_bytes;
 };
 
@@ -231,8 +240,9 @@ enum job_effect_type {
 };
 
 enum job_permit_op {
-    JOB_PERMIT_ASK,  /* run, rank, yields: request a permit, giving up any that the attempt had */
-    JOB_PERMIT_HOLD, /* run: the attempt is active, even if it never requested a permit */
+    JOB_PERMIT_ASK, /* run, rank, yields: request a permit, giving up any that the attempt had */
+    /* run: count the attempt as holding a permit, even if it never requested one */
+    JOB_PERMIT_HOLD,
     JOB_PERMIT_STARTED, /* run: as HOLD, and the attempt has started or may have started */
     JOB_PERMIT_RETURN,  /* this queue no longer needs a permit for the attempt */
     JOB_PERMIT_ENDED,   /* as RETURN, because the attempt has ended */
@@ -249,9 +259,10 @@ struct job_effect {
     int status;
     struct ulid id;
     uint32_t attempt;
-    /* NULL for DROP, DRAINED, an ANSWER with an error, and STOP of an unknown run. */
+    /* The run's record. NULL for JOB_FX_DROP, JOB_FX_DRAINED, a JOB_FX_ANSWER with an error, and a
+     * JOB_FX_STOP of an unknown run. */
     const struct run *run;
-    /* STORE: the ended attempt's record if `run` was requeued, else NULL */
+    /* For JOB_FX_STORE: the ended attempt's record if `run` was requeued, else NULL. */
     const struct run *former;
 };
 
@@ -265,7 +276,8 @@ struct job_core;
 /* Creates an empty queue. -ENOMEM. */
 int job_core_new(const struct job_core_config *cfg, struct job_core **ret);
 struct job_core *job_core_free(struct job_core *c); /* NULL is fine; returns NULL */
-/* Changes the limit. Runs that are already waiting stay, even above the new limit. */
+/* Changes the number of runs that may wait. Runs that are already waiting stay, even above the new
+ * limit. */
 void job_core_set_max_queued(struct job_core *c, size_t max_queued);
 
 /* Processes one event. *fx and the runs that it points to stay valid until the core's next step.
@@ -286,8 +298,8 @@ struct job_counts {
     size_t storing;   /* submitted, but not durable yet */
 };
 void job_core_counts(const struct job_core *c, struct job_counts *ret);
-/* The runs that count against max_queued. A run that is being placed counts too, because it returns
- * to the queue when no node has room. */
+/* Returns the number of runs that count against max_queued. A run that is being placed counts too,
+ * because it returns to the queue when no node has room. */
 size_t job_core_queue_len(const struct job_core *c);
 /* Returns the oldest queued_us among each job's first waiting run and the one-offs that wait for
  * another node; 0 if no run waits. Visits every job. */
@@ -342,8 +354,8 @@ void job_core_put_first(struct job_core *c, struct ulid id);
 /* Is any run waiting after it found no capacity? */
 bool job_core_wants_room(const struct job_core *c);
 
-/* Records whether a node of another class could take the attempt that is being placed. If so, an
- * attempt that dies of SIGILL is retried at once, without using up a retry. */
+/* Records whether a node with a different kind of processor could take the attempt that is being
+ * placed. If so, an attempt that dies of SIGILL is retried at once, without using up a retry. */
 void job_core_set_other_class(struct job_core *c, struct ulid id, bool other_class);
 
 #endif

@@ -11,8 +11,8 @@
 #include "common/json.h"
 #include "common/str.h"
 
-/* Writes one limit in the form that documents and records use. An optional limit of 0 is left out.
- */
+/* Writes the resource limit that `row` describes as the JSON member `key`, in the form that job
+ * documents and run records use. An optional limit of 0 is left out. */
 void job_w_limit(struct json_w *w, const char *key, const struct limits_row *row,
                  const struct run_limits *l);
 
@@ -29,14 +29,15 @@ int job_problem_say(struct job_problem *ret, const char *field, const char *fmt,
 /* Parses a document's "profile_key" into *j (job_profile.c). -EINVAL: *ret says what is wrong.
  * -ENOMEM. */
 int job_parse_profile_key(const struct json *v, struct job *j, struct job_problem *ret);
-/* Writes "secrets". shown: use the form that users write, which earlier releases cannot read. */
+/* Writes the member "secrets" of a job's document. shown: true for the form that users write; false
+ * for the stored form, which earlier releases can read too. */
 void job_w_secrets(struct json_w *w, const struct job *j, bool shown);
 void job_w_services(struct json_w *w, const struct fields_row *f, const void *s);
 
 /* Writes "disk" (job_data.c). */
 void job_w_disk(struct json_w *w, const struct run_limits *l);
-/* Writers for the field table of struct job, in this order: a list of "NAME=value"; "stop_signal";
- * "mounts" and "devices". */
+/* The next three functions write members of a job's document, for the table in job_fields.c: a list
+ * of "NAME=value" as an object; "stop_signal"; "mounts" and "devices". */
 void job_w_env(struct json_w *w, const struct fields_row *f, const void *s);
 void job_w_signal(struct json_w *w, const struct fields_row *f, const void *s);
 void job_w_needs(struct json_w *w, const struct fields_row *f, const void *s);

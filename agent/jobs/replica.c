@@ -35,8 +35,9 @@ static int order(uint64_t a, uint64_t b)
     return a < b ? -1 : a > b ? 1 : 0;
 }
 
-/* Compares the fields that can differ besides epoch, end, attempt and owner. Records that are equal
- * in these too count as the same record on every node. */
+/* Breaks a tie between two records of a run that agree in epoch, end time, attempt and owner, by
+ * comparing their other fields. Records that are equal in these too count as the same record on
+ * every node. */
 static int cmp_rest(const struct run *a, const struct run *b)
 {
     int c = order(a->state, b->state);
@@ -55,13 +56,15 @@ static int cmp_rest(const struct run *a, const struct run *b)
     return c != 0 ? c : memcmp(a->replica_nodes, b->replica_nodes, sizeof a->replica_nodes);
 }
 
-/* Release 0.3.0 cannot tell a retry from a failover: for its runs each epoch counts as a retry. */
+/* Returns a number that grows with each retry that a user requests. Release 0.3.0 cannot tell such
+ * a retry from a failover, so for its runs (no ends_stand) this is the epoch. */
 static uint64_t round_of(const struct run *r)
 {
     return r->ends_stand ? (uint64_t)r->user_retries + 1 : r->epoch;
 }
 
-/* Ranks the end of a record. 2: cancelled; 1: another known end; 0: no end, or `lost`. */
+/* Ranks a record by how the run ended; the higher rank wins. 2: cancelled. 1: any other final state
+ * except `lost`. 0: not ended, lost, or a run that is merged by epoch first (no ends_stand). */
 static unsigned rank_of(const struct run *r)
 {
     if (!r->ends_stand || !run_is_ended(r) || r->state == RUN_LOST) {

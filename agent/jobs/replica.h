@@ -37,7 +37,8 @@
 /* Returns the node that takes the run over when its owner is gone: the first live replica node, or
  * 0 if there is none. */
 uint32_t job_replica_successor(const struct run *r, const uint32_t *live, size_t n);
-/* Do both records describe the same end, even if their owners differ? */
+/* Do both records of a run say that the same attempt ended, in the same state and at the same time?
+ * Their owners may differ. */
 bool job_replica_is_same_end(const struct run *a, const struct run *b);
 /* Are there enough nodes to accept a run? alive: the members that could keep a replica, not
  * counting the owner. replicas_min: the required number of replicas, counting the owner's record.
@@ -53,12 +54,13 @@ enum job_replica_verdict {
     JOB_REPLICA_SAME, /* the incoming record has nothing new */
     JOB_REPLICA_STALE /* the stored record wins, and the sender is notified */
 };
-/* Judges the record `come`, sent by its owner, against the stored record `have`. Within one epoch
- * the same owner's update is accepted unless its attempt is older; after an end, only the outbox
- * can change. */
+/* Decides whether the record `come`, sent by the run's owner, replaces the stored record `have`.
+ * Within one epoch the same owner's update is accepted unless its attempt is older; once the run
+ * has ended, only its outbox (pending call-backs and job starts) can change. */
 enum job_replica_verdict job_replica_judge(const struct run *have, const struct run *come);
-/* Did the losing record `other` reach an end of its own? Such a record is kept and counted. The
- * same end under an earlier owner does not count. */
+/* Of two records of a run, `stands` won and `other` lost. Returns true if `other` has ended under
+ * another owner or epoch, with an outcome that `stands` does not share. Such a record is kept and
+ * counted. */
 bool job_replica_doubled(const struct run *stands, const struct run *other);
 
 /* Changes *r for a failover: `successor` becomes the owner, the epoch grows by one, and the replica
@@ -75,17 +77,18 @@ enum job_replica_said {
     JOB_REPLICA_KEPT,    /* the record is durable here, or was known already */
     JOB_REPLICA_WANTED,  /* the run's document and payload are needed, too */
     JOB_REPLICA_REFUSED, /* the stored record wins; it is returned in `stands` */
-    JOB_REPLICA_DEMOTED, /* kept, and it replaced this node's own record of the run */
+    /* the record is stored as a replica, and this node no longer owns the run */
+    JOB_REPLICA_DEMOTED,
 };
 
-/* One incoming record, and the result of storing it. */
+/* A run's record that another node sent for replication, and the result of storing it. */
 struct job_replica {
     struct run run;
     struct str record; /* `run` as text, from run_to_record() */
-    bool full;         /* spec and payload are valid */
-    /* The record names this node as the owner. The result is KEPT and nothing changes, except that
-     * an ended record replaces a replica of another owner's record (our disk was lost) or our own
-     * unended record (our disk was restored from a backup). */
+    bool full;         /* the message included `spec` and `payload` */
+    /* The record names this node as the owner. `said` is then JOB_REPLICA_KEPT and nothing changes,
+     * except that an ended record replaces a replica of another owner's record (our disk was lost)
+     * or our own unended record (our disk was restored from a backup). */
     bool own;
     bool gone; /* delete the replica, for example because the run was not accepted after all */
     struct str spec;    /* the run's effective document, normalised */
@@ -94,11 +97,13 @@ struct job_replica {
     struct str output;
     /* The remaining members are results. */
     enum job_replica_said said;
-    bool dropped;    /* with `gone`: nothing of the run is left in the store */
-    bool restored;   /* with `own`: the store now has this end as this node's own record */
-    bool doubled;    /* two owners each ended the run; the losing record is kept separately */
-    uint32_t former; /* KEPT: the previous owner, if the owner changed; it must be notified */
-    /* REFUSED: the stored record that wins. DEMOTED: this node's own record, which lost. */
+    bool dropped;  /* if `gone` was set: nothing of the run is left in the store */
+    bool restored; /* if `own` was set: the store now has the ended record as this node's own */
+    bool doubled;  /* two owners each ended the run; the losing record is kept separately */
+    /* if `said` is KEPT and the owner changed: the previous owner, which must be notified */
+    uint32_t former;
+    /* If `said` is REFUSED: the stored record that wins. If it is DEMOTED: this node's own record,
+     * which lost. */
     struct run stands;
 };
 

@@ -143,9 +143,9 @@ void run_move(struct run *r, enum run_state to, int64_t now_us)
     r->state = (uint8_t)to;
     if (to == RUN_QUEUED) {
         run_forget_attempt(r);
-        r->limits.on_disk =
-            /* a learned disk is decided anew by the next node */
-            r->limits.on_disk && !r->limits.disk_learned;
+        /* If the run got a disk only because the job's earlier runs needed one, the next node
+         * decides that again. */
+        r->limits.on_disk = r->limits.on_disk && !r->limits.disk_learned;
         r->queued_us = now_us;
     } else if (to == RUN_PLACED) {
         r->placed_us = now_us;

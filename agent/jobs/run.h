@@ -39,13 +39,13 @@ enum {
     RUN_JOB_CAP = 64,     /* a job's name and its NUL */
     RUN_IMAGE_CAP = 256,  /* repository:tag or repository@digest, as requested */
     RUN_NODE_CAP = 64,    /* a longer node name is truncated */
-    RUN_DETAIL_CAP = 256, /* one sentence that explains the end */
-    /* a JSON array; a longer command is cut after a whole argument, with "…" */
+    RUN_DETAIL_CAP = 256, /* one sentence that explains why the run ended */
+    /* the command as a JSON array; a longer one is cut after a whole argument, and ends with "…" */
     RUN_COMMAND_CAP = 512,
     RUN_LABELS_CAP = 512, /* a JSON object; a document with longer labels is refused */
     RUN_ATTEMPT_MAX = 9999,
     RUN_PROFILE_CAP = 48, /* the run's profile_key value and its NUL */
-    RUN_CAUSE_CAP = 1024, /* a JSON object */
+    RUN_CAUSE_CAP = 1024, /* a JSON object that says what triggered the run */
     RUN_TRACEPARENT_CAP = 56,
     RUN_TRACESTATE_CAP = 513,
     RUN_CONTENT_TYPE_CAP = 256,
@@ -137,7 +137,8 @@ enum run_start {
     RUN_START_COUNT
 };
 enum run_network { RUN_NETWORK_NONE, RUN_NETWORK_HOST, RUN_NETWORK_NAT, RUN_NETWORK_COUNT };
-/* Only runs that release 0.3.0 accepted are RUN_CACHE_SENSITIVE; they are treated as default. */
+/* A run's class for the use of the processor's last-level cache. Only runs that release 0.3.0
+ * accepted are RUN_CACHE_SENSITIVE; they are treated as default. */
 enum run_cache { RUN_CACHE_DEFAULT, RUN_CACHE_SENSITIVE, RUN_CACHE_POLLUTER, RUN_CACHE_COUNT };
 enum run_peak { RUN_PEAK_NONE, RUN_PEAK_KERNEL, RUN_PEAK_SAMPLED, RUN_PEAK_COUNT };
 
@@ -150,13 +151,13 @@ struct run_limits {
     /* The document set the memory explicitly, even if the value equals the default sandbox.memory.
      * Not stored in the record. */
     uint8_t memory_said;
-    /* Likewise: the document explicitly said "on": "memory" for a disk of the default size,
+    /* The job's document explicitly said "on": "memory" for a disk of the default size,
      * sandbox.disk_bytes. */
     uint8_t disk_said;
 };
 
-/* What an exit code means. Of several rules that match, the one with the narrowest range applies.
- */
+/* Whether an exit code fails the run or asks for a retry. Of several rules that match, the one with
+ * the narrowest range applies. */
 enum run_exit_means { RUN_EXIT_FAILS = 1, RUN_EXIT_RETRIES = 2 };
 enum { RUN_EXIT_RULES_MAX = 8, RUN_EXIT_RULES_TEXT = RUN_EXIT_RULES_MAX * 16 };
 struct run_exit_rule {
@@ -204,7 +205,7 @@ enum run_count {
     RUN_COUNTS
 };
 
-/* Limits that the run reached without being ended for it. */
+/* Flags for the resource limits that a run reached without being killed for it. */
 enum run_hit { RUN_HIT_PIDS = 1, RUN_HIT_DISK = 2, RUN_HIT_FILES = 4, RUN_HIT_SHM = 8 };
 
 /* Connections that the node refused to an attempt, and why it refused the first of them. */
@@ -228,8 +229,8 @@ struct run_refused {
  * job's profile, and its end triggers nothing. */
 enum run_debug { RUN_DEBUG_NONE, RUN_DEBUG_PIPES, RUN_DEBUG_TERMINAL };
 
-/* The state in which an attempt found its job's caches. With several caches, the worst state
- * counts. */
+/* The state in which an attempt found its job's cache mounts, the directories that a node keeps
+ * between runs. With several caches, the worst state counts. */
 enum run_caches {
     RUN_CACHES_NONE,
     RUN_CACHES_FOUND,
@@ -238,7 +239,7 @@ enum run_caches {
     RUN_CACHES_COUNT
 };
 
-/* The worker that an attempt was handed to. */
+/* The worker (a sandbox that stays for one payload after another) that ran an attempt. */
 struct run_worker {
     struct ulid id;  /* zero: none */
     uint32_t number; /* 1 for the worker's first attempt, 2 for its second, … */
@@ -248,8 +249,8 @@ struct run_worker {
 };
 
 enum { RUN_KNOWS_CACHE = 1, RUN_KNOWS_BANDWIDTH = 2 };
-/* Flags for values that were not measured. The JSON leaves these values out, whatever their members
- * hold. */
+/* Flags for the members of struct run_usage that were not measured. The JSON leaves these members
+ * out, whatever they hold. */
 enum run_lacks {
     RUN_LACKS_CPU_SPLIT = 1, /* user and system time */
     RUN_LACKS_THROTTLED = 2,
@@ -296,13 +297,15 @@ struct run_progress {
  * number from 0 to 100. */
 bool run_progress_read(struct str file, int64_t at_us, struct run_progress *ret);
 
-/* The outbox lists the actions that a run's end triggers: call-backs, and starts of follower jobs.
- * It is part of the record, so it is replicated with the run, and the run's current owner processes
- * it (agent/triggers). A run has several ends if a user retries it. */
-enum { RUN_OUTBOX_MAX = 20, RUN_OUTBOX_FOLLOWERS_MAX = 8 /* for each end */ };
+/* The outbox lists the actions that are due when a run ends: call-backs, and starts of follower
+ * jobs (jobs that run `after` this one). It is part of the record, so it is replicated with the
+ * run, and the run's current owner processes it (agent/triggers). A run ends more than once if a
+ * user retries it. */
+enum { RUN_OUTBOX_MAX = 20, RUN_OUTBOX_FOLLOWERS_MAX = 8 /* each time a run ends */ };
 enum run_outbox_kind {
-    /* Start one follower job, or count this end for its fan-in. `place` is run_outbox_follower().
-     * `tries` is 1 once this end is known to have completed the fan-in. */
+    /* Start one follower job, or count this run towards a follower that waits for several runs (a
+     * fan-in). The entry's `place` is run_outbox_follower(). Its `tries` is 1 once this run is
+     * known to have completed the fan-in. */
     RUN_OUTBOX_FOLLOWER,
     RUN_OUTBOX_AFTER,     /* like FOLLOWER, for all followers that have no entry of their own */
     RUN_OUTBOX_RECEIVERS, /* read the run's document, and add an entry for each call-back in it */
@@ -320,7 +323,8 @@ enum run_outbox_state {
     RUN_OUTBOX_STATES
 };
 struct run_outbox_entry {
-    /* This member, attempt, user_retries and `end` describe the end that created the entry. */
+    /* When the run ended. With attempt, user_retries and `end` (the final state), this describes
+     * the outcome that created the entry; the run may have been retried since. */
     int64_t ended_us;
     int64_t at_us; /* while waiting: time of the next try, 0 for at once; later: when it finished */
     uint32_t place;
@@ -353,11 +357,13 @@ struct run {
     uint32_t attempt;      /* from 1 */
     uint32_t retries;      /* retries that the policy has granted so far */
     uint16_t user_retries; /* how often a user has asked for a retry */
-    uint8_t ends_stand;    /* accepted while no member ran release 0.3.0; see replica.h */
-    uint8_t state;         /* enum run_state */
-    uint8_t reason;        /* enum run_reason */
-    uint8_t trigger;       /* enum run_trigger */
-    uint8_t start;         /* enum run_start */
+    /* In a merge, an ended record beats a higher epoch (replica.h). Set if no member ran release
+     * 0.3.0 when the run was accepted. */
+    uint8_t ends_stand;
+    uint8_t state;   /* enum run_state */
+    uint8_t reason;  /* enum run_reason */
+    uint8_t trigger; /* enum run_trigger */
+    uint8_t start;   /* enum run_start */
     uint8_t output_truncated;
     uint8_t log_truncated;
     uint8_t cancel_asked; /* a cancel was requested, and the end is still to come */
@@ -384,7 +390,8 @@ struct run {
      * Each value is 32 bits of a node's id, as in the run's id. */
     uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
     uint32_t owner; /* the node that owns the run; 0: the entry node, which the run's id names */
-    /* The number of other owners' records that lost a merge. The store computes it on each read. */
+    /* How many records of this run, written by other owners around a failover, lost against this
+     * one (replica.h). The store computes the number on each read. */
     uint32_t merged;
     struct digest image_digest;
     /* SHA-256 of the request that created the run; not shown to clients */
@@ -395,10 +402,10 @@ struct run {
     struct run_progress progress; /* the queue has this only once the attempt has ended */
     struct run_outbox outbox;     /* the store's value is authoritative; the queue's may be older */
     /* The texts come last, because the queue keeps only their used part in memory. Each text needs
-     * a row in run_json.c, and a size that is a multiple of 8. */
+     * a row in run_fields (run_json.c), and a size that is a multiple of 8. */
     char job[RUN_JOB_CAP]; /* "": a one-off */
     char image[RUN_IMAGE_CAP];
-    char node[RUN_NODE_CAP];       /* the executor */
+    char node[RUN_NODE_CAP];       /* the node that runs the attempt */
     char entry_node[RUN_NODE_CAP]; /* the node that accepted the run */
     /* the document's command as a JSON array; "": the image's command */
     char command[RUN_COMMAND_CAP];
@@ -406,8 +413,8 @@ struct run {
     /* the profile_key value, which selects a part of the job's profile; "": none */
     char profile[RUN_PROFILE_CAP];
     char cause[RUN_CAUSE_CAP]; /* JSON object from run_cause_text(); "": a plain API call */
-    /* The document's `require` and kinds of devices, as a label for job_demand.h. Not shown to
-     * clients. */
+    /* The document's `require`, services and kinds of devices, joined by commas. job_demand.h
+     * groups waiting runs by this text. Not shown to clients. */
     char requirement[RUN_REQUIREMENT_CAP];
     char detail[RUN_DETAIL_CAP];
 };
@@ -419,11 +426,11 @@ struct run_trace {
 };
 /* Parses untrusted header values. A malformed value is ignored, as the specification requires. */
 void run_trace_read(struct str traceparent, struct str tracestate, struct run_trace *ret);
-/* Returns the headers that the current attempt passes on: the trace that triggered the run, with
- * the attempt's own span id. */
+/* Returns the trace headers that the current attempt passes on: those of the request that triggered
+ * the run, with the attempt's own span id. */
 void run_trace_of(const struct run *r, struct run_trace *ret);
-/* The two inputs of run_trace_of(): the headers as the caller sent them, and the span id of the
- * current attempt. */
+/* run_trace_given() returns the trace headers as the run's caller sent them, and run_trace_span()
+ * the span id of the current attempt. run_trace_of() combines the two. */
 void run_trace_given(const struct run *r, struct run_trace *ret);
 enum { RUN_SPAN_BYTES = 8 };
 void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES]);
@@ -431,8 +438,8 @@ void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES]);
  * the run's id, so nothing needs to be stored. -ENOMEM. */
 enum { RUN_TRACE_ID_CAP = 33 };
 int run_trace_own_id(const struct run *r, char ret_hex[RUN_TRACE_ID_CAP]);
-/* Returns the headers for runs that r triggers: those of run_trace_of(), or r's own trace if its
- * caller sent none. */
+/* Returns the trace headers for runs that r triggers: those of run_trace_of(), or a trace of r's
+ * own if its caller sent none. */
 void run_trace_onward(const struct run *r, struct run_trace *ret);
 /* Convert from and to AWS X-Ray's header, "Root=1-…-…;Parent=…;Sampled=1". "" means no trace. */
 enum { RUN_XRAY_CAP = 80 };
@@ -448,7 +455,8 @@ struct run_payload {
  * counts as no type. A type that is too long loses its parameters, and a name that is too long
  * loses the end of its stem. */
 void run_payload_read(struct str content_type, struct str disposition, struct run_payload *ret);
-/* Reads the same two values from a run's record, with the same checks. */
+/* Reads the payload's content type and file name from a run's record, with the checks of
+ * run_payload_read(). */
 void run_payload_of(const struct run *r, struct run_payload *ret);
 
 /* What triggered a run; filled in by the code that creates the run. Every member may be empty. */
@@ -481,8 +489,8 @@ bool run_may_move(enum run_state from, enum run_state to);
  * The move must be legal. A move back to queued clears the data of the previous attempt. */
 void run_move(struct run *r, enum run_state to, int64_t now_us);
 bool run_is_ended(const struct run *r);
-/* Resets an ended run to how it was just before its end, for readers that must not see an end that
- * is not durable yet. */
+/* Resets an ended run to how it was just before it ended. This is for clients that must not see the
+ * outcome before it is on disk. */
 void run_before_end(struct run *r);
 
 /* Returns the final state for a reason. Only an exit with code 0 is a success. */
@@ -525,11 +533,12 @@ uint64_t *run_batch_count(struct run *r, enum run_state s);
 
 /* Is any entry of the run's outbox still waiting? */
 bool run_has_open_outbox(const struct run *r);
-/* Creates a waiting outbox entry for the run's current end. */
+/* Returns a waiting outbox entry that carries the attempt, final state and end time of `ended`. */
 struct run_outbox_entry run_outbox_entry_of(const struct run *ended, enum run_outbox_kind kind,
                                             uint32_t place);
-/* Hashes a job's name and an index into its `after`. Records store this value, so the hash function
- * must never change. */
+/* Returns the `place` of a RUN_OUTBOX_FOLLOWER entry: a hash of the follower job's name and of an
+ * index into that job's `after` triggers. Records store this value, so the hash function must never
+ * change. */
 uint32_t run_outbox_follower(struct str job, uint32_t index);
 /* Adds an entry. Returns false if the outbox already has an entry with this attempt, kind and
  * place. A full outbox drops its oldest finished entry, or else its oldest entry. */

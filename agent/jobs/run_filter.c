@@ -13,7 +13,9 @@ static void below(struct run_filter *f, struct ulid id)
     f->before = ulid_is_zero(f->before) || ulid_cmp(id, f->before) < 0 ? id : f->before;
 }
 
-/* An id begins with the time at which its run was accepted, so a time limit is a limit on ids. */
+/* Parses a time and passes the first run id of that time to `bound`; returns false if the time is
+ * invalid. An id begins with the time at which its run was accepted, so a time limit is a limit on
+ * ids. */
 static bool set_time(struct run_filter *f, struct str value, int64_t now_us,
                      void (*bound)(struct run_filter *f, struct ulid id))
 {

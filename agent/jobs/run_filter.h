@@ -38,8 +38,8 @@ struct run_filter {
 /* Does the job match `wanted`? An empty pattern matches all jobs, "PREFIX*" matches the names that
  * begin with PREFIX, and any other pattern matches one name. */
 bool run_filter_has_job(struct str wanted, struct str job);
-/* Returns the cursor after which a list of jobs sorted by name must start, so that the jobs
- * matching `wanted` come first. */
+/* Returns a text that sorts just before the job names that match the pattern `wanted`, using dst
+ * for it. A list of jobs by name that starts after this text has the matching jobs first. */
 struct str run_filter_before_jobs(struct str wanted, char dst[RUN_JOB_CAP + 1]);
 
 /* The parameter names that run_filter_set() accepts, for use in an array initialiser. */

@@ -9,7 +9,8 @@
 
 /* --- limits: common/limits.h has their table --- */
 
-/* Builds a field row for a limit whose value is held in a separate uint64_t. */
+/* Returns the row that reads and writes one resource limit as the JSON member `key`. The row refers
+ * to a plain uint64_t, not to a member of struct run. */
 static struct fields_row limit_row(const char *key, const struct limits_row *limit)
 {
     static const enum fields_type types[] = {
@@ -327,8 +328,8 @@ static bool has_worker(const void *s)
     return !ulid_is_zero(((const struct run *)s)->usage.worker.id);
 }
 
-/* Release 0.2.0 refuses a record with an unknown trigger. So an event is stored as "sensor", with
- * an extra member that marks it as an event. */
+/* Writes "trigger" for a stored record. Release 0.2.0 refuses a record with an unknown trigger, so
+ * an event is stored as "sensor", with an extra member that marks it as an event. */
 static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const enum run_trigger trigger = ((const struct run *)s)->trigger;
@@ -340,8 +341,8 @@ static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const
     }
 }
 
-/* Release 0.2.0 refuses a record with a start_kind that it does not know, so stores and other nodes
- * get "worker" as a member of its own. */
+/* Writes "start_kind" for a stored record. Release 0.2.0 refuses a value that it does not know, so
+ * "worker" is stored as "warm", with an extra member that marks it as a start in a worker. */
 static void w_stored_start(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const enum run_start start = ((const struct run *)s)->start;
@@ -422,7 +423,8 @@ static const char *const debug_names[] = { "none", "pipes", "terminal", NULL };
     RUN(exit_code, "exit_code", UINT, .max = 255, .flags = FIELDS_NULL, .has = has_exit_code)
 #define SIGNAL RUN(signal, "signal", UINT, .max = 64, .flags = FIELDS_NULL)
 
-/* Stores compare records as texts, so the order of the rows is part of the format. */
+/* The JSON members of a run's record. Stored records are compared as text, so the order of the rows
+ * is part of the format. */
 const struct fields_row run_fields[] = {
     RUN(id, "id", ULID, .flags = FIELDS_REQUIRED),
     RUN(job, "job", TEXT, .flags = FIELDS_NULL),

@@ -1,4 +1,5 @@
-/* The outbox in a run's record: the actions that the run's ends trigger, and the state of each. */
+/* The outbox in a run's record: the call-backs and job starts that are due when the run ends, and
+ * the state of each. */
 #include "agent/jobs/run.h"
 
 static bool is_open(const struct run_outbox_entry *entry)
@@ -27,7 +28,7 @@ struct run_outbox_entry run_outbox_entry_of(const struct run *ended, enum run_ou
                                       .ended_us = ended->ended_us };
 }
 
-/* FNV-1a. */
+/* Hashes the job's name and then the index with FNV-1a. */
 uint32_t run_outbox_follower(struct str job, uint32_t index)
 {
     uint64_t hash = 2166136261U;

@@ -8,8 +8,8 @@ enum {
 
 /* ---- Content-Type ---- */
 
-/* Is the type printable, and shorter than RUN_CONTENT_TYPE_CAP when escaped as JSON? A cause always
- * has that much space for it. */
+/* Is the content type printable, and shorter than RUN_CONTENT_TYPE_CAP when escaped as JSON?
+ * run.cause, where it is stored, always has that much space for it. */
 static bool type_fits(struct str type)
 {
     size_t bytes = type.n;
@@ -78,8 +78,9 @@ static bool name_take(struct str path, char dst[RUN_FILE_NAME_CAP])
 
 /* ---- Content-Disposition (RFC 6266) ---- */
 
-/* Takes a value and its semicolon off *rest. Browsers leave the backslashes of a Windows path as
- * they are, so a backslash only escapes a quote or another backslash. */
+/* Appends the parameter value at the start of *rest to `out`, without quotes, and advances *rest
+ * past the next semicolon. Browsers leave the backslashes of a Windows path as they are, so a
+ * backslash only escapes a quote or another backslash. */
 static void value_take(struct str *rest, struct buf *out)
 {
     struct str tail = STR("");

@@ -52,8 +52,9 @@ void run_trace_given(const struct run *r, struct run_trace *ret)
 
 void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES])
 {
-    /* Mix the attempt number into the first bytes, because the ids of a batch's runs differ in the
-     * last bytes. */
+    /* The span id is the last 8 bytes of the run's id, with the attempt number mixed into the first
+     * two of them. The ids of a batch's runs differ in the last bytes, so mixing there could
+     * collide. */
     memcpy(ret, r->id.b + sizeof r->id.b - RUN_SPAN_BYTES, RUN_SPAN_BYTES);
     ret[0] ^= (uint8_t)((r->attempt - 1) >> 8);
     ret[1] ^= (uint8_t)(r->attempt - 1);
@@ -71,8 +72,8 @@ void run_trace_of(const struct run *r, struct run_trace *ret)
     }
 }
 
-/* Trace samplers need ids that look random. A run's id contains the time and the node, so it is
- * hashed. */
+/* Derives a trace id by hashing the run's id. Trace samplers need ids that look random, and a run's
+ * id contains the time and the node. */
 int run_trace_own_id(const struct run *r, char ret_hex[RUN_TRACE_ID_CAP])
 {
     char id[ULID_TEXT_CAP];

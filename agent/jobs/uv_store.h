@@ -45,7 +45,8 @@ enum {
      * First, its record: */
     JOB_STORE_RECORD_BYTES = 2048,
     JOB_STORE_ATTEMPT_BYTES = 16384, /* the directory of each attempt that started */
-    JOB_STORE_ROW_BYTES = 1024,      /* a row instead of that directory, if the output is small */
+    /* replaces that directory's estimate if the output is small enough for a database row */
+    JOB_STORE_ROW_BYTES = 1024,
 };
 
 struct job_retention {
@@ -82,7 +83,8 @@ typedef void job_store_done_fn(void *arg, int status);
 
 /* -- runs -- */
 
-/* `known` is set only if status is -EEXIST, or if status is 0 and `replayed` is true. */
+/* The callback of job_store_accept_run(). `known` is the earlier run with the same idempotency key;
+ * it is set only if status is -EEXIST, or if status is 0 and `replayed` is true. */
 typedef void job_store_accept_fn(void *arg, int status, bool replayed, const struct run *known);
 /* Writes a new run, its own document and its idempotency key in one transaction. spec: the
  * normalised document of a one-off or an override; NULL for a plain run of a registered job. key:
@@ -100,9 +102,9 @@ int job_store_accept_run(struct job_store *s, struct scope *scope, const struct 
 int job_store_put_run(struct job_store *s, struct scope *scope, const struct run *run,
                       const struct run *former, job_store_done_fn *fn, void *arg);
 
-/* After an error, run and spec are NULL. spec is the run's effective document: its own, or the
- * job's at the run's revision. It is NULL if the job was deleted with its revisions. -EBADMSG: this
- * version cannot read the document. */
+/* job_store_get_run() reads a run that this node owns. spec is the run's effective document: its
+ * own, or the job's at the run's revision. It is NULL if the job was deleted with its revisions.
+ * After an error, run and spec are NULL. -EBADMSG: this version cannot read the document. */
 typedef void job_store_run_fn(void *arg, int status, const struct run *run, const struct job *spec);
 int job_store_get_run(struct job_store *s, struct scope *scope, struct ulid id,
                       job_store_run_fn *fn, void *arg);
@@ -124,15 +126,16 @@ int job_store_revise_run(struct job_store *s, struct scope *scope, const struct 
                          const struct run *former, const struct job *spec, job_store_done_fn *fn,
                          void *arg);
 
-/* Values of the column `outbox` for runs and replicas. The numbers are stored, so they must not
- * change. */
+/* How far a run's outbox (the call-backs and job starts that are due when it ends) is processed.
+ * The column `outbox` of runs and replicas stores these numbers, so they must not change. */
 enum job_outbox_level {
     JOB_OUTBOX_NONE = 0,
     JOB_OUTBOX_CALLED = 1, /* all entries are finished, and at least one is a call-back */
     JOB_OUTBOX_OPEN = 2,   /* an entry is still waiting, so retention keeps the run */
 };
 
-enum job_outbox_change { JOB_OUTBOX_ADD, JOB_OUTBOX_MARK }; /* run_outbox_add(), _mark() */
+/* add entries, or update existing ones */
+enum job_outbox_change { JOB_OUTBOX_ADD, JOB_OUTBOX_MARK };
 /* Like job_store_put_run(), for a run that has ended. Also adds the entries (at most
  * RUN_OUTBOX_MAX) to the run's outbox in the same transaction. fn gets the stored record, and no
  * spec. */
@@ -169,7 +172,7 @@ typedef void job_store_found_fn(void *arg, int status, struct job_store_found *f
 int job_store_find(struct job_store *s, struct scope *scope, const struct run_filter *f,
                    const struct job_store_members *members, job_store_found_fn *fn, void *arg);
 
-/* more: further runs follow after these n. */
+/* Receives a page of n runs. more: further runs follow after these. */
 typedef void job_store_runs_fn(void *arg, int status, const struct run *runs, size_t n, bool more);
 /* One run of a batch. job_store_batched() lists this node's own runs of the batch in order, then
  * its replicas in order. */
@@ -186,9 +189,10 @@ int job_store_batched(struct job_store *s, struct scope *scope, struct ulid batc
 /* Reads the records of a run's earlier attempts, oldest first. */
 int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
                        job_store_runs_fn *fn, void *arg);
-/* Reads a page of this node's runs whose outbox has this level. The page starts after the run with
- * this ended_us (0 for a run that has not ended) and id. JOB_OUTBOX_OPEN lists the oldest end
- * first, and is executed in order with the writes. JOB_OUTBOX_CALLED lists the newest end first. */
+/* Reads a page of this node's runs whose outbox (pending call-backs and job starts) has this level.
+ * The page starts after the run with this ended_us (0 for a run that has not ended) and id.
+ * JOB_OUTBOX_OPEN lists the run that ended first at the top, and is executed in order with the
+ * writes. JOB_OUTBOX_CALLED lists the run that ended last at the top. */
 int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
                        int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg);
 /* job_store_starts() lists the attempts of `jobs` that started since since_us: first of this node's
@@ -233,12 +237,13 @@ int job_store_replicas(struct job_store *s, struct scope *scope, uint32_t owner,
  * (after_owner, after). */
 int job_store_all_replicas(struct job_store *s, struct scope *scope, uint32_t after_owner,
                            struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
-/* Like job_store_replicas(), but lists the owner's replicas that have an open outbox, ended or not.
- */
+/* Like job_store_replicas(), but lists the owner's replicas, ended or not, whose outbox still has a
+ * call-back or job start waiting. */
 int job_store_open_replicas(struct job_store *s, struct scope *scope, uint32_t owner,
                             struct ulid after, size_t limit, job_store_runs_fn *fn, void *arg);
-/* Turns a replica into this node's own run, with this record. -ENOENT: there is no replica.
- * -ESTALE: the replica has a different end than this record, or its epoch is no longer lower. */
+/* Turns a replica into this node's own run, with the record `run`. -ENOENT: there is no replica.
+ * -ESTALE: the replica and `run` disagree on whether or how the run ended, or the replica's epoch
+ * is no longer lower. */
 int job_store_adopt(struct job_store *s, struct scope *scope, const struct run *run,
                     job_store_done_fn *fn, void *arg);
 /* Deletes a run that was written but then could not be accepted. */
@@ -272,8 +277,8 @@ int job_store_claim(struct job_store *s, struct scope *scope, struct str key,
 
 /* -- jobs -- */
 
-/* After an error, job is NULL. created: the job did not exist before. changed: the job differs from
- * its previous revision. */
+/* Receives one job. After an error, job is NULL. created: the job did not exist before. changed:
+ * the job differs from its previous revision. */
 typedef void job_store_job_fn(void *arg, int status, const struct job *job, bool created,
                               bool changed);
 /* Gives the current or last revision of the job with this name; 0 if it never existed here. The
@@ -281,8 +286,8 @@ typedef void job_store_job_fn(void *arg, int status, const struct job *job, bool
 typedef void job_store_revision_fn(void *arg, int status, uint32_t revision);
 int job_store_last_revision(struct job_store *s, struct scope *scope, struct str name,
                             job_store_revision_fn *fn, void *arg);
-/* Stores a document from the shared table. It keeps its revision and times, and becomes the newest
- * revision here, whatever was stored before. */
+/* Stores a job's document that came from the cluster's shared table. It keeps its revision and
+ * times, and becomes the newest revision here, whatever was stored before. */
 int job_store_take_job(struct job_store *s, struct scope *scope, const struct job *job,
                        job_store_job_fn *fn, void *arg);
 /* Reads a revision of a job; revision 0 means the newest. -ENOENT. A job's last JOB_STORE_REVISIONS
@@ -312,8 +317,8 @@ struct job_store_gone {
 };
 typedef void job_store_gone_fn(void *arg, int status, const struct job_store_gone *gone, size_t n,
                                bool more);
-/* tenants: the tenants' prefixes, each followed by a comma. If the byte limit is exceeded, the
- * oldest runs of the prefix with the most bytes are deleted. */
+/* tenants: the job name prefixes of all tenants, each followed by a comma. If the byte limit is
+ * exceeded, the oldest runs of the prefix with the most bytes are deleted. */
 int job_store_retain(struct job_store *s, struct scope *scope, int64_t now_us, struct str tenants,
                      job_store_gone_fn *fn, void *arg);
 
@@ -330,8 +335,9 @@ struct job_store_job_stats {
     uint64_t by_state[RUN_STATE_COUNT];
     int64_t last_us; /* created_us of the newest run */
 };
-/* `jobs` lists the jobs_max (at most 1,000) jobs with the newest runs. The counts are updated with
- * every write, so reading them is cheap. */
+/* job_store_stats() reads the store's size and its counts of runs. `jobs` lists the jobs_max (at
+ * most 1,000) jobs with the newest runs. The counts are updated with every write, so reading them
+ * is cheap. */
 typedef void job_store_stats_fn(void *arg, int status, const struct job_store_stats *stats,
                                 const struct job_store_job_stats *jobs, size_t jobs_n);
 int job_store_stats(struct job_store *s, struct scope *scope, size_t jobs_max,
@@ -344,7 +350,7 @@ int job_store_stats_of(struct job_store *s, struct scope *scope, struct str want
 struct job_store_counters {
     uint64_t commits;
     uint64_t requests;    /* requests that succeeded */
-    uint64_t lazy_failed; /* lazy writes that were dropped */
+    uint64_t lazy_failed; /* failed writes that had no callback to report to */
     uint64_t commit_us;   /* total time spent in COMMIT */
     uint64_t commit_max_us;
     size_t pending;

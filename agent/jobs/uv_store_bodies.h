@@ -16,8 +16,8 @@
 #include "common/str.h"
 #include "common/sys/sys_body.h"
 
-/* The size limit of a row. It applies to a payload, to samples, and to an output and its log
- * together. */
+/* The largest body that is kept in a database row. The limit applies to a payload, to an attempt's
+ * resource samples, and to an output and its log together. */
 enum { JOB_BODY_MAX = 32 * 1024 };
 
 /* These numbers are stored, so they must not change. */
@@ -33,13 +33,15 @@ struct job_store;
 
 /* ---- writing: for the loop's thread ---- */
 
-/* Stages a copy of `bytes`. The run's next job_store_accept_run(), _put_run() or _end_run() commits
- * the body in the same transaction. A payload is dropped if its run's acceptance fails. report:
- * call the function set by job_store_on_body_kept() after that commit. -ENOBUFS: 64 MiB are waiting
- * to be written already. -ECANCELED: the store is closing. -ENOMEM. */
+/* Copies `bytes` into memory, to be written with the run's record: the run's next
+ * job_store_accept_run(), _put_run() or _end_run() commits the body in the same transaction. A
+ * payload is dropped if its run's acceptance fails. report: call the function set by
+ * job_store_on_body_kept() after that commit. -ENOBUFS: 64 MiB are waiting to be written already.
+ * -ECANCELED: the store is closing. -ENOMEM. */
 int job_store_stage_body(struct job_store *s, struct job_body_key key, struct str bytes,
                          bool report);
-/* Forgets a body for which no record will be written on this node. */
+/* Discards a staged body, from memory and from the database, when its run's record will not be
+ * written on this node. */
 void job_store_drop_body(struct job_store *s, struct job_body_key key);
 void job_store_on_body_kept(struct job_store *s, void (*fn)(void *arg, struct job_body_key key),
                             void *arg);

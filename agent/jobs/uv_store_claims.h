@@ -12,8 +12,9 @@ struct job_store_key {
     struct job_claim claim; /* only run, hash and at_us are set */
 };
 
-/* The two tables of keys: claims that were made on this node, and the keys of this node's own runs.
- * A node without other members makes no claims, so it has only run keys. */
+/* The two tables of idempotency keys: claims, by which this node reserves a key for a run on any
+ * node, and the keys of this node's own runs. A node without other members makes no claims, so it
+ * has only run keys. */
 enum job_store_keys { JOB_STORE_CLAIMS, JOB_STORE_RUN_KEYS };
 
 /* Lists the unexpired keys after `after`, in sorted order. After a full page (JOB_STORE_KEYS_PAGE),

@@ -30,7 +30,8 @@ struct job_placements {
     bool incomplete; /* some runs that an earlier release stored have no index rows yet */
     struct job_placement v[JOB_PLACEMENTS_MAX];
 };
-/* The next page of ended runs: this node's first, then its replicas of other nodes' runs. */
+/* Reads the next page of ended runs, with the nodes that keep each: this node's runs first, then
+ * its replicas of other nodes' runs. */
 int job_store_placements(struct job_store *s, struct scope *scope, struct job_placements *page,
                          job_store_done_fn *fn, void *arg);
 
@@ -42,11 +43,13 @@ int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const 
 struct job_disk {
     uint32_t node;
     uint64_t disk; /* the id of the node's data directory */
-    /* A result: this node has adopted ended runs of that node since the last call. */
+    /* Set by job_store_note_disks(): since its last call, this node has become the owner of ended
+     * runs that `node` owned. */
     bool adopted_from;
 };
-/* Records each node's disk id. If a node's id has changed, the store forgets that it keeps replicas
- * of this node's runs, and marks this node's replicas of its runs with owner_lost_disk. */
+/* Records the id of each node's data directory. A changed id means that the node has lost its data:
+ * the store then no longer counts it as keeping replicas of this node's runs, and marks the
+ * replicas here of that node's runs with owner_lost_disk. */
 int job_store_note_disks(struct job_store *s, struct scope *scope, struct job_disk *disks,
                          size_t len, job_store_done_fn *fn, void *arg);
 /* Forgets that the node has confirmed replicas of this node's ended runs. */

@@ -22,7 +22,8 @@
 #include "common/str.h"
 
 enum {
-    LEASE_NAME_CAP = 64,        /* name of a job, key, schedule or quota prefix, with its NUL */
+    /* a job's or schedule's name, a profile_key value or a quota prefix, with its NUL */
+    LEASE_NAME_CAP = 64,
     LEASE_MESSAGE_MAX = 524288, /* bytes of a report or its response */
     LEASE_STARTS_MAX = 1048576, /* starts that a node remembers for rate limits */
 };
@@ -31,8 +32,8 @@ struct lease_amount {
     uint64_t runs, memory_bytes, disk_bytes;
 };
 
-/* Limits on all runs of a job, or on the runs with one key: a concurrency, and a rate of `starts`
- * per period_ms. 0 means no limit. */
+/* Limits on all runs of a job, or on its runs with one profile_key value: a concurrency, and a rate
+ * of `starts` per period_ms. 0 means no limit. */
 struct lease_limit {
     uint32_t concurrency;
     uint32_t starts, period_ms;
@@ -51,9 +52,9 @@ struct lease_job {
     bool exclusive;
 };
 
-/* Identifies a ticket. Attempt 0 stands for an unfinished run of a schedule. The key of such a
- * ticket is the schedule's name, and it counts only against other such tickets of that schedule, of
- * which one is allowed at a time. */
+/* Identifies a ticket, a node's record of one attempt. Attempt 0 instead stands for an unfinished
+ * run of a schedule. Such a ticket has the schedule's name as lease_use.key, and counts only
+ * against other such tickets of that schedule, of which one is allowed at a time. */
 struct lease_id {
     struct ulid run;
     uint32_t attempt;
@@ -69,8 +70,8 @@ struct lease_use {
     const char *schedule; /* attempts with the same schedule run one at a time; NULL or "": none */
 };
 
-/* A coordinator's decision on a ticket: granted, or the reason to wait. The numbers are sent to
- * other nodes. */
+/* A coordinator's decision on a request for a permit: granted, or the reason to wait. The numbers
+ * are sent to other nodes. */
 enum lease_verdict {
     LEASE_PENDING = 0, /* the coordinator has not responded yet */
     LEASE_GRANTED = 1,
@@ -108,8 +109,9 @@ struct lease *lease_free(struct lease *l); /* NULL is fine; returns NULL */
 void lease_set_length(struct lease *l, uint64_t lease_ms);
 /* Sets the time and handles what has expired. now_ms is monotonic, and above 0. */
 void lease_tick(struct lease *l, uint64_t now_ms);
-/* Returns when the last stall of this process ended, or 1 if it never stalled. The other members
- * may have given up on whatever was granted or accepted before that time. */
+/* Returns when this process last resumed after a stall (a long gap between two calls of
+ * lease_tick()), or 1 if it never stalled. The other members may have given up on whatever was
+ * granted or accepted before that time. */
 uint64_t lease_resumed_ms(const struct lease *l);
 /* Returns when to call lease_tick() and lease_next_report() again; UINT64_MAX: there is no need. */
 uint64_t lease_deadline_ms(const struct lease *l);
@@ -127,16 +129,18 @@ struct lease_member {
 /* Sets the list of members, including this node. A member that is not listed is not present.
  * Returns how many members have stopped being present, or -ENOMEM. */
 int lease_set_members(struct lease *l, const struct lease_member *v, size_t len);
-/* No report is sent until ready is true. Set it once there are tickets for all of this node's
- * attempts and starts. */
+/* Allows or stops this node's reports to coordinators; none is sent until ready is true. Set it
+ * once all of this node's attempts and recent starts have been entered. */
 void lease_set_ready(struct lease *l, bool ready);
 uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job);
 
 /* ---- tickets ---- */
 
 enum {
-    LEASE_YIELDS = 1,   /* the job found no capacity: other jobs of its quota go first, once */
-    LEASE_REPLACES = 2, /* for attempt 0: grant at once; the schedule's other runs get REPLACED */
+    LEASE_YIELDS = 1, /* the job found no capacity: other jobs of its quota go first, once */
+    /* For a schedule's run (attempt 0): grant at once, and give the schedule's other runs
+     * LEASE_REPLACED. */
+    LEASE_REPLACES = 2,
 };
 /* Requests a permit, and gives up any permit that the attempt had. The lowest rank is served first.
  */
@@ -154,23 +158,25 @@ int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ag
 /* Records that the attempt may be running on `node`, which does not respond. The attempt counts
  * until that node has reported, or until the lease that began ago_ms ago has expired. */
 int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms);
-/* If the ticket `like` is doubted, doubts the ticket `id` in the same way and for as long. Does
- * nothing unless both exist. */
+/* If lease_doubt() has marked the attempt `like` as possibly running on a silent node, marks the
+ * attempt `id` in the same way and for as long. Does nothing unless both have tickets. */
 void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like);
-/* Is the attempt's permit unused, and from before a stall? If so, the caller must request a new
- * permit. */
+/* Does the attempt hold an unused permit that was granted before this process last stalled? If so,
+ * the caller must request a new permit. */
 bool lease_has_lapsed(const struct lease *l, struct lease_id id);
 /* Undoes lease_ask() and lease_hold(). ended: the attempt is over, so other nodes' tickets for it
- * stop counting too. `ended` is ignored while the ticket is doubted. */
+ * stop counting too. `ended` is ignored while the attempt may be running on a silent node
+ * (lease_doubt()). */
 void lease_release(struct lease *l, struct lease_id id, bool ended);
 
 /* Records an attempt that is on this machine, whichever node owns it. Call lease_observe() for each
- * such attempt, then lease_observed_all(). An attempt that was left out of a round stops counting.
- */
+ * such attempt, then lease_observed_all(). An attempt that was not observed since the previous
+ * lease_observed_all() stops counting. */
 int lease_observe(struct lease *l, const struct lease_use *use, bool running);
 void lease_observed_all(struct lease *l);
-/* Should the caller refresh its observations now? True if the next report goes to another node, or
- * confirms a new term. */
+/* Should the caller list this machine's attempts with lease_observe() now? True if the next report
+ * goes to another node, or answers this node's own request, as a coordinator, for fresh reports (a
+ * new term). */
 bool lease_wants_observations(const struct lease *l);
 
 /* Updates a job's limits. recheck: members may have attempts of the job that they have not
@@ -182,7 +188,8 @@ const char *lease_next_job(const struct lease *l, size_t *pos);
 /* Drops the tickets of a job's attempts, because the job no longer has limits. */
 void lease_job_drop(struct lease *l, const char *name);
 
-/* Returns the next ticket whose verdict has changed, or false if there is none. */
+/* Takes the next attempt whose coordinator has changed its verdict, and gives that verdict. Returns
+ * false if there is none. */
 bool lease_next_news(struct lease *l, struct lease_id *ret_id, enum lease_verdict *ret);
 /* Returns why this attempt has no permit. If it has no ticket, returns the last verdict that
  * applied to the whole job `name`. */
@@ -200,7 +207,7 @@ bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out);
 int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf *answer);
 /* Processes the response to a report. Pass an empty `answer` if no response came. */
 void lease_answered(struct lease *l, uint32_t to, struct str answer);
-/* Have all changes of this node's tickets reached their coordinators? */
+/* Has everything that this node has to report about its attempts reached the coordinators? */
 bool lease_is_flushed(const struct lease *l);
 
 #endif

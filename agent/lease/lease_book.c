@@ -1,5 +1,6 @@
-/* The coordinator's bookkeeping. Each reported ticket is an entry. The entries of one attempt make
- * up a permit, and a permit counts in the counters of its run, schedule, key, job and quota. */
+/* The coordinator's bookkeeping. What one member reports about one attempt (its ticket) is kept as
+ * an entry. The entries of one attempt make up a permit, and a permit counts in the counters of its
+ * run, schedule, profile_key value, job and quota. */
 #include <errno.h>
 #include <string.h>
 
@@ -42,7 +43,8 @@ void lease_counter_unref(struct lease *l, struct lease_counter *c)
     }
 }
 
-/* Gets a new reference to each counter that the line's ticket counts in. */
+/* Gets a new reference to each counter (of run, schedule, profile_key value, job and quota) in
+ * which the reported attempt counts. */
 static int counters_of(struct lease *l, const struct lease_line *line,
                        struct lease_counter *ret[LEASE_COUNTERS])
 {
@@ -112,7 +114,8 @@ static bool may_start(const struct lease_entry *e)
            (e->state & LEASE_LINE_STARTED) == 0;
 }
 
-/* Combines what all entries of the permit say into its amount and its starts. */
+/* Combines all members' reports of the attempt into the resources that its permit holds, and the
+ * starts that it counts as in rate limits. */
 static void sum_entries(struct lease_permit *p)
 {
     uint32_t executors = 0;
@@ -123,8 +126,8 @@ static void sum_entries(struct lease_permit *p)
     LIST_EACH (pos, &p->entries) {
         const struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
         executors += (e->state & LEASE_LINE_HERE) != 0 ? 1 : 0;
-        /* Do this even if another member reported a start, which may belong to an earlier
-         * placement. */
+        /* An attempt that may still start counts as a start, even if another member has reported
+         * one: that start may belong to an earlier placement. */
         p->unstarted = p->unstarted || may_start(e);
         if (!p->ended &&
             (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS)) != 0) {
@@ -204,8 +207,8 @@ static int permit_bind(struct lease *l, struct lease_permit *p, const struct lea
     if (rc != 0) {
         return rc;
     }
-    /* A start that a member has read from its store names no schedule, so keep the schedule that is
-     * known. */
+    /* A line that only reports a past start, which the member has read from its store, names no
+     * schedule. Keep the schedule that is known. */
     if ((line->state & LEASE_LINE_ALIVE) == LEASE_LINE_STARTED &&
         counters[LEASE_BY_SCHEDULE] == NULL && p->counters[LEASE_BY_SCHEDULE] != NULL) {
         counters[LEASE_BY_SCHEDULE] = p->counters[LEASE_BY_SCHEDULE];
@@ -349,7 +352,8 @@ void lease_book_confirmed(struct lease *l, const struct lease_link *link)
     }
 }
 
-/* Returns the state bits of the entry that may still be true while its member is absent. */
+/* Returns the mask of LEASE_LINE_… bits that may still be true of the entry, now that the member
+ * that reported it is absent. */
 static unsigned may_be_true(const struct lease *l, const struct lease_entry *e)
 {
     const struct lease_link *link = e->link;
@@ -369,7 +373,8 @@ void lease_book_sweep(struct lease *l, struct lease_link *link)
         lease_judge_leave(l, e);
         e->state &= (uint8_t)may_be_true(l, e);
         if (may_start(e)) {
-            /* count it as started now, so that a rate need not wait for the lease */
+            /* The absent member may have started the attempt. Count it as started now, so that a
+             * rate limit need not wait for the lease to expire. */
             e->state |= LEASE_LINE_STARTED;
             set_start(l, e, 0);
         }

@@ -17,20 +17,22 @@
 
 enum {
     LEASE_SLACK_MS = 10, /* added to a rate's period, because clocks are read slightly late */
-    LEASE_LAZY_MS = 100, /* the longest delay in reporting a change that no ticket waits for */
+    /* the longest delay in reporting a change while no request waits for a permit */
+    LEASE_LAZY_MS = 100,
 };
 
 /* ---- the coordinator ---- */
 
-/* What one run, schedule, key, job or quota has in use, and the tickets that wait for it. */
+/* What one run, schedule, profile_key value, job or quota has in use, and the permit requests that
+ * wait for it. */
 struct lease_counter {
     size_t refs; /* how many permits and waiting entries point to this counter */
     struct lease_amount held;
-    uint64_t unstarted;    /* permits whose attempts have not started, but may at any moment */
-    struct pq starts;      /* struct lease_start, ordered by when each stops counting */
-    uint64_t starts_len;   /* the sum of `times` over `starts` */
-    struct list permits;   /* the permits of a key or a schedule */
-    struct pq parked;      /* the waiting struct lease_entry, by rank */
+    uint64_t unstarted;  /* permits whose attempts have not started, but may at any moment */
+    struct pq starts;    /* struct lease_start, ordered by when each stops counting */
+    uint64_t starts_len; /* the sum of `times` over `starts` */
+    struct list permits; /* the permits that count here; kept only for a counter at LEASE_PER_KEY */
+    struct pq parked;    /* the waiting struct lease_entry, by rank */
     struct lease_why why;  /* why the first parked entry waits */
     struct pq_node timer;  /* in lease.wakeups */
     uint64_t yields_to_ms; /* after LEASE_YIELDS: the job gets no permit before this time */
@@ -63,9 +65,10 @@ struct lease_entry {
     struct lease_permit *permit;
     struct lease_link *link;
     struct list of_permit, of_link;
-    struct list untold; /* in lease_link.in.untold while the verdict is not sent yet */
-    struct list doubt;  /* in lease.doubts */
-    uint64_t session;   /* lease_link.in.sessions when the ticket was last reported */
+    /* in lease_link.in.untold while the verdict has not been sent to the member */
+    struct list untold;
+    struct list doubt; /* in lease.doubts */
+    uint64_t session;  /* lease_link.in.sessions when the ticket was last reported */
     uint8_t state, shard, ask_flags;
     uint32_t doubted;
     uint64_t number;
@@ -74,8 +77,9 @@ struct lease_entry {
     struct lease_amount amount, quota;
     struct lease_limit limits[LEASE_SCOPES];
     struct lease_why why;
-    /* A waiting entry is either in counter->parked or in lease.turns. In lease.turns, `counter` is
-     * the counter that woke the entry, or NULL. */
+    /* A waiting entry is either in counter->parked, blocked by that counter's limit, or in
+     * lease.turns, about to be judged. In lease.turns, `counter` is the counter that woke the
+     * entry, or NULL. */
     struct pq_node turn;
     struct lease_counter *counter;
     bool parked;
@@ -94,17 +98,20 @@ struct lease_link {
     struct {            /* reports from this node to the member */
         uint64_t shards;
         uint64_t session, seq;
-        uint64_t echo, echoed; /* the member's term: as last received, and as last sent back */
+        /* The member's term (see lease.term): as last received from it, and as last sent back to
+         * it. */
+        uint64_t echo, echoed;
         uint64_t busy_session; /* the session of the report that awaits a response; 0: none */
         uint64_t sent_ms, retry_ms;
         bool due, contended;
     } out;
     struct { /* reports from the member to this node */
         uint64_t shards;
-        uint64_t boot, session, seq; /* seq 0: there is no session */
+        uint64_t boot, session, seq; /* of the member's last report; seq 0: there is no session */
         uint64_t sessions;           /* how many sessions have begun */
         bool syncing;                /* entries from earlier sessions have not been dropped yet */
-        uint64_t confirmed;          /* the last term in which the member's report was complete */
+        /* the latest lease.term that the member has echoed in a complete report */
+        uint64_t confirmed;
         uint64_t heard_ms, poll_ms;
         struct list entries, untold;
     } in;
@@ -114,10 +121,10 @@ struct lease_shard {
     struct lease_link *coordinator;
     struct list tickets, changed;
     size_t asking; /* tickets that have no permit yet */
-    /* as coordinator: parks the entries that wait for members' reports */
+    /* As coordinator: holds the permit requests that wait until all members have reported. */
     struct lease_counter gate;
-    /* `silent` is the node that would coordinate the shard if it were not silent, or NULL. `fence`
-     * parks the entries that wait for that node's lease to expire. */
+    /* `silent` is the node that would coordinate this shard of the jobs if it still responded, or
+     * NULL. `fence` holds the permit requests that wait for that node's lease to expire. */
     struct lease_link *silent;
     struct lease_counter fence;
 };
@@ -132,8 +139,8 @@ struct lease {
     uint64_t leases;        /* a hash of the members with has_lease */
     struct lease_shard shards[LEASE_SHARDS];
 
-    /* This node as a member. Each mask (changed, urgent, asking, recheck) has one bit for each
-     * shard. */
+    /* This node as a member. Jobs are divided into 64 shards, and each mask (changed, urgent,
+     * asking, recheck) has one bit for each. */
     struct map tickets, jobs;
     struct list news, observed, unobserved;
     struct pq expiries;
@@ -142,13 +149,16 @@ struct lease {
     size_t starts;
     uint64_t dropped;
 
-    /* This node as a coordinator. */
+    /* This node as a coordinator. `term` grows whenever it needs fresh reports from all members
+     * before it may grant again. */
     struct map permits, counters;
     struct pq turns, wakeups;
     struct list doubts;
     size_t waiting; /* entries that wait for a permit */
     uint64_t term;
-    uint64_t open; /* mask of the shards in which all members have confirmed the term */
+    /* mask of the shards in which permits may be granted, because all members have reported in this
+     * term */
+    uint64_t open;
 };
 
 static inline uint64_t lease_bit(size_t shard)
@@ -169,9 +179,11 @@ static inline bool lease_entry_waits(const struct lease_entry *e)
 
 /* -- lease_ticket.c -- */
 uint8_t lease_shard_of(const struct lease_job *job);
-/* Begins a new session, in which the link's coordinator gets all tickets of its shards again. */
+/* Begins a new session of reports to the coordinator `link`, in which it gets all of this node's
+ * tickets for its shards again. */
 void lease_tickets_resend(struct lease *l, struct lease_link *link);
-/* Writes the changed tickets of these shards, at most LEASE_LINES_MAX. Returns their number. */
+/* Writes one report line for each changed ticket in the mask `shards`, at most LEASE_LINES_MAX.
+ * Returns their number. */
 uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out);
 void lease_ticket_judged(struct lease *l, const struct lease_link *from,
                          const struct lease_wire_verdict *v);
@@ -179,25 +191,27 @@ void lease_tickets_expire(struct lease *l);
 void lease_tickets_release(struct lease *l);
 
 /* -- lease_book.c -- */
-/* Applies one line of a report. Returns 1 if the line doubts an attempt on a node, so that a new
- * report from that node is needed. Otherwise returns 0 or -ENOMEM. */
+/* Applies one line of a member's report, which describes one attempt. Returns 1 if the line says
+ * that the attempt may be running on a silent node, so that a new report from that node is needed.
+ * Otherwise returns 0 or -ENOMEM. */
 int lease_book_take(struct lease *l, struct lease_link *from, const struct lease_line *line);
 void lease_book_drop(struct lease *l, struct lease_entry *e);
 /* Recomputes what the permit adds to its counters. Call it after the permit's entries have changed.
  */
 void lease_book_count(struct lease *l, struct lease_permit *p);
-/* Called when the member's report is complete in the current term. Clears the doubts about attempts
- * on that member. */
+/* Stops counting the attempts that other members only suspected to be running on this member. Call
+ * it when this member's own report is complete and current. */
 void lease_book_confirmed(struct lease *l, const struct lease_link *link);
-/* Cleans up the entries of an absent member. Drops what the member cannot be using; once its lease
- * has expired, only starts are kept. */
+/* Cleans up what an absent member had reported. Drops what the member cannot be using; once its
+ * lease has expired, only the starts that count in rate limits are kept. */
 void lease_book_sweep(struct lease *l, struct lease_link *link);
 void lease_counter_unref(struct lease *l, struct lease_counter *c); /* NULL is fine */
 
 /* -- lease_judge.c -- */
 void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank);
 void lease_judge_leave(struct lease *l, struct lease_entry *e); /* does nothing unless e waits */
-/* The counter may be below its limit again, so its first parked entry is judged again. */
+/* Schedules the first request that waits at this counter to be judged again. Call it when the
+ * counter may be below its limit. */
 void lease_judge_wake(struct lease *l, struct lease_counter *c);
 void lease_judge(struct lease *l);
 

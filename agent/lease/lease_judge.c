@@ -4,7 +4,7 @@
 #include "agent/lease/lease_internal.h"
 #include "common/insist.h"
 
-enum { SAME_TIME_MS = 50 }; /* a smaller delay of the next start is not reported */
+enum { SAME_TIME_MS = 50 }; /* a member is not told if its expected wait grows by less than this */
 
 void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank)
 {
@@ -28,7 +28,8 @@ void lease_judge_wake(struct lease *l, struct lease_counter *c)
     }
 }
 
-/* The entry is no longer first at its counter, so the next entry there gets a turn. */
+/* Detaches the entry from the counter at which it waited, and lets the next entry there be judged.
+ */
 static void pass_on(struct lease *l, struct lease_entry *e)
 {
     if (e->counter != NULL) {
@@ -84,8 +85,8 @@ static struct lease_why judge_shard(const struct lease *l, const struct lease_en
     return (struct lease_why){ .verdict = LEASE_UNCONFIRMED, .node = e->link->member.id };
 }
 
-/* Must the entry wait for a silent coordinator's lease to expire? A job with only rate limits need
- * not. Nor does a schedule's firing, because it would be missed. */
+/* Must this request wait until the lease of a former coordinator that went silent has expired? Not
+ * for a job with only rate limits, and not for a schedule's firing, which would be missed. */
 static bool needs_lease(const struct lease_entry *e)
 {
     return e->permit->counters[LEASE_BY_RUN] != NULL;
@@ -155,8 +156,8 @@ static struct lease_why judge_at(const struct lease *l, const struct lease_entry
 
 /* ---- judging the waiting entries ---- */
 
-/* Parks the entry at the counter if the verdict is a refusal, or if an earlier entry waits there.
- * Returns false if the entry passes. */
+/* Makes the entry wait at the counter c, and returns true, if `why` is a refusal or an entry of an
+ * earlier rank waits there. Returns false if the entry passes this counter. */
 static bool park(struct lease *l, struct lease_entry *e, struct lease_counter *c,
                  struct lease_why why)
 {

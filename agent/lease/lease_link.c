@@ -1,7 +1,6 @@
-/*
- * Members, sessions and terms: which node coordinates a shard, when a report is due, and when a
- * coordinator knows enough to grant.
- */
+/* Decides which node coordinates each shard (a 64th of the jobs), when a member's report is due,
+ * and when a coordinator knows enough to grant. A session is one member's unbroken series of
+ * reports. A coordinator begins a new term whenever it needs fresh reports from all members. */
 #include <errno.h>
 
 #include "agent/lease/lease_internal.h"
@@ -11,14 +10,17 @@
 
 enum {
     RETRY_MS = 200, /* delay after a failed report, and between two polls */
-    /* while tickets wait, each side checks this often if the other has restarted */
+    /* while permit requests wait, member and coordinator each check this often if the other has
+     * restarted */
     HEARTBEAT_MS = 2000,
     VIEW_MS = 5000, /* how long after a membership change to wait for members whose view differs */
-    /* An absent member's waiting runs keep their turn this long, for their next owner. */
+    /* An absent member's permit requests keep their place in line this long, for their runs' next
+     * owner. */
     KEEP_TURN_MS = 2000,
     /* A gap this long between two ticks is a stall: the members may have given up on this node. */
     STALL_MS = 2000,
-    /* interval for dropping an absent member's starts after its lease has expired */
+    /* how often to drop an absent member's expired starts from the rate limits, once its lease has
+     * expired */
     SWEEP_MS = 60000,
 };
 
@@ -303,7 +305,8 @@ bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
     link->out.busy_session = h.session;
     link->out.sent_ms = l->now_ms;
     lease_report_head_write(out, &h);
-    /* if lines are lost here, the coordinator refuses the report */
+    /* If this fails, the report has fewer lines than its head says, and the coordinator refuses it.
+     */
     (void)buf_addstr(out, buf_str(&lines));
     *ret_to = link->member.id;
     return true;
@@ -351,8 +354,9 @@ bool lease_is_flushed(const struct lease *l)
 
 /* ---- the coordinator responds ---- */
 
-/* Returns true if the report is the next one of the member's session, or begins a newer session. A
- * new session also begins a new term. */
+/* Returns true if the report is the next one in the member's session (its series of reports), or
+ * begins a newer session. A new session also begins a new term, so all members must report again.
+ */
 static bool follows(struct lease *l, struct lease_link *link, const struct lease_report_head *h)
 {
     const bool same_boot = h->boot == link->in.boot;
@@ -408,8 +412,8 @@ static void confirm(struct lease *l, struct lease_link *link, const struct lease
             }
         }
     }
-    /* A member with a different view of the membership may still have to take over the runs of a
-     * lost node. */
+    /* Do not trust the report yet if the member sees a different membership, for up to VIEW_MS: it
+     * may still have to take over the runs of a lost node. */
     const bool agrees = was_confirmed || h->view == l->view || l->now_ms >= l->view_ms + VIEW_MS;
     const bool is_confirmed = is_whole && agrees && h->echo == l->term;
     link->in.shards = h->shards;
@@ -478,8 +482,8 @@ int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf 
 
 /* ---- time ---- */
 
-/* Called after a stall. New sessions invalidate the responses that were queued in this process's
- * sockets. */
+/* Starts new sessions with all other members, and a new term, after this process has stalled. That
+ * invalidates the responses that were queued in its sockets meanwhile. */
 static void resume(struct lease *l)
 {
     LIST_EACH (pos, &l->links) {
@@ -549,7 +553,7 @@ int lease_new(const struct lease_config *cfg, struct lease **ret)
     }
     l->cfg = *cfg;
     l->resumed_ms = 1;
-    /* random, so that an echo of an earlier process's term cannot match */
+    /* Start at a random term, so that a member's echo of an earlier process's term cannot match. */
     l->term = cfg->boot >> 1 | 1;
     /* The maps need no limit: the queue bounds the tickets that want or hold a permit, and
      * LEASE_STARTS_MAX bounds the others. */

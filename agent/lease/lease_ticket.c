@@ -181,7 +181,8 @@ static uint64_t counts_to_ms(const struct lease_job *job, const char *key, int64
     return (uint64_t)longest;
 }
 
-/* Sets the ticket's state and marks it for the next report. May free the ticket. */
+/* Sets the ticket's LEASE_LINE_… state bits, and marks it for the next report to the coordinator.
+ * May free the ticket. */
 static void update(struct lease *l, struct ticket *t, unsigned state)
 {
     const uint64_t start_to_ms = counts_to_ms(&t->job->spec, t->key, t->started_ms);
@@ -345,8 +346,8 @@ void lease_observed_all(struct lease *l)
     while (!list_empty(&l->unobserved)) {
         struct ticket *t = LIST_ITEM(l->unobserved.next, struct ticket, observed);
         list_remove(&t->observed);
-        /* Report an end only if the attempt was running. An attempt that had not started may be
-         * placed on another node next. */
+        /* The attempt is no longer on this machine. Report it as ended only if it was running; one
+         * that had not started may be placed on another node next. */
         update(l, t, with(t, t->running ? LEASE_LINE_ENDED : 0, LEASE_LINE_OBSERVED));
     }
     list_move_all(&l->unobserved, &l->observed);
@@ -534,7 +535,8 @@ struct lease_why lease_why(const struct lease *l, struct lease_id id, const char
     if (job == NULL) {
         return (struct lease_why){ .verdict = LEASE_PENDING };
     }
-    /* The coordinator updates the time of the next start only for the oldest waiting ticket. */
+    /* For a rate limit, the coordinator updates the time of the next start only in the oldest
+     * waiting ticket, so prefer the job's verdict if that has a later time. */
     const bool is_job_newer =
         t == NULL || (t->why.verdict == LEASE_RATE && job->why.until_ms > t->why.until_ms);
     struct lease_why why = is_job_newer ? job->why : t->why;

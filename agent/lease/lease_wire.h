@@ -17,23 +17,28 @@
 enum { LEASE_SHARDS = 64, LEASE_LINES_MAX = 1024 };
 
 enum {
-    LEASE_REPORT_MORE = 1,    /* further lines follow in the next report */
-    LEASE_REPORT_RECHECK = 2, /* limits have changed: begin a new term */
-    LEASE_REPORT_POLL = 4,    /* the sender, as a coordinator, requests a report */
+    LEASE_REPORT_MORE = 1, /* further lines follow in the next report */
+    /* limits have changed: get fresh reports from all members before granting */
+    LEASE_REPORT_RECHECK = 2,
+    LEASE_REPORT_POLL = 4, /* the sender, as a coordinator, requests a report */
 };
 
 struct lease_report_head {
     uint8_t flags;
     uint32_t lines;
-    uint64_t boot, session, seq; /* seq 1 begins a session */
+    /* the sender's process, its series of reports, and the number in that series; seq 1 begins a
+     * session */
+    uint64_t boot, session, seq;
     uint64_t shards; /* mask of the shards that the sender believes the receiver coordinates */
     uint64_t view;   /* a hash of the members that the sender sees */
-    uint64_t echo;   /* the receiver's term, as the sender last received it */
-    uint64_t term;   /* the sender's own term */
+    /* The receiver's term, as the sender last received it. A coordinator raises its term when it
+     * needs fresh reports, and the echo shows that this report is one. */
+    uint64_t echo;
+    uint64_t term; /* the sender's own term */
 };
 
-/* The state bits of a ticket. A ticket with none of the first five bits (LEASE_LINE_ALIVE) is
- * deleted. */
+/* The state bits of a ticket, a member's record of one attempt. A ticket with none of the first
+ * five bits (LEASE_LINE_ALIVE) is deleted. */
 enum {
     LEASE_LINE_WANTS = 1,
     LEASE_LINE_HOLDS = 2,    /* the sender has the permit, as the run's owner */
@@ -60,9 +65,10 @@ struct lease_line {
 };
 
 enum {
-    LEASE_ANSWER_REFUSED = 1,   /* the session is unknown: begin a new session */
-    LEASE_ANSWER_MORE = 2,      /* further verdicts follow in the next answer */
-    LEASE_ANSWER_CONTENDED = 4, /* tickets are waiting, so report ends at once */
+    LEASE_ANSWER_REFUSED = 1, /* the session is unknown: begin a new session */
+    LEASE_ANSWER_MORE = 2,    /* further verdicts follow in the next answer */
+    /* requests wait for permits, so report every change, such as an ended attempt, at once */
+    LEASE_ANSWER_CONTENDED = 4,
 };
 
 struct lease_answer_head {

@@ -1,4 +1,4 @@
-/* Gathers, job by job, the sums that the advice rests on. */
+/* Gathers, job by job, the sums behind the advice on node classes and oversized jobs (advise.h). */
 #include <errno.h>
 #include <math.h>
 #include <string.h>
@@ -8,7 +8,8 @@
 #include "agent/routing/size.h"
 #include "common/mem.h"
 
-/* Weights decay, so N recent runs weigh a little less than N. */
+/* Thresholds on counts of runs are scaled by this factor: weights decay, so N recent runs weigh a
+ * little less than N. */
 static const double decayed = 0.9;
 /* A job is oversized if it asks for at least this factor times what it uses, and the excess is at
  * least one of the next two amounts. */
@@ -97,7 +98,7 @@ static double expected_s(const struct route_posterior *m, const struct route_row
 
 /* The runs of one job. */
 struct work {
-    /* any row of the class; NULL: too few runs */
+    /* for each node class, any of the job's profile rows there; NULL: too few runs */
     const struct route_row *row[ROUTE_ADVICE_CLASSES];
     double class_cpu_s[ROUTE_ADVICE_CLASSES];
     uint64_t runs;
@@ -167,7 +168,8 @@ static void add_work(struct route_advice *a, const struct route_known *known)
 
 enum record { UNTRIED, WORKS, FAILS };
 
-/* Does the job work on this class? The newest variant that was tried there decides. */
+/* Returns whether the job works on this node class, fails there, or was never tried. The job's
+ * newest variant that was tried there decides. */
 static enum record record_on(const struct route_known *known, const char *class_id)
 {
     for (size_t v = known != NULL ? known->len : 0; v-- > 0;) {
@@ -268,7 +270,8 @@ static uint64_t add_sizes(struct route_advice *a, const struct route_advice_job 
         return 0;
     }
     route_size_decide(&t, &ask, &size);
-    /* If the document was edited since the latest run, it may describe another program. */
+    /* Do not judge a job with few runs, or one whose document was changed since its latest run:
+     * that may describe another program. */
     if (newest->revision != job->revision || t.runs < ROUTE_ADVICE_RUNS) {
         return size.p99_bytes;
     }

@@ -34,20 +34,20 @@ struct route_advice_job {
     uint64_t cpus_milli;   /* 0: the document sets no cpus */
     const struct str *require;
     size_t require_len;
-    /* The job needs mounts, devices or isolation, so only a successful run shows that a class suits
-     * it. */
+    /* The job needs mounts, devices or isolation, so only a successful run shows that a class of
+     * nodes suits it. */
     bool needs_more;
 };
 
 struct route_advice;
 
-/* Creates empty advice. The learner and the nodes, including their texts, must outlive it and stay
- * unchanged. -ENOMEM. */
+/* Creates empty advice. The learned profiles l and the nodes, including their texts, must outlive
+ * it and stay unchanged. -ENOMEM. */
 int route_advice_new(const struct route_learn *l, const struct route_advice_node *nodes,
                      size_t nodes_len, struct route_advice **ret);
 struct route_advice *route_advice_free(struct route_advice *a); /* NULL is fine; returns NULL */
-/* Adds a job. Call it even for a job that never ran, because its requirements may keep a class from
- * being retired. */
+/* Adds a job to the advice. Call it even for a job that never ran, because its requirements may be
+ * a reason to keep a class of nodes. */
 void route_advice_add(struct route_advice *a, const struct route_advice_job *job);
 /* Writes the response of GET /v1/advice, as one object. */
 void route_advice_to_json(const struct route_advice *a, struct json_w *w);

@@ -13,12 +13,14 @@ struct route_advice_class {
     double cpu_s; /* processor seconds that the jobs used on this class */
 };
 
-/* Compares class A with class B, for route_advice.pair[A][B]. The sums are over the jobs that have
- * enough runs on both. */
+/* Compares the node classes A and B, for route_advice.pair[A][B]. The sums are over the jobs that
+ * have enough runs on both. */
 struct route_advice_pair {
     double runs, cpu_s; /* totals of these jobs, on whichever class they ran */
     double on_a_s;      /* the jobs' processor time if all their runs had been on A */
-    double error_s; /* sum of each job's part of on_a_s times the standard deviation of ln(A / B) */
+    /* The uncertainty of on_a_s: the sum of each job's part of it times the standard deviation of
+     * ln(time on A / time on B). */
+    double error_s;
     uint64_t stranded; /* jobs that can use A and cannot use B */
     char first_stranded[ROUTE_JOB_CAP];
 };
@@ -40,7 +42,7 @@ struct route_advice {
     struct route_advice_pair pair[ROUTE_ADVICE_CLASSES][ROUTE_ADVICE_CLASSES];
     uint64_t jobs, runs; /* totals over the jobs with enough runs */
     double cpu_s;
-    /* the largest ratio of asked to used first */
+    /* jobs that ask for far more than they use, the largest ratio of asked to used first */
     struct route_oversized oversized[ROUTE_ADVICE_OVERSIZED];
     size_t oversized_len;
     uint64_t oversized_left_out;

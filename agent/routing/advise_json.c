@@ -4,7 +4,8 @@
 #include "agent/routing/advise_internal.h"
 
 static const double errors = 2; /* standard deviations to each side, for a 95 % interval */
-/* the share of processor time that a comparison must cover */
+/* Two classes are compared only if the jobs that ran on both make up this share of all processor
+ * time. */
 static const double coverage_min = 0.5;
 /* advise a change only if the cost ratio's low end reaches this */
 static const double dearer_min = 1.1;
@@ -25,9 +26,10 @@ static double price_of(const struct route_advice_class *c)
     return c->priced_nodes != 0 ? c->price / c->priced_processors : 0;
 }
 
-/* Computes the processor time on class k divided by that on `other`, times `factor`. The jobs'
- * errors are added linearly, because they do not cancel: all jobs share the model's priors, and
- * placement avoids a class whose first runs were slow by chance. */
+/* Computes the processor time on class k divided by that on `other`, times `factor`, with its 95 %
+ * interval. Returns false if too little ran on both. The jobs' errors are added linearly, because
+ * they do not cancel: all jobs share the model's priors, and placement avoids a class whose first
+ * runs were slow by chance. */
 static bool cpu_ratio(const struct route_advice *a, size_t k, size_t other, double factor,
                       struct ratio *ret)
 {
@@ -198,7 +200,9 @@ static void conclude(const struct route_advice *a, size_t k, struct json_w *w)
 static void oversized_to_json(const struct route_oversized *o, struct json_w *w)
 {
     const double mib = 1024 * 1024;
-    /* The next run exceeds the largest of n earlier runs with a probability of 1 / (n + 1). */
+    /* The chance that a run uses more than o->used: at least the quantile's own 1 % or 5 %. With
+     * few runs it is more, as the next run exceeds the largest of n with a probability of 1 / (n +
+     * 1). */
     const double exceeded = fmax(o->memory ? 0.01 : 0.05, 1 / (o->runs + 1));
     AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
 

@@ -5,9 +5,9 @@
 
 static const double mib = 1024 * 1024;
 static const double decay = 0.95; /* roughly the last twenty measurements count */
-/* The default guess counts as half a point at each size in guess_mib, and decays like a
- * measurement. A small weight remains, which keeps the line determined if all images have the same
- * size. */
+/* The default line enters the fit as two made-up points, at the sizes in guess_mib. Each starts
+ * with the weight guess_first and decays like a measurement. The weight guess_rest remains, which
+ * keeps the line determined if all images have the same size. */
 static const double guess_first = 0.5;
 static const double guess_rest = 0.02;
 static const double guess_mib[] = { 1, 64 };
@@ -56,7 +56,7 @@ struct route_cold_line route_cold_fit(const struct route_cold *c, enum route_col
     double slope = (s.n * s.xy - s.x * s.y) / (s.n * s.xx - s.x * s.x);
     slope = slope > 0 ? slope : 0;
     double base = (s.y - slope * s.x) / s.n;
-    if (base < 0) { /* use the best line through the origin instead */
+    if (base < 0) { /* a negative start time: use the best line through (0, 0) instead */
         base = 0;
         slope = s.xy / s.xx;
     }

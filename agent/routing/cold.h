@@ -33,15 +33,15 @@ enum route_cold_kind {
     ROUTE_COLD_KINDS
 };
 
-/* Decayed sums over measured points (x in MiB, y in seconds); the newest point has weight 1. All
- * zero: no point yet. */
+/* The regression sums over a node's measured cold starts (x: image size in MiB, y: seconds). Older
+ * points decay; the newest has weight 1. All zero: no point yet. */
 struct route_cold {
     uint32_t runs; /* all measured cold starts, not decayed */
     double n, x, y, xx, xy;
 };
 
-/* Returns the default line, for use before anything is measured. By this line, fetching and
- * starting an image of typical size takes 0.4 s. */
+/* Returns the default line of cold start time over image size, for use before anything is measured.
+ * By this line, fetching and starting an image of typical size takes 0.4 s. */
 struct route_cold_line route_cold_guess(enum route_cold_kind kind);
 void route_cold_add(struct route_cold *c, enum route_cold_kind kind, uint64_t bytes, uint64_t us);
 struct route_cold_line route_cold_fit(const struct route_cold *c, enum route_cold_kind kind);

@@ -45,8 +45,8 @@ bool route_stock_grew(const struct route_stock *before, const struct route_stock
     return grew;
 }
 
-/* Returns the value of the fact PREFIX + NAME, or PREFIX + NAME + "/" + PART; empty if the node has
- * no such fact. */
+/* Returns the value of the node's published fact (data.h) named PREFIX + NAME, or PREFIX + NAME +
+ * "/" + PART; empty if the node has no such fact. */
 static struct str fact_of(const struct route_candidate *c, const char *prefix, struct str name,
                           struct str part)
 {
@@ -99,8 +99,8 @@ static void lacks(struct route_verdict *v, enum route_verdict_kind kind, size_t 
     v->require_index = index;
 }
 
-/* If a node lacks several things, the verdict names the one that will take longest to become
- * available. */
+/* Records in *v which disk space, volume or device the node lacks for the run. If it lacks several,
+ * the verdict names the one that will take longest to become available. */
 void route_data_judge(const struct route_request *req, const struct route_candidate *c,
                       struct route_verdict *v)
 {
@@ -188,7 +188,9 @@ static uint64_t io_us(uint64_t bytes, uint32_t mib_per_s)
     return mib_per_s != 0 ? (bytes >> 20) * 1000000 / mib_per_s : 0;
 }
 
-/* A disk of unknown speed is assumed to be as fast as the fastest disk. */
+/* Sets each candidate's data_us, the time that cold caches, a slower disk and the use of a node
+ * with devices add to its score. A disk of unknown speed is assumed to be as fast as the fastest
+ * disk. */
 void route_data_weigh(const struct route_request *req, const struct route_candidate *c, size_t n,
                       struct route_verdict *v)
 {

@@ -32,11 +32,14 @@ uint32_t route_kind_hash(struct str kind);
 /* Is more disk space, or are more devices of any kind, free than before? */
 bool route_stock_grew(const struct route_stock *before, const struct route_stock *now);
 
-/* Changes a ROUTE_FIT or ROUTE_BUSY verdict if the node lacks disk space, a volume or a device for
- * the run. Each optional volume that the node has counts as a met preference. */
+/* Checks that the candidate node has the disk space, volumes and devices that the run needs. If
+ * not, replaces the ROUTE_FIT or ROUTE_BUSY in *v with what is lacking. Each optional volume that
+ * the node has counts as a met preference. */
 void route_data_judge(const struct route_request *req, const struct route_candidate *c,
                       struct route_verdict *v);
-/* Fills in `data_us` and `cache` for each verdict that is ROUTE_FIT or ROUTE_BUSY. */
+/* Estimates the time that cold caches, a slower disk or occupying a node with devices would cost
+ * the run on each candidate. Fills in `data_us` and `cache` of each verdict that is ROUTE_FIT or
+ * ROUTE_BUSY. */
 void route_data_weigh(const struct route_request *req, const struct route_candidate *c, size_t n,
                       struct route_verdict *v);
 /* route_data_lack() describes a verdict of route_data_judge(), such as "has no volume 'data'". It

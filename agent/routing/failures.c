@@ -45,7 +45,7 @@ static bool has_success(const struct tally *t)
 struct evidence {
     const struct route_profile *profile;
     struct tally all;
-    /* without the nodes that keep failing, so that they do not excuse each other */
+    /* the same sums without the nodes that keep failing, so that those do not excuse each other */
     struct tally sound;
 };
 
@@ -95,7 +95,8 @@ static double share_chance(const struct tally *here, const struct tally *elsewhe
     return 10 * route_exp(log_likelihood(&both) - log_likelihood(here) - log_likelihood(elsewhere));
 }
 
-/* Judges one node by its failures, regardless of how long ago they were. */
+/* Decides whether the job fails on the node of row r more than chance explains, regardless of how
+ * long ago the failures were. */
 static enum route_fails judge_node(const struct evidence *e, const struct route_row *r)
 {
     struct tally elsewhere = e->sound;
@@ -116,9 +117,10 @@ static enum route_fails judge_node(const struct evidence *e, const struct route_
                                                                                : ROUTE_FAILS_NONE;
 }
 
-/* Softens a verdict over time, because nodes get repaired. After a pause that doubles with each
- * further failure, runs stop waiting for other nodes. Once the job has also run elsewhere for a
- * while, the node is tried again. r: the row with the latest failure. */
+/* Returns the verdict `fails`, softened by the time since the last failure, because nodes get
+ * repaired. After a pause that doubles with each further failure, runs stop waiting for other
+ * nodes. Once the job has also run elsewhere for a while, the node is tried again. r: the row with
+ * the latest failure. */
 static enum route_fails lapsed(enum route_fails fails, const struct evidence *e,
                                const struct route_row *r, double failures, int64_t now_us)
 {
@@ -136,7 +138,8 @@ static enum route_fails lapsed(enum route_fails fails, const struct evidence *e,
                : ROUTE_FAILS_NONE;
 }
 
-/* Judges the class whose rows are rows[from] to rows[to - 1]. */
+/* Decides whether the job fails on a whole node class, whose rows are rows[from] to rows[to - 1] of
+ * the profile. *ret_illegal: an attempt died of SIGILL there. */
 static enum route_fails judge_class(const struct evidence *e, size_t from, size_t to,
                                     int64_t now_us, bool *ret_illegal)
 {
@@ -186,8 +189,8 @@ static void mark_node(const struct evidence *e, const struct route_row *r,
     }
 }
 
-/* Marks the node with the newest failure. If several nodes' last attempts failed, that failure is
- * most likely the retried run's. */
+/* Sets failed_last for the candidate on which the job failed most recently. If several nodes' last
+ * attempts failed, that failure is most likely the one of the run being retried. */
 static void mark_newest(const struct route_profile *p, struct route_candidate *candidates,
                         size_t len)
 {

@@ -11,12 +11,13 @@
 #include "agent/routing/learn.h"
 
 struct route_failures_query {
-    struct str job; /* the job's name, without the "#VALUE" of a part */
+    struct str job; /* the job's name, without a "#VALUE" suffix for a profile_key value */
     uint32_t variant;
     bool is_retry;  /* for a retry, any node whose last attempt failed is chosen last */
     int64_t now_us; /* wall clock */
 };
-/* Fills `fails`, `failed_last` and `illegal_there` of every candidate. */
+/* Marks the candidate nodes on which the job keeps failing: fills in `fails`, `failed_last` and
+ * `illegal_there` of every candidate. */
 void route_failures_mark(const struct route_learn *l, const struct route_failures_query *q,
                          struct route_candidate *candidates, size_t candidates_len);
 

@@ -36,8 +36,8 @@ void route_health_measure(struct route_learn *l, double residual, double sd)
     const double run_sd = fmax(sd, run_sd_min);
     const double surprise = fabs(residual - l->health_self);
 
-    /* Nodes recover suddenly (a noisy neighbour leaves, or a fan is repaired), so restart the
-     * estimate. */
+    /* The run is far from the estimate, and much closer to normal speed: restart the estimate.
+     * Nodes recover suddenly (a noisy neighbour leaves, or a fan is repaired). */
     if (surprise > recovered_sds * run_sd && surprise > 2 * fabs(residual)) {
         l->health_self = l->health_known = 0;
     }

@@ -1,4 +1,4 @@
-/* Keeps the learner's rows, organised by job and variant (learn.h). */
+/* Keeps all nodes' measurements of jobs (profile rows), organised by job and variant (learn.h). */
 #include "agent/routing/learn.h"
 
 #include <errno.h>
@@ -182,7 +182,7 @@ static void make_room(struct route_learn *l)
     }
 }
 
-/* Creates an empty row with the key fields of `keyed`. */
+/* Creates an empty row with the job, variant, class and origin of `keyed`. */
 static int entry_make(struct route_learn *l, const struct route_row *keyed,
                       struct route_entry **ret)
 {
@@ -240,7 +240,8 @@ static int entry_make(struct route_learn *l, const struct route_row *keyed,
 
 static const char part_mark = '#';
 
-/* Is `name` the name of a part of this job, "JOB#VALUE"? */
+/* Does `name` have the form "JOB#VALUE", the profile of this job's runs with one profile_key value?
+ */
 static bool is_part(const char *name, struct str job)
 {
     return strncmp(name, job.p, job.n) == 0 && name[job.n] == part_mark;
@@ -317,7 +318,8 @@ static void profile_changed(struct route_learn *l, struct route_profile *p)
         j->profiles[at] = moved;
     }
     j->fresh = false;
-    /* The models of the job's parts depend on the whole job's profile, so they are stale too. */
+    /* The models for single profile_key values ("JOB#VALUE") depend on the whole job's profile, so
+     * they are stale too. */
     for (size_t at = job_place(l, str_of(j->name)) + 1;
          at < l->jobs_len && is_part(l->jobs[at]->name, str_of(j->name)); at++) {
         l->jobs[at]->fresh = false;

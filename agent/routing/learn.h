@@ -31,9 +31,10 @@ struct route_learn_config {
 int route_learn_new(const struct route_learn_config *cfg, struct route_learn **ret); /* -ENOMEM */
 struct route_learn *route_learn_free(struct route_learn *l); /* NULL is fine; returns NULL */
 
-/* Stores a row from the shared table. The row is ignored if the local version is newer, which
- * happens for this node's own rows and for rows that route_learn_heard() has added to. -EINVAL: the
- * row is refused, and e says why. -ENOBUFS: this node's own rows fill rows_max. -ENOMEM. */
+/* Stores a profile row (one node's measurements of a job) from the shared table. The row is ignored
+ * if the local version is newer, which happens for this node's own rows and for rows that
+ * route_learn_heard() has added to. -EINVAL: the row is refused, and e says why. -ENOBUFS: this
+ * node's own rows fill rows_max. -ENOMEM. */
 int route_learn_put(struct route_learn *l, struct str key, struct str value, struct err *e);
 /* Removes a row that the shared table has dropped. */
 void route_learn_remove(struct route_learn *l, struct str key);
@@ -55,7 +56,8 @@ void route_learn_heard(struct route_learn *l, struct str job, uint32_t variant,
  * changes l. */
 const struct route_row *route_learn_own(const struct route_learn *l, struct str job,
                                         uint32_t variant);
-/* A node keeps its own rows for at most this many variants of a job. */
+/* A node keeps its own measurements for at most this many variants (image, command and environment)
+ * of a job. */
 enum { ROUTE_VARIANTS_MAX = 12 };
 /* If this node has too many rows for the job, writes the key of the oldest and returns the key's
  * length; otherwise returns 0. The caller removes that row from l and from the shared table. */
@@ -70,7 +72,7 @@ size_t route_learn_surplus(const struct route_learn *l, struct str job, char key
 /* Stores the health that a node has published, for at most 4,096 nodes. NaN and absurd values count
  * as 0. A value for this node is used only until this process has measured its own. */
 void route_learn_health_put(struct route_learn *l, struct str node, double health);
-/* Returns a node's health, or 0 if its magnitude is below 0.05. */
+/* Returns ln of how much slower than its class a node is, or 0 if the magnitude is below 0.05. */
 double route_learn_health(const struct route_learn *l, struct str node);
 /* Returns this node's own health, to be published. The value also fades as runs end on other nodes.
  */
@@ -90,8 +92,8 @@ struct route_query {
 /* Fills in `run_us` and `learned` for every candidate that has a class_id. */
 void route_learn_predict(struct route_learn *l, const struct route_query *q,
                          struct route_candidate *candidates, size_t candidates_len);
-/* Records that a run was sent to this class as a trial (route_verdict.trial). The job gets no
- * further trial until an attempt has ended there. */
+/* Records that a run was sent to this node class as a trial, to find out how fast the job is there
+ * (route_verdict.trial). The job gets no further trial until an attempt has ended there. */
 void route_learn_trying(struct route_learn *l, struct str job, struct str class_id);
 
 /* ---- parts of a profile ----
@@ -101,13 +103,14 @@ void route_learn_trying(struct route_learn *l, struct str job, struct str class_
  * this node knows; runs with further values count only in the whole profile. A part's model treats
  * the whole profile as one more variant. */
 enum { ROUTE_KEYS_MAX = 16 };
-/* May runs be learned under this name? True for a whole job, for a known part, and for a new part
- * if the job has fewer than ROUTE_KEYS_MAX. */
+/* May runs be recorded under this profile name? True for a job's plain name, for a known
+ * "NAME#VALUE", and for a new one if the job has fewer than ROUTE_KEYS_MAX such names. */
 bool route_learn_fits(const struct route_learn *l, struct str name, uint32_t revision);
 
 /* ---- what is known of one variant ---- */
 
-/* Sums over all rows of one variant, aged to its newest tick. */
+/* What the runs of one variant of a job (image, command and environment) used, summed over all
+ * nodes. Older runs are decayed up to the variant's latest attempt. */
 struct route_totals {
     uint64_t runs, oom; /* all attempts and OOM kills, not decayed */
     double weight;      /* measured runs, decayed */
@@ -121,8 +124,8 @@ struct route_totals {
     struct route_sums memory_line;
     uint64_t largest_size_bytes, largest_need_bytes;
 };
-/* Sums up the rows of a variant. Returns false if nothing is known of the job. A variant without
- * rows gets the usage of the job's newest variant. */
+/* Sums up all nodes' measurements of one variant of a job. Returns false if nothing is known of the
+ * job. A variant without measurements gets the usage of the job's newest variant. */
 bool route_learn_totals(const struct route_learn *l, struct str job, uint32_t variant,
                         struct route_totals *ret);
 

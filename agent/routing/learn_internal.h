@@ -22,11 +22,11 @@ struct route_entry {
     struct route_row row;
 };
 
-/* One variant of a job. */
+/* All nodes' measurements of one variant of a job: one image, command and environment. */
 struct route_profile {
     struct route_known *job;
     uint32_t variant;
-    struct route_entry **rows; /* ascending by class, then origin */
+    struct route_entry **rows; /* ascending by class, then by the node that measured them */
     size_t len, cap;
     uint64_t tick;      /* the variant's logical clock: the number of its attempts on all nodes */
     bool failed;        /* some attempt has failed */
@@ -40,8 +40,8 @@ struct route_known {
     struct route_profile **profiles; /* the newest last */
     size_t len, cap;
     char trial_class[ROUTE_CLASS_CAP];
-    /* The pending trial counts as lost after this many more changes of the job's rows. 0: no trial
-     * is pending. */
+    /* A trial is a run sent to trial_class to measure the job there. If it does not end, it counts
+     * as lost after this many more changes of the job's rows. 0: no trial is pending. */
     unsigned trial_left;
     bool fresh;     /* `model` matches the current rows, for model_variant and `absent` */
     uint8_t absent; /* enum route_feature_bit: the instruction sets that `model` assumes unused */
@@ -66,7 +66,8 @@ struct route_learn {
     size_t jobs_len, jobs_cap;
     struct map health; /* struct route_health of other nodes, by name; see health_self */
     double health_self;
-    /* 0 to 1: the share of the prior variance that measurements have removed */
+    /* How certain health_self is, from 0 to 1: the share of the prior variance that measurements
+     * have removed. */
     double health_known;
     bool health_measured; /* this process has measured its health, so the table's value is older */
     size_t nodes;
@@ -76,16 +77,18 @@ struct route_learn {
 /* -- learn.c -- */
 struct route_profile *route_learn_find(const struct route_learn *l, struct str job,
                                        uint32_t variant);
-/* Finds the row with the same key fields as `keyed`, or creates an empty one. -ENOBUFS, -ENOMEM. */
+/* Finds the row with the same job, variant, class and origin as `keyed`, or creates an empty one.
+ * -ENOBUFS, -ENOMEM. */
 int route_learn_entry(struct route_learn *l, const struct route_row *keyed,
                       struct route_entry **ret);
 /* Updates the profile's sums and marks its model as stale. Call it after the entry's row has
  * changed. */
 void route_learn_changed(struct route_learn *l, struct route_entry *e);
 
-/* The profiles that bear on a variant, each with the factor by which later runs have decayed it.
- * The variant's own profile comes first, and is NULL if it has no rows. Then come the job's other
- * variants, newest first, and last, for a part, the whole job's profile. */
+/* The profiles that help to predict one variant of a job, each with the factor by which later runs
+ * have decayed it. The variant's own profile comes first, and is NULL if it has no rows. Then come
+ * the job's other variants, newest first. Last, if the name is "JOB#VALUE" for one profile_key
+ * value, comes the whole job's profile. */
 struct route_relatives {
     size_t len;
     struct {
@@ -98,15 +101,18 @@ void route_learn_relatives(const struct route_learn *l, struct str job, uint32_t
 
 /* -- learn_model.c -- */
 enum route_response { ROUTE_TIME, ROUTE_CPU };
-/* Writes one cell of level 0 for each class of p, at most `max`. Returns their number. */
+/* Sums p's measurements of run time or processor time by node class, into at most `max` cells with
+ * `level` 0. Returns the number of cells. */
 size_t route_profile_cells(const struct route_profile *p, enum route_response response,
                            struct route_cell *ret, size_t max);
 
 /* -- health.c -- */
-/* Fades this node's health estimate, because `runs` attempts have ended in the cluster. */
+/* Moves the estimate of how much slower than its class this node is back towards 0, because `runs`
+ * more attempts have ended in the cluster. */
 void route_health_pass(struct route_learn *l, uint64_t runs);
-/* Updates this node's health with one run. residual: how much longer the run took than expected for
- * this class, in ln(seconds). sd: the standard deviation of that value. */
+/* Updates the estimate of how much slower than its class this node is, with one run. residual: how
+ * much longer the run took than expected for this class, in ln(seconds). sd: the standard deviation
+ * of that value. */
 void route_health_measure(struct route_learn *l, double residual, double sd);
 
 #endif

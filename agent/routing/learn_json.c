@@ -67,7 +67,8 @@ static void nodes_to_json(struct json_w *w, const struct route_profile *p, const
     json_kv_u64(w, "illegal_instructions", illegal);
 }
 
-/* Writes one entry of "classes". p is the profile of the variant that the cell comes from. */
+/* Writes the entry of "classes" for one node class, from its measurements c. p is the profile that
+ * c was summed from. */
 static void class_to_json(struct json_w *w, const struct route_posterior *m,
                           const struct route_cell *c, const struct route_profile *p,
                           const struct route_brands *brands)
@@ -120,7 +121,7 @@ static void usage_to_json(struct json_w *w, const struct route_totals *t,
     json_kv_obj(w, "io");
     json_kv_real(w, "read_bytes", per(t->read_bytes, t->weight), 0);
     json_kv_real(w, "write_bytes", per(t->write_bytes, t->weight), 0);
-    /* bytes but no operations: they were not counted */
+    /* If there are bytes but no operations, the operations were not counted: leave them out. */
     if (t->io_ops > 0 || t->read_bytes + t->write_bytes <= 0) {
         json_kv_real(w, "operations", per(t->io_ops, t->weight), 1);
     }
@@ -137,7 +138,8 @@ static void usage_to_json(struct json_w *w, const struct route_totals *t,
     route_cache_decide(t, &use);
     json_kv_real(w, "bandwidth_per_cpu_second", use.per_cpu_s, 0);
     json_kv_real(w, "runs", use.runs, 1);
-    /* unknown: the runs cannot show it, as larger payloads also hold more cache */
+    /* "elasticity", how run time depends on the cache held, is always null: the runs cannot show
+     * it, as larger payloads also hold more cache. */
     json_w_key(w, "elasticity");
     json_w_null(w);
     json_kv_null(w, "elasticity_error");
@@ -204,7 +206,8 @@ static int class_order(const void *a, const void *b)
                   ((const struct route_cell *)b)->class_id);
 }
 
-/* Each class is described by the newest variant that ran on it. */
+/* Writes "classes", with one entry for each node class. Each class is described by the requested
+ * variant of the job if that ran there, else by the newest variant that did. */
 void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t variant,
                                  const struct route_brands *brands, struct json_w *w)
 {

@@ -5,11 +5,12 @@
 #include "agent/routing/size.h"
 #include "common/json.h"
 
-/* A job's newest variant, and the resources that its next run of the usual size would get. */
+/* A job's newest variant (image, command and environment), and the resources that its next run with
+ * an input of the usual size would get. */
 struct route_summary {
     struct route_newest newest;
     struct route_totals totals;
-    uint64_t size_bytes; /* the geometric mean of its runs' sizes */
+    uint64_t size_bytes; /* the geometric mean of its runs' input sizes */
     struct route_size size;
 };
 /* Summarises a job. Returns false if nothing is known of it. ask->size_bytes is ignored. */
@@ -27,7 +28,8 @@ struct route_brands {
     } v[64];
     size_t len;
 };
-/* Writes the member "classes" of a profile. */
+/* Writes the member "classes" of a profile: the job's run times and failures on each class of
+ * nodes. */
 void route_learn_classes_to_json(struct route_learn *l, struct str job, uint32_t variant,
                                  const struct route_brands *brands, struct json_w *w);
 /* Writes the response of GET /v1/profiles/{job}: what is known of the job's newest variant, per

@@ -4,9 +4,10 @@
 
 #include "agent/routing/learn_internal.h"
 
-/* Bounds the influence of one origin. If three or more origins have rows for a class, each mean is
- * clamped to within this distance (in ln) of their median, plus what different sizes can explain.
- * Health has been subtracted already, so correct nodes of a class agree. */
+/* Bounds the influence of one node's measurements. If three or more nodes have rows for a class,
+ * each mean is clamped to within this distance (in ln seconds) of their median, plus what different
+ * input sizes can explain. Times are already corrected for slow nodes, so correct nodes of a class
+ * agree. */
 static const double origin_slack = 1.0;
 static const double slope_max = 2;
 enum { ORIGINS_MIN = 3, ORIGINS_MAX = 256 };
@@ -16,8 +17,8 @@ static const struct route_sums *sums_of(const struct route_row *r, enum route_re
     return response == ROUTE_TIME ? &r->time : &r->cpu;
 }
 
-/* Returns the sums of the origin with the median mean (the lower one for an even number), or NULL
- * if there are too few origins. */
+/* Returns the sums of the row whose mean time is the median of the rows (the lower one for an even
+ * number), or NULL if too few nodes have measurements. */
 static const struct route_sums *median_of(struct route_entry *const *rows, size_t n,
                                           enum route_response response)
 {
@@ -49,7 +50,7 @@ static void pull_in(struct route_sums *s, const struct route_sums *median)
     s->y += shift * s->n;
 }
 
-/* Combines the rows of one class into one cell. */
+/* Adds up the rows of all nodes of one class, pulling outliers towards their median. */
 static struct route_cell cell_of(struct route_entry *const *rows, size_t n, uint64_t tick,
                                  enum route_response response)
 {
@@ -156,7 +157,7 @@ struct memo {
     char last; /* the last character of class_id, for a quick comparison */
     struct route_estimate y;
     double seconds;
-    double drawn; /* the drawn time divided by the mean time */
+    double drawn; /* the time by Thompson sampling's random draw, divided by the mean time */
     const struct route_model_class *seen;
 };
 struct prediction {
@@ -225,8 +226,9 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
         const struct memo *m = class_predict(&p, c);
         const double h = route_learn_health(l, c->node);
         const double seconds = h != 0 ? m->seconds * route_exp(h) : m->seconds;
-        /* Use the draw only for how the classes compare. Drawing the overall level would explore
-         * nothing. */
+        /* Scale the mean by the random draw for this class, relative to the draw for the fastest
+         * class. Only differences between classes are worth exploring; a common factor would change
+         * no choice. */
         c->run_us = to_us(seconds * (m->drawn / fastest.drawn));
         c->learned = (struct route_learned){
             .mean_us = to_us(seconds),

@@ -5,8 +5,10 @@
 #include "agent/routing/learn_internal.h"
 #include "agent/routing/size.h"
 
-static const double health_runs = 8;  /* runs that a job needs before it affects a node's health */
-static const double settled_runs = 3; /* runs of a variant on a class for route_expected.settled */
+/* runs that a job needs before its times are used to judge how fast this node is */
+static const double health_runs = 8;
+/* runs of a variant on a node class after which a far-off time counts as an outlier */
+static const double settled_runs = 3;
 
 static struct route_candidate self_of(const struct route_learn *l)
 {
@@ -15,8 +17,8 @@ static struct route_candidate self_of(const struct route_learn *l)
                                      .features = l->features };
 }
 
-/* Fills in the key fields of a node's row for a job. -EINVAL: the job's name is empty, or a name is
- * too long. */
+/* Initialises *ret with the job, the variant, and the class and name of the node `at`, which
+ * identify a row. -EINVAL: the job's name is empty, or a name is too long. */
 static int key_fields(struct str job, uint32_t variant, const struct route_candidate *at,
                       struct route_row *ret)
 {

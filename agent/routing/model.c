@@ -7,8 +7,8 @@
 
 enum { LEVEL = 0, SIZE = 7, VARIANT = 8 };
 
-/* The prior of each weight. The prior of the level, one second, applies only while the job has no
- * runs. */
+/* The prior of each weight of the regression. That of LEVEL, the job's overall run time, is one
+ * second, and applies only while the job has no runs. */
 static const struct {
     double mean, sd;
     unsigned bit;
@@ -25,8 +25,9 @@ static const struct {
 };
 static const double free_sd = 100;
 static const double absent_sd = 0.05;
-static const double class_sd = 0.2; /* of a class's residual, which the features do not explain */
-/* of the difference in a class's effect between two variants */
+/* standard deviation of the part of a class's speed that its features do not explain */
+static const double class_sd = 0.2;
+/* standard deviation of the difference in a class's effect between two variants of a job */
 static const double variant_sd = 0.1;
 static const double noise_sd = 0.3; /* the prior guess for the noise of one run */
 static const double noise_runs = 5; /* how many runs that guess is worth */
@@ -117,8 +118,8 @@ static void count_classes(const struct route_cell *cells, size_t len, struct rou
     p->dim = ROUTE_BASE_DIM + p->classes;
 }
 
-/* Fits the deviations of runs from the means of their own cells. These give the noise and the slope
- * over sizes, independently of levels and classes. */
+/* Estimates the noise and the slope over input sizes from how runs deviate from the mean of their
+ * own cell (one variant on one class). That makes both independent of variants and classes. */
 static void fit_within(const struct route_cell *cells, size_t len, struct route_posterior *p)
 {
     double xx = 0;
@@ -157,7 +158,7 @@ static void fit_point(struct route_posterior *p, const double *v, double y, doub
     }
 }
 
-/* Adds the means of one variant's cells to the normal equations. */
+/* Adds the mean times of one variant on each node class to the normal equations. */
 static void fit_level(const struct route_cell *cells, size_t len, struct route_posterior *p)
 {
     const bool other = cells[0].level != 0;
@@ -187,9 +188,9 @@ static void fit_level(const struct route_cell *cells, size_t len, struct route_p
     }
 }
 
-/* Returns the distance between the mean y of the queried variant and that of the other variants.
- * Most edits change little, but some make a job a hundred times slower, and that must not be blamed
- * on a class. */
+/* Returns the distance between the mean ln(seconds) of the queried variant and that of the job's
+ * other variants. Most changes to a job matter little, but some make it a hundred times slower, and
+ * that must not be blamed on a node class. */
 static double variant_distance(const struct route_cell *cells, size_t len)
 {
     struct route_sums own = { .n = 0 };

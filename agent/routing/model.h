@@ -30,13 +30,16 @@ enum {
     ROUTE_DIM_MAX = ROUTE_BASE_DIM + ROUTE_MODEL_CLASSES,
 };
 
-/* The measurements of one variant on one class. */
+/* The measurements of one variant of a job (image, command and environment) on one class of nodes.
+ */
 struct route_cell {
     const char *class_id;
     struct route_features features;
-    unsigned level; /* 0: the queried variant; cells of the same level must be adjacent */
-    bool sized;     /* false: the sums over x (the sizes) are missing */
-    double tries;   /* attempts, including those without a measured time */
+    /* Identifies the variant; 0 is the one to be predicted. Cells of the same level must be
+     * adjacent. */
+    unsigned level;
+    bool sized;   /* false: the sums over x (the sizes) are missing */
+    double tries; /* attempts, including those without a measured time */
     struct route_sums sums;
 };
 
@@ -56,9 +59,10 @@ struct route_posterior {
     double l[ROUTE_PACKED(ROUTE_DIM_MAX)];
 };
 
-/* Fits the model. absent: enum route_feature_bit, the instruction sets that the job's code does not
- * use; their weights get a prior of 0 +- 0.05. If there are more than 16 classes, only the first 16
- * in `cells` get a residual. -EDOM: the numbers do not form a distribution. */
+/* Fits the model of a job's cost to the measurements in `cells`. absent: enum route_feature_bit,
+ * the instruction sets that the job's code does not use; their weights get a prior of 0 +- 0.05. If
+ * there are more than 16 node classes, only the first 16 in `cells` get a weight of their own.
+ * -EDOM: the numbers do not form a distribution. */
 int route_posterior_make(const struct route_cell *cells, size_t cells_len, unsigned absent,
                          struct route_posterior *ret);
 /* Returns the model's entry for a class, or NULL if the job has no runs on it. */
@@ -71,19 +75,20 @@ struct route_point {
     double v[ROUTE_DIM_MAX];
     double unseen; /* the coefficient for classes without runs, which have no weight */
 };
-/* Adds `factor` times the point for a class and the size x = route_size_x(). Start with a zeroed
- * *to. */
+/* Adds to *to `factor` times the model's input vector for a node class and an input size x =
+ * route_size_x(). Start with a zeroed *to. */
 void route_point_add(struct route_point *to, const struct route_posterior *p, const char *class_id,
                      const struct route_features *f, double x, double factor);
 
-/* The expected y at a point, and the standard deviation of that estimate (not of a single run). */
+/* The expected ln(seconds) at a point, and the standard deviation of that estimate (not of a single
+ * run). */
 struct route_estimate {
     double mean, sd;
 };
 struct route_estimate route_posterior_at(const struct route_posterior *p,
                                          const struct route_point *at);
-/* Estimates y on the class of the row `to` minus y on the class of the row `from`, at equal size.
- */
+/* Estimates ln(seconds) on the node class of the row `to` minus that on the class of the row
+ * `from`, at equal input size. */
 struct route_estimate route_posterior_between(const struct route_posterior *p,
                                               const struct route_row *from,
                                               const struct route_row *to);

@@ -149,8 +149,8 @@ static void add_usage(struct route_row *r, const struct route_observation *o)
     }
 }
 
-/* Approximates the mean of the expected normal distribution's tail above `least`, to within a fifth
- * of sd. */
+/* Estimates ln(seconds) of a run that is only known to exceed `least`: the mean of the expected
+ * normal distribution's tail above it, to within a fifth of sd. */
 static double mean_above(double least, const struct route_expected *e)
 {
     const double z = (least - e->y) / e->sd;
@@ -209,8 +209,9 @@ static void add_try(struct route_row *r, const struct route_observation *o, uint
     r->streak += r->streak < UINT32_MAX;
 }
 
-/* The logical clock goes back when rows are removed. Set the row's ticks back too, or the row would
- * not decay until the clock had caught up. */
+/* Sets the row's ticks back if they are ahead of `tick`. That clock counts the attempts in all
+ * rows, so it goes back when rows are removed, and this row would not decay until it had caught up.
+ */
 static void clock_follow(struct route_row *r, uint64_t tick)
 {
     if (r->tick >= tick && tick > 0) {

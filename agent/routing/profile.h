@@ -32,7 +32,7 @@
 #include "common/str.h"
 
 enum {
-    ROUTE_NODE_CAP = 64,  /* an origin's name and its NUL */
+    ROUTE_NODE_CAP = 64,  /* the name of the node that measured a row, and its NUL */
     ROUTE_JOB_CAP = 129,  /* a profile's name, usually the job's, and its NUL */
     ROUTE_CLASS_CAP = 17, /* hardware_class(): 16 hex digits and a NUL */
     ROUTE_KEY_MAX = 224,
@@ -46,8 +46,8 @@ enum {
      * itself. */
     ROUTE_CORES_MIN_US = 10000,
 
-    /* route_row.memory_ratio reuses the memory buckets: a ratio of 1 is stored as this many bytes.
-     */
+    /* The histogram route_row.memory_ratio holds ratios in buckets that are meant for bytes: a
+     * ratio of 1 is stored as this many bytes. */
     ROUTE_RATIO_ONE = 64 * 1024 * 1024,
 };
 
@@ -86,22 +86,29 @@ struct route_row {
     char job[ROUTE_JOB_CAP];
     char class_id[ROUTE_CLASS_CAP];
     char origin[ROUTE_NODE_CAP];
-    uint32_t variant; /* in a row older than version 3, this is the job's revision */
+    /* a hash of image, command and environment; the job's revision in a row encoded before version
+     * 3 */
+    uint32_t variant;
     struct route_features features;
-    bool sized; /* false: the row is older than version 3, and has no sizes and no failures */
+    /* false: the row was encoded before version 3, and has no input sizes and no failures */
+    bool sized;
     bool files_killed; /* a run was killed because its files filled its memory */
 
     uint32_t revision;  /* the job's revision in the most recently accepted run */
     uint64_t image;     /* the first 8 bytes of the image's digest, big endian; 0: not known */
     int64_t created_us; /* when that run was accepted; used to order a job's variants */
-    int64_t ended_us;   /* the latest end in this row, by the origin's clock */
+    int64_t ended_us;   /* when the row's latest attempt ended, by the clock of the node `origin` */
     uint64_t runs;      /* all attempts that ended on the origin, not decayed */
     uint64_t oom;       /* how many of those were killed for lack of memory */
-    uint64_t tick;      /* the variant's logical clock when the sums were last decayed */
+    /* The logical clock when the sums were last decayed. It counts the variant's attempts on all
+     * nodes. */
+    uint64_t tick;
 
-    /* Weights halve every 346 ticks (0.998 per run); those of memory and cores halve every 200. In
-     * the next two sums, x is route_size_x() of the run's size. */
-    /* y = ln(seconds that the run would take alone on the node) minus the node's health */
+    /* The weight of a run halves with every 346 later attempts (0.998 per attempt); in the
+     * histograms of memory and cores, with every 200. In the next two sums, x is route_size_x() of
+     * the run's input size. */
+    /* y = ln(seconds that the run would take alone on the node), corrected for how much slower than
+     * its class the node was */
     struct route_sums time;
     struct route_sums cpu; /* y = ln(processor seconds) */
     /* Decayed sums over all attempts that were measured to their end. `weight` is their number. */
@@ -122,14 +129,14 @@ struct route_row {
     uint32_t streak;      /* failures since the last success */
     int64_t streak_us;    /* when the first of those failures ended */
     int64_t failed_us;    /* when the latest failure ended */
-    uint64_t failed_tick; /* the variant's logical clock at the latest failure */
+    uint64_t failed_tick; /* the logical clock (see `tick`) at the latest failure */
 
     struct route_hist memory; /* the memory that the runs needed */
-    /* regression of need on size: x = MiB of size, y = MiB of need, w = 1 / y^2 */
+    /* Regression of memory need on input size: x = MiB of input, y = MiB needed, w = 1 / y^2. */
     struct route_sums memory_line;
-    /* need divided by the line's prediction, times ROUTE_RATIO_ONE */
+    /* each run's memory need divided by what memory_line predicted, times ROUTE_RATIO_ONE */
     struct route_hist memory_ratio;
-    /* size and memory need of the run with the largest size */
+    /* input size and memory need of the run with the largest input */
     uint64_t largest_size_bytes, largest_need_bytes;
     /* Processors used (processor time / time alone), for runs of at least ROUTE_CORES_MIN_US. */
     struct route_hist cores;
@@ -147,7 +154,9 @@ enum route_outcome {
 /* One attempt that ended. */
 struct route_observation {
     enum route_outcome outcome;
-    bool mixed; /* the job's profile has parts, so this row says nothing about the node's health */
+    /* The row mixes runs of different profile_key values, so the attempt's time says nothing about
+     * how fast the node is. */
+    bool mixed;
     bool untimed; /* a cold cache or a new worker slowed the attempt, so its time is not learned */
     bool pinned;  /* the document has requirements, so placement may have had no choice */
     bool files_killed; /* the attempt was killed because its files filled its memory */
@@ -185,19 +194,20 @@ int route_row_key_parse(struct str key, struct route_row *ret);
 void route_sums_add(struct route_sums *to, const struct route_sums *s, double factor);
 /* Adds one run to the sums of route_row.memory_line. */
 void route_memory_point(struct route_sums *line, uint64_t size_bytes, uint64_t need_bytes);
-/* Decays the row's sums up to `tick` of the variant's logical clock. An earlier tick changes
- * nothing. */
+/* Decays the row's sums up to `tick`, the number of the variant's attempts on all nodes so far. An
+ * earlier tick changes nothing. */
 void route_row_age(struct route_row *r, uint64_t tick);
-/* Returns the factor by which a reader at `tick` must decay the row's sums. */
+/* Returns the factor by which the row's sums have decayed, given that the variant has had `tick`
+ * attempts on all nodes by now. */
 double route_row_decay(const struct route_row *r, uint64_t tick);
-/* Decays the row, then adds one attempt. tick: the logical clock including this attempt. If that
- * clock has gone back, the row's tick is set back too. */
+/* Decays the row, then adds one attempt. tick: the number of the variant's attempts on all nodes,
+ * including this one. If that number has gone back, the row's tick is set back too. */
 void route_row_add(struct route_row *r, const struct route_observation *o, uint64_t tick,
                    const struct route_expected *expected);
 /* Returns ln(seconds), with the time clamped to what an attempt can take (1 us to 115 days). */
 double route_observed_y(uint64_t elapsed_us);
-/* Returns the model's x for a size: ln(1 + bytes / 4 KiB). Sizes below a page make no difference to
- * a run's time. */
+/* Converts an input size to the regression's x: ln(1 + bytes / 4 KiB). Sizes below a page make no
+ * difference to a run's time. */
 double route_size_x(uint64_t bytes);
 uint64_t route_size_of_x(double x); /* the inverse */
 /* Returns the memory that the attempt needed, or 0 if that is unknown. After an OOM kill it is
@@ -242,8 +252,8 @@ uint16_t route_dense_quantile(const struct route_dense *d, double q);
 /* The mean of a histogram of cores, in thousandths of a processor; 0 when empty. */
 uint64_t route_cores_mean(const struct route_dense *d);
 
-/* The decay factors for a number of ticks: 2^-(ticks/346) for sums, and 2^-(ticks/200) for
- * histograms. Neither is ever below 1/32. */
+/* Return the factor by which a measurement has decayed after `ticks` later attempts: 2^-(ticks/346)
+ * for sums, and 2^-(ticks/200) for histograms. Neither is ever below 1/32. */
 double route_decay(uint64_t ticks);
 double route_decay_hist(uint64_t ticks);
 

@@ -10,7 +10,8 @@ static const uint64_t cores_first = 10;
 /* A bucket that weighs less than about a millionth of a run is dropped. */
 static const double weight_min = 1.0 / (1 << 20);
 
-/* Bucket edges are computed with integers, so that every node finds the same bucket. */
+/* Returns the upper edge of the next memory bucket, 5 % higher. Edges are computed with integers,
+ * so that every node finds the same bucket. */
 static uint64_t memory_next(uint64_t edge)
 {
     return edge + edge / 20;
@@ -154,15 +155,15 @@ uint64_t route_cores_mean(const struct route_dense *d)
     double sum = 0;
 
     for (size_t i = 0; i < ROUTE_CORES_BUCKETS; i++, below = top, top = cores_next(top)) {
-        /* The bucket that contains 1000 counts as exactly one processor, because many runs have one
-         * busy thread. */
+        /* Each bucket counts at its midpoint, but the one that contains 1000 counts as exactly one
+         * processor, because many runs have one busy thread. */
         sum += d->w[i] * (below < 1000 && top >= 1000 ? 1000 : (double)(below + top) / 2);
     }
     return d->total > 0 ? (uint64_t)llround(sum / d->total) : 0;
 }
 
-/* Computes per_tick to the power of `ticks`, by squaring. The result is at least 1/32, so that one
- * origin's ticks never wipe out what the other origins know. */
+/* Computes the decay factor per_tick to the power of `ticks`, by squaring. The result is at least
+ * 1/32, so that one node's many runs never wipe out what the other nodes have measured. */
 static double decay(uint64_t ticks, uint64_t half_life, double per_tick)
 {
     double factor = 1;

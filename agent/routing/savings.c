@@ -115,8 +115,8 @@ void route_savings_of(const struct route_learn *l, const struct route_fleet *f,
     *ret = (struct route_savings){ .jobs = 0 };
     for (size_t i = 0; f->len > 1 && i < l->jobs_len; i++) {
         const struct route_known *job = l->jobs[i];
-        /* Skip parts, whose runs also count in their job, and one-offs, which share an image but
-         * are different programs. */
+        /* Count only plain job names. Skip "JOB#VALUE" profiles, whose runs also count in their
+         * job, and those of one-offs, which share an image but are different programs. */
         if (str_is_name(str_of(job->name))) {
             add_job(l, job, f, ret, &uncertain_s);
         }

@@ -16,7 +16,7 @@ enum {
     ROUTE_SAVINGS_CLASSES = 64,
 };
 
-/* The slots of the live nodes, by class. Start with a zeroed struct. */
+/* How many runs the live nodes can run at once, by node class. Start with a zeroed struct. */
 struct route_fleet {
     struct {
         char class_id[ROUTE_CLASS_CAP];
@@ -30,8 +30,9 @@ void route_fleet_add(struct route_fleet *f, struct str class_id, uint64_t slots)
 struct route_savings {
     uint64_t jobs, runs; /* totals over the jobs with enough runs */
     double cpu_s;        /* the processor seconds that these runs took */
-    double spread_cpu_s; /* what they would have taken if spread by slots */
-    bool about;          /* the figure is rough, because much of it rests on few runs */
+    /* what they would have taken if spread over the classes in proportion to their slots */
+    double spread_cpu_s;
+    bool about; /* the figure is rough, because much of it rests on few runs */
 };
 void route_savings_of(const struct route_learn *l, const struct route_fleet *f,
                       struct route_savings *ret);

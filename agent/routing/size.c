@@ -144,8 +144,8 @@ void route_size_decide(const struct route_totals *known, const struct route_size
         cpu_learned(known, &s);
         s.needs_disk = known->files_killed;
     }
-    /* Use a larger node's maximum only if the need itself exceeds this node's, not just the need
-     * with its margin. */
+    /* Allow more memory than this node can give, up to the largest node's maximum, only if the need
+     * itself exceeds this node's maximum. `bare` is the need without its safety margin. */
     const uint64_t bare = grown_by(s.learned_bytes, 1 / ((1 + margin) * (1 + 1 / fmax(1, s.runs))));
     if (max != 0 && (s.by_size ? bare : s.p99_bytes) > max && ask->largest_bytes > max) {
         max = ask->largest_bytes;

@@ -55,8 +55,8 @@ struct route_size {
 /* Decides a run's memory and processors. `known` is NULL if nothing is known of the job. */
 void route_size_decide(const struct route_totals *known, const struct route_size_ask *ask,
                        struct route_size *ret);
-/* Fits a line of memory need over size to the known runs plus this run, and returns its value at
- * size_bytes. Returns 0 while there are too few runs. */
+/* Fits a line of memory need over input size to the known runs plus one that needed need_bytes, and
+ * returns the line's value at size_bytes. Returns 0 while there are too few runs. */
 uint64_t route_size_line(const struct route_totals *known, uint64_t size_bytes,
                          uint64_t need_bytes);
 /* Returns the memory limit after an OOM kill: twice the last limit, but at most node_max_bytes.

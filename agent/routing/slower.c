@@ -6,13 +6,14 @@
 
 #include "agent/routing/learn_internal.h"
 
-/* Weights decay, so N recent runs weigh a little less than N. */
+/* The runs needed of each image. Weights decay, so N recent runs weigh a little less than N. */
 static const double runs_min = 0.9 * ROUTE_SLOWER_RUNS;
 /* Standard errors needed to report a slowdown. Users may check after every run, so a 95 % test
  * would often raise a false alarm. */
 static const double errors_to_speak = 3;
-/* Each time is corrected by its node's health, and consecutive runs share the error of that
- * estimate. So their mean has about twice the variance of independent runs. */
+/* A factor on the variance. Each time is corrected by an estimate of its node's speed, and
+ * consecutive runs share the error of that estimate. So their mean has about twice the variance of
+ * independent runs. */
 static const double shared_error = 2;
 static const double low_min = 1.05;
 static const double size_slack = 0.5; /* in units of route_size_x() */
@@ -33,7 +34,8 @@ static bool sizes_alike(const struct route_sums *a, const struct route_sums *b)
 
 enum verdict { UNKNOWN, NOT_SLOWER, SLOWER };
 
-/* Compares two variants class by class; the model only corrects for their sizes. */
+/* Decides whether the variant `newer` of a job is slower than `older`, comparing their times on
+ * each node class. The model m only corrects for different input sizes. */
 static enum verdict compare(const struct route_posterior *m, const struct route_profile *newer,
                             const struct route_profile *older, struct route_slower *ret)
 {

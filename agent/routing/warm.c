@@ -89,8 +89,9 @@ void route_workers_parse(struct str text, struct route_workers *ret)
 
 /* ---- in a placement decision ---- */
 
-/* Returns the mean init time that the nodes of this class report, or that all nodes report if
- * class_id is empty; 0 if no node reports one. Nodes that cannot take the run count too. */
+/* Returns the mean start-up time of the job's worker that the nodes of this class report, or that
+ * all nodes report if class_id is empty; 0 if no node reports one. Nodes that cannot take the run
+ * count too. */
 static uint64_t init_mean_us(const struct route_candidate *c, size_t n, uint32_t job,
                              struct str class_id)
 {
@@ -107,7 +108,8 @@ static uint64_t init_mean_us(const struct route_candidate *c, size_t n, uint32_t
     return count != 0 ? sum * 1000 / count : 0;
 }
 
-/* Caches the mean of each class during one decision. A cluster has few classes. */
+/* Caches each node class's mean worker start-up time during one decision. A cluster has few
+ * classes. */
 struct class_means {
     size_t len;
     struct {

@@ -22,15 +22,17 @@ const struct route_worker *route_workers_find(const struct route_workers *w, uin
 /* Records that the job has an idle worker. If the list is full, the job replaces the last entry. */
 void route_workers_set_idle(struct route_workers *w, uint32_t job);
 
-/* Writes the first `max` jobs as text for other nodes. Each job takes twelve hex digits: eight for
- * its hash, two for its init time and two for its wait. Times keep only their four highest bits and
- * jobs are sorted, so neither noise nor the order of use changes the text. */
+/* Writes the first `max` jobs of the list as text for other nodes. Each job takes twelve hex
+ * digits: eight for the hash of its name, two for its worker's start-up time and two for the wait
+ * for a worker. Times keep only their four highest bits and jobs are sorted, so neither noise nor
+ * the order of use changes the text. */
 void route_workers_format(const struct route_workers *w, size_t max,
                           char dst[ROUTE_WORKERS_TEXT_CAP]);
 /* Parses the text of route_workers_format(), up to the first invalid entry. */
 void route_workers_parse(struct str text, struct route_workers *ret);
 
-/* Fills in `warmth` of the verdicts that are ROUTE_FIT or ROUTE_BUSY, if the job has a worker. */
+/* Estimates how long the run would wait for a worker on each candidate, in `warmth` of the verdicts
+ * that are ROUTE_FIT or ROUTE_BUSY. Does nothing unless the job has a worker. */
 void route_warm_weigh(const struct route_request *req, const struct route_candidate *c, size_t n,
                       struct route_verdict *v);
 

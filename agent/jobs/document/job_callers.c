@@ -60,7 +60,8 @@ void job_parse_callers(struct job_parse *p, const struct json *v)
         return;
     }
     p->j->has_callers = true;
-    for (size_t i = 0; i < l->n && !p->stored; i++) { /* a newer agent may know more options */
+    /* A stored document is not checked: a newer agent may know more options. */
+    for (size_t i = 0; i < l->n && !p->stored; i++) {
         char where[32];
         struct str member;
         if (find_option(str_of(l->v[i]), &member) == ARRAY_LEN(options)) {
@@ -70,7 +71,8 @@ void job_parse_callers(struct job_parse *p, const struct json *v)
     }
 }
 
-/* May callers set this member of the option? An empty member means the whole option. */
+/* May a submit-only token set this member of options[option], such as one variable of "env"? An
+ * empty member means the whole option. */
 static bool may_set(const struct job *j, size_t option, struct str member)
 {
     bool may = !j->has_callers && options[option].is_default;

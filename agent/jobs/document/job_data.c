@@ -65,8 +65,9 @@ static void disk_members(struct job_parse *p, const struct json *v, const struct
     }
 }
 
-/* A stored document has "on" if the disk is not in memory. It has "on": "memory" only where the
- * document would otherwise look like one that leaves its disk at the default. */
+/* Parses "disk": a size, or an object with "size", "on" and "files". In a stored document, a
+ * missing "on" means memory. There, "on": "memory" appears only where the document would otherwise
+ * look like one that leaves its disk at the default. */
 void job_parse_disk(struct job_parse *p, const struct json *v)
 {
     struct run_limits *l = &p->j->limits;

@@ -1,4 +1,5 @@
-/* Builds the document and the cause of a debug run. */
+/* Builds the job document and the `cause` of a debug run, in which `agent debug` runs a shell or
+ * command in the setting of an earlier run. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -74,8 +75,8 @@ int job_make_debug(struct job *j, const struct job_debug_args *d, struct err *e)
     return set_command(j, d, e);
 }
 
-/* with_old: also copy those members of the original run's cause that become environment variables.
- */
+/* Writes the JSON `cause` of a run that debugs the run `of`. with_old: also copy those members of
+ * the original run's cause that become environment variables. */
 static void write_cause(const struct run *of, const char *token, bool with_old, struct buf *out)
 {
     AUTO_JSON struct json_doc *old = NULL;

@@ -114,8 +114,8 @@ static void w_limits(struct json_w *w, const struct fields_row *f, const void *s
 #define LIST_IF(member, key, given) LIST(member, key, .write = w_list, FIELDS_IF(job, given, 1))
 #define IN_RUN(member) .in_run = { FIELDS_AT(run, member) }
 
-/* Equal jobs must be equal texts in all releases: rows keep their order, and a new row has
- * FIELDS_OMIT. A limit of common/limits.h needs no row. */
+/* The fields of a job's document. Equal jobs must give equal JSON text in all releases, so rows
+ * keep their order, and a new row has FIELDS_OMIT. A limit of common/limits.h needs no row. */
 const struct job_field job_fields[] = {
     { JOB(name, "name", TEXT, .flags = FIELDS_OMIT), M_ALL, .read = job_parse_name, IN_RUN(job) },
     { JOB(image, "image", TEXT), M_DEFINES, .read = job_parse_image, IN_RUN(image) },
@@ -130,7 +130,8 @@ const struct job_field job_fields[] = {
       M_DEFINES, .read = job_parse_stop_signal },
     { JOB(init, "init", CUSTOM, .flags = FIELDS_OMIT, .write = w_init), M_DEFINES,
       .read = job_parse_init },
-    /* The first of these rows writes all limits. */
+    /* The resource limits. w_limits(), in the row "network", writes all of them; the other rows
+     * only parse. */
     { JOB(limits.network, "network", CUSTOM, .write = w_limits), M_DEFINES,
       .read = job_parse_network },
     { JOB(limits.timeout_ms, "timeout", CUSTOM), M_ALL, .read = job_parse_limit },
@@ -186,7 +187,8 @@ const struct job_field job_fields[] = {
     { LIST_IF(callers, "callers", has_callers), M_JOB, .read = job_parse_callers },
     { JSON(callbacks, "callbacks"), M_DEFINES, .read = job_parse_callbacks },
     { JSON(iron, "iron"), M_JOB, .read = job_parse_iron },
-    /* This field belongs to one run, and appears only in stored documents. */
+    /* "delivery" describes the web hook request of one run, and appears only in stored documents.
+     */
     { JOB(delivery, "delivery", CUSTOM, .flags = FIELDS_OMIT | FIELDS_INTERNAL, .write = w_json),
       .modes = 0, .read = job_parse_delivery, .owns = JOB_OWNS_STRING },
     /* These fields are options of one run, and are never written. */

@@ -1,6 +1,6 @@
-/* Recovers the options of a run from its document, so that they can be applied to a newer revision.
- * A run stores only its whole document, so its options are the differences from its job's revision.
- */
+/* Recovers the options that were given for a run (arguments, variables, limits, …), so that they
+ * can be applied to a newer revision of its job. A run stores only its whole document, so its
+ * options are the differences from the job's document. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -170,8 +170,8 @@ void job_options_of_trigger(const struct job *j, const struct run *r, struct buf
     json_w_end(&w);
 }
 
-/* Appends to `to` the call-back that was given at submission. In the run's document it follows the
- * job's call-backs. */
+/* Appends to to->callbacks the call-back that was given when the run was submitted, if any. In
+ * run->callbacks it follows those of the job `base`. */
 static int copy_callbacks(const struct job *base, const struct job *run, struct job *to)
 {
     AUTO_BUF struct buf text = BUF_INIT(2 * JOB_TRIGGERS_MAX);

@@ -209,7 +209,7 @@ void job_parse_delivery(struct job_parse *p, const struct json *v)
 
 /* --- the document --- */
 
-/* For the limits of common/limits.h that have no row of their own. */
+/* The field description used for every limit of common/limits.h that has no row in job_fields. */
 static const struct job_field limit_field = { .modes = M_DEFINES, .read = job_parse_limit };
 
 static const struct job_field *find_field(const struct job_parse *p, struct str name,
@@ -223,7 +223,7 @@ static const struct job_field *find_field(const struct job_parse *p, struct str 
     return p->within[0] == '\0' && limits_find(name) != NULL ? &limit_field : NULL;
 }
 
-/* Reads a field that has no reader of its own. */
+/* Parses a field that has no parser function, according to the type in its row. */
 static void read_by_type(struct job_parse *p, const struct job_field *f, const struct json *v)
 {
     const struct fields_row *row = &f->row;

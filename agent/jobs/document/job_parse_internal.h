@@ -73,15 +73,16 @@ enum { M_ALL = M_JOB | M_ONCE | M_OVER, M_DEFINES = M_JOB | M_ONCE, M_RUN = M_ON
 
 #define JOB_DAY_MS (24 * 3600 * UINT64_C(1000))
 
-/* The kind of memory that a member owns, which job_free() frees and job_dup() copies. */
+/* The kind of heap memory that a member of struct job owns, which job_free() frees and job_dup()
+ * copies. */
 enum job_owns { JOB_OWNS_NOTHING, JOB_OWNS_STRING, JOB_OWNS_LIST, JOB_OWNS_NEEDS };
 
 struct job_field {
     struct fields_row row; /* the name, the member of struct job, and how it is written */
     /* the kinds of documents (M_…) that may have the field; 0: users cannot set it */
     unsigned modes;
-    /* NULL: the field is parsed by row.type (TEXT, UINT, MILLI or BOOL), within row.min to row.max.
-     */
+    /* The field's parser. NULL: the field is parsed by row.type (TEXT, UINT, MILLI or BOOL), within
+     * row.min to row.max. */
     job_parse_fn *read;
     bool is_duration;                /* for MILLI: also accept a duration such as "90s" */
     const struct job_field *members; /* if the field is an object: the table of its fields */
@@ -90,7 +91,8 @@ struct job_field {
     /* the protocol level that all nodes need before a document may set it */
     enum protocol_level since;
 };
-/* A table ends with a row without a name. */
+/* The fields of a document, of its "retries" and of its "worker". Each table ends with a row
+ * without a name. */
 extern const struct job_field job_fields[], job_retries_fields[], job_worker_fields[];
 #define JOB_FIELDS_EACH(f, table) \
     for (const struct job_field *f = (table); f->row.name.p != NULL; f++) /* NOLINT */
@@ -104,13 +106,15 @@ job_parse_fn job_parse_triggers, job_parse_trigger_options, job_parse_callbacks,
 /* The program to run (job_parse_program.c). */
 job_parse_fn job_parse_image, job_parse_entrypoint, job_parse_command, job_parse_env;
 job_parse_fn job_parse_workdir, job_parse_user, job_parse_stop_signal, job_parse_init;
-/* Resource limits and network access (job_parse_limits.c). job_parse_limit() parses any field that
- * has a row in common/limits.h; memory and network need extra handling. */
+/* Parsers of resource limits and network access (job_parse_limits.c). job_parse_limit() parses any
+ * field that has a row in common/limits.h; memory and network need extra handling. */
 job_parse_fn job_parse_limit, job_parse_memory, job_parse_network, job_parse_egress;
-/* Disk, mounts, devices and result files (job_data.c). Call the check after all fields are read. */
+/* Parsers of disk, mounts, devices and result files (job_data.c). Call job_parse_check_data() after
+ * all fields are read. */
 job_parse_fn job_parse_disk, job_parse_mounts, job_parse_devices, job_parse_files;
 void job_parse_check_data(struct job_parse *p);
-/* The worker (job_worker.c). Call the check after all fields are read. */
+/* The parser of "worker" (job_worker.c). Call job_parse_check_worker() after all fields are read.
+ */
 job_parse_fn job_parse_worker;
 void job_parse_check_worker(struct job_parse *p, const struct json *root);
 /* Retries and node requirements (job_parse_policy.c). */
@@ -118,8 +122,8 @@ job_parse_fn job_parse_retries, job_parse_require, job_parse_prefer;
 /* Secrets and the payload (job_parse_secrets.c, job_parse_payload.c). */
 job_parse_fn job_parse_secrets, job_parse_payload, job_parse_payload_base64;
 job_parse_fn job_parse_secret_modes, job_parse_secret_places;
-/* What a run can reach on its own loopback interface, and its hostname (job_parse_loopback.c). Call
- * the check after all fields are read. */
+/* Parsers of what a run can reach on its own loopback interface, and of its hostname
+ * (job_parse_loopback.c). Call job_parse_check_loopback() after all fields are read. */
 job_parse_fn job_parse_submits, job_parse_services, job_parse_hostname;
 void job_parse_check_loopback(struct job_parse *p);
 /* Options of a single run (job_parse_options.c). */
@@ -132,7 +136,8 @@ bool job_parse_env_name(struct job_parse *p, const char *where, struct str name)
 /* Appends "args" to the command. Call it after all fields are read. */
 void job_parse_add_args(struct job_parse *p);
 
-/* job_iron.c */
+/* Parse "iron", the data for IronWorker's clients, and check that "secrets" leaves room for its two
+ * files (job_iron.c). */
 void job_parse_iron(struct job_parse *p, const struct json *v);
 void job_parse_check_iron(struct job_parse *p);
 

@@ -71,8 +71,9 @@ void job_parse_limit(struct job_parse *p, const struct json *v)
     limits_set(&p->j->limits, row, value);
 }
 
-/* Also notes whether the memory was set explicitly. Normalised documents write a default as a
- * number, so only a string counts as explicit. A value in a run's options is always explicit. */
+/* Parses "memory", and notes in memory_said whether it was set explicitly. Normalised documents
+ * write a default as a number, so only a string counts as explicit. A value in a run's options is
+ * always explicit. */
 void job_parse_memory(struct job_parse *p, const struct json *v)
 {
     struct run_limits *l = &p->j->limits;

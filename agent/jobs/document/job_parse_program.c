@@ -65,7 +65,9 @@ bool job_parse_env_name(struct job_parse *p, const char *where, struct str name)
     return !taken;
 }
 
-/* Returns the list that a variable of "env" belongs in, or NULL after recording a problem. */
+/* Returns the list for a variable of "env": job.env, or job.context if one run's options set it for
+ * a job with a worker. A running worker can only get CE_ and HOOK_ variables; for others, records a
+ * problem and returns NULL. */
 static struct job_list *env_list(struct job_parse *p, const char *where, struct str name)
 {
     if (p->mode != JOB_OVERRIDE || p->j->worker.speaks == JOB_NO_WORKER) {
@@ -79,8 +81,9 @@ static struct job_list *env_list(struct job_parse *p, const char *where, struct 
     return NULL;
 }
 
-/* A variable written as 1.10 must not become "1.1". The JSON parser normally keeps only a number's
- * value, so the document is parsed again, keeping the text, if "env" has a real number. */
+/* Returns the object "env" with its numbers as they were written, so that 1.10 does not become
+ * "1.1". The JSON parser normally keeps only a number's value, so the document is parsed again into
+ * *doc, keeping the text, if "env" has a real number. */
 static const struct json *env_as_written(struct job_parse *p, const struct json *env,
                                          struct json_doc **doc)
 {

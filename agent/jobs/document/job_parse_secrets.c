@@ -29,7 +29,8 @@ struct str job_secret_env(const char *entry)
                                         : (struct str){ 0 };
 }
 
-/* Looks up the entry's secret in a list of "name=value". Returns the value, or an empty string. */
+/* Takes the secret's name from `entry` ("name=file") and looks it up in a list of "name=value".
+ * Returns the value, or an empty string. */
 static struct str value_for(const struct job_list *l, const char *entry)
 {
     struct str wanted;
@@ -66,8 +67,8 @@ static uint16_t mode_parse(struct str text)
     return text.n == 3 && (mode & 0400) != 0 ? (uint16_t)mode : 0;
 }
 
-/* A secret in the home directory defaults to mode 0400, because programs such as libpq refuse a
- * file that others can read. */
+/* Returns the file mode that the document gives this secret, or 0. A secret in the home directory
+ * defaults to 0400, because programs such as libpq refuse a file that others can read. */
 uint16_t job_secret_mode(const struct job *j, const char *entry)
 {
     const uint16_t mode = mode_parse(value_for(&j->secret_modes, entry));
@@ -119,7 +120,8 @@ static const char *secret_env(struct job_parse *p, const char *field, const stru
     return job_parse_env_name(p, field, name) ? NULL : "";
 }
 
-/* YAML reads 0600 as the number 600, so a number's decimal digits are taken as octal digits. */
+/* Parses a secret's "mode" into job.secret_modes. YAML reads 0600 as the number 600, so a number's
+ * decimal digits are taken as octal digits. */
 static void secret_mode(struct job_parse *p, const char *field, struct str name,
                         const struct json *v)
 {

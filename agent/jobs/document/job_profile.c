@@ -131,7 +131,8 @@ static const struct json *pointed(const struct json *v, struct str pointer)
 void job_profile_text(struct str value, char dst[RUN_PROFILE_CAP])
 {
     enum { ROOM = RUN_PROFILE_CAP - 1 };
-    uint32_t hash = 2166136261U; /* FNV-1a; it only has to keep altered values distinct */
+    /* FNV-1a; keeps values apart that are truncated or have characters replaced */
+    uint32_t hash = 2166136261U;
     bool same = value.n <= ROOM;
     size_t n = 0;
 

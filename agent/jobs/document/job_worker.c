@@ -47,7 +47,8 @@ static bool speaks_http(const void *s)
     return ((const struct job *)s)->worker.speaks == JOB_SPEAKS_HTTP;
 }
 
-/* The default is not written, so that documents of earlier releases keep their text. */
+/* Does the job have a worker with "extensions": false? Only then is that member written, so that
+ * documents of earlier releases keep their text. */
 static bool is_without_extensions(const void *s)
 {
     const struct job_worker *w = &((const struct job *)s)->worker;
@@ -75,7 +76,8 @@ const struct job_field job_worker_fields[] = {
     { .modes = 0 },
 };
 
-/* Parses "context", which only the stored document of a single run has. */
+/* Parses "context", the web hook or event variables that a worker gets with a payload. Only the
+ * stored document of a single run has it. */
 static void read_context(struct job_parse *p, const struct json *context)
 {
     struct str value;

@@ -6,8 +6,8 @@
 #include "common/insist.h"
 #include "common/mem.h"
 
-/* Uncharged retries (no node took the run, or the node was lost) start
- * at once up to attempt FREE_TRIES, and after FREE_DELAY_MS from then on. */
+/* A retry that does not count against the run's policy (no node took the run, or the node was lost)
+ * starts at once up to attempt FREE_TRIES, and after FREE_DELAY_MS from then on. */
 enum { FREE_TRIES = 8, FREE_DELAY_MS = 1000 };
 
 /*
@@ -101,7 +101,8 @@ static void changed(struct job_core *c, const struct job_entry *e, const struct 
 
 /* --- ends --- */
 
-/* Starts the durable write of the ended record r. The end is reported once it is stored. */
+/* Starts the durable write of the ended record r. Clients learn the outcome only once it is stored.
+ */
 static void finish(struct job_core *c, struct job_entry *e, struct run *r)
 {
     job_core_pack(e, r);
@@ -169,7 +170,8 @@ static enum run_reason reason_of(const struct job_entry *e, const struct run *r,
     if (res->reason != RUN_REASON_CANCELLED) {
         return res->reason;
     }
-    /* No user asked for the stop. This process did, or the process before a restart. */
+    /* The attempt was stopped although no user cancelled it: it overran its timeout, or this node
+     * stopped it for another reason, possibly before a restart. */
     return e->overtime ? RUN_REASON_TIMEOUT : RUN_REASON_NODE_LOST;
 }
 
@@ -221,14 +223,16 @@ size_t job_core_queue_len(const struct job_core *c)
     return c->n_waiting + c->n_storing + c->n_placing;
 }
 
-/* Keeps one job from filling the queue: the fewer places are free, the fewer one job may hold (a
+/* Returns 0 if the queue can take the run, else -ESHUTDOWN (draining), -ENOBUFS (full) or -EUSERS
+ * (its job has too many waiting runs). The fewer places are free, the fewer one job may hold (a
  * dynamic threshold, as in the shared buffers of network switches). A job alone gets seven eighths.
  */
 static int may_enter(const struct job_core *c, const struct run *r)
 {
     const struct job_queue *q = job_core_queue(c, str_of(r->job));
 
-    /* A batch's runs were accepted with the batch, so a drain forwards them to other nodes. */
+    /* A draining node refuses new runs. A batch's runs were accepted with the batch, so they still
+     * enter if the drain forwards runs to other nodes. */
     if (c->draining && !(c->drain_forward && run_is_of_batch(r))) {
         return -ESHUTDOWN;
     }
@@ -297,7 +301,7 @@ static void on_retry(struct job_core *c, const struct job_event *ev)
     *former = ev->former != NULL ? *ev->former : *ev->run;
     *r = *ev->run;
     run_move(r, RUN_QUEUED, c->now_us);
-    r->epoch++; /* replicas rely on an end being final within one epoch */
+    r->epoch++; /* replicas rely on an ended run staying ended within one epoch */
     r->attempt++;
     r->user_retries++;
     r->retries = 0; /* a user's retry starts the policy's count anew */
@@ -327,8 +331,8 @@ static void on_recover(struct job_core *c, const struct job_event *ev)
     e->phase = JOB_PH_LIMBO;
     list_push_back(&c->limbo, &e->link);
     if (ev->run->state == RUN_QUEUED) {
-        /* Shrink now: if the whole queue were loaded first, the freed blocks would fragment the
-         * heap. */
+        /* Shrink the record's buffer now: if the whole queue were loaded first, the freed blocks
+         * would fragment the heap. */
         job_core_fold(e, ev->run);
     }
 }
@@ -397,7 +401,8 @@ static void on_stored(struct job_core *c, const struct job_event *ev)
     }
     if (ev->seq == e->answer_seq && ev->seq != e->end_seq) {
         if (e->phase >= JOB_PH_ENDING) {
-            /* the run has ended meanwhile: respond once that is durable */
+            /* a cancel was stored, but the run has ended meanwhile: respond once the ended record
+             * is durable */
             e->answer_seq = e->end_seq;
             return;
         }
@@ -554,8 +559,8 @@ static void on_refused(struct job_core *c, const struct job_event *ev)
 
 /* --- events: running --- */
 
-/* Fills in the executor's name. A record found after a restart may date from before the placement.
- */
+/* Sets r->node, the node that runs the attempt, if it is empty. A record found after a restart may
+ * date from before the placement. */
 static void name_node(struct run *r, const struct job_event *ev)
 {
     if (r->node[0] == '\0') {
@@ -599,7 +604,8 @@ static void on_started(struct job_core *c, const struct job_event *ev)
                  ev->attempt <= RUN_ATTEMPT_MAX;
 
     if (limbo && ev->attempt > e->attempt) {
-        /* The crash came before the retry's record was written. */
+        /* The running attempt is newer than the stored one: the node crashed before the retry's
+         * record was written. Bring the record up to date. */
         struct run *r = job_core_unpack(c, e);
         if (r->state == RUN_RUNNING) {
             run_move(r, RUN_LOST, c->now_us);

@@ -29,7 +29,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     if (e->other_class && r->reason == res->reason && job_result_is_illegal(res) &&
         r->policy.retries_asked_max != 0 && r->attempt <= CLASSES_TRIED_MAX &&
         job_exit_means(&r->policy, r->exit_code) != RUN_EXIT_FAILS) {
-        /* placement chose an unsuitable processor, so the run is not charged */
+        /* SIGILL: placement chose an unsuitable processor, so this retry does not count */
         return JOB_AGAIN_FREE;
     }
     switch ((enum run_reason)r->reason) {
@@ -47,7 +47,9 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
         break;
     case RUN_REASON_OOM:
         if (res->grow_bytes != 0 && r->policy.retries_asked_max != 0) {
-            return JOB_AGAIN_FREE; /* unless the document forbids retries: "retries": {"max": 0} */
+            /* An attempt with more memory uses up no retry. It is made unless the document
+             * forbids retries: "retries": {"max": 0}. */
+            return JOB_AGAIN_FREE;
         }
         break;
     case RUN_REASON_SIGNAL:
@@ -58,7 +60,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     case RUN_REASON_NODE_LOST:
         if (res->uncharged || res->reason == RUN_REASON_CANCELLED ||
             (c->draining && e->stop_sent)) {
-            return JOB_AGAIN_FREE; /* not the run's fault, so it is not charged */
+            return JOB_AGAIN_FREE; /* not the run's fault, so it uses up no retry */
         }
         /* A run that was lost on another node is retried by default, unless the document sets
          * retries.max. */
@@ -84,7 +86,8 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     return r->retries < most ? JOB_AGAIN_RETRY : JOB_AGAIN_NO;
 }
 
-/* Like may_again(), but also applies the job's retry budget. */
+/* Decides whether the attempt is retried, by the run's policy (may_again()) and then by the job's
+ * retry budget. */
 enum job_again job_core_again(struct job_core *c, const struct job_entry *e, struct run *r,
                               const struct job_result *res)
 {

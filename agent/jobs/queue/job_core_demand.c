@@ -54,8 +54,8 @@ static struct job_demand_pair *pair_of(struct job_queue_demand *d, unsigned grou
                                   : &d->groups[group - GROUP_FIRST].sums;
 }
 
-/* Finds or creates the group for a requirement; an empty group is reused. Returns GROUP_OTHER if
- * there is no memory or no free group. */
+/* Finds or creates the queue's sums for a node requirement, and returns their GROUP_… number. Sums
+ * that count no run are reused. Returns GROUP_OTHER if there is no memory or no free group. */
 static uint8_t group_for(struct job_queue_demand *d, const char *requirement)
 {
     size_t unused = d->len;
@@ -148,7 +148,8 @@ void job_demand_subtract(struct job_demand *d, const struct run *r)
     subtract(row_for(d, r->requirement), sum_of(r, 1));
 }
 
-/* Does the queue count as demand? A paused job does not, and a batch needs no capacity itself. */
+/* Do this queue's waiting runs count as demand for capacity? Those of a paused job do not, and a
+ * batch needs no capacity itself. */
 static bool counts(const struct job_queue *q)
 {
     return !q->paused && strcmp(q->name, JOB_QUEUE_BATCHES) != 0;

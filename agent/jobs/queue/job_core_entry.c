@@ -110,7 +110,8 @@ void job_core_pack(struct job_entry *e, const struct run *r)
 {
     size_t need = packed_size(r);
     size_t detail_cut = 0;
-    const bool is_demand = job_core_demand_leave(e); /* subtracts the old record's size */
+    /* Take the old record out of the queue's demand sums; the new one is added at the end. */
+    const bool is_demand = job_core_demand_leave(e);
 
     if (need > e->packed_cap) {
         uint8_t *p = mem_realloc(e->packed, need);

@@ -27,8 +27,9 @@
 /* --- entries --- */
 
 enum {
-    JOB_ASKERS_MAX = 4,    /* requests that may wait for the same write of one run */
-    JOB_BUDGETS_KEPT = 64, /* retry budgets kept for jobs that currently have no run here */
+    JOB_ASKERS_MAX = 4, /* requests that may wait for the same write of one run */
+    /* the most retry budgets remembered for jobs that currently have no run here */
+    JOB_BUDGETS_KEPT = 64,
 };
 
 /* What the core waits for on behalf of a run. This is finer than the run's state, which users see.
@@ -41,18 +42,18 @@ enum job_phase {
     JOB_PH_PLACING,   /* waits for PLACED, NO_ROOM or REFUSED */
     JOB_PH_LAUNCHING, /* waits for STARTED, ENDED or NO_ROOM */
     JOB_PH_RUNNING,   /* waits for ENDED */
-    JOB_PH_ENDING,    /* the end is not durable yet: waits for STORED */
-    JOB_PH_END_AGAIN, /* storing the end failed: waits for a timer, then stores again */
+    JOB_PH_ENDING,    /* the ended record is not durable yet: waits for STORED */
+    JOB_PH_END_AGAIN, /* storing the ended record failed: waits for a timer, then stores again */
 };
 
 enum job_permit {
     JOB_NO_PERMIT,
     JOB_ASKED,
     JOB_GRANTED,
-    JOB_RETURNING, /* no permit, but the RETURN effect has not been emitted yet */
+    JOB_RETURNING, /* the permit is given up, but JOB_PERMIT_RETURN has not been emitted yet */
 };
 
-/* The queue of all batches; no job has this name. */
+/* The name of the queue that holds all batches; no job can have this name. */
 #define JOB_QUEUE_BATCHES "/batches"
 
 struct job_demand_pair {
@@ -76,22 +77,27 @@ struct job_queue {
     struct pq_node ready; /* in job_core.ready, ordered by `pass` */
     uint64_t pass;        /* virtual time of stride scheduling; the lowest value goes next */
     size_t entries;
-    size_t waiting;  /* entries in the phases WAITING and DELAYED */
-    size_t active;   /* entries in the phases PLACING to RUNNING */
-    bool paused;     /* no run of this job may start */
-    bool resting;    /* the first run found no capacity; skipped until job_core_wake() */
-    unsigned missed; /* one-offs that were set aside since the last wake */
+    size_t waiting; /* entries in the phases WAITING and DELAYED */
+    size_t active;  /* entries in the phases PLACING to RUNNING */
+    bool paused;    /* no run of this job may start */
+    /* the job's first run found no capacity, so the job is skipped until job_core_wake() */
+    bool resting;
+    /* in the queue of one-offs: runs moved to job_core.aside since the last job_core_wake() */
+    unsigned missed;
     struct job_budget budget;
     uint64_t memory_bytes, disk_bytes; /* sums over the active entries */
-    /* If the job has limits, `wait` holds only entries with a permit. The others are in `line` or
-     * `asked` (job_core_permit.c). */
+    /* If the job has limits, the heap `wait` holds only entries with a permit. The others are in
+     * `line` (no permit requested yet) or `asked` (response pending); see job_core_permit.c. */
     uint8_t limits;    /* JOB_LIMITED… flags */
     uint8_t waits_for; /* enum run_waits: the last permit response that applied to the whole job */
-    /* yielded: the job has long found no capacity. yields: the next JOB_PERMIT_ASK reports that. */
+    /* yielded: the job has found no capacity for so long that it gave its permits back, in favour
+     * of the other jobs of its quota. yields: the next JOB_PERMIT_ASK reports that. */
     bool yielded, yields;
     struct pq line, asked;
-    size_t window;        /* entries that have requested a permit and count against WINDOW */
-    uint64_t last_rank;   /* the highest rank among those entries */
+    /* entries that have or await a permit and are not placed yet; limited by WINDOW in
+     * job_core_permit.c */
+    size_t window;
+    uint64_t last_rank;   /* the highest job_core_rank() among the entries counted in `window` */
     uint64_t moved_ms;    /* when a run was last placed, or the first permit was granted */
     struct list asking;   /* in job_core.asking */
     struct list in_quota; /* in job_core.in_quota */
@@ -107,14 +113,17 @@ struct job_entry {
     struct list link;           /* in job_core.limbo, .active, .aside or .returning */
     uint64_t queue_deadline_ms; /* UINT64_MAX: none */
     uint64_t not_before_ms;
-    uint64_t missed_ms;  /* when this attempt first found no capacity; 0: never */
-    uint64_t key;        /* a hash of the run's job and profile_key value; 0: the run has no key */
-    uint64_t end_seq;    /* in ENDING and STORING: the seq of the STORE that the entry waits for */
-    uint64_t answer_seq; /* the seq of the STORE that `tokens` wait for; 0: none */
+    uint64_t missed_ms; /* when this attempt first found no capacity; 0: never */
+    uint64_t key;       /* a hash of the run's job and profile_key value; 0: the run has no key */
+    /* in the phases STORING and ENDING: the seq of the JOB_FX_STORE that the entry waits for */
+    uint64_t end_seq;
+    /* the seq of the JOB_FX_STORE after which the requests in `tokens` are answered; 0: none */
+    uint64_t answer_seq;
     uint64_t tokens[JOB_ASKERS_MAX];
     uint32_t attempt;
-    /* How often the run found no capacity here. Above JOB_PASSED_MAX the count wraps back to
-     * JOB_PASSED_MAX. */
+    /* How often the run found no capacity on this node. At exactly JOB_PASSED_MAX it goes before
+     * other jobs' runs; the count returns to that value after every JOB_PASSED_MAX further
+     * failures. */
     uint16_t passed;
     uint8_t phase; /* enum job_phase */
     uint8_t priority;
@@ -123,17 +132,21 @@ struct job_entry {
     bool stop_sent; /* STOP was sent, because of a drain or because the run overran its timeout */
     bool overtime;
     bool elsewhere;   /* LAUNCHING or RUNNING on another node */
-    bool other_class; /* set by job_core_set_other_class() */
-    /* waits in job_key.beside behind runs of its key, not in a heap of the queue */
+    bool other_class; /* a node with a different kind of processor could take the attempt */
+    /* The entry waits in job_key.beside, behind runs with the same profile_key value, and is in no
+     * heap of its queue. */
     bool beside_key : 1;
     bool in_window : 1;    /* counted in job_queue.window */
     bool asked_by_key : 1; /* counted in job_key.asked */
     uint8_t permit;        /* enum job_permit */
     uint8_t waits_for;     /* enum run_waits: the last response to a permit request or a PLACE */
-    uint8_t demand_group; /* in WAITING: the demand sum of the queue that counts the run; 0: none */
-    bool demand_granted;  /* also counted in the sum of runs with a permit */
+    /* in the phase WAITING: which sum of queue->demand counts the run (GROUP_… in
+     * job_core_demand.c); 0: none */
+    uint8_t demand_group;
+    bool demand_granted; /* also counted in the sum of runs with a permit */
     uint32_t packed_cap;
-    uint32_t memory_mib, disk_mib; /* from PLACING to RUNNING: the run's part of its queue's sums */
+    /* from PLACING to RUNNING: what the run adds to queue->memory_bytes and queue->disk_bytes */
+    uint32_t memory_mib, disk_mib;
     uint8_t *packed;
 };
 
@@ -154,15 +167,17 @@ struct job_core {
     struct list returning; /* entries whose permit is still to be returned */
     struct list active;    /* entries in the phases LAUNCHING and RUNNING */
     struct list resting;
-    struct list away;        /* queues that are skipped until another node has capacity */
-    struct list aside;       /* WAITING one-offs that were set aside so as not to block others */
-    struct job_entry *first; /* set by job_core_put_first(), or NULL */
+    struct list away;  /* queues that are skipped until another node has capacity */
+    struct list aside; /* WAITING one-offs that were set aside so as not to block others */
+    /* the entry to place before all others (job_core_put_first()), or NULL */
+    struct job_entry *first;
     struct pq ready;
     struct pq timers;
+    /* retry budgets of jobs without a queue; a ring, with the next slot at budgets_next */
     struct {
         uint64_t job; /* a hash of the job's name; 0: unused */
         struct job_budget budget;
-    } budgets[JOB_BUDGETS_KEPT]; /* a ring, with the next slot at budgets_next */
+    } budgets[JOB_BUDGETS_KEPT];
     unsigned budgets_next;
     uint64_t vtime;
     uint64_t wake_ms; /* when skipped queues are tried again; UINT64_MAX: there are none */
@@ -192,14 +207,17 @@ struct run *job_core_scratch(struct job_core *c);
 /* Like job_core_scratch(), but filled with the entry's record. */
 struct run *job_core_unpack(struct job_core *c, const struct job_entry *e);
 void job_core_read(const struct job_entry *e, struct run *ret);
-/* Stores r as the entry's record. If memory runs out, r->detail is truncated to fit. */
+/* Packs r into the entry's buffer as its new record. If memory runs out, r->detail is truncated to
+ * fit. */
 void job_core_pack(struct job_entry *e, const struct run *r);
-/* The bytes of struct run that packing would lose: texts that have no row in run_fields. */
+/* Returns how many bytes of struct run's texts have no row in run_fields. Packing would lose them,
+ * so the result must be 0. */
 size_t job_core_unpacked_bytes(void);
-/* Shrinks the buffer of a waiting entry. r must be the entry's record. */
+/* Shrinks the buffer that holds a waiting entry's packed record, to save memory. r must be that
+ * record. */
 void job_core_fold(struct job_entry *e, const struct run *r);
-/* Grows the entry's buffer for everything that an attempt may add, except `detail`. Returns false
- * if memory runs out. */
+/* Grows the buffer of the entry's packed record for everything that an attempt may add, except
+ * `detail`. Returns false if memory runs out. */
 bool job_core_unfold(struct job_entry *e, const struct run *r);
 /* Creates an entry that is counted in its job's queue but is in no list yet. -ENOMEM, -ENOBUFS
  * (max_live), -EEXIST. */
@@ -232,34 +250,42 @@ void job_core_owner(struct job_core *c, const struct job_event *ev);
 /* --- permits (job_core_permit.c) --- */
 
 uint64_t job_core_key(const struct job_core *c, const struct run *r);
-/* Requests a permit for a STORING entry if the window allows it, so that the response is there when
- * the record is durable. */
+/* Requests a permit for an entry that is still being stored, so that the response is there when the
+ * record is durable. Does nothing if the job has too many requests pending, or other runs wait to
+ * make theirs. */
 void job_core_permit_early(struct job_core *c, struct job_entry *e);
-/* Add the entry to the heap in which it waits, and remove it. keeps: the entry keeps its permit. */
+/* job_core_permit_wait() adds the entry to the heap that matches the state of its permit;
+ * job_core_permit_unwait() removes it. keeps: the entry keeps its permit instead of giving it back.
+ */
 void job_core_permit_wait(struct job_core *c, struct job_entry *e);
 void job_core_permit_unwait(struct job_core *c, struct job_entry *e, bool keeps);
-/* Emits the PERMIT effect for an entry that is in no heap. Emits nothing if the job has no limits
- * and the entry has no permit. */
+/* Emits a JOB_FX_PERMIT effect with `op` and updates e->permit. The entry must be in no heap. Emits
+ * nothing if the job has no limits and the entry has no permit. */
 void job_core_permit_notify(struct job_core *c, struct job_entry *e, enum job_permit_op op);
 /* Adds the queue to job_core.asking if it may request another permit. */
 void job_core_permit_tick(struct job_core *c, struct job_queue *q);
 void job_core_permit_ask(struct job_core *c);
 void job_core_permit_answered(struct job_core *c, const struct job_event *ev);
-/* Returns all of the queue's unused permits, and sets its limits. */
+/* Gives back all of the queue's unused permits, and sets its JOB_LIMITED… flags to `limits`. */
 void job_core_permit_reset(struct job_core *c, struct job_queue *q, unsigned limits);
-/* Called when a run of the queue found no capacity. */
+/* Call when a run of the queue found no capacity. If the job has a quota and has placed no run for
+ * a while, gives back its permits so that the quota's other jobs can go first. */
 void job_core_permit_missed(struct job_core *c, struct job_queue *q);
 
 /* --- quotas (job_core_amount.c) --- */
 
-void job_core_amount_take(struct job_entry *e, const struct run *r); /* e becomes active */
-void job_core_amount_leave(const struct job_entry *e);               /* e stops being active */
+/* adds r to its queue's sums */
+void job_core_amount_take(struct job_entry *e, const struct run *r);
+void job_core_amount_leave(const struct job_entry *e); /* subtracts it again */
 
 /* --- what waiting runs could use (job_core_demand.c) --- */
 
-void job_core_demand_enter(struct job_entry *e, const struct run *r); /* e becomes WAITING */
-bool job_core_demand_leave(struct job_entry *e);                      /* false: e was in no sum */
-void job_core_demand_permit(struct job_entry *e); /* call after e->permit may have changed */
+/* Adds the run to its queue's demand sums, when e becomes WAITING. */
+void job_core_demand_enter(struct job_entry *e, const struct run *r);
+/* Subtracts the run from those sums. Returns false if it was not counted there. */
+bool job_core_demand_leave(struct job_entry *e);
+/* Counts the run anew in its queue's demand sums. Call it after e->permit may have changed. */
+void job_core_demand_permit(struct job_entry *e);
 
 /* --- scheduling order and timers (job_core_queue.c) --- */
 
@@ -274,19 +300,21 @@ void job_core_set_deadline(const struct job_core *c, struct job_entry *e, const 
 void job_core_wait(struct job_core *c, struct job_entry *e, const struct run *r);
 /* Moves the entry from WAITING to DELAYED, without changing its record. */
 void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms);
-/* Takes the entry out of WAITING or DELAYED, and returns its permit. */
+/* Takes the entry out of WAITING or DELAYED, and gives its permit back. */
 void job_core_unwait(struct job_core *c, struct job_entry *e);
 void job_core_set_timer(struct job_core *c, struct job_entry *e, uint64_t at_ms);
 /* Adds the queue to job_core.ready if it may place a run, and removes it otherwise. */
 void job_core_ready(struct job_core *c, struct job_queue *q);
-/* Handles an entry that found no capacity: its queue is skipped until the next wake. elsewhere: the
- * run waits for another node's capacity. */
+/* Handles an entry that found no capacity: its queue is skipped until the next job_core_wake().
+ * elsewhere: the run waits for another node's capacity. */
 void job_core_missed(struct job_core *c, struct job_entry *e, bool elsewhere);
-/* Handles a successful placement, here or on another node, by allowing more placements. */
+/* Notes a successful placement, here or on another node: gradually lets more runs be placed at once
+ * again. */
 void job_core_hit(struct job_core *c, bool elsewhere);
 /* Returns when job_core_dispatch() can continue without another event; UINT64_MAX: never. */
 uint64_t job_core_dispatch_ms(const struct job_core *c);
-void job_core_wake(struct job_core *c); /* makes skipped queues take part again */
+/* Lets the queues that were skipped for lack of capacity place runs again. */
+void job_core_wake(struct job_core *c);
 void job_core_dispatch(struct job_core *c);
 
 /* job_core_again() decides whether an ended attempt is retried, and whether that uses up a retry

@@ -5,8 +5,8 @@
 #include "agent/jobs/queue/job_core_internal.h"
 #include "common/insist.h"
 
-/* Handles a taken-over run that has no live attempt, in the same way as when an executor is lost.
- */
+/* Handles a run that was taken over from another owner and has no live attempt. A queued run waits
+ * again; any other attempt ends as if its executor had been lost. */
 static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_over)
 {
     struct run *r = job_core_unpack(c, e);
@@ -23,8 +23,8 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
     if (r->state != RUN_QUEUED || r->cancel_asked) {
         job_core_attempt_over(c, e, r, &lost);
     } else {
-        /* The replica may have missed a placement. Skip that attempt number, so that it is never
-         * used twice. */
+        /* The former owner may have placed this attempt without our replica learning of it. Skip
+         * that attempt number, so that it is never used twice. */
         r->attempt += !handed_over && r->attempt < RUN_ATTEMPT_MAX ? 1 : 0;
         job_core_pack(e, r);
         (void)job_core_store(c, e, r, false);
@@ -95,7 +95,8 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
     job_core_forget(c, e);
 }
 
-/* REPLICA_NODES and PROGRESS change one part of a record, but not the run's state. */
+/* Handles JOB_EV_REPLICA_NODES and JOB_EV_PROGRESS, which change one part of a record but not the
+ * run's state. */
 static void on_amend(struct job_core *c, const struct job_event *ev)
 {
     struct job_entry *e = job_core_find(c, &ev->id);
@@ -106,7 +107,7 @@ static void on_amend(struct job_core *c, const struct job_event *ev)
     struct run *r = job_core_unpack(c, e);
     if (ev->type == JOB_EV_REPLICA_NODES) {
         run_set_replica_nodes(r, ev->run->replica_nodes, ev->run->replica_nodes_len);
-    } else if (job_core_unfold(e, r)) { /* a waiting run's buffer has no space for the text */
+    } else if (job_core_unfold(e, r)) { /* grow the record's buffer for the progress text */
         r->progress = ev->run->progress;
     }
     job_core_pack(e, r);

@@ -19,8 +19,9 @@
 #include "common/mem.h"
 
 enum {
-    WINDOW = 64,    /* the most runs of a job that have requested a permit and are not placed yet */
-    KEY_WINDOW = 4, /* the most runs of one key that have a permit request pending */
+    WINDOW = 64, /* the most runs of a job that have requested a permit and are not placed yet */
+    /* the most runs with the same profile_key value that have a permit request pending */
+    KEY_WINDOW = 4,
     /* After finding no capacity for this long, a job lets the other jobs of its quota go first. */
     YIELD_MS = 2000
 };
@@ -59,8 +60,9 @@ static struct job_key *key_find(const struct job_core *c, const struct job_entry
     return e->key != 0 ? map_get(&c->keys, key_of(&e->key)) : NULL;
 }
 
-/* Finds or creates the entry's key. Returns NULL if no limit applies per key or memory runs out;
- * the run then requests its permit like a run without a key. */
+/* Finds or creates the job_key for the run's profile_key value. Returns NULL if the job has no
+ * per-key limit or memory runs out; the run then requests its permit like a run without such a
+ * value. */
 static struct job_key *key_get(struct job_core *c, const struct job_entry *e)
 {
     struct job_key *k = key_find(c, e);
@@ -90,9 +92,9 @@ static struct pq *heap_of(const struct job_core *c, const struct job_entry *e)
     return q->limits != 0 && e->permit != JOB_GRANTED ? &q->line : &q->wait;
 }
 
-/* Called when a run of this key stops requesting or waiting. Moves the next run from `beside` into
- * the queue, so that a key with runs in `beside` always has a run in the queue. Frees a key that is
- * unused. */
+/* Moves the next run that is held back in k->beside into its job's queue, and frees k if it is
+ * unused. Call it when a run with k's profile_key value stops requesting a permit or waiting, so
+ * that the held-back runs always have one run in the queue. */
 static void key_next(struct job_core *c, struct job_key *k)
 {
     if (k != NULL && k->beside.root != NULL) {
@@ -190,8 +192,9 @@ void job_core_permit_unwait(struct job_core *c, struct job_entry *e, bool keeps)
 
 /* ---- requesting permits ---- */
 
-/* May the entry request a permit now? A run that ranks before an earlier requester may do so even
- * if the window is full, so that the order holds. */
+/* May the entry request a permit now? A job may have WINDOW requests and unused permits, or one
+ * while it yields to other jobs. A run that ranks before an earlier requester may exceed that, so
+ * that the order holds. */
 static bool is_in_window(const struct job_queue *q, const struct job_entry *e)
 {
     return !q->paused && (q->window < (q->yielded ? 1U : WINDOW) || e->wait.key < q->last_rank);

@@ -9,8 +9,8 @@
  * running while the machine is suspended. */
 enum { CLOCK_MS = 60 * 1000 };
 
-/* Each wake retries only this many jobs and one-offs that wait for other nodes, so that the
- * remaining jobs get a turn too. */
+/* Each job_core_wake() retries only this many of the jobs, and of the one-offs, that wait for other
+ * nodes' capacity, so that the remaining jobs get a turn too. */
 enum { AWAY_BACK = JOB_MISSES_MAX / 2 };
 
 static void timer_for_wait(struct job_core *c, struct job_entry *e)
@@ -49,8 +49,8 @@ enum job_waits job_core_waits(const struct job_core *c, struct ulid id)
     if (e->phase == JOB_PH_PLACING) {
         return JOB_WAITS_ROOM;
     }
-    /* One-offs (the queue without a name) are independent, so their order holds none of them back.
-     */
+    /* Only the first waiting run of a job waits for capacity. One-offs (the queue without a name)
+     * are independent, so this order does not apply to them. */
     const struct job_queue *q = e->queue;
     if (e->phase != JOB_PH_WAITING || q->paused) {
         return JOB_WAITS_NOT;
@@ -89,7 +89,7 @@ void job_core_ready(struct job_core *c, struct job_queue *q)
         pq_remove(&c->ready, &q->ready);
         return;
     }
-    /* A job earns no credit for the time in which it was not ready. */
+    /* Catch up with the virtual time, so that a job that was idle gets no extra turns for it. */
     if (q->pass < c->vtime) {
         q->pass = c->vtime;
     }
@@ -187,7 +187,8 @@ void job_core_delay(struct job_core *c, struct job_entry *e, uint64_t ms)
     timer_for_wait(c, e);
 }
 
-/* Sets a waiting entry aside until a later wake, or puts it back into its queue. */
+/* If `aside` is set, moves a waiting entry out of its queue until a later job_core_wake().
+ * Otherwise puts it back into its queue. */
 static void put(struct job_core *c, struct job_entry *e, bool aside)
 {
     struct job_queue *q = e->queue;
@@ -203,8 +204,8 @@ static void put(struct job_core *c, struct job_entry *e, bool aside)
     job_core_ready(c, q);
 }
 
-/* Skips the entry's queue until the next wake. One-offs are independent, so up to JOB_MISSES_MAX
- * times only the entry is set aside and the next one-off is tried. */
+/* Skips the entry's queue until the next job_core_wake(). One-offs are independent, so up to
+ * JOB_MISSES_MAX times only the entry is set aside and the next one-off is tried. */
 static void rest(struct job_core *c, struct job_entry *e)
 {
     struct job_queue *q = e->queue;
@@ -216,8 +217,8 @@ static void rest(struct job_core *c, struct job_entry *e)
     }
 }
 
-/* The run waits for another node's capacity. Free capacity here does not help it, and it must not
- * block other runs. */
+/* Handles a run that waits for another node's capacity: skips its queue, or sets a one-off aside.
+ * Free capacity here does not help the run, and it must not block other runs. */
 static void missed_elsewhere(struct job_core *c, struct job_entry *e)
 {
     struct job_queue *q = e->queue;
@@ -265,7 +266,8 @@ static void wake_queue(struct job_core *c, struct job_queue *q)
     job_core_ready(c, q);
 }
 
-/* Wakes up to n jobs that wait for other nodes, and up to n one-offs that were set aside. */
+/* Retries the placement of up to n jobs that wait for other nodes, and of up to n one-offs that
+ * were set aside. */
 static void wake_away(struct job_core *c, int n)
 {
     for (int i = 0; i < n && !list_empty(&c->away); i++) {
@@ -330,7 +332,7 @@ static void place(struct job_core *c, struct job_queue *q)
     q->active++;
     c->n_placing++;
     c->place_ms = c->now_ms;
-    /* The queue's pass has changed, so it must be sorted in again. */
+    /* The queue's virtual time (`pass`) has changed, so it must be sorted into c->ready again. */
     pq_remove(&c->ready, &q->ready);
     job_core_ready(c, q);
     (void)job_core_fx(c, JOB_FX_PLACE, e, r);
@@ -342,7 +344,8 @@ static bool may_place(const struct job_core *c)
            c->ready.root != NULL && c->n_placing < JOB_PLACING_MAX;
 }
 
-/* After a NO_ROOM, runs are placed one at a time. With little or no free capacity, most parallel
+/* May another placement begin now? Yes if fewer than placing_max are pending, or the last one is
+ * slow. That limit drops to one after a NO_ROOM: with little or no free capacity, most parallel
  * placements would fail. */
 static bool is_turn(const struct job_core *c)
 {

@@ -30,8 +30,8 @@ void job_budget_first(struct job_budget *b, uint64_t now_ms)
     b->first[0]++;
 }
 
-/* Counts a sliding window: the current window, plus the part of the previous window that lies
- * within a minute of now. */
+/* Returns the count for the last minute, from v[0] (the current window) and the part of v[1] (the
+ * previous window) that still lies within that minute, left_ms. */
 static uint64_t sliding(const uint32_t v[2], uint64_t left_ms)
 {
     return v[0] + v[1] * left_ms / JOB_BUDGET_WINDOW_MS;
@@ -185,8 +185,8 @@ int job_exit_rules_read(struct str text, struct run_policy *p)
 
 /* ---- delays ---- */
 
-/* Documents may ask for 7 days at most. This cap only keeps the arithmetic below from overflowing.
- */
+/* The cap on a retry's delay. Documents may ask for 7 days at most; this cap only keeps the
+ * arithmetic below from overflowing. */
 #define DELAY_MAX_MS (UINT64_C(30) * 24 * 3600 * 1000)
 
 static uint64_t delay_most(const struct run_policy *p)

@@ -46,7 +46,8 @@ static const char *const migrations[JOB_STORE_VERSION] = {
     "CREATE TABLE run_attempt("
     " id BLOB NOT NULL, attempt INTEGER NOT NULL, record TEXT NOT NULL,"
     " PRIMARY KEY(id, attempt));",
-    /* Version 3: replicas of other nodes' runs (`copy`), records that lost a merge, and claims. */
+    /* Version 3: replicas of other nodes' runs (`copy`), records that lost against another owner's
+     * (`run_merged`), and claims of idempotency keys. */
     "CREATE TABLE copy("
     " id BLOB NOT NULL PRIMARY KEY, owner INTEGER NOT NULL, ended INTEGER NOT NULL,"
     " bytes INTEGER NOT NULL, record TEXT NOT NULL, spec TEXT NOT NULL, payload BLOB);"
@@ -69,8 +70,8 @@ static const char *const migrations[JOB_STORE_VERSION] = {
     /* Version 5: the state of each record's outbox (enum job_outbox_level). */
     "ALTER TABLE run ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
     "ALTER TABLE copy ADD COLUMN outbox INTEGER NOT NULL DEFAULT 0;"
-    /* Release 0.3.0 stored the records of upgraded owners unchanged, so its replicas may have open
-     * outboxes. */
+    /* Mark the replicas whose outbox has waiting entries (2 is JOB_OUTBOX_OPEN). Release 0.3.0
+     * wrote no outboxes itself, but stored the records of upgraded owners unchanged. */
     "UPDATE copy SET outbox = 2 WHERE record GLOB '*\"outbox\":{\"version\":*\"state\":\"waiting\"*';"
     "CREATE INDEX run_outbox ON run(outbox, ended, id) WHERE outbox > 0;"
     "CREATE INDEX copy_outbox ON copy(owner, id) WHERE outbox = 2;",
@@ -268,7 +269,8 @@ int job_db_commit(struct job_db *db)
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_COMMIT);
     const int r = sys_sqlite_run(&u);
 
-    if (r == 0 && db->has_shrunk) { /* an idle node would not reach its next checkpoint */
+    /* Checkpoint now, to shorten the file: an idle node would not reach its next checkpoint. */
+    if (r == 0 && db->has_shrunk) {
         db->has_shrunk = false;
         (void)sqlite3_wal_checkpoint(db->sql.c, NULL);
     }

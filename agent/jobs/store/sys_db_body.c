@@ -1,5 +1,6 @@
-/* Small payloads, outputs and samples. They have a table of their own, so that lists and state
- * changes neither read nor rewrite them. Own runs and replicas use the same rows. */
+/* Reads and writes "bodies": the small payloads, outputs and resource samples of runs. They have a
+ * table of their own, so that lists and state changes neither read nor rewrite them. Own runs and
+ * replicas use the same rows. */
 #include <errno.h>
 
 #include "agent/jobs/store/sys_db_internal.h"

@@ -16,7 +16,7 @@ struct share {
     struct str prefix;
     int64_t bytes;
     int64_t passed_us; /* the prefix's runs that ended up to this time are deleted, or must stay */
-    bool is_stuck;     /* none of the prefix's runs can be deleted in this round */
+    bool is_stuck;     /* this job_db_evict() call found no run of the prefix that it may delete */
 };
 
 struct job_db_shares {
@@ -109,16 +109,16 @@ static int count(struct job_db *db, enum job_db_total_name pool, struct str tena
     return r;
 }
 
-/* One round of eviction. The chosen runs stay in the table, and in the shares' byte counts, until
- * the round has ended. */
+/* The runs that one job_db_evict() call has chosen for deletion. They stay in the table, and in the
+ * tenants' byte counts, until that call has returned. */
 struct choice {
     struct job_store_gone *gone;
     size_t len, limit;
     int64_t over;
 };
 
-/* Chooses the oldest runs of the prefix `of` until they add up to `bytes`. Returns the bytes of the
- * chosen runs. */
+/* Adds the oldest runs of the tenant `of` to c, until they add up to `bytes`. Returns the bytes of
+ * the chosen runs. */
 static int64_t choose(struct sys_sqlite_use *u, struct job_db_shares *s, struct share *of,
                       int64_t bytes, struct choice *c)
 {
@@ -137,8 +137,8 @@ static int64_t choose(struct sys_sqlite_use *u, struct job_db_shares *s, struct 
     return given;
 }
 
-/* Returns the share with the most bytes, or NULL if all are stuck. *ret_lead is its lead in bytes
- * over the second largest. */
+/* Returns the tenant that holds the most bytes and still has runs to delete, or NULL if there is
+ * none. *ret_lead is its lead in bytes over the second largest. */
 static struct share *largest(struct job_db_shares *s, int64_t *ret_lead)
 {
     struct share *first = NULL;
@@ -162,8 +162,8 @@ int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tena
 {
     struct job_db_shares *s = db->shares[pool];
     struct choice c = { .gone = gone, .limit = limit, .over = total - most };
-    /* A rolled-back transaction has changed the shares but not the total. Recount if they have
-     * drifted apart. */
+    /* A rolled-back transaction changes the tenants' byte counts in memory, but not the total in
+     * the database. Recount if the two have drifted apart. */
     const bool is_right = s != NULL && str_eqs(tenants, s->tenants) &&
                           s->total - total <= most / 16 && total - s->total <= most / 16;
     int r = is_right ? 0 : count(db, pool, tenants, total);
@@ -184,8 +184,8 @@ int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tena
         struct sys_sqlite_use u = ended_after(db, pool, of->passed_us);
         const int64_t given = choose(&u, s, of, lead < c.over ? lead + 1 : c.over, &c);
         r = sys_sqlite_end(&u);
-        /* Runs with pending call-backs must stay. The other prefixes do not have to make up for
-         * their bytes. */
+        /* If no run of this tenant could be chosen, its runs have pending call-backs and must stay.
+         * The other tenants do not have to make up for those bytes. */
         of->is_stuck = c.len == len;
         c.over -= of->is_stuck ? of->bytes : given;
         of->bytes -= given;

@@ -68,7 +68,8 @@ static bool needs_index_rows(const struct run_filter *f)
            is_by_prefix(f);
 }
 
-/* One index scan per state, merged as they are read: SQLite walks no row that does not match. */
+/* Builds the SQL that lists the matching records, newest first. It has one index scan per state,
+ * merged as they are read, so SQLite walks no row that does not match. */
 static void records_sql(const struct run_filter *f, struct buf *sql)
 {
     static const char select[] = "SELECT record, id FROM run WHERE id < ?1 AND id >= ?2";
@@ -111,7 +112,8 @@ static int list_records(const struct search *s)
     while (sys_sqlite_row(&u) && (r = job_db_read_run(&u, 0, &one)) == 0) {
         bool other = f->batched == RUN_FILTER_ONE_BATCH && !ulid_eq(run_batch(&one), f->batch);
         if (run_is_of_batch(&one) && (other || f->batched == RUN_FILTER_NO_BATCHED)) {
-            /* The ids of a batch's runs are consecutive, so restart the query below all of them. */
+            /* The filter excludes this batch's runs. Their ids are consecutive, so restart the
+             * query below all of them. */
             u = (struct sys_sqlite_use){ .db = u.db, .st = u.st, .rc = sqlite3_reset(u.st) };
             before = ulid_plus(run_batch(&one), 1);
             records_from(&u, f, &before);
@@ -199,7 +201,8 @@ static bool is_alive(const struct job_store_members *m, uint32_t id)
     return false;
 }
 
-/* Should this node list the replica? Of a run's replica nodes, only the first live one does. */
+/* Should this node list a replica whose owner is gone? Of a run's replica nodes only the first live
+ * one does, so that the run is listed once. */
 static bool answers_for(const struct job_store_members *m, struct str replica_nodes)
 {
     struct cur c;

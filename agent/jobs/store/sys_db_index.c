@@ -28,7 +28,9 @@ int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *ru
     const size_t replica_nodes_n = 4 * (size_t)run->replica_nodes_len;
 
     if (owner != JOB_DB_OWN && !run_is_ended(run)) {
-        return 0; /* not needed yet: if the owner dies, a successor adopts and lists the run */
+        /* An unfinished replica needs no index row: if the owner dies, a successor adopts and lists
+         * the run. */
+        return 0;
     }
     if (run->cause[0] != '\0') {
         if (json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0) {
@@ -81,8 +83,8 @@ int job_db_index_row_is_batch(struct job_db *db, const struct ulid *id, bool *re
 
 int job_db_index_rows_check(struct job_db *db)
 {
-    /* A release without index rows leaves traces: it has added a run, ended a run, or deleted the
-     * oldest runs. */
+    /* This query detects that a release without index rows has used the file: it has added a run,
+     * ended a run, or deleted the oldest runs, and the table `card` does not show it. */
     static const char stale[] =
         "SELECT EXISTS(SELECT 1 FROM run r WHERE rowid IN ((SELECT max(rowid) FROM run),"
         "   (SELECT rowid FROM run WHERE ended > 0 ORDER BY ended DESC LIMIT 1)) AND NOT EXISTS"

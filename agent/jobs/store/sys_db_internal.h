@@ -125,8 +125,8 @@ enum job_db_statement {
 
 enum { JOB_DB_TALLIES = 64 };
 
-/* The record of a batch is counted twice in run_count: under its state like any record, and under
- * the state's name with this prefix. Release 0.2.0 ignores the prefixed rows. */
+/* In the table run_count, the record of a batch is counted twice: under its state like any record,
+ * and under the state's name with this prefix. Release 0.2.0 ignores the prefixed rows. */
 #define JOB_DB_BATCHES "batch:"
 
 /* The change that the current transaction has accumulated for one row of run_count. */
@@ -187,13 +187,15 @@ static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *i
     sys_sqlite_bind_blob(u, (struct str){ (const char *)id->b, sizeof id->b });
 }
 
-/* --- sys_db_evict.c: pool is JOB_DB_KEPT or JOB_DB_REPLICAS --- */
+/* --- sys_db_evict.c: `pool` is JOB_DB_KEPT (own runs) or JOB_DB_REPLICAS --- */
 
-/* Like job_db_add_total(), and also counts the bytes for the job's tenant. */
+/* Adds `bytes` to the stored size of own runs or of replicas (`pool`), and to the share of the
+ * job's tenant in it. */
 void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
                       int64_t bytes);
-/* Chooses runs whose deletion shrinks the pool from `total` bytes to `most`. tenants: as for
- * job_store_retain(). For replicas, gone[].attempts is not filled in. */
+/* Chooses ended runs whose deletion shrinks the own runs or the replicas (`pool`) from `total`
+ * bytes to `most`, and lists them in `gone`. tenants: as for job_store_retain(). For replicas,
+ * gone[].attempts is not filled in. */
 int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total,
                  int64_t most, struct job_store_gone *gone, size_t limit, size_t *ret_n);
 /* Makes the next eviction reconsider the runs that could not be deleted earlier. */
@@ -241,7 +243,8 @@ int job_db_starts(struct job_db *db, struct str jobs, int64_t since_us, struct j
 int job_db_attempts(struct job_db *db, const struct ulid *id, size_t limit, struct run *runs,
                     size_t *ret_n);
 int job_db_delete_run(struct job_db *db, const struct ulid *id);
-/* Replaces *outbox with the run's stored outbox, if that is newer. */
+/* Replaces *outbox (a run's pending call-backs and job starts) with the one in the run's stored
+ * record, if that is newer. */
 int job_db_outbox_get(struct job_db *db, const struct ulid *id, struct run_outbox *outbox);
 enum job_outbox_level job_db_outbox_level(const struct run *r);
 enum { JOB_DB_RECORD_MAX = 64 * 1024 };
@@ -256,17 +259,18 @@ int job_db_read_runs(struct sys_sqlite_use *u, size_t limit, struct run *runs, s
 
 /* --- sys_db_body.c --- */
 
-/* Writes a body. A non-zero alone_us means that no record is written with it. The row is then
- * marked with that time, unless this node owns the run or a replica has brought the same body. The
- * next two functions delete such marked rows. */
+/* Writes a payload, output or samples row. A non-zero alone_us means that no run record is written
+ * with it. The row is then marked with that time, unless this node owns the run or a replica has
+ * brought the same body. job_db_body_drop_alone() and job_db_bodies_retain() delete such marked
+ * rows. */
 int job_db_body_put(struct job_db *db, const struct job_body_key *key, struct str bytes,
                     int64_t alone_us);
 int job_db_body_drop_alone(struct job_db *db, const struct job_body_key *key);
 int job_db_bodies_retain(struct job_db *db, int64_t cutoff_us);
 /* Reads a body. With ret NULL it only tests whether the row exists. -ENOENT. */
 int job_db_body_get(struct job_db *db, const struct job_body_key *key, struct body *ret);
-/* Deletes the outputs and samples from this attempt on, because they came with a record that lost a
- * merge. */
+/* Deletes the run's outputs and samples from this attempt on. Used when another owner's record
+ * replaces the record that they came with. */
 int job_db_bodies_drop_from(struct job_db *db, const struct ulid *id, uint32_t attempt);
 /* Deletes all bodies of a run, unless the run or its replica is still stored here. */
 int job_db_bodies_delete(struct job_db *db, const struct ulid *id);
@@ -275,15 +279,16 @@ int job_db_bodies_delete(struct job_db *db, const struct ulid *id);
 
 enum { JOB_DB_OWN = 0 }; /* the owner in an index row of this node's own run */
 int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *run);
-int job_db_index_row_is_batch(struct job_db *db, const struct ulid *id,
-                              bool *ret); /* Only looks at this node's own runs. */
+/* Sets *ret if this node owns the run and it is a batch. */
+int job_db_index_row_is_batch(struct job_db *db, const struct ulid *id, bool *ret);
 int job_db_index_row_delete(struct job_db *db, uint32_t owner, const struct ulid *id);
 /* Called when the writer opens the file. Deletes all index rows if an older release has written
  * runs without them. */
 int job_db_index_rows_check(struct job_db *db);
 /* Creates some of the missing index rows. Sets *ret_more if more are missing. */
 int job_db_index_rows_fill(struct job_db *db, bool *ret_more);
-/* ret->runs must have space for f->limit runs. */
+/* Finds one page of the runs that match f, as job_store_find() describes. ret->runs must have space
+ * for f->limit runs. */
 int job_db_find(struct job_db *db, const struct run_filter *f,
                 const struct job_store_members *members, struct job_store_found *ret);
 
@@ -293,7 +298,8 @@ int job_db_find(struct job_db *db, const struct run_filter *f,
 int job_db_read_one(struct job_db *db, enum job_db_statement which, const struct ulid *id,
                     struct run *ret);
 
-/* Stores one incoming record, and fills in the result members of *v. */
+/* Stores one run record that another node sent for replication, and fills in the result members of
+ * *v. */
 int job_db_replicate(struct job_db *db, struct job_replica *v);
 int job_db_replica(struct job_db *db, const struct ulid *id, struct run *ret,
                    struct job **ret_spec);
@@ -304,7 +310,7 @@ int job_db_adopt(struct job_db *db, const struct run *run);
 /* Deletes the replica of this run, if there is one, because the run is being created anew on this
  * node. */
 int job_db_drop_replica(struct job_db *db, const struct ulid *id);
-/* Counts the records of this run that lost a merge. */
+/* Counts the saved records of this run that lost against another owner's record (replica.h). */
 int job_db_merged(struct job_db *db, const struct ulid *id, uint32_t *ret);
 int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
 /* Appends a page of struct job_store_key. which: JOB_ST_CLAIMS or JOB_ST_RUN_KEYS. */
@@ -323,7 +329,8 @@ int job_db_note_adoption(struct job_db *db, uint32_t former_owner);
 
 /* --- sys_db_batch.c --- */
 
-/* v must have space for len elements. */
+/* Lists the batch's runs that are stored here, own runs and then replicas. v must have space for
+ * len elements. */
 int job_db_batched(struct job_db *db, const struct ulid *batch, uint32_t len,
                    struct job_store_batched *v, size_t *ret_n);
 
@@ -337,8 +344,9 @@ int job_db_outboxes(struct job_db *db, enum job_outbox_level level, int64_t ende
                     bool *ret_more);
 int job_db_open_replicas(struct job_db *db, uint32_t owner, const struct ulid *after, size_t limit,
                          struct run *runs, size_t *ret_n, bool *ret_more);
-/* Imports the pending work of release 0.3.0 when the writer has opened the file in `dir`. After a
- * failure the caller must close db. */
+/* Moves the pending call-backs and job starts that release 0.3.0 left in `dir` into the runs'
+ * outboxes. The writer calls it after opening the file. After a failure the caller must close db.
+ */
 int job_db_outbox_import(struct job_db *db, const char *dir);
 
 /* --- sys_db_job.c --- */

@@ -33,7 +33,8 @@ static int head_get(struct job_db *db, struct str name, struct job_head *ret)
     return sys_sqlite_end(&u);
 }
 
-/* Columns: revision, created, updated, document, applied_by. */
+/* Parses a job from the current row, whose columns are revision, created, updated, document and
+ * applied_by. */
 static int read_job(struct sys_sqlite_use *u, struct job **ret)
 {
     struct job *j = NULL;
@@ -90,7 +91,9 @@ static int revision_put(struct job_db *db, struct str name, const struct job_db_
     enum { LARGE = 16 * 1024 };
 
     if (document.n > LARGE) {
-        db->rest_us = 0; /* purge early: a minute of such large revisions could fill the disk */
+        /* Purge old revisions at the next retention pass: a minute of such large ones could fill
+         * the disk. */
+        db->rest_us = 0;
     }
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_PUT);
     sys_sqlite_bind_text(&u, name);
@@ -101,7 +104,7 @@ static int revision_put(struct job_db *db, struct str name, const struct job_db_
     return sys_sqlite_run(&u);
 }
 
-/* Is this the document of the newest revision? */
+/* Sets *ret if `document` equals the text of the job's newest revision. */
 static int same_document(struct job_db *db, struct str name, struct str document, bool *ret)
 {
     *ret = false;
@@ -201,7 +204,8 @@ int job_db_delete_job(struct job_db *db, struct str name)
 
 /* --- retention --- */
 
-/* delete_rest() runs at this interval, and again at once if it deleted REST_MANY revisions. */
+/* delete_rest() purges old revisions, deleted jobs and empty counters at this interval, and again
+ * at once if it deleted REST_MANY revisions. */
 #define REST_US ((int64_t)60 * 1000000)
 enum { REST_MANY = 1000 };
 
@@ -211,8 +215,8 @@ struct old {
     int64_t failed; /* the cutoff for failed runs; never later than `cutoff` */
 };
 
-/* Collects runs from rows of (id, ended, bytes, attempts). Stops at the first run that ended after
- * until_us once `over` bytes are covered. */
+/* Collects runs to delete into `gone`, from rows of (id, ended, bytes, attempts). Takes those that
+ * ended by until_us, and later ones until they add up to `over` bytes. */
 static int take_old(struct sys_sqlite_use *u, int64_t until_us, int64_t over,
                     struct job_store_gone *gone, size_t limit, size_t *ret_n)
 {

@@ -1,4 +1,5 @@
-/* Changes the outboxes in run records, and finds runs by the state of their outbox. */
+/* Changes the outboxes (pending call-backs and job starts) in run records, and finds runs by the
+ * state of their outbox. */
 #include "agent/jobs/jobs_internal.h"
 #include "agent/jobs/store/sys_db_internal.h"
 

@@ -122,8 +122,9 @@ static int write_receivers(struct import *x, struct str run_id, struct json_w *w
     return r;
 }
 
-/* Restores a run that retention deleted while its call-back was pending. The call-back's body
- * contains the record, but not the output. -ENOENT: the body has no usable record. */
+/* Recreates a run that retention deleted while its call-back was pending, from the call-back's
+ * body. That body contains the run's record, but not its output. -ENOENT: the body has no usable
+ * record. */
 static int restore_run(struct import *x, struct str run_id, struct ulid id, struct str body)
 {
     AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
@@ -200,8 +201,9 @@ static int import_deliveries(struct import *x)
     return r != 0 ? r : end;
 }
 
-/* Runs that ended after the time `seen` may have no rows in callbacks.db, if the process died
- * between the two writes. Adds a RECEIVERS entry for each. */
+/* Adds a RUN_OUTBOX_RECEIVERS entry to each run with call-backs that ended after the time `seen` in
+ * callbacks.db. Such a run has no rows there if the process died between writing the two databases.
+ */
 static int import_unseen(struct import *x)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&x->callbacks, ST_SEEN);
@@ -273,7 +275,7 @@ int job_db_outbox_import(struct job_db *db, const char *dir)
     if (x.callbacks.error.code != 0 || x.store.error.code != 0) {
         db->sql.error = x.callbacks.error.code != 0 ? x.callbacks.error : x.store.error;
     }
-    x.store.c = NULL; /* the connection stays open */
+    x.store.c = NULL; /* borrowed from db, so do not close it */
     sys_sqlite_close(&x.store);
     sys_sqlite_close(&x.callbacks);
     for (size_t i = 0; r == 0 && has_file && i < ARRAY_LEN(suffixes); i++) {

@@ -46,7 +46,8 @@ static int replica_delete(struct job_db *db, const struct run *have)
     return r != 0 ? r : index_row_delete(db, have);
 }
 
-/* Saves a record that lost a merge, at most once per owner and epoch. */
+/* Saves a record that lost against another owner's record of the same run, at most once per owner
+ * and epoch. */
 static int merged_put(struct job_db *db, const struct run *other)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_DB_RECORD_MAX);
@@ -101,7 +102,7 @@ static int replica_put(struct job_db *db, const struct run *have, const struct j
     return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
 }
 
-/* Stores the payload and output that came with a winning record. */
+/* Stores the payload and output that were sent with the record, if any. */
 static int bodies_put(struct job_db *db, const struct job_replica *v)
 {
     const struct job_body_key payload = { v->run.id, JOB_BODY_PAYLOAD, 0 };
@@ -113,8 +114,8 @@ static int bodies_put(struct job_db *db, const struct job_replica *v)
 
 /* ---- incoming records ---- */
 
-/* This node's own record has lost the merge: replace the run with a replica of the incoming record.
- */
+/* Turns this node's own run into a replica of the incoming record, because that record of another
+ * owner has won. */
 static int demote(struct job_db *db, const struct run *own, const struct job_replica *v)
 {
     AUTO_BUF struct buf spec = BUF_INIT(JOB_TEXT_MAX);
@@ -184,8 +185,9 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     return r != 0 || is_other ? r : bodies_put(db, v);
 }
 
-/* A replica node sends back an end that this node reported before its disk was restored from a
- * backup. */
+/* Replaces this node's own record with the ended one that a replica node sent back, and sets
+ * v->restored. This happens when the node's disk was restored from a backup made before the run
+ * ended. */
 static int restore_end(struct job_db *db, struct job_replica *v)
 {
     struct run have;
@@ -194,7 +196,8 @@ static int restore_end(struct job_db *db, struct job_replica *v)
     if (r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_TAKE) {
         r = job_db_put(db, &v->run, NULL);
         v->restored = r == 0;
-    } else if (r == 0) { /* the end is stored already; this message may add its output */
+    } else if (r == 0) {
+        /* the ended record may be stored already; this message may add its output */
         v->restored = have.epoch == v->run.epoch && have.ended_us == v->run.ended_us;
     }
     return v->restored ? bodies_put(db, v) : r == -ENOENT || r == -ESTALE ? 0 : r;
@@ -216,8 +219,9 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
     if (v->gone && run_is_ended(&v->run) &&
         (r != 0 || have.epoch > v->run.epoch ||
          (have.epoch == v->run.epoch && run_owner(&have) != run_owner(&v->run)))) {
-        /* This node does not have the surplus replica that the sender wants deleted. If the run has
-         * been adopted, this response may be the sender's only chance to learn of it. */
+        /* The sender wants a surplus replica of an ended run deleted, but this node has none, or
+         * one from another owner. Refuse if the record here wins: if the run has a new owner, this
+         * response may be the sender's only chance to learn of it. */
         r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
         const bool stands = r == 0 && job_replica_judge(&have, &v->run) == JOB_REPLICA_STALE;
         v->said = stands ? JOB_REPLICA_REFUSED : JOB_REPLICA_KEPT;
@@ -309,7 +313,7 @@ int job_db_adopt(struct job_db *db, const struct run *run)
     r = end != 0 ? end : !found ? -ENOENT : r;
     if (r == 0 && (have.epoch >= run->epoch || ((run_is_ended(&have) || run_is_ended(run)) &&
                                                 !job_replica_is_same_end(&have, run)))) {
-        return -ESTALE; /* meanwhile another node took over, or the owner reported an end */
+        return -ESTALE; /* meanwhile another node took over, or the run ended */
     }
     bool replayed = false;
     r = r != 0 || !run_is_ended(run) ? r : job_db_note_adoption(db, run_owner(&have));

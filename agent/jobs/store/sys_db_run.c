@@ -221,8 +221,8 @@ int job_db_outbox_get(struct job_db *db, const struct ulid *id, struct run_outbo
     return r == -ENOENT ? 0 : r;
 }
 
-/* Writes the run but keeps a newer stored outbox. The queue knows a retried run's outbox only as it
- * was at the retry. */
+/* Writes the run's record, but keeps the stored outbox (pending call-backs and job starts) if that
+ * is newer. The queue knows a retried run's outbox only as it was at the retry. */
 static int run_put_keeping_outbox(struct job_db *db, const struct run *run)
 {
     struct run merged = *run;

@@ -89,7 +89,8 @@ static bool refused_by_floor(const struct store_lane *l, const struct store_requ
     return q->takes_work && atomic_load(&l->store->is_full);
 }
 
-/* a result besides 0 and -Exxx: a failed request wrote something, so roll back */
+/* A result of work_each() besides 0 and -Exxx: a failed request wrote something, so roll the
+ * transaction back and repeat it with savepoints. */
 enum { REDO = 1 };
 
 /* Runs the batch's requests in the open transaction. */
@@ -189,8 +190,8 @@ static void write_batch(struct store_lane *l, struct list *batch)
     }
 }
 
-/* Runs each read in a transaction, so that a run that moves between two tables is found in exactly
- * one of them. */
+/* Runs the read requests, each in a transaction, so that a run that moves between the tables of
+ * replicas and of own runs is found in exactly one of them. */
 static void read_batch(struct store_lane *l, struct list *batch)
 {
     LIST_EACH (i, batch) {
@@ -327,7 +328,7 @@ static void count_pending(struct job_store *s, const struct store_request *q)
     }
 }
 
-/* Moves the requests to the lane's thread, in order. */
+/* Moves the requests, in order, to the queue of the thread l, and wakes it if necessary. */
 static void hand_over(struct store_lane *l, struct list *requests)
 {
     uv_mutex_lock(&l->mutex);
@@ -393,7 +394,7 @@ void job_store_send_lazily(struct job_store *s, struct store_request *q)
     int err = take_request(s, q);
 
     if (err == 0 && map_add(&s->lazy_of, ulid_key(&q->runs[0].id), q) != 0) {
-        /* No memory to hold the put back, so send it now. */
+        /* No memory to hold the write back, so send it now. */
         job_store_send(s, &s->lanes[STORE_WRITER], q);
         return;
     }
@@ -436,7 +437,7 @@ bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool laz
         return false;
     }
     if (lazily) {
-        q->runs[0] = *run; /* the put keeps its position in the list */
+        q->runs[0] = *run; /* the write keeps its position in the list */
         return true;
     }
     (void)map_remove(&s->lazy_of, ulid_key(&run->id));

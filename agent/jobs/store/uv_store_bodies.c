@@ -1,6 +1,6 @@
-/* Keeps in memory the bodies that are not written yet, and a cache of the newest written bodies.
- * Only the loop changes entries. Other threads look them up under the lock, and copy their bytes.
- */
+/* Keeps in memory the bodies (small payloads, outputs and samples of runs) that are not written
+ * yet, and a cache of the newest written bodies. Only the loop changes entries. Other threads look
+ * them up under the lock, and copy their bytes. */
 #include <errno.h>
 #include <string.h>
 
@@ -13,8 +13,8 @@ enum {
     UNWRITTEN_BYTES_MAX = 64 * 1024 * 1024,
     CACHED_BYTES_MAX = 2 * 1024 * 1024,
     CACHED_MAX = 512,
-    /* Delay before a failed write is repeated. The queue repeats the write of an end much sooner.
-     */
+    /* Delay before a body whose write failed is written again by itself. Usually it goes earlier,
+     * with its run's ended record, whose write the queue repeats much sooner. */
     AGAIN_MS = 30000,
 };
 
@@ -27,8 +27,9 @@ struct entry {
     struct job_body_key key;
     enum entry_state state;
     bool report;
-    bool dropped;    /* removed from the map while it was being written */
-    uint64_t due_ms; /* while staged: when the body is written without a record */
+    bool dropped; /* removed from the map while it was being written */
+    /* while staged: when to write the body by itself, if its run's record has not come */
+    uint64_t due_ms;
     size_t len;
     char bytes[];
 };
@@ -66,8 +67,8 @@ int job_bodies_peek(struct job_bodies *b, struct job_body_key key, struct body *
     return r;
 }
 
-/* An entry leaves the map only after its commit, so a body cannot be missed between the two
- * lookups. */
+/* Looks for the body in memory, then in the database. An entry leaves memory only after its commit,
+ * so a body cannot be missed between the two lookups. */
 int job_bodies_read(struct job_bodies *b, struct job_body_key key, struct body *ret)
 {
     int r = job_bodies_peek(b, key, ret);
@@ -94,7 +95,8 @@ static void entry_free(struct job_bodies *b, struct entry *x)
     mem_free(x);
 }
 
-/* Removes a body from memory. Returns true if the body has a row or may still get one. */
+/* Removes a body from memory. Returns true if the database has the body or a write of it is under
+ * way; false if it was only staged. */
 static bool forget(struct job_bodies *b, struct job_body_key key)
 {
     uv_mutex_lock(&b->lock);

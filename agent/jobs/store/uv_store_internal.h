@@ -22,12 +22,14 @@
 #include "common/map.h"
 
 enum {
-    STORE_LAZY_MS = 50, /* the longest that a lazy write is held back */
+    STORE_LAZY_MS = 50, /* the longest that a write without a callback is held back */
     /* After a transaction with this many requests, the writer waits STORE_GATHER_US to gather more.
      */
     STORE_CROWD = 4,
     STORE_GATHER_US = 2000,
-    STORE_WAIT_LIMIT_US = 10000, /* the longest that the write of an end waits for other requests */
+    /* the longest that the write of an ended run waits for other requests to share its transaction
+     */
+    STORE_WAIT_LIMIT_US = 10000,
     STORE_WAIT_LIMIT_PART = 16, /* that wait is also at most the run's age divided by this number */
     STORE_BATCH_MAX = 1024,     /* the most requests in one transaction */
     STORE_SPACE_MS = 1000,      /* interval between checks of the free disk space */
@@ -99,12 +101,13 @@ struct store_request {
     enum job_outbox_change change;
     struct run_outbox_entry *entries;
     size_t entries_n;
-    struct list bodies; /* bodies to write; the loop owns them, and the thread only reads them */
-    int64_t alone_us;   /* if not 0: the bodies are written without a record, at this time */
+    /* payloads, outputs and samples to write; the loop owns them, and the thread only reads them */
+    struct list bodies;
+    int64_t alone_us; /* if not 0: the bodies are written without a record, at this time */
     struct job_body_key body_key;
     /* The request's results. Some also carry arguments. */
-    /* For accept: the new run, then the run known by its key. For put: the run, then its former
-     * attempt. */
+    /* For job_store_accept_run(): the new run, then the earlier run with the same idempotency key.
+     * For job_store_put_run(): the run, then the record of its former attempt. */
     struct run *runs;
     struct job *job;
     struct body payload;
@@ -158,7 +161,7 @@ struct job_store {
     size_t max_pending;
     struct list failed; /* requests that failed before they reached a thread */
     struct loop_defer fail_defer;
-    struct list lazy;   /* lazy puts that are not due yet, at most one for each run */
+    struct list lazy;   /* writes of run records that are held back, at most one for each run */
     struct map lazy_of; /* maps a run's id to its request in `lazy` */
     struct loop_timer lazy_timer;
     struct job_bodies *bodies;
@@ -173,17 +176,18 @@ struct job_store {
 /* Allocates a request. Returns NULL if memory runs out. */
 struct store_request *job_store_request_new(struct scope *scope, store_work_fn *work,
                                             store_done_fn *done, void *arg);
-/* Queues the request for the lane's thread. Ownership of q passes to the store. */
+/* Queues the request for the reader's or the writer's thread, whichever l is. Ownership of q passes
+ * to the store. */
 void job_store_send(struct job_store *s, struct store_lane *l, struct store_request *q);
-/* Holds a put of q->runs[0] back for up to STORE_LAZY_MS, so that a later put of the same run can
- * replace it. No other put of that run may be held back. */
+/* Holds the write of the record q->runs[0] back for up to STORE_LAZY_MS, so that a later write of
+ * the same run can replace it. No other write of that run may be held back. */
 void job_store_send_lazily(struct job_store *s, struct store_request *q);
-/* Sends the run's held-back put to the writer now. Call it before a request that reads the run's
- * record. */
+/* If a write of this run's record is held back, sends it to the writer now. Call it before a
+ * request that reads the run's record. */
 void job_store_lazy_first(struct job_store *s, const struct ulid *id);
-/* Call before a new put of this run. A held-back put is sent first if it has data that the new put
- * lacks. Otherwise it is dropped, or, if `lazily` is set, updated in place. Returns true in that
- * last case, in which the caller has nothing more to do. */
+/* Deals with a held-back write of this run's record, before a new write. The old write is sent
+ * first if it has data that the new one lacks. Otherwise it is dropped, or, if `lazily` is set,
+ * updated in place. Returns true in that last case, in which the caller has nothing more to do. */
 bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool lazily);
 
 /* --- uv_store_bodies.c --- */
@@ -191,12 +195,14 @@ bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool laz
 int job_store_bodies_open(const char *dir, struct job_bodies **ret, struct err *e);
 void job_store_bodies_close(struct job_bodies *b); /* also drops the store's reference */
 bool job_store_has_staged(const struct job_store *s, const struct ulid *id);
-/* Moves the staged bodies of q->runs[0] into q. The next two functions write them on the store's
- * thread, and take them back on the loop. */
+/* Moves the unwritten payloads, outputs and samples of the run q->runs[0] into q. Then
+ * job_store_write_bodies() writes them on the store's thread, and job_store_bodies_written() takes
+ * them back on the loop. */
 void job_store_take_staged(struct job_store *s, struct store_request *q);
 int job_store_write_bodies(struct job_db *db, struct store_request *q);
 void job_store_bodies_written(struct job_store *s, struct store_request *q);
-/* Writes the staged bodies that are due by until_ms, without their records. */
+/* Writes the payloads, outputs and samples whose wait for their run's record ends by until_ms,
+ * without that record. */
 void job_store_flush_bodies(struct job_store *s, uint64_t until_ms);
 void job_store_bodies_due(struct loop_timer *t);
 /* Removes a run's bodies from memory, because its rows are deleted. */

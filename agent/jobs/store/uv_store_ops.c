@@ -180,7 +180,8 @@ static int with_entries(struct store_request *q, const struct run_outbox_entry *
 static int end_work(struct job_db *db, struct store_request *q)
 {
     struct run *run = &q->runs[0];
-    /* Only an earlier end can have left entries, and the queue's copy of them may be old. */
+    /* Start from the stored outbox, because the queue's copy may be old. Only a run that ended
+     * before and was retried can have entries there. */
     const int r = run->attempt > 1 ? job_db_outbox_get(db, &run->id, &run->outbox) : 0;
 
     for (size_t i = 0; r == 0 && i < q->entries_n; i++) {
@@ -189,8 +190,9 @@ static int end_work(struct job_db *db, struct store_request *q)
     return r != 0 ? r : put_work(db, q);
 }
 
-/* Returns how long the write of this end may wait for other requests. A delay that is small
- * compared to the run's age goes unnoticed, and the run's slot is already free for the next run. */
+/* Returns how long the write of this ended run may wait for other requests to share its
+ * transaction. A delay that is small compared to the run's age goes unnoticed, and the run's
+ * sandbox slot is already free for the next run. */
 static uint32_t wait_limit_of(const struct run *run)
 {
     const int64_t part = run->ended_us > run->created_us && run->created_us > 0

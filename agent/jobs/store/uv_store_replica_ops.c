@@ -1,4 +1,4 @@
-/* The store's operations on replicas of other nodes' runs, and on claims. */
+/* The store's operations on replicas of other nodes' runs, and on claims of idempotency keys. */
 #include <errno.h>
 
 #include "agent/jobs/jobs_internal.h"
