@@ -16,7 +16,7 @@ enum { FACTS_MAX = 320 }; /* per node */
 #define FACT_LLC "cpu-cache.llc-mib"
 #define FACT_MHZ "cpu-model.base-mhz"
 #define FACT_LEVEL "cpu-model.x86-64-level"
-/* "true" or "false": does the node have a broker (mqtt.url)? */
+/* A fact whose value is "true" or "false": does the node have an MQTT broker (setting mqtt.url)? */
 #define FACT_MQTT "node.mqtt"
 
 /* The resources that a machine offers to runs. */
@@ -26,15 +26,16 @@ struct facts_size {
     uint32_t cpu_milli;      /* 1000: one processor */
     uint32_t cpu_room_milli; /* processors that all runs together may hold; 0: only slots count */
 };
-/* Returns the slot count that is shown to users and sent to members of release 0.3.0: the `used`
- * slots, whose runs hold cpu_held_milli, plus one slot for each further run that would fit if it
- * kept a processor busy. */
+/* Returns the slot count that is shown to users and sent to members of release 0.3.0. It is the
+ * `used` slots, whose runs reserve cpu_held_milli together, plus one slot for each whole processor
+ * that is still unreserved, and at most size->slots. */
 unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli);
 
 /* How much of a node's processor capacity is reserved, as its load row and its responses report. */
 struct facts_cpu {
-    bool
-        reported; /* false: a member of release 0.3.0, where each used slot counts as a processor */
+    /* false: the member runs release 0.3.0, which does not report these figures; each of its
+     * used slots then counts as one processor */
+    bool reported;
     uint32_t held_milli;
     /* The number of free slots for which no whole processor is left, so that only mostly idle runs
      * can use them. These slots are not reported to members of release 0.3.0. */
@@ -65,7 +66,8 @@ struct facts_class {
     bool has_devices;
 };
 void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class *ret);
-/* Copies a node's class into the candidate that placement judges. */
+/* Copies a node's class, disk and device figures into `to`, which describes that node to the code
+ * that chooses a node for a run. */
 void facts_class_publish(const struct facts_class *from, struct route_candidate *to);
 
 #endif

@@ -229,7 +229,7 @@ void peer_offer_release(struct peer_offer *o)
     o->payload = mem_free(o->payload);
 }
 
-/* ---- started, end ---- */
+/* ---- the `started` and `end` messages: an executor reports on an attempt ---- */
 
 void peer_report_write(struct buf *out, const struct peer_report *r)
 {
@@ -340,7 +340,7 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
     }
 }
 
-/* ---- room: claims of capacity ---- */
+/* ---- the `room` message: a run that has waited long reserves capacity on a node ---- */
 
 #define NEEDED(s, member, ...) FIELD(s, member, #member, __VA_ARGS__, .flags = FIELDS_REQUIRED)
 
@@ -384,7 +384,7 @@ int peer_capacity_parse(struct str text, struct peer_capacity *ret, struct err *
     return rc;
 }
 
-/* ---- about ---- */
+/* ---- the `about` message: the attempts to cancel or check ---- */
 
 static const struct fields_row about_fields[] = {
     NEEDED(peer_about, id, ULID),

@@ -43,9 +43,9 @@ enum peer_says {
     PEER_SAYS_BUSY,       /* to an offer: no capacity; the response says how much is free */
     PEER_SAYS_DRAINING,   /* to an offer: the node accepts no new attempts */
     PEER_SAYS_IMPOSSIBLE, /* to an offer: the node can never run this attempt */
-    PEER_SAYS_KEPT,       /* to started, end, cancel: recorded (an end: durably) */
-    PEER_SAYS_STALE,      /* the attempt is over, or belongs to another node */
-    PEER_SAYS_UNKNOWN,    /* the node does not know the run */
+    PEER_SAYS_KEPT, /* to a `started`, `end` or cancel message: it is recorded (an `end` durably) */
+    PEER_SAYS_STALE,   /* the attempt is over, or belongs to another node */
+    PEER_SAYS_UNKNOWN, /* the node does not know the run */
     PEER_SAYS_COUNT
 };
 const char *peer_says_name(enum peer_says s); /* for example "taken" */
@@ -56,7 +56,8 @@ struct peer_answer {
     struct facts_cpu cpu;
     uint64_t memory_free_bytes;
     uint64_t wait_us;
-    struct route_workers workers; /* only in the response to a probe */
+    /* the node's workers; only in the response to a probe (a request for the node's load) */
+    struct route_workers workers;
 };
 void peer_answer_write(struct buf *out, const struct peer_answer *a);
 /* Returns 0 or -EINVAL. */
@@ -67,8 +68,8 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e);
 struct peer_offer {
     struct run run; /* queued; epoch and attempt are set */
     struct job *job;
-    /* false: there is none, or the executor has to fetch it from the owner (see run.payload_bytes)
-     */
+    /* false: the run has no payload, or the executor has to fetch it from the run's owner
+     * (run.payload_bytes tells which) */
     bool has_payload;
     char *payload;
     size_t payload_len;
@@ -80,11 +81,12 @@ void peer_offer_write(struct buf *out, const struct run *run, const struct job *
 int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e);
 void peer_offer_release(struct peer_offer *o);
 
-/* ---- started, end ---- */
+/* ---- the `started` and `end` messages: an executor reports on an attempt ---- */
 
 struct peer_report {
     struct run run;
-    bool uncharged;       /* as job_result.uncharged: not charged to the run's retries */
+    /* the attempt does not count against the run's retries (as job_result.uncharged) */
+    bool uncharged;
     struct bytes samples; /* JSON */
     struct bytes files[OUTPUT_FILES];
 };
@@ -96,7 +98,7 @@ void peer_report_release(struct peer_report *r);
 /* Converts an `end` message into the result that the queue takes. ret->detail points into *r. */
 void peer_report_result(const struct peer_report *r, struct job_result *ret);
 
-/* ---- room: claims of capacity ---- */
+/* ---- the `room` message: a run that has waited long reserves capacity on a node ---- */
 
 /* The capacity that a long-waiting run claims on a node (agent/executor/capacity_claims.h). */
 enum { PEER_CAPACITY_LEASE_MAX_MS = 10000 };
@@ -113,7 +115,7 @@ void peer_capacity_write(struct buf *out, const struct peer_capacity *r);
 int peer_capacity_parse(struct str text, struct peer_capacity *ret,
                         struct err *e); /* -EINVAL, -ENOMEM */
 
-/* ---- about ---- */
+/* ---- the `about` message: the attempts to cancel or check ---- */
 
 struct peer_about {
     struct ulid id;

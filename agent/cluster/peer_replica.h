@@ -24,8 +24,9 @@
 #include "agent/jobs/replica.h"
 
 enum {
-    PEER_REPLICA_BATCH_MAX = 256,             /* entries of one message */
-    PEER_REPLICA_BYTES_MAX = 2 * 1024 * 1024, /* no entry is added to a message of this size */
+    PEER_REPLICA_BATCH_MAX = 256, /* entries of one message */
+    /* a message that has reached this size gets no further entry */
+    PEER_REPLICA_BYTES_MAX = 2 * 1024 * 1024,
     /* limit for a payload inside a message; larger payloads are sent before the message */
     PEER_REPLICA_PAYLOAD_MAX = 32 * 1024,
     PEER_REPLICA_FILES_MAX = 64 * 1024, /* limit for the files of one entry */
@@ -58,7 +59,8 @@ void peer_replicas_release(struct peer_replicas *c);
 struct peer_replica_answer {
     struct ulid id;
     enum job_replica_said said; /* WANTED or REFUSED */
-    struct run stands;          /* REFUSED: the record that wins over the one that was sent */
+    /* REFUSED: the replica node's own record of the run, which wins over the one that was sent */
+    struct run stands;
 };
 void peer_replica_answer_write(struct buf *out, const struct job_replica *v, size_t n);
 /* Parses up to `max` entries into *ret, which the caller frees with mem_free(). *ret is NULL if

@@ -29,14 +29,17 @@ enum roster_state { ROSTER_SERVING, ROSTER_DRAINING, ROSTER_LEAVING, ROSTER_REMO
 enum roster_item { ROSTER_RUNS, ROSTER_IMAGES, ROSTER_ITEMS };
 
 struct roster_row {
-    /* DRAINING: by `agent drain --keep`. REMOVED: the node has ended after `agent leave`. */
+    /* DRAINING: set by `agent drain --keep`. REMOVED: the node has stopped after `agent leave`. */
     enum roster_state state;
     uint64_t disk; /* id of the node's data directory; 0: a node of release 0.3.0 */
     char zone[ROSTER_TEXT_CAP];
     char address[ROSTER_TEXT_CAP]; /* gossip address; "" until the node has found its cluster */
-    /* Unix times that another node writes while this row's node is away; 0: not yet. */
-    int64_t dropped_us; /* when the node had been missing for cluster.repair_after */
-    /* when, after the node was dropped or had left, no item lacked a replica */
+    /* Two Unix times that another node writes while this row's node is away; 0: not yet. The first
+     * is when the node had been missing for cluster.repair_after, so that its replicas stopped
+     * counting. */
+    int64_t dropped_us;
+    /* when, after the node was dropped or had left, all runs and images had enough replicas again
+     */
     int64_t repaired_us;
 };
 void roster_row_write(struct buf *out, const struct roster_row *row);
@@ -48,7 +51,8 @@ struct roster_identity {
     char name[RUN_NODE_CAP];
     char former_name[RUN_NODE_CAP]; /* the node name that used the directory before; "": none */
     char cluster[ROSTER_TEXT_CAP];  /* the first cluster.id that was set; "": none */
-    bool began_empty;               /* false: the directory is older than this file */
+    /* false: the data directory already had rows of the shared table when this file was created */
+    bool began_empty;
 };
 void roster_identity_write(struct buf *out, const struct roster_identity *id);
 int roster_identity_parse(struct str text, struct roster_identity *ret, struct err *e);
@@ -60,9 +64,10 @@ struct roster_nodes {
     const uint16_t *zones;
     size_t len; /* at most ROSTER_NODES_MAX */
 };
-/* Chooses up to `want` nodes for a key, leaving out `owner`, and returns how many it chose. Each
- * next node is the first in rendezvous order among the zones with the fewest replicas so far.
- * owner_zone starts with one replica; pass SIZE_MAX if the owner has no zone. */
+/* Chooses up to `want` replica nodes for the hash `key`, leaving out `owner`. Stores their ids in
+ * `ret` and returns how many it chose. Each next node is taken from the zones with the fewest
+ * replicas so far, and among those it has the highest rendezvous-hash weight. The zone owner_zone
+ * starts with one replica; pass SIZE_MAX if the owner has no zone. */
 size_t roster_order(const struct roster_nodes *nodes, uint64_t key, uint32_t owner,
                     size_t owner_zone, uint32_t *ret, size_t want);
 

@@ -10,7 +10,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 
-/* ---- load: the field names are short, because this row is sent most often ---- */
+/* ---- the load row: its field names are short, because this row is sent most often ---- */
 
 /* Rounds down to two significant digits. An unchanged row is not sent again, so small changes of
  * the learned figures cause no traffic. */
@@ -58,7 +58,8 @@ static int kinds_read(struct fields_reader *r, const struct json *list, void *s)
     return 0;
 }
 
-/* "work" is written last, and gets the space that the other fields have left in the row. */
+/* Writes the field "work", which lists the node's workers. It is the row's last field, and gets as
+ * many workers as fit into the space that the other fields have left. */
 static void workers_write(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const size_t used = w->out->len + strlen(",\"work\":\"\"}");
@@ -178,7 +179,8 @@ void row_job_show(struct json_w *w, struct str name, const struct job *job,
     json_w_end(w);
 }
 
-/* SETTINGS_OWN_SECRETS_KEY has no bit: it does no harm until there is a secret, and then
+/* The warning bit for each setting that keeps a node from working in a cluster.
+ * SETTINGS_OWN_SECRETS_KEY has no bit: it does no harm until there is a secret, and then
  * ROW_WARN_SECRETS_KEY is set. */
 static const unsigned obstacle_bits[SETTINGS_OBSTACLES] = {
     [SETTINGS_TOKENS_WITHOUT_TLS] = ROW_WARN_TOKENS_WITHOUT_TLS,
@@ -365,7 +367,8 @@ static void failure_write(struct json_w *w, const struct run *r, bool sizes)
     json_w_end(w);
 }
 
-/* Returns how many runs fitted into the row. */
+/* Writes the failed runs as a JSON array, with their output and memory sizes if `sizes` is set.
+ * Returns how many runs fitted into the row. */
 static size_t failures_write(struct buf *out, const struct run *runs, size_t n, bool sizes)
 {
     size_t reported = 0;
@@ -390,7 +393,8 @@ void row_failures_write(struct buf *out, const struct run *runs, size_t n)
     size_t wanted = n < ROW_FAILURES_MAX ? n : ROW_FAILURES_MAX;
 
     buf_reset(out);
-    /* With long names not all runs fit. Leave out the sizes rather than runs. */
+    /* With long names not all runs fit. Then leave out each run's output and memory sizes, rather
+     * than whole runs. */
     if (failures_write(out, runs, n, true) < wanted) {
         buf_reset(out);
         (void)failures_write(out, runs, n, false);
@@ -456,7 +460,8 @@ static int facts_read(struct fields_reader *r, const struct json *v, void *s)
 
 #define CAPABILITY(...) FIELD(row_capability, __VA_ARGS__)
 
-/* "slots" is for release 0.3.0. "slots_max" is parsed after it, and overwrites its value. */
+/* The fields of a capability row. "slots" is for members of release 0.3.0. "slots_max" fills the
+ * same struct member, and overwrites that value because it is parsed later. */
 static const struct fields_row capability_fields[] = {
     CAPABILITY(version, "version", STR),
     CAPABILITY(class_id, "class", STR),
@@ -579,7 +584,7 @@ void row_job_write(struct buf *out, const struct job *job)
     job_to_wire(job, &text);
     json_w_begin(&w, out);
     fields_write(&w, revision_fields, job, FIELDS_INTERNAL);
-    if (job->profile_key != NULL) { /* job_to_wire() usually leaves it out */
+    if (job->profile_key != NULL) { /* job_to_wire() usually omits it from the document */
         json_kv_cstr(&w, "profile_key", job->profile_key);
     }
     if (job->trigger_options != NULL) {

@@ -44,11 +44,14 @@ struct row_load {
     struct route_workers workers;
     bool draining;
 };
-enum { ROW_LOAD_BYTES = 512 }; /* the row type's value_max, which older nodes enforce too */
-/* Writes the row into an empty buffer, with as many of the first workers as fit. */
+/* the table's size limit (value_max) for a load row; nodes of older releases enforce it too */
+enum { ROW_LOAD_BYTES = 512 };
+/* Writes the load row into an empty buffer. It lists as many of l->workers, from the first on, as
+ * fit. */
 void row_load_write(struct buf *out, const struct row_load *l);
-/* Like row_load_write(), but repeats the row `before` if only the waits for busy workers have
- * changed. Those waits count down all the time, and would cause a new row at every tick. */
+/* Like row_load_write(), but repeats `before`, the row that was last published, if only the waiting
+ * times for busy workers have changed. Those times count down continuously, and would cause a new
+ * row at every tick. */
 void row_load_write_after(struct buf *out, const struct row_load *l, struct str before);
 int row_load_parse(struct str text, struct row_load *ret, struct err *e); /* -EINVAL */
 
@@ -57,8 +60,9 @@ int row_load_parse(struct str text, struct row_load *ret, struct err *e); /* -EI
 enum {
     ROW_FAILURES_MAX = 3,      /* failures in one row */
     ROW_FAILURES_BYTES = 1024, /* size of the failures row: the row type's value_max */
-    /* Limit for the keys and values of all "job:" rows. Together with the "" and "failures" rows
-     * they stay below the row type's rows_bytes. */
+    /* Limit for the bytes in the keys and values of all "job:" rows. Together with the rows that
+     * have the keys "" and "failures", they stay below the table's limit for this row type
+     * (rows_bytes). */
     ROW_JOBS_BYTES = 5120,
 };
 #define ROW_FAILURES "failures"
@@ -119,8 +123,8 @@ void row_failures_write(struct buf *out, const struct run *runs, size_t n);
  * fields. Invalid entries are skipped. */
 void row_failures_show(struct json_w *w, struct str text);
 
-/* These write fields of a Status into an open JSON object: the first function "runs" and "store",
- * the second "images". */
+/* These two functions write fields of the API's Status object into an open JSON object: the first
+ * writes "runs" and "store", the second "images". */
 void row_published_show_runs(struct json_w *w, const struct row_published *t);
 void row_published_show_images(struct json_w *w, const struct row_published *t);
 /* Appends a job with its counts to an open JSON array. `job` is NULL if the job is not registered,
@@ -141,7 +145,8 @@ struct row_capability {
     struct json_doc *doc; /* after parsing: the document that the strings point into */
 };
 void row_capability_write(struct buf *out, const struct row_capability *c);
-/* Returns 0, -EINVAL or -ENOMEM. */
+/* Parses a capability row; release *ret with row_capability_release(). Returns 0, -EINVAL or
+ * -ENOMEM. */
 int row_capability_parse(struct str text, struct row_capability *ret, struct err *e);
 void row_capability_release(struct row_capability *c);
 
@@ -160,7 +165,7 @@ struct row_tag {
     struct digest digest;
     int64_t pushed_us;
     uint64_t bytes; /* stored size of the image; 0: unknown, or the row is from an older release */
-    /* false: the programs are still being inspected, or the row is from an older release */
+    /* false: the image's programs are still being inspected, or the row is from an older release */
     bool has_programs;
     struct image_programs programs;
 };
@@ -170,7 +175,8 @@ int row_tag_parse(struct str text, struct row_tag *ret, struct err *e); /* -EINV
 /* -- job -- */
 
 void row_job_write(struct buf *out, const struct job *job);
-/* The caller frees *ret. Returns 0, -EINVAL or -ENOMEM. */
+/* Parses the row of the job `name` into *ret, which the caller frees. Returns 0, -EINVAL or
+ * -ENOMEM. */
 int row_job_parse(struct str name, struct str text, struct job **ret, struct err *e);
 /* Is this a faulty row of release 0.2.0, which even other nodes of that release refuse? In such a
  * row the document has a concurrency_per_key, but the profile_key is only outside the document. */

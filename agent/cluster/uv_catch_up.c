@@ -69,7 +69,8 @@ void roster_catch_up_member(struct node *n)
     struct roster *r = n->cluster->roster;
 
     if (r->len == 1 && table_count(table_core(n->table), TABLE_JOB) == 0) {
-        r->away_until_ms = loop_now_ms(n->loop); /* this node is new to its cluster */
+        /* this node is new to its cluster, so it has missed every write until now */
+        r->away_until_ms = loop_now_ms(n->loop);
     }
     scope_timer_start(&n->scope, &r->ask, 0, 0, ask, n);
 }

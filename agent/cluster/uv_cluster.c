@@ -182,8 +182,9 @@ void member_set(struct node *n, const struct member *from)
     report(n, m, is_new ? NULL : &was);
 }
 
-/* The member is hidden so that runs and key claims do not wait for it. It is tried again after a
- * while, because certificates get renewed, and at once if it restarts or comes back. */
+/* Hides a member after a TLS certificate was refused, so that runs and requests to claim a run's
+ * key do not wait for it. It is tried again after REFUSED_MS, because certificates get renewed, and
+ * at once if it restarts or comes back. */
 void member_refused(struct node *n, struct str name, const char *why)
 {
     struct member *m = find(n, name);
@@ -208,7 +209,7 @@ static void tick(struct node *n)
         if (m->refused_ms != 0 && now >= m->refused_ms) {
             const struct member was = *m;
             m->refused_ms = 0;
-            m->hidden = false; /* the refusal was the only reason to hide it */
+            m->hidden = false; /* the refused certificate was the only reason to hide it */
             report(n, m, &was);
         }
     }
@@ -255,8 +256,9 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
         return;
     }
     read_view(n, &m, v);
-    /* A suspect member counts as alive, but reporting it as UP again would make writes wait for a
-     * member that the table has already found late. */
+    /* Tell the shared table about the change, unless the member has only become suspect. A suspect
+     * member counts as alive, and reporting it as UP again would make writes wait for a member that
+     * the table has already found too slow to confirm them. */
     if (change != GOSSIP_SUSPECTED) {
         table_on_member(n->table, v->name,
                         change == GOSSIP_REAPED ? TABLE_MEMBER_REAPED
@@ -272,7 +274,8 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
         log_warn("node '%s' is refused: its cluster.id differs from this node's", m.name);
     }
     if (change != GOSSIP_REAPED) {
-        m.draining = known != NULL && known->alive && known->draining; /* as its load row says */
+        /* keep what the member's load row last said */
+        m.draining = known != NULL && known->alive && known->draining;
         member_set(n, &m);
     } else if (known != NULL) {
         forget(n, known);
@@ -388,8 +391,9 @@ static void forget_caller(struct node *n, const void *arg)
     }
 }
 
-/* The HTTP clients close first, then the table. Each step calls back when it has nothing pending.
- */
+/* The steps of closing, in reverse order: close_calls() closes the HTTP client for short requests,
+ * then the client for long requests closes, then the table. Each step calls the next when it has
+ * nothing pending. */
 static void table_closed(void *arg)
 {
     struct base_closing *x = arg;

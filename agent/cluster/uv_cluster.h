@@ -48,15 +48,15 @@ struct member {
 const struct list *member_list(const struct node *n);
 size_t member_count(const struct node *n);
 const struct member *member_find(const struct node *n, struct str name);
-/* Returns NULL if the member is unknown, not alive, or hidden. */
+/* Finds a member by its id. Returns NULL if the member is unknown, not alive, or hidden. */
 const struct member *member_by_id(const struct node *n, uint32_t id);
 /* Returns the name of the member with this id, or NULL if it is unknown. */
 const char *member_name(const struct node *n, uint32_t id);
 /* Adds or updates a member, and notifies the node's parts. m->host must be a literal address. */
 void member_set(struct node *n, const struct member *m);
-/* Fills `ids` with the nodes that can take on a duty: the live members that are not draining,
- * including this node. Members that see each other get the same set, and so the same rendezvous
- * order. Returns how many ids there are. `cap` must be above 0. */
+/* Fills `ids` with the nodes that may be given work: the live members that are not draining,
+ * including this node. Members that see each other get the same set, so rendezvous hashing picks
+ * the same node on all of them. Returns how many ids there are. `cap` must be above 0. */
 size_t member_ids(const struct node *n, uint32_t *ids, size_t cap);
 /* Returns a node's id: the first four bytes of the SHA-256 of its name. A run's id contains the id
  * of the node that accepted the run (its entry node). */
@@ -65,7 +65,7 @@ uint32_t cluster_id_of(struct str name);
 /* Gossip calls these when a member has changed, and when a message for the shared table arrives. */
 void cluster_on_member(struct node *n, enum gossip_change change, const struct gossip_view *v);
 void cluster_on_message(struct node *n, struct str from, struct str bytes);
-/* Sets the gossip core, which is read for the node's warnings. Set NULL before the core is freed.
+/* Sets the gossip state that is read for the node's warnings. Pass NULL before that state is freed.
  */
 void cluster_set_gossip(struct node *n, const struct gossip *core);
 /* Returns HOST:PORT of this node's API. If the node listens on all addresses, HOST is the address
@@ -116,7 +116,8 @@ struct peer_call_end {
     const char *why;
 };
 typedef void peer_call_fn(void *arg, const struct peer_call_end *end);
-/* The returned handle is valid for peer_cancel() until fn is called or the scope ends. */
+/* Sends `body` to the path `target` at the member `peer`. The returned handle is valid for
+ * peer_cancel() until fn is called or the scope ends. */
 struct peer_call *peer_post(struct node *n, struct scope *scope, const char *peer,
                             const char *target, const struct buf *body, uint64_t deadline_ms,
                             peer_call_fn *fn, void *arg);
@@ -145,9 +146,10 @@ struct peer_fetch *peer_fetch_cancel(struct peer_fetch *f); /* accepts NULL; ret
  * validated here. */
 typedef void cluster_token_fn(void *arg, struct str name, struct str line);
 void cluster_token_each(const struct node *n, cluster_token_fn *fn, void *arg);
-/* The two writes below return 0 if the change is in force: here at once, on other nodes within
- * seconds. fn(arg, status) is then called when the change is durable here, unless query_forget() is
- * called first. On -Exxx fn is not called; -ENOBUFS means that the table is full. */
+/* cluster_token_put() and cluster_token_delete() return 0 if the change is in force: here at once,
+ * on other nodes within seconds. fn(arg, status) is then called when the change is durable here,
+ * unless query_forget() is called first. On -Exxx fn is not called; -ENOBUFS means that the table
+ * is full. */
 typedef void cluster_written_fn(void *arg, int status);
 int cluster_token_put(struct node *n, struct str name, struct str line, cluster_written_fn *fn,
                       void *arg, struct err *e);
@@ -172,7 +174,8 @@ int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct 
 /* Like cluster_secret_get(), for a secret that is used as text: ASCII that an editor saved with a
  * byte-order mark, or as UTF-16, is converted to plain ASCII. */
 int cluster_secret_text(struct node *n, struct str name, struct buf *out, struct err *e);
-/* Was `sealed` encrypted under this name with one of this node's keys? */
+/* Can `sealed`, the encrypted value of the secret `name`, be decrypted with one of this node's
+ * keys? */
 bool cluster_secret_opens(const struct node *n, struct str name, struct str sealed);
 /* Encodes the job's secrets as sandbox_client_run() takes them; writes nothing if there are none.
  * The caller must wipe *out. `more` holds additional files, for which the job must have left space.
@@ -180,8 +183,8 @@ bool cluster_secret_opens(const struct node *n, struct str name, struct str seal
 struct sandbox_secret;
 int cluster_secrets_of(struct node *n, const struct job *job, const struct sandbox_secret *more,
                        size_t more_len, struct buf *out, struct err *e);
-/* Derives 32 bytes for `purpose` that cannot be computed without the secrets' key. Returns 0 or
- * -ENOMEM. */
+/* Derives 32 bytes for `purpose` that cannot be computed without the cluster's encryption key.
+ * Returns 0 or -ENOMEM. */
 int cluster_secret_derive(const struct node *n, struct str purpose, uint8_t ret[HMAC_BYTES_MAX]);
 /* Returns a number that changes whenever one of the job's secrets is set again, and that stays the
  * same across restarts of the agent. */

@@ -15,14 +15,15 @@ struct cluster {
     struct http_client *streams; /* for requests that may take long */
     void (*on_tokens)(void *arg);
     void *tokens_arg;
-    struct cluster_keyring *keyring; /* NULL: the node is not managed */
+    struct cluster_keyring *keyring; /* NULL: the setting cluster.managed is off */
     struct seal_keys secrets_keys;
     uint8_t derive_key[SEAL_KEY_BYTES];
     bool has_old_secret;  /* some secret is sealed with one of secrets_keys other than the first */
     bool secrets_checked; /* no secret has changed since has_foreign_secret was computed */
     bool has_foreign_secret; /* some secret cannot be opened with secrets_keys */
     struct cluster_refusals {
-        uint64_t count; /* consecutive refusals without a long gap between them */
+        /* gossip packets or streams refused in a row, without a long gap between them */
+        uint64_t count;
         uint64_t last_ms;
     } refusals[GOSSIP_MISMATCHES];
 };
@@ -38,11 +39,11 @@ int cluster_secrets_start(struct node *n, struct err *e);
 /* Sets the keys that seal secrets. cluster_secret_derive() uses the first key of `derive`. */
 void cluster_secrets_set_keys(struct node *n, const struct seal_keys *keys,
                               const struct seal_keys *derive);
-/* Returns the index of the key that opens the secret, or -Exxx. */
+/* Returns the index in secrets_keys of the key that decrypts the secret, or -Exxx. */
 int cluster_secret_key_of(const struct node *n, struct str name, struct str sealed);
 size_t cluster_secrets_count_old(const struct node *n);
-/* Seals some of the secrets that have an old key with the first key. Only one member at a time
- * should call this. */
+/* Re-encrypts a limited number of the secrets that still use an old key with the current (first)
+ * key. Only one member at a time should call this. */
 void cluster_secrets_reseal(struct node *n);
 
 #endif

@@ -55,7 +55,8 @@ int roster_identity_start(struct node *n, struct roster_identity *ret, struct er
 
 /* ---- finding the cluster ---- */
 
-/* A node with a new address or name may be a clone. It listens this long for the original node. */
+/* A node with a new address or name may be a clone: it may run on a copy of another node's data
+ * directory. It waits this long to see whether the original node is alive. */
 enum { SEARCH_MS = 5000 };
 
 uint32_t roster_cluster_hash(const struct node *n)
@@ -120,8 +121,8 @@ static bool is_found(const struct node *n, const char *address)
     if (is_first_start) {
         return sizes.has_matched || !r->identity.began_empty || !joins_only_others(n);
     }
-    /* Members send their tables only to the node that they know under this name, so a node whose
-     * table has matched a member's is not a clone. */
+    /* Members compare their shared tables only with the node that they know under this name, so a
+     * node whose table has matched a member's is not a clone. */
     if (sizes.has_matched && !is_renamed(r)) {
         return true;
     }

@@ -22,7 +22,8 @@
 #define ROW_KEY "keyring"
 enum {
     ANSWER_MS = 3000,
-    /* minimum length of a rotation step, so that packets with the previous keys have arrived */
+    /* minimum length of one step of a key rotation, so that packets encrypted with the previous
+     * keys have arrived */
     STEP_MS = 2000,
     SEEK_ALONE_MS = 1000,
     SEEK_MS = 10000,
@@ -126,8 +127,8 @@ static void peer_add_named(const struct node *n, struct keyring_file *f, const c
     }
 }
 
-/* Unreachable members are remembered too, as they may be behind a network split. They get at most
- * half of the entries. */
+/* Adds the addresses of the members to the keyring file `f`. Missing members are included, as they
+ * may be behind a network split, but get at most half of the entries. */
 static void peers_add_members(const struct node *n, struct keyring_file *f)
 {
     for (int wants_live = 0; wants_live < 2; wants_live++) {
@@ -167,7 +168,7 @@ static void peers_remember(struct cluster_keyring *k)
     }
 }
 
-/* ---- fetching a member's ring ---- */
+/* ---- fetching a member's keyring ---- */
 
 struct fetch {
     struct cluster_keyring *keyring;
@@ -184,7 +185,7 @@ static void on_data(void *arg, struct http_call *call, struct str data)
 {
     struct fetch *f = arg;
 
-    /* cannot overflow: the request fails beyond body_max */
+    /* cannot overflow: the request fails if the body is larger than f->text */
     memcpy(f->text + f->len, data.p, data.n);
     f->len += data.n;
 }
@@ -240,8 +241,9 @@ static bool is_live_at(const struct node *n, const char *host, uint16_t port)
     return false;
 }
 
-/* Returns address number `at`, counting the remembered members first and then the addresses of
- * cluster.join. Returns an empty string past the end. */
+/* Returns the address with index `at` among those from which a keyring can be fetched: first the
+ * remembered members, then, if this node sees no live member, the addresses of cluster.join.
+ * Returns an empty string past the end. */
 static struct str place_at(const struct cluster_keyring *k, size_t at)
 {
     struct str rest = str_of(k->node->settings.cluster.join);
@@ -276,9 +278,9 @@ static void seek(struct cluster_keyring *k)
 
 /* ---- rotation ---- */
 
-/* Counts the nodes that the rotation's next step waits for, and writes their names if w is not
- * NULL. A rotation of the certificate authority also waits for missing nodes, which could not catch
- * up later. */
+/* Counts the nodes that the key rotation's next step waits for, because their keyring's version
+ * differs from ours, and writes their names if w is not NULL. A rotation of the certificate
+ * authority also waits for missing nodes, which could not catch up later. */
 static size_t awaited(const struct cluster_keyring *k, struct json_w *w)
 {
     const struct node *n = k->node;
@@ -372,8 +374,9 @@ static void on_tokens_stored(void *arg, int status)
     }
 }
 
-/* Moves the tokens of the keyring file into the shared table. Tokens that the table has seen are
- * skipped, so a token that was revoked before the file could be rewritten stays revoked. */
+/* Moves the API tokens that the keyring file holds into the shared table. Tokens that the table has
+ * ever had are skipped, so a token that was revoked before the file could be rewritten stays
+ * revoked. */
 static int tokens_store(struct cluster_keyring *k, struct err *e)
 {
     struct table_shell *table = k->node->table;
@@ -390,8 +393,9 @@ static int tokens_store(struct cluster_keyring *k, struct err *e)
     return rc == 0 && k->file.tokens[0] != '\0' ? table_confirm(table, on_tokens_stored, k) : rc;
 }
 
-/* The live member with the lowest id seals secrets that have an old key with the current key. This
- * also applies to a cluster that uses key files. */
+/* Re-encrypts secrets that still use an old key with the current key, if this node is the live
+ * member with the lowest id. It does so also in a cluster that has key files instead of a keyring.
+ */
 static void reseal_in_turn(struct node *n)
 {
     const struct cluster_keyring *k = n->cluster->keyring;

@@ -7,7 +7,7 @@
 
 extern const struct node_part cluster_keyring_part;
 
-/* Returns the keyring, valid until the next event. Returns NULL if the node is not managed; then
+/* Returns the keyring, valid until the next event. Returns NULL if cluster.managed is off; then
  * none of the functions below may be called. */
 const struct keyring_file *cluster_keyring(const struct node *n);
 /* Calls on_change(arg) for each new version of the keyring, before the version is published to the

@@ -1,13 +1,14 @@
-/* Finds settings that make this node and other nodes refuse each other, for the warnings of a
- * Status. Problems that show in one node's settings alone are detected in common/settings.c. */
+/* Finds settings that make this node and other nodes refuse each other, for the warnings in GET
+ * /v1/status. Problems that show in one node's settings alone are detected in common/settings.c. */
 #include <stdio.h>
 
 #include "agent/cluster/rows.h"
 #include "agent/cluster/uv_cluster_internal.h"
 
 enum {
-    REFUSALS_MIN = 3,        /* a stray packet is no reason for a warning */
-    REFUSALS_MS = 60 * 1000, /* twice the longest time between a node's tries to join */
+    REFUSALS_MIN = 3, /* refusals before a warning is shown: one stray packet is no reason for it */
+    /* a refusal is remembered this long: twice the longest time between a node's tries to join */
+    REFUSALS_MS = 60 * 1000,
     MEMBERS_NAMED = 8,
 };
 

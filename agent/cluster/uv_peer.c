@@ -236,7 +236,8 @@ static void fetch_data(void *arg, struct http_call *call, struct str data)
     struct peer_fetch *f = arg;
 
     if (data.n > f->left || buf_addstr(&f->fill, data) != 0) {
-        f->left = UINT64_MAX; /* too long, or not buffered: fetch_done() will fail */
+        /* the body is too long, or could not be buffered: this value makes fetch_done() fail */
+        f->left = UINT64_MAX;
         return;
     }
     f->left -= data.n;

@@ -104,8 +104,8 @@ size_t roster_size(const struct node *n)
     return roster_of(n)->counted.len;
 }
 
-/* Returns a zone's number: the position of the zone's first node among the nodes that count.
- * Returns SIZE_MAX for "" and for a zone without such a node. */
+/* Returns a zone's number: the position of the zone's first node among the nodes whose replicas
+ * count (roster_counts()). Returns SIZE_MAX for "" and for a zone without such a node. */
 static size_t zone_number(const struct roster *r, const char *zone)
 {
     size_t at = 0;
@@ -244,7 +244,8 @@ void roster_update(struct node *n, struct roster_node *node)
     }
 }
 
-/* Returns NULL if the roster is full, or the name is empty or too long. */
+/* Returns the roster's node with this name, adding it if necessary. Returns NULL if the roster is
+ * full, or the name is empty or too long. */
 static struct roster_node *find_or_add(struct node *n, struct str name)
 {
     struct roster *r = roster_of(n);
@@ -356,8 +357,8 @@ static void tick(struct node *n)
 
 /* ---- start and end ---- */
 
-/* Adds this node. If its stored row is for this disk, the address and a drain are restored from the
- * row, but a leave is not. */
+/* Adds this node to the roster. If its stored row is for the same data directory, the address and
+ * the state ROSTER_DRAINING are restored from the row, but ROSTER_LEAVING is not. */
 static void add_self(struct node *n)
 {
     struct roster *r = roster_of(n);

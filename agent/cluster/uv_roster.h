@@ -24,15 +24,16 @@ void roster_set_state(struct node *n, enum roster_state s);
 /* Does a replica on that node count? Yes, unless the node is leaving, removed, unknown, or has been
  * missing for longer than cluster.repair_after. */
 bool roster_counts(const struct node *n, uint32_t id);
-/* Chooses up to `want` replica nodes for a key, and returns how many it chose. They come in
- * rendezvous order from the nodes that count, with distinct values of the label `zone` first.
- * `owner` (0: none) is left out, and its zone is treated as already used. */
+/* Chooses up to `want` replica nodes for the hash `key`, and returns how many it chose. They are
+ * taken by rendezvous hashing from the nodes whose replicas count (roster_counts()), preferring
+ * distinct values of the label `zone`. `owner` (0: none) is left out, and its zone is treated as
+ * already used. */
 size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint32_t *ret,
                        size_t want);
-/* True for some seconds after a start or a stall: the shared table may still lack rows that other
- * nodes wrote meanwhile. */
+/* May this node's shared table still lack rows that other nodes have written? True for some seconds
+ * after this process has started or stalled. */
 bool roster_may_be_behind(const struct node *n);
-/* True after a start, a stall or a first join, until members confirm that this node has their
+/* True after a start, a stall or a first join, until members confirm that this node has their job
  * documents, quotas and pauses. That lasts 5 s at most. */
 bool roster_is_catching_up(const struct node *n);
 /* True for a moment after a stall, which is a gap of seconds in which this process did not run. */
@@ -43,8 +44,8 @@ const char *roster_zone(const struct node *n, uint32_t id); /* "" for none */
 /* Returns a number above 0 that changes whenever the results of the functions above may change, and
  * when a member has a new disk. */
 uint64_t roster_version(const struct node *n);
-/* Returns a hash that is equal on all nodes that count the same nodes, with the same zones and
- * disks. */
+/* Returns a hash of the nodes whose replicas count, with their zones and data directory ids. Nodes
+ * that agree on all of these get the same hash. */
 uint64_t roster_fingerprint(const struct node *n);
 /* The id of that node's data directory; 0: not known. */
 uint64_t roster_disk(const struct node *n, uint32_t id);
@@ -71,9 +72,9 @@ struct roster_absent {
 };
 /* Iterates over the unreachable nodes that have a row. Start with *pos = 0. */
 bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent *ret);
-/* Lists, as "a, b", the nodes that may lack a write which the table has just confirmed: missing
- * nodes that count, and live nodes that are late. The list ends with "..." if more do not fit, and
- * is "" if there are none. */
+/* roster_unconfirmed() lists, as "a, b", the nodes that may lack a write which the shared table has
+ * just confirmed: missing nodes whose replicas still count, and live nodes that were too slow to
+ * confirm. The list ends with "..." if more do not fit, and is "" if there are none. */
 enum { ROSTER_UNCONFIRMED_CAP = 1024 };
 const char *roster_unconfirmed(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP]);
 /* Returns the node's last capability row (rows.h), valid until the next event; empty if there is
@@ -81,7 +82,7 @@ const char *roster_unconfirmed(const struct node *n, char dst[ROSTER_UNCONFIRMED
 struct str roster_offer(const struct node *n, const char *name);
 /* Deletes the row of an unreachable node. Responds with {} when the deletion is durable. */
 void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *arg);
-/* Is this node drained by roster_set_state()? */
+/* Has roster_set_state() set this node to ROSTER_DRAINING, a drain that outlasts restarts? */
 bool roster_keeps_drain(const struct node *n);
 
 /* ---- uv_identity.c: does this node belong to this cluster, under this name? ---- */
@@ -89,16 +90,16 @@ bool roster_keeps_drain(const struct node *n);
 enum roster_doubt {
     ROSTER_NO_DOUBT,
     ROSTER_NOT_JOINED, /* the node serves the API, but is not ready */
-    /* With the following values the node also accepts no runs. */
+    /* With the following values the node is not ready, and also refuses new runs. */
     ROSTER_TWIN,
     ROSTER_JOINS_OTHER_CLUSTER,
     ROSTER_DISK_OF_OTHER_CLUSTER,
 };
 enum roster_doubt roster_doubt(const struct node *n);
 const char *roster_doubt_text(enum roster_doubt doubt); /* a sentence that says what to do */
-/* Returns false while the stored runs may belong to another node. That is so when this node has a
- * new name or address and may be a clone of another node (its twin), when it has found such a twin,
- * or when its data directory is from another cluster. */
+/* May this node resume the runs in its store? False while they may belong to another node. That is
+ * so when this node has a new name or address and may be a clone of another node (its twin), when
+ * it has found such a twin, or when its data directory is from another cluster. */
 bool roster_may_resume(struct node *n);
 /* Returns the hash of the cluster's id that gossip carries, or 0 if no id is set. */
 uint32_t roster_cluster_hash(const struct node *n);

@@ -55,7 +55,8 @@ static void put_row(struct node *n, const char *name, const struct roster_row *r
     }
 }
 
-/* A capability row disappears together with its node, so the roster keeps a copy. */
+/* Copies the capability row of the node `name` into the roster's "offer:" row, because the
+ * capability row itself disappears together with its node. */
 static void put_offer(struct node *n, const char *name)
 {
     AUTO_BUF struct buf copy = BUF_INIT(table_type_info(TABLE_CAPABILITY)->value_max + 1);
@@ -95,7 +96,8 @@ void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP])
     }
 }
 
-/* The table sends a write straight to the members only when a callback waits for it. */
+/* Does nothing. It exists because the table sends a write straight to the members only when a
+ * callback waits for it. */
 static void on_state_written(void *arg, int status)
 {
 }
@@ -153,7 +155,7 @@ int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, vo
     char offer[KEY_CAP];
     char node[KEY_CAP];
 
-    /* copy it first: `name` is freed with the node's row */
+    /* build this key first: removing the node's row frees `name` */
     (void)key_of(ROSTER_KEY_NODE, name, node);
     (void)table_remove(n->table, TABLE_ROSTER, key_of(ROSTER_KEY_OFFER, name, offer), NULL, NULL,
                        NULL);
@@ -191,8 +193,9 @@ static void write_for_absent(struct node *n, const struct roster_node *node)
     const int64_t now_us = sys_wall_us();
     struct roster_row row = node->row;
 
-    /* Wait COUNT_MS before changing a dropped node's row: just after its start, this node has not
-     * heard yet which members are alive. */
+    /* Leave the row alone while the node's replicas still count. If the row already says that the
+     * node was dropped, also wait until we have seen it missing for COUNT_MS: just after its own
+     * start, this node has not heard yet which members are alive. */
     if (node->counts || !node->has_row || (node->missing_ms < COUNT_MS && row.dropped_us != 0)) {
         return;
     }

@@ -94,7 +94,8 @@ static bool is_ascii_text(struct str s)
     return true;
 }
 
-/* The converted text is used only if it is ASCII, because a binary key may happen to begin like a
+/* Gets a secret, and converts it to plain text if it has a byte-order mark or is UTF-16. The
+ * converted text is used only if it is ASCII, because a binary key may happen to begin like a
  * byte-order mark. */
 int cluster_secret_text(struct node *n, struct str name, struct buf *out, struct err *e)
 {
@@ -248,7 +249,8 @@ int cluster_secrets_of(struct node *n, const struct job *job, const struct sandb
     /* Reserve the final size now: a buffer that grows leaves unwiped copies of the secrets behind.
      */
     size_t room = sealed_size(n, job);
-    const size_t recoded = room * 3 / 2; /* the most that UTF-16 grows as UTF-8 */
+    /* converting UTF-16 to UTF-8 grows a text by at most half */
+    const size_t recoded = room * 3 / 2;
     if (buf_reserve(&plain, room + recoded) == NULL ||
         buf_reserve(out, SANDBOX_SECRETS_HEAD + recoded + more_bytes) == NULL) {
         return err_set(e, -ENOMEM, "the run's secrets");
@@ -329,8 +331,8 @@ void cluster_secret_put(struct node *n, struct str name, struct str value, answe
     }
     if (rc != 0) {
         mem_free(x);
-        /* Pool: the table. The API has checked the tenant prefix's share of it in the same loop
-         * step. */
+        /* Pool: the shared table's space. The API has already checked, in the same step of the
+         * loop, that the caller's tenant stays within its share. */
         query_refuse(q, rc == -EDQUOT || rc == -E2BIG ? ANSWER_QUEUE_FULL : ANSWER_INTERNAL, "%s",
                      e.code != 0 ? err_text(&e) : err_name(rc));
         return;

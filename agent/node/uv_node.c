@@ -14,8 +14,8 @@
 
 enum { TICK_MS = 250 };
 
-/* The parts, in the order in which they start. A part may call the earlier parts directly, and
- * notifies the later parts through the hooks of their struct node_part. */
+/* The node's parts (subsystems), in the order in which they start. A part may call the earlier
+ * parts directly, and notifies the later parts through the hooks of their struct node_part. */
 static const struct node_part *const parts[] = {
     &base_part,    &cluster_part,  &roster_part,           &cluster_keyring_part,
     &supply_part,  &executor_part, &executor_workers_part, &runs_part,
@@ -131,8 +131,8 @@ void node_close(struct node *n, void (*on_closed)(void *arg), void *arg)
 
 static const struct {
     void (*fn)(struct node *n, struct query *q, struct str from, struct str body);
-    /* served before the node is ready: nodes that start together need these responses from each
-     * other to become ready */
+    /* true: the request is served even before the node is ready, because nodes that start together
+     * need these responses from each other to become ready */
     bool early;
 } asks[] = {
     [NODE_ASK_OFFER] = { executor_offered, false },

@@ -30,8 +30,8 @@ struct node_backup_kind {
     /* selects the rows to back up; NULL: all rows */
     bool (*wanted)(const struct table_row_view *row);
     int (*write)(struct json_w *w, const struct table_row_view *row);
-    /* Returns 0 if the query gets its response from this function, now or later. NULL for kinds
-     * that other routes restore. */
+    /* Restores one record. Returns 0 if it sends the response to x->query, now or later; on an
+     * error the caller responds. NULL for the kinds that other API routes restore. */
     int (*restore)(const struct restoring *x, struct err *e);
 };
 
@@ -53,7 +53,7 @@ static int text_of(const struct json *value, struct buf *out, struct err *e)
     return buf_error(out) == 0 ? 0 : err_say(e, -EINVAL, "value: is too long");
 }
 
-/* ---- pauses: of a job's queue, of all its triggers, or of one ---- */
+/* ---- pauses: of a job's queue, of all its triggers, or of one trigger ---- */
 
 /* Selects the rows that say "paused". Pauses of batches, whose keys begin with a slash, are left
  * out because a backup has no batches. */
@@ -148,7 +148,8 @@ static void on_job_put(void *arg, const struct answer_error *error, const struct
     query_answer(q);
 }
 
-/* The pauses are written first, and reach every node before the document does. */
+/* Restores a job with its schedules paused. The pauses are written first, so they reach every node
+ * before the job's document does. */
 static int job_restore(const struct restoring *x, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_DOCUMENT_MAX);
@@ -304,8 +305,8 @@ static void names_add(struct names *names, struct str name)
     names->len++;
 }
 
-/* Skips an image that a job names by digest if no node has it: it may exist only in an upstream
- * registry. */
+/* Adds an image's name to the struct names in `arg`. Skips an image that a job names by digest if
+ * no node has it: it may exist only in an upstream registry. */
 static void image_add(struct node *n, const struct image_ref *ref, void *arg)
 {
     char text[IMAGE_REF_CAP];
@@ -364,7 +365,7 @@ static void page_write(struct query *q, const struct node_backup_kind *kind, con
     json_kv_arr(&q->json, "records");
     for (; i < len && q->text.len < PAGE_BYTES; i++) {
         if (i > 0 && strcmp(sorted[i], sorted[i - 1]) == 0) {
-            continue; /* several jobs name the image */
+            continue; /* a duplicate: several jobs name the same image */
         }
         const int rc = record_write(q, kind, sorted[i]);
         if (rc != 0) {
@@ -393,7 +394,8 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
         query_refuse(q, ANSWER_STARTING, "this node is starting");
         return;
     }
-    /* this node's backup would look complete, but be empty */
+    /* A node that has not joined its cluster refuses: its backup would look complete, but be empty.
+     */
     if (roster_doubt(n) >= ROSTER_NOT_JOINED) {
         query_refuse(q, ANSWER_STARTING, "ask another node: %s",
                      roster_doubt_text(roster_doubt(n)));

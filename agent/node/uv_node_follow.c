@@ -1,5 +1,6 @@
 /*
- * The store follows the shared table's job documents, and never the other way round.
+ * Keeps the job documents in this node's store equal to those in the shared table. Changes go from
+ * the table to the store, and never the other way round.
  *
  * Each change of a row is passed on to the store. At the start, and after the store has failed, the
  * store drops the documents that the table lacks and takes all that the table has.
@@ -51,7 +52,8 @@ void node_follow_again(struct node *n, int status)
     scope_timer_start(&n->scope, &n->jobs->again, AGAIN_MS, 0, follow_all, n);
 }
 
-/* n->table may be NULL here: the table closes before the store has made its last call-backs. */
+/* Tells the table that the store has finished applying one changed row. n->table may be NULL here:
+ * the table closes before the store has made its last call-backs. */
 static void applied(const struct node *n)
 {
     if (n->table != NULL) {
@@ -167,7 +169,8 @@ static void follow_all(void *arg)
     struct node *n = arg;
 
     n->jobs->again_due = false;
-    if (n->jobs->import == NULL) { /* otherwise the import calls this function when it ends */
+    /* a running import (uv_node_import.c) calls this function when it ends */
+    if (n->jobs->import == NULL) {
         base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), PAGE_JOBS, on_page, n));
     }
 }

@@ -54,7 +54,8 @@ static void answer_granted(void *arg, int status, uint32_t last_revision)
     query_text(q);
 }
 
-/* Only the store knows the last revision of a deleted job, and it may have to wait for the disk. */
+/* Finds the job's last revision, and then responds that the lock is granted. For a deleted job only
+ * the store knows that revision, so the response may have to wait for the disk. */
 static void find_revision(struct grant *g)
 {
     struct node *n = g->node;
@@ -134,8 +135,8 @@ void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, s
         return;
     }
     if (n->jobs->grants_len == GRANTS_MAX) {
-        /* Pool: lock requests. A refused writer continues with another coordinator's grant, or
-         * without any. */
+        /* Pool: lock requests. The node that is refused here still changes the job, with a lock
+         * from another coordinator or without any. */
         query_refuse(q, ANSWER_QUEUE_FULL, "too many jobs are being changed at once");
         return;
     }

@@ -16,7 +16,9 @@ struct import {
     struct node *node;
     void (*done)(void *node);
     struct scope_timer timer;
-    bool writes;  /* true in the second pass */
+    /* false in the first pass, which only looks for documents that the table lacks; true in the
+     * second, which writes them */
+    bool writes;
     bool refused; /* the table did not take a document, so the next start tries again */
 };
 

@@ -33,7 +33,8 @@ int node_job_write_row(struct node *n, const struct job *job, table_done_fn *don
 /* -- uv_node_lock.c: one change of a job at a time, in the whole cluster -- */
 
 enum {
-    /* a coordinator responds within this time, whether it grants the lock or not */
+    /* the node that coordinates a job's lock responds within this time, whether it grants the lock
+     * or not */
     NODE_LOCK_POLL_MS = 1000,
     NODE_LOCK_HOLD_MS = 10000, /* a lock that is not released lapses after this time */
 };
@@ -41,7 +42,9 @@ enum {
 struct node_locked {
     /* the job's highest revision that a coordinator knows, even if the job is deleted */
     uint32_t last_revision;
-    bool is_behind; /* a coordinator has a newer row, which has not reached this node in time */
+    /* a node that granted the lock has a newer row of the job, which has not reached this node in
+     * time */
+    bool is_behind;
 };
 typedef void node_locked_fn(void *arg, const struct node_locked *locked);
 /* Acquires the job's lock, which is held until the scope ends. fn is called once, from the loop,
@@ -56,7 +59,8 @@ void node_asked_for_job_lock(struct node *n, struct query *q, struct str from, s
 void node_grants_forget(struct node *n, uint32_t member);
 
 /* -- uv_node_follow.c -- */
-/* These notify the node's parts and the event feed. Call them once the store has the change. */
+/* These two functions announce an applied or a deleted job to the node's parts and the event feed.
+ * Call them once the store has the change. */
 void node_job_in_force(struct node *n, const struct job *job, bool here, bool changed);
 void node_job_deleted(struct node *n, const char *name, uint32_t revision);
 /* Call this when the store has refused a change with `status`. It schedules a later update of the
@@ -80,10 +84,11 @@ void node_published_set_images(struct row_published *t, struct node *n);
 
 /* -- uv_node_risks.c -- */
 
-/* Writes the risks into the open object "cluster" of a Status. `wanted` selects a tenant's jobs, in
- * the form that run_filter_has_job() takes. */
+/* Writes the refused schedules and the missing replicas into the open JSON object "cluster" of GET
+ * /v1/status. `wanted` selects a tenant's jobs, in the form that run_filter_has_job() takes. */
 void node_risks_json(struct node *n, struct str wanted, struct json_w *w);
-/* Call it before n->metrics are written: it sets agent_members there. */
+/* Appends the metrics for missing nodes, missing replicas and refused schedules. Call it before
+ * n->metrics are written, because it also sets the gauge agent_members there. */
 void node_risks_metrics(struct node *n, struct buf *out);
 
 #endif

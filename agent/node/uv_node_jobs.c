@@ -64,7 +64,8 @@ static void change_release(void *p)
     job_free(((struct change *)p)->job);
 }
 
-/* Ownership of `job`, which may be NULL, passes to the change. */
+/* Allocates the state of one change to a job, in the query's scope. It takes ownership of `job`,
+ * which may be NULL. */
 static struct change *change_new(struct query *q, struct job *job)
 {
     struct change *x = base_alloc(scope_of(q), sizeof *x, change_release);
@@ -300,7 +301,8 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
     n->jobs->writing = true;
     status = table_remove(n->table, TABLE_JOB, str_of(job->name), change_step_done, x, NULL);
     n->jobs->writing = false;
-    /* -ENOENT: the job is still to be imported into the table */
+    /* -ENOENT is no error: the job is in the store, and has not been imported into the table yet.
+     */
     if (status != 0 && status != -ENOENT) {
         on_job(q, status, NULL, false, false);
         return;

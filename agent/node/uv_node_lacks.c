@@ -147,8 +147,8 @@ static void on_refreshed(void *arg, const char *warning)
     answer(x->query);
 }
 
-/* A run will find the image if this node or another member has it, or if a registry can supply it.
- */
+/* Reports the job's image as lacking if a run would not find it, and then sends the response. A run
+ * finds the image if this node or another member has it, or if a registry can supply it. */
 static void check_image(struct query *q, const struct job *job)
 {
     struct node *n = q->node;

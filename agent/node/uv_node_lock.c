@@ -33,7 +33,8 @@ struct job_lock {
     size_t candidates_len;
     size_t asked;   /* how many candidates were sent the request */
     size_t granted; /* how many of them have granted the lock */
-    uint64_t clock; /* table clock of the job's newest row that they know */
+    /* the table's logical clock of the newest row of the job that the granting nodes know */
+    uint64_t clock;
     uint64_t catch_up_until_ms;
     struct node_locked locked;
     struct scope_hook release;
@@ -73,8 +74,9 @@ static void on_answer(void *arg, const struct answer_error *error, struct str te
         revision > x->locked.last_revision) {
         x->locked.last_revision = (uint32_t)revision;
     }
-    /* Wait for the coordinator's newer row. If that is a tombstone, wait only when this node still
-     * has a live row, because tombstones expire at different times on different nodes. */
+    /* Remember the clock of the coordinator's row if it is newer; catch_up() waits until this node
+     * has that row. If the row is a deletion (tombstone), wait only when this node still has a live
+     * row, because tombstones expire at different times on different nodes. */
     if (clock > x->clock &&
         (json_flag(root, "exists") ||
          table_get(table_core(x->node->table), TABLE_JOB, STR(""), str_of(x->job), NULL))) {
@@ -188,7 +190,9 @@ static void release(void *arg)
     const bool was_first = first_of(n, x->job) == x;
 
     list_remove(&x->link);
-    if (n->closing || !was_first) { /* the coordinators release the locks of a node that stops */
+    /* Nothing to send: only the job's first change has asked for the lock, and the coordinators
+     * themselves release the locks of a node that stops. */
+    if (n->closing || !was_first) {
         return;
     }
     query_forget(n, x);

@@ -20,11 +20,12 @@ enum {
     JOB_ROW_MAX = 512,
     JOB_KEY_CAP = sizeof(ROW_JOB) + RUN_JOB_CAP,
     STALE_ROWS_MAX = 64, /* obsolete rows that are removed at a time */
-    /* The load average is published again when it has changed by this much and by a quarter. */
+    /* The load average is published again when it has changed by at least this many hundredths, and
+     * by at least a quarter of the published value. */
     LOAD_STEP_CENTI = 50,
 };
 
-/* The state at the time of the last publication. */
+/* What this node last published about its runs, kept to detect changes. */
 struct status {
     bool asking;
     uint64_t next_ms;
@@ -38,7 +39,8 @@ struct status *node_published_new(struct node *n)
     struct status *s = base_new(sizeof(*s), "what is told of runs");
 
     s->started_us = sys_wall_us() - (int64_t)(loop_now_ms(n->loop) - n->started_ms) * 1000;
-    s->failures = UINT64_MAX; /* so that failures from before this start are published too */
+    /* matches no real count, so that failures from before this start are published too */
+    s->failures = UINT64_MAX;
     return s;
 }
 

@@ -61,7 +61,7 @@ void node_risks_json(struct node *n, struct str wanted, struct json_w *w)
 static void member_metrics(struct node *n, struct buf *out)
 {
     static const char missing[] = "agent_node_missing_seconds";
-    uint64_t counts[GOSSIP_LEFT + 1] = { [GOSSIP_ALIVE] = 1 }; /* this node */
+    uint64_t counts[GOSSIP_LEFT + 1] = { [GOSSIP_ALIVE] = 1 }; /* the 1 is this node */
     struct roster_absent absent;
 
     LIST_EACH (pos, member_list(n)) {

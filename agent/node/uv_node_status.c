@@ -21,7 +21,7 @@ enum {
     JOIN_WAIT_LIMIT_MS = 10 * 1000, /* a new node may take this long to join without a warning */
 };
 
-/* ---- Node ---- */
+/* ---- the API's Node object ---- */
 
 static void labels_write(struct json_w *w, const char *labels)
 {
@@ -203,7 +203,7 @@ int node_caches(struct node *n, struct str job, struct str name, bool forget, st
     return buf_error(out);
 }
 
-/* ---- Status ---- */
+/* ---- the API's Status object ---- */
 
 /* The state that a Status request keeps between its reads of the store. */
 struct counts {

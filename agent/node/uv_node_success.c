@@ -6,7 +6,7 @@
 #include "common/sys/sys.h"
 
 enum {
-    JOBS_MAX = 2000, /* further jobs have no series */
+    JOBS_MAX = 2000, /* jobs beyond this number get no time series in /metrics */
     JOBS_PER_PAGE = 50,
     RUNS_READ = 8, /* runs read per job: the newest run is not always the one that ended last */
 };
@@ -22,7 +22,7 @@ struct successes {
     char after[RUN_JOB_CAP]; /* the next page of jobs begins after this name; "": no next page */
 };
 
-/* Returns false if the map is full. */
+/* Adds an entry for the job to the map, unless it has one. Returns false if the map is full. */
 static bool job_add(struct node *n, const char *job)
 {
     if (map_get(&n->successes->by_job, str_of(job)) != NULL) {

@@ -89,7 +89,8 @@ static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev
                                 ? r->memory_reserve_bytes
                                 : limit;
     if (r->disk_learned && !run.limits.disk_learned) {
-        return killed; /* With its files on a disk, the same memory may do. */
+        /* From now on the run gets a disk for its files, so the same memory may be enough. */
+        return killed;
     }
     const uint64_t here = route_size_grow(killed, capacity_size_of(c->capacity)->memory_bytes);
     uint64_t more = here != 0 ? here : route_size_grow(killed, runs_core_largest(c));
@@ -141,7 +142,8 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     for (size_t i = 1; i < *ret_len; i++) {
         struct route_candidate *peer = &c->candidates[i];
         peer->forward_us = route_forward_us(run != NULL ? run->payload_bytes : 0);
-        /* A peer publishes the wait for a whole processor, which a lighter run may not need. */
+        /* The wait that a peer publishes is for a whole free processor. A run that needs less, and
+         * fits now, does not have to wait. */
         if (peer->slots_free != 0 && route_lacks_cpu(peer, 1000) &&
             !route_lacks_cpu(peer, route_cores_of(&req))) {
             peer->wait_us = 0;
@@ -160,7 +162,7 @@ void runs_core_what_if(struct runs_core *c, const struct run *run, struct route_
     struct rng before = c->rng;
 
     decide(c, run, request, image, &ret->decision, &ret->candidates_len);
-    c->rng = before; /* a what-if must not change later decisions */
+    c->rng = before; /* a trial decision must not change the random draws of later ones */
     request->policy = c->policy;
     ret->decided = true;
     ret->candidates = c->candidates;
@@ -179,8 +181,8 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
     decide(c, run, &req, &place->image, &d, &len);
     c->rng = before; /* the real decision has to use the same random draws */
     if (req.has_worker && d.hold > 0 && !c->candidates[d.hold].probed && max != 0) {
-        /* Probe the peer whose worker is awaited: short runs end long before its next row arrives.
-         */
+        /* The decision is to wait for a busy worker on a peer. Probe that peer: short runs end long
+         * before its next load row arrives. */
         ret[0] = c->peers[d.hold - 1]->name;
         return 1;
     }
@@ -292,8 +294,8 @@ static bool somebody_drains(const struct runs_core *c, size_t n)
     return false;
 }
 
-/* Returns false if the run was cancelled meanwhile: it has then ended or is queued again, and does
- * not need its reservation. */
+/* Is the attempt still placed? False if the run was cancelled meanwhile: it has then ended or is
+ * queued again, and does not need the capacity that was reserved for it. */
 static bool still_placed(const struct runs_core *c, const struct job_event *ev)
 {
     struct run run;
@@ -379,9 +381,9 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
     if (p == NULL) {
         return;
     }
-    /* Undo the reservation, and send the peer no offers for a while. Do not mark it as full: it
-     * publishes its load only on a change, so capacity that is free again soon would go unnoticed.
-     */
+    /* The peer has not taken the run. Undo the reservation, and send the peer no offers for a
+     * while. Do not mark it as full: it publishes its load only on a change, so capacity that is
+     * free again soon would go unnoticed. */
     runs_core_peer_give(p, ev->request.memory_bytes, route_cores_of(&ev->request));
     if (ev->offered == RUNS_OFFER_REFUSED) {
         uint64_t wait_ms = ev->peer.wait_us / 1000;

@@ -33,18 +33,22 @@ enum {
     RUNS_PEER_IMAGES_MAX = 4096,
     RUNS_TRIES_MAX = 6,        /* offers of one run before it waits */
     RUNS_REFUSED_MIN_MS = 100, /* minimum pause before the next offer to a peer that refused */
-    /* Maximum of that pause. Within these bounds it lasts for the wait that the peer named, or
-     * until the peer's next load row arrives. */
+    /* Maximum pause before the next offer to a peer that refused. Within these bounds the pause
+     * lasts for the wait that the peer named, or until the peer's next load row arrives. */
     RUNS_REFUSED_MS = 1000,
-    RUNS_UNREACHED_MS = 3000,     /* the pause after a peer could not be reached */
-    RUNS_PROBE_FRESH_MS = 500,    /* a response to a probe counts as current for this long */
+    RUNS_UNREACHED_MS = 3000,  /* pause before the next offer to a peer that could not be reached */
+    RUNS_PROBE_FRESH_MS = 500, /* a response to a probe counts as current for this long */
     RUNS_WORKERS_FRESH_MS = 3000, /* a peer's row shows a change of its workers within this time */
-    /* wait before a run of priority 0 claims capacity; the highest priority waits a tenth of it */
+    /* A run of priority 0 waits this long before it claims (reserves) capacity on a node; a run of
+     * the highest priority waits a tenth of it. */
     RUNS_CLAIM_MS = 10000,
     RUNS_CLAIM_RENEW_MS = 500,
     RUNS_CLAIM_LEASE_MS = 3000,
-    RUNS_CLAIM_MOVE_MS = 60000, /* an unserved claim moves on after this time, which doubles */
-    /* claims of this node's runs; further runs wait until they are among the oldest */
+    /* A claim that has not got its capacity moves to another node after this time, which doubles
+     * with each move. */
+    RUNS_CLAIM_MOVE_MS = 60000,
+    /* Limit for the capacity claims of this node's runs. Further runs get a claim only when they
+     * are among those that have waited longest. */
     RUNS_CLAIMS_MAX = 64,
 };
 
@@ -54,23 +58,25 @@ struct runs_core_config {
     struct job_core_config jobs;
     struct capacity *capacity; /* this machine's capacity; the caller keeps ownership */
     /* For this long after the first RUNS_EV_CAPACITY, and after a peer has gone, more peers may be
-     * about to appear. So no run is refused for good during this time. */
+     * about to appear. So during this time a run that no known node can take waits, and is not
+     * refused. */
     uint64_t settle_ms;
 };
 
 enum runs_peer_state { RUNS_PEER_ALIVE, RUNS_PEER_DRAINING, RUNS_PEER_GONE };
 
-/* Information about another node. `has` says which groups of fields are set. The core copies it. */
+/* Flags for runs_peer.has, which say which groups of fields of struct runs_peer are set. That
+ * struct describes another node; the core copies what it needs from it. */
 enum { RUNS_PEER_HAS_LOAD = 1, RUNS_PEER_HAS_FACTS = 2, RUNS_PEER_HAS_IMAGES = 4 };
 
 struct runs_peer {
     const char *name;           /* never this node's name */
     enum runs_peer_state state; /* GONE: the core forgets the peer */
     unsigned has;
-    struct facts_size size; /* FACTS */
+    struct facts_size size; /* set with RUNS_PEER_HAS_FACTS */
     const struct route_fact *facts;
     size_t facts_len;
-    unsigned slots_free;  /* LOAD */
+    unsigned slots_free;  /* set with RUNS_PEER_HAS_LOAD, like the fields marked LOAD */
     struct facts_cpu cpu; /* LOAD */
     unsigned queued;      /* LOAD: runs in the peer's queue */
     uint64_t memory_free_bytes;
@@ -141,7 +147,7 @@ struct runs_effects {
     const char *offer; /* the peer to offer the run to, or NULL */
     bool ask_absent;   /* no live node fits: send PLACE again, with `absent` filled in */
     bool recall;     /* after OFFERED: the attempt is no longer wanted, so cancel it at the peer */
-    bool claim_lost; /* a claim was dropped because there were too many */
+    bool claim_lost; /* a run's claim on capacity was dropped because there were too many claims */
 };
 
 int runs_core_new(const struct runs_core_config *cfg, struct runs_core **ret); /* -ENOMEM */
@@ -153,7 +159,8 @@ struct job_core *runs_core_jobs(struct runs_core *c); /* the queue, for read-onl
 /* Returns the memory size of the largest node, this node included. Draining nodes count, because
  * they may resume. */
 uint64_t runs_core_largest(const struct runs_core *c);
-/* Returns false if the peer is unknown. ret->facts and ret->images remain owned by the core. */
+/* Gets what the core knows about a peer. Returns false if the peer is unknown. ret->facts and
+ * ret->images remain owned by the core. */
 bool runs_core_peer(const struct runs_core *c, struct str name, struct runs_peer *ret);
 size_t runs_core_peers_len(const struct runs_core *c);
 /* Iterates over the peers in the order of their names. Start with *pos = 0. */
@@ -175,14 +182,14 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
  * node's verdict. */
 void runs_core_why_not(const struct route_verdict *v, const struct route_request *req, char *dst);
 
-/* Call after a step. Gets the next new, renewed or ended claim that has to be sent to a peer.
- * Returns false if there is none. */
+/* Gets the next new, renewed or ended claim on capacity that has to be sent to a peer. Returns
+ * false if there is none. Call it after a step. */
 bool runs_core_claim_next(struct runs_core *c, char peer[RUN_NODE_CAP], struct peer_capacity *ret);
 
 /* -- learning (core_learn.c) -- */
 
-/* The caller keeps ownership of `learn`, which must outlive the core. With NULL, placement uses no
- * learned run times. */
+/* Sets the learned run times that placement uses; NULL: none. The caller keeps ownership of
+ * `learn`, which must outlive the core. */
 void runs_core_set_learn(struct runs_core *c, struct route_learn *learn);
 void runs_core_set_policy(struct runs_core *c, enum route_policy policy);
 /* Copies the state of this node's workers, for the decisions that follow. */

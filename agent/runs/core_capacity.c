@@ -15,13 +15,14 @@
 #include "common/mem.h"
 
 enum {
-    /* A run that found no capacity returns its permit (of a rate or quota) and requests it again.
-     * If placement has not seen the run again after this time, the limit is holding it back, and
-     * its claim ends. */
+    /* A run that found no capacity returns its permit to start (under a rate or quota) and requests
+     * it again. If the run has not come back to placement after this time, that limit is holding it
+     * back, and its claim on capacity ends. */
     GRANT_MS = 2 * JOB_NO_ROOM_MS + 500,
     PRIORITY_MAX = 100, /* the highest run_policy.priority */
     MOVES_MAX = 16,     /* times that RUNS_CLAIM_MOVE_MS is doubled */
-    /* a peer's distance() must be smaller than this node's by this many thousandths */
+    /* A peer is preferred to this node only if its distance() is smaller by this many thousandths.
+     */
     PEER_MARGIN = 100,
 };
 
@@ -118,7 +119,8 @@ static bool may_claim(const struct runs_core *c, size_t i)
            (i == 0 || c->peers[i - 1]->p.cpu.reported);
 }
 
-/* Returns which share of a resource's used part has to become free for `wanted`, in thousandths. */
+/* Of a resource of size `all`, `free` is unused. Returns how many thousandths of the used part have
+ * to become free for `wanted` to fit. */
 static uint64_t lack_of(uint64_t wanted, uint64_t free, uint64_t all)
 {
     if (wanted <= free) {
@@ -127,8 +129,9 @@ static uint64_t lack_of(uint64_t wanted, uint64_t free, uint64_t all)
     return wanted >= all ? 1000 : (uint64_t)(1000 * (double)(wanted - free) / (double)(all - free));
 }
 
-/* Estimates how far a candidate is from fitting the run. It is unknown when runs will end, so the
- * node where the smallest share of the load has to end counts as the soonest. */
+/* Estimates how far candidate i is from having room for the run, in thousandths of its load that
+ * have to end. It is unknown when runs will end, so the node with the smallest such share counts as
+ * the one that has room soonest. */
 static uint64_t distance(const struct runs_core *c, const struct route_request *req, size_t i)
 {
     const struct route_candidate *n = &c->candidates[i];
@@ -151,7 +154,8 @@ static uint64_t distance(const struct runs_core *c, const struct route_request *
     return most + (i == 0 ? 0 : PEER_MARGIN);
 }
 
-/* Returns the best candidate other than `except`, or `len` if there is none. */
+/* Returns the index of the best candidate to claim capacity on, other than `except`: the one with
+ * the fewest `fails`, then the smallest distance(). Returns `len` if there is none. */
 static size_t soonest(const struct runs_core *c, const struct route_request *req, size_t len,
                       size_t except)
 {
@@ -297,7 +301,7 @@ bool runs_core_claims_tick(struct runs_core *c)
             again = claim_end(c, claim) || again;
         } else if (claim->peer[0] == '\0' && c->now_ms >= claim->renew_ms) {
             (void)capacity_claim(c->capacity, &claim->capacity, true,
-                                 c->now_ms); /* retried at the next renewal */
+                                 c->now_ms); /* if this fails, the next renewal tries again */
             claim->renew_ms = c->now_ms + RUNS_CLAIM_RENEW_MS;
         }
     }

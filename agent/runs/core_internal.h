@@ -18,7 +18,8 @@ struct runs_core_peer {
     /* a run of this node has freed disk or devices there since p.stock was published */
     bool inventory_stale;
     struct route_workers workers; /* as in the peer's load row */
-    /* The workers as a probe, or the end of a run on the peer, has shown them since that row. */
+    /* The peer's workers as seen since its last load row: in a probe's response, or from the end of
+     * a run on the peer. */
     struct route_workers fresh_workers;
     uint64_t fresh_workers_ms; /* when fresh_workers was last updated; 0: never */
     uint64_t fresh_whole_ms; /* when the whole list was updated; a run's end updates only one job */
@@ -51,7 +52,9 @@ struct runs_core {
     struct {
         struct ulid run;
         char peer[RUN_NODE_CAP];
-    } ended[RUNS_CLAIMS_MAX]; /* ended claims still to be sent to their peers; more just lapse */
+        /* ended claims whose peers still have to be told; if this is full, further ones just expire
+         */
+    } ended[RUNS_CLAIMS_MAX];
     size_t ended_len;
     /* The inputs and results of the last decision, with space for this node and all peers. */
     struct route_candidate *candidates;
@@ -65,8 +68,8 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
  * is NULL for a decision that is about no particular job. */
 void runs_core_learned(struct runs_core *c, const struct run *run, struct route_request *req,
                        size_t len);
-/* core_capacity.c: call when the run has found no capacity among the candidates. Makes, moves or
- * ends the run's claim. */
+/* Makes, moves or ends the run's claim on capacity (core_capacity.c). Call it when the run has
+ * found no capacity among the candidates. */
 void runs_core_claim_missed(struct runs_core *c, const struct run *run,
                             const struct route_request *req, struct runs_effects *fx);
 /* Adds the capacity that a peer keeps ready for this run to that peer's candidate. The peer does
@@ -79,7 +82,8 @@ uint64_t runs_core_claims_deadline_ms(const struct runs_core *c);
 void runs_core_claims_release(struct runs_core *c);
 /* Records that the last decision, among `len` candidates, sends the run to candidates[chosen]. */
 void runs_core_chosen(struct runs_core *c, const struct run *run, size_t chosen, size_t len);
-/* Learns from an attempt that has ended on a peer, without waiting for the peer's row. */
+/* Adds the measurements of an attempt that has ended on a peer to what was learned about its job,
+ * without waiting until the peer publishes them in the shared table. */
 void runs_core_heard(struct runs_core *c, const struct run *run, const struct runs_core_peer *peer,
                      const struct job_result *result);
 int runs_core_peers_init(struct runs_core *c); /* -ENOMEM */
@@ -87,8 +91,8 @@ struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str
 /* Handles RUNS_EV_PEER. Returns true if the peer may have more free capacity than before. */
 bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p);
 void runs_core_peer_probed(struct runs_core *c, const struct runs_peer *p); /* RUNS_EV_PROBED */
-/* These adjust the view of a peer's load: a run was offered to the peer, or has freed its capacity.
- */
+/* These two functions adjust this node's view of a peer's load: `take` when a run is offered to the
+ * peer, `give` when the run no longer needs its capacity there. */
 void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli);
 void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli);
 /* Marks the job's worker on the peer as idle, because it has just finished a run. */

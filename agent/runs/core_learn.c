@@ -86,8 +86,8 @@ void runs_core_heard(struct runs_core *c, const struct run *run, const struct ru
     char name[ROUTE_JOB_CAP];
 
     learn_observation_of(run, result, NULL, &o);
-    /* Skip members of release 0.3.0: they publish the end under another key, so it would count
-     * twice. */
+    /* Learn nothing from members of release 0.3.0: they publish the attempt's measurements in the
+     * shared table under another key, so these would count twice. */
     if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT || !peer->p.cpu.reported) {
         return;
     }

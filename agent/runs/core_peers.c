@@ -213,7 +213,8 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
 
     if (p->state == RUNS_PEER_GONE) {
         if (found) {
-            /* The peer may only be restarting, so runs that need it wait for settle_ms again. */
+            /* The peer may only be restarting, so runs that only it can take wait for settle_ms
+             * again before they are refused. */
             c->settled_ms = c->settled_ms != 0 ? c->now_ms + c->settle_ms : 0;
             c->peers_len--;
             memmove(&c->peers[at], &c->peers[at + 1],
@@ -252,7 +253,8 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
         peer->seen_ms = c->now_ms > p->age_ms ? c->now_ms - p->age_ms : 0;
         peer->blocked_ms = 0;
         if (peer->seen_ms >= peer->probed_ms) {
-            peer->probed_ms = 0; /* the row is newer than the probe */
+            /* the peer's load row is newer than the last probe, so discard the probe */
+            peer->probed_ms = 0;
         }
     }
     return more && p->state == RUNS_PEER_ALIVE;

@@ -22,7 +22,8 @@ void history_join(struct history_quarter *to, const struct history_quarter *more
     }
 }
 
-/* ---- rows: version, class, brand, thin; then per step a bitmap and the non-zero figures ---- */
+/* ---- a day's row: version, node class, processor brand and the flag `thin`; then for each time
+ * step a bitmap of the non-zero figures, and those figures ---- */
 
 void history_day_write(const struct history_day *d, struct buf *out)
 {
@@ -110,11 +111,12 @@ struct class_sum {
     struct use quarters[];
 };
 
-/* The nodes are summed quarter by quarter first. Only then does a bucket take the maximum of its
- * quarters. */
+/* The history of all nodes, summed for one response. The nodes are added up for each quarter of an
+ * hour first. Only then are the quarters merged into buckets of `step`, so that a maximum is that
+ * of the cluster's total. */
 struct history_sum {
     int64_t first;
-    size_t len, step; /* in quarters */
+    size_t len, step; /* in quarters of an hour */
     struct class_sum *classes[HISTORY_CLASSES_MAX];
     size_t classes_len;
     struct history_quarter quarters[];

@@ -18,10 +18,11 @@ enum {
     HISTORY_TEXT_CAP = 96,
 };
 
-/* The figures of a quarter, in their order in a row. Those before HISTORY_SLOTS are summed over
- * time; of the others the maximum is taken. */
+/* The figures of a quarter of an hour, in the order in which they are stored. When periods are
+ * merged, those before HISTORY_SLOTS are summed; of the others the maximum is taken. */
 enum history_figure {
-    HISTORY_SUCCEEDED, /* followed by the other end states, in the order of enum run_state */
+    /* runs that succeeded; the other end states follow, in the order of enum run_state */
+    HISTORY_SUCCEEDED,
     HISTORY_BUSY_MS = RUN_STATE_COUNT - RUN_SUCCEEDED,
     HISTORY_SLOTS,
     HISTORY_QUEUED,

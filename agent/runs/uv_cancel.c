@@ -9,8 +9,8 @@
 
 enum { CHUNK = 512, LOOKS_MAX = 8 * CHUNK, REPLICAS_PAGE = 128 };
 
-/* The order of cancelling. Batches go first, or they would create new runs. Active runs go last, or
- * waiting runs would start in their place. */
+/* The runs are cancelled in these rounds. Batches go first, or they would create new runs. Active
+ * runs go last, or waiting runs would start in their place. */
 enum round { ROUND_BATCHES, ROUND_WAITING, ROUND_AT_WORK, ROUND_OVER };
 
 struct cancelling {
@@ -63,7 +63,8 @@ static void on_confirmed(void *arg, bool in_time)
     scope_defer_post(scope_of(x), &x->go, go, x);
 }
 
-/* A conflict is no error here: the run has ended meanwhile, or another request is cancelling it. */
+/* Counts one cancelled run or batch. A conflict is no error here: the run has ended meanwhile, or
+ * another request is cancelling it. */
 static void on_cancelled(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
 {

@@ -27,15 +27,20 @@
 #include "common/sys/sys.h"
 
 enum {
-    GRACE_MS = 20,       /* wait for the last arbiter, once a quorum has granted */
-    WAIT_MS = 100,       /* poll interval while the key's run is being accepted elsewhere */
-    WAITS_MS = 3000,     /* after polling this long, the client gets ANSWER_KEY_IN_FLIGHT */
-    STRANDED_MS = 10000, /* a claim of this age without a run goes to the next request */
-    /* but only after this wait, because the age is computed from two nodes' clocks */
+    /* wait for the last arbiter (a node that records the key) once a quorum has granted it */
+    GRACE_MS = 20,
+    WAIT_MS = 100,   /* poll interval while the key's run is being accepted elsewhere */
+    WAITS_MS = 3000, /* after polling this long, the client gets ANSWER_KEY_IN_FLIGHT */
+    /* A claim of this age whose run cannot be found is stranded: the next request may take the key.
+     */
+    STRANDED_MS = 10000,
+    /* The request must also have searched for that run this long, because the claim's age is
+     * computed from two nodes' clocks. */
     STRANDED_WAITS_MS = 1000,
     STARTING_MS = 3000, /* after its start a node waits this long to learn its members */
     ROUNDS_MAX = 3,
-    /* limit for the nodes that get a look; the first in the key's order are chosen */
+    /* Limit for the nodes that get a "look", a read-only request for an earlier claim of the key.
+     * The first in the key's rendezvous order are chosen. */
     LOOKS_MAX = 64,
 };
 
@@ -189,7 +194,8 @@ static bool answers(const struct node *n, uint32_t id)
     return id == n->id32 || member_by_id(n, id) != NULL;
 }
 
-/* Gets the live arbiters. If they are too few for a quorum, the next live nodes stand in. */
+/* Gets the nodes that are asked to grant the key: its live arbiters and, if they are too few for a
+ * quorum, the next live nodes in the roster's order. Returns their number. */
 static size_t voters_of(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
 {
     uint32_t order[ROSTER_NODES_MAX];
@@ -275,8 +281,9 @@ static void add_looks(struct claiming *x)
     }
 }
 
-/* A node without members has no voters. It only checks its own store for a claim from the time when
- * it had members. */
+/* Fills x->questions with the nodes to ask: the voters, which are to grant the key, slow ones last,
+ * and then the nodes that are only checked for an earlier claim. A node without members has no
+ * voters. It only checks its own store for a claim from the time when it had members. */
 static void choose_nodes(struct claiming *x)
 {
     uint32_t voters[RUNS_ARBITERS];
@@ -385,8 +392,8 @@ static size_t votes(const struct claiming *x, enum reply reply)
     return count;
 }
 
-/* Ending the round may cancel a request before it was sent, so pending arbiters get the claim
- * again. */
+/* Reports that the key is ours. Ending the round of requests may cancel one before it was sent, so
+ * the arbiters that have not responded get the claim again. */
 static void win(void *arg)
 {
     struct claiming *x = arg;
@@ -432,9 +439,9 @@ static bool has_quorum(const struct claiming *x)
     return x->voters == 0 || granted >= RUNS_QUORUM || granted == len;
 }
 
-/* Continues a round in which no response has named another run so far. The voters are asked only
- * after all looks have ended, so that an old claim that is moving to an arbiter does not meet a new
- * claim there. */
+/* Continues a round of requests in which no response has named another run so far. The voters are
+ * asked to grant the key only after all read-only requests have ended, so that an old claim that is
+ * moving to an arbiter does not meet a new claim there. */
 static void go_on(struct claiming *x)
 {
     const size_t granted = votes(x, REPLY_GRANTED);

@@ -16,9 +16,10 @@ struct runs_claims {
     bool may_have_claims;     /* false: the store's table of claims is empty */
     uint64_t version;         /* the roster's version when `fingerprint` was computed */
     uint64_t fingerprint;     /* equal on nodes that name the same arbiters for every key */
-    bool is_due;              /* another walk over the stored claims is needed */
-    bool has_skipped;         /* the last walk did not reach every arbiter */
-    bool are_placed;          /* the last walk found a quorum for every claim */
+    /* the stored claims have to be sent to their arbiters again (a "walk", uv_claim_move.c) */
+    bool is_due;
+    bool has_skipped; /* the last walk did not reach every arbiter */
+    bool are_placed;  /* the last walk found a quorum for every claim */
     uint64_t next_ms;
     struct runs_claims_walk *walk; /* NULL: no walk is under way */
 };
@@ -33,7 +34,8 @@ int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err 
 
 /* -- uv_claim_move.c -- */
 
-/* Call when a claim of this key is written to this node's store. */
+/* Notes that a claim of this idempotency or event key is written to this node's store. If this node
+ * is not one of the key's arbiters, the claim is sent to them later. */
 void runs_claims_stored(struct node *n, struct str key);
 /* Might this node or live member have claims that it has not yet sent to their current arbiters? */
 bool runs_claims_may_lag(struct node *n, const char *name);

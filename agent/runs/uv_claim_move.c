@@ -138,8 +138,8 @@ void runs_claims_take(struct node *n, struct query *q, const struct json *claims
         (void)runs_claim_read(v, &k, NULL);
         runs_claims_stored(n, str_of(k.key));
         const size_t len = runs_claim_arbiters(n, str_of(k.key), arbiters);
-        /* The sender may be leaving, so this node has to complete the quorum when an arbiter is
-         * back. */
+        /* If too few of the key's arbiters are alive for a quorum, this node has to pass the claim
+         * on when one is back, because the sender may be leaving. */
         n->runs->claims->is_due |=
             len >= RUNS_QUORUM && count_alive(n, arbiters, len) < RUNS_QUORUM;
         base_asked(job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_taken, q));

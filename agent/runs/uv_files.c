@@ -130,7 +130,9 @@ int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, stru
     for (size_t i = 0; i < OUTPUT_FILES && rc == -EINVAL; i++) {
         if (str_eqs(file, files_output_names[i])) {
             sandbox_dir_name(id, attempt, dir);
-            /* Files are sent in order and empty ones are skipped, so create the earlier ones. */
+            /* The sender uploads the output files in the order of files_output_names, and skips
+             * empty ones. So create those that come before this file as empty files, if they are
+             * missing. */
             rc = files_output_touch(n->dirs.outputs, dir, i < OUTPUT_INSIDE ? i : 0);
             rc = rc != 0 ? rc
                          : files_output_move(n->dirs.outputs, dir, files_output_names[i],

@@ -19,9 +19,10 @@ enum {
 
 struct history {
     int64_t quarter;
-    struct history_quarter unwritten; /* figures of that quarter that are not in the row yet */
-    uint64_t busy_ms;                 /* the executor's total busy time at the last count */
-    uint64_t write_ms, tidy_ms;       /* when the next write and the next tidy() are due */
+    /* figures of that quarter of an hour that are not in the row yet */
+    struct history_quarter unwritten;
+    uint64_t busy_ms;           /* the executor's total busy time at the last count */
+    uint64_t write_ms, tidy_ms; /* when the next write and the next tidy() are due */
 };
 
 static int64_t quarter_of(int64_t us)
@@ -79,8 +80,8 @@ static bool forget_oldest(struct node *n)
     return table_remove(n->table, TABLE_HISTORY, str_of(key), NULL, NULL, NULL) == 0;
 }
 
-/* Thins out old days and deletes expired days, for all nodes. Only the first member in rendezvous
- * order does this. */
+/* Reduces the rows of old days to coarser steps, and deletes the rows of expired days, for all
+ * nodes. Only one member does this: the first in rendezvous order. */
 static void tidy(struct node *n)
 {
     const int64_t today = n->history->quarter / HISTORY_QUARTERS;
@@ -201,7 +202,8 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
     if (first > last || last - first > KEPT + 1) {
         return err_say(e, -EINVAL, "since: the history has the last %d days", HISTORY_DAYS);
     }
-    if (step_ms == 0) { /* default: one quarter per requested day, which gives about 96 steps */
+    /* Default: a step of 15 minutes for each requested day, which gives about 96 steps. */
+    if (step_ms == 0) {
         step_ms = (uint64_t)(1 + (last - first - 2) / HISTORY_QUARTERS) * QUARTER_MS;
     }
     if (step_ms % QUARTER_MS != 0 || step_ms / QUARTER_MS > KEPT) {

@@ -5,7 +5,8 @@
 #include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_runs_internal.h"
 
-/* A member that is down may come back with its old release; a member that left does not. */
+/* Is this member below the protocol level? A member that is down counts, because it may come back
+ * with its old release; a member that has left does not. */
 static bool is_older(const struct member *p, enum protocol_level level)
 {
     return !p->hidden && p->state != GOSSIP_LEFT && p->level < level;

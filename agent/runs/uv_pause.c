@@ -135,7 +135,8 @@ static uint64_t queued(const struct node *n, const char *job)
     return sum;
 }
 
-/* Builds the response. Until now q->text has held the job's name. */
+/* Responds to a pause or resume once its row is written. Until now q->text has held the job's name.
+ */
 static void on_written(void *arg, int status)
 {
     struct query *q = arg;
@@ -200,7 +201,8 @@ static void on_batch_written(void *arg, int status)
     query_free(q);
 }
 
-/* Chooses the error: the id is unknown, or the batch has ended or belongs to another node. */
+/* Refuses to pause or resume a batch that is not active here. The error says either that the id is
+ * unknown, or that no such batch is at work (it has ended, or belongs to another node). */
 static void on_idle_batch(void *arg, const struct answer_error *error, const struct run *run,
                           bool replayed)
 {
@@ -227,8 +229,8 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
         runs_get(n, id, on_idle_batch, q);
         return;
     }
-    /* The key does not say which tenant owns the batch, so all tenants have one common share of
-     * these rows. */
+    /* The row's key does not say which tenant owns the batch, so the rows of all tenants count
+     * against one common share of the table, that of the prefix "/". */
     const char *share = paused && caller->prefix[0] != '\0' ? "/" : "";
     const struct str value = STR("{\"paused\":true}");
     int rc = base_rows_admit(n, share, TABLE_PAUSE, batch_key(key, id), value.n, NULL);

@@ -34,8 +34,8 @@ static void on_stored(void *arg, int status)
     query_text(q);
 }
 
-/* Writes the progress to the queue or the store. For a run that is just moving between the two, it
- * tries again shortly. */
+/* Writes the progress to the queue, or to the store if the run is not in the queue. If the run has
+ * just ended and is still on its way from the queue to the store, it tries again shortly. */
 static void report(void *arg)
 {
     struct reporting *x = arg;

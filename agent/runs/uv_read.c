@@ -44,19 +44,21 @@ static void answer_run(struct query *q, int status, const struct run *run)
             e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
         } else if (job_core_run(queue_of(q->node), q->id, &now) && !run_is_ended(run)) {
             if (run_is_ended(&now)) {
-                run_before_end(&now); /* an end is not shown until it is durable */
+                run_before_end(&now); /* do not show that the run has ended until that is durable */
             }
             now.merged = run->merged;
             say_more(q->node, &now);
-            run = &now; /* the store may lag behind the queue by a lazy write */
+            run = &now; /* the queue's record is newer: the store gets some changes with a delay */
         }
         q->fn.run(q->arg, status != 0 ? &e : NULL, status != 0 ? NULL : run, false);
     }
     query_free(q);
 }
 
-/* A remote attempt on this node is more current than a replica, unless the replica has the run's
- * end. An owner that dies after storing the end never confirms it to the executor. */
+/* Responds with the run's record from the store, or with that of an attempt that runs here for
+ * another owner. That attempt's record is more current than a replica, unless the replica shows
+ * that the run has ended: an owner that dies after storing the end never confirms it to the
+ * executor. */
 static void on_run(void *arg, int status, const struct run *run, bool own)
 {
     struct query *q = arg;

@@ -279,7 +279,8 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
     struct runs_remote *old = runs_remote_find(n, run->id);
 
     if (old != NULL) {
-        INSIST(old->placing == NULL); /* the entry is left over from an earlier attempt */
+        /* the entry is left over from an earlier attempt, so no offer is open */
+        INSIST(old->placing == NULL);
         remote_free(old);
     }
     _Static_assert((int)JOB_BODY_MAX <= PEER_MSG_PAYLOAD_MAX, "a row fits into an offer");
@@ -292,8 +293,9 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
 
 /* ---- what executors report ---- */
 
-/* The error that a leaving node sends instead of "stale". On "stale" the executor would abandon its
- * attempt, perhaps before the next owner has asked for it. */
+/* The error text with which a leaving node refuses an executor's report, instead of responding
+ * PEER_SAYS_STALE. On that response the executor would abandon its attempt, perhaps before the
+ * run's next owner has asked for it. */
 static const char handed_over[] = "this node is handing its runs over";
 
 /* Finds the entry for a peer's report. A report on an attempt whose offer is still open means that
@@ -348,8 +350,8 @@ void runs_said_started(struct node *n, struct query *q, struct str from, struct 
     peer_report_release(&report);
 }
 
-/* Storing an end report: its output is staged in the store or written by a pool thread, and then
- * the queue is notified of the end. */
+/* The state for storing a peer's report that an attempt has ended. The output is staged in the
+ * store or written by a pool thread, and then the queue is notified. */
 struct end_job {
     struct node_dirs dirs;
     struct peer_report report;
@@ -374,13 +376,14 @@ static void end_work(void *p)
 
     x->rc = files_output_write(x->dirs.outputs, x->dir, x->report.files);
     if (x->rc == 0 && x->report.run.files_bytes != 0) {
-        /* the results were uploaded before the end */
+        /* The result files were uploaded before this report; make their renames durable. */
         x->rc = files_output_settle(x->dirs.outputs, x->dir);
     }
 }
 
-/* Stages a small output in the store. Returns false if the output has to be written as files, for
- * example because some files were uploaded ahead of the end. */
+/* Hands a small output to the store, which writes it with the run's record. Returns false if the
+ * output has to be written as files, for example because some files were uploaded ahead of the
+ * report. */
 static bool end_stage(struct node *n, const struct end_job *x)
 {
     AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
@@ -424,8 +427,8 @@ static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
         list_remove(&q->link);
         list_push_back(&n->runs->remotes.end_waits, &q->link);
     } else {
-        /* The run is queued again. That change was written earlier, so it is durable when this
-         * write is. */
+        /* The run is queued again. That change went to the store earlier, so write the record once
+         * more: when this write is durable, the earlier one is too. */
         base_asked(job_store_put_run(n->store, scope_of(q), &now, NULL, on_barrier, q));
     }
 }
@@ -510,7 +513,8 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
             query_refuse(q, ANSWER_STARTING, "this end is being stored");
         } else if (job_core_run(queue_of(n), run->id, &now) && run_is_ended(&now) &&
                    now.epoch == run->epoch && now.attempt == run->attempt) {
-            answer_when_durable(n, q, run->id); /* a repeated report, while the disk is full */
+            /* a repeated report of an end that is not durable yet, as when the disk is full */
+            answer_when_durable(n, q, run->id);
         } else {
             executor_say(q, PEER_SAYS_STALE);
         }
@@ -563,7 +567,8 @@ void runs_remote_drop(struct node *n, struct ulid id)
 {
     struct runs_remote *r = runs_remote_find(n, id);
 
-    end_waits_answer(n, id, false); /* the executor reports to the new owner once that asks */
+    /* refuse pending end reports: the executor repeats them to the new owner once that asks */
+    end_waits_answer(n, id, false);
     if (r != NULL) {
         remote_free(r);
     }

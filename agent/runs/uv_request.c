@@ -58,7 +58,8 @@ static void request_end(struct request *r)
     if (r->claimed) {
         runs_claim_drop(r->node, str_of(r->key), r->id);
     }
-    /* remove it now: a refused line of a batch is submitted again under the same id */
+    /* Remove the payload file now, not when the scope is freed: a refused line of a batch is
+     * submitted again under the same id. */
     payload_remove(r);
     (void)scope_end(scope_of(r));
 }
@@ -270,7 +271,8 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
     ulid_format(r->id, id);
     if (fx->status == 0) {
         struct run reported = *fx->run;
-        r->claimed = false; /* the run keeps the key, so request_end() must not drop the claim */
+        /* the run keeps its idempotency key, so request_end() must not release it */
+        r->claimed = false;
         runs_pause_say(r->node, &reported);
         runs_batch_say(r->node, &reported);
         request_succeed(r, &reported);
@@ -359,8 +361,8 @@ static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled cou
     }
 }
 
-/* The store had no run of this node with that id. Cancel its replica if the owner is absent. This
- * node may also have adopted the run just now. */
+/* Continues a cancel after the store had no run of this node with that id. If there is a replica
+ * whose owner is absent, that is cancelled. This node may also have adopted the run just now. */
 static void on_replica_to_cancel(void *arg, int status, const struct run *run, bool own)
 {
     struct request *r = arg;
@@ -407,8 +409,8 @@ void runs_requests_init(struct node *n)
     uint64_t k0 = sys_random_u64();
     uint64_t k1 = sys_random_u64();
 
-    /* runs_admits() enforces RUNS_REQUESTS_MAX, but refused requests are in the map for a moment
-     * too. */
+    /* by_token is larger than RUNS_REQUESTS_MAX: runs_admits() enforces that limit, but refused
+     * requests are in the map for a moment too. */
     map_init(&r->requests.by_token, RUNS_MAX, k0, k1);
     map_init(&r->requests.submits, RUNS_REQUESTS_MAX, k0, k1);
     map_init(&r->requests.job_asks, RUNS_REQUESTS_MAX, k0, k1);

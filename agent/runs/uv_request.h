@@ -7,8 +7,8 @@
 
 enum { RETRY_AFTER_S = 1, RETRY_AFTER_DRAIN_S = 10 };
 
-/* An API request that waits for the core's result. Its scope is a child of the node's scope, so the
- * request continues even if its client has gone. */
+/* The kinds of struct request, an API request that waits for the core's result. A request's scope
+ * is a child of the node's scope, so it continues even if its client has gone. */
 enum request_op { REQUEST_SUBMIT, REQUEST_CANCEL, REQUEST_RETRY };
 
 struct request {
@@ -25,7 +25,7 @@ struct request {
     struct doc *doc;
     bool has_spec;                    /* the run has a document of its own */
     struct list gossip_wait;          /* link in requests.gossip_waits */
-    void (*again)(struct request *r); /* the step that is retried after the wait */
+    void (*again)(struct request *r); /* the step that is retried after waiting for gossip */
     unsigned tries;
     /* programs.fn is set while the request waits for the inspection of its image */
     struct supply_wait programs;
@@ -52,7 +52,7 @@ struct request {
 };
 
 struct request *request_new(struct node *n, enum request_op op, answer_run_fn *fn, void *arg);
-/* NULL once it has had its response */
+/* Finds a request by its token. Returns NULL once it has had its response. */
 struct request *request_find(const struct node *n, uint64_t token);
 /* These send the response and free the request. */
 void request_succeed(struct request *r, const struct run *run);
@@ -68,8 +68,9 @@ void request_refuse(struct request *r, const struct answer_error *error);
  * after it has sent an error response and freed the request. */
 bool request_may_wait(struct request *r, const char *job);
 
-/* Resolves the image of r->run, sizes the run, and checks that a node could take it. A submit then
- * claims its key, and a retry continues with runs_retry_placeable(). */
+/* Resolves the image of r->run, sets the run's learned limits, and checks that a node could take
+ * it. A submit then claims its idempotency key, and a retry continues with runs_retry_placeable().
+ */
 void request_find_image(struct request *r);
 void runs_retry_placeable(struct request *r);
 /* Retries run number `index` of a batch, with the batch's revision and image. */
@@ -77,7 +78,7 @@ void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index,
                         void *arg);
 
 /* Submits a new run that repeats `earlier`, with the document `job`, whose ownership passes to this
- * function. The document and the key in *s are ignored. */
+ * function. The document and the idempotency key in *s are ignored. */
 void runs_submit_document(struct node *n, struct job *job, const struct run *earlier,
                           const struct runs_submit_args *s, answer_run_fn *fn, void *arg);
 /* Submits run number `index` of a batch; the image and the replica nodes are the batch's. `doc` is
@@ -115,8 +116,9 @@ void runs_cancel_confirm(struct node *n, struct scope *scope, const struct ulid 
                          runs_confirmed_fn *fn, void *arg);
 /* Is this the replica of an unfinished run whose owner is absent (an orphan)? */
 bool runs_cancel_is_orphan(const struct node *n, const struct run *replica);
-/* Cancels one or more orphans. This node takes over and counts the runs for which it is the first
- * live replica node, or all of them with any_replica. The runs of batches are not counted. */
+/* Cancels orphans: unfinished runs whose owner is absent, given by their replicas here. This node
+ * takes over and counts the runs for which it is the first live replica node, or all of them with
+ * any_replica. The runs of batches are not counted. */
 struct runs_cancelled {
     uint64_t runs, batches;
 };

@@ -134,8 +134,8 @@ static void retain_ask(struct node *n)
     base_asked(job_store_retain(n->store, &n->scope, sys_wall_us(), buf_str(&tenants), on_gone, n));
 }
 
-/* Deletes the next runs only after the files of the previous ones are removed. So the list of
- * removals stays short, and other work gets its turn. */
+/* Asks the store to delete the next ended runs, if it has more, but only after the files of the
+ * previous ones are removed. So the list of removals stays short, and other work gets its turn. */
 void runs_retention_go_on(struct node *n)
 {
     if (n->runs->retention->more && !n->runs->retention->asking && !executor_is_removing(n)) {
@@ -145,8 +145,9 @@ void runs_retention_go_on(struct node *n)
 
 /* ---- images of runs that wait ---- */
 
-/* An image is pinned only once its run starts. A run that waits for over an hour still needs its
- * image, even if the tag names another image by then. */
+/* The state of a pass that marks the images of waiting runs as used, so that they are not deleted.
+ * An image is pinned only once its run starts, but a run that waits for over an hour still needs
+ * its image, even if the tag names another image by then. */
 struct image_uses {
     struct node *node;
     size_t len;

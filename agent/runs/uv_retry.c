@@ -14,7 +14,8 @@
 
 static void begin(struct request *r);
 
-/* `former` is the record of the ended attempt if `run` has a new document, and otherwise NULL. */
+/* Gives the retry to the queue. `former` is the record of the ended attempt if `run` has a new
+ * document, and otherwise NULL. */
 static void enqueue(struct request *r, const struct run *run, const struct run *former)
 {
     struct job_event ev = {
@@ -116,7 +117,8 @@ static void revise(struct request *r, const struct run *run, const struct job *s
     runs_revise(r->node, scope_of(r), &args, on_revised, r);
 }
 
-/* A replica can be read, but only the owner can change the run. */
+/* Refuses the retry of a run that this node does not own: only the owner can change a run. The
+ * replica here, if there is one, decides which error is sent. */
 static void on_replica(void *arg, int status, const struct run *run, const struct job *spec,
                        struct str payload)
 {

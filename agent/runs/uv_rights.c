@@ -21,8 +21,8 @@ bool runs_may_repeat(const struct node *n, const struct caller *caller, const ch
     struct job *now = NULL;
     struct err what = { .code = 0 };
 
-    /* A token with a prefix cannot access one-offs, and any other caller could submit the one-off
-     * anew. */
+    /* A one-off (a run without a registered job) is always allowed: a token with a prefix cannot
+     * access one-offs, and any other caller could submit the one-off anew. */
     if (name[0] == '\0' || base_caller_could_apply(n, caller, old)) {
         return true;
     }

@@ -202,7 +202,7 @@ void runs_set_draining(struct node *n, bool draining)
                             .forward = true };
 
     if (n->runs->leave != NULL) {
-        return; /* only a restart cancels a leave */
+        return; /* a leaving node cannot resume: only a restart cancels a leave */
     }
     n->draining = draining;
     n->runs->drained = false;

@@ -19,7 +19,8 @@ extern const struct node_part runs_part;
 /* Hooks for the layer above (agent/triggers), which knows what a run's end starts and whom it
  * notifies. */
 struct runs_above {
-    /* Writes the record of a run that has ended, as job_store_end_run(), with its outbox. */
+    /* Writes the record of a run that has ended, like job_store_end_run(), together with its
+     * outbox: the call-backs and `after` jobs that are still to be delivered. */
     void (*store_end)(struct node *n, struct scope *scope, const struct run *run,
                       job_store_run_fn *fn, void *arg);
     /* Adds a call-back to a document. url and secret ("": unsigned) are untrusted input. Returns 0,
@@ -71,8 +72,8 @@ struct runs_submit_args {
      * request with the same idempotency key. */
     uint8_t request_hash[32];
 };
-/* Responds when the run is durable. Everything that *submit points to is copied before this
- * returns. */
+/* Submits a new run, and responds when it is durable. Everything that *submit points to is copied
+ * before this returns. */
 void runs_submit(struct node *n, const struct runs_submit_args *submit, answer_run_fn *fn,
                  void *arg);
 /* Returns a deep copy of *submit, allocated in the scope. */
@@ -81,7 +82,8 @@ struct runs_submit_args *runs_submit_keep(struct scope *scope,
 /* Calls fn with this error. Like every response, that happens later, from the loop. */
 void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn *fn, void *arg);
 struct ulid runs_new_id(struct node *n, int64_t now_us);
-/* Responds with the run's record after the cancel, or with ANSWER_CONFLICT if the run has ended. */
+/* Cancels a run. Responds with its record after the cancel, or with ANSWER_CONFLICT if the run has
+ * ended. */
 void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 /* Starts a new attempt of a run that ended without success. With `current` it uses the job's
  * current revision and the image that its tag names now. Without `current`, this function and
@@ -93,7 +95,7 @@ struct runs_again_args {
     struct caller caller;
     uint64_t delay_ms;
     bool current;
-    /* For a debug run. */
+    /* The next three fields are only for a debug run, which runs a shell or another command. */
     enum run_debug debug;
     const struct json *command; /* NULL: a shell */
     struct str term;
@@ -114,8 +116,9 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
                            const struct job *base, struct job_problems *problems,
                            struct answer_error *ret);
 
-/* Returns -EBUSY while a member is below the protocol level that a document needs
- * (job_level_raise()); e then names the field and the members. */
+/* Checks that all members understand a document. Returns -EBUSY while a member is below the
+ * protocol level that the document needs (job_level_raise()); e then names the field and the
+ * members. */
 struct job_level;
 int runs_level_check(const struct node *n, const struct job_level *needed, struct err *e);
 /* Are all members at this protocol level or above? */
@@ -174,13 +177,13 @@ bool runs_paused(const struct node *n, const char *job);
 /* Pauses or resumes one batch that this node owns. Responds with the batch. */
 void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,
                       answer_run_fn *fn, void *arg);
-/* `run`: a batch, or one of its runs */
+/* Is this batch, or the batch that this run belongs to, paused? */
 bool runs_batch_paused(const struct node *n, const struct run *run);
 
 /* ---- uv_quota.c ---- */
 
-/* `document` has the format of quota_parse(). Both functions respond with {} when the change is
- * durable. */
+/* These set and delete the quota for the jobs whose names begin with `prefix`. `document` has the
+ * format of quota_parse(). Both respond with {} when the change is durable. */
 void runs_quota_put(struct node *n, const char *prefix, struct str document, answer_text_fn *fn,
                     void *arg);
 void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, void *arg);
@@ -198,9 +201,9 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
 
 /* ---- uv_overlap.c: for schedules with `overlap` ---- */
 
-/* Status 0: the schedule may fire, and counts as having a run until the scope ends. -EBUSY: some
- * node has an unfinished run of the schedule. -ETIMEDOUT: the job's coordinator has not responded.
- */
+/* Receives the result of runs_overlap_ask(). Status 0: the schedule may fire, and counts as having
+ * a run until the scope ends. -EBUSY: some node has an unfinished run of the schedule. -ETIMEDOUT:
+ * the job's coordinator has not responded. */
 typedef void runs_overlap_fn(void *arg, int status);
 /* Asks the job's coordinator whether the schedule may fire. With `replace`, the schedule's
  * unfinished runs are cancelled, and the status is never -EBUSY. */
@@ -270,12 +273,12 @@ int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t 
 enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid id,
                                    uint32_t attempt, struct str file, uint64_t bytes,
                                    struct answer_error *ret);
-/* Stores such a file after its upload. spool_name is a durable file in spool/, which is always
- * moved or removed. Returns 0 or -Exxx. */
+/* Stores an attempt's file that runs_peer_may_put() has allowed, after its upload. spool_name is a
+ * durable file in spool/, which is always moved or removed. Returns 0 or -Exxx. */
 int runs_peer_put(struct node *n, struct str from, struct ulid id, uint32_t attempt,
                   struct str file, const char *spool_name);
-/* The same two steps for a replica's file that arrives ahead of its record: "payload", "stdout", ….
- */
+/* Like runs_peer_may_put() and runs_peer_put(), these allow and store an upload, but of a replica's
+ * file that arrives ahead of its record: "payload", "stdout" and so on. */
 enum answer_code runs_peer_may_replicate(struct node *n, struct str file, uint64_t bytes,
                                          struct answer_error *ret);
 int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,
@@ -284,8 +287,8 @@ int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, stru
 /* ---- the queue as a whole ---- */
 
 struct job_core *runs_queue(const struct node *n); /* for read-only use */
-/* While draining, the node accepts no new runs. Waiting runs go to other nodes, and running ones
- * continue. */
+/* Starts or ends draining. While draining, the node accepts no new runs. Waiting runs go to other
+ * nodes, and running ones continue. */
 void runs_set_draining(struct node *n, bool draining);
 /* These append metrics: the demand gauges for autoscalers, and the counter for claims of keys. */
 void runs_demand_metrics(struct node *n, struct buf *out);
@@ -301,7 +304,7 @@ void runs_leave(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *
 struct runs_leave_progress {
     bool leaving;
     bool ended; /* the call-back of runs_leave() was called */
-    bool safe;  /* it has ended, and nothing depends on this node */
+    bool safe;  /* the leave has ended, and nothing depends on this node */
     uint64_t unfinished_runs, ended_runs, images;
     uint64_t replicas; /* replicas of other nodes' runs that have no replacement yet */
 };

@@ -70,13 +70,14 @@ struct runs {
         struct list list;
         struct map by_run;
         size_t pending; /* entries of ended runs that are still to be sent */
-        bool changed;   /* the replica loop has to walk the store again */
-        /* Replication does not call the queue or the failover directly. It uses these hooks: */
-        void (*on_event)(struct node *n, struct job_event *ev); /* gets STORED and REPLICA_NODES */
+        bool changed;   /* uv_repair.c has to check the replicas of the stored runs again */
+        /* Replication does not call the queue or the failover directly. It uses these hooks.
+         * on_event passes JOB_EV_STORED and JOB_EV_REPLICA_NODES to the queue. */
+        void (*on_event)(struct node *n, struct job_event *ev);
         /* a replica node has refused a record, because its record `stands` wins */
         void (*on_refused)(struct node *n, const struct run *stands);
-        /* The failover depends on the code that handles cancels, so that code calls it through
-         * these: */
+        /* uv_failover.c depends on the code that handles cancels, so that code calls uv_failover.c
+         * through these two hooks: */
         void (*take_over)(struct node *n, struct ulid id);
         bool (*is_taking_over)(const struct node *n, struct ulid id);
     } copies;
@@ -121,7 +122,8 @@ struct runs_outcome {
     bool ask_absent;          /* as in struct runs_effects */
     bool recall; /* the accepted attempt is no longer wanted, so cancel it at the peer */
 };
-/* fills in the times of *ev */
+/* Passes one event to the core, and carries out the effects. Sets the current times in *ev first.
+ */
 struct runs_outcome runs_step(struct node *n, struct runs_event *ev);
 void runs_step_job(struct node *n, struct job_event *ev);
 void runs_settle_later(struct node *n);
@@ -137,18 +139,23 @@ void runs_capacity_publish(struct node *n);
 /* -- uv_pause.c -- */
 int runs_pause_start(struct node *n);
 void runs_pause_ended(struct node *n, const struct run *run);
-void runs_pause_say(const struct node *n, struct run *run); /* puts a pause into run->detail */
-void runs_pause_drop(struct node *n, const char *job);      /* call when the job was deleted */
+/* If the run's job or batch is paused, says so in run->detail. */
+void runs_pause_say(const struct node *n, struct run *run);
+/* Removes the pause of a job that was deleted. */
+void runs_pause_drop(struct node *n, const char *job);
 
 /* -- uv_batch.c -- */
 void runs_batches_init(struct node *n);
 void runs_batches_tick(struct node *n);
-void runs_batch_place(struct node *n, const struct run *run); /* JOB_FX_PLACE */
+/* Handles JOB_FX_PLACE for a batch: starts it on this node. */
+void runs_batch_place(struct node *n, const struct run *run);
 /* resumes a batch after a restart or a failover */
 void runs_batch_recover(struct node *n, const struct run *run);
-bool runs_batch_stop(struct node *n, struct ulid id); /* returns false if there is no such batch */
+/* Cancels an active batch and its runs. Returns false if there is no such batch. */
+bool runs_batch_stop(struct node *n, struct ulid id);
 void runs_batch_let_go(struct node *n, struct ulid id);
-/* For uv_demand.c: these add the batch lines that are not runs yet, and the runs being placed. */
+/* The two functions below add to the demand for autoscalers (uv_demand.c): the batch lines that are
+ * not runs yet, and the runs that are being placed. */
 struct job_demand;
 void runs_batches_demand(struct node *n, struct job_demand *d);
 void runs_place_demand(const struct node *n, struct job_demand *d);
@@ -208,7 +215,8 @@ bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt);
 /* Call at a start, before JOB_EV_RECOVERED. Tracks the run's attempt if the store says that it is
  * on a peer. */
 void runs_remote_recover(struct node *n, const struct run *run);
-void runs_remote_ended(struct node *n, const struct run *run); /* JOB_FX_ENDED */
+/* Handles JOB_FX_ENDED: tells the executors that wait for it that the run's end is durable. */
+void runs_remote_ended(struct node *n, const struct run *run);
 void runs_remote_peer_gone(struct node *n, const char *peer);
 void runs_remote_tick(struct node *n);
 void runs_remote_forget(struct node *n, const void *arg);
@@ -220,8 +228,8 @@ void runs_remote_adopt(struct node *n, const struct run *run);
 void runs_remote_drop(struct node *n, struct ulid id);
 
 /* -- uv_locate.c -- */
-/* `name` is the node to ask about the run: "" for this node, NULL if no node has the run. `run` is
- * the best record that was found, or NULL. */
+/* Receives the result of runs_locate(). `name` is the node to ask about the run: "" for this node,
+ * NULL if no node has the run. `run` is the best record that was found, or NULL. */
 typedef void runs_locate_fn(void *arg, const char *name, const struct run *run);
 /* Finds the node that has a run. With `far`, all members are asked if this node has no record. */
 void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, runs_locate_fn *fn,
@@ -234,7 +242,8 @@ void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, r
 /* Is this node in a cluster whose nodes it may not all know yet, because it has just started or a
  * peer has just gone? */
 bool runs_await_nodes(struct node *n);
-#define RUNS_ACCEPTING "accepting" /* an owner's response to POST /v1/peer/where */
+/* An owner's response to POST /v1/peer/where while it has neither accepted nor refused the run. */
+#define RUNS_ACCEPTING "accepting"
 
 /* -- uv_claim.c -- */
 /* The result of claiming a key:
@@ -244,8 +253,8 @@ bool runs_await_nodes(struct node *n);
  *   ANSWER_KEY_IN_FLIGHT  the key is claimed for a run that cannot be found yet
  *   ANSWER_STARTING       no arbiter could be reached */
 typedef void runs_claim_fn(void *arg, enum answer_code code, const struct run *run);
-/* Claims a key in the whole cluster. Returns false, and does not call fn, if this node is alone:
- * then its own store knows all keys. */
+/* Claims an idempotency or event key for `run` in the whole cluster. Returns false, and does not
+ * call fn, if this node is alone: then its own store knows all keys. */
 bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
                 const uint8_t hash[32], runs_claim_fn *fn, void *arg);
 void runs_claim_drop(struct node *n, struct str key, struct ulid run);
@@ -254,22 +263,24 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run);
 void runs_claims_init(struct node *n);
 void runs_claims_tick(struct node *n);
 void runs_claims_member_came(struct node *n);
-/* Do the arbiters of the current roster have every key that this node knows? */
+/* Has every claimed key that this node knows reached its arbiters, the nodes that the current
+ * roster names to record that key? */
 bool runs_claims_are_placed(struct node *n);
 
 /* -- uv_waits.c -- */
 /* Returns what a queued run waits for. If that is a limit, dst gets a sentence; otherwise "". */
 enum run_waits runs_waits_why(const struct node *n, const struct run *run,
                               char dst[RUN_DETAIL_CAP]);
-/* fills in waits_for and detail for a client */
+/* Fills in a queued run's waits_for and detail, before its record is sent to a client. */
 void runs_waits_say(const struct node *n, struct run *run);
 
 /* -- uv_quota.c: limits that all jobs with a prefix share -- */
-struct job_amount runs_quota_most(const struct node *n, const char *job); /* QUOTA_NONE: no limit */
+/* Returns the limits of the job's quota on active runs, memory and disk; QUOTA_NONE: no limit. */
+struct job_amount runs_quota_most(const struct node *n, const char *job);
 /* Caps a learned memory limit (one that no document set) at the quota and at sandbox.memory_max. */
 void runs_quota_size(const struct node *n, struct run *run);
-/* Does the run need more than its whole quota? Has the job's quota reached its limit of waiting
- * runs? If so, these write a sentence into dst. */
+/* The first function says whether the run needs more than its whole quota, the second whether the
+ * job's quota has reached its limit of waiting runs. If so, they write a sentence into dst. */
 bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP]);
 bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETAIL_CAP]);
 

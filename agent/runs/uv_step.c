@@ -27,9 +27,11 @@ struct writing {
     struct node *node;
     struct ulid id;
     uint64_t seq;
-    /* for an end with output files here, which are synced before the record is written */
+    /* Set if the run has ended with output files here, which are synced before the record is
+     * written. */
     struct sync_job *sync;
-    struct run *run; /* for an end or a requested retry: the record to replicate after the write */
+    /* Set if the run has ended, or a user retries it: the record to replicate after the write. */
+    struct run *run;
 };
 
 static void on_written(void *arg, int status)
@@ -56,7 +58,8 @@ static void on_end_written(void *arg, int status, const struct run *run, const s
     on_written(w, status);
 }
 
-/* If the run was retried meanwhile, its outbox is replicated with its next end instead. */
+/* Sends an ended run's record, whose outbox has changed, to its replica nodes. If the run was
+ * retried meanwhile, its outbox is replicated when it ends again instead. */
 void runs_outbox_changed(struct node *n, const struct run *run, bool with_output)
 {
     if (run_is_ended(run)) {
@@ -78,8 +81,8 @@ static void sync_work(void *p)
     }
 }
 
-/* If the node closes before this write, the next start recovers the end from the attempt's exit
- * record. */
+/* Writes the final record of an ended run. If the node closes before this write, the next start
+ * recovers the result from the attempt's exit record. */
 static void store_end(void *arg)
 {
     struct writing *w = arg;
@@ -99,7 +102,8 @@ static bool wrote_files(const struct node *n, const struct run *run)
            base_is_self(n, str_of(run->node)) && job_bodies_peek(n->dirs.rows, row, NULL) != 0;
 }
 
-/* uv_retry.c has just put the run's new document into the cache. */
+/* Writes the record of a run that is retried with another revision of its job, together with the
+ * new document, which uv_retry.c has just put into the cache. */
 static void store_revised(struct writing *w, const struct job_effect *fx)
 {
     struct doc *doc = runs_doc(w->node, w->id);
@@ -114,8 +118,8 @@ static void store_revised(struct writing *w, const struct job_effect *fx)
 
 static void store(struct node *n, const struct job_effect *fx)
 {
-    /* A replica node never takes back an end or a new epoch. So these are replicated only after
-     * they are durable on this node. */
+    /* A replica node never undoes a record that ends the run or begins a new epoch. So such records
+     * are replicated only after they are durable on this node. */
     bool is_final = fx->seq != 0 && (run_is_ended(fx->run) || fx->former != NULL);
 
     if (fx->accept) {

@@ -248,8 +248,8 @@ static void placeable(struct request *r)
     }
 }
 
-/* Sizes the run only now, because its learned size depends on its variant, and so on the image's
- * digest. */
+/* Continues a submit whose image digest is known. The run's learned limits are set only now,
+ * because they are learned per variant of the job, and the variant depends on that digest. */
 static void image_found(struct request *r)
 {
     learn_size(r->node, &r->run);
@@ -289,7 +289,8 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
         if (!str_starts(str_of(said.text), "image '")) {
             (void)err_prefix(&said, "image '%s'", r->run.image);
         }
-        /* Pool: each waiter for a pull is an API request, and those are shared by prefix. */
+        /* Pool: requests that wait for a pull. Each of them is an API request, and the API gives
+         * each tenant a share of those. */
         request_fail(r,
                      busy                ? ANSWER_QUEUE_FULL
                      : status == -ENOMEM ? ANSWER_INTERNAL
@@ -377,8 +378,8 @@ static void add_delivery(struct request *r, struct str delivery)
     }
 }
 
-/* Chooses the part of the job's learned profile that the run belongs to, from a header or from a
- * small payload. */
+/* Sets the run's profile key, the value by which the job's measurements are kept apart. It comes
+ * from a request header or from a small payload. */
 static void choose_profile(struct request *r)
 {
     struct node *n = r->node;
@@ -533,7 +534,7 @@ static struct waiting_submit *waiting_new(struct request *r, const struct runs_s
     struct waiting_submit *h = base_alloc(scope_of(r), sizeof *h, NULL);
     struct runs_submit_args rest = *s;
 
-    rest.payload = STR(""); /* the request has its own copy of these */
+    rest.payload = STR(""); /* the request has its own copy of the payload and the cause */
     rest.cause = (struct run_cause){ .end = NULL };
     h->request = r;
     h->submit = runs_submit_keep(scope_of(r), &rest);
@@ -561,7 +562,8 @@ static void with_job(struct request *r, const struct runs_submit_args *s)
     }
 }
 
-/* `doc` is NULL if the job could not be read; `status` then says why. */
+/* Continues a submit that has waited for its job's document, or fails it. `doc` is NULL if the job
+ * could not be read; `status` then says why. */
 static void go_on_with(struct waiting_submit *h, int status, struct doc *doc)
 {
     struct request *r = h->request;
@@ -675,7 +677,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
             base_out_of_memory("a call-back");
         }
         if (str_copy(r->callback_secret, sizeof r->callback_secret, s->callback_secret) != 0) {
-            /* no secret has this name */
+            /* The name is too long. Use one that no secret can have. */
             (void)str_copy(r->callback_secret, sizeof r->callback_secret, STR("/"));
         }
     }
@@ -745,7 +747,8 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     r->run.attempt = attempt;
     r->run.epoch = batch->epoch;
     r->run.ends_stand = batch->ends_stand;
-    /* so that this record wins over every earlier record of this line */
+    /* Count the earlier attempts as retries, so that this record wins over every earlier record of
+     * this run at the replica nodes. */
     r->run.user_retries = (uint16_t)(attempt - 1);
     r->run.owner = batch->owner;
     r->run.trigger = batch->trigger;
@@ -784,8 +787,9 @@ static void on_accepted(void *arg, int status, bool replayed, const struct run *
     if (r != NULL && status == -EEXIST) {
         r->key_reused = true;
     }
-    /* For a replayed submit nothing was written, and -EEXIST makes the queue forget the new run.
-     * Otherwise STORED follows when the replica nodes have the run too. */
+    /* If the submit repeats an earlier one with the same idempotency key, nothing was written, and
+     * -EEXIST makes the queue forget the new run. Otherwise JOB_EV_STORED follows when the replica
+     * nodes have the run too. */
     runs_replication_accepted(a.node, a.id, replayed ? -EEXIST : status);
 }
 

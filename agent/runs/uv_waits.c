@@ -25,8 +25,8 @@ static const char *node_name(const struct node *n, uint32_t id)
     return name != NULL ? name : "?";
 }
 
-/* Mentions a missing node whose lease is still running, because its attempts may be what fills the
- * limit. */
+/* Appends to `out` a remark about a missing node whose lease (cluster.lease) has not expired yet,
+ * if there is one. Its attempts still count, and may be what fills the limit. */
 static void add_silent_node(const struct node *n, struct buf *out)
 {
     const uint64_t lease_ms = n->settings.cluster.lease_ms;

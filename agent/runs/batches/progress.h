@@ -21,7 +21,7 @@ struct progress {
     bool stopped;  /* no further run may begin */
 };
 
-/* Returns 0 or -ENOMEM. */
+/* Sets up *p for a batch of `len` runs, none of which exists yet. Returns 0 or -ENOMEM. */
 int progress_init(struct progress *p, uint32_t len, const struct batch_rules *rules);
 void progress_release(struct progress *p);
 void progress_set(struct progress *p, uint32_t index, uint8_t state);

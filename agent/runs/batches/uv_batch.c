@@ -58,15 +58,17 @@ struct runs_batch {
     bool cancelled;  /* the batch was cancelled, so its runs have to end */
     bool swept;      /* its live runs were sent a cancel */
     bool ended;      /* all its runs have ended */
-    bool followed;   /* the submit of the job in its rule `then` is finished */
-    uint32_t tried;  /* the highest attempt number among its runs that are to be retried */
-    /* a MISSING run below this index is a retry that has to be created from its line again */
+    /* the job that the batch's rule `then` names has been submitted, or was refused for good */
+    bool followed;
+    uint32_t tried; /* the highest attempt number among its runs that are to be retried */
+    /* A run below this index that is PROGRESS_MISSING is a retry, and has to be created from its
+     * line again. */
     uint32_t anew;
     uint64_t pause_ms;
     uint64_t check_ms; /* when to check next for runs that have left the queue unnoticed */
     bool checking;
     struct progress progress;
-    struct doc *doc; /* the document for its runs, before each line's options */
+    struct doc *doc; /* the document for the batch's runs, before each line's options are applied */
     bool differs;    /* doc differs from the job's document */
     uint32_t first;  /* index of the line in v[0] */
     uint32_t len;
@@ -121,7 +123,8 @@ static void batch_unlink(void *arg)
 
     list_remove(&b->link);
     if (b->ended && !b->followed) {
-        runs_requests_forget(n, b); /* its `then` submit must not call back */
+        /* a pending submit of the job in the rule `then` must not call back into this batch */
+        runs_requests_forget(n, b);
     }
     if (list_empty(&n->runs->batches.list)) {
         n->runs->batches.watch = watch_end(n->runs->batches.watch);
@@ -135,7 +138,7 @@ static void soon(struct runs_batch *b)
     scope_defer_post(scope_of(b), &b->go, go, b);
 }
 
-/* ---- the end ---- */
+/* ---- ending the batch ---- */
 
 static void report(struct runs_batch *b, enum run_reason why, const char *detail)
 {
@@ -210,7 +213,7 @@ static void over(struct runs_batch *b)
     runs_submit(b->node, &s, on_then, b);
 }
 
-/* ---- its lines ---- */
+/* ---- reading the batch's lines, each of which describes one run ---- */
 
 static void lines_read(void *p)
 {
@@ -277,7 +280,7 @@ static const struct line_run *line_of(struct runs_batch *b, uint32_t index)
     return NULL;
 }
 
-/* ---- its runs ---- */
+/* ---- creating and cancelling the batch's runs ---- */
 
 struct asked {
     struct scope_hook forget;
@@ -301,8 +304,8 @@ static void on_made(void *arg, const struct answer_error *error, const struct ru
     (void)scope_free(arg);
     b->making--;
     if (error != NULL && error->code == ANSWER_UNKNOWN_RUN && a.otherwise == PROGRESS_AGAIN) {
-        /* The run ended under an earlier owner. Its replica has no payload any more, so create the
-         * run from its line again. */
+        /* The run to retry ended under an earlier owner. Its replica here has no payload any more,
+         * so create the run from its line again. */
         progress_set(&b->progress, a.index, PROGRESS_MISSING);
         b->anew = a.index < b->anew ? b->anew : a.index + 1;
     } else if (error != NULL) {
@@ -347,8 +350,9 @@ static void sweep(struct runs_batch *b)
     }
 }
 
-/* Feeding pauses after a refusal. A refused line is submitted again under the same id, so its old
- * payload must be removed before the new one is written. */
+/* Must the batch wait before it submits more runs? It waits for a moment after a run was refused,
+ * and until refused runs are deleted: a refused line is submitted again under the same id, so its
+ * old payload must be removed before the new one is written. */
 static bool is_paused(const struct runs_batch *b)
 {
     return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0;
@@ -391,9 +395,10 @@ static void on_changed(void *arg, const struct run *run)
 
 /* ---- runs whose end this batch has missed ---- */
 
-/* Has a live run left the queue unnoticed? It may have ended while the store was being read, or on
- * another node that took it over first. Nothing counts as lost during a submit or retry: such a run
- * is not in the queue yet, and the store has its former end. */
+/* Has a run that this batch still counts as live left the queue unnoticed? It may have ended while
+ * the store was being read, or on another node that took it over first. Always false while a submit
+ * or retry is in flight: that run is not in the queue yet, and the store may still have the end of
+ * its previous attempt. */
 static bool is_lost(const struct runs_batch *b, uint32_t index)
 {
     uint8_t state = b->progress.states[index];
@@ -524,8 +529,8 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         job_store_get_job(b->node->store, scope_of(b), str_of(run->job), run->revision, on_job, b));
 }
 
-/* Marks the batch as running. It needs no slot, so the queue treats it like a run on another node.
- */
+/* Marks the batch as running, and returns false if the queue no longer lets it run. A batch needs
+ * no slot, so the queue treats it like a run on another node. */
 static bool place(struct runs_batch *b)
 {
     struct node *n = b->node;
@@ -642,8 +647,9 @@ static int demand_has(const struct runs_batch *b, uint32_t index, struct run *re
                                      ret);
 }
 
-/* Adds the lines that are not runs yet. Each counts like the newest waiting run: with its size and
- * its requirement, and not at all if a delay or a limit holds that run back. */
+/* Adds to the demand `d` the batch's lines that are not runs yet. Each counts like the batch's
+ * newest waiting run: with its size and its requirement, and not at all if a delay or a limit holds
+ * that run back. */
 static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
 {
     const uint32_t ahead = b->progress.counts[RUN_QUEUED] != 0 ? progress_ahead(&b->progress) : 0;
@@ -658,8 +664,8 @@ static void demand_add_lines(struct runs_batch *b, struct job_demand *d)
     }
 }
 
-/* Subtracts the queued runs of a paused batch. The queue counts them, because it learns of the
- * pause only when one of them has its turn. */
+/* Subtracts the queued runs of a paused batch from the demand `d`. The queue has counted them,
+ * because it learns of the pause only when one of them has its turn. */
 static void demand_subtract_runs(const struct runs_batch *b, struct job_demand *d)
 {
     struct run run;

@@ -26,7 +26,7 @@ struct taking {
     char kept[64]; /* name of the normalized file in spool/ */
     enum runs_batch_form form;
     bool is_caller; /* the client may set only the options that the job's `callers` allows */
-    bool has_rules; /* rules were given outside the body, or in its first line */
+    bool has_rules; /* the batch's rules were given, either outside the body or in its first line */
     struct batch_rules rules;
     struct settings settings;
     struct job *job;
@@ -222,7 +222,8 @@ static void take_work(void *p)
 
 /* ---- on the loop ---- */
 
-/* Writes the options for all runs (`said`) into `text`, together with the labels from the rules. */
+/* Writes the JSON options that apply to all runs of the batch (`said`) into `text`, together with
+ * the labels from the batch's rules. */
 static void add_labels(const struct taking *t, struct str said, struct buf *text)
 {
     AUTO_JSON struct json_doc *doc = NULL;

@@ -1,6 +1,7 @@
-/* Drives the lease core (agent/lease). It feeds the core the members, the queue's permits and the
- * attempts on this machine, sends the core's reports to their coordinators (POST /v1/peer/lease),
- * and passes the verdicts to the queue. */
+/* Drives the lease core (agent/lease), which grants attempts their permits to start under
+ * cluster-wide limits. This file feeds the core the members, the queue's requests for permits and
+ * the attempts on this machine. It sends the core's reports to the nodes that coordinate the jobs
+ * (POST /v1/peer/lease), and passes their verdicts to the queue. */
 #include <errno.h>
 
 #include "agent/cluster/uv_roster.h"
@@ -98,7 +99,8 @@ void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lo
     }
 }
 
-/* Returns the lease core with its clock updated, for a query that changes no ticket. */
+/* Returns the lease core with its clock updated. Unlike runs_lease() it schedules no report, so the
+ * caller may only read. */
 static const struct lease *ticked(struct node *n)
 {
     lease_tick(n->runs->leases->core, loop_now_ms(n->loop));
@@ -159,7 +161,8 @@ static void observe(struct runs_leases *x)
         }
         use.amount.memory_bytes += here.grown_bytes;
         runs_lease_asked(lease_observe(x->core, &use, here.running));
-        if (here.running) { /* the attempt may have started before its job had limits */
+        /* Mark it as started long ago: the attempt may have started before its job had limits. */
+        if (here.running) {
             runs_lease_asked(lease_started(x->core, &use, LEASE_LONG_AGO_MS));
         }
     }
@@ -243,8 +246,8 @@ void runs_asked_for_permits(struct node *n, struct query *q, struct str from, st
     }
 }
 
-/* Does this node know all members, and does it have a ticket for every attempt that it has started?
- */
+/* May the lease core begin its work? Only when this node knows all members, and the core has a
+ * record (ticket) of every attempt that this node has started. */
 static bool is_ready(struct node *n)
 {
     const uint64_t age_ms = loop_now_ms(n->loop) - n->started_ms;

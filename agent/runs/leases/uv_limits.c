@@ -8,8 +8,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* After a change of limits, other members get the row and recent starts reach the store within this
- * time. */
+/* Within this time after a job's limits have changed, the other members get the job's row, and the
+ * records of recently started attempts reach the store. */
 enum { SETTLE_MS = 100 };
 
 /* A job whose document has a limit. */
@@ -18,7 +18,7 @@ struct limited {
     struct lease_limit limits[LEASE_SCOPES];
     struct buf schedules; /* names of the schedules with an `overlap`, each terminated by a NUL */
     struct list unread;   /* in runs_limits.unread */
-    /* in runs_limits.deleted: a deleted job's remaining runs keep its limits */
+    /* link in runs_limits.deleted once the job is deleted: its remaining runs keep its limits */
     struct list deleted;
 };
 
@@ -100,7 +100,8 @@ static uint32_t longest_period_ms(const struct limited *x)
 
 static void read_next(void *arg);
 
-/* Counts the stored starts in the rates, except those of live members, which report their own. */
+/* Counts the attempt starts that were read from the store against their jobs' rate limits. Skips
+ * the runs of live members, which report their own starts. */
 static void on_starts(void *arg, int status, const struct job_start *v, size_t len)
 {
     struct runs_limits *all = arg;
@@ -125,7 +126,8 @@ static void on_starts(void *arg, int status, const struct job_start *v, size_t l
     read_next(all);
 }
 
-/* One pass over the store serves all jobs with the same period. */
+/* Reads past attempt starts from the store for the next jobs in `unread`. One pass over the store
+ * serves all jobs whose rate limits have the same period. */
 static void read_next(void *arg)
 {
     struct runs_limits *all = arg;
@@ -198,7 +200,8 @@ static void changed(struct node *n, const char *job)
     if (ev.limits == 0) {
         lease_job_drop(runs_lease(n), job);
     }
-    /* a schedule's tickets stay, and may move to another coordinator */
+    /* Needed even without limits: the lease core keeps its records (tickets) for a schedule's
+     * `overlap`, and they may move to another coordinator. */
     lease_job_changed(runs_lease(n), &spec, true);
     if (ev.limits != 0) {
         while (job_core_each_active(queue_of(n), job, &pos, &run)) {
@@ -217,8 +220,8 @@ static void quota_changed(struct node *n, const char *prefix)
     struct job_job_counts queued;
     const char *job;
 
-    /* The prefix itself is listed too. It stands for the jobs whose runs are only on other members.
-     */
+    /* Collect the names of the jobs to notify. The prefix itself is listed too: it stands for the
+     * jobs whose runs are only on other members. */
     (void)buf_add(&names, prefix, strlen(prefix) + 1);
     for (const void *pos = NULL; job_core_each(queue_of(n), &pos, &queued);) {
         (void)buf_add(&names, queued.job, strlen(queued.job) + 1);
@@ -328,7 +331,9 @@ static bool take_row(struct node *n, const struct table_row_view *row)
         read_later(n->runs->limits, x);
     }
     forget_if_unlimited(n, x);
-    if (differs && !has_past) { /* a deleted job of the same name may have left tickets */
+    /* The job is new, but the lease core may still have records of a deleted job of the same name.
+     */
+    if (differs && !has_past) {
         struct lease_job spec;
         char name[RUN_JOB_CAP];
         (void)str_copy(name, sizeof name, row->key);
@@ -377,7 +382,7 @@ int runs_limits_start(struct node *n)
 
     n->runs->limits = all;
     all->node = n;
-    /* the shared table limits the number of jobs */
+    /* no size limit here: the shared table limits the number of jobs */
     map_init(&all->jobs, SIZE_MAX, sys_random_u64(), sys_random_u64());
     list_init(&all->unread);
     list_init(&all->deleted);

@@ -27,10 +27,11 @@ unsigned runs_limits_of(const struct node *n, const char *job, const struct run 
 /* Returns the name of the schedule that fired the run, if that schedule has an `overlap`; otherwise
  * "". The result is valid until the job's document changes. */
 const char *runs_limits_schedule(const struct node *n, const struct run *run);
-/* Call when a member has gone. Reads the starts of its runs from the replicas here, so that rates
- * keep counting them. */
+/* Reads past attempt starts from this node's store, including its replicas, so that rate limits
+ * keep counting the runs of a member that has gone. Call it when a member has gone. */
 void runs_limits_read_starts(struct node *n);
-/* Returns false just after a change of limits, and while starts are being read from the store. */
+/* Are the limits ready to be enforced? False just after they have changed, and while past attempt
+ * starts are being read from the store. */
 bool runs_limits_are_settled(const struct node *n);
 
 /* -- uv_quota.c -- */
@@ -40,7 +41,8 @@ void runs_quota_tick(struct node *n);
 /* Returns the prefix of the job's quota and gets its limits. Returns NULL if the job has no quota.
  */
 const char *runs_quota_of(const struct node *n, const char *job, struct quota *ret_most);
-/* cluster-wide, from the members' rows */
+/* Returns how much of the job's quota is in use in the whole cluster, according to the members'
+ * rows. */
 struct quota runs_quota_used(const struct node *n, const char *job);
 
 /* -- uv_lease.c -- */
@@ -54,9 +56,10 @@ struct runs_leases {
      */
     uint64_t stop_ms;
     bool observe;        /* rescan this node's attempts before the next report */
-    struct list firings; /* uv_overlap.c */
-    /* These are pointers because the files that implement them call uv_lease.c themselves. */
-    void (*on_event)(struct node *n, struct job_event *ev); /* gets PERMIT and LIMITS */
+    struct list firings; /* uv_overlap.c: schedules that wait for a verdict before they fire */
+    /* Hooks into other files. They are function pointers because those files call uv_lease.c
+     * themselves. on_event passes JOB_EV_PERMIT and JOB_EV_LIMITS to the queue. */
+    void (*on_event)(struct node *n, struct job_event *ev);
     bool (*has_failed_over)(struct node *n, const struct member *m);
     void (*overlap_news)(struct node *n, struct lease_id id, enum lease_verdict verdict);
     void (*read_starts)(struct node *n);
@@ -71,13 +74,14 @@ struct lease *runs_lease(struct node *n);
  * outlive *ret. Returns the same flags as runs_limits_of(). */
 unsigned runs_lease_use(const struct node *n, const struct run *run, struct lease_job *job,
                         struct lease_use *ret);
-void runs_lease_permit(struct node *n, const struct job_effect *fx); /* JOB_FX_PERMIT */
+/* Carries out the queue's effect JOB_FX_PERMIT: requests, holds or returns an attempt's permit. */
+void runs_lease_permit(struct node *n, const struct job_effect *fx);
 void runs_lease_hold(struct node *n, const struct run *run, bool started);
 /* Counts the attempt's start in its job's rates. Both its owner and its executor report the start.
  */
 void runs_lease_started(struct node *n, const struct run *run);
-/* Keeps counting an attempt that may still be running on node `where`, which has not reported its
- * end. */
+/* Keeps counting an attempt against its job's limits while it may still be running on node `where`,
+ * which has not reported its end. */
 void runs_lease_doubt(struct node *n, const struct run *run, const char *where);
 /* Keeps a run's starts counted in rates after a failover. `replica` is the record from before the
  * failover. The previous attempt's start always counts. With is_lost the current attempt counts
@@ -105,8 +109,8 @@ void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict ve
 /* -- uv_replaced.c -- */
 void runs_replaced_init(struct node *n);
 void runs_replaced_tick(struct node *n);
-/* Call when the job's limits have changed. Attempts that were given up on a silent node count in
- * the new limits until their leases end. */
+/* Makes the attempts that were given up on an unreachable node count against the job's new limits,
+ * until their leases end. Call it when the job's limits have changed. */
 void runs_replaced_recount(struct node *n, const struct lease_job *job);
 /* Gives up the run's attempt although node `where` has not reported its end. The attempt keeps its
  * permit for cluster.lease, and is cancelled when that node is reachable again. */

@@ -29,10 +29,11 @@ static const char *id_text(uint32_t id, char dst[JOB_ID_CAP])
     return dst;
 }
 
-/* ---- the usage of old members ---- */
+/* ---- what members of release 0.3.0 use of the limits ---- */
 
-/* Reports an old member's usage as one ticket. Every newer member derives the same ticket id, so
- * that the coordinator counts the amount once. */
+/* Reports what a member of release 0.3.0 uses of a limit to the lease core, as if it were one
+ * attempt. Every newer member derives the same id for it, so that the coordinator counts the amount
+ * once. */
 static void observe(struct lease *l, const struct member *m, const struct lease_job *job,
                     struct lease_amount amount)
 {
@@ -42,7 +43,7 @@ static void observe(struct lease *l, const struct member *m, const struct lease_
     memcpy(use.id.run.b + sizeof name, &name, sizeof name);
     if (amount.runs != 0 && amount.runs <= RUNS_MAX) {
         runs_lease_asked(lease_observe(l, &use, false));
-        /* too old to count in any rate */
+        /* Date its start so far back that it counts against no rate limit. */
         runs_lease_asked(lease_started(l, &use, LEASE_LONG_AGO_MS));
     }
 }
@@ -133,7 +134,7 @@ void runs_limits_old_tick(struct node *n)
     }
 }
 
-/* ---- requests of old members ---- */
+/* ---- requests from members of release 0.3.0 ---- */
 
 static const struct json *question(struct query *q, struct str body, struct json_doc **doc)
 {
@@ -156,8 +157,8 @@ void runs_asked_for_places(struct node *n, struct query *q, struct str from, str
     }
 }
 
-/* Grants starts under a rate. The member sends its starts of the last period, as pairs of "ms ago"
- * and a count. */
+/* Tells a member of release 0.3.0 how many attempts it may start under a rate limit. The member
+ * sends its starts of the last period, as pairs of "ms ago" and a count. */
 void runs_asked_for_starts(struct node *n, struct query *q, struct str from, struct str body)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -192,8 +193,9 @@ static struct job_amount amount_of(const struct json *v)
                                 json_count(v, "disk_bytes") };
 }
 
-/* The member's row may be older or newer than its request, so the amount has to fit the quota by
- * both. */
+/* Tells a member of release 0.3.0 whether a quota allows the amount that it wants. Its usage row in
+ * the shared table may be older or newer than its request, so the amount has to fit on top of both:
+ * what the request says it holds, and what the rows say is used. */
 void runs_asked_for_quota(struct node *n, struct query *q, struct str from, struct str body)
 {
     AUTO_JSON struct json_doc *doc = NULL;

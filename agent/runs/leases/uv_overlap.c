@@ -1,6 +1,9 @@
 /*
- * A schedule's `overlap`. The owner of each unfinished run of the schedule holds a lease ticket
- * with attempt number 0. Before a node fires the schedule, it requests such a ticket from the job's
+ * Enforces a schedule's `overlap`, which says what happens if the schedule fires while one of its
+ * earlier runs is unfinished.
+ *
+ * The owner of each unfinished run of the schedule holds a ticket (a record in agent/lease) with
+ * attempt number 0. Before a node fires the schedule, it requests such a ticket from the job's
  * coordinator. The verdict says whether an unfinished run exists anywhere; for `replace` the
  * coordinator makes the owners cancel those runs. The attempts of a schedule's runs take turns
  * (lease_use.schedule), so the new run starts only when the cancelled run has ended.

@@ -61,8 +61,8 @@ struct job_amount runs_quota_most(const struct node *n, const char *job)
     return x != NULL ? x->most.active : (struct job_amount){ QUOTA_NONE, QUOTA_NONE, QUOTA_NONE };
 }
 
-/* Adds the memory by which attempts on this node have grown. A run's owner counts only the limit
- * that the run started with. */
+/* Adds to each quota's usage the memory that attempts on this node have got beyond their initial
+ * limit. A run's owner counts only the limit that the run started with. */
 static void gather_grown(const struct node *n)
 {
     struct executor_attempt here;
@@ -223,8 +223,9 @@ static void use_notify(struct node *n, struct runs_quota *x)
     }
 }
 
-/* Kills grown attempts when their growth exceeds the quota's memory. The rows of other nodes may
- * still count ended runs, so an excess that depends on those rows has to last for STALE_ROWS_MS. */
+/* While the quota's memory is exceeded, kills attempts on this node that have grown beyond their
+ * initial memory limit. The rows of other nodes may still count ended runs, so an excess that
+ * depends on those rows has to last for STALE_ROWS_MS first. */
 static void enforce_memory(struct node *n, struct runs_quota *x)
 {
     const uint64_t most = x->most.active.memory_bytes;
@@ -366,8 +367,8 @@ int runs_quota_start(struct node *n, void (*changed)(struct node *n, const char 
     n->runs->quotas = all;
     all->changed = changed;
     list_init(&all->list);
-    /* Only the table limits their number: nodes that set quotas at the same time may exceed
-     * QUOTAS_MAX. */
+    /* The map is larger than QUOTAS_MAX, because nodes that set quotas at the same time may exceed
+     * that limit. Only the shared table's size bounds the number of quotas. */
     map_init(&all->by_prefix, RUNS_MAX, sys_random_u64(), sys_random_u64());
     while (table_next(table_core(n->table), &walk, &row)) {
         quota_take(n, &row);

@@ -42,7 +42,8 @@ const char *runs_absent_fit(const struct node *n, const struct route_request *re
             return absent.name;
         }
     }
-    /* A node that has just returned is alive before it has published its capabilities again. */
+    /* Also check the live members whose capabilities are unknown: a node that has just returned is
+     * alive before it has published them again. */
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct runs_peer peer = { .facts_len = 0 };

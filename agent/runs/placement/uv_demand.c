@@ -22,8 +22,8 @@ static void sample_write(struct buf *out, enum figure f, const char *requirement
     const struct telemetry_label label = { "requirement", str_of(requirement) };
 
     if (f == CPUS) {
-        telemetry_prom_seconds(out, gauges[f].name, &label, 1,
-                               s->cpu_milli * 1000); /* the function takes millionths */
+        /* this formatter takes millionths, here of a processor */
+        telemetry_prom_seconds(out, gauges[f].name, &label, 1, s->cpu_milli * 1000);
     } else {
         telemetry_prom_u64(out, gauges[f].name, &label, 1, f == RUNS ? s->runs : s->memory_bytes);
     }

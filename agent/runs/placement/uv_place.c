@@ -22,7 +22,8 @@
 #include "common/mem.h"
 
 enum {
-    PROGRAMS_MS = 30 * 1000, /* a run waits this long for the inspection of its image's programs */
+    /* longest wait for the inspection that finds what the programs in a run's image need */
+    PROGRAMS_MS = 30 * 1000,
     CATCH_UP_TICK_MS = 10,
     PROBE_WAIT_MS = 5,
     PROBE_ANSWER_MS = 500,
@@ -135,8 +136,9 @@ static void give_back(struct runs_placing *p, struct job_event ev)
 
 /* ---- waiting for the inspection of the image's programs ---- */
 
-/* A run that waits here occupies one of JOB_PLACING_MAX placements. So only one run per image may
- * wait, and such runs get at most half of the placements. The rest wait in the queue. */
+/* May this run wait here for its image's inspection? A waiting run occupies one of JOB_PLACING_MAX
+ * placements. So only one run per image may wait, and such runs get at most half of the placements.
+ * The rest wait in the queue. */
 static bool may_wait(const struct runs_placing *p)
 {
     unsigned others = 0;
@@ -186,8 +188,8 @@ static bool programs_pending(struct runs_placing *p)
 
 /* ---- probing the load of peers ---- */
 
-/* A probe in flight. It outlives the placement that sent it, because a late response counts for the
- * next runs. */
+/* A probe (a request for a peer's current load) in flight. It outlives the placement that sent it,
+ * because a late response counts for the next runs. */
 struct probe {
     struct node *node;
     struct ulid run;
@@ -322,8 +324,9 @@ static void place(struct runs_placing *p)
     }
 }
 
-/* The queue released the run under limits and pauses that may be out of date. Wait until the table
- * has caught up, then let the queue decide again. */
+/* Waits until this node's shared table has caught up with the cluster, then returns the run to the
+ * queue to decide again. The queue had released the run under limits and pauses that may be out of
+ * date. */
 static void await_catch_up(void *arg)
 {
     struct runs_placing *p = arg;
@@ -413,8 +416,8 @@ void runs_place(struct node *n, const struct run *run)
     scope_hook_add(scope_of(p), &p->unlink, placing_unlink, p);
     list_push_back(&n->runs->placing, &p->link);
     p->doc = runs_doc(n, run->id);
-    /* Keep the queue's order: while other runs wait for the store, which responds in order, a
-     * cached run goes through the store too. */
+    /* Skip the store if the document and the payload are in memory, but only while no other run
+     * waits for the store. The store responds in order, so this keeps the queue's order. */
     if (p->doc != NULL && n->runs->placings_reading == 0 && payload_is_at_hand(p)) {
         scope_defer_post(scope_of(p), &p->later, place_now, p);
         return;

@@ -89,8 +89,9 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     }
 }
 
-/* A member reports a run as known if its record has at least the epoch in the request. So the
- * request has epoch + 1, except for the owner and for the member that this node defers to. */
+/* Asks member m whether it has later records of the runs. It reports a run as known if its record
+ * has at least the epoch in the request, so the request has epoch + 1. Only the run's owner and the
+ * member in defers_to are asked with the same epoch: their record wins even if it is not later. */
 static void check_with(struct adopting *a, const struct member *m)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
@@ -118,10 +119,10 @@ static void check_with_all(struct adopting *a)
     }
 }
 
-/* Returns the live replica node that should adopt an ended run instead of this node, or 0. This
- * node's surplus replica may lack the run's output, and may show sent call-backs as unsent. A
- * leaving node cannot wait, because the other node adopts only when the absent owner no longer
- * counts. */
+/* Returns the live replica node that should adopt an ended run instead of this node, or 0. That
+ * applies if the run's record no longer lists this node: the replica here may then lack the run's
+ * output, and may show sent call-backs as unsent. A leaving node gets 0 and adopts the run itself,
+ * because the other node would first wait until roster_counts() is false for the absent owner. */
 static uint32_t better_replica_node(const struct node *n, const struct run *run)
 {
     if (!run_is_ended(run) || runs_is_leaving(n) ||

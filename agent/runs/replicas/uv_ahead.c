@@ -66,7 +66,8 @@ static void take_out(struct ahead *a)
 
 /* ---- cleanup of payloads without a stored record ---- */
 
-/* If the store knows the run, the file in db/copies belongs to the run's replica and stays. */
+/* Removes a payload whose record has not come, after the store was asked for the run. If the store
+ * knows the run, the file in db/copies belongs to the run's replica and stays. */
 static void looked_up(void *arg, int status, const struct run *run, bool own)
 {
     struct ahead *a = arg;
@@ -122,7 +123,7 @@ bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t byte
 
     (void)base_id_text(id, name);
     if ((linkat(dirs->ahead, name, dirs->copies, name, 0) != 0 && errno != EEXIST &&
-         errno != ENOENT) || /* linked by an earlier message, or never sent */
+         errno != ENOENT) || /* EEXIST: already linked; ENOENT: it was never sent */
         fstatat(dirs->copies, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
         return false;
     }

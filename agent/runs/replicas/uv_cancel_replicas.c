@@ -95,8 +95,9 @@ static void orphans_release(void *p)
     buf_release(&((struct orphans *)p)->records);
 }
 
-/* Waits until the runs are taken over, then counts them. A run that a failover had read before the
- * cancel was recorded is in the queue uncancelled, and is not counted. */
+/* Waits until this node has taken the cancelled runs over, then calls x->fn with their count. A run
+ * that a failover had read before the cancel was recorded is in the queue uncancelled, and is not
+ * counted. */
 static void await_failovers(void *arg)
 {
     struct orphans *x = arg;
@@ -169,7 +170,8 @@ void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *
     if (buf_error(&x->records) != 0) {
         base_out_of_memory("the records of cancelled runs");
     }
-    const char *at = buf_cstr(&x->records); /* safe only now that the buffer has stopped growing */
+    /* Point each entry at its record only now: the buffer could move while it grew. */
+    const char *at = buf_cstr(&x->records);
     for (size_t i = 0; i < len; i++) {
         x->v[i].record.p = at;
         at += x->v[i].record.n;

@@ -28,15 +28,19 @@ enum {
     TICK_MS = 1000,      /* interval between two checks for dead owners */
     /* wait before failing over a node that stopped cleanly: it may be restarting */
     LEFT_MS = 10 * 1000,
-    HEARD_MS = 5000, /* gossip has this long to confirm that a sender of records is back */
+    /* When a node that gossip calls dead sends records, gossip has this long to confirm that it is
+     * back. */
+    HEARD_MS = 5000,
     /* interval between two scans of all replicas, which find owners that gossip does not know */
     STRANGERS_MS = 60 * 1000,
     /* wait for a first member after a start; other nodes look for a lone node every 30 s */
     ALONE_MS = 45 * 1000,
-    RETURN_MS = 3000,   /* after a start, wait this long for the replica nodes' responses */
-    FAILOVER_MS = 5000, /* permits wait this long for the failover of a member's runs */
+    RETURN_MS = 3000, /* after a start, wait this long for the replica nodes' responses */
+    /* the granting of permits waits at most this long for the failover of a dead member's runs */
+    FAILOVER_MS = 5000,
     RETURN_TICK_MS = 250,
-    /* the longest wait for an absent owner before its too-old replicas are deleted */
+    /* the longest wait for an absent owner before replicas of its runs that are too old to take
+     * over are deleted */
     GIVE_UP_MS = 86400000,
 };
 
@@ -64,7 +68,8 @@ struct successor {
 struct runs_owner {
     struct list link;
     uint32_t id;
-    /* when the owner was last asked about those runs, and when it last responded about all */
+    /* when the owner was last asked about its runs that have replicas here, and when it had last
+     * responded about all of them */
     uint64_t asked_ms, reported_ms;
     uint64_t scanned_ms;     /* when the replicas of its runs were last scanned */
     uint64_t failed_over_ms; /* the member's gone_ms, once its runs have failed over */
@@ -79,11 +84,13 @@ struct runs_failovers {
     uint32_t owner;       /* the owner whose replicas are scanned; 0: all owners */
     uint32_t after_owner; /* cursor of the scan: the last replica's owner */
     struct ulid after;    /* cursor of the scan: the last replica's id */
-    bool checking;        /* the members are being asked about a chunk */
-    size_t orphans;       /* runs without a live owner that the current scan has found */
+    /* the members are being asked whether they have later records of a chunk's runs */
+    bool checking;
+    size_t orphans; /* runs without a live owner that the current scan has found */
     /* the roster's version when the scan began; 0: a member has died since */
     uint64_t scan_version;
-    /* scan_version of a leaving node's last full scan, if that found no orphan; else 0 */
+    /* On a leaving node: scan_version of the last scan of all replicas, if that found no run
+     * without a live owner; else 0. */
     uint64_t clear;
     uint64_t tick_ms, strangers_ms; /* when the next check and the next full scan are due */
     struct list owners;             /* struct runs_owner, the newest last */
@@ -155,7 +162,8 @@ static void on_adopted(void *arg, int status)
     runs_replication_adopted(n, &x->run, &x->before);
     const struct member *there = member_find(n, str_of(x->run.node));
     if (run_is_batch(&x->run)) {
-        ev.elsewhere = true; /* a batch just continues, and needs no slot here */
+        /* a batch just continues; it needs no slot, so the queue treats it as running elsewhere */
+        ev.elsewhere = true;
     } else if (x->run.state == RUN_PREPARING || x->run.state == RUN_RUNNING) {
         ev.here = executor_take_over(n, &x->run);
         ev.elsewhere = !ev.here && there != NULL && there->alive;
@@ -177,8 +185,8 @@ static void on_adopted(void *arg, int status)
 static void payload_work(void *p)
 {
     struct payload_job *x = p;
-    const bool there =
-        faccessat(x->dirs.spool, x->id, F_OK, 0) == 0; /* true if this node owned the run before */
+    /* the payload is already in spool/ if this node owned the run before */
+    const bool there = faccessat(x->dirs.spool, x->id, F_OK, 0) == 0;
 
     x->rc = there || linkat(x->dirs.copies, x->id, x->dirs.spool, x->id, 0) == 0 ? 0 : -errno;
     x->rc = x->rc == 0 ? sys_fsync_dir(x->dirs.spool) : x->rc;
@@ -203,7 +211,7 @@ static void payload_done(void *arg)
 }
 
 /* Makes this node the owner in an ended run's record. The record may list only replica nodes that
- * have confirmed their replica, so none is added here: the replica loop does that. */
+ * have confirmed their replica, so none is added here: uv_repair.c does that later. */
 static void take_ended(const struct node *n, struct run *run)
 {
     const struct run before = *run;
@@ -226,8 +234,9 @@ static void take_unfinished(const struct node *n, struct run *run)
     runs_replication_choose(n, &chosen);
     if (chosen.replica_nodes_len < RUN_REPLICA_NODES_MAX &&
         !runs_ids_have(chosen.replica_nodes, chosen.replica_nodes_len, run_owner(run))) {
-        chosen.replica_nodes[chosen.replica_nodes_len++] =
-            run_owner(run); /* so that the old owner gets the new record when it returns */
+        /* List the old owner as a replica node, so that it gets the new record when it returns.
+         */
+        chosen.replica_nodes[chosen.replica_nodes_len++] = run_owner(run);
     }
     job_replica_take_over(run, n->id32, chosen.replica_nodes, chosen.replica_nodes_len);
 }
@@ -250,7 +259,8 @@ static void on_replica(void *arg, int status, const struct run *run, const struc
         x->doc = copy != NULL ? doc_new(copy) : NULL;
         take_unfinished(n, &x->run);
     }
-    if (run->payload_bytes == payload.n) { /* no payload, or a database row that needs no move */
+    /* no payload, or a small one in the database: no file has to be linked */
+    if (run->payload_bytes == payload.n) {
         adopt(x);
         return;
     }
@@ -395,7 +405,8 @@ bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id)
            (reported_ms == 0 || now - reported_ms > keep + 2 * (uint64_t)RUNS_ASK_MS);
 }
 
-/* Like runs_failover_is_late(), but a delayed run cannot have ended before its start time. */
+/* Might the run have ended, and its final record have been deleted everywhere? Like
+ * runs_failover_is_late(), but a delayed run cannot have ended before its start time. */
 static bool is_late(struct node *n, const struct run *run)
 {
     int64_t keep_us = (int64_t)n->settings.store.retention_ms * 1000;
@@ -425,8 +436,9 @@ static uint32_t successor_of(struct node *n, const struct run *run)
     return successor != 0 ? successor : n->id32;
 }
 
-/* Should this replica be deleted? Its run's end may have expired everywhere, and its owner has been
- * gone too long to be waited for. Otherwise the run would be shown as unfinished for ever. */
+/* Should this replica be deleted? Yes if the run may have ended so long ago that its final record
+ * has been deleted everywhere, and its owner has been gone too long to be waited for. Otherwise the
+ * run would be shown as unfinished for ever. */
 static bool is_given_up(struct node *n, const struct run *run)
 {
     const struct member *p = member_of(n, run_owner(run));
@@ -454,9 +466,9 @@ static bool has_just_died(struct node *n, uint32_t owner)
     return roster_counts(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
 }
 
-/* Handles a chunk of the scan. The runs of an owner that has just died fail over at once. Any other
- * owner's runs may have ended or moved without this node's knowledge, so the members are asked
- * first. */
+/* Handles one chunk of the replicas that a scan has read. The runs of an owner that has just died
+ * fail over at once. Any other absent owner's runs may have ended or moved without this node's
+ * knowledge, so the members are asked first. */
 static void on_some(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct node *n = arg;
@@ -489,8 +501,9 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
     if (h->owner == 0) {
         runs_replica_node_ask_successors(n, runs, failovers, len);
     }
-    /* `clear` keeps its value during a scan, because with many replicas the scans follow each other
-     * without a gap. */
+    /* Update `clear`, which tells a leaving node that none of its replicas needs a failover. It is
+     * not reset when a scan begins, because with many replicas the scans follow each other without
+     * a gap. */
     if (h->orphans != 0) {
         h->clear = 0;
     } else if (h->owner == 0 && !more && runs_is_leaving(n)) {
@@ -576,9 +589,9 @@ bool runs_failover_has_failed_over(struct node *n, const struct member *m)
     return o->failed_over_ms == m->gone_ms;
 }
 
-/* A former replica node of a run still has a replica, but gets no updates. By asking the owner it
- * learns of the run's end, and so will not restart the run when the owner dies. Each call asks one
- * owner: the one that was asked longest ago. */
+/* Asks one owner, the one that was asked longest ago, what became of its runs that have replicas
+ * here. A former replica node of a run still has a replica, but gets no updates. By asking it
+ * learns that the run has ended, and so will not restart the run when the owner dies. */
 static void ask_owners(struct node *n, uint64_t now)
 {
     const struct member *next = NULL;
@@ -661,14 +674,16 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
     if (job_core_run(queue_of(n), stands->id, &now)) {
         const struct runs_remote *r = runs_remote_find(n, stands->id);
         if (r != NULL && !runs_is_leaving(n)) {
-            runs_lease_doubt(n, &now, r->peer); /* the new owner may not know this attempt */
+            /* keep counting the attempt against its limits: the new owner may not know of it */
+            runs_lease_doubt(n, &now, r->peer);
         }
         if (!n->ready && executor_has_launched(n, now.id, now.attempt)) {
-            /* the attempt may have started and ended while this node was down */
+            /* Count the attempt against rate limits: it may have started and ended while this node
+             * was down. */
             runs_lease_started(n, &now);
         }
         if (run_is_ended(stands)) {
-            /* the run has ended, so no new owner will adopt the attempt */
+            /* Stop the attempt on the peer: the run has ended, so no new owner will adopt it. */
             (void)runs_remote_stop(n, stands->id, now.attempt);
         }
     }
@@ -681,12 +696,13 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
     if (v->said == JOB_REPLICA_DEMOTED) {
         dirs_remove(n, &v->stands);
     }
-    /* unless the submit still waits for the store's write */
+    /* Free the run's replication state, unless its submit still waits for the store's write. */
     if (c != NULL && (c->run == NULL || c->stored)) {
         runs_replication_free(c);
     }
-    /* Forward the winning end to this node's replica nodes. Their records have a later epoch, and
-     * the end's owner may not know these nodes. */
+    /* Forward the winning final record to the nodes that this node had chosen as the run's replica
+     * nodes. Their records have a later epoch, and the winning record's owner may not know these
+     * nodes. */
     for (size_t i = 0; v->said == JOB_REPLICA_DEMOTED && stands->epoch < v->stands.epoch &&
                        i < v->stands.replica_nodes_len;
          i++) {

@@ -26,10 +26,10 @@ struct runs_leave {
     bool ended, safe;
     size_t calls;   /* requests in flight: hand-overs and /v1/peer/lacking */
     uint64_t asked; /* the roster's version when the members were asked; 0: ask again */
-    /* runs of other members that lack a replica, summed over the last responses */
+    /* runs of other members that lack a replica, summed over the last complete set of responses */
     uint64_t elsewhere;
-    uint64_t adding;  /* the same sum for the round that is under way */
-    bool unconfirmed; /* some member has not responded that it lacks 0 replicas */
+    uint64_t adding;  /* the sum for `elsewhere`, while the responses are still arriving */
+    bool unconfirmed; /* some member has not yet responded that all its runs have enough replicas */
     bool has_rows;    /* some member had the same jobs, tags, secrets and tokens as this node */
     uint64_t say_ms;
 };
@@ -43,8 +43,9 @@ struct hand_over {
     struct peer_about v[PEER_MSG_CHECK_MAX];
 };
 
-/* The result is ignored. Even without a response the successor may have adopted the runs, so they
- * stay `held`, and the request is repeated. */
+/* Handles the successor's response to a request to adopt runs. The result is ignored: even without
+ * a response the successor may have adopted the runs, so they stay marked (runs_remote.held), and
+ * the request is repeated. */
 static void on_handed_over(void *arg, const struct peer_call_end *end)
 {
     struct hand_over *h = arg;
@@ -147,8 +148,8 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
 
 /* ---- what other members still need from this node ---- */
 
-/* A hash of the shared table's confirmed rows (jobs, tags, secrets, tokens and so on). A leaving
- * node compares it with a member's, to know that the member has these rows. */
+/* Returns a hash of the shared table's rows that users write (jobs, tags, secrets, tokens and so
+ * on). A leaving node compares it with a member's hash, to know that the member has these rows. */
 static int64_t hash_of_writes(const struct node *n)
 {
     struct table_row_view row;
@@ -228,7 +229,8 @@ static size_t unfinished(const struct node *n)
     return counts.live;
 }
 
-/* A member of release 0.3.0 adopts no runs, and does not report missing replicas. */
+/* Is there a live member of release 0.3.0 whose replicas count? Such a member adopts no runs, and
+ * does not report missing replicas. */
 static bool has_older_member(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
@@ -240,8 +242,8 @@ static bool has_older_member(const struct node *n)
     return false;
 }
 
-/* Is there a missing node that still counts, and that could take everything over when it returns?
- */
+/* Is there a missing node that the roster has not given up yet (roster_counts()), and that could
+ * take everything over when it returns? */
 static bool awaits_member(const struct node *n)
 {
     uint32_t ids[MEMBER_IDS_MAX];

@@ -135,10 +135,11 @@ static void settled(struct settling *x, bool accepted)
     x->fn(x->arg, x->name, accepted ? &x->run : NULL);
 }
 
-/* Handles the owner's response. An owner that does not know the run has just refused it, or has
- * lost its disk, and then a replica node soon takes over. An owner that does not respond may have
- * refused it too. So the caller asks again, until the owner confirms the run or it has failed over.
- */
+/* Handles the owner's response to the question whether it has accepted the run. An owner that does
+ * not know the run has just refused it, or has lost its disk, and then a replica node soon takes
+ * over. An owner that does not respond may have refused it too. In these cases the run is reported
+ * as not accepted yet, and the caller asks again, until the owner confirms the run or it has failed
+ * over. */
 static void on_owner(void *arg, const struct peer_call_end *end)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -153,8 +154,8 @@ static void on_owner(void *arg, const struct peer_call_end *end)
                      (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
-/* An owner that gossip calls dead may be alive, and may still refuse the run. If the owner is
- * really dead, the run fails over in a moment. */
+/* Does gossip call the run's owner dead? Such an owner may in fact be alive, and may still refuse
+ * the run. If it is really dead, the run fails over in a moment. */
 static bool is_taken_for_dead(const struct node *n, uint32_t owner)
 {
     const char *name = member_name(n, owner);
@@ -163,8 +164,9 @@ static bool is_taken_for_dead(const struct node *n, uint32_t owner)
     return m != NULL && m->state == GOSSIP_DEAD;
 }
 
-/* A run's record and replicas are written before the run is accepted, and are deleted if it is
- * refused, so only the owner knows the outcome. A run that was ever placed has been accepted. */
+/* Decides whether the run that was found has been accepted. A run's record and replicas are written
+ * before the run is accepted, and are deleted if it is refused, so only the owner knows the
+ * outcome. A run that was ever placed has been accepted. */
 static void on_located(void *arg, const char *name, const struct run *run)
 {
     struct settling *x = arg;

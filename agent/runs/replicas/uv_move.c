@@ -1,12 +1,13 @@
 /*
- * Carries out the moves of ended runs that the replica loop (uv_repair.c) asks for.
+ * Carries out the moves that the replica loop (uv_repair.c) asks for. A move gives an ended run
+ * other replica nodes or another owner.
  *
  *   read the records ─┬─ replicate: send ─> confirmed ─> store the nodes ─> drop surplus replicas
  *                     ├─ hand over: send, large outputs too ─> confirmed ─> the successor adopts
  *                     └─ adopt: uv_adopt.c
  *
  * The store lists a replica node only after that node has confirmed its replica. So after a crash
- * at any point, the next walk repeats the move.
+ * at any point, the replica loop's next pass over the store repeats the move.
  */
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_replicas.h"
@@ -62,9 +63,9 @@ static void with_replica_nodes(const struct item *x, struct run *ret)
 
 /* ---- after the confirmations ---- */
 
-/* Tells former replica nodes to drop their replicas. The entry node keeps its replica, since
- * clients' requests for the run go there first. A missing node gets the record when it returns,
- * because it may have adopted the run. */
+/* Tells former replica nodes to drop their replicas. The node that first accepted the run keeps its
+ * replica, since clients' requests for the run go there first. A missing node gets the record when
+ * it returns, because it may have adopted the run. */
 static void drop_surplus(struct node *n, const struct item *x)
 {
     struct run now;
@@ -81,7 +82,8 @@ static void drop_surplus(struct node *n, const struct item *x)
         if (m != NULL && m->level >= PROTOCOL_0_4 && id != ulid_node(now.id)) {
             runs_replication_drop(n, &now, id);
         } else {
-            /* the record shows that it is no longer a replica node */
+            /* Send the new record instead, which shows that node that it is no longer a replica
+             * node. */
             runs_replication_send(n, &now, id);
         }
     }
@@ -138,7 +140,7 @@ static void on_handed_over(void *arg, const struct peer_call_end *end)
     one_answered(h->all);
 }
 
-/* Sends one request for all runs that go to the same successor as item `first`. */
+/* Asks the successor of item `first` to adopt all runs that are to go to it, in one request. */
 static void hand_over(struct moving *m, size_t first)
 {
     struct peer_about about[RUNS_MOVES_MAX];
@@ -159,8 +161,9 @@ static void hand_over(struct moving *m, size_t first)
 
 /* ---- waiting for the confirmations ---- */
 
-/* Returns the first live target that has not confirmed yet, or 0. If a target is missing, the move
- * is abandoned, unless that target already was a replica node of the run. */
+/* Returns the first live node among the move's targets that has not confirmed its replica yet, or
+ * 0. If a target is missing, the move is abandoned, unless that target already was a replica node
+ * of the run. */
 static uint32_t unconfirmed(struct node *n, struct item *x)
 {
     for (size_t i = 0; i < x->move.to_len; i++) {

@@ -1,4 +1,6 @@
 /*
+ * A run's outbox lists what its end still has to deliver: call-backs and `after` jobs.
+ *
  * A replica node can miss the update that marks an outbox entry as done: if the node was away and
  * the owner has restarted since, or if the node ran release 0.3.0. After a failover it would
  * deliver that entry again. So it asks the owner about overdue entries, and the owner sends its
@@ -9,7 +11,7 @@
 
 enum { ANSWER_MS = 30 * 1000 };
 #define OVERDUE_US (INT64_C(60) * 1000000)
-/* No call-back is retried for this long. */
+/* Ten days: longer than any call-back is retried. */
 #define GIVE_UP_US (INT64_C(10) * 86400 * 1000000)
 
 struct check {
@@ -19,7 +21,8 @@ struct check {
     bool more;
     size_t len;
     struct peer_about v[PEER_MSG_CHECK_MAX];
-    /* only its open outbox keeps the replica from being deleted by retention */
+    /* the replica is past its retention time, and is kept only because its outbox has undelivered
+     * entries */
     bool is_old[PEER_MSG_CHECK_MAX];
 };
 
@@ -47,7 +50,8 @@ static void read_page(struct check *x)
                                        PEER_MSG_CHECK_MAX, on_page, x));
 }
 
-/* If the owner does not know an old run, it has finished the run's outbox and deleted the run. */
+/* Handles the owner's response, and deletes the old replicas whose runs the owner does not know: it
+ * has then delivered the run's outbox and deleted the run. */
 static void on_answer(void *arg, const struct peer_call_end *end)
 {
     struct check *x = arg;

@@ -15,7 +15,7 @@
 
 enum {
     UNFINISHED_MAX = 1024, /* runs that get a new replica node in one tick */
-    AGAIN_MS = 1000,       /* pause between two walks */
+    AGAIN_MS = 1000,       /* pause between two walks (passes over the stored ended runs) */
     STUCK_MS = 5000,       /* that pause if the last walk achieved nothing */
     AVOID_MS = 60 * 1000,  /* a node that refused replicas gets none for this long */
     AVOID_MAX = 8,
@@ -52,7 +52,8 @@ struct walk {
     struct job_placements page;
 };
 
-/* The members that a page of runs is checked against. */
+/* The members that may get replicas, or take runs over, while one page of stored runs is checked.
+ */
 struct view {
     bool leaving;
     bool may_adopt;
@@ -141,10 +142,10 @@ static void view_make(struct node *n, struct view *v)
     }
 }
 
-/* Returns true if an ended run of this node should get the replica nodes in *ret. A replica node
- * stays eligible while it counts, even if it is missing or draining. A run with enough replicas
- * moves only when all its nodes are reachable: a missing node could not be notified, and may have
- * adopted the run. */
+/* Returns true if an ended run of this node should get the replica nodes in *ret. A current replica
+ * node stays eligible while roster_counts() is true for it, even if it is missing or draining. A
+ * run with enough replicas moves only when all its nodes are reachable: a missing node could not be
+ * notified, and may have adopted the run. */
 static bool judge_own(struct walk *w, struct view *v, const struct job_placement *p,
                       struct runs_move *ret)
 {
@@ -185,8 +186,8 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
 }
 
 /* Returns true if this node should adopt the ended run of this replica. A missing owner keeps its
- * ended runs while it counts, unless their outbox is open or their unfinished batch has failed over
- * to this node. */
+ * ended runs while roster_counts() is true for it, except runs that still have call-backs or
+ * `after` jobs to deliver, and runs whose unfinished batch has failed over to this node. */
 static bool judge_replica(struct walk *w, const struct view *v, const struct job_placement *p)
 {
     struct node *n = w->node;
@@ -204,7 +205,9 @@ static bool judge_replica(struct walk *w, const struct view *v, const struct job
     const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
                         (is_gone || !runs_failover_may_restart(n, p->owner));
     w->orphans++;
-    w->lacking++; /* every replica node counts it, because the first may have lost its replica */
+    /* every replica node counts the run, because the first one, which should adopt it, may have
+     * lost its replica */
+    w->lacking++;
     w->waiting = w->waiting || !adopts;
     return adopts;
 }
@@ -325,8 +328,9 @@ static void walk_on(void *arg)
     }
 }
 
-/* Asks returned members to recheck their runs, if this node has adopted ended runs of theirs: they
- * do not know of that yet. */
+/* Continues the walk after the store has noted the members' disks. If this node has adopted ended
+ * runs of a member that has returned, it asks that member to recheck its runs: the member does not
+ * know of the adoption yet. */
 static void on_disks(void *arg, int status)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);
@@ -355,8 +359,9 @@ static void on_forgotten(void *arg, int status)
     query_written(q, status);
 }
 
-/* Handles POST /v1/peer/recheck. The next walk resends the records for which that member is a
- * replica node, and the member refuses the records of the runs that it has adopted. */
+/* Handles POST /v1/peer/recheck, from a member that has adopted runs of this node. The store
+ * forgets that the member has replicas, so the replica loop sends it those records again, and the
+ * member refuses the records of the runs that it has adopted. */
 void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
     base_asked(

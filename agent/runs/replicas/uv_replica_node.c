@@ -48,8 +48,9 @@ static void replicas_release(void *p)
     mem_free(job->body);
 }
 
-/* Applies the cancel in a former owner's refused record: a client was promised that cancel, so it
- * binds this node too. It does not apply after a retry, which began yet another epoch. */
+/* Cancels this node's run if the record that it has just refused, from a former owner, has a
+ * cancel: a client was promised that cancel, so it binds this node too. It does not apply if the
+ * run was retried since, which began yet another epoch. */
 static void take_over_cancel(struct node *n, const struct job_replica *v)
 {
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = v->run.id };
@@ -61,10 +62,10 @@ static void take_over_cancel(struct node *n, const struct job_replica *v)
     }
 }
 
-/* Sends the run's end, with its output, after this node has refused a record; the refusal carries
- * only the record. The owner needs the output if its disk is from a backup, or if it took the run
- * over without knowing of the end. A sender that is not the owner needs the end too, or it would
- * keep sending its stale replica. */
+/* After this node has refused a record of a run that has ended here, sends the final record with
+ * the run's output; the refusal itself carries only the record. The owner needs the output if its
+ * disk is from a backup, or if it took the run over without knowing that it had ended. A sender
+ * that is not the owner needs the final record too, or it would keep sending its stale replica. */
 static void give_end_back(struct node *n, const struct job_replica *v, uint32_t sender)
 {
     const uint32_t owner = run_owner(&v->run);
@@ -158,7 +159,8 @@ static int rows_make(struct replicas_job *x)
         }
         x->copies.v[i].output.n = x->rows.len - before;
     }
-    const char *at = buf_cstr(&x->rows); /* safe only now that the buffer has stopped growing */
+    /* Point each entry at its output only now: the buffer could move while it grew. */
+    const char *at = buf_cstr(&x->rows);
     for (size_t i = 0; i < x->copies.n; i++) {
         x->copies.v[i].output.p = at;
         at += x->copies.v[i].output.n;
@@ -249,11 +251,12 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
      * after a lost or restored disk this node's record may be older than the replica. That is
      * reported as unknown, so that the replica node takes the run over. */
     bool older = status == 0 && run->epoch < x->v[one->at].epoch;
-    /* Two owners with the same epoch may each have yielded to the other. Then the asker takes over.
-     */
+    /* Two owners with the same epoch may each have given the run up to the other. Report it as
+     * unknown, so that the asking node takes it over. */
     older = older || (status == 0 && !own && !run_is_ended(run) &&
                       run_owner(run) == x->replica_node && run->epoch == x->v[one->at].epoch);
-    /* This node owned the run on a disk that it has lost, and has only received a replica since. */
+    /* Also unknown: this node owned the run on a disk that it has lost, and has only received a
+     * replica since. */
     older = older || (status == 0 && !own && run_owner(run) == x->node->id32);
     const struct runs_replication *c = runs_replication_find(x->node, x->v[one->at].id);
     bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
@@ -346,8 +349,8 @@ static void on_checked(void *arg, const struct peer_call_end *end)
     mem_free(v);
 }
 
-/* Asks a->owner about runs: all of them if `failovers` is NULL, otherwise those whose entry in
- * `failovers` is `successor`. */
+/* Asks the node a->owner what became of these runs: of all of them if `failovers` is NULL,
+ * otherwise of each runs[i] whose next owner, failovers[i], is `successor`. */
 static void ask_about(struct asked *a, const struct run *runs, size_t len,
                       const uint32_t *failovers, uint32_t successor)
 {

@@ -91,7 +91,8 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
     if (have == want) {
         return have;
     }
-    /* A first-choice node is not a candidate. Its stand-in should come from an unused zone too. */
+    /* One of the roster's first choices is not among the candidates. Fill up with the next nodes in
+     * the roster's order, first with those from zones that have no replica yet. */
     const size_t all = roster_replicas(n, hash, n->id32, order, MEMBER_IDS_MAX);
     for (int any_zone = 0; any_zone <= 1; any_zone++) {
         for (size_t i = 0; i < all && have < want; i++) {

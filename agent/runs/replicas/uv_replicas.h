@@ -28,8 +28,9 @@ static inline bool runs_ids_have(const uint32_t *ids, size_t len, uint32_t id)
 /* Gets the members that can take a new replica now: those that are alive and not leaving. Draining
  * members are included only if the others are too few for store.replicas. */
 size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
-/* Picks the first `want` of these candidates in the roster's order for a run (or batch) of this
- * node, other zones first. Returns how many it picked. */
+/* Picks up to `want` replica nodes from `candidates` for the run (or batch) of this node whose id
+ * is `key`. They are taken in the roster's order for that id, nodes in other zones first. Returns
+ * how many it picked. */
 size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t *candidates,
                           size_t len, uint32_t *ret, size_t want);
 /* Like runs_replicas_pick(), but the runs of an unfinished batch get the batch's replica nodes: the
@@ -53,7 +54,8 @@ void runs_repair_tick(struct node *n);
 /* Returns how many runs lack replicas or an owner; on a leaving node, all ended runs that it still
  * owns. Returns UINT64_MAX if they have not been counted since the last change. */
 uint64_t runs_repair_lacking(const struct node *n);
-/* Returns the last such count, even if it is out of date. It is used to show progress. */
+/* Like runs_repair_lacking(), but returns the last count even if it is out of date. It is used to
+ * show progress. */
 uint64_t runs_repair_progress(const struct node *n);
 
 /* -- uv_move.c -- */

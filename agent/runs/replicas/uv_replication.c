@@ -35,7 +35,7 @@ struct runs_replication_at *runs_replication_at_node(struct runs_replication *c,
     return NULL;
 }
 
-/* ---- the list of entries ---- */
+/* ---- the list of struct runs_replication, one entry per run ---- */
 
 static void add_replica_node(struct runs_replication *c, uint32_t replica_node, bool has)
 {
@@ -163,7 +163,8 @@ static bool all_reported(const struct runs_replication *c)
 
 /* ---- accepting ---- */
 
-/* Gets the run's order: the nodes that could take a replica of it, with slow nodes last. */
+/* Gets up to `want` nodes that could take a replica of the run, in order of preference, with slow
+ * nodes last. Returns their number. */
 static size_t order_of(const struct node *n, struct ulid id, uint32_t batch_index, uint32_t *ret,
                        size_t want)
 {
@@ -215,8 +216,8 @@ struct forgetting {
     bool of_batch;
 };
 
-/* The payload is removed only after the record, because a run without its payload could never end.
- */
+/* Removes a refused run's payload once the store has deleted its record. It must be in this order,
+ * because a stored run without its payload could never end. */
 static void forgotten(void *arg, int status)
 {
     struct forgetting f = *(struct forgetting *)arg;
@@ -327,8 +328,8 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
         render(c, run);
         mark_all(c, true);
     }
-    /* The replica nodes were chosen before the key was claimed. Replace those that have died since,
-     * because no further event will report them. */
+    /* The replica nodes were chosen before the run's idempotency key was claimed, which takes time.
+     * Replace those that have died since, because no further event will report them. */
     for (unsigned i = 0; i < c->n;) {
         if (member_by_id(n, c->to[i].id) == NULL) {
             runs_replication_failed(&c->to[i]);
@@ -388,7 +389,8 @@ void runs_replication_failed(struct runs_replication_at *h)
     } else {
         unsigned at = (unsigned)(h - c->to);
         for (unsigned i = at; i + 1 < c->n; i++) {
-            struct runs_replication_at moved = c->to[i + 1]; /* including a pending response */
+            /* the copy keeps `sending`, so a pending response still matches */
+            struct runs_replication_at moved = c->to[i + 1];
             runs_send_unmark(&c->to[i + 1]);
             c->to[i] = moved;
             list_init(&c->to[i].link);
@@ -431,7 +433,7 @@ static bool run_now(const struct node *n, struct ulid id, struct run *ret)
         return false;
     }
     if (run_is_ended(ret)) {
-        run_before_end(ret); /* an end is not sent until it is durable here */
+        run_before_end(ret); /* hide that the run has ended until that is durable here */
     }
     return true;
 }
@@ -473,7 +475,8 @@ void runs_replication_stored(struct node *n, const struct run *run)
         c->ended = ended;
     }
     for (unsigned i = 0; i < c->n; i++) {
-        c->to[i].files &= 1; /* output files that were sent belong to another attempt */
+        /* keep only the payload's bit: output files that were sent belong to another attempt */
+        c->to[i].files &= 1;
         c->to[i].whole = c->to[i].whole && ended;
     }
     if (c->n != 0) {
@@ -484,8 +487,8 @@ void runs_replication_stored(struct node *n, const struct run *run)
     }
 }
 
-/* Creates an entry without replica nodes, for a one-time message. It is freed as soon as the nodes
- * that are added have confirmed. */
+/* Creates the replication state for sending a run's record just once, at first without any replica
+ * node. It is freed as soon as the nodes that the caller adds have confirmed. */
 static struct runs_replication *message_new(struct node *n, const struct run *run)
 {
     struct run only = *run;
@@ -510,7 +513,7 @@ void runs_replication_marked(struct node *n, const struct run *run)
     }
     if (c != NULL && c->ended && !c->gone && c->epoch <= run->epoch) {
         struct run reported = *run;
-        if (c->moving) { /* use the replica nodes that the replica loop has just chosen */
+        if (c->moving) { /* use the replica nodes that uv_repair.c has just chosen */
             write_replica_nodes(c, &reported);
         }
         sync_replica_nodes(c, run, false);
@@ -544,7 +547,7 @@ void runs_replication_own(struct node *n, const struct run *run)
     struct runs_replication *c = runs_replication_find(n, run->id);
 
     c = c != NULL ? c : runs_replication_new(n, run, false);
-    if (c->ended) { /* the entry was only a one-time message about the replica */
+    if (c->ended) { /* the entry was made by message_new(), only to send the replica once */
         c->ended = false;
         n->runs->copies.pending--;
     }
@@ -639,8 +642,8 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
     }
 }
 
-/* Finds or creates the entry of an ended run. Returns NULL if the run has been retried since this
- * record. */
+/* Finds or creates the replication state of an ended run. Returns NULL if the run has been retried
+ * since this record. */
 static struct runs_replication *entry_of_end(struct node *n, const struct run *run)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
@@ -758,7 +761,7 @@ void runs_replication_member(struct node *n, uint32_t id, bool came)
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         struct runs_replication_at *h = runs_replication_at_node(c, id);
         struct run now;
-        /* the entry node has to learn that it no longer owns the run */
+        /* The node that first accepted the run has to learn that it no longer owns it. */
         bool entry = ulid_node(c->id) == id;
         if (h == NULL && !entry) {
             continue;

@@ -59,7 +59,7 @@ struct runs_replication {
     bool stored;
     int status;
     uint64_t seq;
-    bool moving; /* the replica loop waits for confirmations */
+    bool moving; /* uv_move.c waits for the replica nodes to confirm this ended run */
     /* the run came from another owner, and its former nodes are still to be notified */
     bool adopted;
     bool moved; /* the replica nodes differ from those in the stored record */
@@ -76,18 +76,24 @@ bool runs_replication_enough(const struct node *n);
 /* Sends a new run to its replica nodes while the store writes it. JOB_EV_STORED follows when both
  * are done. */
 void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq);
-void runs_replication_accepted(struct node *n, struct ulid id,
-                               int status); /* the result of the store's write */
-bool runs_replication_is_accepting(const struct node *n,
-                                   struct ulid id); /* true until JOB_EV_STORED */
-/* for every later JOB_FX_STORE */
+/* Reports the result of the store's write of a run that
+ * runs_replication_accept() has sent. */
+void runs_replication_accepted(struct node *n, struct ulid id, int status);
+/* Is the run still being accepted? True from
+ * runs_replication_accept() until JOB_EV_STORED. */
+bool runs_replication_is_accepting(const struct node *n, struct ulid id);
+/* Sends the changed record of an accepted run to its replica nodes. Call it for every JOB_FX_STORE
+ * after the run's first. */
 void runs_replication_stored(struct node *n, const struct run *run);
-void runs_replication_marked(struct node *n,
-                             const struct run *run); /* resends an end, without files */
-/* for a run loaded after a restart */
+/* Sends an ended run's record to its replica nodes again after its
+ * outbox has changed, without the output files. */
+void runs_replication_marked(struct node *n, const struct run *run);
+/* Starts replication for an unfinished run that was loaded from the store after a restart. Sends
+ * its record to the replica nodes, whose responses show whether this node still owns the run. */
 void runs_replication_recovered(struct node *n, const struct run *run);
-void runs_replication_own(struct node *n,
-                          const struct run *run); /* after a failover: sends it in full */
+/* Starts replication for a run that this node has taken over: sends its
+ * record, document and payload to its replica nodes. */
+void runs_replication_own(struct node *n, const struct run *run);
 /* Is `end` the final record of a run that this node's queue has as unfinished? Then this node's
  * disk was restored from a backup. */
 bool runs_replication_lacks_end(const struct node *n, const struct run *end);
@@ -96,14 +102,15 @@ void runs_replication_send(struct node *n, const struct run *run, uint32_t repli
 /* Notifies the former owner and replica nodes, as `before` names them, that this node has adopted
  * the run. */
 void runs_replication_adopted(struct node *n, const struct run *run, const struct run *before);
-/* Counts the runs whose first replica at a live node is still unconfirmed, or whose adoption a live
- * node has not confirmed. */
+/* Counts the runs for which a live node has not yet confirmed its initial copy of the run, or the
+ * news that this node has adopted the run. */
 size_t runs_replication_unsent(const struct node *n);
-/* Returns the first node in the run's order that has no replica, or 0. If `failed` is in the order,
- * only the nodes after it are considered. */
+/* Returns the most preferred node for a replica of the run that does not have one yet, or 0. If the
+ * node `failed` is among the preferred nodes, only those after it are considered. */
 uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed);
-void runs_replication_add_node(struct node *n, struct ulid id,
-                               uint32_t replica_node); /* only for an unfinished run */
+/* Adds a replica node to an unfinished run. Does nothing if the run
+ * has ended. */
+void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_node);
 /* Sends an ended run to these nodes: as its new replica nodes, or with `whole` as its next owner.
  * Returns false if the run has been retried since this record. After true, the caller must call
  * runs_replication_move_end(). */
@@ -147,20 +154,21 @@ void runs_ahead_tick(struct node *n);
 /* Keeps spool/`spool_name` as the payload of a run whose record is to follow. Returns 0 or -Exxx.
  */
 int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name);
-/* Call these before and after the run's record is written to the store. `good`: the write
- * succeeded. */
+/* Call these two functions before and after the store writes a record whose payload was sent ahead
+ * of it. `good`: the write succeeded. */
 void runs_ahead_storing(struct node *n, struct ulid id);
 void runs_ahead_stored(struct node *n, struct ulid id, bool good);
-/* Between those two calls, on a pool thread: links the payload into db/copies. Returns false if the
- * payload is missing or incomplete. */
+/* Links a payload that was sent ahead into db/copies. Call it on a pool thread, between
+ * runs_ahead_storing() and runs_ahead_stored(). Returns false if the payload is missing or
+ * incomplete. */
 bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t bytes);
 
 /* -- uv_replica_node.c -- */
 /* Asks an owner what became of its runs of which this node has unfinished replicas. */
 void runs_replica_node_check(struct node *n, const struct member *owner);
-/* Asks the successor failovers[i] about runs[i]; entries that are 0 or this node are skipped. A
- * successor may lack its replica, because its disk was full or is new. Then this node takes the run
- * over. */
+/* Asks each node failovers[i], which should have taken over runs[i], what became of that run;
+ * entries that are 0 or this node are skipped. Such a node may lack its replica, because its disk
+ * was full or is new. Then this node takes the run over. */
 void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
                                       const uint32_t *failovers, size_t len);
 
@@ -174,7 +182,8 @@ void runs_failover_free(struct node *n);
 void runs_failover_tick(struct node *n);
 /* Has this node taken over its share of the runs of a member that is not alive? */
 bool runs_failover_has_failed_over(struct node *n, const struct member *m);
-void runs_failover_gone(struct node *n, uint32_t owner); /* gossip has declared it dead */
+/* Starts the failover of the runs of an owner that gossip has declared dead. */
+void runs_failover_gone(struct node *n, uint32_t owner);
 /* These record that an owner was asked about its runs that have replicas here, and that it has
  * responded about all of them. */
 void runs_owner_asked(struct node *n, uint32_t id, uint64_t at_ms);
@@ -187,8 +196,8 @@ void runs_failover_return(struct node *n);
  * stores that record, *stands; for runs_failover_fenced() the store already has it. */
 void runs_failover_refused(struct node *n, const struct run *stands);
 void runs_failover_fenced(struct node *n, const struct job_replica *v);
-/* Might the run have ended, and its end have been deleted everywhere? That is so if the run is
- * older than store.retention, and its owner has not reported to this node for as long. */
+/* Might the run have ended, and its final record have been deleted everywhere? That is so if the
+ * run is older than store.retention, and its owner has not reported to this node for as long. */
 bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id);
 /* Takes over an unfinished run from its replica on this node. */
 void runs_failover_take_id(struct node *n, struct ulid id);
@@ -201,8 +210,10 @@ bool runs_failover_is_alive(const struct node *n, uint32_t owner);
 /* Might the owner only be restarting? True if it has just announced its stop, or has sent records
  * since gossip declared it dead. */
 bool runs_failover_may_restart(const struct node *n, uint32_t owner);
-bool runs_failover_knows_members(const struct node *n); /* has gossip had time to find them? */
-/* For a leaving node: is it free of replicas of unfinished runs whose owner is absent? */
+/* Has gossip had enough time since this node's start to find the members? */
+bool runs_failover_knows_members(const struct node *n);
+/* May a leaving node stop, as far as failovers go? True if it has no replica of an unfinished run
+ * whose owner is absent, and is not taking any run over. */
 bool runs_failover_is_clear(const struct node *n);
 bool runs_failover_takes(const struct node *n, struct ulid id); /* is the run being taken over? */
 void runs_failover_forget(struct node *n, struct ulid id);

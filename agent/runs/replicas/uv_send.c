@@ -123,8 +123,8 @@ static uint64_t output_max(const struct runs_replication_at *h)
     return h->whole ? UINT64_MAX : h->copy->node->settings.store.replicate_output_bytes;
 }
 
-/* Are the run's results sent too? They have to fit into what the output leaves of the size limit.
- */
+/* Does the replica node also get the archive of the run's result files? Only if that fits into what
+ * the run's output and log leave of the size limit. */
 static bool takes_results(const struct runs_replication_at *h)
 {
     const struct runs_replication *c = h->copy;
@@ -242,8 +242,9 @@ struct asking {
     struct ulid id;
 };
 
-/* This node was only forwarding another owner's record. Skip the nodes that have no replica of the
- * run, which have no use for that record. */
+/* Marks the replica nodes that lack the run's document and payload as done, without sending them
+ * anything. This is for when this node only forwards another owner's record: those nodes have no
+ * replica of the run, and no use for that record. */
 static void skip_strangers(struct node *n, struct ulid id)
 {
     struct runs_replication *c;
@@ -280,8 +281,8 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         log_warn("cannot read a run's document for its replica nodes: %s", err_name(status));
         return;
     }
-    /* The store may not have a run yet that is still being accepted. Sending again repeats the
-     * read. */
+    /* Queue the record again. If the document was not found because the run is still being accepted
+     * and is not in the store yet, the next send repeats the read. */
     for (unsigned i = 0; i < c->n; i++) {
         if (c->to[i].dirty) {
             runs_send_mark(&c->to[i], doc != NULL);
@@ -298,8 +299,8 @@ static void ask_document(struct runs_replication *c)
     base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document, a));
 }
 
-/* Appends a run's entry. A small output goes in the same entry as the end: a replica node that had
- * only the end could adopt the run without its output. */
+/* Appends a run's entry to the message in `out`. A small output goes in the same entry as the final
+ * record: a replica node that had only that record could adopt the run without its output. */
 static void add_entry(struct runs_replication_at *h, unsigned flags, struct str spec,
                       struct str payload, struct buf *out)
 {
@@ -376,7 +377,8 @@ static void answered(struct sender *s, struct runs_replication_at *h,
 
     h->sending = false;
     if (a != NULL && a->said == JOB_REPLICA_WANTED && !h->copy->gone) {
-        /* everything was sent, but the payload is missing there, and perhaps here too */
+        /* The node already got the full entry and still wants it: the payload is missing there, and
+         * perhaps here too. Pause before sending it again. */
         if (!h->has) {
             s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
         }
