@@ -1,6 +1,7 @@
 /*
- * iron - the pure half of /2: converts between IronWorker's names, ids and objects and this
- * product's. IronWorker's "code" is a job here, and its "task" is a run.
+ * iron - the pure half of /2, the API for IronWorker's clients. It converts between IronWorker's
+ * names, ids and objects and this product's. IronWorker's "code package" (in identifiers: "code")
+ * is a job here, and its "task" is a run.
  *
  * Input is read leniently: unknown members are ignored, and null, "" and 0 mean "not set". Output
  * is strict, because the clients break on small differences (README.md). Errors are -EINVAL with a
@@ -37,15 +38,15 @@ struct iron_project {
 /* Does the job with this name belong to the project? job is its document, or NULL if it was
  * deleted. */
 bool iron_project_has(const struct iron_project *p, const char *name, const struct job *job);
-/* Converts a code's name to the name of its job. */
+/* Converts the name of an IronWorker code package to the name of the job that represents it. */
 int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JOB_CAP],
                   struct err *e);
-/* Converts a job's name back to the name of its code. job is its document, or NULL if it was
- * deleted. */
+/* Converts a job's name back to the name of its IronWorker code package. job is its document, or
+ * NULL if it was deleted. */
 void iron_code_name(const struct iron_project *p, const char *name, const struct job *job,
                     char dst[IRON_NAME_CAP]);
-/* The id of a code (revision 0) or of one of its revisions. The first IRON_ID_NAME_LEN digits
- * depend on the name alone. */
+/* iron_code_id() computes the id of an IronWorker code package (revision 0) or of one of its
+ * revisions. The first IRON_ID_NAME_LEN digits depend on the name alone. */
 enum { IRON_ID_NAME_LEN = 8 };
 void iron_code_id(struct str name, int64_t created_us, uint32_t revision, char dst[IRON_ID_CAP]);
 /* Writes a command line as a JSON array of words, or as a call of /bin/sh -c if it needs a shell.
@@ -76,26 +77,28 @@ void iron_write_time(struct json_w *w, const char *key, int64_t us);
 
 /* ---- iron_code.c ---- */
 
-/* Gets the code's name from an upload: its "name", or else its image without tag and digest. */
+/* Gets the name of the code package from an upload's JSON: its "name", or else its image without
+ * tag and digest. */
 int iron_upload_name(const struct json *data, struct str *ret, struct err *e);
 /* Appends the job document for an upload. old is the existing job, or NULL; its members that an
  * upload cannot set are kept. image replaces the upload's own image, unless it is empty. */
 int iron_upload_document(const struct iron_project *p, const struct json *data, struct str image,
                          const struct job *old, const struct settings *settings, struct buf *out,
                          struct err *e);
-/* Writes a job as a code object. If `newest` (the job's newest revision) is given, writes `job` as
- * a revision object instead. Returns 0 or -ENOMEM. */
+/* Writes a job as IronWorker's JSON object for a code package. If `newest` (the job's newest
+ * revision) is given, writes `job` as a revision object instead. Returns 0 or -ENOMEM. */
 int iron_code_write(struct json_w *w, const struct iron_project *p, const struct job *job,
                     const struct job *newest);
 
-/* ---- iron_image.c: a code that comes as a zip ---- */
+/* ---- iron_image.c: the image of a code package that is uploaded as a zip ---- */
 
 enum { IRON_LAYERS = 2 }; /* layers added to the base: the files, and the zip itself */
 
 /* Finds the base image for a zip: the upload's "image", or the entry for its stack or runtime in
  * stacks (the setting iron.stacks). */
 int iron_package_base(const struct json *data, const char *stacks, struct str *ret, struct err *e);
-/* Calls image_extend() with the working directory, environment and command for this upload. */
+/* Builds the manifest and configuration of the base image plus `layers`, with the working
+ * directory, environment and command for this upload. See image_extend(). */
 int iron_package_image(const struct json *base_manifest, const struct json *base_config,
                        const struct json *data, const struct image_blob layers[IRON_LAYERS],
                        struct image_extended *ret, struct err *e);
@@ -104,7 +107,7 @@ int iron_package_image(const struct json *base_manifest, const struct json *base
 
 /* The options that a request sets for one task. */
 struct iron_options {
-    int priority; /* -1: use the code's priority */
+    int priority; /* -1: use the job's priority */
     uint64_t timeout_s, delay_s;
     char label[IRON_LABEL_CAP];
     char cluster[IRON_LABEL_CAP]; /* "": any node */
@@ -138,7 +141,8 @@ struct iron_schedule {
     uint64_t times;              /* number of firings; 0: no limit */
     int64_t created_us, updated_us;
     bool cancelled;
-    char deleted_code[IRON_NAME_CAP]; /* its code's name, once that code is deleted; else "" */
+    /* the name of its IronWorker code package, once that package is deleted; else "" */
+    char deleted_code[IRON_NAME_CAP];
 };
 
 /* A schedule's progress. */

@@ -1,4 +1,5 @@
-/* Converts an uploaded code to a job document, and a job document back to a code object. */
+/* Converts an uploaded IronWorker code package to a job document, and a job document back to
+ * IronWorker's JSON object for a code package. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -159,7 +160,7 @@ int iron_upload_document(const struct iron_project *p, const struct json *data, 
     return rc == 0 && buf_error(out) != 0 ? err_set(e, -ENOMEM, "the job's document") : rc;
 }
 
-/* ---- from a job to a code ---- */
+/* ---- from a job to an IronWorker code package ---- */
 
 static void write_count(struct json_w *w, const char *key, uint64_t n)
 {

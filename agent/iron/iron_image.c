@@ -1,4 +1,5 @@
-/* The image of a code that was uploaded as a zip: chooses its base image and its command. */
+/* The image of an IronWorker code package that was uploaded as a zip: chooses its base image and
+ * its command. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -54,7 +55,8 @@ int iron_package_image(const struct json *base_manifest, const struct json *base
                        const struct json *data, const struct image_blob layers[IRON_LAYERS],
                        struct image_extended *ret, struct err *e)
 {
-    /* Old packages expect the task's directory, payload and id as command-line arguments. */
+    /* Old IronWorker code packages expect the task's directory, payload and id as command-line
+     * arguments. This shell script passes them. */
     static const char script[] =
         "exec \"$0\" \"./$1\" -d \"$TASK_DIR\" -payload \"$PAYLOAD_FILE\" -id \"$TASK_ID\" "
         "${CONFIG_FILE:+-config \"$CONFIG_FILE\"} -e production "

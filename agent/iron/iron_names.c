@@ -1,4 +1,4 @@
-/* Projects, the names of codes, their ids, and their commands. */
+/* IronWorker's projects, and the names, ids and command lines of its code packages. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -71,8 +71,8 @@ void iron_code_name(const struct iron_project *p, const char *name, const struct
     AUTO_JOB_IRON struct job_iron iron = { 0 };
     char means[RUN_JOB_CAP];
 
-    /* Use the uploaded name only if it maps back to this job. For a token with another prefix it
-     * does not. */
+    /* Use the name under which the code package was uploaded only if iron_job_name() maps it back
+     * to this job. It does not if the caller's token has another prefix than the uploader's. */
     if (job != NULL && job_iron_read(job, &iron) == 0 &&
         iron_job_name(p, str_of(iron.name), means, NULL) == 0 && strcmp(means, name) == 0) {
         (void)str_copy(dst, IRON_NAME_CAP, str_of(iron.name));

@@ -6,8 +6,8 @@
 enum { SECOND_US = 1000000, PRIORITY_STEP = 50 };
 #define EVERY_MAX_S (UINT64_C(100) * 366 * 86400)
 
-/* Sets the start time in whole seconds, as the planner needs it. A future time is rounded up, and
- * "at once" is the current second. */
+/* Sets s->start_us from "start_at" or the delay, in whole seconds, as the planner needs it. A
+ * future time is rounded up, and "at once" is the current second. */
 static int read_start(const struct json *o, int64_t now_us, struct iron_schedule *s, struct err *e)
 {
     int64_t at_us = 0;

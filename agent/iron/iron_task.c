@@ -48,8 +48,8 @@ static void write_labels(struct json_w *w, const struct iron_options *o, const s
     if (o->cluster[0] != '\0') {
         json_kv_cstr(w, "cluster", o->cluster);
     }
-    /* The client has not asked for these labels, so leave them out if they would get the run
-     * refused. */
+    /* The next two labels are our own bookkeeping, not the client's wish. Leave them out if the job
+     * forbids its callers to set labels, because the run would then be refused. */
     if (may_label && o->priority >= 0) {
         json_kv_str(w, LABEL_PRIORITY, str_slice(STR("012"), (size_t)o->priority, 1));
     }
@@ -90,8 +90,9 @@ void iron_options_spec(const struct iron_options *o, const struct job *job, cons
 
 /* ---- from a run to a task ---- */
 
-/* Never reports "preparing", because clients stop waiting when they see it. Reports "cancelled" as
- * soon as a cancel was requested, because clients check right afterwards. */
+/* Returns IronWorker's status word for a run. It is never "preparing", because clients stop waiting
+ * when they see that. It is "cancelled" as soon as a cancel was requested, because clients check
+ * right afterwards. */
 const char *iron_task_status(const struct run *run)
 {
     static const char *const words[RUN_STATE_COUNT] = {

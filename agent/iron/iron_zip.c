@@ -1,4 +1,4 @@
-/* The format is PKWARE's APPNOTE.TXT, section 4.3. */
+/* Converts a zip to a tar stream. The zip format is in PKWARE's APPNOTE.TXT, section 4.3. */
 #include "agent/iron/iron_zip.h"
 
 #define ZLIB_CONST

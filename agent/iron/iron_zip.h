@@ -23,7 +23,8 @@ struct iron_zip_options {
     void *arg;
 };
 
-/* Returns 0, -EINVAL (e says what is wrong with the zip), -ENOMEM, or the error of opt->write. */
+/* Converts the zip to a tar stream, which it passes to opt->write. Returns 0, -EINVAL (e says what
+ * is wrong with the zip), -ENOMEM, or the error of opt->write. */
 int iron_zip_to_tar(struct str zip, const struct iron_zip_options *opt, struct err *e);
 
 #endif

@@ -44,7 +44,9 @@ struct iron_call *iron_call_new(struct iron *x, struct http_req *req)
     c->head = http_req_head(req);
     buf_init(&c->text, IRON_JSON_MAX);
     buf_init(&c->out, IRON_JSON_MAX);
-    scope_hold(scope_of(c)); /* a task's socket may close after iron_close() */
+    /* Keep c allocated until call_done(): a request on a task's own socket may end after
+     * iron_close() has ended the parent scope. */
+    scope_hold(scope_of(c));
     http_req_set_arg(req, c, call_done);
     return c;
 }
@@ -153,7 +155,8 @@ bool iron_query_parse(struct iron_call *c, const char *names)
             json_kv_cstr(&w, name, value);
         } else if (rc == -EINVAL && str_among(word, "queued preparing running complete error "
                                                     "cancelled timeout killed")) {
-            json_kv_cstr(&w, name, "1"); /* Go's client sends a malformed value with these */
+            /* A task status filter counts as set: Go's client sends it with a malformed value. */
+            json_kv_cstr(&w, name, "1");
         } else if (rc != -ENOENT) {
             iron_say(c, 400, "query parameter '%s' is malformed or too long", name);
             return false;
@@ -278,8 +281,9 @@ const char *iron_reply_detail(const struct iron_call *c)
     return detail[0] != '\0' ? detail : "the node did not answer";
 }
 
-/* Maps /v1's status to suit the clients' retries. They retry after 503, which is safe for any read,
- * but never after 429. Some retry after 500 and 504, when a task may already have been accepted, so
+/* Returns true if /v1 responded with success. Otherwise sends the error to the client, with a
+ * status that suits the clients' retries. They retry after 503, which is safe for any read, but
+ * never after 429. Some retry after 500 and 504, when a task may already have been accepted, so
  * those become 502. */
 bool iron_agreed(struct iron_call *c)
 {

@@ -43,8 +43,8 @@ static void machines_write(struct iron_call *c, const char *key, const char *clu
     json_w_end(&c->w);
 }
 
-/* Writes the cluster's members into an open JSON object. Returns how many runs are queued on its
- * nodes. */
+/* Writes the JSON members that describe the cluster into an open object. Returns how many runs are
+ * queued on its nodes. */
 static uint64_t members_write(struct iron_call *c, const char *cluster)
 {
     const struct settings_sandbox *sandbox = &c->node->settings.sandbox;
@@ -171,7 +171,7 @@ void iron_stack_list(struct iron_call *c)
     iron_send(c);
 }
 
-/* ---- credentials: a secret that the puller reads (agent/image/image_pull.h) ---- */
+/* ---- registry logins: stored as secrets, for image pulls (agent/image/image_pull.h) ---- */
 
 /* Parses a registry's address: HOST, HOST:PORT or a URL. "" means Docker Hub. */
 static int server_read(struct str address, struct image_url *ret, struct err *e)

@@ -1,12 +1,13 @@
-/* The operations on projects and codes. Every node has every job in the shared table, so reads need
- * no other node. */
+/* The operations on IronWorker's projects and code packages. A code package is a job, and every
+ * node has every job in the shared table, so reads need no other node. */
 #include <errno.h>
 #include <stdlib.h>
 
 #include "agent/cluster/rows.h"
 #include "agent/iron/uv_iron_internal.h"
 
-/* Both Ruby gems search for a code page by page, and stop at a page with fewer than 100 codes. */
+/* A default page has 100 code packages, because IronWorker's two Ruby clients search page by page
+ * and stop at a page with fewer. */
 enum { CODES_PER_PAGE = 100, REVISIONS_PER_PAGE = 30 };
 
 struct job *iron_job(const struct node *n, struct str name)
@@ -103,7 +104,8 @@ void iron_project_get(struct iron_call *c)
     iron_send(c);
 }
 
-/* Projects are not stored: the list is derived from the project ids of the codes. */
+/* Lists the projects. They are not stored, so the list is derived from the project ids of the
+ * uploaded code packages. */
 void iron_project_list(struct iron_call *c)
 {
     AUTO_BUF struct buf ids = BUF_INIT(IRON_ITEMS_MAX * sizeof c->project.id);
@@ -133,7 +135,7 @@ void iron_project_list(struct iron_call *c)
     iron_send(c);
 }
 
-/* ---- codes ---- */
+/* ---- code packages ---- */
 
 void iron_code_list(struct iron_call *c)
 {
@@ -175,7 +177,7 @@ void iron_code_delete(struct iron_call *c)
     iron_ask(c, IRON_AS_CALLER, "DELETE", deleted, "/v1/jobs/%s", c->job->name);
 }
 
-/* ---- revisions, newest first; a node that was down may lack some ---- */
+/* ---- a code package's revisions, newest first; a node that was down may lack some ---- */
 
 static void next_revision(struct iron_call *c);
 

@@ -1,5 +1,5 @@
-/* The images of packages: fetches a base image, pushes the built image to this node's registry, and
- * reads the zip back for a download. */
+/* The images of code packages that are uploaded as zips: fetches a base image, pushes the built
+ * image to this node's registry, and reads the zip back for a download. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -12,7 +12,8 @@ struct iron_wanted {
     struct iron_call *call;
     iron_step_fn *then;
     struct image_ref ref;
-    struct run run;                /* a dummy: only image and image_digest are set */
+    /* a dummy run for supply_reference_new(): only image and image_digest are set */
+    struct run run;
     struct supply_reference *want; /* holds the image while the request lasts */
     struct scope_hook end;
 };
@@ -112,7 +113,8 @@ static void push_next(struct iron_call *c)
     struct iron_package_job *p = x->package;
     const size_t below = c->image->layers_len;
     const size_t step = x->step++;
-    const size_t own = step - below; /* step number after the mounts; valid once step >= below */
+    /* Counts the steps that follow the mounts of the base's layers; valid once step >= below. */
+    const size_t own = step - below;
     char target[IRON_TARGET_MAX];
     char digest[DIGEST_TEXT_CAP];
 

@@ -18,9 +18,9 @@ static void all_closed(struct loop_owner *o)
 int iron_start(struct node *n, struct api *api, struct iron **ret, struct err *e)
 {
     struct iron *x = base_new(sizeof *x, "IronWorker's API");
-    /* Each request uses at most one inner connection, so with this limit no request waits for a
-     * connection. The short idle timeout closes a connection before the server could close it
-     * during a request. */
+    /* Options of the client for this node's own /v1. Each /2 request uses at most one of its
+     * connections, so with the server's connection limit no request waits for one. The short idle
+     * timeout closes a connection before the server could close it during a request. */
     const struct http_client_options inner = {
         .per_host_max = (unsigned)n->settings.http.max_connections,
         .idle_max = 16,

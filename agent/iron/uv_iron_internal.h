@@ -52,7 +52,7 @@ struct iron_call {
     struct ulid caller;              /* the calling task's run; zero: none */
     char id[IRON_LABEL_CAP];         /* the id in the path, after the project's id */
     struct json_doc *body;
-    /* The object that the id names. */
+    /* The code package (a job), task (a run) or schedule that the id in the path names. */
     struct job *job; /* for a task: NULL if its job was deleted */
     struct run run;
     struct iron_schedule schedule;
@@ -75,7 +75,7 @@ struct iron_call {
 
 /* ---- uv_call.c: responses to the client, and requests to /v1 ---- */
 
-/* NULL: an error response was sent */
+/* Creates the state for one request to /2. Returns NULL after it has sent an error response. */
 struct iron_call *iron_call_new(struct iron *x, struct http_req *req);
 void iron_headers(struct iron_call *c);
 /* Opens the response's JSON object, and in it an array named `list` unless that is NULL. */
@@ -129,11 +129,11 @@ const char *iron_reply_detail(const struct iron_call *c);
 
 /* Reads a job from the shared table; the caller frees it. Returns NULL if there is no such job. */
 struct job *iron_job(const struct node *n, struct str name);
-/* Sets c->job to the project's code with this name. Returns 0, or -ENOENT or -EINVAL with a message
- * in e. */
+/* Sets c->job to the job of the project's code package with this name. Returns 0, or -ENOENT or
+ * -EINVAL with a message in e. */
 int iron_find_code(struct iron_call *c, struct str name, struct err *e);
-/* Sets c->job to the project's code with the id c->id. Returns false after it has sent an error
- * response. */
+/* Sets c->job to the job of the project's code package with the id c->id. Returns false after it
+ * has sent an error response. */
 bool iron_find_code_id(struct iron_call *c);
 iron_step_fn iron_project_get, iron_project_list;
 iron_step_fn iron_code_list, iron_code_get, iron_code_delete, iron_code_revisions;
@@ -163,8 +163,8 @@ iron_step_fn iron_task_list, iron_code_stats, iron_code_cancel_all;
 /* Returns the array of tasks or schedules in c->body, or NULL after it has sent an error response.
  */
 const struct json *iron_items(struct iron_call *c, const char *key);
-/* Sets c->job to the code that this task or schedule names. Returns false after it has sent an
- * error response. */
+/* Sets c->job to the job of the code package that a task or schedule names in "code_name". Returns
+ * false after it has sent an error response. */
 bool iron_item_code(struct iron_call *c, const struct json *item);
 /* Checks that a run of c->job would be accepted with these options. Returns false after it has sent
  * an error response. */

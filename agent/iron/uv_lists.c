@@ -100,7 +100,8 @@ static void ask_page(struct iron_call *c, const char *after)
              l->filter);
 }
 
-/* If the query has `key`, in seconds since 1970, appends it as &name=TIME. */
+/* If the query has `key`, in seconds since 1970, adds plus_s and appends the result to out as
+ * &name=TIME. */
 static int filter_time(const struct json *query, const char *key, const char *name, uint64_t plus_s,
                        struct buf *out, struct err *e)
 {
@@ -210,7 +211,7 @@ void iron_code_stats(struct iron_call *c)
     }
 }
 
-/* ---- cancel all: from newest to oldest, so that it ends even while new tasks are queued ---- */
+/* ---- cancel all: goes from newest to oldest, so it finishes even while new tasks come ---- */
 
 struct cancelling {
     struct ulid ids[RUNS_PER_ASK];
@@ -249,8 +250,8 @@ static void cancel_next(struct iron_call *c)
     }
 }
 
-/* Did a live node fail to respond? Missing nodes do not count, because their runs are listed and
- * cancelled at their replicas. */
+/* Did a live node fail to contribute to this list of runs from /v1? Nodes listed as "missing" do
+ * not count, because their runs are listed and cancelled at their replicas. */
 static bool lacks_live_node(const struct json *list)
 {
     const struct json *partial = json_get(list, "partial");

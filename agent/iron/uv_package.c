@@ -37,8 +37,8 @@ static int write_at(const struct iron_package_job *p, size_t i, struct str bytes
     return bytes.n != 0 ? sys_pwrite_full(p->fds[i], bytes.p, bytes.n, at) : 0;
 }
 
-/* Appends the buffered bytes to the zip. It starts at offset USTAR_BLOCK, so that a tar header can
- * later turn the file into a layer. */
+/* Appends the buffered bytes of the zip to its temporary file. The zip starts at offset
+ * USTAR_BLOCK, so that a tar header can later turn the file into a layer. */
 static void write_chunk(void *job)
 {
     struct iron_package_job *p = job;

@@ -13,7 +13,7 @@
 
 #define IRON_PACKAGE_ZIP ".iron.zip" /* name of the only entry in the last layer */
 
-enum { IRON_PACKAGE_BYTES_MAX = 256 * 1024 * 1024, IRON_PACKAGES_MAX = 16 /* at a time */ };
+enum { IRON_PACKAGE_BYTES_MAX = 256 * 1024 * 1024, IRON_PACKAGES_MAX = 16 /* uploads */ };
 
 /* The part of a package that pool threads work on. */
 struct iron_package_job {
@@ -26,7 +26,7 @@ struct iron_package_job {
     int blob;     /* descriptor of the base's manifest, later of its configuration */
     uint64_t blob_bytes;
     struct json_doc *base_manifest, *base_config;
-    struct err e; /* the first error; code 0: none */
+    struct err e; /* the first error; e.code is 0 if there was none */
 };
 
 struct iron_package {
@@ -36,14 +36,14 @@ struct iron_package {
     struct iron_package_job *job;
 };
 
-/* Returns NULL if IRON_PACKAGES_MAX uploads are already under way. */
+/* Begins the upload of a zip. Returns NULL if IRON_PACKAGES_MAX uploads are already under way. */
 struct iron_package *iron_package_new(struct iron_call *c);
 void iron_package_add(struct iron_package *p, struct str bytes);
-/* Call this after each chunk of the request's body. Once enough bytes are buffered, it pauses the
- * request and writes them out. */
+/* Once enough bytes of the zip are buffered, pauses the request and writes them to disk. Call it
+ * after each chunk of the request's body. */
 void iron_package_flush(struct iron_package *p);
-/* Call this when the body has ended. It builds the layers on top of c->image and then calls `then`,
- * which finds the layers or an error in p->job. */
+/* Builds the layers on top of c->image and then calls `then`, which finds the layers or an error in
+ * p->job. Call it when the request's body has ended. */
 void iron_package_build(struct iron_package *p, iron_step_fn *then);
 
 /* ---- uv_images.c ---- */

@@ -13,11 +13,15 @@
 #include "agent/iron/uv_iron_internal.h"
 #include "agent/triggers/plan.h"
 
-#define NAME "iron"  /* name of that job's only schedule, and of its runs' trigger */
-#define LAST "iron:" /* key prefix of last firings in TABLE_SCHEDULE; other keys have a '/' */
+/* The planner sees each IronWorker schedule as a job with one schedule, which has this name. It is
+ * also the trigger name of the runs. */
+#define NAME "iron"
+/* Key prefix of the TABLE_SCHEDULE rows that hold an IronWorker schedule's last firing. The table's
+ * other keys have a '/'. */
+#define LAST "iron:"
 
 enum {
-    SCHEDULES_MAX = 200000, /* more than the table's budget holds */
+    SCHEDULES_MAX = 200000, /* more schedules than fit in the shared table */
     TICK_MAX_MS = 10 * 1000,
     SWEEP_MS = 60 * 1000,
     STEPS_AT_ONCE = 8,
@@ -42,7 +46,8 @@ struct iron_plan {
     struct map entries;
     struct scope scope; /* owns the timers and the firings; iron_stop() ends it */
     struct scope_timer timer, sweep;
-    bool recording; /* this node is writing a last firing, so its own watch skips the row */
+    /* record() is writing the row of a last firing, so last_came() ignores that row */
+    bool recording;
 };
 
 int64_t iron_plan_now_us(const struct node *n)
@@ -322,7 +327,7 @@ static void last_came(void *arg, const struct table_row_view *row, const struct 
 /* ---- removing schedules ---- */
 
 /* Should the schedule be removed? Yes if it ended more than store.retention ago, or if its row
- * arrived after its code was deleted. */
+ * arrived after its job (the IronWorker code package) was deleted. */
 static bool is_over(const struct iron *x, const struct iron_schedule *s)
 {
     const int64_t kept_us = (int64_t)x->node->settings.store.retention_ms * 1000;
@@ -350,8 +355,8 @@ static void schedule_remove(struct iron *x, const char *id)
     (void)table_remove(x->node->table, TABLE_SCHEDULE, last_key(key, id), NULL, NULL, NULL);
 }
 
-/* Cancels the schedule of a deleted code, and drops its payload. The row stays, because clients ask
- * for the schedule and expect "cancelled". */
+/* Cancels a schedule whose job (the IronWorker code package) was deleted, and drops its payload.
+ * The row stays, because clients ask for the schedule and expect "cancelled". */
 static void schedule_cancel(struct iron *x, const char *id, const struct job *deleted)
 {
     AUTO_JOB_IRON struct job_iron iron = { 0 };
@@ -366,7 +371,9 @@ static void schedule_cancel(struct iron *x, const char *id, const struct job *de
     iron_schedule_row(&s, STR(""), &row);
     if (buf_error(&row) != 0 ||
         table_write(x->node->table, TABLE_IRON, str_of(id), buf_str(&row), NULL, NULL, NULL) != 0) {
-        schedule_remove(x, id); /* it must not fire for a new code of the same name */
+        /* The row could not be rewritten. Remove it, or it would fire for a new job of the same
+         * name. */
+        schedule_remove(x, id);
     }
 }
 

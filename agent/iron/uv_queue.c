@@ -66,7 +66,7 @@ static void submit(struct iron_call *c, const struct iron_options *options, stru
 
     iron_options_spec(options, c->job, NULL, &spec);
     (void)buf_addf(&target, "/v1/jobs/%s/runs", c->job->name);
-    /* without options, the run needs no document of its own */
+    /* Omit ?spec= if the task has no options: the run then needs no document of its own. */
     if (!str_eqs(buf_str(&spec), "{\"labels\":{}}")) {
         (void)buf_adds(&target, "?spec=");
         iron_escape(&target, buf_str(&spec));
@@ -93,8 +93,8 @@ static void write_id(struct iron_call *c)
 
 /* ---- POST tasks ---- */
 
-/* Reads one task's options and payload, and sets c->job to its code. Returns false after it has
- * sent an error response. */
+/* Reads one task's options and payload, and sets c->job to the job that it is to run. Returns false
+ * after it has sent an error response. */
 static bool task_read(struct iron_call *c, const struct json *task, struct iron_options *options,
                       struct buf *payload)
 {

@@ -30,7 +30,7 @@ struct iron_route {
 
 static const struct iron_route routes[] = {
     { "GET", "projects", TOKEN_READ, NOTHING, DROPPED, iron_project_list },
-    /* no scope: the `iron` command calls this before every command */
+    /* Any token may get a project, because the `iron` CLI does so before every command. */
     { "GET", P, 0, NOTHING, DROPPED, iron_project_get },
     { "GET", P "/codes", TOKEN_READ, NOTHING, DROPPED, iron_code_list },
     { "POST", P "/codes", TOKEN_APPLY, NOTHING, OWN, iron_code_upload },

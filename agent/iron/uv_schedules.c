@@ -12,13 +12,15 @@ enum {
     ROW_MAX = 160 * 1024,
 };
 
-/* Does the schedule belong to the project? Also loads its code into c->job. */
+/* Does the schedule belong to the project? Also loads the job that it starts into c->job. */
 static bool is_ours(struct iron_call *c, const struct iron_schedule *s)
 {
     if (!str_starts(str_of(s->job), c->project.prefix) || strcmp(s->project, c->project.id) != 0) {
         return false;
     }
-    if (s->deleted_code[0] != '\0') { /* a new code of the same name is not this schedule's code */
+    /* If the schedule's job was deleted, do not look it up: a newer job of its name is unrelated.
+     */
+    if (s->deleted_code[0] != '\0') {
         c->job = job_free(c->job);
         return iron_project_has(&c->project, s->job, NULL);
     }
@@ -100,8 +102,8 @@ void iron_schedule_list(struct iron_call *c)
 
 /* ---- writing ---- */
 
-/* May the project's rows grow by `more` bytes? If not, it sends 403, IronWorker's status for
- * limits, and returns false. */
+/* May the project's schedules grow by `more` bytes in the shared table? If not, it sends 403,
+ * IronWorker's status for limits, and returns false. */
 static bool has_room(struct iron_call *c, size_t more)
 {
     const struct iron_schedule *s;
@@ -124,7 +126,8 @@ static bool has_room(struct iron_call *c, size_t more)
     return true;
 }
 
-/* c->done counts the rows that are not durable yet. */
+/* Called when a schedule's row is on disk, or could not be stored. Sends the response after the
+ * last row; c->done counts the rows that are still pending. */
 static void written(void *arg, int status)
 {
     struct iron_call *c = arg;
@@ -210,7 +213,7 @@ static bool make_new(struct iron_call *c, const struct json *o, int64_t now_us, 
 
 void iron_schedule_create(struct iron_call *c)
 {
-    /* id, NUL, row, NUL, and so on */
+    /* The new schedules, one after another: id, NUL, the row's text, NUL. */
     AUTO_BUF struct buf rows = BUF_INIT((size_t)2 * IRON_BODY_MAX);
     const struct json *items = iron_items(c, "schedules");
     const int64_t now_us = iron_plan_now_us(c->node);

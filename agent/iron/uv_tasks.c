@@ -41,7 +41,9 @@ void iron_find_task(struct iron_call *c, iron_step_fn *then)
     if (ulid_parse_any(str_of(c->id), &c->run.id) != 0) {
         iron_say(c, 404, "Task not found");
     } else if (then == iron_task_progress && ulid_eq(c->run.id, c->caller)) {
-        then(c); /* the task runs on this node, so skip the lookup: its owner may be unreachable */
+        /* A task sets its own progress, so it runs on this node. Skip the lookup of the run, whose
+         * owner node may be unreachable. */
+        then(c);
     } else {
         c->state = base_alloc(scope_of(c), sizeof then, NULL);
         memcpy(c->state, &then, sizeof then);
@@ -132,7 +134,8 @@ static void send_log(struct iron_call *c, const char *which)
     char target[TARGET_CAP];
 
     if (c->run.started_us == 0 && !run_is_ended(&c->run)) {
-        /* npm's client keeps waiting while the message has the word "log" */
+        /* The task has not started. IronWorker's npm client keeps waiting for the log as long as
+         * the error message has the word "log". */
         iron_say(c, 404, "Log not found");
     } else if (iron_ask_new(c, IRON_AS_READER, "GET", run_target(c, which, target), log_ended,
                             &events) != NULL) {
@@ -267,8 +270,8 @@ void iron_task_progress(struct iron_call *c)
     } else if (executor_set_progress(c->node, c->run.id, &progress)) {
         iron_say(c, 200, "Progress set");
     } else if (c->project.of_task) {
-        /* A task's token is valid only on this node, so do not forward. This is no error, because a
-         * task cannot know when its run ends. */
+        /* The task no longer runs here. Do not forward the request, because a task's token is valid
+         * only on this node. This is no error, because a task cannot know when its run ends. */
         iron_say(c, 200, "Progress not set: the task is not running");
     } else {
         progress_forward(c, &progress);

@@ -1,5 +1,5 @@
 /*
- * Uploads of codes: a multipart form or a JSON body becomes a job document.
+ * Uploads of IronWorker code packages: a multipart form or a JSON body becomes a job document.
  *
  *   without a zip:  body ─> check the name's project ─> PUT /v1/jobs/JOB ─> find what is
  *                   missing for a run ─> 200
@@ -138,9 +138,9 @@ static void base_came(struct iron_call *c)
     iron_package_build(u->package, built);
 }
 
-/* /v1 has checked the document with the base as its image, and has returned the base's local name.
- * The check comes first because the built image is the caller's own, which would hide a base that
- * the caller may not use. */
+/* Fetches the base image, after /v1 has checked the job document with that image in it and has
+ * returned the image's local name. The check comes before the build because the built image is the
+ * caller's own, which would hide a base image that the caller may not use. */
 static void base_checked(struct iron_call *c)
 {
     if (document_agreed(c)) {

@@ -84,8 +84,8 @@ static void on_fetched(void *arg, int rc, const struct image_fetched *got, const
     }
 }
 
-/* Fetches a missing manifest. Members do not publish which platforms of an upstream's index they
- * have, so those are pulled from the upstream. */
+/* Fetches a missing manifest. The manifest of one platform in an upstream's multi-platform index is
+ * pulled from the upstream, because members do not publish which of those they have. */
 static void fetch(struct base_image *x, const struct digest *d)
 {
     struct node *n = x->query->node;
@@ -133,8 +133,8 @@ static void read_base(struct base_image *x)
 
 /* ---- from the name to the digest ---- */
 
-/* Does the cluster know the image? For a tag its row is enough, because the row arrives before the
- * member that holds the image has said so. */
+/* Does the cluster know the image? If so, sets x->request.digest. For a tag, its row in the shared
+ * table is enough, because that row arrives before any member reports holding the image. */
 static bool is_elsewhere(struct base_image *x)
 {
     struct node *n = x->query->node;
@@ -147,7 +147,7 @@ static bool is_elsewhere(struct base_image *x)
 static void on_resolved(void *arg, int status, struct image_resolved *image, const struct err *e)
 {
     struct base_image *x = arg;
-    const bool here = image != NULL; /* even if the image is only for other nodes' processors */
+    const bool here = image != NULL; /* true even if this node's processor cannot run the image */
 
     if (here) {
         x->request.digest = image->digest;

@@ -16,7 +16,7 @@ bool supply_is_warm(struct node *n, const struct digest *d)
     return img != NULL && img->state == SUPPLY_READY;
 }
 
-/* Returns the image's size from the members' rows, or 0 if no row has it. */
+/* Returns the image's size from the members' TABLE_IMAGE rows, or 0 if no row has it. */
 static uint64_t published_bytes(const struct node *n, const struct digest *d)
 {
     struct table_walk walk = { .type = TABLE_IMAGE };

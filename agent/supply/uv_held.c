@@ -20,7 +20,7 @@ enum { ROWS = 64, ROW_SHIFT = 58, ROW_KEY_CAP = 4, HASH_DIGITS = 16, AGAIN_MS = 
 struct supply_held {
     char *text;        /* the output of image_store_holds(); NULL: not read yet */
     struct map images; /* from "repository@digest" to the rest of its line in text */
-    uint64_t stamp;    /* the store's change counter when text was requested */
+    uint64_t stamp;    /* the store's change counter when `text` was requested */
     uint64_t reading_stamp;
     uint64_t again_ms; /* after a failed read: no retry before this time */
     bool reading;

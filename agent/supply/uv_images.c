@@ -92,8 +92,8 @@ struct deleting {
     struct image_pruned pruned;
 };
 
-/* Reports success even if the disk is full: the deletion is in effect, and the table retries the
- * write. */
+/* Responds to a deletion once the cluster's tags are deleted. It reports success even if the disk
+ * is full: the deletion is in effect, and the shared table retries the write. */
 static void on_tags_deleted(void *arg, int status)
 {
     struct deleting *x = arg;
@@ -101,8 +101,8 @@ static void on_tags_deleted(void *arg, int status)
     on_pruned(x->query, 0, &x->pruned, NULL);
 }
 
-/* Deletes the cluster's tags only after the store's. In the other order the store would drop just
- * the tag and keep the image. */
+/* The store has deleted the image; now deletes its tags in the shared table. In the other order the
+ * store would drop just the tag and keep the image. */
 static void on_deleted(void *arg, int status, const struct image_pruned *pruned,
                        const struct err *e)
 {

@@ -20,8 +20,8 @@ static void each_tag(struct node *n, supply_named_fn *fn, void *arg)
     }
 }
 
-/* Members of release 0.3.0 write no TABLE_TAG rows, so their tags are read from their TABLE_IMAGE
- * rows. */
+/* Calls fn for each tag that only m, a member of release 0.3.0, publishes. Such members write no
+ * TABLE_TAG rows, so their tags are read from their TABLE_IMAGE rows. */
 static void each_older_tag(struct node *n, const struct member *m, supply_named_fn *fn, void *arg)
 {
     struct table_walk walk = { .type = TABLE_IMAGE, .owner = str_of(m->name) };

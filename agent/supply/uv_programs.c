@@ -78,7 +78,7 @@ static void put(struct node *n, const struct digest *d, const struct image_progr
         }
         p = mem_zalloc(sizeof(*p));
         if (p == NULL) {
-            return; /* out of memory: the facts stay unknown */
+            return; /* out of memory: the scan result is not cached */
         }
         p->digest = key;
         list_push_back(&n->supply->programs->known, &p->link);
@@ -138,8 +138,8 @@ void supply_programs_free(struct node *n)
 
 /* ---- lookups ---- */
 
-/* Looks for the image's facts in other members' rows. *ret_pending is set if a member has the image
- * but no facts yet. */
+/* Looks for the image's scan result in other members' TABLE_IMAGE rows, and returns true if one has
+ * it. *ret_pending is set if a member has the image but no scan result yet. */
 static bool table_has(const struct node *n, const struct digest *d, struct image_programs *ret,
                       bool *ret_pending)
 {
@@ -178,8 +178,8 @@ const struct image_programs *supply_programs_known(const struct node *n, const s
     return known(n, d);
 }
 
-/* Stores a scan's result. If it replaces earlier facts, all rows are republished; rows without
- * facts are completed anyway (uv_publish.c). */
+/* Stores a scan's result. If it replaces an earlier result, all of this node's TABLE_IMAGE rows are
+ * published again. Rows that had no result get it anyway (uv_publish.c). */
 static void put_found(struct node *n, const struct digest *d, const struct image_programs *facts,
                       bool own)
 {
@@ -241,8 +241,8 @@ static void scan_over(struct node *n)
     supply_programs_tick(n);
 }
 
-/* The scan failed: stores empty facts, so that nobody keeps waiting. They are not written to disk,
- * so the scan is retried after a restart. */
+/* Ends a failed scan. It stores an empty result, so that nobody keeps waiting. That result is not
+ * written to disk, so the scan is retried after a restart. */
 static void scan_failed(struct node *n, const struct digest *d)
 {
     const struct image_programs nothing = { .features = IMAGE_FEATURES_ALL };
@@ -253,8 +253,8 @@ static void scan_failed(struct node *n, const struct digest *d)
     scan_over(n);
 }
 
-/* The image has no platform that runs on this node. Records its platforms, because other nodes may
- * be able to run it. */
+/* Ends the scan of an image that has no platform that runs on this node. It records the image's
+ * platforms, because other nodes may be able to run it. */
 static void scan_foreign(struct node *n, struct image_resolved *image)
 {
     const struct image_programs facts = { .known = true,
@@ -324,7 +324,7 @@ void supply_programs_want(struct node *n, const struct digest *d)
     struct supply_image *img = supply_find(n, d);
 
     if (n->supply->programs->busy && known(n, &n->supply->programs->scanning) != NULL) {
-        n->supply->programs->busy = false; /* the facts have come from elsewhere */
+        n->supply->programs->busy = false; /* the awaited scan result is known by now */
     }
     if (!n->ready || known(n, d) != NULL || n->supply->programs->busy ||
         (img != NULL && img->state != SUPPLY_COLD && img->state != SUPPLY_READY)) {
@@ -335,7 +335,7 @@ void supply_programs_want(struct node *n, const struct digest *d)
         image_store_resolve(n->images, &n->scope, &ref, on_scan_resolved, n) == 0;
 }
 
-/* ---- reading the indexes ---- */
+/* ---- reading the layers' indexes, which list their files ---- */
 
 /* The pool job that reads an image's layer indexes. */
 struct reading {
@@ -450,7 +450,8 @@ static void read_done(void *arg)
     (void)scope_end(scope_of(scan));
 }
 
-/* Returns the position of the platform that this node would run, or 0 if none is listed for it. */
+/* Returns the position in p of the platform that this node would run, or 0 if none is listed for
+ * it. */
 static size_t own_platform(const struct node *n, const struct image_platforms *p)
 {
     struct str arch = n->facts.arch == HARDWARE_ARCH_ARM64 ? STR("arm64") : STR("amd64");
@@ -479,8 +480,8 @@ void supply_programs_read(struct node *n, struct supply_image *img)
     const struct image_programs *p = known(n, &image->digest);
     size_t own = own_platform(n, &image->platforms);
 
-    /* Skip the scan if the facts are known. For a multi-platform index they must be for this node's
-     * platform. */
+    /* Skip the scan if its result is already known. For a multi-platform image, that result must be
+     * for this node's platform. */
     if (p != NULL && p->known && (p->platforms.n == 0 || p->platform == own)) {
         for (size_t i = 0; i < image->layers_len; i++) {
             img->index[i] = fd_close(img->index[i]);
@@ -659,7 +660,8 @@ void supply_programs_list(struct node *n, struct str list, struct buf *out)
                     digest_parse(text, &d, NULL) == 0) {
                     p = known(n, &d);
                     if (p == NULL) {
-                        /* a client is interested, so start a scan if none is under way */
+                        /* The image is not scanned yet. Start its scan if no other is under way, so
+                         * that a later listing has the result. */
                         supply_programs_want(n, &d);
                     }
                 }

@@ -8,18 +8,19 @@
 enum {
     READY_MAX = 4 * 1024,
     TAG_MAX = 4 * 1024,
-    /* The interval between full scans of the tags. It grows by AGAIN_TAG_MS per tag, which keeps
-     * the total cost constant. */
+    /* The interval between two full passes over the store's tags. It grows by AGAIN_TAG_MS per tag,
+     * which keeps the total cost constant. */
     AGAIN_MS = 30 * 1000,
     AGAIN_TAG_MS = 30,
-    ASKED_MAX = 4, /* images whose programs are looked up per tick */
+    ASKED_MAX = 4, /* unscanned images per tick for which a scan result is sought */
 };
 
 struct supply_published {
     bool listing;
-    uint64_t stamp;     /* the store's state when it was last published */
-    uint64_t again_ms;  /* time of the next full scan of the tags */
-    struct list unread; /* struct published_tag: tags whose rows have no facts about programs yet */
+    uint64_t stamp;    /* a checksum of the store's counters at the last publication */
+    uint64_t again_ms; /* time of the next full pass over the store's tags */
+    /* struct published_tag: tags whose rows still lack the scan result of the image's programs */
+    struct list unread;
     struct map unread_keys;
 };
 
@@ -52,8 +53,8 @@ static void publish_ready(struct node *n)
     cluster_write(n, TABLE_IMAGE, STR(""), buf_str(&out));
 }
 
-/* Builds the row key of an image in the store's list. Returns false if the image has no tag, or the
- * key is too long. */
+/* Builds the row key "repository:tag" for an image in the store's list. Returns false if the image
+ * has no tag, or the key is too long. */
 static bool tag_key(const struct json *image, char dst[TABLE_KEY_MAX + 1])
 {
     struct str repository;
@@ -109,7 +110,8 @@ static void rows_forget(struct node *n, const struct map *here)
     }
 }
 
-/* After a full scan, updates everything that depends on the store's tags. */
+/* Takes the store's complete list of images, and updates what depends on its tags: this node's
+ * rows, the jobs' pins and the cluster's tags. */
 static void tags_tick(struct node *n, const struct json *images)
 {
     struct supply_tag *tags = NULL;
@@ -160,8 +162,8 @@ static void unread_drop_all(struct supply_published *reported)
     }
 }
 
-/* Remembers a tag whose row lacks facts. If memory runs out, the tag waits for the next full scan.
- */
+/* Remembers a tag whose row still lacks the scan result of the image's programs. If memory runs
+ * out, the tag waits for the next full pass over the store's tags. */
 static void unread_add(struct supply_published *reported, const struct published_tag *tag)
 {
     struct published_tag *x = mem_dup(tag, sizeof *tag);
@@ -174,7 +176,8 @@ static void unread_add(struct supply_published *reported, const struct published
     list_push_back(&reported->unread, &x->link);
 }
 
-/* Completes the rows whose facts have become known, and requests scans of the next images. */
+/* Rewrites the rows of tags whose image has been scanned by now, and requests scans of the next
+ * images. */
 static void unread_look(struct node *n)
 {
     struct supply_published *reported = n->supply->reported;
@@ -195,7 +198,7 @@ static void unread_look(struct node *n)
 }
 
 /* Publishes one image of the store's list. pushed: the tag has just changed, so the jobs that name
- * it must move their pins. */
+ * it must pin this image instead of the old one. */
 static void tag_notify(struct node *n, const struct json *image, bool pushed)
 {
     struct supply_published *reported = n->supply->reported;

@@ -15,7 +15,7 @@ int supply_pull_start(struct node *n, struct err *e)
     return image_fetcher_new(n->loop, n->images, peer_streams(n), NULL, &n->supply->fetcher, e);
 }
 
-/* Do this member's rows say that it has the digest? */
+/* Does the member `owner` report in the shared table that it has the image d? */
 static bool has_it(const struct node *n, const char *owner, const char *repository,
                    const struct digest *d)
 {
@@ -126,7 +126,7 @@ int supply_pull_digest(struct node *n, struct scope *scope, const char *reposito
     return image_fetch_start(n->supply->fetcher, &req, fn, arg, NULL, e);
 }
 
-/* ---- references ---- */
+/* ---- image names ---- */
 
 static bool somebody_holds(const struct node *n, const char *key, const struct digest *d)
 {
@@ -192,7 +192,8 @@ static void on_used(void *arg, int status, struct image_resolved *image, const s
     struct digest named;
 
     image_resolved_free(image);
-    /* No fetch is needed while the tag names the image, because the nodes that hold it keep it. */
+    /* Fetch the image only if it is not here and the run's tag no longer names it. While the tag
+     * names it, the nodes that hold the image keep it. */
     if (status != -ENOENT ||
         (supply_tag(n, k->ref.repository, k->ref.tag, &named) &&
          digest_eq(&named, &k->ref.digest)) ||

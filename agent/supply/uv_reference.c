@@ -169,8 +169,8 @@ void supply_ready(struct node *n, struct supply_image *img)
     report(n, img, 0, "");
 }
 
-/* The launcher's result is ignored: supply_unpack() asks for the layer again later, and sees any
- * failure. */
+/* Asks the launcher to unpack one layer while the rest of its image is still being fetched. The
+ * result is ignored: supply_unpack() asks for the layer again later, and sees any failure. */
 void supply_unpack_early(void *node, const struct digest *blob, const struct digest *diff_id)
 {
     struct node *n = node;
@@ -191,7 +191,8 @@ void supply_unpack(struct node *n, struct supply_image *img)
     for (size_t i = 0; i < img->resolved->layers_len; i++) {
         const struct image_resolved_layer *layer = &img->resolved->layers[i];
         img->done[i] = false;
-        /* the image is stored now, so end the layer's extra protection */
+        /* The image is in the store now, which keeps its layers from being swept. So end the
+         * temporary protection that supply_unpack_early() gave the layer. */
         supply_sweep_spare(n, &layer->diff_id, 0);
         AUTO_FD int fd = image_store_blob_open(n->images, &layer->digest, NULL);
         int rc = fd < 0 ? fd : sandbox_client_unpack(n->launcher, &layer->diff_id, fd);

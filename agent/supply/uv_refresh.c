@@ -22,7 +22,8 @@ struct refresh {
     struct node *node;
     struct image_ref ref;
     char key[TABLE_KEY_MAX + 1];
-    struct digest old, new; /* new: DIGEST_NONE until the upstream has named another image */
+    /* the tag's image before and after; new is DIGEST_NONE until the upstream names another */
+    struct digest old, new;
     uint64_t started_ms;
     struct err failure;
     struct scope_timer forget;
@@ -48,7 +49,8 @@ static void refresh_end(void *arg)
     (void)scope_end(scope_of(r));
 }
 
-/* The failure is kept for a while, so that supply_refresh_wait() can report it. */
+/* Marks the refresh as failed. It stays in the list for FAILURE_KEPT_MS, so that
+ * supply_refresh_wait() can report the failure. */
 static void refresh_fail(struct refresh *r, int rc, const char *why)
 {
     (void)err_say(&r->failure, rc, "%s", why);
@@ -66,7 +68,7 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
         refresh_fail(r, rc, why);
         return;
     }
-    /* The tag may have been pushed or deleted meanwhile. */
+    /* Move the tag to the new image, unless the tag was pushed or deleted during the pull. */
     if (supply_tag_latest(r->node, str_of(r->key), &now) && now.pulled &&
         digest_eq(&now.digest, &r->old)) {
         log_info("%s has moved upstream, and names %s now", r->key, digest_format(&r->new, text));

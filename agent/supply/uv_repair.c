@@ -22,8 +22,9 @@ struct wanted {
     struct list link;
     struct supply_repair_wish wish; /* wish.source points to `source` below */
     char source[RUN_NODE_CAP];
-    bool renewed;     /* requested again by the current walk */
-    bool index_alone; /* this node's platform was unavailable: fetch only the index */
+    bool renewed; /* requested again since supply_repair_begin() */
+    /* this node's platform was unavailable: fetch only the multi-platform index */
+    bool index_alone;
     unsigned failures;
     uint64_t again_ms;
 };
@@ -49,7 +50,7 @@ static void wanted_free(struct supply_repair *r, struct wanted *x)
     mem_free(x);
 }
 
-/* ---- requests from the walk in uv_replicas.c ---- */
+/* ---- requests for images, from uv_replicas.c ---- */
 
 void supply_repair_begin(struct node *n)
 {

@@ -1,6 +1,7 @@
 /*
- * The replicas of images. Each image of uv_named.c belongs on the store.replicas nodes that the
- * roster names for its digest. The platforms of an index are images too, on the nodes of the index.
+ * The replicas of images. Each image that a tag or a job names (uv_named.c) belongs on the
+ * store.replicas nodes that the roster picks for its digest. The platforms of a multi-platform
+ * index are images too, and belong on the same nodes as the index.
  *
  * When the roster, the set of these images or any node's store has changed, each node goes through
  * all of them (a "walk"):
@@ -41,9 +42,10 @@ struct item {
         uint64_t hash;  /* supply_held_hash() */
         uint64_t place; /* the key by which the roster picks its replica nodes */
     } id;
-    struct image_ref ref;     /* with one of its tags, if it has any */
-    const struct item *index; /* the index that this image is a platform of; else the item itself */
-    bool can_be_pulled;       /* all of its tags were pulled from an upstream */
+    struct image_ref ref; /* with one of its tags, if it has any */
+    /* the multi-platform index that this image is a platform of; else the item itself */
+    const struct item *index;
+    bool can_be_pulled; /* all of its tags were pulled from an upstream */
     bool here;
 };
 
@@ -55,9 +57,10 @@ struct walk {
     uint64_t lacking;
 };
 
-/* ---- the images ---- */
+/* ---- collecting the images that need replicas ---- */
 
-/* Returns the image's key for the roster. Release 0.3.0 orders the nodes by the same key. */
+/* Hashes an image's digest to the number from which roster_replicas() picks the nodes that store
+ * the image. Release 0.3.0 picks its nodes from the same number. */
 static uint64_t place_of(const struct digest *d)
 {
     return rendezvous_key((struct str){ (const char *)d->b, 16 });
@@ -179,7 +182,9 @@ static struct verdict judge(const struct node *n, const struct item *x,
     bool live_before = false;
 
     if (wanted == 1 && h->first != 0) {
-        ids[0] = h->first; /* a single replica suffices, so the image stays where it is */
+        /* With one replica wanted, the live holder with the lowest id is the replica node, so the
+         * image stays where it is. */
+        ids[0] = h->first;
     }
     for (size_t i = 0; i < len; i++) {
         const struct member *m = member_by_id(n, ids[i]);
@@ -188,7 +193,8 @@ static struct verdict judge(const struct node *n, const struct item *x,
             v.is_first = !live_before;
             v.lacks = v.lacks || !x->here;
         } else if (!member_holds(n, m, x)) {
-            /* Release 0.3.0 fetches an image only while too few nodes hold it. */
+            /* This replica node lacks the image. For a node of release 0.3.0 that counts only while
+             * too few nodes hold the image, because only then does it fetch one. */
             v.lacks = v.lacks || !is_older(m) || h->counted < len;
         }
         live_before = live_before || (m != NULL && m->alive);
@@ -202,7 +208,8 @@ static struct verdict judge(const struct node *n, const struct item *x,
 static bool counts_here(const struct node *n, const struct item *x, const struct replica_nodes *h,
                         const struct verdict *v)
 {
-    if (!x->here) { /* a tag whose image no node has */
+    /* Not here: count it only if it is a pushed tag whose image no live node has. */
+    if (!x->here) {
         return v->is_first && h->source == NULL && x->ref.tag[0] != '\0' && !x->can_be_pulled;
     }
     if (!roster_counts(n, n->id32)) {
@@ -211,9 +218,10 @@ static bool counts_here(const struct node *n, const struct item *x, const struct
     return v->lacks && h->first == n->id32 && !x->can_be_pulled;
 }
 
-/* ---- the walk ---- */
+/* ---- the walk: one pass over all images that need replicas ---- */
 
-/* Returns whether the store has to keep the image. */
+/* Checks one image's replicas: counts it if it lacks some, and requests a fetch if this node should
+ * hold it but does not. Returns whether the store has to keep the image. */
 static bool visit(struct walk *w, const struct item *x)
 {
     struct node *n = w->node;
@@ -290,7 +298,7 @@ static void walk(struct node *n)
     list_init(&w.items);
     map_init(&w.by_id, SIZE_MAX, sys_random_u64(), sys_random_u64());
     supply_each_named(n, named_came, &w);
-    LIST_EACH (pos, &w.items) { /* platforms are appended, and so visited as well */
+    LIST_EACH (pos, &w.items) { /* also reaches the items that platforms_add() appends */
         struct item *x = LIST_ITEM(pos, struct item, link);
         struct str platforms = STR("");
         x->here = supply_held_here(n, &x->ref, &platforms);
@@ -332,7 +340,8 @@ void supply_replicas_tick(struct node *n)
     } else if (may_walk && is_due(n)) {
         walk_if_due(n);
     }
-    /* A leaving node must not finish on the strength of a count from before the last push. */
+    /* Report how many images lack replicas. A leaving node reports version 0 while that count may
+     * predate the last push, so that it does not finish leaving too early. */
     const bool outdated = (!current || n->supply->replicas_due) && !roster_counts(n, n->id32);
     roster_report(n, ROSTER_IMAGES, outdated ? 0 : r->version, r->lacking);
     supply_repair_tick(n);

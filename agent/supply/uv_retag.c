@@ -15,7 +15,8 @@ struct waiting {
 };
 
 struct supply_retags {
-    struct list waiting; /* each key at most once, so bounded by the table's rows */
+    /* tags to update; each at most once, so bounded by the shared table's rows */
+    struct list waiting;
     struct map by_key;
     bool busy; /* the store is processing a batch */
 };
@@ -27,7 +28,8 @@ static void waiting_free(struct supply_retags *r, struct waiting *w)
     mem_free(w);
 }
 
-/* A failed change is found again by the next full scan of the tags. */
+/* The store has processed a batch of tag changes; starts the next. A failed change is found again
+ * by the next full pass over the tags (uv_publish.c). */
 static void on_retagged(void *arg, int status, const struct err *e)
 {
     struct node *n = arg;
@@ -74,7 +76,7 @@ void supply_retag(struct node *n, struct str key)
     }
     struct waiting *w = base_new(sizeof *w, "a change of a tag");
     if (str_copy(w->key, sizeof w->key, key) != 0 || map_add(&r->by_key, str_of(w->key), w) != 0) {
-        mem_free(w); /* the next full scan of the tags finds it */
+        mem_free(w); /* the next full pass over the tags finds this tag again */
         return;
     }
     list_push_back(&r->waiting, &w->link);

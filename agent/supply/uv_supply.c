@@ -30,8 +30,8 @@ static int start(struct node *n, struct err *e)
     s->sweep = supply_sweep_new(n);
     s->reported = supply_published_new();
     s->retags = supply_retags_new();
-    /* The platform to pick from an index. Its CPU level is the one that jobs see, with any CPU mask
-     * applied. */
+    /* The platform to pick from a multi-platform image. Its CPU level is the one that jobs see,
+     * with any CPU mask applied. */
     image_platform_host(&opt.platform);
     image_platform_level(&opt.platform, n->facts.microarch_level);
     int rc = image_store_open(&n->scope, &opt, &n->images, e);

@@ -36,10 +36,11 @@ struct supply_reference *supply_reference_free(struct supply_reference *w);
 /* The image's configuration and layers. Use these only while the image is ready. */
 const struct image_config *supply_config(const struct supply_reference *w);
 const struct digest *supply_layers(const struct supply_reference *w, size_t *ret_len); /* DiffIDs */
-/* Call this when the attempt has started. It records how long a cold start took, for placement. */
+/* Records how long the image's cold start took, if it had one, for placement. Call it when the
+ * attempt has started. */
 void supply_reference_started(struct supply_reference *w);
-/* Call this when the launcher reports a missing layer: the image is unpacked again at its next use.
- */
+/* Marks the image as not unpacked, so that its next use unpacks it again. Call it when the launcher
+ * reports a missing layer. */
 void supply_reference_lost(struct supply_reference *w);
 /* Handles the launcher's result of unpacking a layer. Takes ownership of index_fd. */
 void supply_unpacked(struct node *n, const struct digest *diff_id, int rc, const char *text,
@@ -68,7 +69,8 @@ int supply_lookup(struct node *n, struct scope *scope, const struct image_ref *r
  * the scope ends. */
 int supply_resolve(struct node *n, struct scope *scope, const struct image_ref *ref,
                    image_resolve_fn *fn, void *arg);
-/* Like image_store_known(), but also false when the cluster's tag names another image. */
+/* Like image_store_known(), but returns true with *ret set on success, and false also when the
+ * cluster's tag names another image. */
 bool supply_known(struct node *n, const struct image_ref *ref, struct digest *ret);
 /* Does a live member have the image that ref names? Sets *ret to its digest if so. Use this after
  * -ENOENT from the calls above. */
@@ -85,11 +87,12 @@ struct image_puller *supply_puller(struct node *n); /* pulls from upstreams; liv
 
 /* ---- uv_refresh.c: tags that may have moved at their upstream ---- */
 
-/* warning says why runs may get an outdated image; it is "" if the image is current. */
+/* Receives the outcome of supply_refresh_wait(). warning says why runs may get an outdated image;
+ * it is "" if the image is current. */
 typedef void supply_refreshed_fn(void *arg, const char *warning);
-/* Applying a job makes this node check the image's tag at the upstream. This waits for the outcome,
- * until half a second after the check began at most. fn is called from the loop, unless the scope
- * ends first. */
+/* Waits for the check whether ref's tag has moved at its upstream, which applying a job starts. The
+ * wait ends half a second after the check began at the latest. fn is called from the loop, unless
+ * the scope ends first. */
 void supply_refresh_wait(struct node *n, struct scope *scope, const struct image_ref *ref,
                          supply_refreshed_fn *fn, void *arg);
 
@@ -108,9 +111,9 @@ enum { SUPPLY_PROGRAMS_WAIT_MS = 5000 };
 /* Returns what is known about the image's programs, locally or from the shared table; NULL if
  * nothing is known yet. */
 const struct image_programs *supply_programs_get(struct node *n, const struct digest *d);
-/* Should the caller wait for that information? True if the image is here (its scan is then
- * started), or if a member has the image but has not scanned it yet. The first call sets the
- * deadline *until_ms, after which the result is false. */
+/* Should the caller wait for the scan of the image's programs? True if no result is known and the
+ * image is here (its scan is then started), or a member has the image but has not scanned it yet.
+ * The first call sets the deadline *until_ms, after which the result is false. */
 bool supply_programs_pending(struct node *n, const struct digest *d, uint64_t most_ms,
                              uint64_t *until_ms);
 /* A waiter for supply_programs_wait(). fn is called once, when a scan has finished or a quarter of
@@ -129,8 +132,8 @@ bool supply_programs_fit(struct node *n, const struct run *run, const struct job
 
 /* ---- uv_warm.c: keeping the images of registered jobs ---- */
 
-/* Called for each job at startup, to keep its image. Jobs beyond WARM_MAX (uv_warm.c) get no such
- * protection. */
+/* Pins a job's image in the store, and pulls it if needed. Called for each job at startup. Jobs
+ * beyond WARM_MAX (uv_warm.c) get no such protection. */
 void supply_keep_first(struct node *n, const struct job *job);
 
 /* Marks the image of a waiting run as used, and fetches it if it is not here, because no other node
@@ -142,8 +145,9 @@ uint64_t supply_stamp(const struct node *n);
 
 /* ---- uv_named.c: the images that the cluster has to keep ---- */
 
-/* Calls fn for each tag, and without a tag for each job that names its image by repository and
- * digest. ref has the digest; the same ref may come twice. fn must not write to the table. */
+/* supply_each_named() calls fn for each tag, and without a tag for each job that names its image by
+ * repository and digest. ref has the digest; the same ref may come twice. fn must not write to the
+ * table. */
 typedef void supply_named_fn(struct node *n, const struct image_ref *ref, void *arg);
 void supply_each_named(struct node *n, supply_named_fn *fn, void *arg);
 

@@ -59,13 +59,13 @@ struct supply {
     struct supply_published *reported; /* uv_publish.c */
     struct list refreshes;             /* uv_refresh.c */
     size_t refreshes_len;
-    bool replicas_due; /* named images, stores or members changed since the last walk */
+    bool replicas_due; /* the tags, jobs, stores or members changed: check the replicas again */
 };
 
 /* -- uv_reference.c -- */
 /* Returns the cached image with that digest and marks it as recently used, or returns NULL. */
 struct supply_image *supply_find(struct node *n, const struct digest *d);
-/* takes ownership of resolved */
+/* Adds an image to the cache, as not unpacked. Takes ownership of resolved. */
 struct supply_image *supply_add(struct node *n, struct image_resolved *resolved);
 void supply_forget(struct node *n, struct supply_image *img);
 /* Asks the launcher to unpack the image's layers. References that wait for the image get the
@@ -79,8 +79,8 @@ void supply_ready(struct node *n, struct supply_image *img);
 
 /* -- uv_sweep.c -- */
 struct supply_sweep *supply_sweep_new(struct node *n); /* in the node's scope */
-/* Protects a layer from the sweep that is under way, and from those that begin within for_ms. A
- * later call replaces that time. */
+/* Protects an unpacked layer from the sweep (the removal of unused layers) that is under way, and
+ * from sweeps that begin within for_ms. A later call replaces that time. */
 void supply_sweep_spare(struct node *n, const struct digest *diff_id, uint64_t for_ms);
 
 /* -- uv_pull.c -- */
@@ -98,8 +98,8 @@ int supply_pull_digest(struct node *n, struct scope *scope, const char *reposito
                        const struct digest *d, const char *first, enum supply_pull_mode mode,
                        image_fetch_fn *fn, void *arg, struct err *e);
 
-/* Call this after fetching the image for ref: the store's copy gets ref's tag, if the cluster's tag
- * still names it. */
+/* Gives a freshly fetched image ref's tag in the store, if the cluster's tag still names that
+ * image. */
 void supply_fetched(struct node *n, const struct image_ref *ref);
 
 /* -- uv_programs.c -- */
@@ -112,7 +112,8 @@ const struct image_programs *supply_programs_known(const struct node *n, const s
 void supply_programs_want(struct node *n, const struct digest *d);
 /* Reads the indexes of an unpacked image's layers on a pool thread, then calls supply_ready(). */
 void supply_programs_read(struct node *n, struct supply_image *img);
-/* An image could not be unpacked: ends its scan, so that callers stop waiting for the result. */
+/* Ends the scan of an image that could not be unpacked, so that callers stop waiting for the
+ * result. */
 void supply_programs_unpack_failed(struct node *n, const struct digest *d);
 void supply_programs_tick(struct node *n);
 /* For GET /v1/images: copies the store's list to out, adding "programs" to each scanned image. */
@@ -124,7 +125,8 @@ void supply_upstream_reload(struct node *n);
 struct supply_kept *supply_kept_new(struct node *n);
 void supply_kept_job(struct node *n, const struct job_news *news);
 void supply_kept_job_gone(struct node *n, const char *job);
-/* ref is about to be deleted: drops the pins that jobs hold on it, even if they still name it. */
+/* Drops the pins that jobs hold on ref's images, even if the jobs still name them. Call it before
+ * ref is deleted. */
 void supply_kept_deleted(struct node *n, const struct image_ref *ref);
 struct supply_tag {
     char key[TABLE_KEY_MAX + 1]; /* "repository:tag" */
@@ -147,22 +149,23 @@ int supply_held_start(struct node *n);
 uint64_t supply_held_hash(const char *repository, const struct digest *d);
 /* Is the cached list of this node's images up to date with the store? */
 bool supply_held_is_current(struct node *n);
-/* Rereads that list from the store, and calls done(n) on success. */
+/* Rereads the list of this node's images from the store, and calls done(n) on success. */
 void supply_held_read(struct node *n, void (*done)(struct node *n));
 /* Compares two hashes, for qsort() and bsearch(). */
 int supply_held_order(const void *a, const void *b);
-/* Is the image in the cached list of this node's images? For an index, *ret_parts gets the digests
- * of its platforms, separated by spaces. */
+/* Is the image in the cached list of this node's images? For a multi-platform index, *ret_parts
+ * gets the digests of its platforms, separated by spaces. */
 bool supply_held_here(const struct node *n, const struct image_ref *ref, struct str *ret_parts);
-/* Do the member's rows say that it holds the image? They list only the images that the cluster has
- * to keep. */
+/* Does the member report holding the image with this supply_held_hash()? Members report only the
+ * images that the cluster has to keep. */
 bool supply_held_by(const struct node *n, const char *member, uint64_t hash);
 void supply_held_publish(struct node *n, uint64_t *hashes, size_t len); /* sorts hashes in place */
 
 /* -- uv_replicas.c: which images this node fetches, keeps and counts as lacking replicas -- */
 struct supply_replicas *supply_replicas_new(struct node *n); /* in the node's scope */
 void supply_replicas_tick(struct node *n);
-/* Did the image with this supply_held_hash() have a pushed tag at the last walk (uv_replicas.c)? */
+/* Did the image with this supply_held_hash() have a pushed tag when the replicas were last checked?
+ */
 bool supply_replicas_has_tagged(const struct node *n, uint64_t hash);
 
 /* -- uv_repair.c: fetching the images that this node should hold -- */
@@ -170,13 +173,16 @@ struct supply_repair_wish {
     struct image_ref ref;
     uint64_t hash;      /* supply_held_hash() */
     const char *source; /* a member that holds the image */
-    bool is_named;      /* false: a platform of an index, which is not unpacked */
-    bool is_urgent;   /* a leaving node waits for this replica, so the rate limit does not apply */
-    bool is_optional; /* not fetched into a store that is nearly full */
+    /* True: a tag or a job names this image, and it is unpacked after the fetch. False: it is only
+     * one platform of a named multi-platform image, and is just stored. */
+    bool is_named;
+    bool is_urgent; /* a leaving node waits for this replica, so the rate limit does not apply */
+    /* an upstream has the image too, so it is not fetched into a nearly full store */
+    bool is_optional;
 };
 struct supply_repair *supply_repair_new(struct node *n); /* in the node's scope */
-/* One round of requests: the images passed to supply_repair_want() between begin and end replace
- * all earlier ones. */
+/* Replace the set of images to fetch: call begin, then supply_repair_want() for each image, then
+ * end. Images that were not requested again are dropped. */
 void supply_repair_begin(struct node *n);
 void supply_repair_want(struct node *n, const struct supply_repair_wish *wish);
 void supply_repair_end(struct node *n);
@@ -184,7 +190,8 @@ void supply_repair_tick(struct node *n);
 
 /* -- uv_tags.c: the cluster's tags. A key is "repository:tag" -- */
 int supply_tags_start(struct node *n);
-/* Builds the key. Returns false if it is too long for a row, and so for a run's record. */
+/* Builds "repository:tag". Returns false if that is too long for a row's key; a run's record could
+ * not hold it either. */
 bool supply_tag_key(const struct image_ref *ref, char dst[TABLE_KEY_MAX + 1]);
 bool supply_tag_ref(struct str key, struct image_ref *ret);
 /* Gets the latest known state of a tag. Returns false if the tag is unknown. */
@@ -197,8 +204,8 @@ bool supply_tag_held(const struct node *n, const char *member, struct str key,
 void supply_tag_pulled(struct node *n, const struct image_ref *ref, const struct digest *d);
 /* Reconciles a tag in this node's store with the cluster's row: the older of the two is updated. */
 void supply_tag_stored(struct node *n, const struct supply_tag *tag, int64_t pushed_us);
-/* Called after a full scan of the store's tags: tags untagged copies and removes expired rows. here
- * maps keys to struct supply_tag. */
+/* Follows a full pass over the store's tags: gives stored images the cluster's tags that they lack,
+ * and removes expired TABLE_TAG rows. `here` maps "repository:tag" to struct supply_tag. */
 void supply_tags_tick(struct node *n, const struct map *here);
 /* Deletes ref's tag, or all tags of ref's digest, or with neither all tags of the repository.
  * Returns their number. If *ret_waits is set, done is called when the change is durable. done and

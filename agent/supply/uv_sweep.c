@@ -27,8 +27,8 @@ struct supply_sweep *supply_sweep_new(struct node *n)
     return base_alloc(&n->scope, sizeof(struct supply_sweep), NULL);
 }
 
-/* Forgets expired recent layers, except during a listing, whose result may be older than those
- * layers. */
+/* Forgets the recent layers whose protection has expired. It forgets none while the store is
+ * listing its layers, because that list may predate them. */
 static void forget_expired(struct supply_sweep *s, uint64_t now_ms)
 {
     size_t kept = 0;

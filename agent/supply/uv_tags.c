@@ -19,8 +19,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* A buffer of NUL-terminated keys. They are collected first, because the table must not be written
- * during a walk. */
+/* Initializes a buffer for NUL-terminated row keys. Keys are collected first and their rows changed
+ * later, because the table must not be written while it is iterated. */
 #define KEYS_INIT BUF_INIT(256 * 1024 * 1024)
 
 static void keys_add(struct buf *keys, struct str key)
@@ -125,7 +125,8 @@ uint64_t supply_tag_count(const struct node *n)
     uint64_t count = 0;
 
     while (table_next(table_core(n->table), &walk, &row)) {
-        /* A deletion has no digest. Parsing each row would make every status slow. */
+        /* Count the rows that have a digest; the others are deletions. Parsing each row instead
+         * would make every status request slow. */
         count += memmem(row.value.p, row.value.n, "\"digest\"", 8) != NULL ? 1 : 0;
     }
     return count;
@@ -133,7 +134,8 @@ uint64_t supply_tag_count(const struct node *n)
 
 /* ---- writing ---- */
 
-/* Returns true if the row was written; only then is done called. */
+/* Writes a tag's state to its TABLE_TAG row. Returns true if the row was written; only then is done
+ * called. */
 static bool row_write(struct node *n, struct str key, const struct tag_state *s,
                       table_done_fn *done, void *arg)
 {
@@ -250,7 +252,8 @@ size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_don
             (by_digest && !digest_eq(&latest.digest, &ref->digest))) {
             continue;
         }
-        /* Rows become durable in order, so only the last write gets the callback. */
+        /* Write the previous tag's deletion now. Rows become durable in order, so only the last
+         * write, after the loop, needs the callback. */
         if (count++ != 0) {
             (void)row_write(n, last, &gone, NULL, NULL);
         }
@@ -286,7 +289,8 @@ static void confirming_forget(void *arg)
     }
 }
 
-/* status is ignored: even if the disk is full, the change is in effect and the table retries the
+/* Tells the registry that its tag change is confirmed, and which nodes have not confirmed it.
+ * status is ignored: even if the disk is full, the change is in effect and the table retries the
  * write. */
 static void on_confirmed(void *arg, int status)
 {
@@ -381,8 +385,8 @@ void supply_tags_tick(struct node *n, const struct map *here)
 
 /* ---- watching rows ---- */
 
-/* Does the row only add a tag to an image whose replicas are already maintained? Then no new walk
- * is needed. */
+/* Does the row only add a tag to an image whose replicas are already maintained? Then the replicas
+ * need not be checked again. */
 static bool is_alias(const struct node *n, const struct table_row_view *row,
                      const struct table_row_view *old)
 {

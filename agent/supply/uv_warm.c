@@ -178,7 +178,8 @@ void supply_kept_job_gone(struct node *n, const char *job)
     }
 }
 
-/* Does ref cover the job's image? ref names a digest, a tag, or with neither a whole repository. */
+/* Does ref cover the job's image? ref names a digest, a tag, or (if it has neither) a whole
+ * repository. */
 static bool is_meant(const struct kept *w, const struct image_ref *ref)
 {
     struct image_ref own;

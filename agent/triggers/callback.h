@@ -28,10 +28,10 @@ enum {
     TRIGGER_CALLBACK_WAIT_MAX_S = 86400, /* a longer Retry-After is cut to this */
 };
 
-/* Bit flags: which ends of a run a receiver wants reported. */
+/* Bit flags: which outcomes of a run a receiver wants reported. */
 enum {
     TRIGGER_CALLBACK_SUCCEEDED = 1,
-    TRIGGER_CALLBACK_FAILED = 2, /* any end other than success */
+    TRIGGER_CALLBACK_FAILED = 2, /* any outcome other than success */
     TRIGGER_CALLBACK_ENDED = 3,
 };
 

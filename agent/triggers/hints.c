@@ -113,8 +113,9 @@ const char *trigger_hint_list(struct str word)
     return list[0] != '\0' ? list : NULL;
 }
 
-/* Appends the hint for an offset such as "UTC+2", "GMT-03:30" or "+02:00". Whole hours have an
- * Etc/GMT zone, whose sign is inverted. */
+/* Appends the hint for a time zone that is written as an offset, such as "UTC+2", "GMT-03:30" or
+ * "+02:00". Returns false if s is no offset. Whole hours have an Etc/GMT zone, whose sign is
+ * inverted. */
 static bool offset(struct str s, struct buf *out)
 {
     uint64_t hours;

@@ -15,8 +15,8 @@ const char *trigger_hint_cron(struct str word);      /* for daily, every, … */
 /* For a word such as "cron" or "webhooks", returns the member of `triggers` that is meant, or NULL.
  */
 const char *trigger_hint_list(struct str word);
-/* Appends a hint for a zone name such as PST or UTC+2. Returns false if there is no hint for the
- * name. */
+/* Appends a hint for a time zone name such as PST or UTC+2. Returns false if there is no hint for
+ * the name. */
 bool trigger_hint_zone(struct str name, struct buf *out);
 
 #endif

@@ -35,10 +35,10 @@ struct trigger_kind {
     bool unnamed;   /* triggers of this kind have no "name" in the document */
     unsigned run;   /* the enum run_trigger that is recorded in runs started by this kind */
 
-    /* Parses one trigger of a document into item. */
+    /* Parses one trigger of a job document into item, the kind's own struct. */
     void (*read)(struct trigger_doc *d, const struct json *v, void *item);
-    /* Called after all triggers were parsed without a problem. Returns false when out of memory.
-     * May be NULL. */
+    /* Converts the set's parsed triggers of this kind to their final form. Called after all
+     * triggers were parsed without a problem. Returns false when out of memory. May be NULL. */
     bool (*pack)(struct trigger_set *set);
     /* Frees what read() has allocated. May be NULL. */
     void (*forget)(void *item);
@@ -61,9 +61,11 @@ struct trigger_kind {
      */
     void (*changed)(struct node *n, const struct trigger_entry *before,
                     const struct trigger_entry *now, const int64_t *resumed_us);
-    /* Returns the trigger's k-th index key (which may be a pattern), or NULL after the last key. */
+    /* Returns the k-th string under which the trigger is indexed, such as a topic filter or an
+     * event type, or NULL after the last. *ret_pattern says whether the string is a pattern. */
     const char *(*text)(const void *item, size_t k, bool *ret_pattern);
-    /* Writes the trigger's JSON members for a list, after "job", "kind" and "name". */
+    /* Writes the trigger's JSON members for the API's list of triggers, after "job", "kind" and
+     * "name". */
     void (*list)(const struct triggers_one *t, struct json_w *w);
     /* Writes whether the input would fire the trigger, using triggers_verdict(). */
     void (*test)(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w);

@@ -81,8 +81,8 @@ enum { CALLED = BIT(TRIGGER_SCHEDULES) | BIT(TRIGGER_HOOKS) };
 
 static const struct {
     const char *name;
-    unsigned kinds; /* bit mask of the kinds that have this option */
-    bool of_run;    /* goes into trigger_options.run */
+    unsigned kinds; /* bit mask of the kinds of trigger that have this option */
+    bool of_run; /* the option overrides a setting of the run, and goes into trigger_options.run */
     void (*read)(struct trigger_doc *d, const struct json *v, struct trigger_options *o);
 } rows[] = {
     { "payload", BIT(TRIGGER_SCHEDULES), false, read_payload },

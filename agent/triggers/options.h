@@ -39,8 +39,8 @@ void trigger_options_release(struct trigger_set *set);
 /* Returns the overrides for the trigger's runs, for runs_submit_args.document; empty if there are
  * none. */
 struct str trigger_run_options(const struct trigger *t);
-/* Writes the same overrides as an unfinished JSON document with the "env" object left open. The
- * caller may add variables, and then calls json_w_end() twice. */
+/* Writes the overrides for the trigger's runs as an unfinished JSON document with the "env" object
+ * left open. The caller may add variables, and then calls json_w_end() twice. */
 void trigger_run_env(const struct trigger *t, struct json_w *w);
 
 /* Returns how long a web hook's sender waits for the run's output as the response; 0 if the hook

@@ -31,7 +31,8 @@
 #include "agent/triggers/triggers.h"
 
 enum {
-    TRIGGER_PLAN_LATE_MS = 60 * 1000, /* default for start_deadline: any later is missed */
+    /* default for start_deadline: a firing that is later than this counts as missed */
+    TRIGGER_PLAN_LATE_MS = 60 * 1000,
     TRIGGER_PLAN_RECHECK_MS = 2000,
     TRIGGER_PLAN_RETRY_MS = 1000,     /* retry interval after a failed submit */
     TRIGGER_PLAN_SLOW_TRIES = 60,     /* failed tries before the slow interval applies */
@@ -104,7 +105,7 @@ struct trigger_plan_effects {
     struct trigger_plan_effect v[TRIGGER_PLAN_EFFECTS_MAX];
 };
 
-/* Returns 0 or -ENOMEM. */
+/* Creates a plan without schedules. Returns 0 or -ENOMEM. */
 int trigger_plan_new(const struct trigger_plan_config *cfg, struct trigger_plan **ret);
 struct trigger_plan *trigger_plan_free(struct trigger_plan *p); /* NULL is fine; returns NULL */
 /* Processes one event; *fx is valid until the next step. Returns 0. JOB and MEMBERS may also fail

@@ -25,7 +25,7 @@ const char *trigger_after_on_name(enum trigger_after_on v)
 
 uint64_t trigger_hash(struct str job, struct str name)
 {
-    /* The hash keys are fixed, so that every node and every release gets the same value. */
+    /* The hash's seeds are constants, so that every node and every release gets the same value. */
     uint64_t h = map_hash(0x7472696767657273, 0x6a6f626e616d6573, job.p, job.n);
 
     return map_hash(h, 0x7363686564756c65, name.p, name.n);
@@ -47,8 +47,8 @@ void trigger_doc_problem(struct trigger_doc *d, const char *member, const char *
     va_end(ap);
 }
 
-/* Handles a getter's result: an error's message is recorded as a problem. Returns true if rc is 0.
- */
+/* Takes the result of parsing a member, and records an error's message as a problem of the
+ * document. Returns true if rc is 0. */
 static bool took(struct trigger_doc *d, const char *member, int rc, const struct err *e)
 {
     if (rc == -ENOMEM) {
@@ -71,9 +71,10 @@ void trigger_doc_stranger(struct trigger_doc *d, const struct json *m, const cha
     }
 }
 
-/* The members of each kind, and other tools' names for them, for "did you mean" suggestions. */
+/* The JSON members of each kind of trigger, and other tools' names for them, for "did you mean"
+ * suggestions. */
 static const struct {
-    const char *name, *is; /* `is`: our name for a foreign name; NULL if `name` is ours */
+    const char *name, *is; /* `is`: our name for another tool's `name`; NULL if `name` is ours */
 } members[TRIGGER_KINDS_LEN][16] = {
     [TRIGGER_SCHEDULES] = { { "name", NULL },
                             { "cron", NULL },
@@ -326,7 +327,8 @@ static const char *text_keep(char **at, const char *text, const char *before)
     return n != 0 ? kept : before;
 }
 
-/* Converts the drafts to compact schedules, with all strings in one allocation. */
+/* Converts the schedules as parsed (struct trigger_draft) to compact ones, with all strings in one
+ * allocation. Returns false when out of memory. */
 bool trigger_pack_schedules(struct trigger_set *set)
 {
     const struct trigger_draft *drafts = set->lists[TRIGGER_SCHEDULES].items;

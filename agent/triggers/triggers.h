@@ -34,7 +34,8 @@ enum {
 struct trigger_options;
 /* The first member of every kind's trigger struct. */
 struct trigger {
-    /* from the document, else its index ("0"); for `after`, the first job's name */
+    /* The name from the document, or else the trigger's index in its list ("0"). An `after` trigger
+     * has the name of the first job that it waits for. */
     const char *name;
     const struct trigger_options *options; /* from "trigger_options" (options.h); NULL: none */
     bool paused;             /* starts no runs now: paused in the document or through the API */
@@ -48,8 +49,8 @@ enum trigger_overlap {
 };
 enum trigger_catch_up { TRIGGER_CATCH_UP_NONE, TRIGGER_CATCH_UP_ONE, TRIGGER_CATCH_UP_ALL };
 
-/* A node may hold a hundred thousand schedules, so the strings are stored in the trigger_set, where
- * equal ones are shared. */
+/* A trigger that fires at given times. A node may hold a hundred thousand, so their strings are
+ * stored in the trigger_set, where equal ones are shared. */
 struct trigger_schedule {
     struct trigger common;
     const char *zone; /* "UTC" by default */
@@ -78,9 +79,9 @@ struct trigger_sensor_def {
     struct trigger common;
     char name[TRIGGER_NAME_MAX + 1];
     char mqtt[TRIGGER_TOPIC_MAX + 1]; /* a topic filter, or "" */
-    char node[TRIGGER_NAME_MAX + 1];  /* name of a node reading, such as "load1", or "" */
+    char node[TRIGGER_NAME_MAX + 1];  /* name of a node's measurement, such as "load1", or "" */
     struct trigger_when *when;        /* its variables: payload, value, topic, node */
-    struct trigger_when *rearm;       /* NULL: rearm once `when` is false */
+    struct trigger_when *rearm;       /* lets the sensor fire again; NULL: once `when` is false */
     struct trigger_sensor_rule rule;
     unsigned qos; /* 0 or 1 */
 };

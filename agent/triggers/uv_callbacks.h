@@ -33,11 +33,11 @@ enum {
 struct callbacks;
 extern const struct node_part callbacks_part;
 
-/* Call this after the table and the store are open. Returns -Exxx if callbacks.ca_file cannot be
- * used. */
+/* Sets up the node's call-backs. Call it after the shared table and the store are open. Returns
+ * -Exxx if callbacks.ca_file cannot be used. */
 int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
-/* Call this after the node's scope has stopped. done(n) is called when the last connection has
- * closed. */
+/* Closes the connections to receivers, and calls done(n) when the last has closed. Call it after
+ * the node's scope has stopped. */
 void callbacks_close(struct node *n, void (*done)(struct node *n));
 void callbacks_free(struct node *n);
 
@@ -59,7 +59,8 @@ size_t callbacks_entries(struct node *n, const struct run *run,
 void callbacks_take(struct node *n, const struct run *run);
 /* Forgets the run's deliveries, because another node owns the run from now on. */
 void callbacks_let_go(struct node *n, struct ulid run);
-/* A job was applied on this node: turns its receivers that had answered 410 back on. */
+/* Turns the job's receivers that had answered 410 Gone back on. Called when the job is applied on
+ * this node. */
 void callbacks_applied(struct node *n, const char *job);
 void callbacks_metrics(struct node *n, struct buf *out);
 

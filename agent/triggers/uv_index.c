@@ -12,7 +12,7 @@
 
 enum { JOBS_MAX = 1000000 };
 
-/* ---- by text ---- */
+/* ---- triggers by topic filter, reading, event type or preceding job ---- */
 
 void triggers_index_init(struct triggers *t, uint64_t k0, uint64_t k1)
 {
@@ -25,7 +25,8 @@ void triggers_index_init(struct triggers *t, uint64_t k0, uint64_t k1)
     }
 }
 
-/* The groups are already gone: each is freed with its last trigger. */
+/* Frees the index's maps. The groups of triggers in them are already gone: each is freed with its
+ * last trigger. */
 void triggers_index_release(struct triggers *t)
 {
     map_release(&t->jobs);
@@ -62,7 +63,7 @@ static void ref_add(struct trigger_ref *r, struct trigger_group *g, struct trigg
     if (!list_empty(&g->refs)) {
         const struct trigger_ref *last = LIST_ITEM(g->refs.prev, struct trigger_ref, link);
         if (last->entry == x && last->i == i) {
-            return; /* the trigger lists the same key twice */
+            return; /* already in this group: the trigger names the same text twice */
         }
     }
     r->group = g;
@@ -85,8 +86,8 @@ static void ref_drop(struct trigger_ref *r)
     }
 }
 
-/* Returns the number of index keys of the job's triggers. Also fills in and links refs, unless it
- * is NULL. */
+/* Returns how many index entries the job's triggers need: one for each topic filter, reading, event
+ * type or preceding job. Unless refs is NULL, also fills them in and links them into the index. */
 static size_t refs_make(struct triggers *t, struct trigger_entry *x, struct trigger_ref *refs)
 {
     size_t len = 0;

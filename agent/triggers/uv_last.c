@@ -56,7 +56,8 @@ static void on_run(void *arg, const struct run *run)
     ulid_format(run->id, f->run);
 }
 
-/* Returns the id of a trigger's last run: the newer of the table's row and the unwritten firing. */
+/* Returns the id of a trigger's last run: the newer of the id in the shared table and the id that
+ * this node has yet to write there. */
 static struct str last_of(const struct node *n, struct str key)
 {
     const struct firing *f = map_get(&n->firings->by_key, key);

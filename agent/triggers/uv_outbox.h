@@ -15,7 +15,8 @@
 #include "agent/base/uv_base.h"
 #include "agent/jobs/uv_store.h"
 
-/* run is the stored record, or NULL if this node no longer owns the run. */
+/* Called when the change of an outbox is durable. run is the stored record, or NULL if this node no
+ * longer owns the run. */
 typedef void triggers_outbox_fn(void *arg, const struct run *run);
 /* Changes a run's outbox durably, and sends the record to the replicas. A write that fails is
  * repeated until it succeeds or the scope ends, so callers wait for fn before they change the same

@@ -5,7 +5,7 @@
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/sys/sys.h"
 
-/* ---- the outbox of an end ---- */
+/* ---- the outbox of an ended run: its call-backs and following jobs ---- */
 
 struct ending {
     struct node *node;
@@ -13,7 +13,8 @@ struct ending {
     void *arg;
 };
 
-/* Processes the outbox before calling fn(), because fn() drops the run's document from memory. */
+/* A run's end is stored: begins the call-backs and following jobs in its outbox, then calls
+ * x->fn(). That order matters, because fn() drops the run's document from memory. */
 static void on_end(void *arg, int status, const struct run *run, const struct job *spec)
 {
     const struct ending *x = arg;
@@ -41,7 +42,8 @@ static void store_end(struct node *n, struct scope *scope, const struct run *run
 
     _Static_assert(ARRAY_LEN(entries) <= RUN_OUTBOX_MAX, "an outbox has room for a whole end");
     *x = (struct ending){ .node = n, .fn = fn, .arg = arg };
-    /* the runs of a batch trigger nothing: only the batch's own end does */
+    /* Debug runs and the single runs of a batch get no outbox entries. A batch triggers call-backs
+     * and following jobs only when it ends as a whole. */
     if (!run_is_of_batch(run) && run->debug == RUN_DEBUG_NONE) {
         len = triggers_after_entries(n, run, entries);
         len += callbacks_entries(n, run, entries + len);

@@ -16,7 +16,8 @@ enum {
     KEYS_MAX = 1024 * 1024, /* bytes of one job's row keys; the whole table has no more */
 };
 
-/* Builds a row's key. With kind NULL it is the key for the whole job. */
+/* Builds the shared table's key for the pause of one trigger, or of the whole job if kind is NULL.
+ */
 static char *row_key(char dst[KEY_CAP], const char *job, const char *kind, const char *name)
 {
     if (kind == NULL) {

@@ -87,7 +87,8 @@ static int check_runs(struct node *n, const struct job *job, const struct trigge
     return rc;
 }
 
-/* Refuses newer options while the cluster has an older member, which would silently ignore them. */
+/* Refuses trigger options that are new in release 0.4 while the cluster has an older member, which
+ * would silently ignore them. */
 static int check_level(const struct node *n, const struct trigger_set *set, struct err *e)
 {
     for (size_t i = 0; i < set->options_len; i++) {
@@ -139,7 +140,8 @@ static void entry_free(struct trigger_entry *x)
     }
 }
 
-/* Applies the pause rows and calls each kind's changed(). before and now are as in kind.h. */
+/* Sets the `paused` flags of a job's triggers from the shared table, and tells each kind of trigger
+ * of the change. before: the replaced triggers, or NULL. now: NULL if the job was deleted. */
 static void changed(struct node *n, const struct trigger_entry *before, struct trigger_entry *now)
 {
     int64_t resumed_us[TRIGGER_PER_JOB_MAX] = { 0 };
@@ -166,8 +168,8 @@ static struct trigger_entry *entry_take(struct triggers *t, struct str name)
     return x;
 }
 
-/* Returns NULL if this release cannot parse the triggers, which an earlier release or another node
- * has accepted. */
+/* Parses a job's triggers into a new entry. Returns NULL if this release cannot parse them,
+ * although an earlier release or another node has accepted them. */
 static struct trigger_entry *entry_new(const struct job *job)
 {
     struct trigger_problems *problems = mem_zalloc(sizeof *problems);
@@ -212,8 +214,9 @@ void triggers_job(struct node *n, const struct job *job)
         triggers_index_add(t, now);
         changed(n, before, now);
     } else if (before != NULL) {
-        /* Only stop the schedules. The ends that a fan-in has counted stay, because other nodes may
-         * be able to parse the document. */
+        /* The new triggers are unusable here, so stop the old schedules, but nothing else. The rows
+         * in which `after` triggers count ended runs stay, because other nodes may be able to parse
+         * the document. */
         triggers_kind_schedules.changed(n, before, NULL, NULL);
     }
     entry_free(before);

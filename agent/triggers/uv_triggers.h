@@ -39,15 +39,16 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
  * triggers. */
 void triggers_job(struct node *n, const struct job *job);
 void triggers_drop(struct node *n, struct str name);
-/* This node now owns the run, which is new, adopted from another owner, or from before a restart. A
- * schedule's unfinished run is tracked for `overlap`. */
+/* Tracks an unfinished run that a schedule started, for the schedule's `overlap` rule. Called when
+ * this node becomes a run's owner: the run is new, adopted from another owner, or from before a
+ * restart. */
 void triggers_recovered(struct node *n, const struct run *run);
-/* Called when a run's end is durable. */
+/* Stops tracking a run for its schedule's `overlap` rule. Called when the run's end is durable. */
 void triggers_ended(struct node *n, const struct run *run);
-/* Called when another node takes a run over: its schedule no longer waits for the end here. */
+/* Like triggers_ended(), for a run that another node has taken over. */
 void triggers_let_go(struct node *n, struct ulid run);
-/* The shared part of the two functions above: stops tracking a schedule's run. end is NULL when the
- * run went to another node. */
+/* Implements triggers_ended() and triggers_let_go(). end is the ended run's record, or NULL when
+ * the run went to another node. */
 void triggers_schedule_over(struct node *n, struct ulid run, const struct run *end);
 
 /* Returns the compiled triggers of a job, or NULL if it has none. The set is valid until the next
@@ -59,19 +60,19 @@ const struct trigger_set *triggers_find(const struct node *n, struct str job);
 /* Writes the metrics of each schedule: last firing, next firing and missed count. They describe the
  * whole cluster, so every node writes the same values. */
 void triggers_schedules_metrics(struct node *n, struct buf *out);
-/* Walks the active schedules whose last run was refused: *pos starts at 0. The texts are valid
- * until the next event. */
+/* triggers_refused_next() iterates over the active schedules whose last run was refused; start with
+ * *pos = 0. The texts are valid until the next event of the loop. */
 struct triggers_refused {
     struct str job, schedule, reason;
 };
 bool triggers_refused_next(const struct node *n, size_t *pos, struct triggers_refused *ret);
 /* Writes the MQTT metrics; nothing if no broker is configured. */
 void triggers_sensors_metrics(struct node *n, struct buf *out);
-/* Is the broker connection down for any topic filter that this node owns? */
+/* Is the connection to the MQTT broker down for any topic filter that this node owns? */
 bool triggers_sensors_deaf(const struct node *n);
-/* Is a broker configured on this node or on any known member? */
+/* Is an MQTT broker configured on this node or on any known member? */
 bool triggers_sensors_heard(const struct node *n);
-/* does this node have the reading? */
+/* Can this node take the measurement that a sensor names, such as "load1"? */
 bool triggers_sensors_reads(struct node *n, const char *name);
 void triggers_next_firing(struct node *n, const char *job,
                           int64_t *at_us); /* see struct node_part */

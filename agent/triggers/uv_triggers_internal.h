@@ -40,7 +40,7 @@ struct trigger_ref {
     struct list link;            /* in trigger_group.refs */
     struct trigger_group *group; /* NULL: not in use */
     struct trigger_entry *entry;
-    size_t i; /* the trigger's index in entry->set's list of that kind */
+    size_t i; /* the trigger's index in entry->set's list of its kind */
 };
 struct trigger_group {
     struct list link; /* in trigger_groups.all */
@@ -67,7 +67,8 @@ struct trigger_entry {
 struct triggers {
     struct node *node;
     struct map jobs; /* struct trigger_entry by job name */
-    /* The index, by kind number and then by whether the key is a pattern. */
+    /* The index: by kind of trigger, then by whether the indexed text (a topic filter, an event
+     * type, …) is a pattern. */
     struct trigger_groups texts[TRIGGER_KINDS_LEN][2];
     void *own[TRIGGER_KINDS_LEN]; /* each kind's per-node state */
     uint64_t walks;
@@ -140,12 +141,13 @@ void triggers_parts(struct json_w *w, const struct trigger_when *when,
 
 void triggers_unparsable_init(struct map *known, uint64_t k0, uint64_t k1);
 void triggers_unparsable_release(struct map *known);
-/* Checks whether the sensor's condition can be applied to a message, and updates the sensor's
- * problem row. */
+/* Checks whether the sensor's condition can be applied to a message, and writes or removes the
+ * shared table's row that reports such a problem. */
 void triggers_unparsable_heard(struct map *known, struct node *n, const char *job,
                                const struct trigger_sensor_def *def, struct str topic,
                                const struct json *const *values);
-/* Forgets the problems of a job's sensors, because its document was replaced. */
+/* Forgets which of a job's sensors got messages that their conditions could not be applied to.
+ * Called when the job's document is replaced. */
 void triggers_unparsable_forget(struct map *known, struct node *n, const struct trigger_entry *job);
 /* Writes the sensor's "problem" member. Returns false if it has no problem. */
 bool triggers_unparsable_list(const struct triggers_one *t, struct json_w *w);
@@ -183,11 +185,13 @@ struct triggers_arrivals *triggers_hooks_arrivals(const struct node *n);
 
 /* -- uv_schedules.c, uv_after.c -- */
 
-/* Reloads the host's time zone files that have changed, and then replans all schedules. */
+/* Reloads the host's time zone files that have changed, and replans all schedules if any rules
+ * differ. */
 void triggers_zones_tick(struct node *n);
 
-/* Watch call-backs for TABLE_SCHEDULE, with the node as arg. The first handles last firings
- * ("JOB/SCHEDULE"), the second the ends that fan-ins have counted ("JOB/after:…"). */
+/* Watchers of TABLE_SCHEDULE, with the node as arg. The first handles schedules' last firings
+ * ("JOB/SCHEDULE"). The second handles the ended runs that an `after` trigger with several jobs has
+ * counted ("JOB/after:…"). */
 table_watch_fn triggers_schedules_row, triggers_after_row;
 /* Fills in the outbox entries for the jobs that follow a run that has just ended. Returns their
  * number. */
@@ -196,11 +200,14 @@ size_t triggers_after_entries(struct node *n, const struct run *run,
 /* Starts the jobs that the run's outbox names. The run's record must be in this node's store.
  * earlier: an earlier agent process or another node may have done part of this work. */
 void triggers_after_take(struct node *n, const struct run *run, bool earlier);
-/* Writes a fan-in's row. Fan-in jobs queued from now on start only when the row is durable:
- * otherwise a power cut could leave rows that count this round's ends for the next round. */
+/* Writes a row of a fan-in (an `after` trigger that waits for several jobs). Fan-in jobs queued
+ * from now on start only when the row is durable: otherwise, after a power cut, the runs that
+ * started such a job could be counted again for its next start. */
 int triggers_after_write(struct node *n, struct str key, struct str value, struct err *e);
 
-/* -- uv_fan.c: fan-ins, jobs that wait for several others -- */
+/* -- uv_fan.c --
+ * A "fan-in" is an `after` trigger that waits for several jobs. In each "round" it counts one ended
+ * run (an "end") of each of those jobs, and then starts its own job. */
 
 enum { TRIGGERS_KEY_CAP = 128 };
 /* Pairs the end of a run with one `after` trigger that waits for it. */
@@ -214,39 +221,44 @@ struct triggers_follower {
     uint32_t user_retries;
     bool succeeded;
 };
-/* Fills in key, job, place and prior. The caller has set run, attempt, user_retries and succeeded.
- */
+/* Fills in f->key, job, place and prior for the trigger at index `place` of x's `after` list. The
+ * caller has set run, attempt, user_retries and succeeded. */
 void triggers_follower_name(const struct trigger_entry *x, size_t place, const char *prior,
                             struct triggers_follower *f);
 
 enum triggers_fan_verdict {
-    TRIGGERS_FAN_COUNTED, /* other ends are still missing */
-    TRIGGERS_FAN_SURPLUS, /* another end of the same job is already counted, or the round is over */
-    TRIGGERS_FAN_START,   /* this was the last missing end: f->key names the run to start */
+    TRIGGERS_FAN_COUNTED, /* the run is counted; other jobs have yet to end */
+    /* Not counted: another run of the same job is counted already, or the fan-in has already fired
+     * for this run. */
+    TRIGGERS_FAN_SURPLUS,
+    TRIGGERS_FAN_START, /* all jobs have ended: start the job with idempotency key f->key */
 };
-/* Counts an end for its fan-in. earlier: as for triggers_after_take(). */
+/* Counts the ended run f->run for the fan-in that waits for it. earlier: an earlier agent process
+ * or another node may have counted it already. */
 enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger_entry *x,
                                             struct triggers_follower *f, bool earlier);
-/* Sets f->key for an end that is already known to have completed its round. */
+/* Sets the idempotency key f->key for an ended run that is already known to be the last one that
+ * its fan-in waited for. */
 void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
                             struct triggers_follower *f);
-/* Is this end counted in the fan-in's current round? */
+/* Is the ended run f->run among those that the fan-in has counted since it last fired? */
 bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
                          const struct triggers_follower *f);
 /* Finds the job and trigger index for a row key "JOB/after:PLACE:…". Returns NULL if the row
  * belongs to no fan-in. */
 const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,
                                                 size_t *ret_place);
-/* Returns true if all jobs of the fan-in have ended and this node has the latest end. It has then
- * closed the round, and the caller must start the job that *ret describes. */
+/* Returns true if all jobs of the fan-in have ended and this node wrote the row of the latest of
+ * those runs. It has then marked the runs as used, and the caller must start the job that *ret
+ * describes. */
 bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t place,
                            struct triggers_follower *ret);
 /* Removes the rows of a fan-in that no longer exists. */
 void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place);
 
 /* -- uv_refused.c -- */
-/* Records the outcome of a firing's submit, after `tries` earlier tries. error is NULL if the run
- * was accepted. */
+/* Publishes why a schedule's run was refused, after `tries` earlier tries. With error NULL the run
+ * was accepted, and the published reason is removed. */
 void triggers_refused_note(struct node *n, const char *job, const char *schedule, unsigned tries,
                            const struct answer_error *error);
 /* Writes a schedule's "problem" member for a list, if its last run was refused. */

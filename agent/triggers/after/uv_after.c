@@ -26,15 +26,15 @@ enum {
     AGAIN_MS = 2000,       /* retry delay after a refused submit */
     AGAIN_AT_ONCE = 1000,  /* refused submits that are retried at a time */
     RETURN_MS = 20 * 1000, /* by this time after startup, a node knows which runs were adopted */
-    HELD_MS = 250,         /* polling interval while ends are held */
+    HELD_MS = 250,         /* how often to check whether the shared table has caught up */
     WAIT_LIMIT = 15,       /* retries while no known node has the image or could run the job */
 };
 
 /* The per-node state of `after` triggers. */
 struct triggers_after {
     struct node *node;
-    struct list held;    /* struct following: fan-in ends that wait for the table to catch up */
-    struct list counted; /* struct following: fan-in ends that wait for the other jobs */
+    struct list held;    /* struct following: to be counted when the shared table has caught up */
+    struct list counted; /* struct following: counted; their fan-in waits for other jobs */
     struct list waiting; /* struct following: ready to be submitted */
     struct list late;    /* struct following: refused, and retried when `timer` fires */
     struct map *entries; /* struct open_entry by its key */
@@ -42,10 +42,10 @@ struct triggers_after {
     uint64_t files;      /* payload files made so far; numbers their names */
     uint64_t rows_written, rows_durable; /* counts of fan-in row writes */
     struct scope_timer timer;
-    struct scope_timer caught_up; /* active while ends are held */
+    struct scope_timer caught_up; /* polls the shared table's state while `held` has entries */
     struct scope_timer returned; /* fires to rescan the old entries that the startup scan skipped */
     bool has_returned;
-    /* a store read checks whether this node still owns the first held end's run */
+    /* a store read is checking whether this node still owns the run of the first entry of `held` */
     bool is_checking;
     struct log_limit limit;
 };
@@ -74,7 +74,7 @@ struct following {
     struct list link; /* in triggers_after.held, .counted, .waiting or .late */
     struct node *node;
     struct triggers_follower what;
-    struct open_entry *entry; /* NULL: the end is known only from a fan-in's rows */
+    struct open_entry *entry; /* NULL: the ended run is known only from a fan-in's rows */
     bool fan_in;
     uint64_t rows; /* do not submit before rows_durable reaches this value */
     unsigned tries;
@@ -111,8 +111,8 @@ static void on_noted(void *arg, const struct run *run)
     entry_release(arg);
 }
 
-/* Records in the outbox entry that its end has completed a fan-in's round. This is needed when the
- * start is delayed, because later rounds may overwrite the table's rows. */
+/* Records in the outbox entry (as tries = 1) that its run was the last that a fan-in waited for. A
+ * delayed start needs this, because later runs may overwrite the fan-in's rows in the table. */
 static void note_completed(struct open_entry *x)
 {
     if (x != NULL && x->entry.kind == RUN_OUTBOX_FOLLOWER && x->entry.tries == 0) {
@@ -196,8 +196,7 @@ static bool in_circle(struct node *n, const char *prior, const char *job)
     return true;
 }
 
-/* Should the trigger r start its job for this end of `prior`, according to the current documents?
- */
+/* Should trigger r start its job for this ended run of `prior`, by the current documents? */
 static bool follows(struct node *n, const struct trigger_ref *r, const char *prior,
                     const struct run_outbox_entry *end)
 {
@@ -212,10 +211,10 @@ static uint32_t follower_of(const struct trigger_ref *r)
     return run_outbox_follower(str_of(r->entry->name), (uint32_t)r->i);
 }
 
-/* Makes an entry for each job that follows `prior`. rest is the end's RUN_OUTBOX_AFTER entry, which
- * is added if there are too many jobs. Fan-ins get their own entries first: they may wait for
- * weeks, and jobs that shared their entry would start again once their idempotency keys have
- * expired. */
+/* Makes an outbox entry for each job that follows `prior`, and returns their number. If there are
+ * too many jobs, `rest` (a RUN_OUTBOX_AFTER entry) stands for the remainder. Fan-ins get their own
+ * entries first: they may wait for weeks, and jobs that shared their entry would start again once
+ * their idempotency keys have expired. */
 static size_t entries_for(struct node *n, const char *prior, const struct run_outbox_entry *rest,
                           struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
 {
@@ -265,8 +264,8 @@ static void following_end(struct following *f)
     (void)scope_end(scope_of(f));
 }
 
-/* Releases the ends in `counted` that this fan-in no longer counts. With x NULL it releases all
- * ends of the fan-in. */
+/* Releases the entries of `counted` whose runs the fan-in at index `place` of the job's `after`
+ * list no longer counts. With x NULL it releases all entries of that fan-in. */
 static void fan_sweep(struct node *n, const struct trigger_entry *x, const char *job, size_t place)
 {
     LIST_EACH_SAFE (l, &own(n)->counted) {
@@ -405,7 +404,7 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
         pump(n);
         return;
     }
-    /* An end that was read from a fan-in's rows has no attempt number (0). */
+    /* Is the record still that of the attempt that ended? A fan-in's rows give no attempt (0). */
     bool same = status == 0 && run_is_ended(run) &&
                 (f->what.attempt == 0 || f->what.attempt == run->attempt);
     submit(f, same ? run : NULL);
@@ -418,8 +417,8 @@ static void ask_prior(struct following *f)
     base_asked(job_store_get_record(f->node->store, scope_of(f), f->what.run, on_prior, f));
 }
 
-/* The payload gets the preceding job's output type. The concatenated outputs of a batch do not have
- * that type. */
+/* Gives the payload the preceding job's output type, and goes on to submit. The concatenated
+ * outputs of a batch do not have that type. */
 static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct following *f = arg;
@@ -514,7 +513,7 @@ static void on_source(void *arg, int status, const struct run *run, const struct
         return;
     }
     if (f->payload->files && status == 0 &&
-        run->attempt != f->what.attempt) { /* the run has been retried since that end */
+        run->attempt != f->what.attempt) { /* a user has retried the run since it ended */
         base_asked(job_store_attempts(f->node->store, scope_of(f), run->id, on_attempts, f));
         return;
     }
@@ -582,8 +581,9 @@ static void pump(struct node *n)
     }
 }
 
-/* The members have confirmed a fan-in's row, so they know that the round is over even if this node
- * dies after starting the job. status is ignored: a disk error must not hold the job back. */
+/* Submits the jobs that waited for a fan-in's row. The members have confirmed the row, so they will
+ * not count its runs again even if this node dies after starting the job. status is ignored: a disk
+ * error must not hold the job back. */
 static void on_row_durable(void *arg, int status)
 {
     struct node *n = arg;
@@ -684,8 +684,8 @@ static void on_held_record(void *arg, int status, const struct run *run, const s
     pump(a->node);
 }
 
-/* Counts the held ends one at a time, in order, once the table has caught up. A run that has failed
- * over meanwhile is counted by its new owner. */
+/* Counts the ended runs in `held` for their fan-ins, one at a time and in order, once the shared
+ * table has caught up. A run that has failed over meanwhile is counted by its new owner. */
 static void count_held(void *arg)
 {
     struct triggers_after *a = arg;
@@ -700,8 +700,8 @@ static void count_held(void *arg)
     }
 }
 
-/* Handles an entry's end for one following trigger. A fan-in's end is held while the table may be
- * stale, because it could be counted for a round that is over. */
+/* Passes an ended run to one `after` trigger: queues its job, or counts the run for a fan-in.
+ * Counting is put off while the shared table may be stale: the fan-in may have fired already. */
 static void came(struct open_entry *x, const char *prior, const struct trigger_ref *r)
 {
     struct node *n = x->node;
@@ -819,8 +819,8 @@ void triggers_after_take(struct node *n, const struct run *run, bool earlier)
     pump(n);
 }
 
-/* Starts a fan-in's job when another node's row has completed the round and this node has the
- * round's latest end. */
+/* Starts a fan-in's job after a row from another node has shown that all its jobs have ended, and
+ * the latest of those runs is this node's. */
 static void fan_start(struct node *n, const struct triggers_follower *start)
 {
     struct following *f = NULL;
@@ -858,7 +858,7 @@ void triggers_after_row(void *arg, const struct table_row_view *row,
 
 /* ---- documents ---- */
 
-/* Discards the counted ends of each fan-in that was removed or now waits for different ends. */
+/* Discards the counted runs of each fan-in that was removed or now waits for something else. */
 static void changed(struct node *n, const struct trigger_entry *before,
                     const struct trigger_entry *now, const int64_t *resumed_us)
 {
@@ -925,9 +925,9 @@ static void on_returned(void *arg)
     take_up(arg);
 }
 
-/* Handles a run of the startup scan. While this node was down, a replica node may have adopted the
- * run and started its jobs. Idempotency keys prevent a second start, but they expire. So an old end
- * is put off for RETURN_MS, by when this node has learned of adoptions. */
+/* Starts the jobs that follow a run found at startup. While this node was down, a replica node may
+ * have adopted the run and started them. Idempotency keys prevent a second start, but expire. So a
+ * run that ended long ago is put off for RETURN_MS, by when this node has learned of adoptions. */
 static bool on_open(struct node *n, const struct run *run)
 {
     struct triggers_after *a = own(n);

@@ -1,7 +1,8 @@
 /*
- * Fan-ins: jobs that start after several others have ended. A "round" collects one end of each of
- * those jobs. Each end is a row of the shared table, so the last end finds the others, whichever
- * nodes own the runs and even if some have died. PLACE is the trigger's index in `after`.
+ * Fan-ins: jobs that start after several others have ended. A "round" collects one ended run (an
+ * "end") of each of those jobs. Each end is a row of the shared table, so the last end finds the
+ * others, whichever nodes own the runs and even if some have died. PLACE is the trigger's index in
+ * `after`.
  *
  *   "JOB/after:PLACE:K"    " RUN NODE": the counted run of the K-th job, and that run's owner
  *   "JOB/after:PLACE:16"   the runs of the last completed round, the latest first
@@ -27,11 +28,12 @@ _Static_assert(PAST_CAP > OVER_CAP, "the row of past rounds has room for a whole
 
 /* The state of one fan-in, as read from its rows. */
 struct ends {
-    struct trigger_after_count count; /* the ends of the current round */
+    struct trigger_after_count count; /* the ended runs counted since the fan-in last fired */
     struct triggers_follower v[TRIGGER_AFTER_JOBS_MAX];
     bool ours[PAST + 1]; /* per row: this node wrote it */
-    size_t last;         /* index in v of the latest end */
-    /* run ids of the last completed round, then of earlier rounds */
+    size_t last;         /* index in v of the run that was counted last */
+    /* The ids of the runs for which the fan-in has already fired, the newest firing first. A ';'
+     * separates the firings ("rounds"). */
     char over[OVER_CAP + PAST_CAP];
 };
 
@@ -42,8 +44,8 @@ static char *end_text(struct ulid run, char dst[END_CAP])
     return dst;
 }
 
-/* Finds a run in the completed rounds, or returns NULL. A run counts once, however often it is
- * retried. */
+/* Finds a run in e->over, among those for which the fan-in has already fired, or returns NULL. A
+ * run counts once, however often it is retried. */
 static const char *over_at(const struct ends *e, struct ulid run)
 {
     char text[END_CAP];
@@ -51,7 +53,8 @@ static const char *over_at(const struct ends *e, struct ulid run)
     return strstr(e->over, end_text(run, text));
 }
 
-/* Returns the completed round that contains `at`, a result of over_at(). */
+/* Returns the ids of all runs that fired the fan-in together with the one at `at`, a result of
+ * over_at(). */
 static struct str round_at(const struct ends *e, const char *at)
 {
     while (at != e->over && at[-1] != ';') {
@@ -140,9 +143,9 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
     }
 }
 
-/* Sets the idempotency key of the run that a round starts; over lists the round's runs. After an
- * outage two nodes may each believe that they have the latest end. Both derive the key from the
- * lowest run id, so the job starts once. */
+/* Sets f->key, the idempotency key of the run that the fan-in starts; `over` lists the ids of the
+ * runs that it waited for. After an outage two nodes may each believe that they have the latest of
+ * those. Both derive the key from the lowest id, so the job starts once. */
 static void name_start(struct str over, struct triggers_follower *f)
 {
     struct str lowest = { 0 };
@@ -156,9 +159,9 @@ static void name_start(struct str over, struct triggers_follower *f)
     (void)snprintf(f->key, sizeof f->key, "after:%s:%u:%.*s", f->job, f->place, STR_ARG(lowest));
 }
 
-/* Writes the row of past rounds, dropping the oldest if it is full. The row is needed because an
- * end can recur after its round: its node died before it marked the outbox entry, or two nodes each
- * ended the run. */
+/* Writes the row that lists the runs of the fan-in's earlier firings, dropping the oldest if it is
+ * full. The row is needed because an ended run can be reported again after the firing: its node
+ * died before it marked the outbox entry, or two nodes each ended the run. */
 static void past_put(struct node *n, const struct trigger_entry *x, size_t place,
                      const struct ends *e)
 {
@@ -199,7 +202,8 @@ bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t
     return true;
 }
 
-/* If the rows no longer have the end's round, f->key stays as it is, derived from this end. */
+/* Sets the idempotency key f->key for a run that was the last one its fan-in waited for. If the
+ * rows no longer list that run, f->key stays as it is, derived from the run's own id. */
 void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
                             struct triggers_follower *f)
 {
@@ -240,23 +244,25 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
 
     ends_read(n, x, f->place, &e);
     const char *over = over_at(&e, f->run);
-    /* The last end of a completed round has recurred. Submit again with the same key: its node may
-     * have died between writing the row and starting the job. */
+    /* The fan-in has already fired, and this run, the last one that it waited for, is reported
+     * again. Submit the job again with the same idempotency key: the run's node may have died
+     * between recording the firing and starting the job. */
     if (over != NULL && round_at(&e, over).p == over && (earlier || f->user_retries == 0)) {
         name_start(round_at(&e, over), f);
         return TRIGGERS_FAN_START;
     }
     bool is_late = over != NULL;
     for (size_t k = 0; k < a->jobs_len; k++) {
-        /* A later run of the same job was counted while this node was down. */
+        /* Also too late if a newer run of the same job was counted while this node was down. */
         is_late = is_late || (earlier && strcmp(a->jobs[k], f->prior) == 0 &&
                               memcmp(e.v[k].run.b, f->run.b, sizeof f->run.b) > 0);
     }
     if (is_late || trigger_after_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
         return TRIGGERS_FAN_SURPLUS;
     }
-    /* The table ignores a write of the same value. With the name, a node that has adopted the run
-     * becomes the row's writer, and so starts the job in place of the former owner. */
+    /* The value includes this node's name, because the table ignores a write of an unchanged value.
+     * So a node that has adopted the run becomes the row's writer, and starts the job in place of
+     * the former owner. */
     (void)snprintf(value, sizeof value, "%s %s", end_text(f->run, text), n->settings.node.name);
     for (size_t k = 0; k < a->jobs_len; k++) {
         if (strcmp(a->jobs[k], f->prior) == 0) {

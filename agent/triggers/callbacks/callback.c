@@ -15,7 +15,7 @@ static int bad_url(struct err *e, const char *why)
     return err_say(e, -EINVAL, "url %s", why);
 }
 
-/* Parses host, host:port, [v6] or [v6]:port. */
+/* Parses the part of a URL that is HOST, HOST:PORT, [IPv6] or [IPv6]:PORT. */
 static int url_place(struct str place, struct trigger_url *u, struct err *e)
 {
     ptrdiff_t colon = str_find(place, ':');

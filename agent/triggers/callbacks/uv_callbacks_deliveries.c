@@ -25,8 +25,8 @@ static const char *state_name(unsigned state)
     return run_outbox_state_name((enum run_outbox_state)state);
 }
 
-/* Writes "detail". The outbox stores no message, so after a restart or a failover it is derived
- * from the HTTP status. */
+/* Writes the JSON member "detail", which says why the delivery failed. The outbox stores no
+ * message, so after a restart or a failover it is derived from the HTTP status. */
 static void detail_json(const struct callbacks_delivery *d, struct json_w *w)
 {
     const struct run_outbox_entry *e = &d->entry;
@@ -103,8 +103,8 @@ void callbacks_off_free(struct callbacks *c, struct callbacks_off *o)
     }
 }
 
-/* Switches off the delivery's receiver. This applies only to registered jobs, because one-off jobs
- * have no later runs. */
+/* Switches off the delivery's receiver, so that it gets no call-backs for later runs of the job.
+ * Does nothing for one-off jobs, which have no later runs. */
 void callbacks_off_set(struct callbacks *c, const struct callbacks_delivery *d)
 {
     AUTO_BUF struct buf key = BUF_INIT(TRIGGER_URL_MAX + RUN_JOB_CAP + 2);
@@ -308,7 +308,8 @@ void callbacks_applied(struct node *n, const char *job)
             callbacks_off_free(c, o);
         }
     }
-    /* An entry that still says GONE would switch the receiver off again at the next start. */
+    /* Change the job's GONE deliveries to FAILED. Otherwise they would switch the receiver off
+     * again when the node restarts. */
     LIST_EACH (l, &c->over) {
         struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
         if (d->entry.state == RUN_OUTBOX_GONE && strcmp(d->job, job) == 0) {
@@ -335,7 +336,8 @@ void callbacks_deliveries_retain(struct callbacks *c)
 
 /* ---- for the API ---- */
 
-/* The newest run first, so that lists of several nodes can be merged. */
+/* Orders deliveries for qsort(): the newest run first, so that lists of several nodes can be
+ * merged. */
 static int newest_first(const void *a, const void *b)
 {
     const struct callbacks_delivery *const *x = a;

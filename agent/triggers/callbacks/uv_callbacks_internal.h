@@ -22,7 +22,7 @@ enum {
     CALLBACKS_OFFS_MAX = 4096,
 };
 
-/* An entry of a run's outbox, with its receiver. */
+/* One call-back to deliver: an entry of a run's outbox, with its receiver. */
 struct callbacks_delivery {
     struct heap_node due; /* in callbacks.due while it waits for its next try */
     struct list link;     /* in callbacks.over or callbacks.blocked */
@@ -46,7 +46,7 @@ struct callbacks_delivery {
 
 /* A pool job that builds a delivery's request body. */
 struct callbacks_body {
-    struct run run; /* the run's record as of the end being reported */
+    struct run run; /* the run's record, as it was when the reported attempt ended */
     char id[CALLBACKS_DELIVERY_ID_CAP];
     struct buf text;
 };

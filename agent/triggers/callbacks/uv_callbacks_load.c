@@ -33,8 +33,8 @@ static struct trigger_callbacks *receivers_of(const struct run *run, const struc
     return list;
 }
 
-/* Makes a copy of the entry `end` for each receiver that wants this kind of end reported. Returns
- * their number. */
+/* Copies the outbox entry `end` for each receiver that wants this outcome (success or failure)
+ * reported. Returns the number of copies. */
 static size_t entries_for(const struct trigger_callbacks *list, const struct run_outbox_entry *end,
                           struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
 {
@@ -80,7 +80,8 @@ static void mark(struct callbacks *c, struct ulid id, struct run_outbox_entry en
     triggers_outbox_change(c->node, &c->node->scope, id, JOB_OUTBOX_MARK, &entry, 1, NULL, NULL);
 }
 
-/* An entry RUN_OUTBOX_RECEIVERS whose call-backs are being added. */
+/* A RUN_OUTBOX_RECEIVERS entry, the placeholder for a run whose document was not in memory, while
+ * an entry for each of the run's receivers is being added to the outbox. */
 struct adding {
     struct callbacks *c;
     struct run_outbox_entry entry;
@@ -161,8 +162,8 @@ static int by_end(const void *a, const void *b)
     return strcmp((*x)->id, (*y)->id);
 }
 
-/* Replays finished deliveries, the oldest first: a receiver whose latest answer was 410 Gone stays
- * switched off. */
+/* After a restart, works out which receivers are switched off: those whose latest answer was 410
+ * Gone. It goes through the finished deliveries, the oldest first. */
 static void replay(struct callbacks *c)
 {
     struct callbacks_delivery **all =
@@ -279,8 +280,8 @@ static void on_added(void *arg, const struct run *run)
     }
 }
 
-/* Should the entry be loaded? A finished call-back is needed only for lists, so it never displaces
- * another delivery. */
+/* Should this outbox entry be loaded as a delivery? A finished call-back is needed only for lists,
+ * so it never displaces another delivery. */
 static bool is_wanted(const struct callbacks *c, const struct run_outbox_entry *entry)
 {
     if (entry->state == RUN_OUTBOX_WAITING) {

@@ -16,7 +16,8 @@ enum {
 
 static void pump(struct callbacks *c);
 
-/* A request to this host has finished: requeues the next delivery that was blocked on the host. */
+/* Requeues the next delivery that was held back because its host had too many requests in flight.
+ * place is the hash of that host and port. */
 static void unblock(struct callbacks *c, uint64_t place)
 {
     LIST_EACH (l, &c->blocked) {
@@ -71,7 +72,8 @@ void callbacks_let_go(struct node *n, struct ulid run)
         if (d->flight != NULL) {
             request_end(d->flight);
         }
-        unblock(c, d->place); /* d may have been the delivery last unblocked for its host */
+        /* d may just have been given its host's free turn: pass the turn on */
+        unblock(c, d->place);
         callbacks_delivery_forget(d);
         callbacks_pump_soon(c);
     }
@@ -265,8 +267,9 @@ static void body_make(struct callbacks_request *f)
     SCOPE_WORK_IN(&c->queue, &f->body, body_work, request_go, f);
 }
 
-/* Restores the record of the attempt that is being reported. Earlier attempts are not replicated,
- * so after a failover only the outbox entry describes that end. */
+/* Sets the body's run to the record of the earlier attempt that is being reported, and builds the
+ * body. Earlier attempts are not replicated, so after a failover only the outbox entry says how
+ * that attempt ended. */
 static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct callbacks_request *f = arg;
@@ -368,8 +371,8 @@ static void timer_set(struct callbacks *c, int64_t now_us)
     scope_timer_start(&c->node->scope, &c->timer, ms, 0, on_timer, c);
 }
 
-/* A time further ahead than any retry wait also counts as due, because the clock must have been set
- * back. */
+/* Has the time for a delivery's next try come? A time further ahead than any retry wait also counts
+ * as due, because the clock must have been set back. */
 static bool is_due(int64_t due_us, int64_t now_us)
 {
     return due_us <= now_us || due_us - now_us > INT64_C(2) * TRIGGER_CALLBACK_WAIT_MAX_S * 1000000;

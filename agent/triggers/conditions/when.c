@@ -179,7 +179,8 @@ static uint16_t number(struct parse *p)
         return fail(p, "not a number");
     }
     value = (struct json){ .type = JSON_REAL, .u.d = d };
-    /* keep the digits as text: a double would lose the last ones */
+    /* Keep the digits of an integer beyond int64_t as text too: a double would lose the last ones.
+     */
     if (str_u64(digits, &whole) == 0) {
         value.u.text = memcpy(p->out, text, n + 1);
         p->out += n + 1;
@@ -487,8 +488,8 @@ int trigger_when_new(struct str text, const char *const *names, struct trigger_w
         return err_say(e, -EINVAL, "a condition has 1 to %d bytes of UTF-8", TRIGGER_WHEN_TEXT_MAX);
     }
     struct trigger_when *w = mem_zalloc(sizeof *w + TRIGGER_WHEN_NODES_MAX * sizeof w->nodes[0]);
-    /* The second half holds the unquoted strings and NUL-terminated numbers, which need no more
-     * space than the source. */
+    /* The first half of `copy` holds the source text. The second holds the unquoted strings and
+     * NUL-terminated numbers, which need no more space than the source. */
     char *copy = mem_zalloc(2 * (text.n + 1));
     if (w == NULL || copy == NULL) {
         mem_free(w);

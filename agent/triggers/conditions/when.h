@@ -78,7 +78,8 @@ bool trigger_when_judges(const struct trigger_when *w, const struct json *const 
 /* Evaluates the condition like trigger_when_holds(), and finds in the same pass the first
  * comparison that is responsible for the result. *ret_blame is the path that this comparison reads,
  * such as "payload.ref", or empty if it reads none. It reveals neither side's value, so it may be
- * shown to senders. *budget is reduced; below 0 it is used up, and the result is false. */
+ * shown to a web hook's sender. *budget is reduced; below 0 it is used up, and the result is false.
+ */
 bool trigger_when_decide(const struct trigger_when *w, const struct json *const *values,
                          int64_t *budget, struct str *ret_blame);
 

@@ -223,7 +223,8 @@ static bool compare(struct trigger_when_eval *ev, enum op op, const struct json 
     return false;
 }
 
-/* `or` and `and`. The left side is responsible for the result unless the right side changes it. */
+/* Evaluates `or` or `and`. ev->decider, the comparison responsible for the result, is the left
+ * side's unless the right side changes the result. */
 static bool join(struct trigger_when_eval *ev, const struct trigger_when_node *n)
 {
     const bool left = trigger_when_node(ev, n->a);

@@ -45,7 +45,7 @@ static bool number_read(struct str s, struct number *ret)
     return true;
 }
 
-/* Returns false if v is neither a number nor a numeric string. */
+/* Converts a JSON number or a numeric string to a struct number. Returns false if v is neither. */
 static bool number_from(const struct json *v, struct number *ret)
 {
     if (v->type == JSON_INT) {

@@ -70,7 +70,8 @@ static bool name_ok(struct str name)
     return name.n != 0 && name.n <= TRIGGER_EVENT_NAME_MAX;
 }
 
-/* A string attribute must be UTF-8 without control characters (CloudEvents 1.0, 2.1). */
+/* Is the value valid for a string attribute? It must be UTF-8 without control characters
+ * (CloudEvents 1.0, 2.1). */
 static bool value_ok(struct str value)
 {
     for (size_t i = 0; i < value.n; i++) {
@@ -323,7 +324,8 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
     return 0;
 }
 
-/* An empty filter matches any value, and a trailing `*` matches any suffix. */
+/* Does the value match the filter? An empty filter matches any value, and a trailing `*` matches
+ * any suffix. */
 static bool fits(const char *filter, const char *value)
 {
     size_t n = strlen(filter);

@@ -27,7 +27,7 @@ bool trigger_form_next(struct str *rest, struct str *ret_name, struct str *ret_v
     return false;
 }
 
-/* An invalid percent escape is kept literally, as browsers do. */
+/* Appends the decoded bytes of s. An invalid percent escape is kept literally, as browsers do. */
 void trigger_form_decode(struct str s, struct buf *out)
 {
     for (size_t i = 0; i < s.n; i++) {

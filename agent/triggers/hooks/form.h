@@ -27,8 +27,8 @@ void trigger_form_decode(struct str s, struct buf *out);
 int trigger_form_field(struct str form, const char *name, struct buf *out);
 /* Writes the fields as one JSON object. If a name is repeated, the first field wins. */
 void trigger_form_to_json(struct str form, struct json_w *w);
-/* Converts a form to a document as described at the top of this file. limits apply to the JSON.
- * Returns 0 or an error of json_parse(). */
+/* Converts a form to a JSON document: the JSON in its field `payload`, or else an object of all
+ * fields. limits apply to the JSON. Returns 0 or an error of json_parse(). */
 int trigger_form_parse(struct str form, const struct json_limits *limits, struct json_doc **ret);
 
 #endif

@@ -300,7 +300,8 @@ static int header_add(struct trigger_url_response *r, struct str name, const str
         return buf_error(&low);
     }
     (void)buf_addf(&r->headers, "%.*s%c%.*s", STR_ARG(name), '\0', STR_ARG(value));
-    /* the last Path wins, so other hooks never get the cookie */
+    /* Append this hook's path to a cookie. Browsers obey the last Path attribute, so they never
+     * send the cookie to other hooks. */
     if (str_ieqs(name, "Set-Cookie")) {
         (void)buf_addf(&r->headers, "; Path=%.*s", STR_ARG(cookie_path));
     }
@@ -350,8 +351,9 @@ void trigger_url_response_release(struct trigger_url_response *r)
     buf_release(&r->body);
 }
 
-/* A handler that streams writes its head as JSON, eight NULs, and the body's bytes. A result
- * without statusCode is the body itself. */
+/* Converts a handler's result to a response. A handler that streams writes status and headers as
+ * JSON, then eight NULs, then the body's bytes. Any other result without statusCode is the body
+ * itself. */
 int trigger_url_response(struct str result, struct str cookie_path,
                          struct trigger_url_response *ret, struct err *e)
 {

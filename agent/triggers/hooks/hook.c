@@ -44,16 +44,16 @@ static bool next_secret(struct str *rest, struct str *ret)
     return false;
 }
 
-/* The candidate keys that one line of a secret can stand for. */
+/* The candidate HMAC keys that one line of a secret can stand for. */
 struct keys {
     struct str v[2];
     size_t len;
     uint8_t bytes[SECRET_BYTES_MAX];
 };
 
-/* Derives the keys from a line of the secret. A Standard Webhooks key is base64, with or without
- * the prefix `whsec_`. A line without the prefix could also be the raw key, so both forms are
- * returned. */
+/* Derives the HMAC keys from a line of the secret. A Standard Webhooks key is base64, with or
+ * without the prefix `whsec_`. A line without the prefix could also be the raw key, so both forms
+ * are returned. */
 static int keys_of(const struct scheme *s, struct str line, struct keys *k)
 {
     struct str text = str_starts(line, "v1,whsec_") ? str_slice(line, 3, line.n) : line;
@@ -221,7 +221,8 @@ static int verify_github(struct str secret, const struct trigger_hook_request *r
     };
     struct str value = trigger_hook_header(req, "X-Hub-Signature-256");
 
-    value = value.n != 0 ? value : trigger_hook_header(req, "X-Hub-Signature"); /* Bitbucket */
+    /* Bitbucket sends the signature in a header without the -256. */
+    value = value.n != 0 ? value : trigger_hook_header(req, "X-Hub-Signature");
     int rc = check_mac(&s, secret, value, e);
     if (rc == -EACCES && value.n != 0 &&
         trigger_form_is(trigger_hook_header(req, "Content-Type"))) {
@@ -252,7 +253,8 @@ static int verify_slack(const struct trigger_hook_rule *r, struct str secret,
     return rc != 0 ? rc : check_time(r, req, t, e);
 }
 
-/* rest is the signature header's value: t=1700000000,v1=<hex>,v1=<hex> */
+/* Verifies a signature in Stripe's format. rest is the signature header's value:
+ * t=1700000000,v1=<hex>,v1=<hex> */
 static int verify_stripe(const struct trigger_hook_rule *r, struct str secret, struct str rest,
                          const struct trigger_hook_request *req, struct err *e)
 {
@@ -296,7 +298,8 @@ static bool ed25519_matches(struct str secret, struct str text, struct str conte
     return ok;
 }
 
-/* Tries the first ED25519_MAX "v1a" signatures in the header. */
+/* Verifies the Ed25519 signatures (marked "v1a") in a Standard Webhooks signature header. One match
+ * suffices; only the first ED25519_MAX are tried. */
 static int check_ed25519(const struct scheme *s, struct str secret, struct str header,
                          struct err *e)
 {
@@ -404,7 +407,8 @@ static struct str credentials(const struct trigger_hook_request *req, const char
                : (struct str){ 0 };
 }
 
-/* A line of the secret is either NAME:PASSWORD, or only a password that is valid with any name. */
+/* Verifies HTTP Basic authentication. A line of the secret is either NAME:PASSWORD, or only a
+ * password that is valid with any name. */
 static int verify_basic(struct str secret, const struct trigger_hook_request *req, struct err *e)
 {
     char text[SECRET_BYTES_MAX];
@@ -427,8 +431,8 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
     return ok ? 0 : refuse(e, "the name and password do not match");
 }
 
-/* GitLab sends the secret as a token, or a Standard Webhooks signature if a signing token is
- * configured. */
+/* Verifies a request from GitLab, which sends the secret as a token, or a Standard Webhooks
+ * signature if a signing token is configured. */
 static int verify_gitlab(const struct trigger_hook_rule *r, struct str secret,
                          const struct trigger_hook_request *req, struct err *e)
 {
@@ -439,7 +443,8 @@ static int verify_gitlab(const struct trigger_hook_rule *r, struct str secret,
                : rc;
 }
 
-/* Microsoft Graph sends the secret in the body, as the clientState of each notification. */
+/* Verifies a request from Microsoft Graph, which sends the secret in the body, as the clientState
+ * of each notification. */
 static int verify_graph(struct str secret, const struct trigger_hook_request *req, struct err *e)
 {
     const struct json_limits limits = { .big_numbers = true };

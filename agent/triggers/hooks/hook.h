@@ -36,11 +36,14 @@ enum {
     TRIGGER_HOOK_HEADER_MAX = 64, /* bytes of a header's name */
     TRIGGER_HOOK_PREFIX_MAX = 32,
     TRIGGER_HOOK_PARTS_MAX = 8,
-    TRIGGER_HOOK_PART_MAX = 80,     /* bytes of one signed part's text */
-    TRIGGER_HOOK_SECRETS_MAX = 8,   /* lines of a secret */
+    TRIGGER_HOOK_PART_MAX = 80, /* bytes of one signed part's text */
+    /* Most keys in one secret. A secret has one key per line, so that an old key and a new one can
+     * both be valid. */
+    TRIGGER_HOOK_SECRETS_MAX = 8,
     TRIGGER_HOOK_TOLERANCE_S = 300, /* default for how far a signed time may be from now */
     TRIGGER_HOOK_TOLERANCE_MAX_S = 86400,
-    TRIGGER_HOOK_HANDSHAKE_MAX = 4096, /* a longer body is not checked for a handshake */
+    /* a longer body is not checked for a sender's endpoint challenge */
+    TRIGGER_HOOK_HANDSHAKE_MAX = 4096,
 };
 
 enum trigger_hook_kind {
@@ -111,8 +114,8 @@ int trigger_hook_token(const struct trigger_hook_rule *r, struct str secret, str
 
 /* ---- identifying a verified delivery: hook_sender.c ---- */
 
-/* Does trigger_hook_known() need the parsed payload for this rule? If not, its payload may be NULL.
- */
+/* Does trigger_hook_known() need the parsed payload to identify a delivery under this rule? If not,
+ * NULL may be passed as its payload. */
 bool trigger_hook_reads(const struct trigger_hook_rule *r);
 
 /* The values that identify a delivery, for detecting repeats. They point into the request and the

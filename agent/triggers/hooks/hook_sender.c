@@ -32,7 +32,7 @@ static const struct {
     { "X-GitHub-Delivery", NULL },
     { "X-Shopify-Event-Id", "X-Shopify-Topic" },
     { "X-Request-UUID", NULL }, /* Bitbucket */
-    /* GitLab: shared by all events that a web hook's own call causes */
+    /* GitLab: not unique, as all events that a web hook's own call causes share it */
     { "X-Gitlab-Event-UUID", NULL },
 };
 
@@ -111,8 +111,9 @@ void trigger_hook_headers(const struct trigger_hook_request *req, bool all, stru
     json_w_end(w);
 }
 
-/* Stricter than the rule for headers: the headers Idempotency-Key and X-Hub-Signature are harmless,
- * but query parameters with such names are secrets. */
+/* Does a query parameter's name suggest that it holds a secret? Stricter than the rule for headers:
+ * the headers Idempotency-Key and X-Hub-Signature are harmless, but query parameters with such
+ * names are secrets. */
 static bool is_secret_parameter(struct str name)
 {
     static const char *const whole[] = { "pass", "pwd", "pw", "pin", "jwt", "otp" };

@@ -16,7 +16,8 @@
 
 enum { DELIVERIES_DB_VERSION = 1 };
 
-/* These values are stored in the database: never renumber them. */
+/* What became of a received web hook. The values are stored in the database: never renumber them.
+ */
 enum delivery_result {
     DELIVERY_ACCEPTED, /* started a run */
     DELIVERY_REPLAYED, /* a repeat: the sender got the existing run */
@@ -26,7 +27,8 @@ enum delivery_result {
     DELIVERY_RESULTS
 };
 
-/* The strings belong to the caller when a row is added, and to the database when a row is read. */
+/* One received web hook. The strings belong to the caller when a row is added, and to the database
+ * when a row is read. */
 struct delivery_row {
     struct str id; /* a ULID, so ids sort by arrival time */
     struct str job;
@@ -55,7 +57,7 @@ struct deliveries_db;
 /* Opens dir/deliveries.db, and creates it if needed. Returns -EPROTONOSUPPORT if a newer release
  * wrote the file. */
 int trigger_deliveries_open(const char *dir, struct deliveries_db **ret, struct err *e);
-/* NULL is fine; returns NULL. */
+/* Closes the database. NULL is fine; returns NULL. */
 struct deliveries_db *trigger_deliveries_close(struct deliveries_db *db);
 
 /* Adds the rows and deletes what exceeds the limits, in one transaction. */

@@ -3,8 +3,8 @@
  *
  *   new delivery ──> a new run
  *   repeat ───┬────> its run is unfinished or has succeeded: that run, as "replayed"
- *             └────> its run has failed: the sender wants another run. The new run's key includes
- *                    the failed run's id, and so on for further repeats
+ *             └────> its run has failed: the sender wants another run. The new run's idempotency
+ *                    key includes the failed run's id, and so on for further repeats
  */
 #include <stdio.h>
 
@@ -12,8 +12,8 @@
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 
-/* Most runs for one delivery. Each repeat walks the chain of earlier runs, with one submit for
- * each. */
+/* Most runs for one web hook that its sender repeats after failed runs. Each repeat finds the
+ * earlier runs one after another, with one submit for each. */
 enum { RUNS_MAX = 16 };
 
 struct str triggers_known_by(char dst[JOB_STORE_KEY_MAX + 1], const char *kind, struct str job,

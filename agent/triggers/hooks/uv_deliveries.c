@@ -300,7 +300,7 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
         ulid_format(*run, d->run);
     }
     if (run != NULL && result == DELIVERY_ACCEPTED) {
-        /* it takes the run's id, so it is found on any node that has the run */
+        /* The delivery takes its run's id, so that it is found on any node that has the run. */
         ulid_format(*run, d->id);
     }
     if (detail[0] != '\0') {

@@ -11,7 +11,7 @@
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 
-/* longer headers or queries are not replicated */
+/* A delivery's headers or query are not replicated with its run if they are longer than this. */
 enum { HEADERS_MAX = 16 * 1024, QUERY_MAX = 4096 };
 
 void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out)
@@ -98,8 +98,8 @@ static void on_payload(void *arg)
     read_next(a);
 }
 
-/* Rebuilds a delivery, without its body. Returns NULL if text is not from
- * triggers_delivery_for_run(). */
+/* Rebuilds a delivery, without its body, from the JSON text in its run's document. Returns NULL if
+ * text is not from triggers_delivery_for_run(). */
 static struct delivery *delivery_parse(const struct run *run, const char *text, bool *ret_wrapped)
 {
     AUTO_JSON struct json_doc *doc = NULL;

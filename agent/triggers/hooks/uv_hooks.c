@@ -68,7 +68,8 @@ static struct json_doc *query_doc(struct str query)
 /* The values of a condition's variables, and the documents that own them. */
 struct sight {
     struct json_doc *docs[2];
-    const struct json *values[3]; /* in the order of the kind's variable names */
+    /* in the order of the names that the condition was compiled with */
+    const struct json *values[3];
 };
 
 static const struct json *root_of(const struct json_doc *doc)
@@ -111,14 +112,15 @@ static void sight_release(struct sight *s)
     }
 }
 
-/* A NULL condition always holds. */
+/* Evaluates a condition with these variables. A NULL condition always holds. */
 static bool holds(const struct trigger_when *when, const struct sight *s)
 {
     return when == NULL || trigger_when_holds(when, s->values, NULL);
 }
 
-/* Writes the message for the sender when a condition is false. It names the deciding path but no
- * value, or says why the payload could not be parsed. blame comes from trigger_when_decide(). */
+/* Writes the message for the sender when a condition is false. It names `blame`, the JSON path that
+ * decided the result (from trigger_when_decide()), but no value. Or it says why the payload could
+ * not be parsed. */
 static void refusal(struct str blame, const struct err *payload, char dst[ERR_TEXT_MAX])
 {
     struct str part = str_slice(blame, 0, PART_SHOWN_MAX);
@@ -332,8 +334,8 @@ bool triggers_hook_token(struct node *n, struct str job, struct str hook, struct
     return ok;
 }
 
-/* Returns true if the request is a handshake, and puts the expected response in
- * detail[ERR_TEXT_MAX]. */
+/* Returns true if the request is a handshake, a sender's challenge to check the endpoint, and puts
+ * the expected response in detail[ERR_TEXT_MAX]. */
 static bool hook_greeted(struct node *n, const struct trigger_hook *h,
                          const struct trigger_hook_request *req, char *detail)
 {
@@ -383,8 +385,8 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
     return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
 }
 
-/* Builds the function URL event. With verify "none" it includes secret headers, because the handler
- * has to authenticate the caller itself. */
+/* Builds the JSON event that a function URL's handler gets (function_url.h). With verify "none" it
+ * includes secret headers, because the handler has to authenticate the caller itself. */
 static void hook_event(const struct trigger_hook *h, const struct triggers_hook_call *call,
                        const struct trigger_hook_request *req, const struct delivery *d,
                        struct buf *out)
@@ -401,8 +403,9 @@ static void hook_event(const struct trigger_hook *h, const struct triggers_hook_
     trigger_url_event(&args, out);
 }
 
-/* Processes a verified delivery, and takes ownership of d. known: detect repeats by the delivery's
- * id. */
+/* Processes a verified delivery: answers a handshake, or submits a run if the hook's condition
+ * holds. Takes ownership of d. known: detect repeats by the id that the sender gave the delivery.
+ */
 static void hook_take(struct node *n, const struct trigger_hook *h,
                       const struct triggers_hook_call *call, struct delivery *d, bool known,
                       answer_run_fn *fn, void *arg)
@@ -624,7 +627,8 @@ const struct trigger_kind triggers_kind_hooks = {
 struct spending {
     const char *prefix;
     int64_t bytes;
-    bool is_named; /* the response already reports that this tenant's budget is used up */
+    /* the response already says that this tenant's budget for conditions is used up */
+    bool is_named;
 };
 
 /* The state of one request with events. The response is sent when all runs that they start are
@@ -713,7 +717,8 @@ static struct spending *spending_of(struct events *x, const char *job)
     return (struct spending *)(void *)x->spent.data + x->last_spending;
 }
 
-/* Evaluates the condition within the budget that the job's tenant has left. */
+/* Returns whether the trigger's condition holds for the current event. The evaluation is limited to
+ * the budget that the job's tenant has left; *ret_is_spent says that it ran out. */
 static bool event_decide(struct events *x, const char *job, const struct trigger_event *t,
                          struct str *ret_blame, bool *ret_is_spent)
 {

@@ -5,7 +5,7 @@
 
 enum { NAME_CAP = 80 };
 
-/* JSON escaping turns a character of an attribute into two at most. */
+/* The 2 is for JSON escaping, which turns a character of an event's attribute into two at most. */
 _Static_assert(2 * TRIGGER_EVENT_TEXT_MAX + TRIGGER_EVENT_ATTRIBUTES_MAX * NAME_CAP <
                    TRIGGER_VARIABLES_TEXT_MAX,
                "an event's attributes fit");
@@ -30,8 +30,8 @@ static void end(struct variables *v)
     json_w_end(&v->w);
 }
 
-/* Adds a variable: "X-GitHub-Event" becomes "HOOK_X_GITHUB_EVENT". If two names give the same
- * variable, the first wins. */
+/* Adds an environment variable: "X-GitHub-Event" becomes "HOOK_X_GITHUB_EVENT". If two names give
+ * the same variable, the first wins. */
 static void add(struct variables *v, const char *prefix, struct str name, struct str value)
 {
     char *dst = v->names[v->len];
@@ -66,7 +66,7 @@ static void add_parameters(struct variables *v, struct str query)
         trigger_form_decode(name, &text);
         const size_t name_len = text.len;
         trigger_form_decode(value, &text);
-        if (name_len != 0 && str_is_utf8(buf_str(&text))) { /* a variable cannot hold a NUL */
+        if (name_len != 0 && str_is_utf8(buf_str(&text))) { /* str_is_utf8() refuses NULs too */
             add(v, "HOOK_QUERY_", str_slice(buf_str(&text), 0, name_len),
                 str_slice(buf_str(&text), name_len, SIZE_MAX));
         }

@@ -9,7 +9,7 @@
 #include "agent/triggers/triggers.h"
 
 enum {
-    /* a buffer limit that always suffices for `out` below */
+    /* a buffer limit that always suffices for the output of the functions below */
     TRIGGER_VARIABLES_TEXT_MAX = 192 * 1024,
     TRIGGER_PARAMETERS_MAX = 64, /* further query parameters are only in HOOK_QUERY */
 };

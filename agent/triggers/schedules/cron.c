@@ -17,7 +17,7 @@ static const char *const weekday_names[] = { "sun", "mon", "tue", "wed", "thu", 
 struct field {
     const char *name;
     int min, max; /* the allowed values */
-    int hash_max; /* `H` picks from min to this; 28 for days, which every month has */
+    int hash_max; /* `H` (a hashed value) is from min to this; 28 for days, which every month has */
     const char *const *names;
     int names_len;
 };
@@ -526,8 +526,9 @@ static bool next_wall(const struct trigger_cron *c, int64_t after, int64_t *ret)
     return false;
 }
 
-/* Finds the next time of an interval schedule. It searches each period of constant UTC offset in
- * turn, so every matching time that the clock shows counts. */
+/* Finds the next time of a schedule with `*` in its hour or minute. It searches each period of
+ * constant UTC offset in turn, so every matching time that the clock shows counts, even in a
+ * repeated hour. */
 static bool next_wild(const struct trigger_cron *c, const struct trigger_zone *z, int64_t after,
                       int64_t *ret)
 {
@@ -564,8 +565,8 @@ static bool next_fixed(const struct trigger_cron *c, const struct trigger_zone *
             *ret = l.first;
             return true;
         }
-        /* The time was skipped by a correction, or has already occurred once: continue after the
-         * clock change. */
+        /* The time has already occurred once, or a clock change of CORRECTION_S or more skipped it.
+         * Continue the search after the clock change. */
         if (l.n != 1) {
             wall = l.after - 1 > wall ? l.after - 1 : wall;
         }

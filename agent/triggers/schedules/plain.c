@@ -290,8 +290,8 @@ static void plain_cron(struct str text, const struct trigger_zone *z, struct buf
     for (size_t i = 0; i < text.n; i++) {
         blank = blank && (unsigned char)text.p[i] >= ' ';
     }
-    /* If only the number of spaces would change, keep the original, so that an unchanged document
-     * keeps its text. */
+    /* If the rewrite would only change the number of spaces, keep the original, so that an
+     * unchanged job document keeps its text. */
     const bool same = blank && str_eq(buf_str(&before), buf_str(&after));
     (void)buf_addstr(out, same ? text : buf_str(&after));
     if (out->error == 0) {

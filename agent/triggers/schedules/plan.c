@@ -12,14 +12,14 @@
 
 /* One schedule. */
 struct entry {
-    struct heap_node due; /* the key is the time of the next check, from key_of() */
+    struct heap_node due; /* ordered by the time of the next check, from key_of() */
     struct plan_job *job;
     const struct trigger_zone *zone;
     const struct trigger_schedule *s; /* points into job->set */
-    uint64_t hash;                    /* hash of (job, schedule): picks the owner and the jitter */
-    int64_t last_us;                  /* last time fired or skipped; initially the anchor */
-    int64_t planned_us;               /* the next time; INT64_MAX: none */
-    uint64_t count;                   /* firings so far */
+    uint64_t hash;      /* hash of (job, schedule): picks the firing node and the jitter */
+    int64_t last_us;    /* last time fired or skipped; at first, when the job was applied */
+    int64_t planned_us; /* the next time; INT64_MAX: none */
+    uint64_t count;     /* firings so far */
     uint64_t missed;
     uint16_t tries; /* failed tries for planned_us */
     bool asked;     /* FIRE was emitted, and FIRED has not arrived yet */
@@ -126,8 +126,8 @@ bool trigger_schedule_next(const struct trigger_schedule *s, const struct trigge
     int64_t after_s = after_us / 1000000 - (after_us % 1000000 < 0 ? 1 : 0);
     int64_t anchor_s = anchor / 1000000;
     if (s->start_us == 0 && s->cron.kind == TRIGGER_CRON_EVERY && after_s < anchor_s) {
-        /* The anchor is in the future, set by a clock that was ahead. Move it back by whole
-         * intervals instead of waiting for it. */
+        /* The time from which @every counts is in the future, set by a clock that was ahead. Move
+         * it back by whole intervals instead of waiting for it. */
         anchor_s -= ((anchor_s - after_s - 1) / s->cron.every_s + 1) * s->cron.every_s;
     }
     if (!trigger_cron_next(&s->cron, z, anchor_s, after_s, &next_s)) {
@@ -333,7 +333,8 @@ static void consider(struct trigger_plan *p, struct entry *e, int64_t now,
     look_at(p, e, add_us(now, TRIGGER_PLAN_RECHECK_MS));
 }
 
-/* Checks the due entries while fx has space; one entry causes up to three effects. */
+/* Fires or rechecks the schedules that are due, as long as fx has space; one schedule causes up to
+ * three effects. */
 static void tick(struct trigger_plan *p, int64_t now, struct trigger_plan_effects *fx)
 {
     struct heap_node *n;
@@ -364,7 +365,7 @@ static void fired(struct trigger_plan *p, struct entry *e, const struct trigger_
                   struct trigger_plan_effects *fx)
 {
     if (!e->asked || e->planned_us != ev->planned_us) {
-        return; /* a new revision, or another node's firing, came in between */
+        return; /* stale result: a new revision, or another node's firing, came in between */
     }
     e->asked = false;
     if (ev->status == 0) {
@@ -416,8 +417,8 @@ static void entry_init(struct entry *e, struct plan_job *j, size_t i,
     e->planned_us = INT64_MAX;
 }
 
-/* A schedule keeps its counters and last firing when a new revision of the job has one of the same
- * name. */
+/* Carries a schedule's counters and last firing over to the schedule of the same name in the job's
+ * new revision. */
 static void entry_inherit(struct entry *e, const struct entry *old)
 {
     e->count = old->count;

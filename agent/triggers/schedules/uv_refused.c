@@ -1,7 +1,7 @@
 /*
  * Schedules whose runs are refused, as when the job's image is gone. The node that fires the
  * schedule writes the reason into the shared table, and deletes the row when a run is accepted.
- * The row's type is that of uv_last.c, which deletes a job's rows with the job.
+ * The rows are TABLE_FIRED rows, so uv_last.c deletes them with their job.
  */
 #include <stdio.h>
 

@@ -90,7 +90,8 @@ static int step(struct triggers_schedules *t, struct trigger_plan_event *ev)
     return rc;
 }
 
-/* Passes changes of the live members to the plan, which picks each schedule's owner from them. */
+/* Passes changes of the live members to the plan, which picks from them the node that fires each
+ * schedule. */
 static void members_notify(struct triggers_schedules *t)
 {
     uint32_t ids[MEMBERS_MAX];
@@ -215,8 +216,8 @@ static void active_drop(struct triggers_schedules *t, struct active *a)
     mem_free(a);
 }
 
-/* Identifies the schedule that fired the run: the hash of its firing key equals the run's request
- * hash. */
+/* Sets a->schedule to the schedule that fired the run: the one whose trigger_firing_key() hashes to
+ * the run's request hash. */
 static void active_find(struct node *n, struct active *a, const struct trigger_set *set)
 {
     struct run run;
@@ -427,8 +428,8 @@ static void check(struct node *n, const char *job, const struct trigger_set *set
     }
 }
 
-/* Finds a zone, and falls back to UTC. A document of release 0.2.0 may name a leap-second zone
- * ("right/…"); its ordinary twin is used then. */
+/* Finds a time zone, and falls back to UTC. A document of release 0.2.0 may name a leap-second zone
+ * ("right/NAME"); the zone NAME is used then. */
 static const struct trigger_zone *zone_of(const char *job, const char *name)
 {
     static const char right[] = "right/";
@@ -687,7 +688,8 @@ static int start(struct node *n, void *arg, struct err *e)
         return err_set(e, rc, "the plan of schedules");
     }
     t->node = n;
-    map_init(&t->active, SIZE_MAX, k0, k1); /* no limit here: the run queue bounds them */
+    /* no limit here: the run queue bounds the active runs */
+    map_init(&t->active, SIZE_MAX, k0, k1);
     list_init(&t->actives);
     scope_timer_start(&n->scope, &t->zones_timer, ZONES_MS, ZONES_MS, check_zones, n);
     return 0;

@@ -22,7 +22,7 @@ struct rule_date {
 };
 
 struct rule {
-    bool any; /* the zone has a rule */
+    bool any; /* the zone has a POSIX TZ rule for times after its last listed change */
     bool dst; /* the rule has daylight-saving time */
     int32_t std_s, dst_s;
     struct rule_date start, end;
@@ -242,7 +242,8 @@ static int rule_parse(struct str s, struct rule *ret, struct err *e)
     return 0;
 }
 
-/* Returns a rule's date in the given year, in local seconds. */
+/* Returns when daylight saving starts or ends (as d says) in the given year, in seconds since 1970
+ * on the local wall clock. */
 static int64_t rule_local(const struct rule_date *d, int64_t year)
 {
     int64_t days;
@@ -269,7 +270,8 @@ static int64_t rule_local(const struct rule_date *d, int64_t year)
     return days * DAY_S + d->time_s;
 }
 
-/* The offset that the rule gives at an instant, with the changes around it. */
+/* Returns the UTC offset that a POSIX TZ rule gives at an instant, and the period in which it
+ * applies. */
 static struct trigger_offset rule_offset(const struct rule *r, int64_t instant)
 {
     struct trigger_offset o = { .seconds = r->std_s, .since = INT64_MIN, .until = INT64_MAX };

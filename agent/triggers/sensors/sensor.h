@@ -38,7 +38,7 @@ enum trigger_sensor_state {
     TRIGGER_SENSOR_SPENT,
 };
 
-/* A sensor's state for one stream. All zeroes is the initial state. */
+/* A sensor's state for one MQTT topic or one node. All zeroes is the initial state. */
 struct trigger_sensor {
     enum trigger_sensor_state state;
     bool seen;           /* last_ms is valid */

@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 
-/* Returns false if this machine has no such reading. */
+/* Takes the measurement with this name. Returns false if this machine has no such reading. */
 bool trigger_reading(const char *name, double *ret);
 
 #endif

@@ -74,7 +74,7 @@ struct trigger_mqtt {
     pthread_mutex_t lock; /* guards the members below, which paho's threads share */
     struct list queue;
     size_t queue_len, queue_bytes;
-    /* how long paho may still wait for queue space; reset on each loop wake-up */
+    /* how long paho's thread may still wait for space in `queue`; reset on each loop wake-up */
     unsigned wait_limit_ms;
     bool connected, fresh, over; /* fresh: just connected; over: needs a reconnect */
     bool session;                /* the broker still had our session at the last connect */
@@ -89,9 +89,10 @@ struct trigger_mqtt {
 
 /* ---- on paho's threads ---- */
 
-/* Waits briefly for queue space; the lock must be held. Refusing the message is no option: paho
- * would retry it only when the next one arrives, and delay all later ones. So the loop gets
- * WAIT_LIMIT_MS per wake-up to drain the queue. */
+/* Returns whether the queue has space for a message, and waits briefly for it; the lock must be
+ * held. Handing the message back to paho is no option: paho would retry it only when the next one
+ * arrives, and delay all later ones. So the loop gets WAIT_LIMIT_MS per wake-up to drain the queue.
+ */
 static bool has_room(struct trigger_mqtt *m, size_t payload_n)
 {
     while (m->queue_len >= TRIGGER_MQTT_QUEUE_MAX ||

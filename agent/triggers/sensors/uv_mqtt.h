@@ -37,7 +37,7 @@ struct trigger_mqtt_options {
     const char *client_id;
     const char *username; /* "": none. Must outlive the connection, as must password */
     const char *password;
-    /* These must outlive the connection, too. */
+    /* outbound and the three file names must also outlive the connection. */
     const struct outbound *outbound;
     const char *ca_file;   /* mqtts: the trusted CAs (PEM); "": the system's */
     const char *cert_file; /* mqtts: the client's certificate; "": none */

@@ -104,8 +104,8 @@ static void going_free(struct going *g)
     (void)scope_end(scope_of(g));
 }
 
-/* A sensor fires only once per crossing, so a run that is refused temporarily is kept and
- * resubmitted later. */
+/* Handles the result of submitting a sensor's run. A sensor fires only once when its condition
+ * becomes true, so a run that is refused temporarily is kept and resubmitted later. */
 static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
                          bool replayed)
 {
@@ -247,9 +247,10 @@ static bool is_ours(const struct triggers_sensors *s, const struct trigger_senso
                                 : str_eqs(place, s->node->settings.node.name);
 }
 
-/* Fires a pending sensor whose `for` has elapsed, and publishes the stream's state. Frees the
- * stream if its sensor is gone or belongs to another node, or if it is back in the initial state.
- * Returns true if a row was written or removed. */
+/* Does the periodic work for one sensor's state on one topic or node (a "stream"): fires it if its
+ * `for` has elapsed, and publishes the state. Frees the stream if its sensor is gone or belongs to
+ * another node, or if it is back in the initial state. Returns true if a row was written or
+ * removed. */
 static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
 {
     const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
@@ -271,8 +272,8 @@ static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
     return reported;
 }
 
-/* Checks the streams round-robin. Those not reached because of REPORTED_MAX come first at the next
- * tick. */
+/* Calls check_stream() for the sensors' states, round-robin. Those not reached because of
+ * REPORTED_MAX come first at the next tick. */
 static void check_streams(struct triggers_sensors *s)
 {
     size_t reported = 0;
@@ -307,8 +308,8 @@ static void learn(struct triggers_sensors *s, struct str key, const struct table
     }
 }
 
-/* Watches the rows of other nodes: a filter's previous owner may publish its last changes after
- * this node has taken the filter over. */
+/* Takes over a sensor state that another node has published: a topic filter's previous owner may
+ * publish its last changes after this node has taken the filter over. */
 static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
 {
     struct node *n = arg;
@@ -528,8 +529,8 @@ bool triggers_sensors_heard(const struct node *n)
     return heard;
 }
 
-/* Removes the members without a broker from ids, because they could own a filter but receive
- * nothing. Returns the new length. */
+/* Removes the members without an MQTT broker from ids, because they could be given a topic filter
+ * but would receive nothing. Returns the new length. */
 static size_t with_broker(const struct node *n, uint32_t *ids, size_t len)
 {
     size_t kept = 0;
@@ -572,7 +573,9 @@ static void subscriptions(struct triggers_sensors *s)
     size_t len = member_ids(s->node, ids, MEMBERS_MAX);
 
     if (len == 1 && s->node->settings.gossip.join[0] != '\0' && s->looks < ALONE_LOOKS) {
-        s->looks++; /* members may be unknown yet, and this node would take their sessions */
+        /* Wait for gossip. Believing itself alone, this node would claim all topic filters, and
+         * take the MQTT sessions away from their owners. */
+        s->looks++;
         return;
     }
     s->looks = ALONE_LOOKS;
@@ -646,7 +649,8 @@ static void changed(struct node *n, const struct trigger_entry *before,
 
 /* ---- this node's own readings ---- */
 
-/* Returns false if this node has no such reading. */
+/* Takes one of this node's measurements, such as "runs.queued". Returns false if there is none of
+ * that name. */
 static bool own_reading(struct node *n, const char *name, double *ret)
 {
     struct job_counts counts;

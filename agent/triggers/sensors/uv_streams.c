@@ -11,7 +11,8 @@ enum {
     PAYLOAD_MAX = 1024, /* longest pending reading that is stored in a row */
 };
 
-/* The offset of the streams' clock. It is longer than any duration that a sensor may have. */
+/* Added to the loop's clock in trigger_streams_now_ms(), so that past times stay positive. It is
+ * longer than any duration that a sensor may have. */
 #define PAST_MS (UINT64_C(400) * 24 * 3600 * 1000)
 
 static const char *const states[] = {

@@ -17,7 +17,8 @@ enum {
 
 struct unparsable {
     bool judged, reported;
-    char key[KEY_CAP]; /* also the row's key; the colon keeps it apart from schedules' rows */
+    /* "JOB/sensor:NAME", also in the shared table; the colon keeps it apart from schedules' rows */
+    char key[KEY_CAP];
 };
 
 static struct str key_of(char dst[KEY_CAP], const char *job, const char *sensor)
