@@ -22,7 +22,7 @@ enum { API_PROJECT_CAP = 65 };
 
 /* A run that calls the API on its sandbox's loopback. */
 struct api_run_caller {
-    struct ulid run; /* or a worker's id */
+    struct ulid run; /* the run's id, or the worker's if the sandbox is a worker */
     char token[TOKEN_TEXT_CAP];
     char project[API_PROJECT_CAP]; /* "iron.project" of its job; "": none */
     char prefix[TOKEN_PREFIX_CAP]; /* "iron.prefix" of its job */
@@ -68,8 +68,8 @@ struct api_options {
 /* Starts the server, with limits and names from the node's settings. Returns 0, -ENOMEM, or a libuv
  * error. */
 int api_start(const struct api_options *opt, struct api **ret, struct err *e);
-/* Replaces the tokens of the tokens file, and takes ownership. Open requests of removed tokens are
- * ended. */
+/* Replaces the tokens that come from auth.tokens_file, and takes ownership of `tokens`. Open
+ * requests that were made with a removed token are ended. */
 void api_set_tokens(struct api *a, struct token_table *tokens);
 /* Applies the connection timeouts from the node's reloaded settings. */
 void api_reload(struct api *a);

@@ -28,7 +28,7 @@ struct api_audit_record {
 /* Appends the record as one line, including the newline. */
 void api_audit_write(struct buf *out, const struct api_audit_record *r);
 
-/* Empty strings and zeros match every record. */
+/* The criteria of a search in the audit trail. Empty strings and zeros match every record. */
 struct api_audit_filter {
     char token[TOKEN_NAME_CAP];
     char method[16];
@@ -39,7 +39,8 @@ struct api_audit_filter {
 };
 /* Reads a line's id. Returns false if the line is not a record, as can happen after a power cut. */
 bool api_audit_id(struct str line, struct ulid *ret);
-/* Checks token, method and text. The caller applies since_us, before and limit, using the id. */
+/* Returns true if the record in `line` matches the filter's token, method and text. The caller
+ * applies since_us, before and limit, using the record's id. */
 bool api_audit_matches(const struct api_audit_filter *f, struct str line);
 
 #endif

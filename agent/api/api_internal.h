@@ -40,12 +40,13 @@ struct api {
     struct http_server *server;
     unsigned servers;      /* HTTP servers still open: the node's, and one per sandbox socket */
     struct list sockets;   /* struct api_socket */
-    struct list terminals; /* uv_api_terminals.c */
+    struct list terminals; /* the terminals of debug runs (uv_api_terminals.c) */
     struct api_options opt;
     struct api_hosts hosts;
     struct list calls;
     struct token_table *file_tokens; /* from auth.tokens_file; NULL: no token is required */
-    struct token_table *tokens;      /* file_tokens plus the cluster's; NULL if file_tokens is */
+    /* file_tokens plus the cluster's tokens; NULL if file_tokens is NULL */
+    struct token_table *tokens;
     struct scope_timer expiry_timer;
     int64_t expiry_us; /* Unix time when the next of these tokens expires; 0: none does */
     uint64_t auth_refused_total;
@@ -66,7 +67,8 @@ struct api {
     bool closing; /* open requests may finish, but none may begin to wait */
 };
 
-/* Prefix of the caller name of a run, followed by its id. No token's name has a colon. */
+/* When a run calls the API, its caller name is this prefix and the run's id. That cannot collide
+ * with a token's name, which has no colon. */
 #define API_RUN_CALLER "run:"
 
 /* The API on the loopback of one sandbox. It outlives its requests. */
@@ -76,7 +78,8 @@ struct api_socket {
     struct api_run_caller caller;
     bool is_worker;
     char job[RUN_JOB_CAP];
-    char submits[JOB_SUBMITS_MAX * (JOB_NAME_MAX + 1)]; /* patterns for str_matches() */
+    /* the jobs that the run may start, as patterns for str_matches() */
+    char submits[JOB_SUBMITS_MAX * (JOB_NAME_MAX + 1)];
     int fd; /* the listening socket, until the server takes it */
     struct http_server *server;
 };
@@ -96,8 +99,9 @@ struct api_call {
     void (*on_due)(struct api_call *c);
     struct watch *watch;
     api_change_fn *on_change; /* set by api_wait() */
-    struct scope *scope;      /* the state's scope; NULL: there is no state */
-    void *state;              /* also NULL while api_state_work() has it on a pool thread */
+    /* owns `state` and all that the handler waits for; NULL: there is no state */
+    struct scope *scope;
+    void *state; /* the handler's data; also NULL while api_state_work() has it on a pool thread */
     void (*on_stop)(struct api_call *c); /* called when the server stops: respond now */
     char param[API_PARAM_CAP];           /* the path's first parameter, decoded */
     struct str second;                   /* the path's second parameter, not decoded */
@@ -105,17 +109,19 @@ struct api_call {
     struct caller caller;
     bool failed; /* the response is an error */
     struct share_claim as_request, as_event_client, as_follower;
-    /* A web hook has no token, so it counts against the limits of its job's tenant. */
+    /* For a web hook, which has no token: the tenant of its job, against whose limits the request
+     * counts. */
     char hook_tenant[TOKEN_PREFIX_CAP];
 };
 
 /* -- uv_api_state.c: what a request holds while it waits -- */
 
-/* Ends the current state and begins a new one: zeroed memory in a new c->scope, with `release` as
- * for scope_alloc(). Returns NULL after sending a 503. */
+/* Allocates zeroed memory for the handler's data as c->state, in a new c->scope, with `release` as
+ * for scope_alloc(). The request's previous state, if any, is ended first. Returns NULL after
+ * sending a 503. */
 void *api_state_new(struct api_call *c, size_t size, scope_fn *release);
-/* Counts the request among those that read outputs. Returns false if its prefix has reached its
- * share of the limit. */
+/* Counts the request among those that read runs' outputs. Returns false if the callers with its
+ * token's prefix have reached their share of API_FOLLOWERS_MAX. */
 bool api_reader_admit(struct api_call *c);
 /* api_state_new() for a request that reads outputs. At most API_FOLLOWERS_MAX such requests are
  * open. */
@@ -128,7 +134,8 @@ void api_state_work(struct api_call *c, scope_fn *work, scope_fn *done);
 /* Ends the state and cancels all of the request's pending callbacks. The state's memory stays valid
  * until control returns to the loop. */
 void api_state_end(struct api_call *c);
-/* Cancels only the deadline, the watch and on_stop, and keeps the state. */
+/* Cancels the request's timer (api_due_set()), its watch on a run and on_stop, but keeps c->state.
+ */
 void api_wait_end(struct api_call *c);
 /* Calls fn once, after ms (0: in the next round of the loop); a second call replaces the first. */
 void api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c));
@@ -169,8 +176,8 @@ bool api_query_text(struct api_call *c, const char *name, const char *what, char
  * wrong. */
 void api_read_json(struct api_call *c,
                    void (*on_body)(void *arg, struct http_req *req, int status, struct str body));
-/* Checks the status that on_body got. Returns true if it is 0, and otherwise sends an error
- * response. */
+/* Checks the status with which reading the request body ended. Returns true if it is 0, and
+ * otherwise sends an error response; `max` is the size limit that a 413 names. */
 bool api_body_ok(struct api_call *c, int status, uint64_t max);
 /* Sends the run as JSON, 64 KiB at most. */
 void api_send_run(struct api_call *c, int status, const struct run *run);
@@ -193,8 +200,9 @@ bool api_is_iron(const struct api_call *c);
 
 /* -- uv_api.c: the dispatcher, which no handler calls -- */
 
-/* Forwards the request if another node may own the path's run. Returns false if the caller must
- * handle it here. */
+/* Returns true if another node may own the run that the path names. The request is then forwarded
+ * to that node, or dispatched here once the lookup has found none. Returns false if the caller must
+ * handle it. */
 bool api_proxy_run(struct api_call *c);
 /* Calls the route's handler. */
 void api_call_go(struct api_call *c);
@@ -237,7 +245,7 @@ void api_audit_tls(void *arg, const char *peer, int rc, const char *why);
 /* -- uv_api_tenant.c: restrictions for tenants; they do not affect other callers -- */
 
 struct api_tenant api_tenant_of(const struct api_call *c);
-/* May the caller know of the job or the secret of this name? */
+/* Returns false if the caller is a tenant, and this name of a job or secret lacks its prefix. */
 bool api_tenant_sees(const struct api_call *c, const char *name);
 /* For a tenant, replaces an empty job filter with "PREFIX*" (see run_filter_has_job()). Returns
  * job. */
@@ -245,11 +253,12 @@ char *api_tenant_jobs(const struct api_call *c, char job[RUN_JOB_CAP]);
 /* Reads a list's job filter: the query's `job`, or else all jobs that the caller may see. Returns
  * false after sending an error response. */
 bool api_query_job(struct api_call *c, char dst[RUN_JOB_CAP]);
-/* Implements the tenant_check callback of struct node. */
+/* Checks that a job document uses only what belongs to the tenant with this prefix (see
+ * api_tenant_check()). This is the tenant_check callback of struct node. */
 int api_tenant_check_job(const struct node *n, const char *prefix, const struct job *job,
                          struct job_problems *problems, struct err *e);
-/* Checks that the caller's share of the table has space for the tag that a registry request pushes.
- * Returns false after sending an error response. */
+/* For a registry request that pushes a tag: checks that the caller's share of the shared table has
+ * space for it. Returns false after sending an error response. */
 bool api_tenant_may_tag(struct api_call *c);
 /* Like api_answer_text(), but a tenant gets the text filtered by `show`. */
 void api_tenant_answer(struct api_call *c, const struct answer_error *error, struct str text,
@@ -257,12 +266,13 @@ void api_tenant_answer(struct api_call *c, const struct answer_error *error, str
 /* Appends this node's JSON object, limited to what the caller may see. */
 void api_self_write(const struct api_call *c, struct buf *out);
 
-/* -- uv_api_iron.c: what /2 needs of this API -- */
+/* -- uv_api_iron.c: what IronWorker's API (/2) needs of this API -- */
 
-/* Returns true if the request has "Authorization: Inner …" instead of a token. */
+/* Returns true if the request states its rights in "Authorization: Inner …" instead of sending a
+ * token. The agent's own requests do that (see api_connect()). */
 bool api_is_inner(const struct api_call *c);
-/* Returns the rights in that header as a token, valid until the next call. Returns NULL after
- * sending a 401 if the sender may not claim them. */
+/* Returns the rights that "Authorization: Inner …" states as a token, valid until the next call.
+ * Returns NULL after sending a 401 if the sender may not claim them. */
 const struct token *api_inner_token(struct api_call *c);
 /* Checks that the caller may apply the document's "iron" section. Returns false after sending an
  * error response. */
@@ -286,16 +296,17 @@ bool api_is_hop(const struct api_call *c);
 /* Forwards the whole request to that node, and relays its response to the client. */
 void api_proxy(struct api_call *c, const char *node);
 /* Like api_proxy(), but without the body, which has been read here, and with extra headers (name,
- * value, name, value, NULL). The response may take weeks. */
+ * value, name, value, NULL). It waits for the response for as long as a run may take, even weeks.
+ */
 void api_proxy_instead(struct api_call *c, const char *node, const char *const *headers);
 /* Forwards the request and returns true if the path names another node that is reachable. */
 bool api_proxy_node(struct api_call *c);
 
 /* -- uv_api_cluster.c: responses merged from all nodes -- */
 
-/* Sends the request to all members, merges their responses with this node's (`own`) as the route's
- * row says, and sends the result. If the request came from such a fan-out, it sends just `own`.
- * Releases own. */
+/* Sends the request to all members, merges their responses with this node's (`own`) as MERGE() in
+ * api_routes.h says, and sends the result. If the request came from another node that does so, it
+ * sends just `own`. Releases own. */
 void api_send_all(struct api_call *c, struct buf *own);
 /* An answer_text_fn that does the same as api_send_all(), with the text as this node's part. */
 void api_answer_all(void *arg, const struct answer_error *error, struct str text);
@@ -305,8 +316,8 @@ void api_answer_from_table(void *arg, const struct answer_error *error, struct s
 
 /* -- uv_api_tokens.c: the cluster's tokens -- */
 
-/* Takes ownership of the file's tokens, even on failure. NULL means that no token is required.
- * -ENOMEM. */
+/* Sets up the accepted tokens: the cluster's, and `tokens` from auth.tokens_file. Takes ownership
+ * of `tokens`, even on failure; NULL means that no token is required. -ENOMEM. */
 int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e);
 void api_tokens_stop(struct api *a);
 /* Returns true if this node requires tokens, and otherwise sends an error response. */
@@ -338,8 +349,9 @@ void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn);
  * the result. -ENOMEM. */
 int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32]);
 /* uv_api_invoke.c */
-/* Turns c->param from a function's name or ARN into the job's name, and sets c->second to the
- * qualifier. This must happen before the token's prefix is checked. */
+/* Turns c->param from a Lambda function's name or ARN into the job's name, and sets c->second to
+ * the qualifier (the version after the name). This must happen before the token's prefix is
+ * checked. */
 void api_invoke_aim(struct api_call *c);
 /* Reads the filter for a list of runs from the query. Returns false after sending an error
  * response. */
@@ -356,8 +368,7 @@ void api_function_url_result(struct api_call *c, const struct run *run, uint64_t
 void api_batch_send(struct api_call *c, int status, const struct run *batch);
 /* uv_api_batch_output.c */
 void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stream, bool follow);
-/* Copies the request's headers into dst for the node, and returns their number. They point into
- * head. */
+/* Copies the request's headers into dst, and returns their number. The copies point into head. */
 size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTTP1_HEADERS_MAX]);
 
 /* Responds to the validation request of CloudEvents' HTTP WebHook specification (section 4).
@@ -381,7 +392,8 @@ struct api_waiter {
  * call. api_wait_end() ends the wait. Returns false if too many clients are waiting. */
 bool api_wait(struct api_call *c, const struct run *run, const struct api_waiter *waiter);
 
-/* The first member of a pool job that reads an attempt's output. */
+/* What api_output_read() needs to open an attempt's output. It must be the first member of the
+ * thread-pool job that reads the output. */
 struct api_output {
     struct node_dirs dirs;
     struct ulid id;
@@ -407,7 +419,8 @@ struct api_payload {
     uint64_t bytes;
     uint8_t hash[32]; /* of method, target and body */
 };
-/* If rc is 0, ownership of the file passes to the callback. Otherwise p is NULL. */
+/* Called when api_spool() has read the body. If rc is 0, ownership of the file passes to the
+ * callback. Otherwise p is NULL. */
 typedef void api_spooled_fn(struct api_call *c, int rc, const struct api_payload *p);
 /* api_spool() reads the request body into a file, and calls fn. If c->scope ends first, the file is
  * removed. If the body cannot be read or exceeds max bytes, it sends the error response itself. */
@@ -419,8 +432,8 @@ enum api_spool_as {
 void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, api_spooled_fn *fn);
 
 /* -- uv_api_keys.c -- */
-/* Checks the rate limit and the node's state before a join's token is checked. Returns false after
- * sending an error response. */
+/* For a node's request to join the cluster, before its token is checked: applies the rate limit,
+ * and checks that this node is ready. Returns false after sending an error response. */
 bool api_join_may(struct api_call *c);
 /* Sends all of the cluster's keys as the response. */
 void api_keyring_send(struct api_call *c);

@@ -124,7 +124,8 @@ static struct api_invoke_error error_of(int status, const char *code)
         { 429, "TooManyRequestsException" },
     };
 
-    /* SDKs wait and retry after a 429, which is the right reaction to both of these errors. */
+    /* Report both of these errors as 429: AWS's SDKs then wait and retry, which is the right
+     * reaction. */
     if (str_among(str_of(code), "queue_full idempotency_in_flight")) {
         status = 429;
     }

@@ -31,7 +31,8 @@ struct api_invoke_wishes {
     bool tail;      /* the response is to include the end of the log */
     struct str key; /* the idempotency key, a slice of the head; p == NULL: none */
 };
-/* Reads the request's headers. -EINVAL: e says which one is wrong. */
+/* Parses the headers of an Invoke request: invocation type, log type and idempotency key. -EINVAL:
+ * e says which one is wrong. */
 int api_invoke_wishes(const struct http1_head *head, struct api_invoke_wishes *ret, struct err *e);
 
 /* Gets the revision that the name's qualifier or ?Qualifier= asks for; 0 means the newest. -EINVAL:

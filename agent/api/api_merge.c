@@ -60,8 +60,8 @@ static void names_write(struct json_w *w, const char *key, const struct api_part
     }
 }
 
-/* Returns the head with the greatest id and its index in *ret_at, or NULL if all lists are
- * exhausted. */
+/* heads[i] is the next element of node i's list, or NULL at its end. Returns the one with the
+ * greatest id, and its index in *ret_at, or NULL if all lists are exhausted. */
 static const struct json *greatest(const struct json **heads, size_t n, size_t *ret_at)
 {
     const struct json *best = NULL;
@@ -176,9 +176,9 @@ static void all_write(struct json_w *w, const char *key, const struct api_part *
 
 /* ---- status ---- */
 
-/* Writes one object from several. Integers are added up, except "revision" and "jobs", which take
- * the maximum because every node has every document. For "…last_run" the latest time wins, and for
- * other members the first value that is not null. */
+/* Merges the nodes' objects into one. Integers are added up, except "revision" and "jobs", which
+ * take the maximum because every node has every job document. For "…last_run" the latest time wins,
+ * and for other members the first value that is not null. */
 static void sums_write(struct json_w *w, const struct json *const *rows, size_t n)
 {
     json_w_obj(w);
@@ -229,8 +229,8 @@ static void object_write(struct json_w *w, const char *key, const struct api_par
     mem_free(rows);
 }
 
-/* The job entries of all parts are grouped by name, in the order in which the names first
- * appear. */
+/* One node's entry for one job. The entries of all nodes are grouped by job name, in the order in
+ * which the names first appear. */
 struct job_row {
     const struct json *v;
     struct job_row *next; /* the next entry with the same name */

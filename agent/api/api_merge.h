@@ -19,20 +19,22 @@ struct api_part {
     const char *address; /* of such a node, or "" */
     const struct json *root;
     bool whole;   /* the node's data is complete */
-    bool missed;  /* it is incomplete though it was expected: listed in "partial" */
+    bool missed;  /* its data was expected but is incomplete: the node is listed in "partial" */
     bool older;   /* its release does not know the request: also listed in "left_out" */
     bool missing; /* it is known to be down and was not asked: also listed in "missing" */
 };
 
 /* How the documents are merged. `key` names a member that each of them has. */
 enum api_merge {
-    API_MERGE_NONE,  /* no merge: one node responds */
-    API_MERGE_ALL,   /* concatenate the arrays `key` */
-    API_MERGE_NODES, /* likewise, with a state entry for each node that did not respond */
+    API_MERGE_NONE, /* no merge: one node responds */
+    API_MERGE_ALL,  /* concatenate the arrays `key` */
+    /* like API_MERGE_ALL, plus an entry with the state of each node that did not respond */
+    API_MERGE_NODES,
     /* Of the arrays `key`, which are sorted by descending id, take the `limit` greatest ids; sets
      * "more". */
     API_MERGE_NEWEST,
-    API_MERGE_RUNS, /* likewise, with a "next" cursor instead of "more"; adds up "counts" */
+    /* like API_MERGE_NEWEST, with a "next" cursor instead of "more"; adds up "counts" */
+    API_MERGE_RUNS,
     API_MERGE_SUMS, /* add up the numbers in the objects `key` */
     /* The cluster status: nodes, jobs with their counts added up, the last failures, warnings. The
      * time is linear in the members and in their job entries. */

@@ -27,7 +27,7 @@ static bool authority_split(struct str s, struct str *ret_host, struct str *ret_
     if (colon >= 0) {
         *ret_port = str_slice(s, (size_t)colon + 1, s.n);
     }
-    /* A name may end with the root's dot. */
+    /* Drop the trailing dot of a fully qualified name. */
     if (ret_host->n > 1 && ret_host->p[ret_host->n - 1] == '.') {
         ret_host->n--;
     }
@@ -48,7 +48,8 @@ static bool is_ipv4(struct str host, uint64_t ret[4])
     return n == 4;
 }
 
-/* Good enough to tell an address from a name: names hold no colon. */
+/* Returns true if host looks like an IPv6 address. The check is loose, but tells an address from a
+ * name, which has no colon. */
 static bool is_ipv6(struct str host)
 {
     for (size_t i = 0; i < host.n; i++) {

@@ -37,7 +37,7 @@ enum api_tenant_rule {
     API_TENANT_FILTERED,  /* the handler limits the result to the tenant's data */
 };
 
-/* A row of api_routes.h, which describes the members. */
+/* One route of the API. The comment at the top of api_routes.h describes the members. */
 struct api_route {
     const char *method;
     const char *pattern;
@@ -51,7 +51,9 @@ struct api_route {
     bool is_call;       /* it only starts a registered job, so the scope "call" suffices */
     bool shows_data;    /* it returns a run's or the cluster's data, so reads are audited */
     bool is_keystrokes; /* input for a terminal: the audit records the session, not each key */
-    bool is_write;      /* members confirm the write; Agent-Missing lists those that have not */
+    /* It changes the shared table, and the members confirm that. The response's Agent-Missing
+     * header lists those that have not. */
+    bool is_write;
 };
 extern const struct api_route api_routes[];
 extern const size_t api_routes_len;
@@ -99,7 +101,8 @@ bool api_registry_covers(const char *prefix, struct str path, struct str query);
 
 /* -- headers -- */
 
-/* The seconds of "wait=N" in Prefer headers, or -1. Capped at max. */
+/* Returns N from "Prefer: wait=N", in seconds and at most max_s, or -1 if there is no such header.
+ */
 int64_t api_prefer_wait(const struct http1_head *head, uint64_t max_s);
 enum { API_TYPE_CAP = 128 };
 /* Returns true if Accept prefers some other type to JSON, and stores the response's content type in
@@ -120,7 +123,8 @@ bool api_key_ok(struct str key);
 bool api_request_id_ok(struct str id);
 /* Parses the revision in an If-Match value such as "12" (quotes optional). Returns 0 or -EINVAL. */
 int api_if_match(struct str value, uint32_t *ret_revision);
-/* Is the type JSON (application/json, any +json), parameters ignored? An absent one counts. */
+/* Returns true if the content type is application/json, ends with +json, or is absent. Its
+ * parameters are ignored. */
 bool api_type_is_json(struct str type);
 
 enum api_range { API_RANGE_WHOLE, API_RANGE_PART, API_RANGE_BAD };
@@ -134,14 +138,16 @@ enum api_range api_range_parse(struct str value, uint64_t total, uint64_t *ret_f
 /* Returns -EINVAL with a message if the query has a parameter that is not in the NULL-terminated
  * `names`, so that a misspelt filter is not silently ignored. */
 int api_query_check(struct str query, const char *const *names, struct err *e);
-/* limit=1..1000; 100 when absent. */
+/* Reads the query parameter `limit`: 1 to 1000, and 100 if it is absent. */
 int api_query_limit(struct str query, size_t *ret, struct err *e);
-/* true for "1", "true", "yes", "" (present without value); false when absent. */
+/* Reads a boolean query parameter: true for "1", "true", "yes" or no value; false if it is absent.
+ */
 int api_query_flag(struct str query, const char *name, bool *ret, struct err *e);
-/* A number in [min, max], `absent` when it is not there. */
+/* Reads a query parameter that is a number in [min, max]. *ret is `absent` if it is not there. */
 int api_query_u64(struct str query, const char *name, uint64_t min, uint64_t max, uint64_t absent,
                   uint64_t *ret, struct err *e);
-/* since=: RFC 3339, or a duration before now ("10m"). 0 when absent. */
+/* Reads the query parameter `since`: an RFC 3339 time, or a duration before now ("10m"). *ret_us is
+ * 0 if it is absent. */
 int api_query_since(struct str query, int64_t now_us, int64_t *ret_us, struct err *e);
 
 /* -- problem documents (RFC 9457) -- */
@@ -150,7 +156,8 @@ struct api_field {
     const char *field;
     const char *detail;
 };
-/* Appends the document. instance and request_id may be NULL; fields_len may be 0. */
+/* Appends the JSON body of an error response. instance and request_id may be NULL; fields_len may
+ * be 0. */
 void api_problem_write(struct buf *out, int status, const char *code, const char *detail,
                        const char *instance, const char *request_id, const struct api_field *fields,
                        size_t fields_len);

@@ -15,7 +15,7 @@
 const struct api_route api_routes[] = { API_ROUTES(ROW) };
 const size_t api_routes_len = ARRAY_LEN(api_routes);
 
-/* The next segment of a path that begins with '/'. */
+/* Splits the next segment off *rest, a path that begins with '/'. Returns false at its end. */
 static bool segment_next(struct str *rest, struct str *ret)
 {
     if (rest->n == 0) {
@@ -68,7 +68,8 @@ static void allow_add(struct api_match *m, const char *method)
     (void)str_copy(m->allow + n, sizeof(m->allow) - n, left);
 }
 
-/* Decodes the parameter. An encoded slash would let one segment pretend to be two. */
+/* Percent-decodes the path's first parameter into m->param. Returns false if it is invalid, or if
+ * it should be one segment and has an encoded slash, which would let it pretend to be two. */
 static bool param_decode(const struct api_route *r, struct str raw, struct api_match *m)
 {
     size_t n = 0;

@@ -141,8 +141,8 @@ static const char *field_at(char dst[FIELD_CAP], const char *list, size_t i, con
     return dst;
 }
 
-/* An event's type or source must name the tenant, so that the sender decides which tenant receives
- * it. */
+/* Adds a problem unless the event trigger's type or source begins with the tenant's prefix. That
+ * way an event's sender decides which tenant receives it. */
 static void check_event(const struct checking *c, size_t i, const struct trigger_event *event)
 {
     const char *source = event->source + (event->source[0] == '/' ? 1 : 0);
@@ -201,7 +201,7 @@ static void check_image(const struct checking *c, struct str image)
         str_find(image, '@') >= 0 || str_starts(image, "sha256:") || str_starts(image, "sha512:");
 
     image.n = strcspn(image.p, ":"); /* cut the tag; a parsed document has no registry port */
-    if (by_digest) {                 /* a digest would match an image in any repository */
+    if (by_digest) { /* refused, because a digest would match an image in any repository */
         job_problem_add(c->problems, "image", "a tenant names an image by its tag, not its digest");
     } else if (!api_tenant_has_image(c->tenant, image)) {
         (void)snprintf(detail, sizeof detail,
@@ -225,15 +225,16 @@ static void check_host(const struct checking *c, const struct job *job)
         job_problem_add(c->problems, "devices", "only the operator can give a job devices");
     }
     for (size_t i = 0; job->needs != NULL && i < job->needs->mounts_len; i++) {
-        if (job->needs->mounts[i].cache_bytes == 0) { /* a cache always belongs to its job */
+        /* check only volumes: a cache always belongs to its job */
+        if (job->needs->mounts[i].cache_bytes == 0) {
             must_own(c, field_at(field, "mounts", i, "volume"), "volume",
                      str_of(job->needs->mounts[i].name));
         }
     }
 }
 
-/* The job's IronWorker tasks can access everything under iron.prefix, so that must be the
- * tenant's. */
+/* Adds a problem unless the document's iron.prefix begins with the tenant's prefix: the job's
+ * IronWorker tasks can access everything under iron.prefix. */
 static int check_iron(const struct checking *c, const char *text)
 {
     AUTO_JSON struct json_doc *doc = NULL;

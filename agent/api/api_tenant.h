@@ -13,16 +13,18 @@
 #include "agent/triggers/triggers.h"
 #include "common/json.h"
 
-/* The scopes that a tenant needs for the route. Where others need admin, it needs apply. */
+/* Returns the scopes that a tenant's token needs for the route. On routes that are limited to the
+ * tenant's own data, `apply` takes the place of `admin`. */
 unsigned api_tenant_scopes(const struct api_route *r);
 /* May the tenant call this route? param: the path's first parameter, decoded. */
 bool api_tenant_may(const char *prefix, const struct api_route *r, struct str param,
                     struct str query);
-/* Would one of these tenants own the other's names by accident, as "team1" those of "team10-"?
- * Equal prefixes are one tenant, and "team-" holds "team-ci-" on purpose. */
+/* Returns true if one of these tenant prefixes would cover the other's names by accident, as
+ * "team1" covers those of "team10-". Equal prefixes are one tenant. A prefix that ends with a
+ * separator does so on purpose, as "team-" covers "team-ci-". */
 bool api_tenant_clash(const char *a, const char *b);
-/* Describes the shared resource that a tenant with this prefix would own, or returns NULL if there
- * is none. */
+/* Checks whether a tenant with this prefix would own something that all share: the registry logins,
+ * or images in `shared` (the setting registry.shared). Returns a description of it, or NULL. */
 const char *api_tenant_reserved(const char *prefix, const char *shared);
 
 struct api_tenant {
@@ -39,8 +41,8 @@ int api_tenant_check(const struct api_tenant *t, const struct job *job,
                      const struct trigger_set *triggers, struct job_problems *problems,
                      struct err *e);
 
-/* These filter a response that was built for the operator (a Node, an ImageList, a list of
- * secrets), and append what the tenant may see. A failure sets out's error. */
+/* These filter a JSON response that was built for the operator (a node, the list of images, the
+ * list of secrets), and append what the tenant may see. A failure sets out's error. */
 void api_tenant_show_node(const struct api_tenant *t, struct str node, struct buf *out);
 void api_tenant_show_images(const struct api_tenant *t, struct str list, struct buf *out);
 void api_tenant_show_secrets(const struct api_tenant *t, struct str list, struct buf *out);

@@ -35,7 +35,7 @@ static int take_expires(struct str s, int64_t now_us, int64_t *ret_us, struct er
         return 0;
     }
     if (str_duration_ms(s, &ms) == 0 && ms > 0 && ms <= UINT64_C(36600) * 24 * 3600 * 1000) {
-        /* Whole seconds are enough. */
+        /* Round the expiry to whole seconds. */
         *ret_us = (now_us / 1000000 + (int64_t)((ms + 999) / 1000)) * 1000000;
         return 0;
     }

@@ -14,13 +14,14 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-#define OPEN_END "+now" /* sorts after every id */
+#define OPEN_END "+now" /* suffix of a file that is still appended to; sorts after every id */
 enum { FILES = 64, FILE_MAX = 1 << 30 };
 enum { NAME_CAP = 100, PREFIX_SHOWN = 32 }; /* a backup cannot hold longer file names */
 
 /* ---- the folder ---- */
 
-/* The files sorted by name, so that each series is contiguous, oldest first. */
+/* The trail's files sorted by name, so that the files of each series (see series_name()) are
+ * contiguous, oldest first. */
 struct listing {
     struct dirent **v;
     int len;
@@ -58,7 +59,8 @@ static bool is_same_series(const struct dirent *a, const struct dirent *b)
 
 /* ---- writing ---- */
 
-/* Removes the oldest file of the largest series and returns 1, or returns 0 if all files fit. */
+/* If the trail's files exceed bytes_max, removes the oldest file of the largest series and returns
+ * 1. Returns 0 if all files fit, or -Exxx. */
 static int drop_one(int dir, uint64_t bytes_max)
 {
     AUTO_LISTING struct listing l = { NULL, 0 };
@@ -83,7 +85,8 @@ static int drop_one(int dir, uint64_t bytes_max)
     return unlinkat(dir, l.v[oldest]->d_name, 0) == 0 ? 1 : -errno;
 }
 
-/* Anonymous and refused requests have their own series, so that they cannot push other records
+/* Builds the name of the record's file: its series, then `end`. Each token prefix has its own
+ * series of files. So have anonymous and refused requests, so that they cannot push other records
  * out. */
 static void series_name(const struct api_audit_record *r, const char *end, char dst[NAME_CAP])
 {

@@ -21,8 +21,8 @@ static void call_done(void *arg, bool aborted)
     (void)scope_end(scope_of(c));
 }
 
-/* An output reader counts against the limit until its pool job has returned and its memory is
- * freed. */
+/* Runs when the request's memory is freed. Only then does it stop counting against the limit of
+ * output readers, because its pool job may have run until now. */
 static void call_release(void *arg)
 {
     struct api_call *c = arg;
@@ -71,7 +71,8 @@ static void run_seen(void *arg, const struct answer_error *error, const struct r
     }
 }
 
-/* A token with a prefix reaches only the runs of its own jobs. */
+/* Calls the route's handler. If the path names a run and the token has a prefix, first checks that
+ * the run's job has that prefix. */
 static void go_if_visible(struct api_call *c)
 {
     struct ulid id;
@@ -93,8 +94,10 @@ static void located(void *arg, const struct answer_error *error, struct str name
     }
 }
 
-/* A request goes to the run's entry node while that is alive. The entry node, or any node once it
- * is gone, looks for the node that took the run over. So there are at most two hops. */
+/* Starts routing a request about a run that is not in this node's queue, and returns true; returns
+ * false for other requests. The request goes to the node that accepted the run (its entry node)
+ * while that is alive. The entry node, or any node once it is gone, looks for the node that took
+ * the run over. So there are at most two hops. */
 bool api_proxy_run(struct api_call *c)
 {
     struct node *n = c->api->node;
@@ -139,8 +142,9 @@ static void call_dispatch(struct api_call *c, enum api_found found, const struct
     }
 }
 
-/* Limits a prefix to its share of the open requests, since waiting requests hold connections. The
- * server itself enforces the total limit. */
+/* Counts the request against its token prefix's share of the open requests, since waiting requests
+ * hold connections. Returns false after sending a 429. The server itself enforces the total limit.
+ */
 static bool request_admit(struct api_call *c)
 {
     const uint64_t most = c->api->node->settings.http.max_connections;
@@ -195,7 +199,7 @@ void api_request(struct api *a, struct http_req *req, const struct api_socket *s
         if (!api_tenant_may_tag(c)) {
             return;
         }
-        /* The registry sets its own arg: the call is not needed any more. */
+        /* The registry takes the HTTP request over, so free our api_call first. */
         bool sees_all = c->caller.prefix[0] == '\0';
         http_req_set_arg(req, NULL, NULL);
         call_done(c, false);

@@ -19,7 +19,7 @@ bool api_is_iron(const struct api_call *c)
 
 bool api_path_is_iron(struct str path)
 {
-    /* /1 and /3 are the paths of IronCache and IronMQ. */
+    /* /2 is IronWorker's API; /1 and /3 are those of its siblings IronCache and IronMQ. */
     return str_starts(path, "/2/") || str_starts(path, "/1/") || str_starts(path, "/3/");
 }
 

@@ -106,9 +106,9 @@ static void act_done(struct api *a, const struct http_req *req, int status, stru
     const struct http1_head *head = http_req_head(req);
     const char *user = http_req_user(req);
 
-    /* Avoid duplicates. An inner request serves a /2 request that has its own record, unless a task
-     * made it on its socket. A member's read with its certificate serves a request that has one,
-     * too. */
+    /* Skip requests that only serve another request, which has its own record: in-process requests
+     * on behalf of IronWorker's API (unless a task called that on its sandbox's socket), and reads
+     * that a member makes with its certificate. */
     if (http_req_is_inner(req) ? strcmp(user, "task") != 0
                                : http_req_credential(req) == NULL && strcmp(user, "peer") == 0 &&
                                      is_read(head->method)) {

@@ -43,7 +43,8 @@ static void refuse(struct api_call *c, int status, const char *code, const char 
     }
     struct http_req *req = c->req;
     const struct api_options *opt = &c->api->opt;
-    /* The registry's error format needs only the HTTP request, not the api_call. */
+    /* Answer a request under /v2 in the registry's error format, if there is a callback for that.
+     */
     if (opt->registry_error != NULL) {
         opt->registry_error(req, status, status == 401 ? "UNAUTHORIZED" : "DENIED", detail);
     } else {
@@ -67,8 +68,8 @@ static void refuse_token(struct api_call *c, bool given, const char *why)
 
 /* -- host and origin -- */
 
-/* Guards against DNS rebinding: a web page must not reach a local node through a name of its own
- * that resolves to our address. */
+/* Checks the Host header, and returns false after sending a 403. This guards against DNS rebinding:
+ * a web page must not reach a local node through a name of its own that resolves to our address. */
 static bool host_may(struct api_call *c)
 {
     struct str host = http1_header(c->head, "Host");
@@ -83,7 +84,8 @@ static bool host_may(struct api_call *c)
     return true;
 }
 
-/* Guards against cross-origin requests from web pages. */
+/* Checks the Origin header, against cross-origin requests from web pages. Returns false after
+ * sending a 403. */
 bool api_origin_may(struct api_call *c)
 {
     struct str origin = http1_header(c->head, "Origin");
@@ -187,8 +189,8 @@ static bool socket_admit(struct api_call *c, struct str token)
     return true;
 }
 
-/* A sandbox's socket accepts only that sandbox's token, and requires it even on a node without
- * tokens. */
+/* Authorizes a request on a sandbox's socket, or returns false after sending a 401. The socket
+ * accepts only that sandbox's token, and requires it even on a node without tokens. */
 static bool socket_may(struct api_call *c)
 {
     char text[TOKEN_TEXT_CAP] = "";
@@ -207,7 +209,8 @@ static bool socket_may(struct api_call *c)
     return may;
 }
 
-/* Checks the scopes. The registry needs any one of `needs`; all other routes need all of them. */
+/* Checks that the token has the scopes in `needs`, and returns false after sending a 403. The
+ * registry needs any one of them; all other routes need all. */
 static bool scope_may(struct api_call *c, const struct token *t, unsigned needs)
 {
     AUTO_BUF struct buf names = BUF_INIT(256);
@@ -259,7 +262,8 @@ static bool prefix_may(struct api_call *c, const struct token *t)
     return may;
 }
 
-/* A node with a certificate may fetch images, and read the output of its runs that execute here. */
+/* Returns true if the request needs no token because it comes from a node with a certificate, which
+ * fetches images or reads the output of one of its runs that executes here. */
 static bool peer_may(const struct api_call *c)
 {
     struct str name;
@@ -280,7 +284,9 @@ bool api_auth_may(struct api_call *c)
         return false;
     }
     if (api_is_inner(c) && (api_inner_token(c) == NULL || !api_peer_is_member(c))) {
-        return false; /* checked even without tokens, as the header may be forwarded */
+        /* "Authorization: Inner" is checked even on a node without tokens, because the header may
+         * be forwarded to other nodes. */
+        return false;
     }
     if (peer_may(c)) {
         http_req_set_user(c->req, "peer");

@@ -12,7 +12,8 @@
 #include "common/loop/http_client.h"
 #include "common/mem.h"
 
-/* COUNT_MS applies to counting, for which a member may scan all its runs, and to changes. */
+/* How long to wait for the members' responses: ASK_MS for a plain read, and COUNT_MS for a change
+ * or for ?counts, for which a member may scan all its runs. */
 enum { ASK_MS = 900, COUNT_MS = 5000, PART_MAX = 4 * 1024 * 1024 };
 
 struct part {
@@ -21,10 +22,10 @@ struct part {
     char node[RUN_NODE_CAP];
     char address[96];
     const char *state;
-    bool whole;   /* `text` is a complete response */
-    bool less;    /* `text` has only some of the node's data */
-    bool wanted;  /* a response from this node is expected */
-    bool older;   /* it refused (400) a request that this node accepted */
+    bool whole;  /* `text` is a complete response */
+    bool less;   /* `text` has only some of the node's data */
+    bool wanted; /* a response from this node is expected */
+    bool older;  /* it answered 400 to a request that this node accepted, so its release is older */
     bool missing; /* it is in the roster, but not alive according to gossip */
 };
 
@@ -126,8 +127,8 @@ static void part_ask(struct part *p)
     s->left++;
 }
 
-/* With API_MERGE_ALL, which is for per-node data, the query's `node` selects one member. Returns
- * true if it selects a node other than `name`. */
+/* Returns true if the query's `node` parameter selects a node other than `name`. Only routes with
+ * API_MERGE_ALL, which is for per-node data, have that parameter. */
 static bool selects_another(const struct api_call *c, const char *name)
 {
     char node[RUN_NODE_CAP];
@@ -153,7 +154,7 @@ static void fill_asking(struct part *p, const struct member *m)
     }
 }
 
-/* Fills the member's part from the shared table, without a request. */
+/* Fills in the member's status from the shared table, instead of asking the member for it. */
 static void fill_from_table(struct part *p, const struct member *m)
 {
     p->state = gossip_state_name(m->state);
@@ -178,8 +179,8 @@ static bool lists_nodes(const struct api_call *c)
     return c->route->merge == API_MERGE_NODES || c->route->merge == API_MERGE_STATUS;
 }
 
-/* Returns true if this absent node's data is missing from a list or sum. After cluster.repair_after
- * other nodes own its runs, unless those runs had no replicas. */
+/* Returns true if this absent node's data is missing from a list or sum. That ends after
+ * cluster.repair_after, when other nodes own its runs, unless those runs had no replicas. */
 static bool is_lacking(const struct api_call *c, const struct roster_absent *absent)
 {
     return absent->is_missing && (absent->counts || c->api->node->settings.store.replicas == 1) &&
@@ -197,8 +198,8 @@ static size_t absent_count(const struct api_call *c)
     return count;
 }
 
-/* Adds parts for absent nodes. The status omits a node that left cleanly once gossip has forgotten
- * it. */
+/* Adds an entry for each node of the roster that is unreachable. The status omits a node that left
+ * cleanly once gossip has forgotten it. */
 static void absent_add(struct scatter *s)
 {
     struct node *n = s->call->api->node;
@@ -215,7 +216,8 @@ static void absent_add(struct scatter *s)
     }
 }
 
-/* Marks or adds the parts of missing nodes. One that gossip still remembers has a part already. */
+/* Marks the nodes whose data is lacking as missing, and adds entries for them. A node that gossip
+ * still remembers has an entry already. */
 static void missing_add(struct scatter *s)
 {
     const size_t known = s->n;
@@ -250,7 +252,9 @@ static void scatter_fill(struct api_call *c, struct str own,
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (lists_nodes(c) && !m->alive) {
-            continue; /* the roster says whether it still belongs to the cluster */
+            /* absent_add() below lists it, if the roster says that it still belongs to the cluster
+             */
+            continue;
         }
         struct part *p = part_add(s, m->name);
         (void)node_member_address(m, p->address);

@@ -55,7 +55,8 @@ const struct token *api_inner_token(struct api_call *c)
     struct str scopes = { 0 };
     struct str name = { 0 };
     struct str peer;
-    /* A node's certificate grants no admin rights, and pushes are never forwarded. */
+    /* The most that the header may claim: never admin rights, which a node's certificate does not
+     * grant, and push only in-process, because pushes are never forwarded. */
     const unsigned most = TOKEN_READ | TOKEN_SUBMIT | (http_req_is_inner(c->req) ? TOKEN_PUSH : 0U);
 
     rest = str_slice(rest, strlen(API_INNER_SCHEME), rest.n);
@@ -73,8 +74,8 @@ const struct token *api_inner_token(struct api_call *c)
     return t;
 }
 
-/* A task may read and start all that "iron.prefix" covers, so that prefix must lie within the
- * caller's. */
+/* Checks that a job document's "iron.prefix" lies within the caller's prefix, because the job's
+ * IronWorker tasks may read and start all that it covers. Returns false after sending a 403. */
 bool api_iron_may(struct api_call *c, struct str document)
 {
     AUTO_JSON struct json_doc *doc = NULL;

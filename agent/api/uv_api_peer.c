@@ -148,7 +148,7 @@ static void payload_send(struct api_call *c, struct str from)
 struct put {
     struct ulid id;
     uint32_t attempt;
-    bool copy; /* a replica's file, sent ahead of its record */
+    bool copy; /* the file belongs to a replica of the run, and arrives before the run's record */
     char from[RUN_NODE_CAP];
     char file[32];
 };
@@ -226,7 +226,7 @@ void api_peer(struct api_call *c)
         api_fail(c, 403, "forbidden_peer", "only the cluster's nodes may use /v1/peer");
         return;
     }
-    /* Without certificates a page in a browser could say that it is a node. */
+    /* Without TLS, check Host and Origin: a page in a browser could claim to be a node. */
     if (!http_req_is_tls(c->req) && !api_page_may(c)) {
         return;
     }

@@ -147,7 +147,8 @@ static void body_end(void *arg, struct http_req *req, int status)
     }
 }
 
-/* `instead` is the extra headers of api_proxy_instead(). If it is NULL, the body is forwarded. */
+/* Sends the client's request on to the other node. If `instead` is not NULL, these extra headers
+ * (name, value, …, NULL) are sent in place of the body. */
 static void send_up(struct proxy *p, const struct http_target *to, const char *const *instead)
 {
     static const struct http_call_events none = {
@@ -165,8 +166,8 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     if (str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/' ||
         (p->up = http_call_new(peer_streams(c->api->node), to, text, target, UINT64_MAX,
                                &events)) == NULL) {
-        /* Pool: each request has at most one outgoing call, and open requests are limited per
-         * prefix. */
+        /* Pool: no tenant can use up the outgoing calls, because each request has at most one, and
+         * open requests are limited per token prefix. */
         api_fail(c, 503, "queue_full", "the request cannot be forwarded to the other node");
         return;
     }
@@ -177,7 +178,9 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
             http_call_header(p->up, request_headers[i], v);
         }
     }
-    if (c->socket != NULL) { /* only this node knows the run's token, and it has checked it */
+    /* From a run's socket: only this node knows the run's token and has checked it, so send the
+     * run's rights instead. */
+    if (c->socket != NULL) {
         http_call_headerf(p->up, "Authorization", API_INNER_SCHEME "read,submit %s %s",
                           c->caller.name, c->caller.prefix);
     }
@@ -185,7 +188,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
         http_call_header(p->up, instead[i], instead[i + 1]);
     }
     if (instead != NULL) {
-        /* the response comes only when the run has ended */
+        /* Allow the longest wait: the response comes only when the run has ended. */
         http_call_wait_limit(p->up, UINT16_MAX);
     }
     http_call_header(p->up, "X-Request-Id", c->request_id);

@@ -38,8 +38,8 @@ static void socket_close(struct api_socket *s, unsigned grace_ms)
 
 /* ---- what a run may do ---- */
 
-/* Lifts the caller's prefix for a job outside it: the operator may have allowed a tenant's job to
- * start that job. */
+/* Clears the calling run's prefix if `job` lies outside it, so that the tenant checks let the
+ * request pass: the operator may have allowed a tenant's job to start that job. */
 static void aim_at(struct api_call *c, const char *job)
 {
     if (!str_starts(str_of(job), c->caller.prefix)) {
@@ -48,8 +48,8 @@ static void aim_at(struct api_call *c, const char *job)
     }
 }
 
-/* Returns true if any run of `job` started this run, so that a retry can find what an earlier
- * attempt started. */
+/* Returns true if `run` was started by a run of `job`. Any run of the job counts, so that a retry
+ * can find what an earlier attempt started. */
 static bool was_started_by(const struct run *run, const char *job)
 {
     AUTO_JSON struct json_doc *cause = NULL;
@@ -140,7 +140,8 @@ static bool take_rights(struct api_socket *s, const struct job *job)
                      json_slice(json_root(iron), "prefix")) == 0);
 }
 
-/* Starts the socket's server, with the rights of the running revision and not of a newer one. */
+/* Starts the socket's HTTP server once the job document is there. The rights come from the revision
+ * that the sandbox runs, and not from a newer one. */
 static void job_came(void *arg, const struct answer_error *error, const struct job *job,
                      bool created, bool changed)
 {
@@ -211,8 +212,8 @@ void api_sockets_start(struct api *a)
     executor_set_sockets(a->node, &sockets);
 }
 
-/* The sandboxes keep their listening sockets, so connections queue there for the next agent
- * process. */
+/* Stops serving the API to all sandboxes. They keep their listening sockets, so connections queue
+ * there for the next agent process. */
 void api_sockets_stop(struct api *a, unsigned grace_ms)
 {
     executor_set_sockets(a->node, NULL);

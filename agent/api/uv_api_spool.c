@@ -31,7 +31,7 @@ struct piece {
     size_t cap;
 };
 
-/* The pool job. */
+/* The file that receives the body. A pool thread uses this while it writes a chunk. */
 struct file {
     int dirfd;
     uint64_t min_free; /* bytes that must stay free on the disk */
@@ -73,8 +73,8 @@ static int spool_open(struct file *s)
     return fchmod(fd, 0444) == 0 ? 0 : -errno;
 }
 
-/* Checks the free space before each chunk but the first: the payload's length may be unknown, and
- * others write to the disk too. */
+/* Returns -ENOSPC if the disk has less than min_free bytes left. Called before each chunk but the
+ * first: the payload's length may be unknown, and others write to the disk too. */
 static int spool_room(const struct file *s)
 {
     struct sys_space space;
@@ -108,7 +108,8 @@ static void work_remove(void *job)
 {
     const struct file *s = job;
     (void)unlinkat(s->dirfd, s->name, 0);
-    (void)fd_close(s->fd); /* closing the unlinked file is the slow step */
+    /* close it here on the pool thread too: closing the unlinked file is the slow step */
+    (void)fd_close(s->fd);
 }
 
 /* -- on the loop -- */
@@ -167,7 +168,8 @@ static void flushed(void *arg)
         struct api_payload p = { .name = f->fd >= 0 ? f->name : "", .bytes = s->bytes };
         memcpy(p.hash, f->digest.b, sizeof(p.hash));
         f->taken = true;
-        (void)scope_end(scope_of(s)); /* the request may wait for long, and needs no buffers */
+        /* free the buffers now: the request may go on to wait for long */
+        (void)scope_end(scope_of(s));
         s->fn(s->call, 0, &p);
     } else {
         if (s->call->api->spools > SPOOL_MANY) {

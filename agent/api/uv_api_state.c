@@ -11,7 +11,8 @@ void api_due_set(struct api_call *c, uint64_t ms, void (*fn)(struct api_call *c)
 {
     c->on_due = fn;
     api_due_clear(c);
-    if (ms == 0) { /* a zero timer would let a reader that always has data starve the loop */
+    /* not a timer: with a zero timer, a reader that always has data would starve the loop */
+    if (ms == 0) {
         scope_defer_post(scope_of(c), &c->due_now, due_fired, c);
     } else {
         scope_timer_start(scope_of(c), &c->due, ms, 0, due_fired, c);
@@ -73,7 +74,7 @@ bool api_reader_admit(struct api_call *c)
 
 void *api_reader_new(struct api_call *c, size_t size, scope_fn *release)
 {
-    if (!api_reader_admit(c)) { /* Pool: each prefix has a share of the readers. */
+    if (!api_reader_admit(c)) { /* Pool: each token prefix gets only its share. */
         api_fail(c, 503, "queue_full", "too many clients read outputs");
         return NULL;
     }

@@ -13,8 +13,9 @@ static void on_watched(void *arg, const struct run *run)
     c->on_change(c, run);
 }
 
-/* The watch may have reported the end meanwhile; then c->watch is NULL and the response is under
- * way. */
+/* Gets the run's record, read in case the run ended before the watch began, and reports such an
+ * end. If the watch has reported the end meanwhile, c->watch is NULL and the response is under way.
+ */
 static void on_read_again(void *arg, const struct answer_error *error, const struct run *run,
                           bool replayed)
 {

@@ -267,7 +267,7 @@ void capacity_set_queue(struct capacity *r, const struct capacity_queue *q)
 
 void capacity_learn(struct capacity *r, uint64_t run_us)
 {
-    /* An exponential moving average. */
+    /* An exponential moving average, in which the new duration has a weight of 1/8. */
     r->run_us = r->run_us == 0 ? run_us : r->run_us - r->run_us / 8 + run_us / 8;
 }
 

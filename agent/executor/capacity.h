@@ -33,7 +33,8 @@ void capacity_set(struct capacity *r, const struct facts_size *size, const struc
 struct inventory *capacity_inventory(const struct capacity *r);
 
 enum {
-    CAPACITY_REQUIRE_MAX = JOB_REQUIRE_MAX + NEEDS_SERVICES_MAX + 1, /* + 1 for `isolate` */
+    /* + 1 for the core scheduling capability, which a job with `isolate` requires */
+    CAPACITY_REQUIRE_MAX = JOB_REQUIRE_MAX + NEEDS_SERVICES_MAX + 1,
     CAPACITY_TEXTS_MAX = CAPACITY_REQUIRE_MAX + JOB_REQUIRE_MAX,
 };
 /* Builds the placement request for a run. *ret points into `texts`. */
@@ -48,7 +49,7 @@ int capacity_document_check(const struct job *job, struct job_problems *problems
 /* These return the memory, disk and CPU that are reserved for a run with these limits. */
 uint64_t capacity_reserve_of(const struct run_limits *l);
 uint64_t capacity_disk_of(const struct run_limits *l);
-uint32_t capacity_cores_of(const struct run_limits *l); /* thousandths of a processor */
+uint32_t capacity_cores_of(const struct run_limits *l); /* in thousandths of a processor */
 enum run_cache capacity_cache_of(const struct route_request *req);
 /* Makes a reservation without checking that the capacity is free. -EEXIST: an attempt of this run
  * has one already; -ENOMEM. */
@@ -74,7 +75,8 @@ void capacity_set_memory(struct capacity *r, struct ulid run, uint32_t attempt,
 bool capacity_release(struct capacity *r, struct ulid run, uint32_t attempt);
 
 /* Decides on another node's request to run an attempt here. CAPACITY_TAKEN means that the attempt
- * has a reservation now. Runs in this node's queue go first, unless the offered run has a claim. */
+ * has a reservation now. Runs in this node's queue go first, unless the offered run has waited so
+ * long that capacity is withheld for it (a claim, see capacity_claims.h). */
 enum capacity_answer { CAPACITY_TAKEN, CAPACITY_BUSY, CAPACITY_DRAINING, CAPACITY_IMPOSSIBLE };
 enum capacity_answer capacity_ask(struct capacity *r, struct ulid run, uint32_t attempt,
                                   const struct route_request *req, uint64_t now_ms);
@@ -95,16 +97,16 @@ void capacity_learn(struct capacity *r, uint64_t run_us);
 struct route_candidate capacity_candidate(const struct capacity *r,
                                           const struct route_request *req);
 
-/* Like capacity_candidate(), minus what is claimed for runs that are ahead of `run`. NULL stands
- * for a run without a claim. */
+/* Like capacity_candidate(), minus the capacity that is withheld for runs which have waited longer
+ * than `run` (their claims). A NULL `run` stands for a run without a claim. */
 struct route_candidate capacity_candidate_for(const struct capacity *r, const struct ulid *run,
                                               const struct route_request *req);
 
 /* Returns the claims of runs that have waited long for capacity here. A claim ends automatically
  * when its run gets a reservation. */
 struct capacity_claims *capacity_claims(struct capacity *r);
-/* Like capacity_claims_set(), but ignores a late renewal for a run that has a reservation
- * already. */
+/* Creates, renews or ends a long-waiting run's claim on capacity, as capacity_claims_set() does.
+ * Ignores a late renewal for a run that has a reservation already. */
 int capacity_claim(struct capacity *r, const struct peer_capacity *claim, bool own,
                    uint64_t now_ms);
 /* Returns true if the capacity that the run has claimed is free now. */
@@ -112,7 +114,7 @@ bool capacity_claim_ready(const struct capacity *r, struct ulid run);
 
 /* The load that this node publishes to other nodes. */
 struct capacity_load {
-    unsigned slots_free; /* also 0 when runs in the local queue are waiting for them */
+    unsigned slots_free; /* also 0 while a run in this node's own queue waits for capacity here */
     struct facts_cpu cpu;
     uint64_t memory_free_bytes;
     uint64_t wait_us; /* expected wait for a free slot and processor; 0: no wait */
@@ -123,7 +125,8 @@ struct capacity_load {
 void capacity_load_of(const struct capacity *r, uint64_t now_ms, struct capacity_load *ret);
 
 const struct facts_size *capacity_size_of(const struct capacity *r);
-unsigned capacity_slots(const struct capacity *r); /* facts_slots() at the current load */
+/* the slot count that users see: used slots, plus further runs that would fit now */
+unsigned capacity_slots(const struct capacity *r);
 unsigned capacity_slots_used(const struct capacity *r);
 uint32_t capacity_cpu_held(const struct capacity *r); /* thousandths of a processor */
 uint64_t capacity_memory_used(const struct capacity *r);

@@ -16,7 +16,7 @@ struct claim {
     struct needs *devices; /* NULL: none */
 };
 
-/* Returns c->len if the run has no claim. */
+/* Returns the index of the run's claim, or c->len if it has none. */
 static size_t index_of(const struct capacity_claims *c, struct ulid run)
 {
     size_t i = 0;
@@ -166,7 +166,9 @@ static void deduct_one(const struct claim *claim, uint64_t disk_wanted,
     node->slots_free -= node->slots_free != 0 ? 1 : 0;
     if (disk_wanted != 0 && claim->disk_bytes != 0 &&
         disk_wanted + claim->disk_bytes > node->stock->disk_bytes) {
-        node->slots_free = 0; /* node->stock is shared and read-only, so report no free slot */
+        /* The disk is too small for both runs. node->stock is shared and read-only, so report no
+         * free slot instead of less disk. */
+        node->slots_free = 0;
     }
 }
 

@@ -37,16 +37,16 @@ bool capacity_claims_lapse(struct capacity_claims *c, uint64_t now_ms);
 uint64_t capacity_claims_deadline_ms(const struct capacity_claims *c);
 void capacity_claims_release(struct capacity_claims *c);
 
-/* Subtracts from *node, which describes this machine, what is claimed ahead of `run`. A NULL run
- * stands for a run without a claim. req may be NULL. */
+/* Subtracts from the free resources in *node, which describes this machine, what is withheld for
+ * claims older than that of `run`. A NULL run stands for a run without a claim. req may be NULL. */
 void capacity_claims_deduct(const struct capacity_claims *c, const struct inventory *stock,
                             const struct ulid *run, const struct route_request *req,
                             struct route_candidate *node);
-/* Called when a run starts or ends: claims of the local queue that do not fit into *node take
- * effect from now on. */
+/* Puts into effect those claims of this node's own queue that do not fit into the free resources of
+ * *node: their runs have proved to be large. Called when a run starts or ends. */
 void capacity_claims_note_large(struct capacity_claims *c, const struct inventory *stock,
                                 const struct route_candidate *node);
-/* Returns true if the run has a claim that is in effect. */
+/* Returns true if the run has a claim that is in effect, so that capacity is withheld for it. */
 bool capacity_claims_counts(const struct capacity_claims *c, struct ulid run);
 /* Returns true if the run's claim is in effect and fits into *node after the older claims. */
 bool capacity_claims_ready(const struct capacity_claims *c, const struct inventory *stock,

@@ -73,7 +73,7 @@ bool inventory_unit_is_taken(const struct inventory *s, const struct unit *u)
     return false;
 }
 
-/* Returns units_len when no unit has this name. */
+/* Returns the index of the device with this id, or units_len if there is none. */
 static size_t index_of(const struct inventory *s, struct str id)
 {
     size_t i = 0;
@@ -98,7 +98,7 @@ bool inventory_devices_overlap(const struct inventory *s, struct str devices, st
     return false;
 }
 
-/* Finds or creates the unit with this id. Returns NULL if there are too many. */
+/* Finds or creates the entry of the device with this id. Returns NULL if there are too many. */
 static struct unit *unit_of(struct inventory *s, struct str id)
 {
     const size_t i = index_of(s, id);
@@ -129,8 +129,8 @@ static struct inventory_kind *kind_of(struct inventory_counts *c, struct str nam
     return &c->kinds[c->kinds_len++];
 }
 
-/* Unused caches are evicted when a run needs the disk space, so only caches in use count as
- * reserved. */
+/* Counts disk space, cache sizes, and devices by kind. Unused caches are evicted when a run needs
+ * the disk space, so only caches in use count as reserved. */
 void inventory_count(const struct inventory *s, struct inventory_counts *ret)
 {
     *ret = (struct inventory_counts){ .disk_bytes = json_count(inventory_part(s, "disk"), "bytes"),
@@ -168,8 +168,10 @@ const struct route_stock *inventory_free_now(const struct inventory *s)
     return &s->free;
 }
 
-/* Drops the units that the previous inventory lacked too, unless they are in use. A unit in use
- * keeps its overlaps, because its CDI file may be removed while the run lives. */
+/* Prepares the device list for a new inventory document: unlinks all devices from the old one, and
+ * drops those that it did not list either, unless they are in use. A device in use keeps its
+ * `overlaps`, because the CDI (Container Device Interface) file that describes it may be removed
+ * while the run lives. */
 static void forget_devices(struct inventory *s)
 {
     size_t from[UNITS_MAX];
@@ -232,8 +234,9 @@ static bool is_of(const struct unit *u, const struct needs_device *d)
     return inventory_unit_is_usable(u) && str_eqs(inventory_unit_kind(u), d->kind);
 }
 
-/* Prefers a device where the job's own worker has its model loaded, then one without a worker.
- * Another job's worker would have to be stopped. */
+/* Returns true if device a suits the job better than b. Best is a device that the job's own worker
+ * has open, perhaps with a model loaded; then one without a worker. Another job's worker would have
+ * to be stopped. */
 static bool is_better(const struct unit *a, const struct unit *b, struct str job)
 {
     const int rank_a = a->workers == 0 ? 1 : str_eqs(job, a->worker_job) ? 0 : 2;
@@ -354,8 +357,8 @@ void inventory_release(struct inventory *s, uint64_t disk_bytes, struct str devi
 
 /* ---- learning ---- */
 
-/* Records a failure. Returns true if this is the third different job in a row, so that a single
- * broken job cannot suspend a device. */
+/* Records that a run of the job failed on the device. Returns true if this is the third different
+ * job in a row, so that a single broken job cannot suspend a device. */
 static bool unit_failed(struct unit *u, const char *job)
 {
     for (unsigned i = 0; i < u->failed_len; i++) {
@@ -407,8 +410,8 @@ bool inventory_wake(struct inventory *s, uint64_t now_ms)
     return changed;
 }
 
-/* Updates *reported, and returns true, only if `now` differs by more than a quarter: every changed
- * fact is sent to all nodes. */
+/* Sets *reported to `now` and returns true if they differ by more than a quarter. Smaller changes
+ * are ignored, because every changed fact is sent to all nodes. */
 static bool retell(uint64_t *reported, uint64_t now)
 {
     const bool off = now > *reported + *reported / 4 || now < *reported - *reported / 4;
@@ -427,7 +430,8 @@ const struct lesson *inventory_lesson(const struct inventory *s, struct str job)
     return NULL;
 }
 
-/* Finds or creates the job's entry. When the array is full, entries are overwritten in turn. */
+/* Finds or creates the record of how much time the job's caches save. When the array is full,
+ * records are overwritten in turn. */
 static struct lesson *lesson_of(struct inventory *s, struct str job)
 {
     const struct lesson *known = inventory_lesson(s, job);

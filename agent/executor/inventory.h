@@ -24,29 +24,29 @@ void inventory_set(struct inventory *s, struct json_doc *inventory);
 /* Returns NULL before the first inventory_set(). */
 const struct json_doc *inventory_document(const struct inventory *s);
 
-/* Appends as many of the facts described in routing/data.h as fit. Their strings belong to s, and
- * are valid until the next call. */
+/* Appends this machine's disk, volumes, devices and caches to `to`, as facts for placement (see
+ * routing/data.h), as many as fit. Their strings belong to s, and are valid until the next call. */
 void inventory_facts(struct inventory *s, struct facts *to);
 /* Returns the free disk and devices. The result is valid until s changes. */
 const struct route_stock *inventory_free_now(const struct inventory *s);
 
 /* ---- reservations ---- */
 
-/* Chooses free devices for the needs and appends their ids to ret, which may be NULL. It prefers
+/* Chooses free devices that satisfy n, and appends their ids to ret, which may be NULL. It prefers
  * devices that the job's workers have open, then the longest unused ones without a worker. Returns
- * 0, or 1 + the index of the kind that is not available now. Reserves nothing. */
+ * 0, or 1 + the index of the entry of n->devices that is not available now. Reserves nothing. */
 size_t inventory_choose(const struct inventory *s, const struct needs *n, struct str job,
                         struct buf *ret);
 /* Records that a worker of the job has opened (`has`) or closed these devices. They still count as
  * free for runs. */
 void inventory_worker(struct inventory *s, struct str devices, struct str job, bool has);
-/* Is a device of one list the same card as a device of the other? */
+/* Returns true if a device of one list is the same physical card as a device of the other. */
 bool inventory_devices_overlap(const struct inventory *s, struct str devices, struct str others);
 /* These reserve disk and devices without checking that they are free, and release them again. */
 void inventory_hold(struct inventory *s, uint64_t disk_bytes, struct str devices);
 void inventory_release(struct inventory *s, uint64_t disk_bytes, struct str devices);
 
-/* ---- learning; a result of true means that the node's facts have changed ---- */
+/* ---- learning; a result of true means that the node's facts must be published again ---- */
 
 /* Records that a run of this job ("" for a one-off) has ended on these devices. A device on which
  * three different jobs failed in a row is suspended for ten minutes, and its id is appended to
@@ -55,8 +55,8 @@ bool inventory_learn_devices(struct inventory *s, struct str devices, const char
                              uint64_t now_ms, struct buf *resting);
 /* Makes devices usable again whose suspension is over. */
 bool inventory_wake(struct inventory *s, uint64_t now_ms);
-/* Records the duration of a run that created the job's caches (`made`) or found them. elapsed_us is
- * 0 if the run failed. */
+/* Records the duration of a run that created the job's cache directories (`made`) or found them, to
+ * learn how much time they save. elapsed_us is 0 if the run failed. */
 bool inventory_learn_caches(struct inventory *s, struct str job, bool made, uint64_t elapsed_us);
 /* Restores a cache or disk-speed measurement from a fact that this node published before a
  * restart. */

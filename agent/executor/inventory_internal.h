@@ -8,14 +8,15 @@ enum {
     UNITS_MAX = 256, /* reported devices, plus vanished ones that runs still hold */
     UNIT_FAILS = 3,
     LESSONS_MAX = 256,
-    FACTS_TEXT_MAX = 8 * 1024, /* half of a capability row's 16 KiB */
+    FACTS_TEXT_MAX = 8 * 1024, /* half of the 16 KiB row in which a node publishes its facts */
 };
 
 struct unit {
     char id[2 * NEEDS_NAME_CAP];
     const struct json *device; /* its entry in the inventory document; NULL: it has vanished */
     unsigned holds;
-    bool overlaps[UNITS_MAX];        /* true at the index of each unit that is the same card */
+    /* true at the index of each device in inventory.units that is the same physical card */
+    bool overlaps[UNITS_MAX];
     unsigned workers;                /* workers, busy or idle, that have the device open */
     char worker_job[NEEDS_NAME_CAP]; /* the job of the latest such worker */
     uint64_t used;                   /* inventory.clock at its last release */
@@ -51,7 +52,7 @@ const struct json *inventory_part(const struct inventory *s, const char *key);
 const struct json *inventory_first_cache(const struct inventory *s);
 struct str inventory_unit_kind(const struct unit *u);
 bool inventory_unit_is_usable(const struct unit *u);
-/* Does a run hold the unit, or another that is the same card? */
+/* Returns true if a run has reserved this device, or another that is the same physical card. */
 bool inventory_unit_is_taken(const struct inventory *s, const struct unit *u);
 bool inventory_unit_has_name(const struct unit *u, struct str name);
 const struct lesson *inventory_lesson(const struct inventory *s, struct str job);

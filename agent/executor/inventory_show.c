@@ -48,8 +48,8 @@ static const char *number(char dst[24], uint64_t n)
     return dst;
 }
 
-/* Adds the list of a volume's allowed jobs before the volume: without it, any job could get the
- * volume. */
+/* Adds a fact for each usable volume. A volume that is restricted to some jobs is added only if the
+ * fact that lists those jobs fits too: without it, any job could get the volume. */
 static void report_volumes(const struct inventory *s, struct telling *t)
 {
     for (const struct json *v = json_at(inventory_part(s, "volumes"), 0); v != NULL; v = v->next) {
@@ -89,8 +89,9 @@ static void report_device_names(const struct inventory *s, struct telling *t)
     }
 }
 
-/* Sorts the facts by job name, so that the same caches give the same row. If not all fit, the most
- * recently used caches are reported. */
+/* Adds a fact for each job that has caches here, with the milliseconds that they save if that is
+ * known. The facts are sorted by job name, so that the same caches give the same published row. If
+ * not all fit, the most recently used caches are reported. */
 static void report_caches(const struct inventory *s, struct telling *t)
 {
     const size_t first = t->to->len;

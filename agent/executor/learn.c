@@ -23,8 +23,9 @@ struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP])
 
 uint32_t learn_variant(const struct run *run)
 {
-    /* An owner of release 0.3.0 sends no variant. The high bit keeps variants distinct from the
-     * revision numbers under which that release stores its rows. */
+    /* An owner node of release 0.3.0 sends no run->variant, so use the job's revision instead. The
+     * high bit keeps the result distinct from the revision numbers under which that release stores
+     * its profiles. */
     const uint32_t program = run->variant != 0 ? run->variant : run->revision;
 
     return (uint32_t)map_hash(program, 0, run->image_digest.b, sizeof(uint64_t)) | 1U << 31;
@@ -45,8 +46,9 @@ bool learn_has_part(const struct route_learn *l, const struct run *run)
 
 static enum route_outcome outcome_of(const struct run *run, const struct job_result *r)
 {
-    /* One-offs of an image are different programs, so an illegal instruction in one says nothing
-     * about the others. */
+    /* ROUTE_OUTCOME_ILLEGAL only for a named job: runs without a job share their image's profile
+     * but are different programs, so an illegal instruction in one says nothing about the others.
+     */
     if (job_result_is_illegal(r)) {
         return run->job[0] != '\0' ? ROUTE_OUTCOME_ILLEGAL : ROUTE_OUTCOME_FAILED;
     }
@@ -91,7 +93,8 @@ void learn_observation_of(const struct run *run, const struct job_result *r,
                                           : 0;
     struct route_observation o = {
         .outcome = outcome_of(run, r),
-        /* Filling a cache, or a new worker's imports, says nothing about the machine's speed. */
+        /* Do not learn the duration of a run that filled a cache, or that was a worker's first and
+         * so loaded its imports: it says nothing about the machine's speed. */
         .untimed = r->usage.caches > RUN_CACHES_FOUND || (t == NULL && r->usage.worker.number == 1),
         .files_killed = r->files_killed,
         .revision = run->revision,
@@ -107,8 +110,8 @@ void learn_observation_of(const struct run *run, const struct job_result *r,
         .io_ops = r->usage.io_read_ops + r->usage.io_write_ops,
     };
 
-    /* Require both counters: the cache mean and the bandwidth are divided by the same count of
-     * runs. */
+    /* Require both the processor cache counter (LLC) and the memory bandwidth counter (MBM): the
+     * profile divides both sums by the same count of runs. */
     o.has_cache =
         t != NULL && (t->has & TELEMETRY_HAS_LLC) != 0 && (t->has & TELEMETRY_HAS_MBM) != 0;
     if (o.has_cache) {

@@ -9,10 +9,11 @@
 #include "agent/telemetry/telemetry.h"
 
 /* Returns the name of the profile that a run's measurements go to: the job's name, or the image of
- * a one-off. With `part`, a run that has a profile key gets "JOB#VALUE". The text is stored in
- * dst. */
+ * a one-off run, which has no job. With `part`, a run that has a value for its job's profile_key
+ * gets "JOB#VALUE". The text is stored in dst. */
 struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP]);
-/* The variant of its job that a run belongs to (routing/profile.h). */
+/* Returns a hash that identifies the run's program: its image, command and environment. Profiles
+ * are learned separately for each such variant of a job (routing/profile.h). */
 uint32_t learn_variant(const struct run *run);
 /* Returns the run's input size: the size that the caller stated, or else that of the payload. */
 uint64_t learn_size_bytes(const struct run *run);
@@ -20,7 +21,8 @@ uint64_t learn_size_bytes(const struct run *run);
  * on the owner node, which has only the result. */
 void learn_observation_of(const struct run *run, const struct job_result *r,
                           const struct telemetry_totals *t, struct route_observation *ret);
-/* Returns true if the run also counts in a per-key part ("JOB#VALUE") of its job's profile. */
+/* Returns true if the run is also learned in a separate profile "JOB#VALUE", for its value of the
+ * job's profile_key. */
 bool learn_has_part(const struct route_learn *l, const struct run *run);
 
 #endif

@@ -13,7 +13,7 @@
 #include "agent/jobs/jobs_core.h"
 #include "agent/telemetry/telemetry.h"
 
-/* What the readings of one sandbox have shown. All zero before the first. */
+/* The memory use of one sandbox, accumulated over its readings. All zero before the first. */
 struct executor_memory {
     uint64_t used_bytes; /* at the last reading */
     uint64_t used_peak_bytes, cache_peak_bytes;
@@ -40,7 +40,7 @@ struct executor_memory_end {
 void executor_memory_result(const struct run_limits *l, const struct executor_memory_end *end,
                             struct job_result *r);
 
-/* Does the end of a log say that a JVM or Node.js ran out of heap? */
+/* Returns true if this tail of a log says that a JVM or Node.js ran out of heap. */
 bool executor_memory_heap_was_full(struct str log);
 
 #endif

@@ -82,7 +82,7 @@ static int own_env_cause(const struct run *r, struct own_env *o)
     return 0;
 }
 
-/* A debug run sees the trigger and the batch of the run that it was made from. */
+/* Adds the variables of a debug run: the id, trigger and batch of the run that it was made from. */
 static int own_env_debug(const struct run *r, struct own_env *o)
 {
     AUTO_JSON struct json_doc *doc = NULL;
@@ -168,8 +168,9 @@ static bool sets_openmp(char *const *env, size_t n)
     return false;
 }
 
-/* OpenMP and OpenBLAS count the machine's processors, not the run's share of them. More threads
- * than that share would spend it on waiting for each other. */
+/* Sets OpenMP's thread count to the run's `cpus` limit, unless the image or the job sets an OMP_
+ * variable. OpenMP and OpenBLAS count the machine's processors, not the run's share of them, and
+ * more threads than that share would spend it on waiting for each other. */
 static void own_env_threads(const struct spec_input *in, struct own_env *o)
 {
     const uint64_t threads = (in->run->limits.cpus_milli + 999) / 1000;
@@ -242,7 +243,7 @@ static int env_make(const struct spec_input *in, const struct image_strv *argv,
         return err_set(e, -ENOMEM, "the run's environment");
     }
     struct own_env *o = mem_zalloc(sizeof *o);
-    /* An entry of `data` has two bytes at least. */
+    /* `data` holds at most data.len / 2 variables: each has at least one character and a NUL. */
     char **v = mem_calloc(in->job->env.n + data.len / 2 + OWN_ENV_MAX, sizeof *v);
     int rc = -ENOMEM;
 
@@ -283,7 +284,8 @@ static int stop_signal(const struct spec_input *in)
     if (in->job->stop_signal != 0) {
         return in->job->stop_signal;
     }
-    /* An image's odd signal name must not keep its job from running. */
+    /* If the image names an unknown signal, keep SIGTERM: that must not keep its job from running.
+     */
     (void)image_signal_parse(str_of(in->config->stop_signal), &sig);
     return sig;
 }
@@ -350,7 +352,8 @@ static int egress_make(const struct spec_input *in, struct spec *s, struct err *
     return 0;
 }
 
-/* "run-" and the end of the id: different for every run, valid as a host name. */
+/* Writes the default host name: "run-" and the last 12 characters of the run's id, in lower case.
+ */
 static void hostname_make(struct ulid id, char dst[32])
 {
     char text[ULID_TEXT_CAP];
@@ -477,8 +480,8 @@ static uint32_t kib_of(uint64_t bytes)
     return bytes >> 10 < UINT32_MAX ? (uint32_t)(bytes >> 10) : UINT32_MAX;
 }
 
-/* The cgroup's count of I/O operations is valid only if the cgroup saw at least 90% of the
- * bytes. */
+/* Returns true if the cgroup's count of I/O operations is valid: the cgroup must have seen
+ * (group_bytes) at least 90% of the bytes that the run transferred. */
 static bool has_ops(const struct telemetry_totals *t, uint64_t group_bytes, uint64_t bytes)
 {
     return (t->has & TELEMETRY_HAS_IO) != 0 && group_bytes >= bytes - bytes / 10;
@@ -497,7 +500,7 @@ static uint16_t lacks_of(const struct sandbox_result *r, const struct telemetry_
           telemetry_cpu_split_known(u->cpu_total_us, u->cpu_user_us, u->cpu_system_us) },
         { RUN_LACKS_THROTTLED, (t->has & TELEMETRY_HAS_THROTTLE) != 0 },
         { RUN_LACKS_MEMORY_PEAK, u->memory_peak_bytes != 0 },
-        /* Without a sample only what was left at the end is known. */
+        /* Without a sample there is no mean: only the memory use at the run's end is known. */
         { RUN_LACKS_MEMORY_MEAN, u->samples != 0 && u->memory_mean_bytes != 0 },
         { RUN_LACKS_OOM_KILLS, (t->has & TELEMETRY_HAS_OOM) != 0 },
         { RUN_LACKS_IO_BYTES, (t->has & TELEMETRY_HAS_IO) != 0 || waited },
@@ -522,7 +525,7 @@ static void usage_of(const struct sandbox_result *r, const struct telemetry_tota
         [TELEMETRY_PEAK_SAMPLED] = RUN_PEAK_SAMPLED,
     };
 
-    u->hits = r->hits & (uint8_t)~SANDBOX_HIT_ROOM; /* the run's detail reports this one */
+    u->hits = r->hits & (uint8_t)~SANDBOX_HIT_ROOM; /* the detail text reports that kill */
     u->caches = r->caches;
     u->counts[RUN_DISK_PEAK_BYTES] = r->disk_peak_bytes;
     u->counts[RUN_DISK_PEAK_FILES] = r->disk_peak_files;
@@ -611,8 +614,9 @@ static enum run_reason reason_of(const struct sandbox_result *r)
     return RUN_REASON_NODE_LOST;
 }
 
-/* The seccomp filter kills only for system calls of another word size than the machine's. A shell
- * reports such a kill of its child as an exit code. */
+/* Returns the text that explains the sandbox's end: the launcher's, or else one for SIGSYS. The
+ * seccomp filter sends that signal only for system calls of another word size than the machine's. A
+ * shell reports such a kill of its child as an exit code. */
 static const char *detail_of(const struct sandbox_result *r)
 {
     bool killed = (r->reason == SANDBOX_SIGNAL && r->signal == SIGSYS) ||

@@ -29,12 +29,13 @@ struct spec_input {
     const struct run *run;
     const struct job *job;
     const struct image_config *config;
-    const struct digest *layers; /* DiffIDs */
+    const struct digest *layers; /* the digests of the image's uncompressed layers (DiffIDs) */
     size_t layers_len;
     const struct settings *settings;
     const struct hardware_caps *mask;
     int64_t now_us;
-    uint64_t memory_ceiling_bytes;    /* how far a learned limit may grow */
+    /* how far the memory limit of a job without a "memory" field may grow */
+    uint64_t memory_ceiling_bytes;
     const char *devices;              /* the devices reserved for the run; NULL: none */
     const struct json_doc *inventory; /* describes those devices */
     const char *token;                /* for the API on the sandbox's loopback; NULL: no API */
@@ -58,11 +59,12 @@ int spec_context(const struct run *run, const struct job *job, struct buf *out);
 /* ---- spec_worker.c: for a job with a worker, spec_make() specifies the worker's sandbox, and
  * in->run carries the worker's id ---- */
 
-/* A worker that was told to stop is killed after a second at most: others may need its capacity. */
+/* The longest time from telling a worker to stop until it is killed. It is short because others may
+ * need the worker's capacity. */
 enum { SPEC_WORKER_GRACE_MAX_MS = 1000 };
 
-/* Computes the pool key: runs with the same key can share a worker. `secrets` is a number that
- * changes whenever the job's secrets do. -ENOMEM. */
+/* Computes the hash that selects a run's pool of workers: runs with the same hash can share a
+ * worker. `secrets` is a number that changes whenever the job's secrets do. -ENOMEM. */
 int spec_worker_key(const struct run *run, const struct job *job, uint64_t secrets,
                     struct str devices, struct digest *ret);
 /* Appends the worker's environment variables, each with a NUL. */
@@ -95,7 +97,7 @@ int spec_loopback_ports(const struct spec_input *in, struct sandbox_spec *s, str
 /* Appends the variables that name those ports, each with its NUL. */
 void spec_loopback_env(const struct spec_input *in, struct buf *out);
 
-/* ---- spec_explain.c: r->detail may point into dst afterwards ---- */
+/* ---- spec_explain.c: these may write a text into dst, and point r->detail at it ---- */
 
 void spec_refused_add(struct run_refused *to, const struct sandbox_refused *more);
 /* If the run failed and has no detail, describes the first refused connection in the detail. */
@@ -110,10 +112,11 @@ void spec_debug_result(struct job_result *r, char dst[ERR_TEXT_MAX]);
 void spec_data_make(const struct spec_input *in, struct sandbox_spec *s);
 /* Appends the environment variables for the run's devices and files, each with a NUL. */
 void spec_data_env(const struct spec_input *in, struct buf *out);
-/* Returns true if the limits come from a job document that has no disk settings. */
+/* Returns true if the limits have the default disk, because the job document sets nothing about it.
+ */
 bool spec_disk_is_unsaid(const struct run_limits *l, const struct settings *s);
 struct spec_data_end {
-    uint64_t in_memory_max; /* the largest disk that is a tmpfs */
+    uint64_t in_memory_max; /* disks up to this size are a tmpfs, and so count as memory */
     uint64_t shared_bytes;  /* what the kernel counted in the run's tmpfs and shared memory */
     bool job_learns_disk;   /* after an OOM kill due to files, later runs get a real disk */
 };

@@ -15,7 +15,8 @@
 
 enum { KEY_BYTES = 16, TAG_BYTES = 16, NONCE_BYTES = 12, MODULUS_MAX = 1024 /* 8192 bits */ };
 
-/* Returns NULL unless `pem` is an RSA key of a supported size without a passphrase. */
+/* Parses a private key. Returns NULL unless `pem` is an RSA key of a supported size without a
+ * passphrase. */
 static EVP_PKEY *read_key(struct str pem)
 {
     char no_passphrase[] = "";

@@ -55,8 +55,8 @@ static void add_folder(struct buf *path, struct str folder)
     (void)buf_addf(path, "%s%.*s", path->len != 0 ? ":" : "", STR_ARG(folder));
 }
 
-/* Appends a device's variables. They override the job's, so the device's library path replaces
- * *own. */
+/* Appends a device's environment variables. They override the job's, so if one is LD_LIBRARY_PATH,
+ * *own (that variable's value so far) is set to its value. */
 static void add_variables(const struct json *device, const char **own, struct buf *out)
 {
     struct str text;
@@ -109,8 +109,8 @@ void spec_data_env(const struct spec_input *in, struct buf *out)
     out->error = out->error != 0 ? out->error : buf_error(&path);
 }
 
-/* ext4 refuses a write as soon as the page cache's largest chunk does not fit, so a disk counts as
- * full before its last block is used. */
+/* Returns true if a disk of `size` bytes counts as full. That is before its last block is used,
+ * because ext4 refuses a write as soon as the page cache's largest chunk does not fit. */
 static bool is_full(uint64_t used, uint64_t size)
 {
     enum { CHUNK = 2 << 20 };
@@ -125,7 +125,8 @@ static uint64_t files_to_blame(const struct run_limits *l, const struct spec_dat
                                const struct job_result *r, uint64_t memory)
 {
     const uint64_t seen = r->usage.counts[RUN_DISK_PEAK_BYTES];
-    /* An init that was killed with its job has measured nothing; then use the kernel's count. */
+    /* The sandbox's init measures the files. If it was killed with the job, use the kernel's count
+     * of shared memory instead. */
     const uint64_t files = seen != 0 ? seen : end->shared_bytes;
 
     return r->reason == RUN_REASON_OOM && !l->on_disk && files >= memory / 16 ? files : 0;

@@ -31,7 +31,8 @@ int spec_loopback_ports(const struct spec_input *in, struct sandbox_spec *s, str
     return 0;
 }
 
-/* "read-db" becomes AGENT_SERVICE_READ_DB. */
+/* Appends the variable with a service's address: "read-db" gives
+ * AGENT_SERVICE_READ_DB=127.0.0.1:PORT. */
 static void add_service_variable(const struct service *s, struct buf *out)
 {
     (void)buf_adds(out, "AGENT_SERVICE_");

@@ -34,7 +34,8 @@ static void suggest(const struct job *job, struct buf *out, const char *name, co
     }
 }
 
-/* On the host's network, any process could reach the socket. A job that sets IRON_HOST uses that
+/* Returns true if the task gets IronWorker's API on its loopback. It does not on the host's
+ * network, where any process could reach the socket, nor if the job sets IRON_HOST and so uses that
  * host instead. */
 bool spec_task_has_socket(const struct spec_input *in)
 {
@@ -54,7 +55,8 @@ int spec_task_env(const struct spec_input *in, struct buf *out)
         json_parse(text.p, text.n, NULL, &labels, NULL) != 0) {
         return -ENOMEM;
     }
-    if (!image_sets(in->config, "TASK_DIR=")) { /* the image of a code package sets it */
+    /* an image built from an IronWorker code package sets TASK_DIR itself */
+    if (!image_sets(in->config, "TASK_DIR=")) {
         suggest(in->job, out, "TASK_DIR", "/tmp/");
     }
     if (json_text(json_root(labels), JOB_IRON_SCHEDULE_LABEL)[0] != '\0') {

@@ -82,8 +82,8 @@ struct attempt *attempt_new(struct node *n, const struct run *run, struct doc *d
     return a;
 }
 
-/* This is not a hook of the attempt's scope, because the launcher's last events must still find the
- * attempt while the node closes. */
+/* Frees the attempt. Callers do this explicitly, and not through a hook of the attempt's scope,
+ * because the launcher's last events must still find the attempt while the node closes. */
 void attempt_free(struct attempt *a)
 {
     struct executor *x = a->node->executor;
@@ -126,7 +126,7 @@ static void notify_new_owner(struct attempt *a)
     if (a->stage == ATTEMPT_RUNNING) {
         owner->started(n, a->run.id, a->run.attempt, (enum run_start)a->run.start,
                        a->run.started_us);
-    } else if (!a->working) { /* otherwise the pool job's completion calls this again */
+    } else if (!a->working) { /* while a pool job runs, wait: its completion calls this again */
         peer_report_result(&end, &result);
         attempt_keep_output(a, &result);
         executor_samples_keep(a);
@@ -150,7 +150,8 @@ static void notify_queue(void *arg)
     const struct job_result result = {
         .reason = a->reason,
         .exit_code = -1,
-        /* Nothing has run, and the next attempt may fare better. */
+        /* These failures do not count against the run's retries: nothing has run, and the next
+         * attempt may fare better. */
         .uncharged = a->reason == RUN_REASON_QUOTA || a->reason == RUN_REASON_NODE_LOST,
         .detail = why,
     };
@@ -228,9 +229,9 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
     return rc;
 }
 
-/* Makes the last checks before the launch, and returns false after attempt_not_started(). If the
- * image's CPU requirements became known only now and this node fails them, the run is placed
- * again. */
+/* Makes the last checks before the launch. Returns true if the attempt may start; otherwise it has
+ * called attempt_not_started(). If the image's CPU requirements became known only now and this node
+ * fails them, the run is placed again. */
 static bool may_begin(struct attempt *a)
 {
     struct node *n = a->node;
@@ -269,8 +270,10 @@ static bool may_begin(struct attempt *a)
     return false;
 }
 
-/* Two successors of a run's owner number its attempts independently, so this node may already have
- * run an attempt with this number (EEXIST). The run then continues with the next number. */
+/* Reports that the launcher refused to start the attempt; after a temporary error it is tried
+ * again. EEXIST: this node has already run an attempt with this number, because two nodes that each
+ * took the run over number its attempts independently. The run then continues with the next number.
+ */
 void attempt_refused(struct attempt *a, int rc, const char *why)
 {
     bool later =
@@ -358,7 +361,8 @@ void executor_begin(struct node *n, const struct run *run, struct doc *doc, stru
         INSIST(!attempt_is_own(old));
         remote_attempt_let_go(old);
     }
-    /* The old attempt still exists while its pool job or sandbox is active. */
+    /* The old attempt is not freed while its pool job or sandbox is active. Take it out of the map,
+     * to make way for the new one. */
     if (attempt_find(n, run->id) != NULL) {
         (void)map_remove(&n->executor->by_run, ulid_key(&run->id));
     }

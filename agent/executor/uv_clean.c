@@ -10,9 +10,12 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { REMOVING_MAX = 32 };  /* removal requests in flight to the launcher */
-enum { WAITING_MANY = 128 }; /* every small run adds a removal, so a busy node always has some */
-enum { CHECKING_MAX = 128 }; /* store lookups in flight for the orphan scan */
+enum { REMOVING_MAX = 32 }; /* removal requests in flight to the launcher */
+/* More pending removals than this count as a backlog. Every small run adds a removal, so a busy
+ * node always has some. */
+enum { WAITING_MANY = 128 };
+/* store lookups in flight while scanning for directories without a run */
+enum { CHECKING_MAX = 128 };
 
 struct executor_removal {
     struct list link;
@@ -82,7 +85,8 @@ static void answers_work(void *p)
     struct answers_job *job = p;
 
     for (size_t at = 0; at < job->names.len; at += SANDBOX_DIR_CAP) {
-        char first[SANDBOX_DIR_CAP + 8]; /* stdout goes first, as sandbox_output_open() expects */
+        /* remove stdout before the other files, as sandbox_output_open() expects */
+        char first[SANDBOX_DIR_CAP + 8];
         (void)snprintf(first, sizeof first, "%.*s/stdout", SANDBOX_DIR_CAP - 1,
                        job->names.data + at);
         (void)unlinkat(job->dir, first, 0);
@@ -191,7 +195,8 @@ static void on_looked_up(void *arg, int status, const struct run *run, const str
     bool is_here = a != NULL && a->run.attempt == o.attempt;
     /* Retention deleted the run (or it was never durable) before its directory was removed. */
     const bool forgotten = status == -ENOENT && !o.node->executor->owner->has(o.node, o.run);
-    /* Or the agent stopped after it committed the output to the store, but before the removal. */
+    /* The directory is also obsolete if its output is in the store: the agent stopped after that
+     * commit, but before the removal. */
     const bool is_row =
         status == 0 && (run_is_ended(run) || o.attempt < run->attempt) &&
         job_bodies_read(o.node->dirs.rows,

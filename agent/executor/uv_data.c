@@ -25,8 +25,8 @@ static void facts_changed(struct node *n)
 
 /* ---- inventories ---- */
 
-/* Logs each entry of a list that is now out of service, unless it was already for the same
- * reason. */
+/* Logs a warning for each entry of `now` (volumes, devices or CDI files) that is out of service,
+ * unless it already was in `before`, for the same reason. */
 static void say_out(const struct json *before, const struct json *now, const char *what,
                     const char *name_key, const char *why_key)
 {
@@ -80,7 +80,8 @@ void executor_on_inventory(void *arg, struct json_doc *inventory)
     facts_changed(n);
 }
 
-/* Restores this node's measurements from the capability row that it wrote before the restart. */
+/* Restores the measured disk speed and cache savings from the facts that this node published in the
+ * shared table before its restart. */
 void executor_data_start(struct node *n)
 {
     struct row_capability *c = base_new(sizeof *c, "the capability row");

@@ -1,10 +1,10 @@
-/* Measures how long other load delays running attempts. Readings are frequent only during
- * delays. */
+/* Measures how long other load delays running attempts, from their CPU counters. An attempt's
+ * counters are read often only while it is being delayed. */
 #include "agent/executor/uv_executor_internal.h"
 #include "common/sys/sys.h"
 
-/* The pause after a round of readings is PAUSE_TIMES as long as the round, so readings take at most
- * a fiftieth of the loop's time, however many attempts are delayed. */
+/* After reading the attempts' counters, pause PAUSE_TIMES as long as that took. So readings take at
+ * most a fiftieth of the loop's time, however many attempts are delayed. */
 enum { PAUSE_TIMES = 50, PAUSE_MIN_US = 10000, PAUSE_MAX_US = 1000000 };
 
 static void read_all(void *arg);
@@ -32,7 +32,8 @@ static void read_all(void *arg)
     struct executor *x = arg;
     uint64_t next = UINT64_MAX;
     uint64_t readings = 0;
-    uint64_t fastest = UINT64_MAX; /* slower readings only show that this process was preempted */
+    /* duration of the fastest reading; slower ones only show that this process was preempted */
+    uint64_t fastest = UINT64_MAX;
     uint64_t now = sys_mono_us();
 
     LIST_EACH (pos, &x->attempts) {

@@ -5,8 +5,9 @@
 #include "common/mem.h"
 #include "common/sys/sys_fd.h"
 
-/* After a restart of the agent, a running attempt has no job document (job is NULL). Its queries
- * are still answered and open addresses stay open, but no new address is opened. */
+/* Parses the job's egress list into a new array *ret, and returns its length. job is NULL for an
+ * attempt that has survived a restart of the agent, which gives no rules: its DNS queries are still
+ * answered and allowed addresses stay allowed, but no new address is allowed. */
 static size_t rules_of(const struct job *job, struct egress_rule **ret)
 {
     const struct job_list *list = job != NULL ? &job->egress : NULL;

@@ -78,8 +78,8 @@ bool executor_has_launched(const struct node *n, struct ulid run, uint32_t attem
     return faccessat(n->dirs.runs, name, F_OK, 0) == 0;
 }
 
-/* Adds the directory of the run's last attempt here, if any, to `unfinished`. The run's record may
- * be an attempt behind the directories. */
+/* Adds the directory of the run's last attempt here, if any, to `unfinished`. It also looks for
+ * higher attempt numbers than the run's record has, because the record may lag behind. */
 static void name_unfinished(struct node *n, const struct run *run)
 {
     char name[SANDBOX_DIR_CAP] = "";
@@ -137,7 +137,8 @@ static void publish_capabilities(struct node *n, const struct facts_size *size)
     }
 }
 
-/* Runs may use nine tenths of the machine's memory, unless node.memory is set. */
+/* Recomputes this node's capacity and facts, and publishes them. Runs may use nine tenths of the
+ * machine's memory, unless node.memory is set. */
 void executor_publish_capacity(struct node *n)
 {
     const struct sandbox_hello *h = &n->executor->hello;

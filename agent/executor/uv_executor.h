@@ -33,14 +33,15 @@ struct executor_owner {
     void (*returned)(struct node *n, struct ulid run, uint32_t attempt);
     /* Capacity has become free. */
     void (*capacity)(struct node *n);
-    /* Run directories were removed, and few removals are still pending. */
+    /* Run directories were removed, and so few removals are pending that the owner may request
+     * more. */
     void (*removed)(struct node *n);
     /* Copies the record of a run that the queue owns. Returns false if there is none. */
     bool (*knows)(struct node *n, struct ulid run, struct run *ret);
     /* Returns true if the queue owns the run or is taking it over, and so owns its payload. */
     bool (*has)(struct node *n, struct ulid run);
-    /* Returns true if the job's limits still permit an attempt to start that this node accepted at
-     * taken_ms (0: before a restart). */
+    /* Returns true if an attempt that this node accepted at taken_ms (0: before a restart) may
+     * still start: the permit that it got under its job's cluster-wide limits has not lapsed. */
     bool (*permits)(struct node *n, const struct run *run, uint64_t taken_ms);
     /* An attempt of another node's run has begun here. */
     void (*remote_attempt_began)(struct node *n, const struct run *run);
@@ -74,14 +75,15 @@ void executor_kill_grown(struct node *n, const char *prefix);
 void executor_begin(struct node *n, const struct run *run, struct doc *doc, struct str payload);
 /* Stops the attempt: stop signal, grace period, kill. The owner then gets ended() or returned(). */
 void executor_stop(struct node *n, struct ulid run, uint32_t attempt);
-/* Called when another node owns the run now. An attempt that has not started is dropped, and the
- * result of one that has started is not reported. */
+/* Gives up the local attempt of a run that another node owns now. An attempt that has not started
+ * is dropped, and the result of one that has started is not reported. */
 void executor_let_go(struct node *n, struct ulid run);
-/* Called when this node has taken the run over from another owner. Returns true if its attempt is
- * on this machine and continues as an attempt of the local queue. */
+/* Turns the attempt that runs here for the run's previous owner into an attempt of the local queue.
+ * Called when this node has taken the run over. Returns false if there is no such attempt that can
+ * continue. */
 bool executor_take_over(struct node *n, const struct run *run);
 
-/* ---- for owners at other nodes ---- */
+/* ---- requests from other nodes that own runs: offer, cancel and check attempts ---- */
 
 void executor_offered(struct node *n, struct query *q, struct str from, struct str body);
 void executor_cancelled(struct node *n, struct query *q, struct str from, struct str body);
@@ -94,7 +96,8 @@ void executor_say(struct query *q, enum peer_says says);
 /* Copies the local record of an attempt whose run another node owns. Returns false if there is
  * none. */
 bool executor_remote_attempt(struct node *n, struct ulid run, struct run *ret);
-/* If the run's attempt is on this node, adds its progress, devices and worker to *run. */
+/* If the run's attempt is on this node, copies the attempt's current progress, devices and worker
+ * into *run. */
 void executor_say_progress(const struct node *n, struct run *run);
 size_t executor_running(const struct node *n);
 /* Returns the total running time of all attempts here since this process started. */
@@ -157,7 +160,8 @@ bool executor_set_progress(struct node *n, struct ulid run, const struct run_pro
 
 /* ---- workers ---- */
 
-/* Comes directly after executor_part in the node's list of parts. */
+/* The subsystem that runs workers. It must come directly after executor_part in the node's list of
+ * parts. */
 extern const struct node_part executor_workers_part;
 
 /* Writes an object for each of this node's workers into an open JSON array. An empty `job` selects
@@ -187,7 +191,8 @@ void executor_drain(struct node *n, uint64_t grace_ms);
 /* Returns true when no remote attempt runs, their owners have the results or the wait for them has
  * timed out, and no worker is left. */
 bool executor_is_drained(struct node *n);
-/* Was a sandbox made for the attempt on this machine, perhaps by an earlier process? */
+/* Returns true if a sandbox was made for the attempt on this machine, perhaps by an earlier agent
+ * process. */
 bool executor_has_launched(const struct node *n, struct ulid run, uint32_t attempt);
 /* Schedules the removal of an ended attempt's directory. */
 void executor_remove(struct node *n, struct ulid run, uint32_t attempt);

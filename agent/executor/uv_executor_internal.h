@@ -24,12 +24,13 @@
  *                                         └> WAITING <───┘ (remote: tried again)
  */
 enum attempt_stage {
-    ATTEMPT_NOTING,    /* its note file is being written; then the offer is accepted */
+    /* it is being recorded in a file (its note); then the owner's offer is accepted */
+    ATTEMPT_NOTING,
     ATTEMPT_BACK,      /* new, or from before a restart and waiting for the launcher's report */
     ATTEMPT_FETCHING,  /* the payload is being fetched from the owner */
     ATTEMPT_PREPARING, /* waiting for the image */
-    ATTEMPT_WAITING,   /* waiting for a retry: no slot was free, or the payload did not come */
-    ATTEMPT_LAUNCHING, /* the launcher was asked */
+    ATTEMPT_WAITING,   /* waiting for a retry: no slot was free, or fetching the payload failed */
+    ATTEMPT_LAUNCHING, /* the launcher was asked to start its sandbox */
     ATTEMPT_RUNNING,
     ATTEMPT_ENDED, /* waiting until the remote owner has accepted the result */
     ATTEMPT_OVER,  /* freed as soon as no pool job uses it */
@@ -40,9 +41,10 @@ struct report {
     bool uncharged;
     struct bytes samples;
     struct bytes files[OUTPUT_FILES];
-    bool gathered;           /* `files` holds the contents of the small files */
-    bool sent[OUTPUT_FILES]; /* the file needs no upload of its own, or has had it */
-    size_t putting;          /* index of the file that is being uploaded */
+    bool gathered; /* `files` holds the contents of those output files that are small */
+    /* the file is small enough to go with the report, or has been uploaded */
+    bool sent[OUTPUT_FILES];
+    size_t putting; /* index of the file that is being uploaded */
 };
 
 struct invocation;
@@ -63,19 +65,22 @@ struct attempt {
     /* Why the attempt did not start, for the deferred callback to the queue. NONE: queue it
      * again. */
     enum run_reason reason;
-    bool slotless; /* it could not start although capacity was free, so releasing it wakes no run */
+    /* It failed to start although capacity was free, so releasing its reservation must not wake the
+     * queue. */
+    bool slotless;
     char why[ERR_TEXT_MAX];
     struct scope_defer later;
     /* Used while the attempt runs. */
     uint64_t started_us; /* monotonic: samples are dated from here */
     struct telemetry_fds fds;
-    uint8_t cache; /* enum run_cache: the CPU cache class that it actually got */
+    uint8_t cache; /* enum run_cache: the class of its share in the processor's cache */
     struct telemetry_meter meter;
     struct telemetry_delay delay;
     struct telemetry_series series;
     struct executor_memory memory;
-    bool over_quota;          /* executor_kill_grown() has killed it */
-    struct run_progress said; /* by executor_set_progress() */
+    bool over_quota; /* executor_kill_grown() has killed it */
+    /* the progress that the job last reported through the API (executor_set_progress()) */
+    struct run_progress said;
 
     /* Used for remote attempts. */
     char owner[RUN_NODE_CAP]; /* the owning node; "": this node's queue */
@@ -85,16 +90,17 @@ struct attempt {
     uint64_t due_ms;   /* time of the next retry; 0: none is pending */
     uint64_t ended_ms; /* when it ended here */
     struct report report;
-    bool working;                 /* a pool thread has `noting` or `gathering` */
-    struct note_job *noting;      /* uv_remote_attempt.c */
-    struct gather_job *gathering; /* uv_report.c */
+    bool working;                 /* a pool thread is working on `noting` or `gathering` */
+    struct note_job *noting;      /* the pool job that writes its note file (uv_remote_attempt.c) */
+    struct gather_job *gathering; /* the pool job that reads its output files (uv_report.c) */
     struct peer_fetch *fetch;
     struct peer_call *call; /* the `started` or `end` report in flight */
     struct http_call *put;
     struct query *asks; /* the offer request that waits for its response */
 };
 
-/* I/O counters of the data directory's disk. All 0 if they were not read a second ago. */
+/* I/O counters of the data directory's disk, read once a second while runs use it; otherwise all 0.
+ */
 struct disk_reading {
     uint64_t bytes, busy_ms;
 };
@@ -102,26 +108,30 @@ struct disk_reading {
 /* Callbacks through which the executor informs the workers' code about attempts and the launcher.
  * Workers are a separate node part (uv_workers_part.c), layered on top of the executor. */
 struct executor_workers_hooks {
-    int (*load)(struct node *n);     /* the launcher is up: load the workers' note files */
-    void (*adopted)(struct node *n); /* the launcher has reported all older sandboxes */
+    /* the launcher is up: load the files that record the workers from before a restart */
+    int (*load)(struct node *n);
+    /* the launcher has reported all sandboxes from before a restart */
+    void (*adopted)(struct node *n);
     /* Launcher events about a sandbox. They return false if it is not a worker's. */
     bool (*started)(struct node *n, struct sandbox_started *s);
     bool (*ended)(struct node *n, const struct sandbox_ended *s);
     bool (*failed)(struct node *n, struct ulid id, int rc, const char *text);
     void (*fullness)(struct node *n, struct ulid id, const struct sandbox_fullness *f);
-    /* Returns true if no unsuitable worker has the attempt's devices open. Otherwise it retires
-     * those workers. */
+    /* Returns true if the attempt's devices are free of workers that cannot take it. Otherwise
+     * tells those workers to end, and returns false. */
     bool (*clear)(struct attempt *a);
     /* The attempt's image is ready: queue it for a worker, and create its invocation. */
     void (*join)(struct attempt *a);
     void (*stop)(struct invocation *v);
     void (*drop)(struct invocation *v); /* its attempt is being freed */
-    void (*poke)(struct node *n);       /* runs need capacity, or the node is draining */
+    /* re-check which workers must end: runs need capacity, or the node is draining */
+    void (*poke)(struct node *n);
     /* Updates the memory use of workers and their attempts. Returns the memory of idle workers. */
     uint64_t (*memory)(struct node *n);
     int (*kill)(struct invocation *v); /* kills its worker to free memory; 0 or -Exxx */
     bool (*any)(const struct node *n);
-    bool (*knows)(const struct node *n, struct ulid id); /* a live or recently ended worker? */
+    /* true if id is that of a live or recently ended worker */
+    bool (*knows)(const struct node *n, struct ulid id);
 };
 
 struct executor {
@@ -143,12 +153,15 @@ struct executor {
     struct sandbox_dns *dns; /* NULL once it is closed */
     struct list attempts;
     struct map by_run;
-    struct buf strays; /* executor_has_strays(): a struct ulid for each */
+    /* A struct ulid for each run whose sandbox from before a restart is being stopped, because
+     * another node has taken the run over. */
+    struct buf strays;
     size_t remote_attempts, remote_attempts_live; /* total count; those not ended */
-    uint64_t remote_attempts_stop_ms,
-        remote_attempts_wait_ms; /* stop time, and report deadline, of a drain */
-    uint64_t began_us;           /* monotonic: the start of this process */
-    uint64_t busy_us;            /* running time of the attempts that have ended since then */
+    /* In a drain: when remote attempts are stopped, and until when their owners may take to accept
+     * the results. */
+    uint64_t remote_attempts_stop_ms, remote_attempts_wait_ms;
+    uint64_t began_us; /* monotonic: the start of this process */
+    uint64_t busy_us;  /* running time of the attempts that have ended since then */
     struct scope_timer sample, ping;
     struct {
         struct scope_timer timer;
@@ -162,8 +175,10 @@ struct executor {
     unsigned removing;
     struct buf answers_gone;         /* names in db/answers that are to be removed */
     struct answers_job *answers_job; /* NULL while a pool thread is removing directories */
-    struct buf unfinished;           /* unended runs' directories, for executor_adopt() */
-    struct files_walk *walk;         /* scan for orphaned directories; NULL when it is done */
+    /* names of the directories of runs that had not ended before the restart, for executor_adopt()
+     */
+    struct buf unfinished;
+    struct files_walk *walk; /* scan for orphaned directories; NULL when it is done */
     bool walks_answers; /* the scan has finished the launcher's directories, and is in db/answers */
     unsigned checking;  /* store lookups in flight for that scan */
 };
@@ -202,9 +217,9 @@ void attempt_stop(struct attempt *a);
 
 /* -- uv_launcher.c -- */
 extern const struct sandbox_client_events executor_launcher_events;
-/* Finds the attempt that the launcher or a worker reports, or creates it from the queue's record.
- * Returns NULL if this node has no use for it. `adopted` means that it began before a restart, so
- * the record may still have an earlier attempt number. */
+/* Finds the attempt that the launcher or a worker reports, or creates it from the queue's record of
+ * the run. Returns NULL if this node has no use for it. `adopted` means that it began before a
+ * restart, so the run's record may still have a lower attempt number. */
 struct attempt *attempt_of(struct node *n, struct ulid id, uint32_t attempt, bool adopted);
 /* Makes the attempt's reservation if it has none, without checking for free capacity. Attempts from
  * before a restart need this. */
@@ -215,10 +230,11 @@ void attempt_finish(struct attempt *a, const struct job_result *result);
 
 /* -- uv_keep.c -- */
 
-/* Stages a small output in the store. Call it before this node's queue writes the ended run's
- * record. */
+/* If the attempt's output is small, hands it to the store, which commits it together with the run's
+ * record. Call it before this node's queue writes the ended run's record. */
 void attempt_keep_output(struct attempt *a, const struct job_result *result);
-/* unstages the output: no record will be written here */
+/* Discards output that waits in the store for the run's record: this node will not write that
+ * record. */
 void attempt_drop_output(struct attempt *a);
 void executor_on_body_kept(void *arg, struct job_body_key key);
 /* Copies a small payload. `bytes` is empty if the payload is a file or there is none. */
@@ -226,8 +242,11 @@ void attempt_set_payload(struct attempt *a, struct str bytes);
 int attempt_open_payload(const struct attempt *a, struct body *ret);
 
 /* -- uv_remote_attempt.c -- */
-int remote_attempts_load(struct node *n);     /* loads the note files at startup */
-void remote_attempts_adopted(struct node *n); /* the launcher has reported all older sandboxes */
+/* at startup: loads the remote attempts from their files on disk */
+int remote_attempts_load(struct node *n);
+/* Continues the remote attempts that never got a sandbox. Called when the launcher has reported all
+ * sandboxes from before a restart. */
+void remote_attempts_adopted(struct node *n);
 void remote_attempts_tick(struct node *n);
 void remote_attempts_member(struct node *n, const struct member_news *news);
 void remote_attempt_started(struct attempt *a, int64_t at_us, enum run_start how);
@@ -240,8 +259,8 @@ void remote_attempt_let_go(struct attempt *a);
 void executor_data_start(struct node *n);
 void executor_on_inventory(void *arg, struct json_doc *inventory);
 void executor_data_tick(struct node *n); /* once a second */
-/* Gives an attempt with disk_learned a real disk, if there is space. Call it before
- * capacity_equip(). */
+/* If earlier runs of the job have shown that it needs a real disk and not a tmpfs (disk_learned),
+ * reserves one for the attempt, if there is space. Call it before capacity_equip(). */
 void attempt_choose_disk(struct attempt *a);
 /* Reserves the disk and the devices that an attempt from before a restart is using. */
 void attempt_adopt_data(struct attempt *a);
@@ -255,10 +274,11 @@ void attempt_end_data(struct attempt *a, const struct sandbox_ended *s, uint64_t
                       struct job_result *r, char detail[ERR_TEXT_MAX]);
 
 /* -- uv_memory.c -- */
-/* The limit that the kernel enforces for a sandbox of this job. */
+/* Returns the memory limit that the kernel enforces for a sandbox of this job. */
 uint64_t executor_memory_ceiling(const struct node *n, const char *job, const struct run_limits *l);
-void executor_memory_publish(struct node *n); /* sends the memory for runs to the launcher */
-void executor_memory_follow(struct node *n);  /* starts the timer that polls attempts' memory */
+/* tells the launcher how much memory runs may use, and how much idle workers hold */
+void executor_memory_publish(struct node *n);
+void executor_memory_follow(struct node *n); /* starts the timer that polls attempts' memory */
 /* Polls a sandbox's memory. The exact use is computed only when it may be above reserved_bytes. */
 void executor_memory_read(const struct node *n, const struct telemetry_fds *fds,
                           uint64_t reserved_bytes, struct executor_memory *m);
@@ -277,17 +297,20 @@ void executor_progress_tick(struct node *n);
 
 /* -- uv_tasks.c -- */
 
-/* Like cluster_secrets_of(), and adds an IronWorker task's config and decrypted payload. */
+/* Appends the job's secrets to out, as cluster_secrets_of() does, plus an IronWorker task's config
+ * and decrypted payload. */
 int attempt_secrets(struct attempt *a, struct buf *out, struct err *e);
 
 /* -- uv_sockets.c -- */
 
-/* These take ownership of the sockets in *s. `run` is the attempt's run, or for a worker any run of
- * its job; if it is NULL, the sockets are closed. job may be NULL. */
+/* These pass a started sandbox's loopback ports, and its terminal socket, to the code that serves
+ * them. They take ownership of those sockets in *s. `run` is the attempt's run, or for a worker any
+ * run of its job; if it is NULL, the sockets are closed. job may be NULL. */
 void executor_ports_started(struct node *n, const struct run *run, const struct job *job,
                             struct sandbox_started *s);
 void executor_terminal_started(struct node *n, const struct run *run, struct sandbox_started *s);
-/* Handles the end of a sandbox. Returns its refused connections to services. */
+/* Stops serving the sockets of a sandbox that has ended. Returns the connections to services that
+ * it was refused. */
 struct run_refused executor_sockets_ended(struct node *n, const struct sandbox_ended *s);
 
 /* -- uv_services.c -- */
@@ -323,15 +346,16 @@ void executor_samples_keep(struct attempt *a);
 void executor_samples_text(struct attempt *a, struct bytes *ret);
 
 /* -- uv_dns.c -- */
-/* Serves the DNS queries of a sandbox if it is `known`. Takes ownership of its DNS sockets. job may
- * be NULL. */
+/* Starts answering the DNS queries of a sandbox, or closes its DNS sockets if it belongs to no
+ * `known` attempt or worker. Takes ownership of those sockets. job may be NULL. */
 void executor_dns_started(struct node *n, bool known, const struct job *job,
                           const struct sandbox_started *s);
 void executor_dns_egress_set(void *arg, struct ulid run, uint32_t attempt, int rc,
                              const char *text);
 
 /* -- uv_clean.c -- */
-/* The two cases of executor_remove(): a directory of the launcher, and one in db/answers. */
+/* These schedule the removal of an attempt's directory: one that the launcher made for a sandbox,
+ * and one in db/answers, which holds the output of a run in a worker. */
 void executor_remove_sandbox(struct node *n, struct ulid run, uint32_t attempt);
 void executor_remove_answer(struct node *n, struct ulid run, uint32_t attempt);
 void executor_removals_init(struct node *n);

@@ -12,8 +12,9 @@ static struct job_body_key key_of(const struct attempt *a)
     return (struct job_body_key){ a->run.id, JOB_BODY_OUTPUT, a->run.attempt };
 }
 
-/* The files were open a moment ago, so reading them does not block the loop. If part of them has
- * left the page cache, or anything else fails, the directory is kept as for a large output. */
+/* If the attempt's output is small, reads it and hands it to the store. The files were open a
+ * moment ago, so reading them does not block the loop. If part of them has left the page cache, or
+ * anything else fails, the directory is kept as for a large output. */
 void attempt_keep_output(struct attempt *a, const struct job_result *result)
 {
     AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
@@ -43,7 +44,8 @@ void executor_on_body_kept(void *arg, struct job_body_key key)
 {
     struct node *n = arg;
 
-    if (!n->closing) { /* else the next start finds the directory (executor_orphan_check()) */
+    /* while closing, leave the directory to executor_orphan_check() after the next start */
+    if (!n->closing) {
         executor_remove(n, key.id, key.attempt);
     }
 }

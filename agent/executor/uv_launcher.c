@@ -164,8 +164,8 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     if (ret->started_us != 0 && elapsed != 0) {
         capacity_learn(n->executor->capacity, elapsed);
     }
-    /* Learn from `used`: the kernel's peak includes page cache, which is unbounded for a run whose
-     * limit may grow. */
+    /* Learn the memory need from `used`, not from the kernel's peak: that includes page cache,
+     * which is unbounded for a run whose limit may grow. */
     const struct learn_lesson lesson = { .memory_need_bytes = used,
                                          .memory_limit_bytes = ret->reason == RUN_REASON_OOM
                                                                    ? ret->memory_reserve_bytes
@@ -256,7 +256,9 @@ static void on_failed(void *arg, struct ulid run, uint32_t attempt, int rc, cons
     if (rc == -ESTALE) {
         supply_reference_lost(a->image);
     }
-    /* SHUTDOWN: the next life starts it. NODEV: the next inventory says what has gone. */
+    /* After these errors, a retry at once would fail again, so do not wake the queue. After
+     * ESHUTDOWN the next agent process starts the run; after ENODEV the launcher's next inventory
+     * says which volume or device has gone. */
     a->slotless = rc == -EAGAIN || rc == -ESHUTDOWN || rc == -ENODEV;
     attempt_refused(a, rc, text);
 }

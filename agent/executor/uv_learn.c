@@ -13,7 +13,9 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { HEALTH_STEP_MILLI = 30 }; /* a smaller change of health is not published */
+/* A node's health is the logarithm of how much slower it is than others of its class. A change of
+ * fewer thousandths than this is not published. */
+enum { HEALTH_STEP_MILLI = 30 };
 
 static const char health_key[] = "health";
 
@@ -24,7 +26,7 @@ _Static_assert((int)ROUTE_LEARNED == (int)SETTINGS_POLICY_LEARNED &&
                "the same policies in the same order");
 struct learn {
     struct route_learn *model;
-    int health_published; /* thousandths of ln(time) */
+    int health_published; /* the health value that was last published, in thousandths */
     bool said;            /* the warning about an invalid row was logged */
     uint64_t most_bytes;  /* memory of the largest node, from learn_set_cluster() */
 };
@@ -96,7 +98,9 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
 
     if (row != NULL) {
         row_take(n, row);
-        publish_health(n); /* this node's health value fades as other nodes report runs */
+        /* this node's health (its slowness relative to its class) fades as other nodes report runs
+         */
+        publish_health(n);
     } else if (old != NULL && str_eqs(old->key, health_key)) {
         /* If our own health row was evicted to make space for profiles, publish it again later. */
         n->executor->learn->health_published =
@@ -157,8 +161,8 @@ static void publish(struct node *n, const struct route_row *row)
     }
 }
 
-/* Adds an observation to a profile and publishes it. Returns false if it was dropped, which is
- * counted in a metric. */
+/* Adds an observation to a profile and publishes the profile. Returns false if the observation was
+ * dropped, which is counted in a metric. */
 static bool observe(struct node *n, struct str name, uint32_t variant,
                     const struct route_observation *o)
 {
@@ -290,7 +294,8 @@ void learn_size(struct node *n, struct run *run)
 
     run->limits.cpu_weight = weight_asked(cpus != n->settings.sandbox.cpus_milli ? cpus : 0);
     run->limits.cache = RUN_CACHE_DEFAULT;
-    run->limits.memory_learned = ask.fixed_bytes == 0; /* under any routing policy */
+    /* a job without "memory" gets a limit that grows, under any routing policy */
+    run->limits.memory_learned = ask.fixed_bytes == 0;
     if (n->settings.routing.policy != SETTINGS_POLICY_LEARNED) {
         return;
     }
@@ -305,7 +310,8 @@ void learn_size(struct node *n, struct run *run)
     }
     ask.size_bytes = learn_size_bytes(run);
     route_size_decide(any ? known : NULL, &ask, &size);
-    /* What earlier one-offs of an image did says nothing of this command. */
+    /* Use no learned CPU need for a run without a job: earlier such runs of the image may have run
+     * other commands. */
     run->limits.cores_milli = ask.one_off ? 0 : size.cores_milli;
     if (cpus != 0 && (run->limits.cores_milli == 0 || run->limits.cores_milli > cpus)) {
         run->limits.cores_milli = (uint32_t)cpus;

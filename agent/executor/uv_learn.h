@@ -18,8 +18,9 @@ void learn_set_cluster(struct node *n, size_t nodes, uint64_t largest_bytes);
 /* Sets the reservation and limits of a run that is about to be accepted, from what its job has
  * needed for inputs of this size. The run's image digest must be known. */
 void learn_size(struct node *n, struct run *run);
-/* Sets run->profile, which selects a part of the job's profile. `header` is the value from the
- * request (see job_profile_text). */
+/* Sets run->profile to the run's value of the job's profile_key; runs are learned separately for
+ * each value. It comes from the payload, or from `header` if the key names a request header
+ * (formatted by job_profile_text()). */
 void learn_profile(struct node *n, const struct job *job, struct str payload, struct str header,
                    struct run *run);
 /* The first function writes {"profiles": […], "health": …}. The second writes all that is known
@@ -31,17 +32,18 @@ int learn_advice_json(struct node *n, struct json_w *w);
 /* Computes what learned placement has saved on the nodes that are alive now. */
 struct route_savings;
 void learn_savings(const struct node *n, struct route_savings *ret);
-/* Do several jobs fail on this node that succeed on others? */
+/* Returns true if several jobs fail on this node that succeed on others. */
 bool learn_is_broken(const struct node *n);
 
 /* -- for executor/ -- */
-/* Builds the input for the sizing rules. NULL limits mean that no memory limit was requested. */
+/* Builds the input for route_size_decide(), which chooses a run's memory and CPU. NULL limits mean
+ * that no memory limit was requested. */
 struct route_size_ask learn_ask(const struct node *n, const struct run_limits *limits,
                                 bool one_off);
 int learn_start(struct node *n, struct err *e);
 void learn_release(struct node *n);
-/* Overrides what is learned from a run's totals, for runs in a worker or with a growing memory
- * limit. */
+/* Corrections to what is learned from a run's measurements, for runs in a worker or with a growing
+ * memory limit. */
 struct learn_lesson {
     bool untimed;                /* the run's duration is not typical of the job */
     uint64_t memory_need_bytes;  /* of the run or its worker; 0: not known from this run */

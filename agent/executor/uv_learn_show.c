@@ -11,8 +11,8 @@
 
 enum { PROFILE_DECIMALS = 4 };
 
-/* Builds the sizing input for the next run of a profile. `name` is a job's name, perhaps with "#"
- * and a key, or an image. */
+/* Builds the input with which route_size_decide() would size the next run of a profile. `name` is a
+ * job's name, perhaps with "#" and a value of its profile_key, or an image. */
 static struct route_size_ask ask_next(const struct node *n, struct str name)
 {
     struct table_row_view row;

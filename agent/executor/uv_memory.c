@@ -10,7 +10,7 @@
 
 enum {
     FOLLOW_MS = 100,
-    WHOLE_EVERY = 10, /* every so many polls, read the details even if the total is unchanged */
+    WHOLE_EVERY = 10, /* every so many polls, read memory.stat even if the total is unchanged */
     LOG_END_BYTES = 16384,
     MIB = 1 << 20,
 };
@@ -148,7 +148,8 @@ void executor_kill_grown(struct node *n, const char *prefix)
             continue;
         }
         if (a->over_quota) {
-            return; /* the previous victim's memory is about to be free */
+            /* an attempt that was killed earlier is about to free its memory: kill no other */
+            return;
         }
         if (above_limit(a) > furthest) {
             furthest = above_limit(a);

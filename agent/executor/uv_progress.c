@@ -56,7 +56,8 @@ void executor_progress_tick(struct node *n)
 
 bool executor_set_progress(struct node *n, struct ulid run, const struct run_progress *progress)
 {
-    enum { REPORT_US = 1000000 }; /* faster updates wait for the next tick */
+    /* an update that comes sooner than this after the last is passed on at the next tick */
+    enum { REPORT_US = 1000000 };
     struct attempt *a = attempt_find(n, run);
 
     if (a == NULL || a->stage != ATTEMPT_RUNNING || a->invocation != NULL) {

@@ -77,8 +77,8 @@ void executor_say(struct query *q, enum peer_says says)
 
 /* ---- note files, which record each remote attempt on disk ---- */
 
-/* A note is the owner's name and a newline, then the original offer, with the payload if it is
- * small. */
+/* Appends the content of the attempt's note, the file from which it is restored after a restart:
+ * the owner's name and a newline, then the owner's offer, with the payload if that is small. */
 static void note_write(const struct attempt *a, struct buf *out)
 {
     AUTO_BUF struct buf offer = BUF_INIT(PEER_MSG_MAX);
@@ -108,8 +108,8 @@ static void note_remove(const struct attempt *a)
 
 /* ---- changes of owner ---- */
 
-/* Transfers the attempt to a new owner with a higher epoch. Returns false if that does not
- * apply. */
+/* Transfers the attempt to `owner`, which has taken its run over. Returns false if there is no such
+ * remote attempt, it was abandoned, or the epoch in `about` is not higher than the attempt's. */
 static bool adopt(struct node *n, const struct peer_about *about, struct str owner)
 {
     struct attempt *a = attempt_match(n, about->id, about->attempt);
@@ -141,8 +141,10 @@ static bool adopt(struct node *n, const struct peer_about *about, struct str own
     return true;
 }
 
-/* The local queue continues an attempt that has reached the launcher; an earlier one is dropped and
- * started again. The store has the run already, so the note is not needed any more. */
+/* Turns a remote attempt into one of the local queue, because this node owns its run now. Returns
+ * true if the attempt continues. One that has not reached the launcher yet is dropped instead, and
+ * the queue starts it again. The attempt's note file is removed: the store has the run's record, so
+ * a restart no longer needs that file. */
 bool executor_take_over(struct node *n, const struct run *run)
 {
     struct attempt *a = attempt_match(n, run->id, run->attempt);
@@ -168,10 +170,10 @@ bool executor_take_over(struct node *n, const struct run *run)
     return true;
 }
 
-/* ---- ends ---- */
+/* ---- ending an attempt ---- */
 
-/* Removes the note before the directory: after a restart, a note without a directory would start
- * the attempt again. */
+/* Frees the attempt and removes its files. Its note file, which records it for a restart, goes
+ * before its directory: a note without a directory would start the attempt again. */
 void remote_attempt_over(struct attempt *a)
 {
     struct node *n = a->node;
@@ -297,8 +299,8 @@ static void on_payload(void *arg, int rc, const char *why)
     due_in(a, (uint64_t)AGAIN_MS << a->tries);
 }
 
-/* This node is often a replica node of the run, too. Then it has the payload already, and links
- * it. */
+/* Hard-links the payload from this node's replica of the run into the spool directory, which saves
+ * fetching it. Returns false if there is no complete copy here. */
 static bool link_copy(const struct attempt *a, const char *id)
 {
     const struct node_dirs *dirs = &a->node->dirs;
@@ -332,7 +334,7 @@ static void go_on(struct attempt *a)
 
 /* ---- offers ---- */
 
-/* The pool job that writes an offer's note. */
+/* The pool job that writes the note file, which records an offered attempt on disk. */
 struct note_job {
     int dir;
     char name[SANDBOX_DIR_CAP];
@@ -352,7 +354,8 @@ static void note_work(void *p)
     job->rc = files_write(job->dir, job->name, job->note.data, job->note.len);
 }
 
-/* If the node closes before this is called, the next start deals with the note. */
+/* Answers the offer once the attempt's note file is written, and goes on to start the attempt. If
+ * the node closes before this is called, the next start finds the file. */
 static void note_done(void *arg)
 {
     struct attempt *a = arg;
@@ -426,7 +429,8 @@ static void offered_again(struct attempt *a, struct query *q, const struct run *
         if (!attempt_is_own(a)) {
             remote_attempt_let_go(a);
         }
-        executor_say(q, PEER_SAYS_BUSY); /* until the old attempt is gone */
+        /* the owner must offer again when the old attempt is gone */
+        executor_say(q, PEER_SAYS_BUSY);
     } else {
         executor_say(q, PEER_SAYS_STALE);
     }
@@ -457,7 +461,8 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
     if (!allowed(n, &o->run)) {
         return PEER_SAYS_IMPOSSIBLE;
     }
-    /* After a stall of this process, the owner may have given up on this offer already. */
+    /* Refuse if this process has just been stalled for seconds: the owner may have given up on this
+     * offer already. */
     if (roster_has_stalled(n) || n->executor->remote_attempts >= REMOTE_ATTEMPTS_MAX ||
         job_store_is_full(n->store) || is_own(n, &o->run)) {
         return PEER_SAYS_BUSY;
@@ -608,8 +613,8 @@ static void load_one(void *arg, const char *name, struct str text)
     if (!str_split(&text, '\n', &owner) || owner.n == 0 ||
         str_copy(from, sizeof from, owner) != 0 || base_is_self(n, owner) ||
         peer_offer_parse(text, &o, &e) != 0) {
-        /* A crash truncated the note before the offer was accepted, or this node owns the run
-         * now. */
+        /* Remove a note file that cannot be used: a crash truncated it before the offer was
+         * accepted, or this node owns the run now. */
         files_remove(n->dirs.remote_attempts, name);
         return;
     }
@@ -677,8 +682,8 @@ void remote_attempts_tick(struct node *n)
     }
 }
 
-/* When an owner comes back, report to it at once. Running attempts are reported again too, because
- * the owner may have replaced them. */
+/* When a member comes back, schedules an immediate report of the attempts that it owns. Running
+ * attempts are reported again too, because the owner may have replaced them. */
 void remote_attempts_member(struct node *n, const struct member_news *news)
 {
     LIST_EACH (pos, &n->executor->attempts) {

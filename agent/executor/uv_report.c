@@ -82,7 +82,8 @@ void report_started(struct attempt *a)
     }
 }
 
-/* The response is ignored. If the request failed, the progress is read and sent again. */
+/* Called when a progress report has been sent; the response is ignored. If the request failed,
+ * clears the progress's time, so that it is read and sent again. */
 static void on_progress_reported(void *arg, const struct peer_call_end *end)
 {
     struct attempt *a = arg;
@@ -119,8 +120,8 @@ static void gather_release(void *p)
     }
 }
 
-/* Reads only what this attempt wrote: a replica on this node may hold another owner's attempt with
- * the same number. */
+/* Reads the attempt's small output files, on a pool thread. It opens only what this attempt wrote:
+ * a replica on this node may hold another owner's attempt with the same number. */
 static void gather_work(void *p)
 {
     struct gather_job *job = p;
@@ -135,7 +136,8 @@ static void gather_work(void *p)
     sandbox_output_free(o);
 }
 
-/* Gathers the output without a pool job. Returns false if the output is not in memory. */
+/* Reads the attempt's small output files into a->report without a pool job. Returns false if the
+ * output is not in memory. */
 static bool gather_now(struct attempt *a)
 {
     struct sandbox_output *o = NULL;
@@ -183,7 +185,9 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
 
     a->put = NULL;
     if (rc == 0 && (status == 200 || status == 409)) {
-        a->report.sent[a->report.putting] = true; /* 409: unwanted; the `end` response says why */
+        /* 409 means that the owner does not want the file. Go on: its response to the final report
+         * says why. */
+        a->report.sent[a->report.putting] = true;
         report_end(a);
     } else {
         again(a, rc != 0 && why != NULL ? why : "it was refused");
@@ -201,7 +205,8 @@ static void put_file(struct attempt *a, size_t i)
 
     sandbox_dir_name(a->run.id, a->run.attempt, dir);
     int fd = files_output_open(executor_dir_of(&n->dirs, dir), dir, files_output_names[i], &bytes);
-    if (fd == -ENOENT) { /* it was removed with a replica of the run: report without it */
+    /* the file was removed together with this node's replica of the run: report without it */
+    if (fd == -ENOENT) {
         a->report.sent[i] = true;
         a->due_ms = 1;
         return;

@@ -15,7 +15,8 @@ static const char *job_label(const struct attempt *a)
     return a->run.job[0] != '\0' ? a->run.job : "(one-off)";
 }
 
-/* For an adopted attempt, the previous agent process has already counted the use so far. */
+/* Starts counting the attempt's resource use in the metrics. If it began before a restart
+ * (`adopted`), its use so far is skipped: the previous agent process has counted that. */
 void executor_used_begin(struct attempt *a, bool adopted)
 {
     struct telemetry_reading now;
@@ -73,7 +74,8 @@ void executor_metrics(struct node *n, struct buf *out)
                 .job = job_label(a),
                 .now = a->meter.last,
                 .processes = processes,
-                .idle_processes = 1, /* the slot's spawner */
+                /* the spawner, the helper process that stays in the sandbox's cgroup */
+                .idle_processes = 1,
                 .mem_peak_bytes = a->meter.mem_peak,
                 .mem_limit_bytes = a->run.limits.memory_bytes,
                 .start_wall_us = a->meter.start_wall_us,

@@ -74,7 +74,7 @@ static void count_refusal(const struct listener *l)
     }
 }
 
-/* The peer of a socket that is closed after this gets a reset, not an orderly end. */
+/* Makes a later close() of the socket send a TCP reset, not an orderly end. */
 static void reset_on_close(int fd)
 {
     const struct linger none = { .l_onoff = 1, .l_linger = 0 };
@@ -185,7 +185,8 @@ static bool side_start(struct relay *r, struct side *side, int fd)
     return fd >= 0 && scope_poll_start(scope_of(r), &side->poll, fd, relay_step, r) == 0;
 }
 
-/* Looks the service up for each connection, so that a reload can remove or move it. */
+/* Starts relaying an accepted connection to its service, or resets it. The service is looked up for
+ * each connection, so that a reload of the settings can remove or move it. */
 static void relay_start(struct listener *l, int accepted)
 {
     struct executor_services *x = l->services;
@@ -218,7 +219,8 @@ static void listen_again(void *arg)
     scope_poll_want(&((struct listener *)arg)->poll, true, false);
 }
 
-/* EINVAL: the launcher has shut the socket down, because the sandbox has ended. */
+/* Accepts one connection. After an error it retries later, except for EINVAL: then the launcher has
+ * shut the socket down, because the sandbox has ended. */
 static void on_connection(void *arg)
 {
     struct listener *l = arg;

@@ -21,7 +21,8 @@ struct table_db;
 /* What the database records about this node before its restart. */
 struct table_db_incarnation {
     int64_t alive_ms; /* Unix time when the node was last in sync with the cluster; 0: never */
-    /* When the file was created; if alive_ms is set, when the cluster's table was. 0: long ago */
+    /* Unix time when table.db was created; if alive_ms is set, when the cluster's table was. 0:
+     * unknown, which counts as long ago. */
     int64_t created_ms;
     bool alone;         /* the node was the only member at alive_ms */
     bool has_documents; /* see table_has_documents(); never cleared once written */

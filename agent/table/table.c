@@ -266,7 +266,8 @@ static void on_message(struct table *t, struct str name, struct str bytes)
     struct cur body;
     enum table_part part;
     uint64_t progress = t->progress;
-    uint64_t created_ms = 0; /* release 0.3.0 does not send it */
+    /* stays 0 if the sender is release 0.3.0, which has no TABLE_PART_CREATED */
+    uint64_t created_ms = 0;
     bool had_delta = false;
 
     t->counters.received_messages++;
@@ -291,8 +292,9 @@ static void on_message(struct table *t, struct str name, struct str bytes)
             table_confirm_heard(t, from);
             break;
         case TABLE_PART_BUCKETS:
-            /* Continue a cut delta only if it brought something new; otherwise this would never
-             * end. */
+            /* Buckets after a delta mean that the delta was cut short, and invite us to fetch the
+             * rest. Do so only if the delta brought something new; otherwise the exchange would
+             * never end. */
             if (!had_delta || t->progress != progress) {
                 table_on_buckets(t, from, &body, bytes.n <= TABLE_DIRECT_MAX);
             }

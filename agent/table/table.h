@@ -59,11 +59,12 @@ enum table_type {
     TABLE_HISTORY = 17,   /* cluster-owned: what each node did, day by day */
     TABLE_FIRED = 18,     /* cluster-owned: the last run of each trigger */
     TABLE_QUOTA = 19,     /* cluster-owned: joint limits of the jobs with a prefix */
-    TABLE_QUOTA_USE = 20, /* node-owned: its runs' use of each quota; changes all the time */
-    TABLE_IRON = 21,      /* cluster-owned: schedules created through IronWorker's API (/2) */
+    /* node-owned: how much of each quota the node's runs use; changes all the time */
+    TABLE_QUOTA_USE = 20,
+    TABLE_IRON = 21,   /* cluster-owned: schedules created through IronWorker's API (/2) */
     TABLE_TAG = 22,    /* cluster-owned: the digest that a tag names, or when the tag was deleted */
     TABLE_ROSTER = 23, /* cluster-owned: the nodes that belong to the cluster */
-    TABLE_HELD = 24,   /* node-owned: which of the cluster's kept images the node has */
+    TABLE_HELD = 24, /* node-owned: which of the images that the cluster stores are on this node */
 };
 
 enum {
@@ -74,8 +75,8 @@ enum {
     TABLE_MESSAGE_MAX = 1 << 20, /* bytes of a message at most; longer ones are refused */
     TABLE_PEERS_MAX = 4096,      /* most members */
     TABLE_STREAMS_MAX = 65536,
-    TABLE_CONFIRM_MS = 2000,   /* how long a confirmation round waits for a member */
-    TABLE_CONFIRM_WINDOW = 64, /* members that a round queries at the same time */
+    TABLE_CONFIRM_MS = 2000,   /* how long a write waits for a member to acknowledge it */
+    TABLE_CONFIRM_WINDOW = 64, /* members that are asked to acknowledge at the same time */
 };
 
 enum table_ownership { TABLE_OF_NODE, TABLE_OF_CLUSTER, TABLE_PER_ORIGIN };
@@ -84,7 +85,7 @@ enum table_ownership { TABLE_OF_NODE, TABLE_OF_CLUSTER, TABLE_PER_ORIGIN };
 struct table_type_info {
     const char *name; /* for example "job" */
     enum table_ownership ownership;
-    bool is_volatile;   /* changes all the time: reconciled after everything else */
+    bool is_volatile;   /* changes all the time: exchanged with members after all other types */
     bool is_private;    /* values are never shown (GET /v1/table) */
     bool is_confirmed;  /* written by users: the write completes when the members have the row */
     uint32_t value_max; /* bytes of one value */
@@ -111,12 +112,14 @@ unsigned table_type_of(struct str name);
 struct table_config {
     struct str name; /* this node's name; copied */
     uint32_t node_id;
-    uint64_t epoch;   /* boot id: greater than at every earlier start. Unix time in microseconds */
-    uint64_t entropy; /* from the kernel: makes the ids of this node's streams unique */
-    uint64_t seed;    /* seeds the random choice of gossip partners */
+    /* Identifies this start of the node: Unix time in microseconds, greater than at every earlier
+     * start. */
+    uint64_t epoch;
+    uint64_t entropy;          /* from the kernel: makes the ids of this node's streams unique */
+    uint64_t seed;             /* seeds the random choice of gossip partners */
     uint64_t hash_k0, hash_k1; /* keys of the index's hash function, from the kernel */
-    bool persist;              /* the caller carries out PERSIST effects; false: there is no disk */
-    bool is_new;               /* the disk has never been in sync with the cluster */
+    bool persist; /* true: the caller stores rows (TABLE_FX_PERSIST); false: there is no disk */
+    bool is_new;  /* the disk has never been in sync with the cluster */
     uint64_t tombstone_ms; /* Lifetime of a tombstone; must exceed any node's absence. 0: 7 days. */
     uint64_t skew_max_ms;  /* Writes dated further in the future are not accepted yet. 0: 60,000. */
     uint64_t absent_ms;    /* how long this node was down; UINT64_MAX: unknown */
@@ -182,7 +185,7 @@ enum table_effect_type {
     TABLE_FX_SEND, /* send `bytes` to `peer`: over a connection if `reliable`, else as a datagram */
     TABLE_FX_PERSIST, /* write or remove `record` on disk, in the order of the effects */
     TABLE_FX_CHANGED, /* a row was added, changed or removed; `row` or `old` may be absent */
-    TABLE_FX_LATE,    /* `peer` missed a confirmation deadline; rounds stop waiting for it */
+    TABLE_FX_LATE, /* `peer` did not acknowledge a write in time; later writes do not wait for it */
 };
 
 /* The disk holds streams and rows. It is valid after any prefix of the sequence of PERSIST
@@ -193,7 +196,7 @@ struct table_record {
     enum table_record_op op;
     uint64_t stream;   /* the stream's id, for streams and rows */
     uint64_t version;  /* STREAM_PUT: the stream is known up to here; ROW_PUT: the row's version */
-    unsigned kind;     /* STREAM_PUT */
+    unsigned kind;     /* STREAM_PUT: the stream's TABLE_KIND_… bits */
     bool own;          /* STREAM_PUT: this node writes the stream */
     struct str writer; /* STREAM_PUT: the node's name */
     unsigned type;     /* ROW_PUT, ROW_DROP; type, owner and key identify the row */
@@ -209,7 +212,9 @@ struct table_effect {
     struct str peer; /* SEND */
     struct str bytes;
     bool reliable;
-    bool is_ack; /* SEND: hold it back until all earlier effects are durable and applied */
+    /* SEND: the message acknowledges a peer's write. The caller must hold it back until all earlier
+     * effects are durable and applied. */
+    bool is_ack;
     struct table_record record; /* PERSIST */
     bool has_row, has_old;      /* CHANGED */
     struct table_row_view row;  /* absent if the row was removed; `old` then identifies it */
@@ -241,14 +246,16 @@ int table_put_node(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned t
 /* Writes a cluster-owned row. It is not published before it is durable (TABLE_EV_PERSISTED). */
 int table_put(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, struct str key,
               struct str value, struct table_effects *fx, struct err *e);
-/* Like table_put(), for a new encoding of the same value. The row is dated just after the row that
- * it replaces, so any write that this node has not seen yet wins over it. */
+/* Like table_put(), but for storing a row's existing content in a new encoding. The row is dated
+ * just after the row that it replaces, so any write that this node has not seen yet wins over it.
+ */
 int table_put_again(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type,
                     struct str key, struct str value, struct table_effects *fx, struct err *e);
 /* Deletes a cluster-owned row, or one of this node's own rows. -ENOENT: no such row. */
 int table_delete(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, struct str key,
                  struct table_effects *fx, struct err *e);
-/* Publishes the values that still wait for their interval. Call it before a clean shutdown. */
+/* Publishes at once the values that their type's interval_ms still holds back. Call it before a
+ * clean shutdown. */
 int table_flush(struct table *t, uint64_t now_ms, int64_t wall_ms, struct table_effects *fx);
 
 /* --- loading --- */
@@ -265,7 +272,8 @@ enum table_event_type {
     TABLE_EV_MESSAGE,   /* `bytes` arrived from `peer` */
     TABLE_EV_PERSISTED, /* all effects up to persist_seq are durable */
     TABLE_EV_CONFIRM,   /* start a round in which members acknowledge this node's durable writes */
-    TABLE_EV_CATCH_UP,  /* ask a few members if this node missed a write before away_until_ms */
+    /* ask a few members whether this node missed a write while it was down or stalled */
+    TABLE_EV_CATCH_UP,
 };
 
 enum table_member { TABLE_MEMBER_UP, TABLE_MEMBER_DOWN, TABLE_MEMBER_REAPED };
@@ -276,21 +284,25 @@ struct table_event {
     int64_t wall_ms; /* Unix time */
     struct str peer; /* MEMBER, MESSAGE: the member's name */
     enum table_member member;
-    bool speaks; /* MEMBER: it announces the table's protocol, so messages are exchanged with it */
+    /* MEMBER: the peer supports the table's protocol; if false, no messages are exchanged with it
+     */
+    bool speaks;
     struct str bytes;
     uint64_t persist_seq;
-    uint64_t away_until_ms; /* CATCH_UP: when the absence ended, on now_ms's clock; above 0 */
+    /* CATCH_UP: when this node's downtime or stall ended, on now_ms's clock; above 0 */
+    uint64_t away_until_ms;
 };
 
 void table_step(struct table *t, const struct table_event *ev, struct table_effects *fx);
-/* Returns true while the confirmation round waits for a member. No other round may begin
- * meanwhile. */
+/* Returns true while the confirmation round that TABLE_EV_CONFIRM started still waits for a
+ * member's acknowledgement. No other round may begin meanwhile. */
 bool table_is_confirming(const struct table *t);
-/* Returns true if this live member missed a round's deadline and has acknowledged no round
- * since. */
+/* Returns true if this live member failed to acknowledge a write of this node in time, and has
+ * acknowledged none since. */
 bool table_is_late(const struct table *t, struct str member);
-/* Returns the latest away_until_ms after which enough members had the same documents, quotas and
- * pauses as this node, or 0. Repeat TABLE_EV_CATCH_UP until this returns its away_until_ms. */
+/* Reports the outcome of TABLE_EV_CATCH_UP: returns the latest away_until_ms after which enough
+ * members had the same job documents, quotas and pauses as this node, or 0. Repeat the event until
+ * this returns the event's away_until_ms. */
 uint64_t table_caught_up_ms(const struct table *t);
 /* Returns how far this machine's clock is behind the majority of the members (negative: ahead), or
  * 0 if the difference is within skew_max_ms. The table uses the majority's time. */
@@ -301,8 +313,10 @@ uint64_t table_deadline_ms(const struct table *t);
 /* --- statistics and limits --- */
 
 struct table_counters {
-    uint64_t sent_messages, sent_bytes;      /* totals */
-    uint64_t sent_reliable, sent_bulk_bytes; /* of these: messages over connections; bulk bytes */
+    uint64_t sent_messages, sent_bytes; /* totals */
+    /* Parts of the totals: messages sent over connections; bytes that counted against
+     * bulk_bytes_per_s. */
+    uint64_t sent_reliable, sent_bulk_bytes;
     uint64_t received_messages, received_bytes;
     uint64_t rows_received; /* received rows that were new */
     uint64_t rows_known;    /* received rows that were already known */
@@ -311,11 +325,13 @@ struct table_counters {
     uint64_t refused_skew;     /* dated too far ahead */
     uint64_t refused_budget;   /* beyond a type's budget, or memory_max */
     uint64_t refused_gap;      /* rows after a gap in a stream; they are fetched again */
-    uint64_t unconfirmed;      /* rounds that ended without a member's acknowledgement */
+    uint64_t unconfirmed;      /* confirmation rounds that timed out waiting for a member */
     uint64_t compares, compares_equal;
-    uint64_t repairs;       /* streams fetched again because equal versions had different rows */
-    uint64_t streams_begun; /* own streams: the first, and after a restore or a clock set back */
-    uint64_t expired;       /* expired tombstones, and expired profiles of departed nodes */
+    uint64_t repairs; /* streams fetched again because equal versions had different rows */
+    /* Streams that this node has started for its own writes: the first ones, and new ones after its
+     * disk was restored or its clock was set back. */
+    uint64_t streams_begun;
+    uint64_t expired; /* expired tombstones, and expired profiles of departed nodes */
 };
 void table_counters(const struct table *t, struct table_counters *ret);
 
@@ -323,19 +339,21 @@ struct table_sizes {
     size_t rows, tombstones, streams, peers;
     uint64_t bytes; /* memory of the rows, with overhead */
     uint64_t root;  /* hash of the whole table: equal on nodes that are in sync */
-    /* as in table_config; the earliest value among members that were in sync */
+    /* Unix time when the cluster's table began: the earliest table_config.created_ms of this node
+     * and of the members that it was in sync with. */
     uint64_t created_ms;
     /* This node has missed no delete: it was down for no longer than tombstone_ms, or has since
      * synchronized with a member that has missed none. */
     bool settled;
-    bool has_matched; /* since the start, a member had the same stable rows as this node */
+    /* since this process started, some member has had the same non-volatile rows as this node */
+    bool has_matched;
     /* Since when comparisons have found no difference (now_ms's clock), or 0. */
     uint64_t in_step_ms;
     uint64_t equal_ms; /* when a comparison last found no difference, or 0 */
 };
 void table_sizes(const struct table *t, struct table_sizes *ret);
-/* Changes the limits from now on; neither may be 0. Rows that have expired and the check for a long
- * absence at startup are not affected. */
+/* Changes these two fields of table_config from now on; neither may be 0. Rows that have expired
+ * already, and the check for a long absence at startup, are not affected. */
 void table_set_limits(struct table *t, uint64_t tombstone_ms, uint64_t bytes_per_s);
 
 #endif

@@ -42,7 +42,7 @@ static bool stands(const struct table *t, const struct table_stream *s, uint64_t
         return clock >= old->clock;
     }
     if ((s->kind & TABLE_KIND_CLUSTER) == 0) {
-        return true; /* s belongs to a newer incarnation of the owner */
+        return true; /* node-owned: s is from a later start of the node than old's stream */
     }
     return clock != old->clock ? clock > old->clock || table_is_ahead(t, old->clock)
                                : s->id > old->stream->id;
@@ -53,7 +53,8 @@ static bool over_budget(const struct table *t, const struct table_stream *s,
 {
     const struct table_type_info *i = table_limits(r->type);
     uint64_t more = r->key.n + r->value.n;
-    /* Profiles get only half of the memory, to leave space for the rows that are essential. */
+    /* Rows that can be evicted (profiles) get only half of the memory, to leave space for the rows
+     * that are essential. */
     uint64_t most = i->forgets ? t->cfg.memory_max / 2 : t->cfg.memory_max;
 
     if (t->bytes + more + sizeof(struct table_row) > most) {
@@ -66,8 +67,9 @@ static bool over_budget(const struct table *t, const struct table_stream *s,
     return t->types[r->type].bytes + more > 2ULL * i->rows_bytes;
 }
 
-/* After a disk restore, two rows of a stream can have the same version. This picks the same winner
- * on every node, and removes the other row if r wins. Returns false if r loses. */
+/* Checks whether another row of the stream has r's version, which can happen after a disk restore.
+ * If so, picks the same winner on every node, and removes the other row if r wins. Returns false if
+ * r loses, and true if r may be inserted. */
 static bool number_is_free(struct table *t, struct table_stream *s, const struct table_wire_row *r,
                            const struct table_row *old)
 {
@@ -146,8 +148,9 @@ static enum took take_row(struct table *t, struct table_stream *s, const struct 
 
 /* --- finding a section's stream --- */
 
-/* The member sent a stream from before a node's restart. Send it the header of the newer stream s,
- * even if s has no rows yet. */
+/* Sends the member the header of s, even if s has no rows yet, so that it learns that the node
+ * which writes s has restarted. Called when the member has sent a stream from before that restart.
+ */
 static void report_incarnation(struct table *t, struct table_peer *to, const struct table_stream *s)
 {
     AUTO_BUF struct buf body = BUF_INIT(TABLE_DIRECT_MAX);
@@ -193,7 +196,7 @@ static struct table_stream *new_node_stream(struct table *t, struct table_peer *
     struct table_stream *other = p->streams[of ^ TABLE_KIND_VOLATILE];
     if (s != NULL && other != NULL && other->epoch < sec->epoch) {
         p->streams[of ^ TABLE_KIND_VOLATILE] = NULL;
-        table_stream_drop(t, other); /* it is from before the restart, too */
+        table_stream_drop(t, other); /* the peer's other stream is from before its restart, too */
     }
     if (s != NULL) {
         s->epoch = sec->epoch;
@@ -298,15 +301,15 @@ static void settle(struct table *t, struct table_stream *s, const struct table_s
         s->asked_ms = 0;
     }
     if (s->version > known) {
-        table_differs(t); /* members that lack these rows now differ from us */
+        table_differs(t); /* compare more often: some members may still lack these rows */
     }
     if (k->news != 0 && direct && k->newest_ms + TABLE_FRESH_MS > (uint64_t)t->wall_ms) {
         table_hot(t, s, known);
     }
 }
 
-/* Requests the missing rows when a section follows a gap, or belongs to an unknown stream and lacks
- * the writer's name. */
+/* Asks the sender for the stream's missing rows. Called for a section that cannot be applied: it
+ * follows a gap, or it belongs to an unknown stream and lacks the writer's name. */
 static void ask_for(struct table *t, struct table_peer *from, const struct table_section *sec,
                     const struct table_stream *s)
 {
@@ -341,7 +344,9 @@ static void take_section(struct table *t, struct table_peer *from, const struct 
     take_rows(t, s, sec, c, &k);
     settle(t, s, sec, &k, direct);
     if (former != NULL) {
-        table_stream_drop(t, former); /* drop the rows that were not rewritten after the restart */
+        /* `former` is the writer's stream from before its restart: drop the rows that the new
+         * stream has not replaced. */
+        table_stream_drop(t, former);
     }
 }
 

@@ -27,7 +27,8 @@ static uint64_t hash_of_rules(const struct table *t)
     return sum;
 }
 
-/* Returns how many more members have to agree. */
+/* Returns how many more members have to confirm that they have the same jobs, quotas and pauses as
+ * this node. If enough have, records that in caught_up_ms. */
 static size_t count_agreed(struct table *t)
 {
     size_t needed = t->up_len < WITNESSES ? t->up_len : WITNESSES;

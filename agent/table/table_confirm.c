@@ -29,8 +29,8 @@ static void put_mark(struct buf *message, enum table_part part, const struct tab
 
 /* --- the writer --- */
 
-/* Sends a confirm request. It counts as bulk traffic, so that a series of writes does not use up
- * the send rate for load rows and comparisons. */
+/* Asks the peer to acknowledge our writes. The request counts as bulk traffic, so that a series of
+ * writes does not use up the send rate for load rows and comparisons. */
 static void ask(struct table *t, const struct table_peer *p, bool with_rows)
 {
     const struct table_stream *s = table_stream_find(t, t->round.mark.id);
@@ -47,7 +47,8 @@ static void ask(struct table *t, const struct table_peer *p, bool with_rows)
     table_send(t, table_peer_name(p), &message, true);
 }
 
-/* Refills the window once it is half empty. The deadline counts from the last member's request. */
+/* Asks more members for their acknowledgement, up to r->window unanswered requests, once at most
+ * half that many are outstanding. The deadline counts from the request to the last member. */
 static void ask_more(struct table *t)
 {
     struct table_round *r = &t->round;

@@ -68,7 +68,8 @@ static void restream(struct table *t, unsigned kind, bool restamp)
     }
     struct table_row *r;
     while ((r = table_stream_after(old, old->boot_version)) != NULL) {
-        /* Date the row slightly later than the copies that others have from the old stream. */
+        /* Date the row one tick later, so that it wins over the copies that other nodes have from
+         * the old stream. */
         move_row(t, r, s, restamp && table_clock_ms(r->clock) > (uint64_t)t->wall_ms, 1);
     }
     old->version = old->boot_version;
@@ -117,8 +118,9 @@ void table_epoch_jump(struct table *t, uint64_t seen)
     }
 }
 
-/* Returns the latest clock of any row that is not dated in the future, but at least now minus half
- * a tombstone's lifetime. */
+/* Returns the value to which the table's logical clock is reset after it ran ahead: the latest
+ * clock of any row that is not dated in the future, but at least now minus half a tombstone's
+ * lifetime. */
 static uint64_t right_clock(const struct table *t)
 {
     int64_t since_ms = t->wall_ms - (int64_t)(t->cfg.tombstone_ms / 2);
@@ -133,9 +135,9 @@ static uint64_t right_clock(const struct table *t)
     return latest;
 }
 
-/* Handles a clock that was set back and now agrees with a member's. Rows that this node dated in
- * the future get new dates, because no member would accept them yet. The new dates lie in the past,
- * because others may have written the same keys since. */
+/* Gives new dates to the rows that this node dated in the future, because no member would accept
+ * them yet. That is needed when the machine's clock was set back and now agrees with a member's.
+ * The new dates lie in the past, because others may have written the same keys since. */
 void table_check_clock(struct table *t)
 {
     if (!table_is_ahead(t, t->clock)) {
@@ -333,7 +335,8 @@ int table_load(struct table *t, int64_t wall_ms, const struct table_record *reco
 
 /* --- absence --- */
 
-/* Takes doubtful streams out of the map, so that they are fetched as if they were unknown. */
+/* Moves the doubtful streams (loaded after so long an absence that their rows may have been
+ * deleted) from t->streams to t->doubtful, so that they are fetched as if they were unknown. */
 static void set_doubtful_aside(struct table *t)
 {
     struct table_stream *s;
@@ -386,11 +389,12 @@ static void doubt_was_wrong(struct table *t, struct table_stream *s)
         table_hot(t, s, 0);
         return;
     }
-    doubt_was_right(t, s); /* a member sent this stream, and its version wins */
+    doubt_was_right(t, s); /* a member sent this stream: its copy wins, so drop our rows */
 }
 
-/* Drops the doubtful rows if a member has confirmed that the cluster deleted them, and otherwise
- * publishes them again. */
+/* Clears t->stale, and decides about the doubtful rows, which the cluster may have deleted while
+ * this node was down. Drops them if a member has `confirmed` that, and otherwise publishes them
+ * again. */
 static void unstale(struct table *t, bool confirmed)
 {
     if (!t->stale) {
@@ -426,8 +430,9 @@ void table_in_step(struct table *t, uint64_t created_ms)
     }
 }
 
-/* Called when a member reports whether it is stale. If only stale members are heard for
- * ALL_STALE_MS, this node's doubtful rows become valid again. */
+/* Records whether a member is stale, that is, may have missed deletes during a long absence. If
+ * only stale members are heard for ALL_STALE_MS, nobody knows better, and the rows that this node
+ * loaded from its disk become valid again. */
 void table_heard(struct table *t, bool is_stale)
 {
     if (!t->stale) {

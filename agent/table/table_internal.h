@@ -27,27 +27,32 @@
 #include "common/rng.h"
 
 enum {
-    /* A stream's kind: two bits, so four streams per node. */
+    /* A stream is the numbered sequence of one node's writes of one kind. The kind has these two
+     * bits, so each node has four streams. */
     TABLE_KIND_VOLATILE = 1,
     TABLE_KIND_CLUSTER = 2,
     TABLE_KINDS = 4,
-    TABLE_PLANES = 2, /* stable and volatile streams are compared separately, as two planes */
+    /* A plane is a set of streams with its own hashes, which members compare separately. Plane 0
+     * has the stable streams, and plane 1 the volatile ones. */
+    TABLE_PLANES = 2,
     TABLE_BUCKETS = 64,
-    TABLE_FANOUT = 3,            /* members per push */
-    TABLE_PUSH_MS = 200,         /* time between pushes */
-    TABLE_SYNC_MS = 500,         /* time between comparisons while something differs */
-    TABLE_SYNC_IDLE_MS = 5000,   /* time between comparisons when nothing has differed for long */
-    TABLE_ACTIVE_MS = 6000,      /* how long comparisons stay frequent after a difference */
-    TABLE_ASK_MS = 1000,         /* a stream is requested at most once in this time */
-    TABLE_RECENT = 4,            /* recently changed streams listed in each sync message */
-    TABLE_FRESH_MS = 30 * 1000,  /* a received row younger than this is pushed on */
-    TABLE_SWEEP_MS = 5 * 1000,   /* time between scans for expired rows */
+    TABLE_FANOUT = 3,           /* members per push */
+    TABLE_PUSH_MS = 200,        /* time between pushes */
+    TABLE_SYNC_MS = 500,        /* time between comparisons while something differs */
+    TABLE_SYNC_IDLE_MS = 5000,  /* time between comparisons when nothing has differed for long */
+    TABLE_ACTIVE_MS = 6000,     /* how long comparisons stay frequent after a difference */
+    TABLE_ASK_MS = 1000,        /* a stream is requested at most once in this time */
+    TABLE_RECENT = 4,           /* recently changed streams listed in each sync message */
+    TABLE_FRESH_MS = 30 * 1000, /* a received row younger than this is forwarded to other members */
+    TABLE_SWEEP_MS = 5 * 1000,  /* time between scans for expired rows */
     TABLE_EMPTY_MS = 600 * 1000, /* how long a stream without rows is remembered */
     TABLE_REFUSED_MS = 5 * 1000,
     TABLE_FORGET = 8,         /* rows of types with `forgets` live this many tombstone lifetimes */
-    TABLE_REFUSED_LEN = 1024, /* a power of two */
-    TABLE_ODD_TIMES = 3,      /* a stream is fetched again after this many content mismatches … */
-    TABLE_ODD_MS = 10 * 1000, /* … that last at least this long */
+    TABLE_REFUSED_LEN = 1024, /* entries of table.refused; a power of two */
+    /* A stream is fetched again if this many comparisons in a row found the same version but
+     * different rows, and that has lasted for at least TABLE_ODD_MS. */
+    TABLE_ODD_TIMES = 3,
+    TABLE_ODD_MS = 10 * 1000,       /* see TABLE_ODD_TIMES */
     TABLE_REPLY_BYTES = 256 * 1024, /* size of one message to a member that is far behind */
     TABLE_DIGEST_BYTES = 64 * 1024,
     TABLE_ROW_OVERHEAD = 16,                   /* the allocator's overhead per row */
@@ -75,15 +80,20 @@ _Static_assert(sizeof(struct table_row) <= 64, "200,000 of them fit");
 
 struct table_stream {
     uint64_t id;
-    uint64_t version; /* known without a gap up to here; own stream: last version written */
-    /* The version that other nodes see: the last durable one in an own stream, else `version`. */
+    /* This node has received the stream without a gap up to this version. In a stream that this
+     * node writes: the last version written. */
+    uint64_t version;
+    /* The version that is reported to other nodes. In a stream that this node writes it is the last
+     * version that is durable; in other streams it equals `version`. */
     uint64_t report;
-    uint64_t boot_version; /* own stream: the version when this process started */
-    uint64_t epoch;        /* node-owned stream: the owner's epoch */
-    uint64_t content;      /* sum of the hashes of its rows and tombstones */
-    uint64_t held;         /* the part of `content` due to own writes that are not durable yet */
-    uint64_t hashed;       /* this stream's share in the root and bucket hashes; 0: none */
-    struct list rows;      /* ascending versions, tombstones too */
+    /* if this node writes the stream: its version when this process started */
+    uint64_t boot_version;
+    uint64_t epoch;   /* node-owned stream: the owner's epoch */
+    uint64_t content; /* sum of the hashes of its rows and tombstones */
+    uint64_t held;    /* the part of `content` due to own writes that are not durable yet */
+    /* what this stream has XORed into its plane's root and bucket hashes; 0: nothing */
+    uint64_t hashed;
+    struct list rows; /* ascending versions, tombstones too */
     size_t rows_len;
     uint64_t bytes; /* keys and values */
     uint64_t asked_ms, changed_ms, odd_ms;
@@ -105,7 +115,7 @@ struct table_plane {
     struct list buckets[TABLE_BUCKETS];
     struct list hot;
     struct list recent;
-    struct str busy_with; /* the member that we compare with */
+    struct str busy_with; /* the member from which this plane's differences are being fetched */
     char busy_name[TABLE_NAME_MAX];
     uint64_t busy_ms; /* busy_with is valid until this time */
 };
@@ -116,26 +126,29 @@ struct table_entry {
     uint32_t content;
 };
 
-/* The running round of write confirmation, or the last round when none is running. */
+/* A confirmation round, in which the members acknowledge that they have this node's writes.
+ * Describes the running round, or the last one when none is running. */
 struct table_round {
     struct table_entry mark; /* the stream and version that members must acknowledge */
-    uint64_t base;           /* the previous round's version: rows above it are sent along */
+    uint64_t base; /* the previous round's mark.version: rows above it are sent with the request */
     uint64_t repeat_ms, deadline_ms;
     size_t awaited; /* members that have not acknowledged yet */
-    size_t unasked; /* those of them that have not been asked yet */
-    size_t window;  /* how many of them may have a request outstanding */
+    size_t unasked; /* awaited members that have not been asked yet */
+    size_t window;  /* how many awaited members may have an unanswered request */
 };
 
 struct table_peer {
-    struct table_stream *streams[2]; /* its node-owned streams, indexed by TABLE_KIND_VOLATILE */
+    struct table_stream *streams[2]; /* the peer's node-owned streams: [0] stable, [1] volatile */
     size_t up_at;                    /* index in table.up; SIZE_MAX: the peer is down */
     int64_t off_ms;                  /* how far the peer's clock is ahead of ours */
     bool said;                       /* the peer has reported its time, so off_ms is valid */
     struct table_entry ack_due; /* what this peer asked us to acknowledge; version 0: nothing */
-    uint64_t agreed_ms; /* send time of the last catch-up check that this peer agreed with */
-    bool awaited;       /* our round waits for this peer's ack */
-    bool unasked;       /* awaited, but the round's window has had no room for this peer yet */
-    bool late;          /* this peer missed a round's deadline: rounds do not wait for it */
+    /* When we sent the last TABLE_PART_CHECK to which this peer answered that it has the same rows.
+     */
+    uint64_t agreed_ms;
+    bool awaited; /* our confirmation round waits for this peer's ack */
+    bool unasked; /* awaited, but not asked yet because table_round.window was full */
+    bool late; /* this peer did not acknowledge in time: confirmation rounds do not wait for it */
     uint8_t name_len;
     char name[];
 };
@@ -146,12 +159,12 @@ struct table_rows {
     size_t deleted;
     uint64_t bytes; /* keys and values of all rows */
     uint64_t own_bytes;
-    uint64_t oldest; /* no current row has an earlier clock */
+    uint64_t oldest; /* lower bound of the clocks of all rows in v */
 };
 
 /* Rate limit of one row: it holds the value that waits for the row's interval, if there is one. */
 struct table_staged {
-    struct heap_node node; /* key: when the row may next be published */
+    struct heap_node node; /* in table.staged_heap, ordered by when the row may next be published */
     uint64_t since_ms;     /* if `waits`: since when a value has been waiting */
     uint8_t type;
     bool waits;
@@ -166,7 +179,7 @@ struct table_bucket { /* a token bucket of bytes that may be sent */
     int64_t most;
     int64_t left; /* below 0: a debt */
     uint64_t at_ms;
-    uint64_t rest; /* thousandths of a byte */
+    uint64_t rest; /* fraction that the last refill left over, in thousandths of a byte */
 };
 
 struct table_durable { /* an own write that is not durable yet */
@@ -216,27 +229,28 @@ struct table {
     struct {
         uint64_t id, until_ms;
     } refused[TABLE_REFUSED_LEN];
-    uint64_t progress; /* count of received sections that had something new */
+    /* counts the received sections (rows of one stream) that had something new */
+    uint64_t progress;
     uint64_t busy_ms;  /* when publishing traffic was last high */
-    uint64_t empty_ms; /* earliest time when an empty stream can expire */
+    uint64_t empty_ms; /* earliest time when a stream without rows can expire */
     uint64_t next_push_ms, last_push_ms, next_sync_ms, next_sweep_ms;
     uint64_t differ_ms; /* when a difference was last seen */
     uint64_t sync_ms;   /* the current interval between comparisons */
     uint64_t in_step_ms;
     uint64_t equal_ms; /* when a comparison last found no difference */
     uint64_t away_until_ms, caught_up_ms;
-    bool is_rewriting; /* within table_put_again() */
+    bool is_rewriting; /* true while table_put_again() runs */
     bool has_matched;
-    bool begun;        /* loading is over */
+    bool begun;        /* loading from disk is over */
     bool clock_agrees; /* the last member that reported its time agrees with ours */
     bool stale;        /* down for so long that deletes may have been missed */
-    /* Since when only stale members have been heard; UINT64_MAX: a member that is not stale was
-     * heard. */
+    /* Since when all members that we heard from were `stale` too. 0: none was heard yet;
+     * UINT64_MAX: a member that is not stale was heard. */
     uint64_t stale_ms;
 
     struct table_effect *fx;
     size_t fx_len, fx_cap;
-    void **garbage; /* freed at the next step */
+    void **garbage; /* memory that this step's effects may point into; freed at the next step */
     size_t garbage_len, garbage_cap;
     struct table_counters counters;
 };
@@ -279,7 +293,8 @@ static inline bool table_is_ahead(const struct table *t, uint64_t clock)
 }
 
 /* --- table_types.c --- */
-const struct table_type_info *table_limits(unsigned type); /* never NULL */
+/* like table_type_info(), but returns default limits for an unknown type */
+const struct table_type_info *table_limits(unsigned type);
 unsigned table_kind_of(const struct table_type_info *i);
 uint64_t table_stream_budget(unsigned kind);
 
@@ -298,7 +313,7 @@ uint64_t table_row_hash(const struct table_row *r); /* the same on every node */
 void table_row_view(const struct table_row *r, struct table_row_view *ret);
 
 /* --- table_stream.c --- */
-/* Returns the id of a node-owned stream. */
+/* Returns the id of the node-owned stream that the node `name` writes in this epoch. */
 uint64_t table_stream_id(struct str name, uint64_t epoch, unsigned kind);
 struct table_stream *table_stream_find(const struct table *t, uint64_t id);
 /* If the stream is cluster-owned and has no rows, schedules the check for its expiry. */
@@ -309,7 +324,8 @@ struct table_stream *table_stream_new(struct table *t, uint64_t id, unsigned kin
 void table_stream_drop(struct table *t, struct table_stream *s);
 /* Records that the stream changed just now. */
 void table_stream_changed(struct table *t, struct table_stream *s);
-/* Updates the root and bucket hashes after the stream's reported version or content has changed. */
+/* Updates the hashes that members compare (root and bucket of the stream's plane). Call it after
+ * the stream's `report` or content has changed. */
 void table_stream_rehash(struct table *t, struct table_stream *s);
 static inline bool table_stream_listed(const struct table_stream *s)
 {
@@ -320,7 +336,7 @@ void table_row_place(struct table *t, struct table_stream *s, struct table_row *
                      struct table_row *old);
 /* Removes the row from its stream and the index. It stays readable until the next step. */
 void table_row_remove(struct table *t, struct table_row *r);
-/* The first row above the version, or NULL. */
+/* Returns the stream's first row with a version above `version`, or NULL. */
 struct table_row *table_stream_after(const struct table_stream *s, uint64_t version);
 
 /* --- table_wire.c --- */
@@ -338,7 +354,7 @@ enum table_part {
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
-struct table_section { /* the header of one stream's rows in a delta */
+struct table_section { /* in a delta message, the header that precedes one stream's rows */
     unsigned kind;
     bool named;
     uint64_t id, epoch, base, to;
@@ -375,11 +391,13 @@ bool table_next_part(struct cur *c, enum table_part *ret_part, struct cur *ret_b
 void table_put_buckets(struct table *t, struct buf *message, unsigned plane);
 void table_sync_tick(struct table *t);
 void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint64_t created_ms);
-/* direct: the message was one datagram. */
+/* Compares a member's bucket hashes with ours, and answers with the stream versions of the buckets
+ * that differ. direct: the message was one datagram. */
 void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, bool direct);
 void table_on_digest(struct table *t, struct table_peer *from, struct cur *c);
 void table_on_want(struct table *t, struct table_peer *from, struct cur *c);
-/* Requests the rows above each entry's version, except for streams that were requested just now. */
+/* Asks the peer for the rows above each entry's version. Skips streams that were requested within
+ * the last TABLE_ASK_MS. */
 void table_ask(struct table *t, struct table_peer *peer, const struct table_entry *entries,
                size_t n);
 void table_differs(struct table *t);
@@ -391,8 +409,8 @@ void table_take_time(struct table *t, int64_t wall_ms, int64_t passed_ms);
 /* --- table_push.c --- */
 void table_hot(struct table *t, struct table_stream *s, uint64_t base);
 void table_cold(struct table_stream *s);
-/* Writes a section with as many of the newest rows above version `above` as fit in `room` bytes.
- * Returns false if no row was written. */
+/* Appends to b a delta section with as many of the stream's newest rows above version `above` as
+ * fit in `room` bytes. Returns false if no row was written. */
 bool table_put_news(struct buf *b, const struct table_stream *s, uint64_t above, size_t room);
 void table_push_tick(struct table *t);
 struct table_peer *table_partner(struct table *t);
@@ -413,13 +431,15 @@ void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk);
 /* --- table_confirm.c --- */
 void table_confirm_begin(struct table *t);
 void table_confirm_tick(struct table *t);
-/* Stops waiting for the peer in the running round, and clears its `late`. */
+/* Stops waiting for the peer's ack in the running confirmation round, and clears p->late. */
 void table_confirm_release(struct table *t, struct table_peer *p);
-/* Called for each sync message: asks a late peer again, since the peer may have caught up. */
+/* If the peer is marked `late`, asks it for its acknowledgement again, since it may have caught up.
+ * Called for each sync message from the peer. */
 void table_confirm_heard(struct table *t, const struct table_peer *from);
 void table_on_confirm(struct table *t, struct table_peer *from, struct cur *c);
 void table_on_ack(struct table *t, struct table_peer *from, struct cur *c);
-/* Sends the acknowledgement that the member waits for, if the rows are here. */
+/* Sends the acknowledgement that the member has asked for (to->ack_due), if this node has the
+ * member's rows up to that version. */
 void table_acknowledge(struct table *t, struct table_peer *to);
 
 /* --- table_catch_up.c --- */
@@ -448,10 +468,12 @@ void table_staged_free(struct table *t);
 void table_on_persisted(struct table *t, uint64_t seq);
 
 /* --- table_incarnation.c --- */
-/* Stops writing to the own stream of this kind, and treats it like another node's from now on. The
- * rows written since this process started move to a new stream. */
+/* Stops writing to this node's stream of this kind, and treats it like another node's from now on.
+ * The rows written since this process started move to a new stream. Used when members know more of
+ * the stream than we do, because our disk was restored. */
 void table_restream(struct table *t, unsigned kind);
-/* Moves to an epoch above `seen`, which another incarnation of this node has used. */
+/* Raises this node's epoch above `seen`, which another start of this node has used, and moves its
+ * node-owned rows to streams of the new epoch. */
 void table_epoch_jump(struct table *t, uint64_t seen);
 void table_check_clock(struct table *t);
 void table_sweep(struct table *t);
@@ -459,13 +481,14 @@ void table_sweep(struct table *t);
  * types with `forgets` expire. */
 bool table_expired(const struct table *t, unsigned type, unsigned flags, uint64_t clock);
 void table_begin_incarnation(struct table *t); /* ends the loading phase */
-/* Called when a member that is not stale has the same stable rows. Its table began at
- * created_ms. */
+/* Ends this node's `stale` state, and drops or republishes its doubtful rows. Called when a member
+ * that has missed no delete has the same stable rows. That member's table began at created_ms. */
 void table_in_step(struct table *t, uint64_t created_ms);
 void table_heard(struct table *t, bool is_stale);
 
 /* --- table.c --- */
-/* Every call that fills effects begins and ends with these. */
+/* Every public function that fills a table_effects calls table_begin() first, which sets the time
+ * and discards the previous effects, and table_end() last, which fills *fx. */
 void table_begin(struct table *t, uint64_t now_ms, int64_t wall_ms);
 void table_end(struct table *t, struct table_effects *fx);
 bool table_fx_room(struct table *t, size_t n); /* reserves n effects; false: out of memory */

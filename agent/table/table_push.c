@@ -101,7 +101,7 @@ int table_peer_up(struct table *t, struct str name, bool speaks)
         return 0;
     }
     if (p->up_at != SIZE_MAX) {
-        p->late = false; /* it may have been restarted */
+        p->late = false; /* the peer may have been restarted: wait for its acks again */
         return 0;
     }
     if (t->up_len == t->up_cap) {
@@ -113,8 +113,8 @@ int table_peer_up(struct table *t, struct str name, bool speaks)
         t->up = up;
         t->up_cap = cap;
     }
-    /* Insert the peer at a random position, so that it need not wait for a whole round of
-     * partners. */
+    /* Insert the peer at a random position, so that table_partner() may pick it before it has gone
+     * through all the other peers. */
     size_t at = (size_t)rng_below(&t->rng, t->up_len + 1);
     if (at < t->up_len) {
         t->up[t->up_len] = t->up[at];
@@ -156,7 +156,8 @@ void table_peer_reap(struct table *t, struct table_peer *p)
     table_garbage(t, p); /* this step's effects may point to its name */
 }
 
-/* Returns the next gossip partner: each live peer once per round, in a new order each round. */
+/* Returns the next peer to gossip with, or NULL if none is live. Goes through all live peers once,
+ * then shuffles them and starts over. */
 struct table_peer *table_partner(struct table *t)
 {
     if (t->up_len == 0) {
@@ -189,7 +190,7 @@ static unsigned reported_enough(const struct table *t, unsigned kind)
     while (n >> log2 > 1) {
         log2++;
     }
-    return 6 + (log2 * 7 + 9) / 10; /* ln n is 0.7 of log2 n */
+    return 6 + (log2 * 7 + 9) / 10; /* 6 + ln n, where ln n is about 0.7 * log2 n */
 }
 
 /* Returns the interval between publications of a row, chosen so that the cluster's volatile rows
@@ -218,7 +219,8 @@ void table_look_busy(struct table *t)
     }
 }
 
-/* The quiet time grows with the cluster, because other members' rows may still be on their way. */
+/* Returns true if traffic has been low for long enough to publish low-priority rows. That time
+ * grows with the cluster, because other members' rows may still be on their way. */
 bool table_has_spare(struct table *t)
 {
     table_look_busy(t);
@@ -399,7 +401,8 @@ void table_push_tick(struct table *t)
     if (t->small.left > 0) {
         push_plane(t, 0);
     }
-    /* Volatile rows leave half of the token bucket to the stable rows. */
+    /* Push the volatile rows (plane 1) only while the token bucket is over half full, so that the
+     * rest is left for the stable rows. */
     if (t->small.left > t->small.most / 2) {
         push_plane(t, 1);
     }

@@ -3,8 +3,8 @@
 #include "agent/table/table_internal.h"
 #include "common/mem.h"
 
-/* Keys of the hashes that nodes compare, so they are the same everywhere. The hashes only detect
- * differences; authentication is the job of the gossip key. */
+/* Fixed seeds of the hash function, so that all nodes compute the same hashes and can compare them.
+ * The hashes only detect differences; messages are authenticated with the gossip key. */
 static const uint64_t WIRE_K0 = 0x7461626c65207631U;
 static const uint64_t WIRE_K1 = 0x73637574746c6562U;
 

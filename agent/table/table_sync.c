@@ -37,9 +37,10 @@ void table_differs(struct table *t)
     }
 }
 
-/* Comparisons may overdraw the token bucket, which delays pushes: when there are more new rows than
- * the rate allows, comparing is more efficient. The volatile plane may overdraw only half as
- * much. */
+/* Returns true if the send rate allows a comparison of this plane (0: stable, 1: volatile rows).
+ * Comparisons may overdraw the token bucket, which delays pushes: when there are more new rows than
+ * the rate allows, comparing is more efficient. The volatile plane may overdraw only half as much.
+ */
 static bool may_compare(const struct table *t, unsigned plane)
 {
     return t->small.left > (plane == 0 ? -t->small.most : -t->small.most / 2);
@@ -63,8 +64,8 @@ static void put_entry(struct buf *b, const struct table_stream *s)
     (void)buf_add_le32(b, table_stream_reported(s));
 }
 
-/* Adds a digest of the most recently changed streams, so that a member that missed a change
- * requests it at once. */
+/* Appends to the message the ids and versions of the most recently changed stable streams, so that
+ * a member that missed a change requests it at once. */
 static void put_recent(struct table *t, struct buf *message)
 {
     AUTO_BUF struct buf entries = BUF_INIT(256);
@@ -127,8 +128,9 @@ static bool is_near(const struct table *t, int64_t a, int64_t b)
     return (uint64_t)(a > b ? a - b : b - a) <= t->cfg.skew_max_ms;
 }
 
-/* When the machine's clock jumps, the table keeps its previous time until members report theirs,
- * because the clock may have been right before the jump. */
+/* Sets t->wall_ms from the machine's clock. If that clock has jumped, the table keeps to its
+ * previous time until members report theirs, because the clock may have been right before the jump.
+ */
 void table_take_time(struct table *t, int64_t wall_ms, int64_t passed_ms)
 {
     int64_t set = wall_ms - (t->wall_ms - t->off_ms + passed_ms);
@@ -219,8 +221,9 @@ static int by_id(const void *a, const void *b)
     return (x->id > y->id) - (x->id < y->id);
 }
 
-/* Lists refused streams (of non-members, or from before a node's restart) with version 0, so that
- * the member does not send them again each time. */
+/* Appends digest entries with version 0 for the streams that this node refuses (those of
+ * non-members, or from before a node's restart), so that the member does not send them again each
+ * time. `covered` is a bit mask of the buckets to include. Returns the number of entries. */
 static size_t put_refused(const struct table *t, struct buf *b, uint64_t covered)
 {
     size_t n = 0;
@@ -238,8 +241,8 @@ static size_t put_refused(const struct table *t, struct buf *b, uint64_t covered
     return n;
 }
 
-/* Writes the streams of as many of the buckets as fit. Returns a bit mask of the buckets
- * written. */
+/* Appends id, version and hash of each stream in `buckets` (a bit mask), for as many whole buckets
+ * as fit in `room`. Returns a bit mask of the buckets written. */
 static uint64_t put_digest(struct table *t, struct buf *b, unsigned plane, uint64_t buckets,
                            size_t room, size_t *ret_n)
 {
@@ -312,7 +315,8 @@ void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, b
         return;
     }
     table_differs(t);
-    /* Small differences may be fetched from several members at once. */
+    /* Fetch a large difference from only one member at a time, so that nothing is fetched twice.
+     * Small differences may be fetched from several at once. */
     bool much = n > FEW_BUCKETS || !direct;
     if ((with_another && much) || !may_compare(t, plane)) {
         return;
@@ -320,7 +324,8 @@ void table_on_buckets(struct table *t, struct table_peer *from, struct cur *c, b
     memcpy(p->busy_name, from->name, from->name_len);
     p->busy_with = (struct str){ p->busy_name, from->name_len };
     p->busy_ms = t->now_ms + BUSY_MS;
-    /* A large chunk (not a datagram) means that this node is far behind: request bulk again. */
+    /* The last argument asks for a bulk response: always for stable rows, and otherwise if this
+     * message was larger than a datagram, which means that this node is far behind. */
     send_digest(t, from, plane, differ, plane == 0 || !direct);
 }
 
@@ -378,12 +383,15 @@ void table_ask(struct table *t, struct table_peer *peer, const struct table_entr
     table_send(t, table_peer_name(peer), &message, false);
 }
 
-/* Handles equal versions with different rows. That is normal while new rows are in transit. If it
- * persists, the stream is fetched again. */
+/* Handles a stream of which a member has the same version as we do, but different rows. That is
+ * normal while new rows are in transit. If it persists, adds the stream to w, to be fetched again
+ * from its beginning. */
 static void odd(struct table *t, struct table_stream *s, struct wants *w)
 {
     if (s->own && (s->kind & TABLE_KIND_CLUSTER) == 0) {
-        return; /* this node is the only source, so the other nodes fetch the stream */
+        /* These are this node's own node-owned rows, so our copy is right by definition. It is the
+         * member that has to fetch the stream again. */
+        return;
     }
     if (s->odd == 0) {
         s->odd_ms = t->now_ms;
@@ -599,7 +607,8 @@ static size_t read_entries(struct cur *c, enum table_part part, struct table_ent
     return v != NULL ? len : 0;
 }
 
-/* Adds the streams of covered buckets that the member's digest omits: the member lacks them. */
+/* Adds to give_it the streams that the member lacks altogether: those which are in a bucket that
+ * its digest covers, but are not among the digest's entries. */
 static void add_unnamed(struct table *t, unsigned plane, uint64_t covered,
                         const struct table_entry *entries, size_t n, struct wants *give_it)
 {

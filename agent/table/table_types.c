@@ -17,9 +17,11 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_IMAGE] = { .name = "image",
                       .ownership = TABLE_OF_NODE,
                       .value_max = 4 * KIB,
-                      .rows_bytes = 1 * MIB }, /* release 0.3 writes 256 KiB and accepts 8 MiB */
-    /* Limit on rows_bytes: release 0.3 does not know the next two types, and stores and forwards
-     * only 8 MiB of each. */
+                      /* Nodes of release 0.3 write at most 256 KiB of these rows, and accept 8 MiB
+                       * from others. */
+                      .rows_bytes = 1 * MIB },
+    /* Keep rows_bytes of the next two types within 8 MiB: nodes of release 0.3 do not know them,
+     * and store and forward only that much of each. */
     [TABLE_TAG] = { .name = "tag",
                     .ownership = TABLE_OF_CLUSTER,
                     .is_confirmed = true,
@@ -55,14 +57,16 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                          .ownership = TABLE_OF_CLUSTER,
                          .is_confirmed = true,
                          .value_max = 1 * KIB,
-                         .rows_bytes = 8 * MIB }, /* release 0.1 writes 4 MiB and accepts 8 */
+                         /* Nodes of release 0.1 write at most 4 MiB of these rows, and accept 8 MiB
+                          * from others. */
+                         .rows_bytes = 8 * MIB },
     [TABLE_PAUSE] = { .name = "pause",
                       .ownership = TABLE_OF_CLUSTER,
                       .is_confirmed = true,
                       .value_max = 256,
                       .rows_bytes = 1 * MIB },
-    /* Limit on rows_bytes: release 0.2 does not know the next three types, and accepts no more of
-     * each. */
+    /* Do not raise rows_bytes of the next three types: nodes of release 0.2 do not know them, and
+     * would not accept more of each. */
     [TABLE_HISTORY] = { .name = "history",
                         .ownership = TABLE_OF_CLUSTER,
                         .value_max = 8 * KIB,
@@ -93,7 +97,8 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                      .is_private = true,
                      .value_max = 160 * KIB,
                      .rows_bytes = 32 * MIB },
-    /* Limit on rows_bytes: releases before 0.2 allow 8 MiB for all rows of an unknown type. */
+    /* Keep rows_bytes small: releases before 0.2 do not know this type, and allow 8 MiB for all
+     * rows of an unknown type together. */
     [TABLE_RUNS] = { .name = "runs",
                      .ownership = TABLE_OF_NODE,
                      .is_volatile = true,

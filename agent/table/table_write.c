@@ -6,8 +6,9 @@
 
 enum {
     CLOCK_COUNT_BITS = 16,
-    YIELD_MS = 300,       /* time between checks whether a low-priority row may be published */
-    YIELD_SPREAD_MS = 10, /* random delay of the first such check, per member */
+    YIELD_MS = 300, /* time between checks whether a low-priority row may be published */
+    /* that check first comes after a random delay of up to this much per member */
+    YIELD_SPREAD_MS = 10,
 };
 
 /* --- the clock --- */
@@ -43,7 +44,8 @@ int table_own_nodes(struct table *t)
     return 0;
 }
 
-/* This node's cluster-owned streams are created at their first write. */
+/* Returns this node's stream of the kind, or NULL if out of memory. Its cluster-owned streams are
+ * created here, at their first write. */
 struct table_stream *table_own_stream(struct table *t, unsigned kind)
 {
     if (t->own[kind] == NULL && table_fx_room(t, 4)) {
@@ -59,7 +61,8 @@ struct table_stream *table_own_stream(struct table *t, unsigned kind)
     return t->own[kind];
 }
 
-/* A write is published at once if there is no disk or its stream is not stored. */
+/* Returns true if a write to the stream must be durable before it is published. That is not so if
+ * there is no disk, or if the stream is node-owned and therefore not stored. */
 static bool waits_for_disk(const struct table *t, const struct table_stream *s)
 {
     return t->cfg.persist && (s->kind & TABLE_KIND_CLUSTER) != 0;
@@ -143,7 +146,9 @@ void table_await_disk(struct table *t, struct table_stream *s, const struct tabl
     }
 }
 
-/* Cannot fail: the caller has reserved all the memory. */
+/* Adds r to this node's stream s in place of `old` (may be NULL), gives it a version and a clock,
+ * and emits the effects. Members get it once it is durable. Cannot fail: the caller has reserved
+ * all the memory. */
 static void publish(struct table *t, struct table_stream *s, struct table_row *r,
                     struct table_row *old)
 {
@@ -246,7 +251,7 @@ void table_renew(struct table *t, const struct table_row *r)
                     NULL);
 }
 
-/* --- values that wait for their interval --- */
+/* --- rate limits: values that wait until their row may be published again --- */
 
 static struct str staged_name(const struct table_staged *g)
 {
@@ -377,7 +382,8 @@ static int staged_set(const struct table *t, struct table_staged *g, struct str 
     return 0;
 }
 
-/* Ends a row's interval: publishes the waiting value, or removes the entry if there is none. */
+/* Called when a row may be published again: publishes the value that has been waiting and starts
+ * the next interval, or removes g if no value waits. A low-priority row may be delayed further. */
 static void staged_due(struct table *t, struct table_staged *g)
 {
     const struct table_type_info *i = table_type_info(g->type);
@@ -460,7 +466,8 @@ static int put_owned(struct table *t, unsigned type, struct str key, struct str 
     uint64_t before = t->own[table_kind_of(i)] != NULL ? t->own[table_kind_of(i)]->version : 0;
     int rc = write_row(t, i, type, key, value, 0, e);
     if (rc == 0 && i->interval_ms != 0 && t->own[table_kind_of(i)]->version != before) {
-        /* Out of memory: the next write just does not wait. */
+        /* Start the row's interval. If memory runs out, the next write is just published without
+         * waiting. */
         (void)staged_begin(t, type, key, wait_of(t, i));
     }
     return rc;

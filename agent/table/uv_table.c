@@ -18,7 +18,8 @@ static int64_t wall_ms(void)
 
 static void begin_batch(struct table_shell *s);
 
-/* One transaction. Its records are the first entries of `kept`, which stay unchanged meanwhile. */
+/* One transaction of table.db. Its records are the first entries of table_shell.kept, which stay
+ * unchanged until it ends. */
 struct table_batch {
     struct table_db *db;
     uint64_t seq;
@@ -83,7 +84,7 @@ static void write_later(struct table_shell *s, const struct table_later *l);
  * queue is written in one transaction. */
 static void keep_last_words(struct table_shell *s)
 {
-    struct map said[2]; /* rows, streams */
+    struct map said[2]; /* the records seen so far: [0] of rows, [1] of streams */
 
     for (size_t i = 0; i < ARRAY_LEN(said); i++) {
         map_init(&said[i], SIZE_MAX, sys_random_u64(), sys_random_u64());

@@ -40,8 +40,8 @@ struct table_options {
 /* Opens the database and loads it synchronously (the loop does not run yet). -EPROTONOSUPPORT: a
  * newer version wrote it; -EBADMSG: it is damaged or not a table.db; or another -Exxx. */
 int table_start(const struct table_options *opt, struct table_shell **ret, struct err *e);
-/* Writes the pending records, calls back all waiting writers, and frees the shell. Then on_closed
- * is called from the loop. */
+/* Writes the pending records to disk, calls the done() of all waiting writes, and frees s. Then
+ * on_closed is called from the loop. */
 void table_close(struct table_shell *s, void (*on_closed)(void *arg), void *arg);
 void table_set_send(struct table_shell *s, table_send_fn *send, void *arg);
 
@@ -49,8 +49,8 @@ void table_set_send(struct table_shell *s, table_send_fn *send, void *arg);
 const struct table *table_core(const struct table_shell *s);
 void table_reload(struct table_shell *s, uint64_t tombstone_ms, uint64_t bytes_per_s);
 
-/* A flag that says that table.db has all job documents, so that no other file needs to be read for
- * them. Once set, it becomes durable together with the writes before it. */
+/* Get and set a flag that says that table.db has all job documents, so that no other file needs to
+ * be read for them. Once set, the flag becomes durable together with the writes before it. */
 bool table_has_documents(const struct table_shell *s);
 void table_set_has_documents(struct table_shell *s);
 
@@ -68,7 +68,8 @@ int table_write(struct table_shell *s, unsigned type, struct str key, struct str
                 table_done_fn *done, void *arg, struct err *e);
 int table_remove(struct table_shell *s, unsigned type, struct str key, table_done_fn *done,
                  void *arg, struct err *e);
-/* Calls table_put_again(). Must not be called from a watch callback. */
+/* Stores a cluster-owned row's existing content in a new encoding, without overriding newer writes
+ * of other nodes (see table_put_again()). Must not be called from a watch callback. */
 int table_rewrite(struct table_shell *s, unsigned type, struct str key, struct str value,
                   struct err *e);
 /* Calls done() when all of this node's writes so far are durable and confirmed by the members. If
@@ -87,13 +88,15 @@ typedef void table_watch_fn(void *arg, const struct table_row_view *row,
  * NULL, or a root scope that outlives the table. -ENOBUFS: there are already 32 watches. */
 int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table_watch_fn *fn,
                 void *arg);
-/* A watch that applies a row asynchronously calls these before and after, so that the row is not
- * acknowledged to its writer too early. Such operations must end in the order in which they
- * began. */
+/* A watch callback that acts on a changed row asynchronously calls these before and after that
+ * work, so that the row is not acknowledged to the node that wrote it too early. Such operations
+ * must end in the order in which they began. */
 void table_apply_begin(struct table_shell *s);
 void table_apply_end(struct table_shell *s);
 
-/* Steps the core with TABLE_EV_CATCH_UP. Must not be called from a watch callback. */
+/* Asks a few members whether this node missed a write while it was down or stalled, up to
+ * away_until_ms; table_caught_up_ms() gives the outcome. Must not be called from a watch callback.
+ */
 void table_catch_up(struct table_shell *s, uint64_t away_until_ms);
 
 /* The gossip calls these for membership changes and received messages. */

@@ -1,7 +1,6 @@
-/*
- * The shell's side of confirmed writes: writers wait for a round of the core, and acknowledgements
- * wait until this node has stored and applied what they acknowledge.
- */
+/* Confirmed writes on the event loop. A write of this node waits until the members have
+ * acknowledged it (a round, see table_confirm.c). An acknowledgement from this node waits until it
+ * has stored and applied the rows that it acknowledges. */
 #include "agent/table/uv_table_internal.h"
 #include "common/mem.h"
 
@@ -9,7 +8,8 @@ enum { ACKS_MAX = 1024 };
 
 struct table_ack {
     struct list link;
-    /* the ack is sent when durable_seq and applies_ended reach these */
+    /* The ack is sent when table_shell.durable_seq has reached persist_seq, and
+     * table_shell.applies_ended has reached `applies`. */
     uint64_t persist_seq, applies;
     size_t peer_n, message_n;
     char bytes[]; /* peer, message */
@@ -59,7 +59,7 @@ void table_acks_add(struct table_shell *s, const struct table_effect *fx, uint64
         s->acks_len < ACKS_MAX ? mem_alloc(sizeof *a + fx->peer.n + fx->bytes.n) : NULL;
 
     if (a == NULL) {
-        return; /* the writer asks again, and warns if this node stays silent */
+        return; /* drop the ack: the writing node asks again, and warns if it gets none */
     }
     *a = (struct table_ack){ .persist_seq = persist_seq,
                              .applies = s->applies_begun,

@@ -21,7 +21,7 @@ enum {
     TABLE_LIFE_MS = 60 * 1000, /* how often the database records that this node is alive */
 };
 
-/* A copy of a record, in one allocation. */
+/* A copy of a record that waits to be written to disk, in one allocation. */
 struct table_kept {
     struct list link;
     struct table_record r;
@@ -34,7 +34,7 @@ struct table_waiter { /* a writer that waits for its done() callback */
     struct list link;
     uint64_t seq;
     int status;
-    bool needs_round; /* once the write is durable, wait for a confirmation round */
+    bool needs_round; /* once the write is durable, also wait for the members to acknowledge it */
     table_done_fn *done;
     void *arg;
 };
@@ -82,7 +82,8 @@ struct table_shell {
     struct list kept; /* table_kept records that are not durable yet */
     size_t kept_len;
     uint64_t persist_seq, durable_seq;
-    /* A table_waiter moves through these lists in this order. */
+    /* A table_waiter moves through these lists in this order: it waits for the disk, for the next
+     * confirmation round to begin, for that round to end, and for its done() to be called. */
     struct list waiters, next_round, in_round, answers;
     struct list acks; /* acknowledgements not sent yet, oldest first */
     size_t acks_len;
@@ -102,7 +103,8 @@ struct table_shell {
 void table_shell_step(struct table_shell *s, struct table_event *ev);
 
 /* --- uv_table_confirm.c --- */
-/* Calls back the writers of a finished confirmation round, and begins the next round. */
+/* If the members' acknowledgements are no longer awaited, schedules the done() callbacks of the
+ * writes in that confirmation round, and begins a round for the writes that came since. */
 void table_rounds_run(struct table_shell *s);
 void table_acks_add(struct table_shell *s, const struct table_effect *fx, uint64_t persist_seq);
 /* Sends the acknowledgements that are due, or drops them all if the shell is closing. */

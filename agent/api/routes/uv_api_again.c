@@ -5,7 +5,8 @@
 
 enum { DEBUG_BODY_MAX = 256 * 1024 };
 
-/* Sends the run, with "outdated" if it does not use what a new submit of its job would. */
+/* Sends the run with status 202. It gets a member "outdated" if a new submit of its job would use
+ * another revision or image. */
 static void run_came(void *arg, const struct answer_error *error, const struct run *run,
                      bool replayed)
 {
@@ -30,7 +31,8 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     api_send_json(c, 202, &b);
 }
 
-/* `current` is part of the path, because a node of an earlier release ignores a query here. */
+/* Returns true if the client wants the job's current revision instead of the run's. That is part of
+ * the path, because a node of an earlier release would ignore a query parameter here. */
 static bool wants_current(const struct api_call *c)
 {
     return str_ends(str_of(c->route->pattern), "/current");

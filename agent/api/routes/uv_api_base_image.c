@@ -1,8 +1,9 @@
 /* POST /v1/images/base/{name}: what `agent push --from` needs to put layers on a base image. */
 #include "agent/api/api_internal.h"
 
-/* The base's layers become readable in the caller's repository, so a token with a prefix gets only
- * the images that a tenant may run. Returns false after sending a 403. */
+/* Checks that the caller may use this base image, and returns false after sending a 403. The base's
+ * layers become readable in the caller's repository, so a token with a prefix gets only the images
+ * that a tenant may run. */
 static bool base_allowed(struct api_call *c, const struct image_ref *base)
 {
     const struct api_tenant t = api_tenant_of(c);

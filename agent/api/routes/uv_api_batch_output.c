@@ -16,7 +16,7 @@
 
 enum {
     CHUNK = 64 * 1024,
-    LINE_STREAM_MAX = 1024 * 1024, /* a JSON line has only the URL of a longer stream */
+    LINE_STREAM_MAX = 1024 * 1024, /* for longer output or log, a run's JSON line has only a URL */
     TICK_MS = 1000,
 };
 
@@ -29,7 +29,7 @@ struct wish {
     bool logs; /* JSON lines include the log */
 };
 
-/* The pool job. */
+/* The thread-pool job that reads the output of one run of the batch. */
 struct reading {
     struct node_dirs dirs;
     struct wish wish;
@@ -48,7 +48,7 @@ struct outputs {
     struct reading *job;
     struct ulid batch;
     struct wish wish;
-    uint8_t *marks; /* enum mark, by index */
+    uint8_t *marks; /* an enum mark for each run of the batch */
     uint32_t len, done;
     uint32_t from; /* no run before this index needs to be fetched */
     bool over;     /* the batch has ended */
@@ -304,7 +304,8 @@ static void batch_came(void *arg, const struct answer_error *error, const struct
     if (o->marks == NULL && !begin(o, error, run)) {
         return;
     }
-    /* Poll, because the watch misses runs that another node ended or that were never created. */
+    /* Look at the awaited runs again at each poll of the batch, because the watch misses runs that
+     * another node ended or that were never created. */
     o->over = error == NULL && run_is_ended(run);
     ask_again(o, o->from);
     for (uint32_t i = 0; o->over && i < o->len; i++) {

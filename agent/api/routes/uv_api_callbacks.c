@@ -47,7 +47,8 @@ static void owner_found(void *arg, const struct answer_error *error, struct str 
     }
 }
 
-/* A delivery's id begins with its run's, and the run's owner has the delivery. */
+/* Retries a call-back on the node that has it, which is the owner of its run. The call-back's id
+ * begins with the run's id. */
 void api_callback_retry(struct api_call *c)
 {
     struct ulid run;

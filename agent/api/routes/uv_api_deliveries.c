@@ -36,7 +36,9 @@ static void owner_found(void *arg, const struct answer_error *error, struct str 
     }
 }
 
-/* A delivery to another tenant's job gets the same response as one that does not exist. */
+/* Handles the result of looking a delivery up here: asks another node if it is unknown, and
+ * otherwise sends it (GET) or delivers it again (POST). A delivery to another tenant's job gets the
+ * same response as one that does not exist. */
 static void found(void *arg, const struct answer_error *error, struct str text)
 {
     AUTO_JSON struct json_doc *doc = NULL;

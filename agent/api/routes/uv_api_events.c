@@ -115,7 +115,8 @@ static void feed_stop(struct api_call *c)
     http_res_end(c->req);
 }
 
-/* Sends the gap event: some events after the id `last` are no longer known. */
+/* Sends the event agent.feed.gap, which tells the client that some events after the id `last` are
+ * no longer known. */
 static void feed_gap(struct feed *f, struct str last)
 {
     AUTO_BUF struct buf b = BUF_INIT(4096);

@@ -79,7 +79,8 @@ static void was_read(void *arg)
     }
 }
 
-/* Starts reading. `attempt` is the record of an attempt that has ended. */
+/* Starts reading the attempt's result files on a pool thread, or sends a 404 if it left none.
+ * `attempt` is the record of an attempt that has ended. */
 static void read_begin(struct api_call *c, const struct run *attempt)
 {
     struct reading *r = c->state;

@@ -38,7 +38,8 @@ static void reading_release(void *job)
     trigger_url_response_release(&r->response);
 }
 
-/* On a pool thread, unless the output is in memory. */
+/* Reads the run's whole output and parses it into r->response. Runs on a pool thread, unless the
+ * output is in memory. */
 static void work_read(void *job)
 {
     struct reading *r = job;
@@ -141,7 +142,7 @@ static void on_changed(struct api_call *c, const struct run *run)
 void api_function_url_result(struct api_call *c, const struct run *run, uint64_t wait_ms,
                              struct str hook)
 {
-    const bool may_read = api_reader_admit(c); /* Pool: each prefix has a share. */
+    const bool may_read = api_reader_admit(c); /* Pool: each token prefix gets only its share. */
     struct waiting *v = api_state_new(c, sizeof *v, NULL);
 
     if (v == NULL) {

@@ -25,9 +25,10 @@
 
 enum {
     TAIL_BYTES = 4096,
-    ERROR_MAX = 1024 * 1024, /* a longer handler error is replaced by the record's detail */
+    /* if a handler's error is longer, the response has the run's detail text instead */
+    ERROR_MAX = 1024 * 1024,
     CHUNK = 8192,
-    TICK_MS = 10000, /* poll the run's owner: a watch does not report a failover */
+    TICK_MS = 10000, /* how often to look up the run's owner: a watch does not report a failover */
 };
 
 /* The request's state while it waits for the run to end. */
@@ -58,7 +59,8 @@ static void outcome_release(void *arg)
 
 /* ---- failed runs ---- */
 
-/* May the output of this failed run be an error that its handler reported? */
+/* Returns true if the output of this failed run may be an error that its worker's handler reported.
+ */
 static bool may_have_error(const struct run *run)
 {
     /* An error of the type Agent.Retry counts as exit code 75, any other as 1. */
@@ -66,7 +68,8 @@ static bool may_have_error(const struct run *run)
            (run->exit_code == 1 || run->exit_code == 75);
 }
 
-/* Where Lambda has a name for a failure, callers get that name. */
+/* The errorType and errorMessage for each reason why a run fails. Where Lambda has a name for a
+ * failure, callers get that name. */
 static const struct {
     const char *type;
     const char *message;
@@ -89,8 +92,8 @@ static void failure_write(struct buf *out, const struct run *run, struct str out
     const char *type = failures[run->reason].type;
     struct json_w w;
 
-    /* A worker that died in mid-response leaves the same record, but its output is not valid
-     * JSON. */
+    /* Pass the output on only if it is a JSON object: a worker that died in mid-response leaves the
+     * same exit code, but no valid JSON. */
     if (may_have_error(run) && output.n != 0 &&
         json_parse(output.p, output.n, &limits, &doc, NULL) == 0 &&
         json_root(doc)->type == JSON_OBJECT) {

@@ -127,7 +127,7 @@ static void put_came(void *arg, const struct answer_error *error, const struct j
                      bool created, bool changed)
 {
     struct api_call *c = arg;
-    (void)changed; /* the client sees that from the revision */
+    (void)changed; /* not reported: the client sees from the revision whether the job changed */
     if (error != NULL) {
         api_fail_node(c, error);
         return;

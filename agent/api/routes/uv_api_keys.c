@@ -49,8 +49,8 @@ void api_keyring_send(struct api_call *c)
 
 /* ---- joining ---- */
 
-/* Addresses are hashed into rate buckets. Each bucket allows a burst, and then one attempt a
- * second. */
+/* Counts a join attempt, and returns false if its address has made too many. Addresses are hashed
+ * into rate buckets. Each bucket allows a burst, and then one attempt a second. */
 static bool is_within_rate(struct api_call *c)
 {
     const struct str peer = str_of(http_req_peer(c->req));
@@ -82,8 +82,8 @@ bool api_join_may(struct api_call *c)
             JOIN_BURST);
         return false;
     }
-    /* This node may not have received the token yet. Send a 503, because a 401 would stop the
-     * joining node's retries. */
+    /* A node that is not in sync with its cluster may not have received the join token yet. Send a
+     * 503, because a 401 would stop the joining node's retries. */
     if (roster_doubt(n) != ROSTER_NO_DOUBT || roster_is_catching_up(n) ||
         (cluster_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");

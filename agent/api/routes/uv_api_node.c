@@ -131,8 +131,8 @@ void api_metrics(struct api_call *c)
 
 /* -- nodes -- */
 
-/* A tenant's status is requested from the members: the shared table lacks some per-tenant
- * counts. */
+/* Sends the cluster's status, normally from the shared table. For a tenant it asks the members,
+ * because the table lacks some per-tenant counts. */
 void api_status(struct api_call *c)
 {
     if (c->caller.tenant) {

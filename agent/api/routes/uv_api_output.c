@@ -24,7 +24,7 @@ enum {
     TAIL_MAX = 1000000,
 };
 
-/* What is to be read. */
+/* Which part of a run's output or log the client has asked for. */
 struct selection {
     struct ulid id;
     uint32_t attempt;
@@ -35,7 +35,7 @@ struct selection {
     uint64_t tail; /* lines; UINT64_MAX: all */
 };
 
-/* The pool job. */
+/* The thread-pool job that opens the output and reads it chunk by chunk. */
 struct source {
     struct node_dirs dirs;
     struct selection sel;
@@ -61,8 +61,9 @@ struct follow {
     bool raw;     /* /output (bytes, with ranges) and not /logs (text) */
     bool in_line; /* the last line sent has no newline yet */
     bool run_ended;
-    bool wrote;           /* the record says that this attempt wrote to the selected stream */
-    bool changed;         /* the watch has fired, so its data is newer than runs_get()'s */
+    bool wrote; /* the record says that this attempt wrote to the selected stream */
+    /* the watch has set `latest` and `run_ended`, so runs_get()'s older data is ignored */
+    bool changed;
     struct http_call *up; /* the request to the peer, while it is in flight */
     bool refused;         /* the peer's response is an error, so its body is not relayed */
     uint64_t passed;      /* bytes of this attempt relayed from peers to the client */
@@ -71,7 +72,8 @@ struct follow {
     bool opens;           /* waits for the attempt to have files */
     bool reads;           /* waits for more to read */
     bool blocked;         /* waits for the client to read */
-    bool remote_attempt;  /* the run's owner is reading a remote attempt of this node */
+    /* the client is the run's owner node, which reads an attempt that runs here */
+    bool remote_attempt;
 };
 
 static void source_release(void *job)
@@ -80,7 +82,8 @@ static void source_release(void *job)
     (void)sandbox_output_free(s->out);
 }
 
-/* Called when the server stops. A partial response must not look complete. */
+/* Ends the request when the server stops. A response that has begun is aborted, so that it does not
+ * look complete. */
 static void follow_stop(struct api_call *c)
 {
     if (http_res_started(c->req)) {

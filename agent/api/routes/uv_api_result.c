@@ -16,7 +16,7 @@
 
 enum { CHUNK = 32 * 1024, HELD_MAX = 64 * 1024 };
 
-/* The pool job. */
+/* The thread-pool job that reads the run's output. */
 struct reading {
     struct api_output from;
     bool whole; /* the run had ended before this read began */
@@ -36,7 +36,7 @@ struct result {
     uint64_t until_ms;
     char type[API_TYPE_CAP]; /* the content type; "": guess it from the output */
     bool of_hook;
-    bool begun; /* the job's output type has been looked up */
+    bool begun; /* the job document's output type has been looked up, so reading may begin */
     bool streams;
 };
 
@@ -56,7 +56,9 @@ static void work_read(void *job)
 
     r->rc = r->from.rc;
     while (r->rc == 0 && r->held.len <= HELD_MAX) {
-        char piece[CHUNK]; /* not reserved in `held`: a small response would then map 64 KiB */
+        /* Read into the stack, not into space reserved in `held`: that would map 64 KiB even for a
+         * small response. */
+        char piece[CHUNK];
         size_t n = 0;
         r->rc = sandbox_output_read(r->from.out, SANDBOX_STDOUT, &r->pos, piece, CHUNK, &n, NULL);
         if (r->rc != 0 || n == 0) {
@@ -144,7 +146,7 @@ static void send_record(struct result *r)
     char id[ULID_TEXT_CAP];
 
     api_state_end(r->call);
-    if (r->of_hook) { /* Slack accepts only 200 */
+    if (r->of_hook) { /* a web hook gets 200 and not 202, because Slack accepts only 200 */
         api_send_text(r->call, 200, "application/json", STR("{\"accepted\":true}"));
         return;
     }
@@ -179,7 +181,8 @@ static void was_read(void *arg)
     int rc = job->rc;
     bool room = true;
 
-    /* the attempt failed, and the run is being retried */
+    /* The attempt that we were reading failed, and the run is being retried: start over with the
+     * new attempt, unless part of the old output has been sent. */
     if (job->from.attempt != r->run.attempt) {
         job->from.out = sandbox_output_free(job->from.out);
         job->from.attempt = r->run.attempt;
@@ -213,7 +216,7 @@ static void was_read(void *arg)
         http_res_end(r->call->req);
     } else if (!r->streams && loop_now_ms(r->call->api->loop) >= r->until_ms) {
         send_record(r);
-    } else if (room) { /* otherwise drained() continues */
+    } else if (room) { /* without room, drained() continues when the client has read */
         api_due_set(r->call, !job->at_end || run_is_ended(&r->run) ? 0 : API_POLL_MS, look);
     }
 }

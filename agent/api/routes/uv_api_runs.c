@@ -19,7 +19,8 @@ static void list_came(void *arg, const struct answer_error *error,
         api_fail_node(c, error);
         return;
     }
-    (void)api_query_flag(c->head->query, "counts", &counts, NULL); /* checked before */
+    /* cannot fail: api_runs_filter() has checked it */
+    (void)api_query_flag(c->head->query, "counts", &counts, NULL);
     json_w_begin(&w, &b);
     json_kv_arr(&w, "runs");
     for (size_t i = 0; i < found->n; i++) {
@@ -48,8 +49,8 @@ static void list_came(void *arg, const struct answer_error *error,
     api_send_all(c, &b);
 }
 
-/* Only `label` may be repeated. Other parameters use their first value, since the token's prefix is
- * checked against the first `job`. */
+/* Applies the query parameter `name` to the filter. Only `label` may be repeated. Other parameters
+ * use their first value, since the token's prefix is checked against the first `job`. */
 static int filter_by(struct run_filter *f, struct str query, const char *name, struct err *e)
 {
     char value[RUN_LABELS_CAP];

@@ -21,7 +21,8 @@ struct submit {
     struct api_call *call;
     int64_t wait_s; /* from "Prefer: wait"; -1: absent */
     bool one_off;
-    char *spec; /* the query's `spec`, which makes the body the payload; NULL: absent */
+    /* the job document or overrides in ?spec=; with it the body is the payload. NULL: absent */
+    char *spec;
     bool is_batch;
     enum runs_batch_form form;
     char *rules;        /* the query's `batch` options; NULL: absent */
@@ -31,7 +32,7 @@ struct submit {
     struct str key;               /* the idempotency key; p == NULL: none */
     api_accepted_fn *on_accepted; /* from api_submit_for(); NULL: this file responds */
     uint8_t hash[32];
-    char tenant_key[API_TENANT_KEY_CAP]; /* the stored form of a tenant's key; "": none */
+    char tenant_key[API_TENANT_KEY_CAP]; /* a tenant's idempotency key as it is stored; "": none */
 };
 
 /* -- the response -- */
@@ -132,7 +133,8 @@ int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32])
     return rc;
 }
 
-/* What the request's headers say about the caller's trace and about the payload. */
+/* Reads the caller's trace context, and the payload's type and file name, from the request's
+ * headers. */
 static void cause_read(const struct submit *s, const struct api_payload *p, struct run_cause *ret)
 {
     const struct http1_head *head = s->call->head;
@@ -144,7 +146,7 @@ static void cause_read(const struct submit *s, const struct api_payload *p, stru
         run_trace_read_xray(http1_header(head, "X-Amzn-Trace-Id"), &ret->trace);
     }
     if (s->is_batch || (s->one_off && s->spec == NULL)) {
-        return; /* the body is a list of runs, or a document */
+        return; /* no payload headers: the body is a list of runs, or a job document */
     }
     run_payload_read(http1_header(head, "Content-Type"), http1_header(head, "Content-Disposition"),
                      &ret->payload);
@@ -178,7 +180,8 @@ static void submit_go(struct submit *s, struct str document, const struct api_pa
     memcpy(n.request_hash, hash, sizeof(n.request_hash));
     memcpy(s->hash, hash, sizeof(s->hash));
     if (s->on_accepted != NULL && s->key.p != NULL) {
-        /* Out of memory leaves the plain hash. A repeated call is then refused, not run again. */
+        /* Mix the idempotency key into the stored hash. If memory runs out the plain hash stays,
+         * and a repeated call is then refused, not run again. */
         (void)api_request_keyed(hash, s->key, n.request_hash);
     }
     if (s->is_batch) {
@@ -349,7 +352,8 @@ static void parent_came(void *arg, const struct answer_error *error, const struc
     submit_read(s);
 }
 
-/* Finds the parent run. Agent-Parent is only a hint: an unknown run, or one outside the token's
+/* Finds the run that submits this one, from the sandbox's socket or the Agent-Parent header, and
+ * then reads the body. The header is only a hint: an unknown run, or one outside the token's
  * prefix, is ignored. */
 static void parent_find(struct submit *s)
 {

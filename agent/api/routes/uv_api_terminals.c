@@ -85,7 +85,8 @@ static void finish_if_over(struct api_terminal *t)
     }
 }
 
-/* ECONNRESET says that the job has left input unread; its output comes behind that error. */
+/* Relays the job's output messages to the reader as frames. ECONNRESET is not the end: it only says
+ * that the job has left input unread, and its output can still be read after that error. */
 static void on_output(void *arg)
 {
     struct api_terminal *t = arg;
@@ -118,7 +119,7 @@ static void on_drain(void *arg, struct http_req *req)
     }
 }
 
-/* An empty frame keeps proxies from closing a quiet stream. */
+/* Sends an empty frame at intervals, which keeps proxies from closing a quiet stream. */
 static void heartbeat(struct api_call *c)
 {
     const uint8_t empty[FRAME_HEAD] = { SANDBOX_TERMINAL_STDOUT };
@@ -188,7 +189,8 @@ static bool is_input(struct str m)
                                                    : m.p[0] == SANDBOX_TERMINAL_SIZE && m.n == 5);
 }
 
-/* Input for a job that has ended is dropped. */
+/* Passes the request body to the job as one input message. Input for a job that has ended is
+ * dropped. */
 static void input_came(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
@@ -201,7 +203,8 @@ static void input_came(void *arg, struct http_req *req, int status, struct str b
         api_fail(c, 400, "bad_request",
                  "the body is 'i' and input, 'z' for the end of input, or 'w' and the size");
     } else if (send(t->poll.fd, body.p, body.n, MSG_NOSIGNAL) < 0 && errno == EAGAIN) {
-        /* Pool: the socket's buffer, which is this terminal's alone. */
+        /* Pool: what is full is this terminal's own socket buffer, so no other caller is affected.
+         */
         api_fail(c, 429, "queue_full", "the job has not read its earlier input yet");
     } else {
         api_send_text(c, 204, NULL, STR(""));

@@ -94,7 +94,8 @@ static void request_check(void *arg, struct http_req *req)
 
 static void expiry_fired(void *arg);
 
-/* Tokens expire by the wall clock, which may jump, so the timer never sleeps for long. */
+/* Sets the timer for the next expiry of a token. Tokens expire by the wall clock, which may jump,
+ * so the timer never sleeps for long. */
 static void expiry_wait(struct api *a)
 {
     enum { SLEEP_MAX_MS = 10000 };
@@ -123,7 +124,8 @@ static void expiry_find(struct api *a)
     expiry_wait(a);
 }
 
-/* Finds the next expiry first, so that no token can expire unnoticed between the two steps. */
+/* Ends the open requests whose token is revoked or has expired. It looks for the next expiry before
+ * it does so, so that no token can expire unnoticed between the two steps. */
 static void requests_check(struct api *a)
 {
     if (a->server == NULL) {
@@ -349,7 +351,7 @@ static void create_body(void *arg, struct http_req *req, int status, struct str 
                                : cluster_token_put(c->api->node, str_of(m->token.name),
                                                    str_trim(buf_str(&line)), create_written, c, &e);
     if (rc != 0) {
-        /* Pool: only admins write tokens. */
+        /* Pool: only admins write tokens, so no tenant can use up the space for them. */
         api_fail(c, rc == -ENOBUFS || rc == -ENOSPC || rc == -EDQUOT ? 507 : 503, "table_full",
                  "the cluster's table takes no more tokens: %s", e.text);
     }
@@ -404,7 +406,7 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
     } else if (check_only) {
         restore_written(c, 0);
     } else if (cluster_token_put(c->api->node, name, str_trim(line), restore_written, c, &e) != 0) {
-        /* Pool: only admins write tokens. */
+        /* Pool: only admins write tokens, so no tenant can use up the space for them. */
         api_fail(c, 507, "table_full", "the cluster's table takes no more tokens: %s", e.text);
     }
 }
@@ -428,7 +430,8 @@ void api_token_revoke(struct api_call *c)
         return;
     }
     if (str_eqs(name, http_req_user(c->req))) {
-        http_req_set_credential(c->req, NULL); /* do not end this very request */
+        /* a token revokes itself: unbind this request, so that it still gets its response */
+        http_req_set_credential(c->req, NULL);
     }
     if (token_table_named(c->api->file_tokens, name) != NULL) {
         api_fail(c, 409, "file_token",
@@ -437,7 +440,7 @@ void api_token_revoke(struct api_call *c)
     } else if (token_table_named(c->api->tokens, name) == NULL) {
         api_fail(c, 404, "unknown_token", "no token '%.64s'", c->param);
     } else if (cluster_token_delete(c->api->node, name, revoke_written, c, &e) != 0) {
-        /* Pool: only admins write tokens. */
+        /* Pool: only admins write tokens, so no tenant can use up the space for them. */
         api_fail(c, 503, "table_full", "%s", e.text);
     }
 }

@@ -117,9 +117,9 @@ static struct triggers_hook_call call_of(const struct api_call *c)
     return call;
 }
 
-/* Refuses a GET or a longer path, which only some hooks accept. An unauthorized caller gets the
- * same response as for a hook that does not exist. Returns false, without responding, for a plain
- * POST. */
+/* Sends an error and returns true if the call is not a POST to exactly /v1/hooks/JOB/HOOK. Only
+ * some hooks accept a GET or a longer path, and an unauthorized caller gets the same response as
+ * for a hook that does not exist. Returns false, without responding, for a plain POST. */
 static bool refuse_unusual(struct api_call *c, const struct triggers_hook_call *call)
 {
     if (call->hook.n == 0 || call->path.n != 0) {
@@ -187,8 +187,8 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     if (!event_ok(c, status)) {
         return;
     }
-    /* This is the validation request of Microsoft Graph and SharePoint. It is answered for any
-     * name, so it does not reveal which hooks exist. */
+    /* Echo validationToken, with which Microsoft Graph and SharePoint validate a hook's URL. This
+     * is done for any name, so it does not reveal which hooks exist. */
     if (body.n == 0 && str_eqs(call.method, "POST") && call.path.n == 0 &&
         (echo(c, "validationToken") || echo(c, "validationtoken"))) {
         return;
@@ -213,8 +213,9 @@ void api_hook(struct api_call *c)
     }
 }
 
-/* A GET is either a sender's validation request, or a call of a hook that accepts GET. WebSub and
- * Meta validate with the hook's secret, or one line of it. */
+/* Handles a GET on a hook's URL: either a sender's validation request, or a call of a hook that
+ * accepts GET. WebSub and Meta validate with hub.verify_token, which must be the hook's secret or
+ * one line of it. */
 void api_hook_greet(struct api_call *c)
 {
     const struct triggers_hook_call call = call_of(c);
@@ -226,8 +227,8 @@ void api_hook_greet(struct api_call *c)
     }
     if (!may_ask ||
         http1_query(c->head->query, "hub.challenge", 0, token, sizeof token) == -ENOENT) {
-        /* Dropbox's validation request. Like validationToken, it does not reveal which hooks
-         * exist. */
+        /* Dropbox validates a hook's URL with ?challenge=. That is echoed for any name, so it does
+         * not reveal which hooks exist. */
         if (!may_ask || !echo(c, "challenge")) {
             api_hook(c);
         }
@@ -383,8 +384,10 @@ static bool origin_ok(struct str s)
     return s.n != 0 && s.n <= HOOK_ORIGIN_MAX;
 }
 
-/* Every origin is allowed, because each delivery must carry its own token or signature. So the
- * handshake needs no token, and does not reveal which hooks exist. */
+/* Answers the OPTIONS request with which a CloudEvents sender asks whether it may deliver here;
+ * returns false for other requests. Every origin is allowed, because each delivery must carry its
+ * own token or signature. So the handshake needs no token, and does not reveal which hooks exist.
+ */
 bool api_handshake(struct api_call *c)
 {
     struct str origin = http1_header(c->head, "WebHook-Request-Origin");
@@ -440,8 +443,8 @@ static size_t test_headers_of(const struct http1_head *head,
     return n;
 }
 
-/* "parts" quotes conditions from the job's document, so only a token with the read scope gets
- * it. */
+/* Sends the result of a trigger's test. Its member "parts" quotes conditions from the job's
+ * document, so only a token with the read scope gets that. */
 static void test_came(void *arg, const struct answer_error *error, struct str text)
 {
     struct api_call *c = arg;

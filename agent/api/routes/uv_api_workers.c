@@ -48,7 +48,7 @@ static bool worker_write(struct api_call *c, struct ulid id, struct buf *out)
     return executor_worker_json(c->api->node, id, &w);
 }
 
-/* Does the token's prefix cover the job of this worker? */
+/* Returns true if the token's prefix covers the job of this worker, which is given as JSON. */
 static bool token_sees(const struct api_call *c, struct str worker)
 {
     AUTO_JSON struct json_doc *doc = NULL;

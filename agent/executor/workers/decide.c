@@ -4,9 +4,11 @@
 
 enum {
     SECOND_US = 1000000,
-    LINGER_US = 2 * SECOND_US,   /* how long an outdated pool's worker waits for another run */
-    BEARABLE_US = 5 * SECOND_US, /* runs wait out a pool's pause only if it is this short */
-    LATE_US = 2 * SECOND_US,     /* the longest delay expected of a scheduled run */
+    LINGER_US = 2 * SECOND_US, /* how long an outdated pool's worker waits for another run */
+    /* If a pool may start no worker for longer than this, its waiting runs fail instead of waiting.
+     */
+    BEARABLE_US = 5 * SECOND_US,
+    LATE_US = 2 * SECOND_US, /* the longest delay expected of a scheduled run */
 };
 
 static uint64_t min_of(uint64_t a, uint64_t b)
@@ -91,22 +93,25 @@ static uint64_t wanted_at(const struct worker_pool *p, const struct census *c)
 {
     const uint64_t runs = uncovered(p, c);
 
-    /* Two workers cannot share a device, however long the first takes to ask or to end. */
+    /* A pool with devices starts no second worker, however long the first takes to become ready or
+     * to end: two workers cannot share a device. */
     if (runs == 0 || (p->has_devices && !list_empty(&p->workers))) {
         return UINT64_MAX;
     }
     if (c->starting + c->ready == 0) {
         return 0;
     }
-    /* The first worker shows whether the program starts at all, and what that costs. */
+    /* Start no second worker until the first has shown that the program starts at all, and how long
+     * that takes. */
     if (c->ready == 0 && (p->init_us == 0 || p->failures != 0)) {
         return UINT64_MAX;
     }
     if (p->waiting > c->runs_left || queue_us(p, c, runs) > p->init_us) {
         return 0;
     }
-    /* If no worker has taken or finished a run for an init time, each waiting run gets a worker. If
-     * runs have waited for an init time in total, one more worker starts. */
+    /* init_us is how long a worker takes to start. If no worker has taken or finished a run for
+     * that long, each waiting run gets a worker. If runs have waited that long in total, one more
+     * worker starts. */
     return min_of(c->ready != 0 ? c->moved_us + p->init_us : UINT64_MAX,
                   c->starting == 0 ? p->waiting_since_us + p->init_us : UINT64_MAX);
 }
@@ -198,8 +203,8 @@ static struct usage usage_of(const struct workers *all)
     return u;
 }
 
-/* Returns the idle worker that must end so that the others and `more` fit, or NULL if none must or
- * can. */
+/* Returns the idle worker that must end so that the other workers and a new one of size `more` fit
+ * on the node, or NULL if none must or can. */
 static struct worker *yielder(const struct workers *all, const struct usage *u,
                               struct worker_size more)
 {
@@ -213,7 +218,8 @@ static struct worker *yielder(const struct workers *all, const struct usage *u,
                : NULL;
 }
 
-/* A worker starts ahead of demand only if it fits without displacing another. */
+/* Returns true if another worker of the pool fits without displacing any. Only then does one start
+ * before a run needs it. */
 static bool fits_ahead(const struct worker_pool *p, const struct usage *u)
 {
     const struct workers *all = p->all;
@@ -273,15 +279,17 @@ static bool next_end(struct worker_pool *p, uint64_t now_us, struct worker_effec
             return end(w, reason, ret);
         }
         if (expected_at(p, now_us) <= now_us) {
-            /* Remember this in the worker, because due_us advances before the run arrives. */
+            /* Keep the worker for the scheduled run that is about to come. The time is stored in
+             * the worker, because p->due_us moves on to the next firing before that run arrives. */
             w->keep_until_us = p->due_us + LATE_US;
         }
     }
     return false;
 }
 
-/* Decides whether a worker starts. A waiting run already has its reservation, so idle workers are
- * ended to make space for its worker. */
+/* Returns true, with the effect in *ret, if the pool should start a worker now or an idle worker
+ * must first end to make space for it. A waiting run already has its reservation, so it goes before
+ * idle workers. */
 static bool next_start(struct worker_pool *p, const struct usage *u, uint64_t now_us,
                        struct worker_effect *ret)
 {
@@ -294,7 +302,7 @@ static bool next_start(struct worker_pool *p, const struct usage *u, uint64_t no
     *ret = (struct worker_effect){ .type = WORKER_FX_START, .pool = p };
     if (wanted_at(p, &c) > now_us) {
         const bool ahead = ahead_at(p, &c, now_us) <= now_us && fits_ahead(p, u);
-        p->spare = false; /* the spare starts now, or only when a run needs it */
+        p->spare = false; /* a retired worker is replaced now, or else only when a run needs one */
         return ahead;
     }
     struct worker *yields =

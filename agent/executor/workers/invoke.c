@@ -45,8 +45,8 @@ enum invoke_route invoke_route_of(struct str method, struct str path, struct str
                                      : INVOKE_UNKNOWN;
 }
 
-/* Appends a JSON string in which all but printable ASCII is escaped: Rust's client takes nothing
- * else in a header. */
+/* Appends a JSON string in which all but printable ASCII is escaped: AWS's Lambda client for Rust
+ * accepts nothing else in a header. */
 static void add_ascii_string(struct buf *out, struct str text)
 {
     AUTO_BUF struct buf json = BUF_INIT(SIZE_MAX / 2);
@@ -141,7 +141,8 @@ int invoke_error(struct str body, struct str type, char *detail, size_t cap)
     (void)buf_addstr(&text, str_slice(type, 0, cap));
     (void)buf_adds(&text, type.n != 0 && message.n != 0 ? ": " : "");
     (void)buf_addstr(&text, str_slice(message, 0, cap));
-    for (size_t i = 0; i < text.len; i++) { /* a detail is one line */
+    /* replace control characters: a run's detail must be one line */
+    for (size_t i = 0; i < text.len; i++) {
         text.data[i] = (unsigned char)text.data[i] < ' ' ? ' ' : text.data[i];
     }
     run_set_text(detail, cap,

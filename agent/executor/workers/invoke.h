@@ -25,7 +25,8 @@ enum invoke_route {
     INVOKE_RESPONSE,
     INVOKE_ERROR,
     INVOKE_INIT_ERROR,
-    INVOKE_EXTENSIONS_STARTED, /* the sandbox's own request: SANDBOX_EXTENSIONS_PATH */
+    /* sent by the sandbox's init, with the names of the extensions that it starts */
+    INVOKE_EXTENSIONS_STARTED,
     INVOKE_EXTENSION_REGISTER,
     INVOKE_EXTENSION_NEXT,
     INVOKE_EXTENSION_INIT_ERROR,
@@ -63,8 +64,8 @@ struct invoke_function {
     char region[INVOKE_REGION_CAP];
     char handler[INVOKE_HANDLER_CAP]; /* truncated if it is longer */
 };
-/* The region is AWS_REGION or else AWS_DEFAULT_REGION, looked up first in the job document and then
- * in the image. The default is us-east-1. */
+/* Fills *ret with the handler and the region. The region is AWS_REGION or else AWS_DEFAULT_REGION,
+ * looked up first in the job document and then in the image. The default is us-east-1. */
 void invoke_function_of(const struct job *job, char *const *image_env, size_t image_env_len,
                         const char *handler, struct invoke_function *ret);
 const char *invoke_arn(const struct invoke_function *f, const char *job, char dst[INVOKE_ARN_CAP]);
@@ -77,17 +78,18 @@ struct invoke_lambda_args {
     const struct invoke_function *function;
     const char *handler;   /* for variables: the command's last word */
     uint64_t memory_bytes; /* for variables: the limit of the worker's cgroup */
-    const char *fence;     /* for headers */
-    uint64_t deadline_ms;  /* for headers */
+    const char *fence;     /* for headers: the value of Lambda-Runtime-Invocation-Id */
+    uint64_t deadline_ms;  /* for headers: the run's deadline in Unix time */
 };
 enum invoke_lambda_kind {
     INVOKE_VARIABLE,        /* set unless the image or the document sets it */
     INVOKE_VARIABLE_REGION, /* set unless the document sets it */
     INVOKE_VARIABLE_FIXED,
-    INVOKE_HEADER, /* a header of the response to `next` */
+    INVOKE_HEADER, /* a header of the response to GET …/invocation/next */
 };
-/* A row has exactly one of text, write and why_not. A variable or header with an empty value is
- * omitted. */
+/* One of Lambda's variables or headers. A row has exactly one of `text` (a fixed value), `write`
+ * (computes the value) and `why_not` (why it is not set). A variable or header with an empty value
+ * is omitted. */
 struct invoke_lambda_row {
     const char *name; /* NULL ends the table */
     enum invoke_lambda_kind kind;

@@ -58,8 +58,8 @@ static bool has_parameter(struct str query, struct str name)
     return false;
 }
 
-/* Appends the worker's path and a web hook's query. The path's own parameters cannot be
- * overridden. */
+/* Appends the request target: the job's worker.path, and the query of the web hook that triggered
+ * the run, if any. That query cannot override the path's own parameters. */
 static void add_target(struct buf *out, const struct job *job)
 {
     const struct str path = str_of(job->worker.path);
@@ -121,7 +121,8 @@ static void add_hook_header(struct buf *out, struct str words, struct str value,
     }
 }
 
-/* An event's attributes follow CloudEvents' HTTP binding, 3.1.1 and 3.1.3. */
+/* Appends a header for each of the run's AGENT_, CE_ and HOOK_ variables. The CE_ ones are an
+ * event's attributes, and follow sections 3.1.1 and 3.1.3 of CloudEvents' HTTP binding. */
 static void add_context(struct buf *out, struct str variables, bool has_trace)
 {
     struct str name;
@@ -140,8 +141,9 @@ static void add_context(struct buf *out, struct str variables, bool has_trace)
     }
 }
 
-/* Adds Content-Type and Content-Disposition. The record has no type if it was
- * application/octet-stream, or if an earlier release wrote the record. */
+/* Adds Content-Type and Content-Disposition. The type is derived or guessed if the run's record has
+ * none: that is so if it was application/octet-stream, or if an earlier release wrote the record.
+ */
 static void add_payload_headers(struct buf *out, const struct run *run, const struct job *job,
                                 struct str begin)
 {

@@ -68,7 +68,8 @@ static void w_version(const struct invoke_lambda_args *a, struct buf *out)
     (void)buf_addf(out, "%" PRIu32, a->run->revision);
 }
 
-/* AWS's base images size the heaps of Node.js and Java by this value. */
+/* Writes the memory limit in MiB. AWS's base images size the heaps of Node.js and Java by this
+ * value. */
 static void w_memory(const struct invoke_lambda_args *a, struct buf *out)
 {
     (void)buf_addf(out, "%" PRIu64, a->memory_bytes >> 20);
@@ -145,7 +146,7 @@ static const char no_daemon[] = "no X-Ray daemon runs beside a worker";
 
 const struct invoke_lambda_row invoke_lambda_rows[] = {
     { "AWS_LAMBDA_RUNTIME_API", INVOKE_VARIABLE_FIXED, .write = w_api },
-    /* botocore reads only the second; the JavaScript SDK prefers the first. */
+    /* Set both: botocore reads only AWS_DEFAULT_REGION; the JavaScript SDK prefers AWS_REGION. */
     { "AWS_REGION", INVOKE_VARIABLE_REGION, .write = w_region },
     { "AWS_DEFAULT_REGION", INVOKE_VARIABLE_REGION, .write = w_region },
     { "AWS_LAMBDA_FUNCTION_NAME", INVOKE_VARIABLE, .write = w_name },

@@ -13,8 +13,8 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     char image[DIGEST_TEXT_CAP];
     struct job words = *job;
 
-    /* Leave out the fields that a call may override for one run, and those that other nodes do not
-     * get. */
+    /* Hash the job document without the fields that a call may override for one run, and without
+     * those that are not sent to other nodes. */
     words.context = words.require = (struct job_list){ NULL, 0 };
     words.labels[0] = '\0';
     words.limits.timeout_ms = 0;
@@ -55,7 +55,7 @@ static void lambda_env(const struct spec_input *in, const struct image_strv *arg
         .job = in->job,
         .function = &function,
         .handler = argv->v[argv->n - 1],
-        /* Without `memory` the worker may grow up to the ceiling. */
+        /* If the job has no "memory" field, report the most that the worker may grow to. */
         .memory_bytes = l->memory_learned && in->memory_ceiling_bytes != 0
                             ? in->memory_ceiling_bytes
                             : l->memory_bytes,

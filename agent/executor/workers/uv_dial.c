@@ -28,8 +28,9 @@ enum {
 struct dial {
     struct list link; /* executor_worker.dials */
     struct executor_worker *worker;
-    struct invocation *invocation; /* NULL: it is a probe */
-    int fd;                        /* -1: it waits for a socket */
+    /* NULL: the connection only probes whether the worker's port is open */
+    struct invocation *invocation;
+    int fd; /* -1: it waits for a socket */
     uv_poll_t poll;
     bool connected, paused;
     struct buf request; /* the unsent part of the request head and of a small payload */
@@ -81,7 +82,8 @@ static struct dial *dial_new(struct executor_worker *w, struct invocation *v)
 
 /* ---- failures ---- */
 
-/* Schedules the next probe after a twentieth of the time that the worker has been starting. */
+/* Schedules the next check whether the worker's port is open, after a twentieth of the time that
+ * the worker has been starting. */
 static void probe_later(struct executor_worker *w)
 {
     const uint64_t now = sys_mono_us();
@@ -111,8 +113,9 @@ static void dial_failed(struct dial *d, const char *what, int rc)
     if (!connected) {
         worker_retire(&w->rules, WORKER_LOST);
     }
-    /* The worker never saw the payload, so retry uncharged. But if this was its first run, the
-     * worker may be broken for good, and the run fails. */
+    /* Without a connection the worker never saw the payload, so repeat the run without using up a
+     * retry. But if this was the worker's first run, it may be broken for good, and the run fails.
+     */
     if (!connected && v->reported.number > 1) {
         invocation_lost(v, detail);
     } else {
@@ -197,8 +200,8 @@ static bool has_more(const struct dial *d)
     return d->request.len != 0 || d->payload >= 0;
 }
 
-/* A write error only stops the sending: a server may respond and close before it has read the whole
- * request, and that response counts. */
+/* Sends the next chunk of the request. A write error only stops the sending: a server may respond
+ * and close before it has read the whole request, and that response counts. */
 static void request_send(struct dial *d)
 {
     ssize_t n;
@@ -308,7 +311,8 @@ static void on_door(uv_poll_t *poll, int status, int events)
     if (fd == -EPIPE || fd == -ECONNRESET) {
         (void)uv_poll_stop(poll); /* the launcher will report the worker's end */
     } else if (d == NULL) {
-        fd_close(fd); /* an ended run, or an earlier agent process, asked for it */
+        /* nobody waits for this socket: an ended run, or an earlier agent process, asked for it */
+        fd_close(fd);
     } else if (fd != -EAGAIN) {
         dial_connect(d, fd);
     }

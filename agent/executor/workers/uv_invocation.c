@@ -133,7 +133,9 @@ void invocation_hand(struct invocation *v, struct executor_worker *w)
 {
     struct attempt *a = v->attempt;
 
-    w->rules.busy--; /* the lines now in the pipe predate this run: keep them out of its log */
+    /* The log lines now in the pipe predate this run. Count the run out while they are read, so
+     * that they stay out of its log. */
+    w->rules.busy--;
     executor_worker_read_log(w);
     w->rules.busy++;
     join(v, w, 0);
@@ -174,7 +176,8 @@ static void leave(struct invocation *v, uint64_t took_us)
     }
     if (w->log_floods) {
         executor_worker_resume_log(w);
-    } else if (w->log_paused) { /* the next flush resumes it, so log lines cause no wakeups */
+        /* The next flush resumes polling the log pipe; until then, log lines cause no wakeups. */
+    } else if (w->log_paused) {
         executor_workers_flush_soon(v->node);
     }
     executor_workers_poke(v->node);
@@ -327,7 +330,8 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
     attempt_finish(a, &result);
 }
 
-/* Concurrent runs of a worker split its resource use in proportion to their share of the time. */
+/* If the worker had other runs at the same time, reduces the counters in v->end to this run's part:
+ * concurrent runs split the worker's resource use in proportion to their share of the time. */
 static void share_out(struct invocation *v, const struct executor_worker *w, uint64_t now)
 {
     const uint64_t all = now - v->result.started_mono_us;
@@ -338,9 +342,9 @@ static void share_out(struct invocation *v, const struct executor_worker *w, uin
     }
 }
 
-/* Reports the worker's memory peak for learning only when it has grown, and periodically: thousands
- * of equal values would swamp the profile. A worker retires as full with less than a fifth of its
- * limit free. */
+/* Checks the worker's memory at the end of a run, and retires the worker if less than a fifth of
+ * its limit is free. Reports its peak for learning only when that has grown, and periodically:
+ * thousands of equal values would swamp the job's profile. */
 static void memory_tick(struct invocation *v, struct executor_worker *w)
 {
     const struct telemetry_reading *r = &v->end;
@@ -353,7 +357,7 @@ static void memory_tick(struct invocation *v, struct executor_worker *w)
         v->memory_lesson_bytes = w->peak_bytes * 100 / WORKER_FULL_PERCENT;
     }
     if ((r->has & TELEMETRY_HAS_MEMORY_STAT) == 0) {
-        return; /* a brief reading: the worker has not grown */
+        return; /* memory.stat was not read, which means that the worker has not grown */
     }
     executor_worker_uses(w, resting);
     if (resting >
@@ -424,7 +428,8 @@ void invocation_fail(struct invocation *v, const struct executor_failure *f)
 
 /* ---- timeouts and cancellation ---- */
 
-/* A handler cannot be interrupted, so its worker is ended. The worker's other runs finish first. */
+/* Ends a run that timed out or was cancelled. A handler cannot be interrupted, so its worker is
+ * ended, once the worker's other runs have finished. */
 static void interrupt(struct invocation *v, enum sandbox_reason reason, const char *detail)
 {
     struct executor_worker *w = v->worker;
@@ -462,7 +467,8 @@ void invocation_due(struct invocation *v)
     if (v->stage == INVOCATION_ANSWERED || v->stopped) {
         struct executor_worker *w = v->worker;
         invocation_end(v);
-        /* the worker's `next` may have come while the run waited for the launcher */
+        /* The worker may have asked for its next payload while this run waited for the launcher's
+         * report on its limits. */
         lambda_tick(w);
         return;
     }

@@ -10,8 +10,8 @@
 
 enum { EAGER_BYTES = 64 * 1024, FULL_BYTES = 1024 * 1024 };
 
-/* The only state that the loop and the pool thread share. The lock lets the loop take the pipe
- * back. */
+/* A request to the pool thread to read the worker's log pipe. This is the only state that the loop
+ * and that thread share; the lock lets the loop withdraw the request. */
 struct pull {
     uv_mutex_t lock;
     int pipe; /* -1: nothing is to be read */
@@ -41,7 +41,7 @@ struct journal {
     journal_end_fn *on_end;
     void *arg;
     bool closed;         /* nothing is added any more */
-    struct buf gathered; /* encoded struct sandbox_piece chunks, not written yet */
+    struct buf gathered; /* not written yet: a sequence of encoded struct sandbox_piece */
     struct pull pull;
     struct write_job *job;
     struct sandbox_answer answer;

@@ -15,14 +15,15 @@
 enum { JOURNAL_FLUSH_MS = 20 };
 
 struct journal;
-/* on_room(arg) is called when a full journal has space again, and when a journal_pull() has
- * finished. */
+/* Creates a journal, the buffer for the output and log of one run or worker. on_room(arg) is called
+ * when a full journal has space again, and when a journal_pull() has finished. */
 struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
                             void (*on_room)(void *arg), void *arg);
-/* Forces the journal to write files and not a row: an earlier agent process may have begun the
- * files. */
+/* Forces the journal to write files, and not a row of the store: an earlier agent process may have
+ * begun the files. */
 void journal_use_files(struct journal *j);
-/* Returns true while the journal may still become a row. The caller then postpones the flush. */
+/* Returns true if the journal has written no files and is less than JOURNAL_FLUSH_MS old, so that
+ * it may still become a row of the store. The caller then postpones the flush. */
 bool journal_is_young(const struct journal *j);
 /* Copies the bytes into the journal, even if it is full. */
 void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes);

@@ -15,8 +15,9 @@
 
 enum {
     CONNECTIONS_MAX = HTTP_SERVER_SMALL, /* each extension keeps a connection open */
-    CLEAN_UP_US = 50 * 1000,             /* a run ends this long after its response, or at `next` */
-    INIT_ERROR_US = 1000 * 1000,         /* time for a worker to exit after posting an init error */
+    /* a run ends this long after its response, or when the worker asks for the next payload */
+    CLEAN_UP_US = 50 * 1000,
+    INIT_ERROR_US = 1000 * 1000, /* time for a worker to exit after posting an init error */
     FENCE_CAP = 24,
 };
 
@@ -38,16 +39,16 @@ void lambda_accept(struct http_req *req)
     http_res_send(req, 202, json_type, body, sizeof body - 1);
 }
 
-/* Formats the invocation id, which newer clients send back with their response. It contains the
- * attempt but not the epoch: a worker gets no attempt twice, and a running run's epoch may
- * change. */
+/* Formats the invocation id, which newer Lambda clients send back with their response: the run's
+ * ordinal in this worker, and its attempt number. The run's epoch is left out: a worker gets no
+ * attempt twice, and a failover may change the epoch of a running run. */
 static const char *fence_of(const struct invocation *v, char dst[FENCE_CAP])
 {
     (void)snprintf(dst, FENCE_CAP, "%" PRIu32 ".%" PRIu32, v->reported.number, v->number);
     return dst;
 }
 
-/* ---- next ---- */
+/* ---- GET …/invocation/next: the worker asks for a payload ---- */
 
 static void on_next_done(void *arg, bool aborted)
 {
@@ -60,8 +61,8 @@ static void on_next_done(void *arg, bool aborted)
     }
 }
 
-/* If the worker has asked for the next payload, ends its current run and marks it as open. Returns
- * false if nothing has changed. */
+/* If the worker has asked for the next payload, ends its current run and records whether the worker
+ * can take another. Returns false if nothing has changed. */
 static bool end_and_open(struct executor_worker *w)
 {
     struct invocation *v = invocation_of(w);
@@ -214,8 +215,8 @@ static void on_answer_data(void *arg, struct http_req *req, struct str data)
     }
 }
 
-/* A worker reports an error by posting to the error route, or in the trailers of a streamed
- * response. */
+/* Records the run's outcome from the worker's complete response. A worker reports an error by
+ * posting to the error route, or in the trailers of a streamed response. */
 static void answer_outcome(struct invocation *v, struct http_req *req)
 {
     static const char type_name[] = "Lambda-Runtime-Function-Error-Type";
@@ -352,7 +353,7 @@ static void on_request(void *arg, struct http_req *req)
 
 int lambda_start(struct executor_worker *w, int door)
 {
-    /* A handler may be silent for as long as its run may take. */
+    /* No timeouts on the connection: a handler may be silent for as long as its run may take. */
     const struct http_server_options options = {
         .connections_max = CONNECTIONS_MAX,
         .idle_timeout_ms = UINT_MAX,

@@ -16,7 +16,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-/* Flag bits in addition to INVOKE_ON_…. Workers' note files store them: never renumber. */
+/* Bits of extension.flags, in addition to INVOKE_ON_…. They are stored in the files from which
+ * workers are resumed after a restart: never renumber. */
 enum { SUBSCRIBED = 64, REGISTERED = 128 };
 enum { BODY_MAX = 64 * 1024, EVENT_MAX = 1024, QUEUE_MAX = 16 * EVENT_MAX };
 
@@ -41,7 +42,7 @@ static size_t count_of(const struct executor_worker *w)
     return w->extensions != NULL ? w->extensions->len : 0;
 }
 
-/* Returns NULL if the worker has too many extensions. */
+/* Adds an extension to the worker. Returns NULL if it has too many. */
 static struct extension *extension_add(struct executor_worker *w, struct str name)
 {
     if (w->extensions == NULL) {
@@ -64,8 +65,8 @@ void lambda_extensions_free(struct executor_worker *w)
     w->extensions = mem_free(w->extensions);
 }
 
-/* The identifier is derived from the worker's id, so it stays valid across a restart of the
- * agent. */
+/* Formats the extension's Lambda-Extension-Identifier. It is derived from the worker's id, so it
+ * stays valid across a restart of the agent. */
 static const char *identifier_of(const struct extension *x, char dst[UUID_TEXT_CAP])
 {
     ulid_format_uuid(ulid_plus(x->worker->facts.id, x - x->worker->extensions->v + 1), dst);
@@ -313,7 +314,8 @@ static void on_subscribe(void *arg, struct http_req *req, int status, struct str
     http_res_send(req, 200, "application/json", "\"OK\"", strlen("\"OK\""));
 }
 
-/* The extension is about to exit, which ends the worker. */
+/* Handles an extension's POST to exit/error. The extension is about to exit, which ends the worker,
+ * so the worker gets no more payloads. */
 static void on_exit_error(void *arg, struct http_req *req, int status, struct str body)
 {
     struct executor_worker *w = arg;

@@ -1,4 +1,5 @@
-/* Assigns attempts to the pool for their key, and carries out the effects of workers.h. */
+/* Assigns each attempt to the pool of workers that can take it, and carries out the decisions of
+ * workers.h. */
 #include <errno.h>
 
 #include "agent/executor/spec.h"
@@ -25,8 +26,8 @@ static struct invocation *first_waiting(const struct executor_pool *p)
 
 /* ---- pools ---- */
 
-/* A new pool inherits the start and run times of its job's other pools, and outdates those with an
- * older revision, or with other secrets or another image. */
+/* Sets up a new pool from its job's other pools: it inherits their mean start and run times, and
+ * marks as outdated those with an older revision, or with other secrets or another image. */
 static void pool_follow(struct executor_pool *p)
 {
     LIST_EACH (pos, &workers_of(p->node)->rules.pools) {
@@ -84,7 +85,8 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     if (p->rules.waiting != 0 &&
         (before.memory_bytes > run->limits.memory_bytes ||
          capacity_reserve_of(&before) > capacity_reserve_of(&run->limits))) {
-        p->run.limits = before; /* a run that still waits may need that much */
+        /* keep the larger limits: a run that still waits may need that much memory */
+        p->run.limits = before;
     }
     p->secrets = secrets;
     p->scheduled = p->scheduled || run->trigger == RUN_TRIGGER_SCHEDULE;
@@ -146,8 +148,9 @@ static struct executor_pool *pool_for(const struct attempt *a)
                             str_of(capacity_devices_of(n->executor->capacity, a->run.id)));
 }
 
-/* Memory may be overcommitted for a second, but a device cannot be shared: the run waits until the
- * other worker has gone. */
+/* Returns true if no worker that cannot take the attempt has its devices open. Otherwise retires
+ * those workers, and the run must wait until they have gone: memory may be overcommitted for a
+ * second, but a device cannot be shared. */
 bool attempt_clear_devices(struct attempt *a)
 {
     struct node *n = a->node;
@@ -206,7 +209,9 @@ void attempt_join_pool(struct attempt *a)
     struct executor_pool *p = pool_for(a);
     if (p->failure.result.reason == SANDBOX_OOM &&
         capacity_reserve_of(&a->run.limits) > p->failure.memory_bytes) {
-        p->rules.paused_until_us = 0; /* the last start ran out of memory, and this run has more */
+        /* End the pool's pause: its last worker ran out of memory while starting, and this run has
+         * more. */
+        p->rules.paused_until_us = 0;
     }
     retire_smaller(p, &a->run);
     a->run.usage.devices[0] = '\0';
@@ -218,7 +223,8 @@ void attempt_join_pool(struct attempt *a)
 
 /* ---- carrying out effects ---- */
 
-/* Updates the rules' limits. Workers get the capacity that attempts without a worker leave free. */
+/* Updates the node-wide limits in struct workers. Workers get the memory and disk that attempts
+ * without a worker leave free. */
 static void report_room(struct node *n)
 {
     struct workers *rules = &workers_of(n)->rules;

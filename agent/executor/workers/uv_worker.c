@@ -73,8 +73,9 @@ void executor_worker_read_log(struct executor_worker *w)
     log_read(w, LOG_PIPE_MAX);
 }
 
-/* Log lines normally stay in the pipe until the next flush. There they survive a restart of this
- * process, and a chatty worker causes no wakeups. Only a flood is read as it arrives. */
+/* Called when the log pipe is readable. Normally it only stops polling, and the lines stay in the
+ * pipe until the next flush. There they survive a restart of this process, and a chatty worker
+ * causes no wakeups. Only a flood is read as it arrives. */
 static void on_log(uv_poll_t *poll, int status, int events)
 {
     struct executor_worker *w = CONTAINER_OF(poll, struct executor_worker, log_poll);
@@ -107,7 +108,9 @@ void executor_worker_flush(struct executor_worker *w)
         w->log_floods = w->log_bytes + journal_stop_pulling(j) >= LOG_CHUNK / 2;
         w->log_bytes = 0;
         if (w->log_paused && j != w->journal && !w->log_floods) {
-            journal_pull(j, w->log_fd); /* lose no lines: the run may outlive this process */
+            /* Let the pool thread move the lines straight into the run's file, so that none is lost
+             * if the run outlives this process. */
+            journal_pull(j, w->log_fd);
         } else if (w->log_paused) {
             executor_worker_read_log(w);
             executor_worker_resume_log(w);
@@ -456,7 +459,9 @@ bool executor_worker_started(struct node *n, struct sandbox_started *s)
 {
     struct executor_worker *w = executor_worker_find(n, s->run);
 
-    if (w == NULL || w->started) { /* a worker without a note is stopped like any unknown sandbox */
+    /* A worker from before a restart whose note file is missing is not found here, and is stopped
+     * like any unknown sandbox. */
+    if (w == NULL || w->started) {
         s->log_fd = fd_close(s->log_fd);
         if (w != NULL) {
             s->door_fd = fd_close(s->door_fd);

@@ -1,9 +1,7 @@
-/*
- * A worker's limits other than memory: its disk, its files, /dev/shm and its processes. Only the
- * launcher can see into a sandbox, so it is asked after each failed run, and after each run that
- * gets a whole reading (uv_worker_meter.c). A worker that has reached a limit, or is about to,
- * retires.
- */
+/* A worker's limits other than memory: its disk, its files, /dev/shm and its processes. Only the
+ * launcher can see into a sandbox, so it is asked after each failed run, and after each run for
+ * which all counters were read (uv_worker_meter.c). A worker that has reached a limit, or is about
+ * to, gets no more payloads. */
 #include "agent/executor/workers/uv_workers_internal.h"
 #include "common/sys/sys.h"
 
@@ -63,8 +61,9 @@ void executor_worker_on_fullness(struct node *n, struct ulid id, const struct sa
     LIST_EACH (pos, &w->runs) {
         struct invocation *v = LIST_ITEM(pos, struct invocation, link);
         v->result.hits |= v->due_after_limits_us != 0 ? f->hits : 0;
-        /* Wait for the last response, because an earlier one may predate the failure. With
-         * concurrent runs there may always be a request outstanding, so any response will do. */
+        /* A failed run waits until the launcher has answered all our requests, because an earlier
+         * answer may predate the failure. With concurrent runs there may always be a request
+         * outstanding, so any answer will do. */
         if (v->due_after_limits_us != 0 && (w->fill.asked == 0 || v->reported.shared)) {
             v->due_us = v->due_after_limits_us;
             v->due_after_limits_us = 0;

@@ -8,12 +8,12 @@
 
 enum {
     WHOLE_US = 100000,
-    SAME_US = 200, /* a reading younger than this is reused as the next run's base */
+    SAME_US = 200, /* a reading younger than this is reused as the starting point of the next run */
     GROWN_BYTES = 1024 * 1024,
 };
 
-/* Adds to the metrics what short runs with brief readings have used, which is in no run's
- * record. */
+/* Adds to the metrics the use that is in no run's record: the growth, since the last reading of all
+ * counters, of those counters that short runs did not read. */
 static void count_skipped(struct executor_worker *w, const struct telemetry_reading *now)
 {
     struct telemetry_meter meter;
@@ -91,8 +91,9 @@ bool executor_worker_measure_begin(struct executor_worker *w, struct telemetry_r
         }
         return true;
     }
-    /* If the run turns out to be long, its other counters count from the last whole reading.
-     * Counters that break down CPU time would then be wrong, so they are left out. */
+    /* Only CPU time and memory were read. If the run turns out to be long, its other counters count
+     * from the last reading of all counters. Those that break down CPU time would then be wrong, so
+     * they are left out. */
     *ret = m->whole;
     if (m->skipped) {
         ret->has &= ~(uint32_t)(TELEMETRY_HAS_CPU_SPLIT | TELEMETRY_HAS_THROTTLE |

@@ -69,8 +69,8 @@ static int note_open(const struct executor_worker *w, int flags)
                   O_RDWR | O_NOFOLLOW | O_CLOEXEC | flags, 0600);
 }
 
-/* If the note cannot be written the worker still works, but does not survive a restart of the
- * agent. */
+/* Creates the worker's note file, from which the next agent process resumes it. If that fails the
+ * worker still works, but does not survive a restart of the agent. */
 void executor_note_write(struct executor_worker *w)
 {
     AUTO_BUF struct buf offer = BUF_INIT(PEER_MSG_MAX);
@@ -201,8 +201,8 @@ void executor_note_resume(struct executor_worker *w)
     if (!head_read(&c, &head) || head.init_us == 0) {
         return;
     }
-    /* An HTTP worker's response has lost its connection, but a Lambda client reconnects to the new
-     * server. */
+    /* Only a Lambda worker's run can continue: its client reconnects to the new server, whereas an
+     * HTTP worker's response has lost its connection. */
     const bool busy = !ulid_is_zero(head.run);
     struct attempt *a = busy && w->facts.speaks == JOB_SPEAKS_LAMBDA
                             ? attempt_of(n, head.run, head.attempt, true)
@@ -230,7 +230,7 @@ void executor_workers_recovered(struct node *n, const struct run *run)
         base_is_self(n, str_of(run->node))) {
         last = run->attempt;
     }
-    /* The run's record may be an attempt behind the directories. */
+    /* Look for the directories of later attempts too: the run's record may lag behind them. */
     for (uint32_t attempt = run->attempt; attempt <= RUN_ATTEMPT_MAX; attempt++) {
         sandbox_dir_name(run->id, attempt, name);
         if (faccessat(n->dirs.answers, name, F_OK, 0) == 0) {

@@ -18,7 +18,8 @@ void executor_worker_remember(const struct executor_worker *w)
     }
     struct executor_worker_facts *f = &all->ended[all->ended_len++ % WORKERS_ENDED_MAX];
     if (!ulid_is_zero(f->id)) {
-        executor_remove_answer(n, f->id, 1); /* remove the log of the worker that is overwritten */
+        /* the ring is full: remove the log of the oldest worker, whose entry is reused */
+        executor_remove_answer(n, f->id, 1);
     }
     *f = w->facts;
     f->ended_us = sys_wall_us();
@@ -171,7 +172,8 @@ static uint32_t ms_of(uint64_t us)
     return us / 1000 < UINT32_MAX ? (uint32_t)((us + 999) / 1000) : UINT32_MAX;
 }
 
-/* If a job has several pools, the most recently used one is reported. */
+/* Fills *ret with each job's mean worker start time and expected wait. If a job has several pools,
+ * the most recently used one is reported. */
 void executor_workers_publish(struct node *n, struct route_workers *ret)
 {
     const uint64_t now = sys_mono_us();

@@ -25,8 +25,8 @@ struct executor_failure {
 struct executor_pool {
     struct worker_pool rules;
     struct node *node;
-    struct digest key; /* spec_worker_key() */
-    uint64_t secrets;  /* cluster_secrets_stamp() */
+    struct digest key; /* hash of all that its runs must have in common: spec_worker_key() */
+    uint64_t secrets;  /* changes when the job's secrets do: cluster_secrets_stamp() */
     char *devices;     /* the devices that its runs reserve; NULL: none */
     struct doc *doc;
     struct run run; /* the latest run to join; a new worker gets its limits */
@@ -50,12 +50,13 @@ struct executor_worker_facts {
     char detail[RUN_DETAIL_CAP];
 };
 
-/* The readings of uv_worker_meter.c. */
+/* The latest readings of a worker's resource counters (uv_worker_meter.c). */
 struct executor_worker_meter {
     struct telemetry_reading whole; /* the last reading of all counters */
-    struct telemetry_reading last;  /* the last reading, whole or brief */
+    /* the last reading: of all counters, or only of CPU time and memory */
+    struct telemetry_reading last;
     uint64_t last_us, whole_due_us;
-    bool skipped; /* a run has ended since `whole` */
+    bool skipped; /* a run has ended since `whole` was read */
 };
 
 /* How close a worker is to its limits (uv_worker_limits.c). */
@@ -81,9 +82,9 @@ struct executor_worker {
     bool asked;     /* the launcher was asked to start it */
     bool started;   /* the launcher has reported that its program runs */
     bool yields_devices;
-    bool gone;        /* it has left its pool, and is closing */
-    int note;         /* descriptor of its note file (uv_worker_notes.c), or -1 */
-    bool note_is_old; /* the note has an earlier release's format */
+    bool gone; /* it has left its pool, and is closing */
+    int note;  /* descriptor of the file that records it for a restart (uv_worker_notes.c), or -1 */
+    bool note_is_old; /* that file has an earlier release's format */
     uint64_t exec_us; /* when its program started, on the monotonic clock */
     struct list runs; /* its current invocations, oldest first */
     /* Its log. */
@@ -97,8 +98,8 @@ struct executor_worker {
     /* Its resource use. */
     struct telemetry_fds fds;
     struct telemetry_reading base; /* the reading at the start of its sandbox */
-    uint8_t cache;                 /* enum run_cache */
-    uint64_t cpu_us;               /* its CPU time at the last reading, to compute idle CPU time */
+    uint8_t cache;   /* enum run_cache: the class of its share in the processor's cache */
+    uint64_t cpu_us; /* its CPU time at the last reading, to compute idle CPU time */
     uint64_t peak_bytes, peak_reported_bytes;
     struct executor_worker_meter meter;
     struct executor_memory memory;
@@ -109,12 +110,13 @@ struct executor_worker {
     /* The connection to the worker: uv_lambda.c or uv_dial.c. door_fd is the socket through which
      * the sandbox hands out sockets of its loopback. */
     struct http_server *server;
-    struct http_req *next; /* the worker's `next` request, which waits for a payload */
+    struct http_req *next; /* the worker's GET …/invocation/next, which waits for a payload */
     struct invoke_function function;
     struct lambda_extensions *extensions; /* NULL: it has none */
     int door_fd;
     uv_poll_t door_poll;
-    struct list dials; /* connections to it; those without a socket yet are served in order */
+    /* connections to an HTTP worker; those that wait for a socket get one in this order */
+    struct list dials;
     uint64_t probe_us; /* time of the next probe of its port; 0: none is due */
 };
 
@@ -131,7 +133,7 @@ struct dial;
 /* An attempt of a job with a worker, from its image being ready to its end. */
 struct invocation {
     struct worker_wait wait;
-    struct list link; /* executor_worker.runs */
+    struct list link; /* in executor_worker.runs */
     struct node *node;
     struct attempt *attempt; /* NULL once the attempt was dropped */
     struct executor_worker *worker;
@@ -155,7 +157,7 @@ struct invocation {
     struct telemetry_reading end;
     struct run_worker reported; /* the worker's data for the run's record */
     uint64_t memory_lesson_bytes, memory_limit_bytes;
-    struct http_req *answer; /* Lambda: the request that carries the worker's response */
+    struct http_req *answer; /* Lambda: the worker's POST that carries its response */
     bool is_error;           /* Lambda: the response is an error, whose start is in `error` */
     struct buf error;
     struct dial *dial;
@@ -173,7 +175,9 @@ struct executor_workers {
     struct map pools; /* by key */
     struct list live;
     struct ulid_gen ids;
-    struct buf recovered; /* struct executor_recovered, until the launcher has reported all */
+    /* an array of struct executor_recovered, kept until the launcher has reported all sandboxes
+     * from before the restart */
+    struct buf recovered;
     struct scope_defer settle;
     struct scope_timer timer;
     uint64_t looked_ms;                  /* last check of secrets, schedules and memory */
@@ -201,19 +205,21 @@ static inline const struct job_worker *worker_wishes(const struct executor_worke
 void attempt_join_pool(struct attempt *a);
 bool attempt_clear_devices(struct attempt *a);
 void executor_pool_free(struct executor_pool *p);
-/* Schedules executor_workers_settle(). Call it when an input of the rules has changed. */
+/* Schedules executor_workers_settle(), which hands out payloads and starts and ends workers. Call
+ * it when anything that those decisions depend on has changed. */
 void executor_workers_poke(struct node *n);
 void executor_workers_on_timer(void *arg);
-/* Finds or creates the pool for this run's key. */
+/* Finds or creates the pool of the workers that can take this run. */
 struct executor_pool *executor_pool_of(struct node *n, const struct run *run, struct doc *doc,
                                        uint64_t secrets, struct str devices);
-/* Called when a worker did not become ready. If no other worker can take the waiting runs, they
- * fail with its result. */
+/* Fails the waiting runs with p->failure, unless another worker can take them. Called when a worker
+ * did not become ready. */
 void executor_pool_fail(struct executor_pool *p);
-/* The launcher has refused a worker with -Exxx. */
+/* Pauses the pool after the launcher has refused to start a worker with the error rc. Unless the
+ * error is brief or another worker can take them, the waiting runs are reported as not started. */
 void executor_pool_refused(struct executor_pool *p, int rc, const char *why);
-/* Carries out all effects that the rules ask for now. Must not be called inside a call from the
- * queue. */
+/* Carries out all that workers_next() asks for now: hands out payloads, and starts and ends
+ * workers. Must not be called inside a call from the queue. */
 void executor_workers_settle(struct node *n);
 /* Schedules a flush of the journals. */
 void executor_workers_flush_soon(struct node *n);
@@ -231,12 +237,14 @@ uint64_t executor_workers_memory(struct node *n); /* implements executor_workers
 int executor_worker_kill_for_memory(struct invocation *v);
 /* Records that the worker can take `open` payloads now. */
 void executor_worker_open(struct executor_worker *w, uint32_t open);
-/* Stops the worker's sandbox. If the rules have ended the worker already, their reason is kept. */
+/* Stops the worker's sandbox. If the worker is WORKER_ENDING already, it keeps the reason that it
+ * has. */
 void executor_worker_end(struct executor_worker *w, enum worker_reason reason);
-/* Called when the worker has no sandbox and no runs any more. It is freed soon. */
+/* Removes a worker that has no sandbox and no runs any more, and lists it among the ended workers.
+ * It is freed soon. */
 void executor_worker_gone(struct executor_worker *w, const char *detail);
-/* For a worker that is about to end: stops counting its devices as open, so that a run that is
- * placed again chooses them and not a second worker's. */
+/* Stops counting a worker's devices as open, because the worker is about to end. So a run that is
+ * placed again chooses them, and does not displace a second worker. */
 void executor_worker_yield_devices(struct executor_worker *w);
 /* Frees the worker soon, but leaves its sandbox and its note file for the next agent process. */
 void executor_worker_close(struct executor_worker *w);
@@ -254,7 +262,8 @@ int executor_worker_measure(struct executor_worker *w, struct telemetry_reading 
 /* Takes the base reading for a run that the worker is about to get. Returns true if all counters
  * were read just now. */
 bool executor_worker_measure_begin(struct executor_worker *w, struct telemetry_reading *ret);
-/* Takes the reading at a run's end; ret->has says what was read. `whole` requests all counters. */
+/* Reads the worker's counters at the end of a run; ret->has says which. A short run may get only
+ * CPU time and memory, unless `whole` requests all counters. */
 void executor_worker_measure_end(struct executor_worker *w, bool whole, uint64_t took_us,
                                  struct telemetry_reading *ret);
 
@@ -273,9 +282,11 @@ int executor_workers_load(struct node *n);
 void executor_workers_recovered(struct node *n, const struct run *run);
 void executor_workers_adopted(struct node *n);
 void executor_note_write(struct executor_worker *w);
-/* Rewrites the part of the note that says whether the worker is ready and which run it has. */
+/* Rewrites the part of the worker's note file that says whether it is ready and which run it has.
+ */
 void executor_note_update(const struct executor_worker *w);
-/* Rewrites the part of the note that lists the events its extensions have registered for. */
+/* Rewrites the part of the worker's note file that lists the events its extensions have registered
+ * for. */
 void executor_note_extensions(const struct executor_worker *w);
 void executor_note_remove(struct executor_worker *w);
 /* Resumes a worker from before a restart, and its run, once the launcher has reported it alive. */
@@ -293,8 +304,8 @@ void invocation_drop(struct invocation *v); /* its attempt is being freed; accep
 /* Returns the worker's oldest run, or NULL. */
 struct invocation *invocation_of(const struct executor_worker *w);
 void invocation_hand(struct invocation *v, struct executor_worker *w);
-/* Like invocation_hand(), for a run that the worker has had since handed_wall_us, before a
- * restart. */
+/* Attaches a run to the worker that got it at handed_wall_us, before a restart of the agent. The
+ * payload is not sent again. */
 void invocation_resume(struct invocation *v, struct executor_worker *w, int64_t handed_wall_us);
 /* Returns the attempt's payload: a small one in *ret_bytes, else as a descriptor. 0 or -Exxx. */
 int invocation_payload(const struct invocation *v, struct buf *ret_bytes, int *ret_fd);
@@ -317,8 +328,9 @@ void invocation_worker_ended(struct invocation *v, const struct sandbox_ended *s
 void invocation_fail(struct invocation *v, const struct executor_failure *f);
 void invocation_due(struct invocation *v);
 
-/* -- uv_lambda.c, uv_dial.c: the two ways to give a worker its payloads -- */
-/* These take ownership of `door`, the worker's socket. They return 0 or -Exxx. */
+/* -- the two kinds of workers: Lambda's Runtime API (uv_lambda.c), HTTP servers (uv_dial.c) -- */
+/* These begin talking to a started worker through `door`, its socket, and take ownership of that.
+ * They return 0 or -Exxx. */
 int lambda_start(struct executor_worker *w, int door);
 int dial_start(struct executor_worker *w, int door);
 void lambda_close(struct executor_worker *w);
@@ -344,14 +356,15 @@ void lambda_init_error(struct executor_worker *w, struct http_req *req);
 /* -- uv_lambda_extensions.c -- */
 void lambda_extensions_request(struct executor_worker *w, struct http_req *req,
                                enum invoke_route route);
-/* May the worker get a payload, as far as its extensions are concerned? */
+/* Returns true if none of the worker's extensions holds up the next payload. */
 bool lambda_extensions_ready(const struct executor_worker *w);
 void lambda_extensions_invoke(struct executor_worker *w, const struct invoke_lambda_args *a);
 /* Tells the extensions that the worker is about to be stopped, for w->rules.reason. */
 void lambda_extensions_stop(struct executor_worker *w);
 /* Returns true if the extensions were sent SHUTDOWN, so that their exit is expected. */
 bool lambda_extensions_stopping(const struct executor_worker *w);
-/* These save and restore the extensions' flags for the worker's note, one byte per extension. */
+/* These save and restore which events the extensions have registered for, one byte per extension,
+ * for the file from which the worker is resumed after a restart. */
 void lambda_extensions_save(const struct executor_worker *w, uint8_t ret[SANDBOX_EXTENSIONS_MAX]);
 void lambda_extensions_load(struct executor_worker *w, const uint8_t saved[SANDBOX_EXTENSIONS_MAX]);
 void lambda_extensions_free(struct executor_worker *w);

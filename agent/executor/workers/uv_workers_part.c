@@ -8,7 +8,9 @@
 
 enum {
     TICK_MS = 500,
-    EMPTY_POOLS_MAX = 256, /* empty pools that are kept for their init time and schedule */
+    /* empty pools are kept, up to this many, to remember their workers' start time and their job's
+     * schedule */
+    EMPTY_POOLS_MAX = 256,
 };
 
 /* ---- secrets, schedules, memory ---- */
@@ -123,7 +125,8 @@ static int start(struct node *n, struct err *e)
     return 0;
 }
 
-/* The workers' sandboxes keep running, for the next agent process. */
+/* Disconnects from all workers when the node closes. Their sandboxes keep running, for the next
+ * agent process. */
 static void close_all(struct node *n, void (*done)(struct node *n))
 {
     struct executor_workers *all = workers_of(n);

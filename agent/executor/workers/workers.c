@@ -110,7 +110,8 @@ void worker_resume(struct worker *w, uint32_t runs, uint32_t busy, uint64_t now_
 {
     REQUIRE(w->state == WORKER_STARTING);
     w->state = WORKER_READY;
-    w->started_us = 0; /* some clients exit when the agent does: that is no early exit */
+    /* Never count its exit as an early one: some Lambda clients exit when the agent does. */
+    w->started_us = 0;
     w->runs = runs;
     w->busy = busy;
     w->wait_limit_us = now_us + RESUME_US;

@@ -20,7 +20,8 @@
 
 #include "common/list.h"
 
-/* above this share of a limit, too little is left for the next run */
+/* A worker that uses more than this share of one of its limits has too little left for the next
+ * run. */
 enum { WORKER_FULL_PERCENT = 80 };
 
 enum worker_state { WORKER_STARTING, WORKER_READY, WORKER_ENDING };
@@ -36,7 +37,7 @@ enum worker_reason {
     WORKER_REVISION, /* its job, image or secrets have changed */
     WORKER_DRAIN,
     WORKER_ASKED,
-    WORKER_TIMEOUT, /* one of its runs timed out (or, next, was cancelled) */
+    WORKER_TIMEOUT, /* one of its runs timed out; WORKER_CANCELLED: one was cancelled */
     WORKER_CANCELLED,
     WORKER_FAILED, /* it did not become ready */
     WORKER_EXITED,
@@ -53,9 +54,10 @@ struct workers {
     struct list pools; /* most recently used first */
     uint32_t len;
     /* The caller sets these at any time. */
-    uint32_t max;                /* most workers, including those that are ending */
-    uint32_t idle_max;           /* most workers without a run */
-    struct worker_size capacity; /* the node's capacity minus that of runs without workers */
+    uint32_t max;      /* most workers, including those that are ending */
+    uint32_t idle_max; /* most workers without a run */
+    /* the node's memory and disk, minus what runs without workers have reserved */
+    struct worker_size capacity;
     bool draining, pressed;
 };
 
@@ -72,11 +74,14 @@ struct worker_pool {
     uint32_t failures;        /* consecutive failed starts */
     uint32_t early_exits;     /* consecutive workers that exited soon after their start */
     bool spare;               /* a worker has retired, and its replacement should start now */
-    bool stale, lingers;      /* worker_pool_outdate() was called; a run has arrived since */
+    /* stale: worker_pool_outdate() was called. lingers: a run has still arrived since. */
+    bool stale, lingers;
     /* The caller sets these after worker_pool_init(). */
     uint32_t max_runs; /* 0: any number */
     uint32_t concurrency;
-    bool has_devices; /* start a worker only for a waiting run, and only if there is no other */
+    /* its runs use devices: start a worker only for a waiting run, and only if there is no other
+     * worker */
+    bool has_devices;
     uint64_t idle_timeout_us, init_timeout_us;
     struct worker_size size; /* of the next worker */
     uint64_t due_us;         /* when the job's schedule fires next; 0: never */
@@ -126,13 +131,14 @@ void worker_wait_end(struct worker_wait *x); /* does nothing if x is not waiting
 void worker_add(struct worker *w, struct worker_pool *p, uint64_t now_us);
 /* Marks a worker that was just added as ready: it survived a restart of the agent. */
 void worker_resume(struct worker *w, uint32_t runs, uint32_t busy, uint64_t now_us);
-/* Records that the worker can take `open` payloads now. init_us is its start time, which is used
- * only when the worker first becomes ready. */
+/* Records that the worker can take `open` payloads now. init_us is how long it took to start, and
+ * is used only when the worker first becomes ready. */
 void worker_open(struct worker *w, uint32_t open, uint64_t init_us, uint64_t now_us);
 /* Records that one of the worker's runs is over. With took_us 0 the mean run time is not
  * updated. */
 void worker_done(struct worker *w, uint64_t took_us, uint64_t now_us);
-/* The worker gets no more payloads, and ends when it has no run. An earlier reason is kept. */
+/* Retires the worker: it gets no more payloads, and ends when it has no run. If it has a reason to
+ * end already, that one is kept. */
 void worker_retire(struct worker *w, enum worker_reason reason);
 /* Returns true if a worker is about to reach a limit, given its use of that limit between runs at
  * the previous check and now. Use that is high but has not grown does not count. */
@@ -144,10 +150,12 @@ void worker_stop(struct worker *w, enum worker_reason reason);
 void worker_remove(struct worker *w, uint64_t now_us);
 
 enum worker_effect_type {
-    WORKER_FX_HAND,  /* `worker` gets the payload of `wait`, which waits no more */
-    WORKER_FX_START, /* the caller calls worker_add() for `pool`, or sets its paused_until_us */
-    WORKER_FX_END,   /* `worker` is to be stopped */
-    WORKER_FX_FAIL,  /* `wait` fails as the last start of `pool` did, and waits no more */
+    WORKER_FX_HAND, /* `worker` gets the payload of `wait`, which waits no more */
+    /* start a worker for `pool`: the caller calls worker_add(), or sets the pool's paused_until_us
+     */
+    WORKER_FX_START,
+    WORKER_FX_END,  /* `worker` is to be stopped */
+    WORKER_FX_FAIL, /* `wait` fails as the last start of `pool` did, and waits no more */
 };
 struct worker_effect {
     enum worker_effect_type type;
