@@ -48,8 +48,8 @@ enum gossip_state { GOSSIP_ALIVE, GOSSIP_SUSPECT, GOSSIP_DEAD, GOSSIP_LEFT };
 
 const char *gossip_state_name(enum gossip_state s); /* "alive", … */
 
-/* An address as it was received: 4 or 16 bytes (IPv4 may come as ::ffff:a.b.c.d). It is never
- * canonicalised, because memberlist compares the bytes. */
+/* An IP address and port as they were received: 4 or 16 bytes of IP (IPv4 may come as
+ * ::ffff:a.b.c.d). It is never canonicalised, because HashiCorp's memberlist compares the bytes. */
 struct gossip_addr {
     uint8_t ip[16];
     uint8_t len; /* 4 or 16; 0: none */
@@ -65,18 +65,19 @@ const char *gossip_addr_format(const struct gossip_addr *a, char dst[GOSSIP_ADDR
  */
 int gossip_addr_parse(struct str s, struct gossip_addr *ret);
 
-/* --- metadata of our own nodes --- */
+/* --- metadata of the members that run this program --- */
 
 /* On the wire, metadata is two magic bytes and then fields of tag, length and value. Unknown tags
  * are skipped. */
 struct gossip_meta {
-    uint8_t level;       /* enum protocol_level; a newer node's is above PROTOCOL_CURRENT */
+    /* The node's enum protocol_level. A newer release's is above PROTOCOL_CURRENT. */
+    uint8_t level;
     bool tls;            /* the HTTP port speaks TLS */
     uint16_t http_port;  /* 0: none */
     uint8_t http_ip[16]; /* set only if it differs from the gossip address */
     uint8_t http_ip_len; /* 0, 4 or 16 */
-    uint64_t class_hash; /* hash of the node class; 0: not known */
-    uint64_t caps_hash;  /* hash of the capability record; 0: not known */
+    uint64_t class_hash; /* hash of the node class (nodes with the same processor); 0: not known */
+    uint64_t caps_hash;  /* hash of the node's list of hardware capabilities; 0: not known */
     uint32_t cluster;    /* a hash of cluster.id; 0: not set */
     uint64_t boot;       /* identifies this process lifetime: Unix ms << 20 | 20 random bits */
 };
@@ -94,22 +95,23 @@ enum gossip_profile { GOSSIP_LAN, GOSSIP_WAN, GOSSIP_LOCAL };
 
 struct gossip_params {
     uint32_t probe_interval_ms;
-    uint32_t probe_timeout_ms; /* the longest wait for a direct ack */
-    uint32_t probe_floor_ms;   /* the shortest such wait, when round trips are fast */
-    uint32_t indirect;         /* members that are asked for an indirect probe */
+    uint32_t probe_timeout_ms; /* the longest wait for the ack of a direct ping */
+    uint32_t probe_floor_ms;   /* the shortest wait for that ack, when round trips are fast */
+    uint32_t indirect;         /* how many members are asked to ping a silent one for us */
     uint32_t gossip_interval_ms;
     uint32_t gossip_nodes;
-    uint32_t dead_ms; /* a dead or left member is reaped after this */
+    uint32_t dead_ms; /* a member that is dead or has left is removed after this time */
     uint32_t pull_interval_ms;
     uint32_t suspicion_mult;
     uint32_t suspicion_max_mult;
-    /* The shortened suspicion time, with three accusers and a failed TCP connect. */
+    /* How long a member stays suspect before it is declared dead, if three members accuse it and
+     * our own TCP connect to it has failed. This is shorter than the normal wait. */
     uint32_t suspicion_fast_ms;
     uint32_t awareness_max;
     uint32_t stream_timeout_ms;
     uint32_t
         reconnect_ms; /* between tries to reach lost members, times log10 of the cluster's size */
-    uint32_t remember_ms; /* lost members are forgotten after this */
+    uint32_t remember_ms; /* we stop trying to reach a dead member after this time */
 };
 
 void gossip_params_for(enum gossip_profile profile, struct gossip_params *ret);
@@ -130,14 +132,14 @@ struct gossip_config {
     struct gossip_params params;
     uint32_t members_max; /* 0: GOSSIP_MEMBERS_MAX */
     uint32_t overhead;    /* bytes that the layers add to a packet */
-    uint64_t boot;        /* the same as in the metadata; sent in our user messages */
+    uint64_t boot;        /* the same as gossip_meta.boot; sent in our user messages */
     uint64_t seed;        /* seeds all random choices */
     uint64_t now_ms;
     int64_t now_s; /* wall clock, only for the timestamps of lost members */
     struct gossip_pool *pool;
 };
 
-/* --- events --- */
+/* --- events: a comment begins with the fields of struct gossip_event that the type uses --- */
 
 enum gossip_event_type {
     GOSSIP_EV_TICK,   /* gossip_deadline_ms() is reached (early or late does no harm) */
@@ -145,13 +147,15 @@ enum gossip_event_type {
     /* stream, from, bytes: a whole message on an incoming stream. The same step emits
      * GOSSIP_FX_ANSWER or GOSSIP_FX_CLOSE. */
     GOSSIP_EV_STREAM,
-    GOSSIP_EV_REPLY,    /* stream, bytes: the whole reply on an outgoing stream, now closed */
-    GOSSIP_EV_FAILED,   /* stream, failure: an outgoing stream got no reply */
-    GOSSIP_EV_JOIN,     /* from: exchange views with the node at this address */
-    GOSSIP_EV_META,     /* bytes: our new metadata */
-    GOSSIP_EV_SEND,     /* name, channel, bytes, reliable: send a user message to that member */
+    GOSSIP_EV_REPLY,  /* stream, bytes: the whole reply on an outgoing stream, now closed */
+    GOSSIP_EV_FAILED, /* stream, failure: an outgoing stream got no reply */
+    GOSSIP_EV_JOIN,   /* from: exchange views with the node at this address */
+    GOSSIP_EV_META,   /* bytes: our new metadata */
+    /* Uses name, channel, bytes, reliable: send application data (a "user message") to that member.
+     */
+    GOSSIP_EV_SEND,
     GOSSIP_EV_LEAVE,    /* announce that this node leaves; GOSSIP_FX_LEFT follows soon */
-    GOSSIP_EV_REMEMBER, /* bytes: the last GOSSIP_FX_REMEMBER before a restart */
+    GOSSIP_EV_REMEMBER, /* bytes: what the last GOSSIP_FX_REMEMBER saved before a restart */
 };
 
 /* Why an outgoing stream failed. The reason is evidence about the peer: the kernel still accepts
@@ -177,20 +181,22 @@ struct gossip_event {
     enum gossip_failure failure;
 };
 
-/* --- effects --- */
+/* --- effects: a comment begins with the fields of struct gossip_effect that the type uses --- */
 
 enum gossip_effect_type {
     GOSSIP_FX_PACKET, /* to, bytes: send a datagram */
-    /* stream, to, bytes, reply, deadline_ms: connect and send. With `reply`, report GOSSIP_EV_REPLY
-     * or GOSSIP_EV_FAILED; without it, at most GOSSIP_EV_FAILED. */
+    /* Uses stream, to, bytes, reply, deadline_ms: open a TCP connection and send the bytes. If
+     * `reply` is set, the caller must report the outcome as GOSSIP_EV_REPLY or GOSSIP_EV_FAILED;
+     * otherwise it reports at most GOSSIP_EV_FAILED. */
     GOSSIP_FX_OPEN,
-    GOSSIP_FX_ANSWER,   /* stream, bytes: reply on an incoming stream, then close it */
-    GOSSIP_FX_CLOSE,    /* stream: close it without a reply; no more events come for it */
-    GOSSIP_FX_MEMBER,   /* change, member, was: a member has changed */
-    GOSSIP_FX_MESSAGE,  /* member, channel, bytes: a user message from that member */
-    GOSSIP_FX_REMEMBER, /* bytes: save them for the next start, replacing earlier ones */
-    GOSSIP_FX_LEFT,     /* our leave has been sent to enough members */
-    GOSSIP_FX_NOTE,     /* note, member.name, to: a rate-limited warning for the log */
+    GOSSIP_FX_ANSWER,  /* stream, bytes: reply on an incoming stream, then close it */
+    GOSSIP_FX_CLOSE,   /* stream: close it without a reply; no more events come for it */
+    GOSSIP_FX_MEMBER,  /* change, member, was: a member has changed */
+    GOSSIP_FX_MESSAGE, /* member, channel, bytes: a user message from that member */
+    /* Uses bytes: a list of members to save for the next start, replacing the saved one. */
+    GOSSIP_FX_REMEMBER,
+    GOSSIP_FX_LEFT, /* enough members have been told that this node leaves */
+    GOSSIP_FX_NOTE, /* note, member.name, to: a rate-limited warning for the log */
 };
 
 enum gossip_change {
@@ -206,13 +212,14 @@ enum gossip_change {
 const char *gossip_change_name(enum gossip_change c);
 
 enum gossip_note {
-    GOSSIP_NOTE_CONFLICT,      /* two nodes use member.name; `to` is the other's address */
-    GOSSIP_NOTE_MERGE_REFUSED, /* a view was refused because of its protocol versions */
-    GOSSIP_NOTE_FULL,          /* members_max reached */
-    GOSSIP_NOTE_REFUTED,       /* another member suspected this node, which refuted that */
-    GOSSIP_NOTE_UDP_DEAF,      /* member answers TCP but not UDP */
-    GOSSIP_NOTE_INCARNATION,   /* an implausibly high incarnation was ignored */
-    GOSSIP_NOTE_PROTOCOL,      /* the peer answered with an error */
+    GOSSIP_NOTE_CONFLICT, /* two nodes use member.name; `to` is the other's address */
+    /* Another node's member list was refused because of its protocol versions. */
+    GOSSIP_NOTE_MERGE_REFUSED,
+    GOSSIP_NOTE_FULL,        /* members_max reached */
+    GOSSIP_NOTE_REFUTED,     /* another member suspected this node, which refuted that */
+    GOSSIP_NOTE_UDP_DEAF,    /* member answers TCP but not UDP */
+    GOSSIP_NOTE_INCARNATION, /* an implausibly high incarnation was ignored */
+    GOSSIP_NOTE_PROTOCOL,    /* the peer answered with an error */
 };
 
 /* One member, as shown to callers. Valid until the next step. */
@@ -274,7 +281,8 @@ uint32_t gossip_count(const struct gossip *g, enum gossip_state s);
 uint32_t gossip_health(const struct gossip *g);
 /* Returns the number of queued broadcasts. */
 size_t gossip_queued(const struct gossip *g);
-/* Sets the bytes that the layers add to a packet. Call it when the keys have changed. */
+/* Sets how many bytes label and encryption add to a packet, so that the core leaves room for them.
+ * Call it when the encryption keys have changed. */
 void gossip_set_overhead(struct gossip *g, uint32_t bytes);
 
 enum gossip_counter {
@@ -294,7 +302,7 @@ enum gossip_counter {
     GOSSIP_C_PULLS_FAILED,
     GOSSIP_C_VIEW_DIFFERS,
     GOSSIP_C_RECONNECTS,
-    GOSSIP_C_STALLS, /* times this node lagged so much that it postponed verdicts */
+    GOSSIP_C_STALLS, /* times this node lagged so much that it put off declaring members dead */
     GOSSIP_C_CONFLICTS,
     GOSSIP_C_USER_IN,
     GOSSIP_C_USER_OUT,
@@ -303,7 +311,7 @@ enum gossip_counter {
     GOSSIP_C_DROP_STALE,   /* repeated or old user messages */
     GOSSIP_C_DROP_INCARNATION,
     GOSSIP_C_DROP_FULL,    /* members_max was reached, or a queue was full */
-    GOSSIP_C_DROP_VERSION, /* views refused for protocol versions */
+    GOSSIP_C_DROP_VERSION, /* member lists refused for their protocol versions */
     GOSSIP_C_DROP_MEMORY,
     GOSSIP_COUNTERS,
 };
@@ -318,8 +326,8 @@ enum gossip_mismatch {
 
 /* Returns true if another node has used this node's name within the last two minutes. */
 bool gossip_has_twin(const struct gossip *g);
-/* The file in the shell's data_dir that has the addresses printed by the program of gossip.join,
- * one per line. */
+/* The setting gossip.join can name a program ("exec:") that prints the addresses to join. They are
+ * kept in this file, one per line, in gossip_options.data_dir. */
 #define GOSSIP_FOUND_FILE "found"
 /* Returns true if this node's own address was among the addresses that it was asked to join. */
 bool gossip_joins_self(const struct gossip *g);

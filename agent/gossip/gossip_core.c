@@ -12,8 +12,9 @@ enum {
     NOTE_PERIOD_MS = 10000,
     REAP_MS = 5000,
     LEAVE_MS = 3000,
-    FORGET_MS = 2000, /* an exchange without a result is forgotten this long after its deadline */
-    LEAVE_TICKS = 4,  /* gossip rounds are this many times as frequent while leaving */
+    /* An outgoing stream without a result is forgotten this long after its deadline. */
+    FORGET_MS = 2000,
+    LEAVE_TICKS = 4, /* gossip rounds are this many times as frequent while leaving */
 };
 
 /* --- effects --- */
@@ -497,9 +498,9 @@ uint64_t gossip_deadline_ms(const struct gossip *g)
     return at;
 }
 
-/* Returns how long a tick has been overdue, or 0 if that is at most half a probe timeout. A longer
- * lag means that this node was not running. Every event checks this, not only ticks. A deadline
- * that had already passed at the previous step counts from that step. */
+/* Returns by how many ms the next tick is overdue, or 0 if that is at most half a probe timeout. A
+ * longer lag means that this process was not running. Every event checks this, not only ticks. If
+ * the tick was already due at the previous step, the lag counts from that step. */
 static uint64_t lag_of(const struct gossip *g, uint64_t now)
 {
     uint64_t most = g->p.probe_timeout_ms / 2;

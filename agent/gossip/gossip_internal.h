@@ -22,21 +22,24 @@ enum {
     GOSSIP_PROBES = 9,     /* concurrent probes: one regular, the others to confirm suspicions */
     GOSSIP_RELAYS = 128,   /* concurrent indirect probes on behalf of other members */
     GOSSIP_EXCHANGES = 64, /* concurrent outgoing streams */
-    GOSSIP_ACCUSERS = 6,   /* accusers that a suspicion records */
-    GOSSIP_ACKS = 16,      /* acks sent in response to one packet */
-    /* The largest rise of an incarnation that a third party may report. */
+    GOSSIP_ACCUSERS = 6,   /* the most accusing members that one suspicion records */
+    GOSSIP_ACKS = 16,      /* the most acks sent in response to one packet */
+    /* The largest rise of a member's incarnation (the version number of its record) that we accept
+     * from a node other than that member. */
     GOSSIP_JUMP_MAX = 1 << 20,
     GOSSIP_REPLAY_WINDOW = 64, /* how far the user messages of one sender may be reordered */
 };
 #define GOSSIP_NEVER UINT64_MAX
 #define GOSSIP_NONE UINT32_MAX
 
-/* --- the pool --- */
+/* --- the pool of interned strings --- */
 
 struct gossip_str {
     uint32_t refs;
-    uint32_t hash; /* with the pool's random key, for hash tables */
-    uint64_t id; /* a hash that is equal on all nodes: for the view hash and to choose confirmers */
+    uint32_t hash; /* hash of p under the pool's random seed, for hash tables */
+    /* A hash of p that is equal on all nodes. It goes into the hash of the member list, and chooses
+     * the nodes that check a suspicion. */
+    uint64_t id;
     uint16_t n;
     char p[];
 };
@@ -74,25 +77,27 @@ struct gossip_member {
 };
 _Static_assert(sizeof(struct gossip_member) <= 64, "sim");
 
-/* A queued broadcast. Its content is taken from the member's record, except for the accuser. */
+/* A queued broadcast: an alive, suspect or dead message about the member in `slot`. The name,
+ * address and metadata are read from the member's record when it is sent. */
 struct gossip_cast {
-    struct gossip_str *from; /* the accuser; NULL in an alive message */
+    /* The member that says "suspect" or "dead"; NULL in an alive message. */
+    struct gossip_str *from;
     uint32_t slot;
     uint32_t incarnation;
-    uint32_t next, prev; /* neighbours in the bucket's list, plus 1 */
+    uint32_t next, prev; /* neighbours among the broadcasts with the same `sent`: indexes plus 1 */
     uint16_t size;       /* bytes of the message */
     uint8_t kind;        /* enum gossip_type */
-    uint8_t sent;        /* transmissions so far; also the number of its bucket */
+    uint8_t sent;        /* transmissions so far; also its index in gossip.bucket_head */
     uint64_t since_ms;   /* when it was queued */
 };
 
 struct gossip_suspicion {
-    struct heap_node node; /* keyed by the time of the verdict */
+    struct heap_node node; /* keyed by the time at which the member is declared dead */
     uint32_t slot;
     uint32_t index; /* position in gossip.sus */
     uint64_t start_ms;
     uint64_t min_ms, max_ms;
-    uint8_t k; /* confirmations that shorten the wait to min_ms */
+    uint8_t k; /* this many further accusers shorten the wait from max_ms to min_ms */
     uint8_t accusers_len;
     bool hard;    /* our own TCP ping was refused, or found the host unreachable */
     bool refused; /* our own TCP ping was refused */
@@ -117,15 +122,15 @@ enum gossip_tcp {
 struct gossip_probe {
     bool active;
     bool confirm;  /* checks another node's suspicion; does not affect our health score */
-    bool indirect; /* the second stage has begun */
+    bool indirect; /* the second stage has begun: other members were asked to ping */
     uint8_t pings;
     uint8_t nacks_expected, nacks;
     enum gossip_tcp tcp;
     uint32_t slot;
-    struct gossip_str *name; /* a reference, to detect that the slot was reused */
+    struct gossip_str *name; /* the member's name, referenced to detect that `slot` was reused */
     uint32_t seq;
     uint64_t sent_ms;
-    uint64_t next_ms; /* time of the next stage, or of a confirmer's next ping */
+    uint64_t next_ms; /* time of the next stage, or of the next ping if `confirm` is set */
     uint64_t end_ms;
 };
 
@@ -141,9 +146,9 @@ struct gossip_relay {
 enum gossip_exchange_kind {
     GOSSIP_X_FREE,
     GOSSIP_X_JOIN,
-    GOSSIP_X_SETTLE,    /* after a join, until the view is stable */
-    GOSSIP_X_PULL,      /* periodic, or because the view hashes differ */
-    GOSSIP_X_RECONNECT, /* to a lost member */
+    GOSSIP_X_SETTLE,    /* after a join, until our member list is stable */
+    GOSSIP_X_PULL,      /* periodic, or because two member lists have different hashes */
+    GOSSIP_X_RECONNECT, /* to a member that was declared dead */
     GOSSIP_X_PING,
     GOSSIP_X_USER,
 };
@@ -152,7 +157,7 @@ struct gossip_exchange {
     enum gossip_exchange_kind kind;
     uint32_t id;
     uint32_t seq;    /* GOSSIP_X_PING: the probe's sequence number */
-    uint64_t hash;   /* our view hash when the exchange began */
+    uint64_t hash;   /* gossip.view_hash when the exchange began */
     uint64_t end_ms; /* after this time the entry may be reused */
 };
 
@@ -196,7 +201,7 @@ struct gossip {
     uint32_t order_len;
     uint32_t order_at;
     uint32_t counts[4]; /* members by state */
-    uint32_t foreign;   /* live members that run another program (memberlist, Serf) */
+    uint32_t foreign;   /* how many live members run another program (memberlist, Serf) */
     uint64_t view_hash; /* equal on nodes whose live members and incarnations are equal */
 
     struct gossip_cast *casts;
@@ -218,24 +223,24 @@ struct gossip {
     uint64_t tokens_ms;        /* when `tokens` was last refilled */
     uint64_t heard_ms;         /* when we last received anything from any node */
     uint32_t fails;            /* consecutive failures of our regular probes */
-    uint64_t hold_ms;          /* no accusations or verdicts before this time */
+    uint64_t hold_ms;          /* no member is suspected or declared dead before this time */
     uint64_t match_ms;         /* when an ack last had a view hash equal to ours */
     uint64_t changed_ms;       /* when our view last changed */
-    uint64_t pulled_ms;        /* when another node's message last prompted a pull */
+    uint64_t pulled_ms;        /* when another node's message last made us exchange member lists */
     uint32_t differs, matches; /* consecutive acks with a different, or an equal, view hash */
-    uint64_t matched_ms;       /* when the first of the consecutive matches arrived */
+    uint64_t matched_ms;       /* when the first of the acks counted in `matches` arrived */
     uint64_t flushed_ms;
     uint64_t bumped_ms;
     bool joins_self;
     uint64_t twin_ms; /* when we last heard of another node with our name */
-    bool hushed;      /* do not broadcast what is being merged: the others know it already */
+    bool hushed;      /* do not broadcast the member list being merged: the others know it */
     bool urgent;      /* send the queued broadcasts at the end of this step */
 
     uint64_t probe_at, gossip_at, gossiped_ms, pull_at, reap_at;
     bool settling;
     uint32_t settle_stable;
     uint64_t settle_at, settle_delay;
-    uint32_t joined_since; /* members that have joined since the view last settled */
+    uint32_t joined_since; /* members that have joined since our member list was last stable */
 
     struct gossip_lost *lost;
     uint32_t lost_len, lost_cap;
@@ -253,11 +258,11 @@ struct gossip {
     struct gossip_ack_out acks[GOSSIP_ACKS];
     unsigned acks_len;
 
-    struct buf body; /* the parts of the packet that is being built */
+    struct buf body; /* the encoded messages of the packet that is being built */
     uint16_t part_len[GOSSIP_PARTS_MAX];
     unsigned parts;
     struct buf scratch;
-    struct buf arena; /* bytes of the effects */
+    struct buf arena; /* holds the `bytes` of this step's effects */
     struct gossip_effect *fx;
     size_t *fx_at; /* offset of each effect's bytes in the arena; SIZE_MAX: none */
     size_t fx_len, fx_cap;
@@ -280,13 +285,14 @@ uint32_t gossip_known(const struct gossip *g); /* counts members in any state */
 /* log2(n) * 2^16 and log10(n) * 1000, rounded down; n >= 1. */
 uint32_t gossip_log2_fixed(uint32_t n);
 uint32_t gossip_log10_milli(uint32_t n);
-/* Returns how often a broadcast is sent in a cluster of n members: ceil(ln n) + 6. */
+/* Returns how many times a broadcast is sent in a cluster of n members: ceil(ln n) + 6. */
 unsigned gossip_limit(uint32_t n);
 
 /* --- gossip_core.c: effects and packets --- */
 
 struct gossip_effect *gossip_fx(struct gossip *g, enum gossip_effect_type type);
-/* Like gossip_fx(), and attaches a copy of the bytes. Returns NULL if out of memory. */
+/* Adds an effect to this step's list like gossip_fx(), with a copy of the bytes. Returns NULL if
+ * out of memory. */
 struct gossip_effect *gossip_fx_bytes(struct gossip *g, enum gossip_effect_type type,
                                       struct str bytes);
 void gossip_note(struct gossip *g, enum gossip_note note, uint32_t slot,
@@ -331,8 +337,8 @@ void gossip_members_release(struct gossip *g);
 
 /* --- gossip_queue.c --- */
 
-/* Queues a broadcast about the member, replacing any earlier one. from is NULL for an alive
- * message. */
+/* Queues a broadcast about the member in `slot`, replacing any queued broadcast about it. `from` is
+ * the accuser, or NULL for an alive message. */
 void gossip_queue_put(struct gossip *g, uint32_t slot, enum gossip_type kind, uint32_t inc,
                       struct gossip_str *from);
 void gossip_queue_drop(struct gossip *g, uint32_t slot);
@@ -347,15 +353,16 @@ void gossip_alive_msg(const struct gossip *g, uint32_t slot, uint32_t inc, struc
 
 /* --- gossip_state.c: state transitions --- */
 
-/* via is the sender's address, or NULL if the record came in a pulled view. */
+/* Handles an alive message: adds or updates the member, or refutes a wrong record of this node. via
+ * is the sender's address, or NULL if the record came in another node's member list. */
 void gossip_on_alive(struct gossip *g, const struct gossip_msg *m, const struct gossip_addr *via);
 void gossip_on_suspect(struct gossip *g, const struct gossip_msg *m);
 void gossip_on_dead(struct gossip *g, const struct gossip_msg *m);
 void gossip_accuse(struct gossip *g, uint32_t slot, enum gossip_tcp evidence);
 void gossip_suspicion_end(struct gossip *g, uint32_t slot);
 void gossip_suspicions_due(struct gossip *g);
-/* Returns true if we have had this member as suspect for at least suspicion_fast_ms, and verdicts
- * are not on hold. */
+/* Returns true if the member has been suspect here for at least suspicion_fast_ms, and declaring
+ * members dead is not on hold (gossip.hold_ms). */
 bool gossip_suspect_for_long(const struct gossip *g, struct str name);
 void gossip_health_add(struct gossip *g, int delta);
 void gossip_self_changed(struct gossip *g); /* raises and broadcasts our incarnation */
@@ -369,7 +376,8 @@ void gossip_on_ack(struct gossip *g, const struct gossip_msg *m);
 void gossip_on_nack(struct gossip *g, const struct gossip_msg *m);
 void gossip_on_tcp_ping(struct gossip *g, uint32_t seq, enum gossip_tcp outcome);
 void gossip_acks_send(struct gossip *g);
-/* Called when another node suspects the member. Probes it if this node is one of its confirmers. */
+/* Probes a member that another node suspects, if this node is one of the few that a hash selects to
+ * check that suspicion. */
 void gossip_confirm(struct gossip *g, uint32_t slot);
 void gossip_probes_due(struct gossip *g);
 uint64_t gossip_probes_deadline(const struct gossip *g);
@@ -379,15 +387,16 @@ bool gossip_deaf(const struct gossip *g);
 /* Returns true if this node, rather than the members it probes, seems to be cut off. This lasts for
  * a minute at most. */
 bool gossip_isolated(const struct gossip *g);
-void gossip_heard(struct gossip *g); /* call when anything arrives from any node */
+void gossip_heard(struct gossip *g); /* records that something has arrived from any node */
 void gossip_probes_release(struct gossip *g);
 
 /* --- gossip_pull.c --- */
 
 void gossip_pull_start(struct gossip *g, enum gossip_exchange_kind kind,
                        const struct gossip_addr *to);
-/* Handles a received view. kind is that of our exchange if the view is a reply, or GOSSIP_X_FREE if
- * it is another node's request, which then gets our view as its reply. */
+/* Merges another node's member list (`body`) into ours. If the list is a reply, `kind` is that of
+ * the exchange that we began. If it is the other node's request, `kind` is GOSSIP_X_FREE, and we
+ * reply with our own list. */
 void gossip_on_pull(struct gossip *g, uint32_t stream, struct str body,
                     enum gossip_exchange_kind kind);
 void gossip_pulls_due(struct gossip *g);
@@ -395,13 +404,14 @@ uint64_t gossip_pulls_deadline(const struct gossip *g);
 void gossip_pulls_init(struct gossip *g);
 void gossip_view_differs(struct gossip *g, uint32_t slot);
 void gossip_view_matches(struct gossip *g);
-/* Called when an unknown node pings us by name. If we are alone or our view is quiet, then we and
- * our known members have probably restarted and forgotten that node. Its next pull may be half a
- * minute away, so we start one. */
+/* Exchanges member lists with `who`, an unknown node that has pinged us by name, if we are alone or
+ * our list has not changed lately. In that case we and the members we know have probably restarted
+ * and forgotten that node, and its own next exchange may be half a minute away. */
 void gossip_known_to(struct gossip *g, const struct gossip_addr *who);
-/* Called when a member's message has a different boot id than our record of the member. A node that
- * restarts before it is suspected may reuse its old incarnation, so that no view hash differs. A
- * pull shows the node its outdated record, which it then refutes. */
+/* Exchanges member lists with a member whose message had a different boot id than our record of it.
+ * A node that restarts before it is suspected may reuse its old incarnation, so the hashes of the
+ * lists would not reveal the restart. The exchange shows the node its outdated record, which it
+ * then refutes. */
 void gossip_boot_differs(struct gossip *g, uint32_t slot);
 void gossip_exchange_done(struct gossip *g, const struct gossip_exchange *x, bool good);
 /* The list of lost members, which we try to reconnect to. A member is added when it is declared

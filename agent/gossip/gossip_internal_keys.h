@@ -4,7 +4,7 @@
 
 #include "agent/gossip/gossip_layers.h"
 
-enum { GOSSIP_SEAL_BYTES = 29 }; /* version, nonce, tag */
+enum { GOSSIP_SEAL_BYTES = 29 }; /* bytes that encryption adds: version, nonce and GCM tag */
 
 /* Encrypts with the first key, and writes in.n + GOSSIP_SEAL_BYTES bytes to dst. Returns 0 or
  * -ENOMEM. */

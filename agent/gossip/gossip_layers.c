@@ -243,14 +243,16 @@ enum gossip_peel gossip_peel_packet(struct gossip_layers *l, struct str in, stru
 
 /* --- streams --- */
 
-/* Decides whether an unparsable map is incomplete or malformed: no valid map needs `most` bytes. */
+/* Decides whether a msgpack map that starts at offset `from` and failed to parse is just
+ * incomplete, or malformed. It is malformed once `most` bytes have arrived, as no valid map is that
+ * long. */
 static enum gossip_peel cut(struct str in, size_t from, size_t most)
 {
     return in.n - from < most ? GOSSIP_PEEL_MORE : GOSSIP_PEEL_MALFORMED;
 }
 
-/* Checks whether a view has arrived completely. Records found complete earlier are not scanned
- * again. */
+/* Checks whether a member list (a GOSSIP_PULL message) has arrived completely. Records that an
+ * earlier call found complete are not scanned again. */
 static enum gossip_peel scan_pull(struct gossip_reader *r, struct str in)
 {
     struct gossip_msg m;

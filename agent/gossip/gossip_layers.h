@@ -59,12 +59,13 @@ struct gossip_layers {
     struct buf unpacked; /* decompressed */
 };
 
-/* nonce must be fresh random bytes for each start of the node. A counter is appended to them, so a
- * nonce repeats only if 64 random bits collide. Ownership of keys passes to l. */
+/* Initializes *l. `nonce` is the first part of every AES-GCM nonce, and must be fresh random bytes
+ * for each start of the node. A counter is appended to it, so a nonce repeats only if 64 random
+ * bits collide. Ownership of keys passes to l. */
 void gossip_layers_init(struct gossip_layers *l, struct str label, struct gossip_keys *keys,
                         const uint8_t nonce[GOSSIP_NONCE_PREFIX]);
 void gossip_layers_release(struct gossip_layers *l);
-/* Frees the old keys. Ownership of the new keys passes to l. */
+/* Replaces the encryption keys, and frees the old ones. Ownership of the new keys passes to l. */
 void gossip_layers_set_keys(struct gossip_layers *l, struct gossip_keys *keys);
 /* Returns how many more messages can be encrypted before gossip_layers_set_nonce() must supply new
  * random bytes. */
@@ -88,11 +89,11 @@ int gossip_wrap_stream(struct gossip_layers *l, struct str msg, bool dialler, st
 struct gossip_reader {
     bool dialler;  /* this side opened the stream, so the reply has no label */
     bool labelled; /* the label was read */
-    bool counted;  /* the header of a view, with its record count, was read */
+    bool counted;  /* the header of a member list, with its record count, was read */
     size_t start;  /* offset of the message, after the label */
     size_t at;     /* offset of the first record that is not yet complete */
-    uint32_t left; /* records to come */
-    uint32_t user; /* bytes of user state after the records */
+    uint32_t left; /* records of the member list that are still to come */
+    uint32_t user; /* bytes of application data that follow the records */
 };
 
 /* Parses a stream; `in` has all bytes received so far. With GOSSIP_PEEL_OK, *ret is the whole

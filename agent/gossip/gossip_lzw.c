@@ -26,7 +26,7 @@ struct unpack {
     unsigned width;
     unsigned hi;
     unsigned limit;
-    bool last;         /* there is a previous code */
+    bool last;         /* there is a previous LZW code */
     size_t last_start; /* offset of the previous code's string in the output */
     uint32_t last_len;
     size_t base;         /* the buffer's length before decoding began */
@@ -88,7 +88,7 @@ static int expand(struct unpack *u, unsigned code, size_t max, struct buf *out)
             return buf_error(out);
         }
     } else {
-        bool fresh = code == u->hi; /* the code that this very step defines */
+        bool fresh = code == u->hi; /* this very call defines the code, so the table lacks it */
         if (code > u->hi || (fresh && !u->last)) {
             return -EBADMSG;
         }
@@ -162,7 +162,8 @@ struct pack {
     unsigned width;
     unsigned hi;
     unsigned limit;
-    uint32_t key[1 << HASH_BITS]; /* prefix << 8 | byte, plus 1; 0: free */
+    /* A hash table of the known strings: (prefix's code << 8 | byte) + 1; 0: free. */
+    uint32_t key[1 << HASH_BITS];
     uint16_t code[1 << HASH_BITS];
 };
 

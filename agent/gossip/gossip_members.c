@@ -182,7 +182,8 @@ static bool live(const struct gossip_member *m)
     return m->state == GOSSIP_ALIVE || m->state == GOSSIP_SUSPECT;
 }
 
-/* Returns the value that a live member XORs into the view hash. */
+/* Returns a hash of the member's name and incarnation. gossip.view_hash is the XOR of these hashes
+ * over all live members. */
 static uint64_t hash_of(const struct gossip_member *m)
 {
     uint64_t x = m->name->id ^ (m->incarnation * 0x9E3779B97F4A7C15U);

@@ -2,7 +2,8 @@
 #include "common/insist.h"
 #include "common/mem.h"
 
-/* The hash key for gossip_str.id. Its value is arbitrary, but must be the same on all nodes. */
+/* The seed of the hash in gossip_str.id. Its value is arbitrary, but must be the same on all nodes.
+ */
 static const uint64_t id_k0 = 0x6d656d6265727368, id_k1 = 0x6970206f66206f6e;
 
 struct gossip_pool *gossip_pool_new(uint64_t k0, uint64_t k1)

@@ -13,7 +13,9 @@
 enum {
     CONFIRM_PING_MS = 150,
     CONFIRM_PINGS = 4,
-    TCP_EARLY_MS = 20, /* a TCP ping times out this much before its probe, which needs the result */
+    /* A TCP ping times out this long before its probe ends, so that the probe has the result in
+     * time. */
+    TCP_EARLY_MS = 20,
     HELPERS_MAX = 8,
     ISOLATED_FAILS = 3, /* failed probes in a row, with nothing received, that suggest isolation */
     ISOLATED_MS = 60000,
@@ -21,7 +23,7 @@ enum {
     HASH_BYTES = 9,
 };
 
-/* --- our view's hash, in acks --- */
+/* --- the hash of our member list, which acks carry --- */
 
 static void gossip_hash_put(const struct gossip *g, uint8_t dst[9])
 {
@@ -58,8 +60,8 @@ static void ack_later(struct gossip *g, const struct gossip_addr *to, uint32_t s
     }
 }
 
-/* Called after a whole packet was handled, so that the ack can carry the refutation of a suspicion
- * that came with the ping. */
+/* Sends the acks that this step has queued. They wait until the whole packet is handled, so that an
+ * ack can carry our refutation of a suspicion that came with the ping. */
 void gossip_acks_send(struct gossip *g)
 {
     for (unsigned i = 0; i < g->acks_len; i++) {
@@ -121,7 +123,8 @@ void gossip_on_indirect(struct gossip *g, const struct gossip_msg *m,
     if (target.port == 0) {
         target.port = g->m[GOSSIP_SELF].port;
     }
-    /* The nack is sent early enough to arrive before the requester stops waiting. */
+    /* Record the request. If the target stays silent, we tell the requester so (a "nack") at 80% of
+     * the timeout, before it stops waiting. */
     *r = (struct gossip_relay){ .active = true,
                                 .nack = m->nack,
                                 .mine = ++g->seq,
@@ -344,7 +347,8 @@ void gossip_on_ack(struct gossip *g, const struct gossip_msg *m)
     struct gossip_probe *p = probe_by_seq(g, m->seq);
 
     if (p == NULL) {
-        relay_ack(g, m->seq); /* an ack for an indirect probe, or a late one */
+        /* The ack answers a ping that we sent on another node's behalf, or it is late. */
+        relay_ack(g, m->seq);
         return;
     }
     if (!target_gone(g, p)) {
@@ -372,17 +376,17 @@ void gossip_on_tcp_ping(struct gossip *g, uint32_t seq, enum gossip_tcp outcome)
         return;
     }
     p->tcp = outcome;
-    /* The connection was refused, so end the probe early. Leave one timeout for the indirect
+    /* If the TCP connection was refused, end the probe early. Leave one timeout for the indirect
      * probes, in case only this node is refused. */
     if (outcome == GOSSIP_TCP_REFUSED && p->end_ms > g->now + g->p.probe_timeout_ms) {
         p->end_ms = g->now + g->p.probe_timeout_ms;
     }
 }
 
-/* --- the round --- */
+/* --- the regular probe of each interval --- */
 
-/* Returns the next live member to probe, or GOSSIP_NONE. The order is reshuffled after each round.
- */
+/* Returns the slot of the next live member to probe, or GOSSIP_NONE. The order is reshuffled after
+ * every member has had its turn. */
 static uint32_t next_target(struct gossip *g)
 {
     for (uint32_t tried = 0; tried <= g->order_len; tried++) {
@@ -456,10 +460,10 @@ uint64_t gossip_probes_deadline(const struct gossip *g)
     return at;
 }
 
-/* --- confirmers --- */
+/* --- confirmers: the nodes that check another node's suspicion --- */
 
-/* Returns true if this node is a confirmer for the member. The hash selects about GOSSIP_CONFIRMERS
- * of the live members, without any coordination. */
+/* Returns true if this node should check a suspicion of the member with a probe of its own. A hash
+ * selects about GOSSIP_CONFIRMERS of the live members for that, without any coordination. */
 static bool is_confirmer(const struct gossip *g, uint32_t slot)
 {
     uint64_t x = g->m[GOSSIP_SELF].name->id ^ (g->m[slot].name->id * 0x9E3779B97F4A7C15U) ^
@@ -486,8 +490,8 @@ void gossip_confirm(struct gossip *g, uint32_t slot)
     }
 }
 
-/* This node did not run for `lag` ms, so missing acks are its own fault. Extends the running probes
- * and postpones verdicts. */
+/* Extends the running probes by `lag` ms, and puts off declaring members dead. This node did not
+ * run for that long, so missing acks are its own fault. */
 void gossip_stalled(struct gossip *g, uint64_t lag)
 {
     uint64_t more = lag < 2ULL * g->p.probe_interval_ms ? lag : 2ULL * g->p.probe_interval_ms;
@@ -518,8 +522,8 @@ bool gossip_isolated(const struct gossip *g)
 void gossip_heard(struct gossip *g)
 {
     if (gossip_deaf(g)) {
-        /* Members that we suspected while cut off may have refuted it. Postpone verdicts until we
-         * hear. */
+        /* This is the first message after a long silence. Members that we suspected meanwhile may
+         * have refuted it, so declare none dead until their refutations have had time to arrive. */
         g->hold_ms = g->now + g->p.probe_timeout_ms + 2ULL * g->p.probe_interval_ms;
     }
     g->heard_ms = g->now;

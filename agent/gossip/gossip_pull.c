@@ -10,11 +10,16 @@
 enum {
     SETTLE_FIRST_MS = 200,
     SETTLE_MAX_MS = 4000,
-    SETTLE_STABLE = 2, /* consecutive pulls without a change that end the settling */
-    /* Consecutive acks with a different hash before a pull, if our view is quiet. */
+    /* After a join, we pull until this many pulls in a row have left our member list unchanged. */
+    SETTLE_STABLE = 2,
+    /* We pull after this many acks in a row whose member list hash differs from ours, if our own
+     * list has not changed for a probe interval. */
     DIFFERS_LEAST = 2,
-    MATCHES = 3,     /* consecutive acks with an equal hash before old broadcasts are dropped */
-    DIFFERS_MAX = 5, /* consecutive acks with a different hash before a pull in any case */
+    /* After this many acks in a row with our own member list hash, old broadcasts are dropped. */
+    MATCHES = 3,
+    /* After this many acks in a row with a different hash, we pull even if our list is still
+     * changing. */
+    DIFFERS_MAX = 5,
     PULL_REST_MS = 1000,
     ALONE_MS = 1000, /* between reconnect attempts while this node is alone */
     REMEMBER_MS = 5000,
@@ -61,7 +66,9 @@ void gossip_pull_start(struct gossip *g, enum gossip_exchange_kind kind,
 /* --- merging another node's view --- */
 
 struct versions {
-    uint8_t min, max, dmin, dmax; /* the protocol and delegate versions that all members support */
+    /* The ranges that all alive members support: of memberlist's protocol version, and of its
+     * application ("delegate") version. */
+    uint8_t min, max, dmin, dmax;
 };
 
 static void narrow(struct versions *v, const uint8_t vsn[6])
@@ -77,7 +84,8 @@ static bool fits(const struct versions *v, const uint8_t vsn[6])
     return vsn[2] >= v->min && vsn[2] <= v->max && vsn[5] >= v->dmin && vsn[5] <= v->dmax;
 }
 
-/* Returns true if all members of both views use protocol versions that all live members support. */
+/* Returns true if every member, in our list and in the n received records, uses protocol versions
+ * that all alive members support. */
 static bool versions_fit(const struct gossip *g, struct cur records, uint32_t n)
 {
     struct versions v = { .max = UINT8_MAX, .dmax = UINT8_MAX };
@@ -104,9 +112,9 @@ static bool versions_fit(const struct gossip *g, struct cur records, uint32_t n)
     return good;
 }
 
-/* Merges one record of a view. "Dead" in another node's view only makes us suspect the member, so
- * that it can still refute. If we have already suspected it for long enough, we accept the verdict.
- */
+/* Merges one record of another node's member list. "Dead" in that list only makes us suspect the
+ * member, so that it can still refute. If we have already suspected it for long enough, we mark it
+ * dead. */
 static void merge_record(struct gossip *g, const struct gossip_msg *r)
 {
     struct gossip_msg m = *r;
@@ -180,9 +188,9 @@ static bool answer_with_view(struct gossip *g, uint32_t stream, bool join)
     return fx != NULL;
 }
 
-/* Returns true if the pulled view need not be broadcast. When we are new or catching up, the node
- * that replied already spreads that news. Members that run other programs may rely on our
- * broadcasts. */
+/* Returns true if what we learn from a received member list need not be broadcast. That is so when
+ * we are joining or catching up after a join, because the node that replied already spreads it. It
+ * is never so if members run other programs, which may rely on our broadcasts. */
 static bool known_to_others(const struct gossip *g, enum gossip_exchange_kind kind)
 {
     return g->foreign == 0 &&
@@ -218,7 +226,8 @@ void gossip_on_pull(struct gossip *g, uint32_t stream, struct str body,
 
 /* --- when to pull --- */
 
-/* Larger clusters exchange views less often. */
+/* Returns the time between periodic exchanges of member lists. Above 32 members it grows with the
+ * logarithm of the cluster's size. */
 static uint64_t pull_interval(const struct gossip *g)
 {
     uint32_t n = gossip_known(g);
@@ -248,8 +257,8 @@ static void gossip_settle(struct gossip *g, uint64_t within_ms)
     }
 }
 
-/* Starts a pull that another node's message has prompted. Returns false if the previous such pull
- * was too recent. */
+/* Starts an exchange of member lists (a "pull") that another node's message has prompted. Returns
+ * false and does nothing if the last prompted pull was less than PULL_REST_MS ago. */
 static bool pull_prompted(struct gossip *g, enum gossip_exchange_kind kind,
                           const struct gossip_addr *to)
 {
@@ -266,7 +275,8 @@ static bool is_quiet(const struct gossip *g)
     return g->now - g->changed_ms >= g->p.probe_interval_ms;
 }
 
-/* Called when an ack from this member has a view hash that differs from ours. */
+/* Counts an ack from this member whose member list hash differs from ours. After several in a row,
+ * exchanges lists with the member. */
 void gossip_view_differs(struct gossip *g, uint32_t slot)
 {
     const struct gossip_addr to = gossip_member_addr(&g->m[slot]);
@@ -295,9 +305,9 @@ void gossip_boot_differs(struct gossip *g, uint32_t slot)
     (void)pull_prompted(g, GOSSIP_X_PULL, &to);
 }
 
-/* Called when an ack has our view hash. If several random members share our view, older broadcasts
- * are dropped. Otherwise a thousand nodes that joined at once would gossip about it for a minute.
- */
+/* Counts an ack whose member list hash equals ours. After several in a row, the cluster evidently
+ * knows what we know, so the broadcasts queued before them are dropped. Otherwise a thousand nodes
+ * that joined at once would gossip about it for a minute. */
 void gossip_view_matches(struct gossip *g)
 {
     g->match_ms = g->now;
@@ -338,7 +348,8 @@ static bool pull_from_any(struct gossip *g, enum gossip_exchange_kind kind)
 
 static void settle_due(struct gossip *g)
 {
-    /* Many members have joined at once, so a view pulled from one of them may be incomplete. */
+    /* If many members have joined at once, the list that we got from one of them may be incomplete.
+     * So start pulling repeatedly until our list is stable. */
     if (!g->settling && g->joined_since >= 4 && g->joined_since >= gossip_live(g) / 4) {
         gossip_settle(g, g->p.probe_interval_ms);
         g->joined_since = 0;
@@ -363,13 +374,14 @@ static void periodic_due(struct gossip *g)
     }
     uint64_t interval = pull_interval(g);
     g->pull_at = g->now + interval - interval / 8 + gossip_jitter(g, interval / 4);
-    /* Skip the pull if all members are ours and a view hash has matched recently. */
+    /* Skip the periodic pull if all members run this program and a recent ack had the same member
+     * list hash as we have. */
     if (g->foreign > 0 || g->match_ms == 0 || g->now - g->match_ms >= interval / 2) {
         (void)pull_from_any(g, GOSSIP_X_PULL);
     }
 }
 
-/* --- lost members --- */
+/* --- lost members: declared dead, but we still try to reconnect to them --- */
 
 static void lost_remove(struct gossip *g, uint32_t i)
 {

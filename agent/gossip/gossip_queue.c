@@ -6,7 +6,8 @@
 
 enum { MISFITS_MAX = 16, ROOM_MIN = 40 };
 
-/* ceil(ln n) + 6: the chance that a node misses a broadcast is about e^-6, whatever n is. */
+/* Returns ceil(ln n) + 6, the number of times that a broadcast is sent among n members. The chance
+ * that a node misses it is then about e^-6, whatever n is. */
 unsigned gossip_limit(uint32_t n)
 {
     static const uint32_t powers[] = { 1, 2, 7, 20, 54, 148, 403, 1096, 2980, 8103, 22026 };
@@ -209,7 +210,8 @@ void gossip_queue_fill(struct gossip *g, size_t room)
     }
 }
 
-/* Gossip also goes to suspect and recently dead members, so that they can refute. */
+/* Returns true if the member may be sent broadcasts. Suspect and recently dead members are
+ * included, so that they can refute what is said about them. */
 static bool want_gossip(const struct gossip *g, uint32_t slot, uint32_t arg)
 {
     const struct gossip_member *m = &g->m[slot];

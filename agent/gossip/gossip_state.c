@@ -84,8 +84,9 @@ void gossip_suspicion_end(struct gossip *g, uint32_t slot)
     mem_free(s);
 }
 
-/* Returns the number of accusers needed for a fast verdict: three, or all live members except the
- * suspect if they are fewer. One is enough only if our connection was refused. */
+/* Returns how many accusers are needed to declare the suspect dead early: three, or all live
+ * members except the suspect if they are fewer. One is enough only if the suspect's host refused
+ * our TCP connection. */
 static uint32_t accusers_needed(const struct gossip *g, const struct gossip_suspicion *s)
 {
     uint32_t others = gossip_live(g) > 1 ? gossip_live(g) - 1 : 1;
@@ -192,8 +193,8 @@ void gossip_suspicions_due(struct gossip *g)
         const struct gossip_suspicion *s = CONTAINER_OF(n, struct gossip_suspicion, node);
         uint32_t slot = s->slot;
         if (g->now < g->hold_ms || gossip_isolated(g)) {
-            /* This node was stalled or cut off. Postpone the verdict, so that a refutation can
-             * arrive. */
+            /* This node was stalled or cut off. Do not declare the member dead yet, so that its
+             * refutation can arrive. */
             uint64_t again = g->hold_ms > g->now ? g->hold_ms : g->now + g->p.probe_interval_ms;
             heap_update(&g->suspicions, n, again + gossip_jitter(g, 100));
             continue;
@@ -206,13 +207,13 @@ void gossip_suspicions_due(struct gossip *g)
         heap_update(&g->suspicions, n, g->now + g->p.probe_interval_ms);
         gossip_on_dead(g, &m);
         if (gossip_deaf(g)) {
-            /* We hear from no node, so our verdict is unreliable: do not broadcast it. */
+            /* We hear from no node, so we may be wrong about the death: do not broadcast it. */
             gossip_queue_drop(g, slot);
         }
     }
 }
 
-/* --- ourselves --- */
+/* --- this node's own record --- */
 
 static void self_alive(struct gossip *g, uint32_t incarnation)
 {
@@ -228,8 +229,8 @@ void gossip_self_changed(struct gossip *g)
     }
 }
 
-/* Returns true if the incarnation has grown implausibly. A forged huge value could leave the member
- * with no higher one to refute with. */
+/* Returns true if `incarnation` (the version number of a member's record) is implausibly far above
+ * the one we know. A forged huge value could leave the member with no higher one to refute with. */
 static bool jumps(const struct gossip *g, uint32_t slot, uint32_t incarnation)
 {
     uint32_t known = slot != GOSSIP_NONE ? g->m[slot].incarnation : 0;
@@ -283,8 +284,9 @@ static void alive_self(struct gossip *g, const struct gossip_msg *a)
     if (!same_place(m, a)) {
         g->twin_ms = g->now;
         conflict(g, GOSSIP_SELF, a);
-        /* This may be our own record from before this node changed its address, so supersede it.
-         * Limit the rate, or two nodes with the same name would outbid each other forever. */
+        /* The message has our name but another address. It may be our own record from before an
+         * address change, so supersede it with a higher incarnation. Limit the rate, or two nodes
+         * with the same name would outbid each other forever. */
         if (a->incarnation >= m->incarnation && !jumps(g, GOSSIP_SELF, a->incarnation) &&
             (g->bumped_ms == 0 || g->now - g->bumped_ms >= BUMP_MS)) {
             g->bumped_ms = g->now;
@@ -319,8 +321,8 @@ static bool alive_possible(struct gossip *g, const struct gossip_msg *a)
     return good;
 }
 
-/* A member may change its address only while it is dead or has left. Otherwise reports a name
- * conflict and returns false. */
+/* Returns true if the member may change its address: only while it is dead or has left. Otherwise
+ * reports a name conflict and returns false. */
 static bool may_move(struct gossip *g, uint32_t slot, const struct gossip_msg *a)
 {
     struct gossip_member *m = &g->m[slot];
@@ -332,8 +334,8 @@ static bool may_move(struct gossip *g, uint32_t slot, const struct gossip_msg *a
     return false;
 }
 
-/* Returns true if the alive message came from the member's own host. It may then have any
- * incarnation. */
+/* Returns true if the alive message came from the IP address of the member that it describes. Such
+ * a message may raise the incarnation by any amount. */
 static bool by_itself(const struct gossip_msg *a, const struct gossip_addr *via)
 {
     struct gossip_addr at = { .len = a->addr.n, .port = via != NULL ? via->port : 0 };
@@ -369,7 +371,7 @@ static void alive_take(struct gossip *g, uint32_t slot, const struct gossip_msg 
     if (!g->hushed) {
         gossip_queue_put(g, slot, GOSSIP_MSG_ALIVE, a->incarnation, NULL);
     } else {
-        gossip_queue_drop(g, slot); /* an older broadcast is obsolete */
+        gossip_queue_drop(g, slot); /* a queued broadcast about the member is now obsolete */
     }
     if (was == GOSSIP_DEAD || was == GOSSIP_LEFT) {
         g->joined_since++;
@@ -450,8 +452,9 @@ static struct gossip_str *accuser(struct gossip *g, const struct gossip_msg *m)
     return from != GOSSIP_NONE ? g->m[from].name : NULL;
 }
 
-/* Interns the sender's name, so that the message can be forwarded unchanged. The reference is
- * released at the next step. Returns NULL if out of memory. */
+/* Returns the interned name of the accuser (m->from), member or not, so that the message can be
+ * forwarded unchanged. The reference is released at the next step. Returns NULL if out of memory.
+ */
 static struct gossip_str *sayer(struct gossip *g, const struct gossip_msg *m)
 {
     struct gossip_str *s = gossip_str_get(g->pool, m->from);
@@ -491,7 +494,8 @@ void gossip_on_suspect(struct gossip *g, const struct gossip_msg *m)
         confirm(g, slot, m);
         return;
     }
-    bool again = g->m[slot].state == GOSSIP_SUSPECT; /* suspicion_start() ran out of memory */
+    /* The member is suspect but has no suspicion record if suspicion_start() ran out of memory. */
+    bool again = g->m[slot].state == GOSSIP_SUSPECT;
     if (g->m[slot].state != GOSSIP_ALIVE && !again) {
         return;
     }

@@ -249,8 +249,8 @@ enum meta_tag {
     META_CLUSTER = 8,
 };
 
-/* Bits of META_FEATURES. Release 0.3.0 has no META_LEVEL: it sets bits 1 to 9, and checks each of
- * them in other members' metadata. */
+/* Bits of the field META_FEATURES. Release 0.3.0 does not know the field META_LEVEL: it announces
+ * its protocol level by setting bits 1 to 9, and checks each of them in other members' metadata. */
 enum { FEATURE_TLS = 1, FEATURES_0_3 = 0x3fe };
 
 static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned bytes)

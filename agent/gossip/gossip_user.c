@@ -77,9 +77,10 @@ int gossip_user_send(struct gossip *g, const struct gossip_event *ev)
     return 0;
 }
 
-/* Returns true if the message was not seen before. Messages may be reordered within a window. If
- * the sender's metadata has a boot id, other boot ids are rejected; otherwise a second node with
- * the same name could silence the sender. */
+/* Returns true if the sender's message `number` was not seen before, and records it. Messages may
+ * be reordered within GOSSIP_REPLAY_WINDOW. If the sender's metadata has a boot id, messages with
+ * other boot ids are rejected; otherwise a second node with the same name could silence the sender.
+ */
 static bool fresh(struct gossip_peer *p, uint64_t boot, uint32_t number)
 {
     if (boot != p->boot) {
@@ -116,8 +117,9 @@ static struct gossip_peer *peer_of(struct gossip *g, uint32_t slot)
         g->failed = true;
         return NULL;
     }
-    /* Follow the boot id in the sender's metadata, even if it is lower. That rejects messages from
-     * before a restart, and still works after the sender's clock was set back. */
+    /* Adopt the boot id in the sender's metadata, even if it is lower than the one we have. That
+     * rejects messages from before the sender's restart, and still works after its clock was set
+     * back. */
     struct gossip_peer *p = g->peers[slot];
     if (gossip_meta_read(gossip_str_of(g->m[slot].meta), &meta) && meta.boot != 0 &&
         meta.boot != p->reported) {
@@ -125,7 +127,7 @@ static struct gossip_peer *peer_of(struct gossip *g, uint32_t slot)
         if (p->boot != meta.boot) {
             p->boot = meta.boot;
             p->high = 0;
-            p->window = 1; /* number 0 is never used */
+            p->window = 1; /* marks message number 0, which is never sent, as seen */
         }
     }
     return p;
@@ -175,9 +177,9 @@ static bool want_foreign(const struct gossip *g, uint32_t slot, uint32_t arg)
     return g->m[slot].state == GOSSIP_ALIVE && !gossip_is_ours(&g->m[slot]);
 }
 
-/* Serf treats a member that goes without a "leave intent" as failed, so send one to a few Serf
- * agents, which spread it. Its Lamport time must exceed that of our last leave, so the incarnation
- * is used. */
+/* Sends Serf's "leave intent" to a few members that run HashiCorp's Serf, which spread it. Without
+ * it, Serf treats a member that goes as failed. The intent's Lamport time must exceed that of our
+ * previous leave, so it is derived from our incarnation. */
 void gossip_serf_leave(struct gossip *g)
 {
     const struct gossip_member *self = &g->m[GOSSIP_SELF];

@@ -154,8 +154,8 @@ static void read_field(struct cur *c, const struct field *f, struct gossip_msg *
     }
 }
 
-/* Finds a key's field. Peers write their keys in order, so the search starts at the expected one.
- */
+/* Returns the field for a key of the msgpack map, or NULL. Peers write their keys in the table's
+ * order, so the search starts at index `expected`. */
 static const struct field *find(const struct fields *t, size_t expected, struct str key)
 {
     for (size_t i = 0; i < t->n; i++) {

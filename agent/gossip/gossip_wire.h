@@ -31,10 +31,11 @@ enum gossip_type {
 };
 
 enum {
-    GOSSIP_PARTS_MAX = 127,        /* messages in a compound; the oldest peers accept no more */
+    /* The most messages in one compound packet. The oldest memberlist peers accept no more. */
+    GOSSIP_PARTS_MAX = 127,
     GOSSIP_UNPACKED_MAX = 65536,   /* bytes of a datagram after decompression */
-    GOSSIP_NODES_MAX = 1 << 20,    /* records of one view */
-    GOSSIP_RECORD_MAX = 64 * 1024, /* bytes of one record of a view */
+    GOSSIP_NODES_MAX = 1 << 20,    /* the most records in a member list */
+    GOSSIP_RECORD_MAX = 64 * 1024, /* bytes of one record in a member list */
 };
 
 struct gossip_ip {
@@ -43,7 +44,7 @@ struct gossip_ip {
 };
 
 struct gossip_msg {
-    struct str node;     /* the wire key Node, or Name in a view's record */
+    struct str node;     /* the wire key Node, or Name in a member list's record */
     struct str from;     /* the wire key From: the accuser */
     struct str src_node; /* the wire key SourceNode */
     struct str payload;  /* the wire key Payload of an ack */
@@ -70,7 +71,7 @@ struct gossip_msg {
 /* Decodes the map of a message whose type byte has already been read, and leaves c after the map.
  * Returns false if it is malformed, or if the type has no map (a compound, a user datagram, …). */
 bool gossip_msg_read(struct cur *c, enum gossip_type type, struct gossip_msg *ret);
-/* Decodes one member's record in a view. */
+/* Decodes one record of a member list. Returns false if it is malformed. */
 bool gossip_record_read(struct cur *c, struct gossip_msg *ret);
 
 /* Writes the type byte and the map. Check b for errors. */
@@ -80,7 +81,7 @@ void gossip_record_write(struct buf *b, const struct gossip_msg *m);
 void gossip_user_header_write(struct buf *b, uint32_t len);
 bool gossip_user_header_read(struct cur *c, uint32_t *ret_len);
 
-/* --- compounds --- */
+/* --- compounds: several messages in one packet --- */
 
 /* An iterator over the messages in a compound. Initialize it with a cursor just after the type
  * byte. */
@@ -89,9 +90,10 @@ struct gossip_parts {
     struct cur bodies;
     unsigned left;
 };
-/* Returns false if the table of lengths is truncated. */
+/* Starts the iteration. Returns false if the compound's table of message lengths is truncated. */
 bool gossip_parts_init(struct gossip_parts *p, struct cur *c);
-/* Returns false at the end, or if the next part is truncated (p->left is not 0 then). */
+/* Sets *ret to the next message. Returns false at the end, or if that message is truncated (p->left
+ * is not 0 then). */
 bool gossip_parts_next(struct gossip_parts *p, struct str *ret);
 
 /* --- LZW as in GIF: LSB first, 8-bit literals, codes of 9 to 12 bits --- */

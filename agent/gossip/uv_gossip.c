@@ -18,7 +18,7 @@ enum {
     LOG_PERIOD_MS = 10000,
 };
 
-/* --- callbacks, outside of steps --- */
+/* --- callbacks to the application, queued until gossip_step() has returned --- */
 
 static void published_free(struct gossip_shell *s, struct gossip_published *t)
 {
@@ -395,8 +395,8 @@ static int core_start(struct gossip_shell *s, const struct gossip_options *opt,
     return gossip_new(&c, &s->core, e);
 }
 
-/* Creates the parts of the shell that need no libuv handle, and so can be freed at once on failure.
- */
+/* Allocates the shell and sets up all that needs no libuv handle, so that it can be freed at once
+ * on failure. */
 static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret, struct err *e)
 {
     struct gossip_shell *s = mem_zalloc(sizeof(*s));

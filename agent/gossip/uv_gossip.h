@@ -23,13 +23,14 @@ struct gossip_options {
     const struct settings_gossip *settings; /* copied */
     struct str keys;      /* the content of settings->key_file, read by the caller; "": no keys */
     const char *data_dir; /* for the file "members"; copied. NULL: nothing is saved */
-    /* Both are bound to the same address, and tcp_fd listens. Ownership passes to the shell, even
-     * on failure. */
+    /* Gossip's two sockets, bound to the same address; tcp_fd listens. gossip_shell_start() takes
+     * ownership of them, even if it fails. */
     int udp_fd, tcp_fd;
     struct gossip_meta meta; /* boot is filled in when 0 */
     /* Called when another member's state, address or metadata has changed. May be NULL. */
     void (*on_member)(void *arg, enum gossip_change change, const struct gossip_view *m);
-    /* Called at most once for each user message from a live member of ours. May be NULL. */
+    /* Called at most once for each user message (see gossip_shell_send()) from a live member that
+     * runs this program. May be NULL. */
     void (*on_message)(void *arg, struct str from, uint8_t channel, struct str bytes);
     /* Called when a packet or stream was refused because a setting differs. It must not call the
      * shell. May be NULL. */
@@ -37,8 +38,8 @@ struct gossip_options {
     void *arg;
 };
 
-/* Starts the shell, which then tries to join gossip.join and never gives up. Returns 0 or -Exxx
- * (for example for invalid keys). */
+/* Starts the shell, which then tries to join the addresses in the setting gossip.join and never
+ * gives up. Returns 0 or -Exxx (for example for invalid encryption keys). */
 int gossip_shell_start(const struct gossip_options *opt, struct gossip_shell **ret, struct err *e);
 /* Closes everything at once, without notifying other members. on_closed fires last, from the loop.
  */
@@ -55,11 +56,12 @@ int gossip_shell_send(struct gossip_shell *s, struct str name, uint8_t channel, 
                       size_t n, bool reliable);
 /* Replaces this node's metadata. m->boot is ignored. */
 void gossip_shell_set_meta(struct gossip_shell *s, const struct gossip_meta *m);
-/* Replaces the keys with those in text, the key file's new content. If it is invalid, the old keys
- * stay. */
+/* Replaces the encryption keys with those in text, the key file's new content. If it is invalid,
+ * the old keys stay and an error is returned. */
 int gossip_shell_set_keys(struct gossip_shell *s, struct str text, struct err *e);
 
-/* Returns the core for read-only calls such as gossip_next() and gossip_find(). Never step it. */
+/* Returns the protocol state for read-only calls such as gossip_next() and gossip_find(). Never
+ * pass it to gossip_step(). */
 const struct gossip *gossip_shell_core(const struct gossip_shell *s);
 /* Writes a JSON array of all members, sorted by name: name, address, state, incarnation, rtt_us,
  * meta, … */

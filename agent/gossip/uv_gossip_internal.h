@@ -12,13 +12,15 @@ enum {
     GOSSIP_DGRAM_CAP = 65536, /* receive buffer bytes that libuv uses per datagram */
     GOSSIP_DGRAMS = 8,        /* datagrams received by one system call */
     GOSSIP_JOINS_MAX = 64,    /* entries in gossip.join */
-    GOSSIP_ASKED_MAX = 16,    /* addresses of one name or program that are tried per round */
+    /* The most addresses of one gossip.join entry that one join attempt contacts. */
+    GOSSIP_ASKED_MAX = 16,
     GOSSIP_IN_BYTES_MAX = 64 * 1024 * 1024, /* buffered by all incoming streams together */
     GOSSIP_OUT_STREAMS_MAX = 256,
-    GOSSIP_PUBLISHED_MAX = 65536, /* queued callbacks */
+    GOSSIP_PUBLISHED_MAX = 65536, /* the most callbacks that may wait for delivery */
 };
 
-/* A queued on_member or on_message callback. It is delivered from the loop, outside of any step. */
+/* A queued on_member or on_message callback. It is delivered from the loop, after gossip_step() has
+ * returned. */
 struct gossip_published {
     struct list link;
     bool message;
@@ -33,10 +35,13 @@ struct gossip_join {
     struct gossip_shell *shell;
     uv_getaddrinfo_t req;
     bool busy;
-    bool is_program;                 /* an "exec:" entry; its addresses are in GOSSIP_FOUND_FILE */
-    uint16_t default_port;           /* for those addresses: this node's own gossip port */
-    size_t next_place, next_address; /* where the next round begins */
-    bool failed_before;              /* the last name lookup has failed, and that was logged */
+    /* The entry is "exec:" and a program, whose printed addresses are in GOSSIP_FOUND_FILE. */
+    bool is_program;
+    uint16_t default_port; /* for printed addresses without a port: our own gossip port */
+    /* Where the next join attempt continues: in the program's output, and among the addresses of a
+     * host name. */
+    size_t next_place, next_address;
+    bool failed_before; /* the last name lookup has failed, and that was logged */
     char host[SETTINGS_TEXT_MAX];
     uint16_t port;
 };
@@ -49,7 +54,8 @@ struct gossip_shell {
     struct gossip_layers layers;
     struct settings_gossip settings;
     struct gossip_meta meta;
-    char file[SETTINGS_PATH_MAX]; /* the path of "members"; "" if nothing is saved */
+    /* The path of the saved member list, DATA_DIR/members; "" if nothing is saved. */
+    char file[SETTINGS_PATH_MAX];
     void (*on_member)(void *arg, enum gossip_change change, const struct gossip_view *m);
     void (*on_message)(void *arg, struct str from, uint8_t channel, struct str bytes);
     void (*on_mismatch)(void *arg, enum gossip_mismatch why);

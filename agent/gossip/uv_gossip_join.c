@@ -32,7 +32,8 @@ static bool satisfied(const struct gossip_shell *s, const struct gossip_addr *a)
     return false;
 }
 
-/* Starts a join with the address unless a live member is already there. Returns true if it did. */
+/* Starts a join with the address unless a live member is already there, or this node is stopping.
+ * Returns true if it started one. */
 static bool found(struct gossip_shell *s, const struct gossip_addr *a)
 {
     struct gossip_event ev = { .type = GOSSIP_EV_JOIN, .from = *a };
@@ -74,7 +75,8 @@ static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
     loop_drop(&s->owner);
 }
 
-/* Returns true if it has started a join with an IP address, or the lookup of a host name. */
+/* Starts a join if `host` is an IP address, or else a lookup of the name. Returns true if it has
+ * started either. */
 static bool try_host(struct gossip_join *j, const char *host, uint16_t port)
 {
     const struct addrinfo hints = { .ai_family = AF_UNSPEC, .ai_socktype = SOCK_DGRAM };
@@ -98,8 +100,9 @@ static bool try_host(struct gossip_join *j, const char *host, uint16_t port)
     return j->busy;
 }
 
-/* Tries the addresses that the program has printed, continuing where the last round ended. A round
- * ends at the first host name, because only one lookup can run at a time. */
+/* Tries to join the addresses that the "exec:" program of gossip.join has printed, continuing where
+ * the last call stopped. It stops at the first host name, because only one lookup can run at a
+ * time. */
 static void try_program(struct gossip_join *j)
 {
     AUTO_BUF struct buf text = BUF_INIT(2 * (size_t)SETTINGS_FOUND_MAX);
@@ -165,9 +168,9 @@ void gossip_join_fire(struct loop_timer *t)
     loop_timer_start(t, s->join_wait, 0);
 }
 
-/* Speeds up the join attempts, because the member that left may be a seed that is restarting. A
- * node that leaves forgets its members, and a seed may have no address to join, so it stays alone
- * until it is contacted. */
+/* Speeds up the join attempts on a few random nodes after a member has left, because it may be a
+ * seed (a node named in gossip.join) that is restarting. A node that leaves forgets its members,
+ * and a seed may have no address to join, so it stays alone until it is contacted. */
 void gossip_join_member_left(struct gossip_shell *s)
 {
     const size_t alive = gossip_count(s->core, GOSSIP_ALIVE);

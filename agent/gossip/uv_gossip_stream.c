@@ -319,8 +319,8 @@ static void connected(uv_connect_t *req, int status)
     write_out(st);
 }
 
-/* Reports a failure to start from the loop, because the core must not be stepped inside its own
- * step. */
+/* Reports from a timer that an outgoing stream could not be started. We are still executing the
+ * effects of a gossip_step(), which must not be called again meanwhile. */
 static void fail_soon(struct stream *st, int rc)
 {
     st->early = rc;
@@ -334,7 +334,7 @@ void gossip_stream_open(struct gossip_shell *s, const struct gossip_effect *fx)
     uint64_t now = loop_now_ms(s->loop);
 
     if (st == NULL) {
-        s->stream_drops++; /* the core's exchange will time out */
+        s->stream_drops++; /* no event is sent; the core forgets the stream after its deadline */
         return;
     }
     st->id = fx->stream;

@@ -9,7 +9,7 @@
 static const struct {
     const char *vendor; /* implementer, as /proc/cpuinfo spells it */
     uint32_t part;
-    const char *maker; /* the machine's sys_vendor; NULL: any other */
+    const char *maker; /* the machine's maker, from the firmware's sys_vendor; NULL: any other */
     const char *name;
 } names[] = {
     { "0x41", 0xd08, "Amazon EC2", "AWS Graviton" },

@@ -40,7 +40,7 @@ const char *hardware_cap_name(enum hardware_cap cap)
     return hardware_cap_info((unsigned)cap)->name;
 }
 
-/* The part of the name after the dot. */
+/* Returns the part of a capability's name after the dot: "AESNI" for "cpu-cpuid.AESNI". */
 static const char *hardware_cap_short(const struct hardware_cap_info *i)
 {
     const char *dot = strchr(i->name, '.');
@@ -181,8 +181,8 @@ void hardware_mask_apply(struct hardware_facts *f, const struct hardware_caps *m
     hardware_settle(f);
 }
 
-/* OPENSSL_ia32cap is two 64-bit words: leaf 1 (EDX low, ECX high) and leaf 7 (EBX low, ECX high).
- */
+/* Writes the value of OPENSSL_ia32cap that hides the masked capabilities from OpenSSL. It is two
+ * 64-bit words of CPUID bits: leaf 1 (EDX low, ECX high) and leaf 7 (EBX low, ECX high). */
 void hardware_mask_openssl(const struct hardware_caps *mask, char dst[HARDWARE_MASK_ENV_MAX])
 {
     uint64_t one = 0;
@@ -203,7 +203,8 @@ void hardware_mask_openssl(const struct hardware_caps *mask, char dst[HARDWARE_M
     if (one != 0) {
         n = snprintf(dst, HARDWARE_MASK_ENV_MAX, "~0x%llx", (unsigned long long)one);
     }
-    /* Without the part behind the colon, OpenSSL clears every capability of leaf 7. */
+    /* Always write the word after the colon: without it, OpenSSL clears every capability of CPUID
+     * leaf 7. */
     if (one != 0 || seven != 0) {
         (void)snprintf(dst + n, (size_t)(HARDWARE_MASK_ENV_MAX - n), ":~0x%llx",
                        (unsigned long long)seven);
@@ -227,7 +228,7 @@ void hardware_mask_glibc(const struct hardware_caps *mask, char dst[HARDWARE_MAS
     }
 }
 
-/* ---- usable --------------------------------------------------------------------------------- */
+/* ---- which capabilities are usable ---- */
 
 static uint32_t microarch_level(const struct hardware_caps *u)
 {

@@ -21,12 +21,13 @@ struct report {
     struct json_doc *docs[CDI_TEXTS_MAX]; /* NULL: the file was refused or is invalid */
     size_t devices_len, all_names_len, problems_len;
     struct problem problems[HARDWARE_CDI_PROBLEMS_MAX];
-    struct cdi_cards cards; /* one for each device, in their order */
-    /* These members belong to the kind that is being written. */
+    struct cdi_cards cards; /* one for each device, in the order in which devices are written */
+    /* These fields describe the kind of device ("nvidia.com/gpu") that is being written. */
     struct str kind;
     size_t names_len;
     struct cdi_name names[HARDWARE_CDI_ALL_NAMES_MAX];
-    /* These members belong to the device that is being written. */
+    /* These fields describe the device that is being written: all its names, and what it adds to a
+     * sandbox. */
     size_t called_len;
     const struct cdi_name *called[HARDWARE_CDI_ALL_NAMES_MAX];
     struct cdi_edits edits;
@@ -93,8 +94,8 @@ static bool next_kind(struct report *r)
     return next.n != 0;
 }
 
-/* Adds a name, which replaces the same name of an earlier directory. Returns false if there are too
- * many names. */
+/* Adds a device name to r->names, replacing the same name from an earlier directory. Returns false
+ * if there are too many names. */
 static bool add_name(struct report *r, const struct cdi_name *n)
 {
     size_t i = 0;
@@ -137,17 +138,17 @@ static void add_names(struct report *r, const struct cdi_text *file, const struc
 
 /* ---- one device ---- */
 
-/* Ranks how stable a name is. A UUID (2) stays with its hardware, while an index such as "0:1" (1)
- * or "0" (0) may move to another device. */
+/* Ranks how reliably a name identifies a device. A UUID (rank 2) stays with its hardware, while an
+ * index such as "0:1" (rank 1) or "0" (rank 0) may move to another device. */
 static int steadiness(const struct cdi_name *n)
 {
     size_t len = strlen(n->name);
     return strspn(n->name, "0123456789") == len ? 0 : strspn(n->name, "0123456789:") == len ? 1 : 2;
 }
 
-/* Fills r->called with the device's canonical name, its aliases, and the sums that contain it.
- * Returns the name whose edits apply, which is from the last directory that describes the device.
- */
+/* Fills r->called with all names of the device r->names[first]: its canonical name, its aliases,
+ * and the groups (such as "all") that contain it. Returns the name whose containerEdits apply,
+ * which is from the last directory that describes the device. */
 static const struct cdi_name *list_names(struct report *r, size_t first)
 {
     const struct cdi_name *best = &r->names[first];
@@ -183,8 +184,9 @@ static const struct cdi_name *list_names(struct report *r, size_t first)
     return source;
 }
 
-/* A job that requests a sum or an alias gets the edits of the underlying devices. So such a name is
- * dropped if it has additional edits, unless a later directory overrides those devices. */
+/* Sets n->dropped if n is a group or an alias whose containerEdits have entries that the underlying
+ * devices lack. A job that requests n gets only the entries of those devices. The name is kept if a
+ * later directory overrides one of the devices. */
 static void check_name(struct report *r, struct cdi_name *n,
                        const struct cdi_name *const source_of[HARDWARE_CDI_ALL_NAMES_MAX])
 {
@@ -254,8 +256,9 @@ static void note_card(struct report *r, size_t first)
                                                                 : NULL;
 }
 
-/* Marks the device as unusable if necessary. The operator's settings take precedence over reasons
- * from the files and the host. */
+/* Marks the device as unusable if a setting lists it or its card, if two files of one directory
+ * define one of its names, or if it is a partitioned GPU. These reasons replace one found in the
+ * CDI files or on the host, and the settings come first. */
 static void decide_out(struct report *r, const struct cdi_card *card)
 {
     struct err *out = &r->edits.out;
@@ -291,7 +294,8 @@ static void decide_out(struct report *r, const struct cdi_card *card)
     }
 }
 
-/* Messages quote the files and end up in terminals and logs, so control characters become '?'. */
+/* Writes a message as a JSON member, with control characters replaced by '?', because messages
+ * quote the CDI files and end up in terminals and logs. */
 static void write_sentence(struct json_w *w, const char *key, const char *text)
 {
     char shown[ERR_TEXT_MAX];

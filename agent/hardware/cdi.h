@@ -24,7 +24,7 @@ enum {
     HARDWARE_CDI_PROBLEMS_MAX = 128,
     HARDWARE_CDI_KINDS_MAX = 8,
     HARDWARE_CDI_DEVICES_MAX = 128,
-    HARDWARE_CDI_NAME_MAX = 63,  /* bytes of a kind or a name */
+    HARDWARE_CDI_NAME_MAX = 63,  /* bytes of a device's kind ("nvidia.com/gpu") or of its name */
     HARDWARE_CDI_PATH_MAX = 511, /* bytes of a path or of a link's target */
     /* The limits below hold for one device. */
     HARDWARE_CDI_NAMES_MAX = 8,

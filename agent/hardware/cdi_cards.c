@@ -14,7 +14,8 @@ static bool has(const struct cdi_card *c, uint64_t node)
     return false;
 }
 
-/* Nodes beyond the limit are ignored here, because such a device is unusable anyway. */
+/* Adds a device node's id to the card, once. Nodes beyond the limit are ignored, because such a
+ * device is unusable anyway. */
 static void add(struct cdi_card *c, uint64_t node)
 {
     if (c->nodes_len < ARRAY_LEN(c->nodes) && !has(c, node)) {
@@ -23,8 +24,8 @@ static void add(struct cdi_card *c, uint64_t node)
     }
 }
 
-/* A file's common nodes belong to the driver, so they count only if the device has no nodes of its
- * own. */
+/* Appends a device with the device nodes of `source`. The nodes that a CDI file lists for all its
+ * devices belong to the driver, so they are used only if the device has none of its own. */
 struct cdi_card *hardware_cdi_cards_add(struct cdi_cards *c, struct str kind,
                                         const struct cdi_name *source, struct cdi_lookups *looks)
 {
@@ -41,7 +42,8 @@ struct cdi_card *hardware_cdi_cards_add(struct cdi_cards *c, struct str kind,
     return card;
 }
 
-/* A device node belongs to the driver if a kind has several whole cards and all of them list it. */
+/* Returns true if the device node belongs to the driver and not to one card: this kind has several
+ * whole cards, and all of them list the node. */
 static bool is_of_driver(const struct cdi_cards *c, struct str kind, uint64_t node)
 {
     size_t cards = 0;
@@ -82,8 +84,8 @@ void hardware_cdi_cards_settle(struct cdi_cards *c)
 
 bool hardware_cdi_cards_overlap(const struct cdi_card *a, const struct cdi_card *b)
 {
-    /* A file lets runs share a card by listing several names without nodes of their own, so these
-     * do not overlap. */
+    /* A CDI file lets several runs share a card by listing several names without device nodes of
+     * their own. Such names do not count as overlapping. */
     if (a == b || (str_eq(a->kind, b->kind) && !a->has_own && !b->has_own)) {
         return false;
     }

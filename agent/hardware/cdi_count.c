@@ -41,7 +41,8 @@ static bool has(const struct cdi_name *set, uint64_t id)
            bsearch(&id, set->nodes, set->nodes_len, sizeof id, id_order) != NULL;
 }
 
-/* Fills `set` with the device nodes of the edits, except for those in `without`. */
+/* Fills set->nodes with the sorted ids of the deviceNodes in `edits`, a containerEdits object,
+ * except for those that `without` has. */
 static int collect(struct cdi_name *set, const struct json *edits, const struct cdi_name *without,
                    struct cdi_lookups *looks)
 {
@@ -86,8 +87,8 @@ static int collect_all(struct cdi_name *names, size_t len, struct cdi_lookups *l
     return rc;
 }
 
-/* Returns true if `part` has nodes and `whole` has all of them. Nodes with a flag in `but` are
- * ignored. */
+/* Returns true if `part` has device nodes and `whole` has all of them. Nodes whose id has a flag in
+ * `but` are ignored. */
 static bool contains(const struct cdi_name *whole, const struct cdi_name *part, uint64_t but)
 {
     bool some = false;
@@ -117,9 +118,9 @@ static bool is_all(const struct cdi_name *n)
     return strcmp(n->name, "all") == 0;
 }
 
-/* Marks the GPUs that are divided into MIG slices. A slice has its card's node plus its own nodes.
- * If the card counted as a device, the slice would look like a sum, and one run could hold the card
- * while another holds a slice. */
+/* Marks the GPUs that are partitioned into "slices" (NVIDIA MIG). A slice lists its card's device
+ * node plus its own. If the card counted as a device, the slice would look like a group that
+ * contains it, and one run could hold the card while another holds a slice. */
 static void mark_divided(struct cdi_name *names, size_t len)
 {
     for (size_t slice = 0; slice < len; slice++) {
@@ -146,7 +147,8 @@ int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *l
     for (size_t i = 0; i < len; i++) {
         struct cdi_name *n = &names[i];
         n->first = i;
-        /* Next to other names, "all" is always a sum, even if it has no nodes. */
+        /* If there are other names, "all" always stands for a group of devices, even if it lists no
+         * device nodes. */
         n->sum = is_all(n) && n->nodes_len == 0 && len > 1;
         for (size_t k = 0; k < len && !n->sum; k++) {
             const struct cdi_name *other = &names[k];
@@ -165,14 +167,15 @@ int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *l
 
 bool hardware_cdi_sum_has(const struct cdi_name *sum, const struct cdi_name *device)
 {
-    /* A divided card is never usable, so it is left out; its sum would otherwise look incomplete.
-     */
+    /* A partitioned GPU is never usable, so it belongs to no group. Otherwise the group would seem
+     * to lack one of its devices. */
     return !device->divided && (sum->nodes_len == 0 || contains(sum, device, 0));
 }
 
-/* ---- comparing the edits of sums and aliases with those of their devices ---- */
+/* ---- comparing the containerEdits of groups and aliases with those of their devices ---- */
 
-/* Compares objects by member name and arrays by position. The JSON parser bounds the recursion. */
+/* Returns true if two JSON values are equal, comparing objects by member name and arrays by
+ * position. The JSON parser bounds the recursion. */
 static bool same_value(const struct json *a, const struct json *b)
 {
     if (b == NULL || a->type != b->type) {
@@ -182,7 +185,7 @@ static bool same_value(const struct json *a, const struct json *b)
         return str_eq(a->u.s, b->u.s);
     }
     if (a->type != JSON_ARRAY && a->type != JSON_OBJECT) {
-        return true; /* Numbers in edits are never used. */
+        return true; /* We never use the numbers in containerEdits, so they may differ. */
     }
     const struct json *item = b->child;
     JSON_EACH (v, a) {
@@ -194,8 +197,9 @@ static bool same_value(const struct json *a, const struct json *b)
     return a->count == b->count;
 }
 
-/* Tools write a node's numbers, mode and owner for only some of a device's names, so these fields
- * are not compared. */
+/* Returns true if two entries of the containerEdits list `member` are equal. A device node's
+ * numbers, mode and owner are not compared, because the tools that generate CDI files write them
+ * for only some of a device's names. */
 static bool same_edit(const char *member, const struct json *a, const struct json *b)
 {
     if (strcmp(member, "deviceNodes") != 0) {

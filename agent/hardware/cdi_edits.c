@@ -72,7 +72,7 @@ static void take_out_missing(struct cdi_edits *d, const char *what, const struct
     }
 }
 
-/* ---- nodes, mounts, variables ---- */
+/* ---- device nodes, mounts, environment variables ---- */
 
 static void put_node(struct cdi_edits *d, const struct cdi_pair *p)
 {
@@ -117,7 +117,8 @@ static bool is_bind(const struct json *mount)
     return type.n == 0 || str_among(type, "bind rbind none");
 }
 
-/* Every mount is nosuid, nodev and private anyway, so those options are accepted and ignored. */
+/* Turns a mount's options into the flags of *p; an unsupported option makes the device unusable.
+ * Every mount is nosuid, nodev and private anyway, so those options are accepted and ignored. */
 static void read_mount_options(struct cdi_edits *d, const struct json *mount, struct cdi_pair *p)
 {
     JSON_EACH (option, hardware_cdi_list(mount, "options")) {
@@ -134,8 +135,8 @@ static void read_mount_options(struct cdi_edits *d, const struct json *mount, st
     }
 }
 
-/* A socket exists only while its daemon runs, so a missing socket has to be recognized by its name.
- */
+/* Returns true if the host path does not exist and is named like a socket. A socket exists only
+ * while its daemon runs, so a missing one can be recognized only by its name. */
 static bool is_missing_socket(const struct cdi_lookup *look)
 {
     struct str name = hardware_cdi_base_name(str_of(look->path));
@@ -167,8 +168,9 @@ static void add_mount(struct cdi_edits *d, const struct json *mount, struct cdi_
     if (look->error != 0) {
         take_out_missing(d, "mount source", look);
     } else if (S_ISCHR(look->mode)) {
-        /* Turn the mount into a device node, because mounts are nodev. Its flags are dropped: a
-         * read-only mount would not prevent writes to a device either. */
+        /* The source is a character device, which would not work on our nodev mounts, so add it as
+         * a device node. The mount's flags are dropped: a read-only mount would not prevent writes
+         * to a device either. */
         p.no_write = p.no_exec = p.recursive = false;
         put_node(d, &p);
         return;

@@ -159,7 +159,8 @@ static int check_type(const struct json *v, enum json_type type, const char *whe
     return 0;
 }
 
-/* The tables above bound the depth of the recursion, whatever the file holds. */
+/* Checks that a JSON value has the given shape, and checks its objects against `members`. The
+ * tables of members bound the depth of the recursion, whatever the file holds. */
 static int check_value(const struct json *v, enum shape shape, const struct member *members,
                        const char *where, struct err *e)
 {
@@ -282,7 +283,8 @@ static int check_names(const struct json *root, struct err *e)
             return err_say(e, -EINVAL, "'devices' has more than %d names",
                            HARDWARE_CDI_ALL_NAMES_MAX);
         }
-        /* A name that is too long is valid CDI, so the rest of its file stays in use. */
+        /* A name that is too long for us is still valid CDI, so it is no error here. Only that name
+         * is left out later. */
         bool fits = hardware_cdi_name(device, name) == 0;
         if (fits && !is_word(str_of(name), "_-.:")) {
             return err_say(e, -EINVAL,

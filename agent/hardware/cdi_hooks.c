@@ -1,5 +1,5 @@
-/* Hooks are never executed. This file translates those of NVIDIA's container toolkit into data:
- * links, libraries and two flags. */
+/* A CDI file's hooks are programs to run when a container starts. We never execute them. This file
+ * translates those of NVIDIA's container toolkit into data: links, libraries and two flags. */
 #include <stdio.h>
 #include <sys/stat.h>
 
@@ -104,7 +104,8 @@ static void add_folder(struct cdi_edits *d, struct str value)
     }
 }
 
-/* If no host version is given, the toolkit's hook does nothing, and so driver_major stays 0. */
+/* Reads the options of NVIDIA's hook enable-cuda-compat into d->compat and d->driver_major. If no
+ * host version is given, that hook does nothing, and so driver_major stays 0. */
 static void read_cuda_compat(struct options *o)
 {
     struct cdi_edits *d = o->d;
@@ -131,8 +132,8 @@ static void read_cuda_compat(struct options *o)
     }
 }
 
-/* The toolkit uses this hook to set directories in /dev to mode 755. The sandbox does that anyway.
- */
+/* Checks the options of NVIDIA's hook chmod. It is used to set directories in /dev to mode 755,
+ * which the sandbox does anyway. Any other use makes the device unusable. */
 static void read_chmod(struct options *o)
 {
     o->known = "--mode --path";
@@ -176,7 +177,8 @@ static void add_hook(struct cdi_edits *d, const struct json *hook)
     } else if (str_eqs(arg->u.s, "update-application-profile")) {
         d->egl_profile = true;
     } else if (!str_eqs(arg->u.s, "disable-device-node-modification")) {
-        /* That hook needs no action, as jobs cannot modify nodes anyway. Any other is unknown. */
+        /* disable-device-node-modification needs no action, as jobs cannot modify device nodes
+         * anyway. Any other hook is unknown. */
         hardware_cdi_out(d, "the hook '%.*s' of %.*s is unknown, and the agent executes no hooks",
                          CDI_SHOWN(arg->u.s), STR_ARG(program));
     }
@@ -189,8 +191,8 @@ static struct str folder_of(const char *path)
     return str_slice(str_of(path), 0, (size_t)str_rfind(str_of(path), '/'));
 }
 
-/* Returns true for a ".so" file in one of the hook's folders. If the hook names no folder, every
- * library counts. */
+/* Returns true for a ".so" file in one of the folders that the hook update-ldcache names. If it
+ * names no folder, every library counts. */
 static bool is_library(const struct cdi_edits *d, const struct cdi_pair *p)
 {
     return strstr(hardware_cdi_base_name(str_of(p->at)).p, ".so") != NULL &&
@@ -237,7 +239,8 @@ static void add_by_soname(struct cdi_edits *d, const struct cdi_pair *mount,
     add_library(d, name, mount->at);
 }
 
-/* A link such as libcuda.so names the same library as its target. */
+/* Adds a symbolic link such as libcuda.so to the libraries, as another name of the library that it
+ * points to. */
 static void add_by_link(struct cdi_edits *d, const struct cdi_pair *link)
 {
     const char *target = hardware_cdi_base_name(str_of(link->from)).p;
@@ -247,8 +250,8 @@ static void add_by_link(struct cdi_edits *d, const struct cdi_pair *link)
                 i < d->libraries_len ? d->libraries[i].from : link->at);
 }
 
-/* Libraries with a SONAME, which are 64-bit, are added first, so that they win over 32-bit
- * libraries with the same name. */
+/* Fills d->libraries from the device's mounts and links. Libraries with a SONAME, which are 64-bit,
+ * are added first, so that they win over 32-bit libraries with the same name. */
 static void list_libraries(struct cdi_edits *d, struct cdi_lookups *looks)
 {
     const struct cdi_pair *const end = d->mounts + d->mounts_len;
@@ -270,8 +273,8 @@ static void list_libraries(struct cdi_edits *d, struct cdi_lookups *looks)
     }
 }
 
-/* Keeps only the folders that are mounted from the host. Other folders may hold the image's
- * libraries, which must not move up in the search order. */
+/* Keeps only those library folders (d->folders) that are mounted from the host. Other folders may
+ * hold the image's libraries, which must not move up in the library search order. */
 static void keep_mounted_folders(struct cdi_edits *d)
 {
     size_t kept = 0;

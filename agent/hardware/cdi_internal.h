@@ -11,7 +11,7 @@ enum {
     CDI_NAME_CAP = HARDWARE_CDI_NAME_MAX + 1,
     CDI_PATH_CAP = HARDWARE_CDI_PATH_MAX + 1,
     CDI_SONAME_CAP = 256,
-    /* Each directory may add one entry that only carries a problem. */
+    /* One entry per file, plus one per directory for a problem with the directory itself. */
     CDI_TEXTS_MAX = HARDWARE_CDI_FILES_MAX + HARDWARE_CDI_DIRS_MAX,
 };
 
@@ -33,8 +33,9 @@ struct hardware_cdi {
 
 /* ---- one file (cdi_file.c) ---- */
 
-/* Parses a file and checks the names and types of all members, so that other code can rely on them.
- * After any error other than -ENOMEM, e says what is wrong with the file. */
+/* Parses a CDI file as JSON or YAML, and checks the names and types of all JSON members, so that
+ * other code can rely on them. After any error other than -ENOMEM, e says what is wrong with the
+ * file. */
 int hardware_cdi_parse(const struct cdi_text *t, struct json_doc **ret_doc, struct err *e);
 /* Finds a member case-insensitively, as Go's JSON decoder does. Returns NULL if it is missing or
  * null. */
@@ -63,7 +64,8 @@ struct cdi_lookup {
     char soname[CDI_SONAME_CAP]; /* "": the file has no SONAME */
 };
 
-/* Caches each result, so that all names of a device see the same state of the host. */
+/* A cache of what the host says about paths. With it, all names of a device see the same state of
+ * the host. */
 struct cdi_lookups {
     const struct hardware_cdi_host *host;
     struct map seen;         /* from a path to its struct cdi_lookup */
@@ -73,7 +75,8 @@ struct cdi_lookups {
 
 void hardware_cdi_lookups_init(struct cdi_lookups *l, const struct hardware_cdi_host *host);
 void hardware_cdi_lookups_release(struct cdi_lookups *l);
-/* Both take a normalized path and never return NULL. The result is valid until the next call. */
+/* Return the stat() result of a host path, and the SONAME of the library there. Both take a
+ * normalized path and never return NULL. The result is valid until the next call. */
 struct cdi_lookup *hardware_cdi_lookup(struct cdi_lookups *l, const char *path);
 const char *hardware_cdi_lookup_soname(struct cdi_lookups *l, const char *path);
 
@@ -89,9 +92,10 @@ struct cdi_bytes {
  * long, or if the file is a 32-bit library, which no job can load. */
 int hardware_cdi_soname(const struct cdi_bytes *file, char *dst, size_t cap);
 
-/* ---- counting (cdi_count.c) ---- */
+/* ---- which names in the CDI files stand for which devices (cdi_count.c) ---- */
 
-/* One element of a file's "devices". */
+/* One element of a CDI file's "devices": a name, and its containerEdits (the device nodes, mounts,
+ * variables and hooks that a container gets with it). */
 struct cdi_name {
     char name[CDI_NAME_CAP];
     const struct cdi_text *file;
@@ -99,27 +103,32 @@ struct cdi_name {
     const struct json *common;    /* the file's containerEdits, or NULL */
     const struct json *own;       /* this name's own containerEdits, or NULL */
     /* hardware_cdi_count() fills in the rest. */
-    uint64_t *nodes; /* a sorted set of device node ids; the caller frees it */
+    uint64_t *nodes; /* sorted ids of its device nodes (/dev files); the caller frees them */
     size_t nodes_len;
-    size_t first; /* the index of the first name of the same device */
+    size_t first; /* the index of the first name that stands for the same device */
     bool sum;     /* the name stands for a group of devices, like "all" */
-    bool divided; /* a GPU whose MIG slices are listed as devices too */
-    bool dropped; /* a sum or an alias that has an edit which its devices lack */
+    bool divided; /* a GPU whose partitions (NVIDIA MIG "slices") are listed as devices too */
+    /* The name is left out of the report: it is a group or an alias, and asks for a mount, variable
+     * or other containerEdits entry that the devices it stands for lack. */
+    bool dropped;
 };
 
-/* The id of a device node is its device number, or a hash of its path if it has no number, combined
- * with these flags. */
+/* The id of a device node is its device number, or a hash of its path (CDI_NODE_BY_PATH) if it has
+ * no number. CDI_NODE_OF_SLICE marks a node in /dev/nvidia-caps, which belongs to a partition of a
+ * GPU. */
 #define CDI_NODE_BY_PATH (UINT64_C(1) << 63)
 #define CDI_NODE_OF_SLICE (UINT64_C(1) << 62)
 uint64_t hardware_cdi_node_id(const struct json *node, struct cdi_lookups *looks);
 
-/* Decides which names of one kind are the same device, and which are sums (groups of devices).
- * Returns 0 or -ENOMEM. */
+/* Decides which names of one kind (such as "nvidia.com/gpu") are the same device, and which stand
+ * for groups of devices. Sets `nodes`, `first`, `sum` and `divided` in each. Returns 0 or -ENOMEM.
+ */
 int hardware_cdi_count(struct cdi_name *names, size_t len, struct cdi_lookups *looks);
 bool hardware_cdi_sum_has(const struct cdi_name *sum, const struct cdi_name *device);
 
-/* Checks whether `name` has an edit that none of the sources has. Returns the member of
- * containerEdits with that edit (such as "env"), or NULL. */
+/* Checks whether the containerEdits of `name` have an entry (a device node, mount, variable, …)
+ * that none of the `sources` has. Returns the name of the list with that entry (such as "env"), or
+ * NULL. */
 const char *hardware_cdi_lacking(const struct cdi_name *name, const struct cdi_name *const *sources,
                                  size_t len);
 
@@ -129,7 +138,7 @@ struct cdi_card {
     struct str kind;
     char name[CDI_NAME_CAP];
     const char *listed_in; /* the setting that disables the device, or NULL */
-    bool has_own;          /* the device has nodes besides its file's common nodes */
+    bool has_own;          /* it has device nodes besides those common to its whole CDI file */
     bool slice;
     size_t nodes_len;
     uint64_t nodes[HARDWARE_CDI_NODES_MAX];
@@ -140,11 +149,12 @@ struct cdi_cards {
     struct cdi_card v[HARDWARE_CDI_DEVICES_MAX];
 };
 
-/* Appends the device whose edits are those of `source`. The caller fills in `name`. */
+/* Appends a device with the device nodes that the name `source` lists, and returns it. The caller
+ * fills in its `name`. */
 struct cdi_card *hardware_cdi_cards_add(struct cdi_cards *c, struct str kind,
                                         const struct cdi_name *source, struct cdi_lookups *looks);
-/* Call after the last device was added. Removes the nodes that belong to a driver, not to a card.
- */
+/* Removes the device nodes that belong to a driver, not to one card, from all devices. Call it
+ * after the last device was added. */
 void hardware_cdi_cards_settle(struct cdi_cards *c);
 /* Returns true if the two devices share hardware, so that two runs must not hold one each. */
 bool hardware_cdi_cards_overlap(const struct cdi_card *a, const struct cdi_card *b);
@@ -160,7 +170,7 @@ struct cdi_pair {
 
 struct cdi_edits {
     struct err out;  /* the first reason why the device cannot be used */
-    struct err over; /* the first limit that the device exceeds */
+    struct err over; /* the first HARDWARE_CDI_*_MAX limit that the device exceeds */
     const char *warning;
     bool ldcache;     /* the device has the hook update-ldcache */
     bool egl_profile; /* the device has the hook update-application-profile */
@@ -178,18 +188,20 @@ struct cdi_edits {
     struct cdi_pair libraries[HARDWARE_CDI_LIBRARIES_MAX];
 };
 
-/* Fills *d with the common edits of the name's file, and then with the name's own edits. */
+/* Fills *d with what the device adds to a sandbox: first from the containerEdits of the name's
+ * whole file, then from the name's own. */
 void hardware_cdi_edits(const struct cdi_name *name, struct cdi_lookups *looks,
                         struct cdi_edits *d);
-/* Adds the effects of the hooks in both containerEdits. *d must already have the nodes and mounts.
- */
+/* Adds to *d the links, libraries and flags that the hooks stand for. edits[0] is the file's
+ * containerEdits and edits[1] the device's. *d must already have the device nodes and mounts. */
 void hardware_cdi_hooks(const struct json *const edits[2], struct cdi_lookups *looks,
                         struct cdi_edits *d);
 
 /* Marks the device as unusable, with this reason. Only the first reason is kept. */
 __attribute__((format(printf, 2, 3))) void hardware_cdi_out(struct cdi_edits *d, const char *fmt,
                                                             ...);
-/* Returns true if index is below max. Otherwise marks the device as unusable. */
+/* Returns true if index is below max. Otherwise marks the device as unusable, for having too many
+ * of `what`. */
 bool hardware_cdi_has_room(struct cdi_edits *d, size_t index, size_t max, const char *what);
 /* Like hardware_cdi_path(), but an invalid path marks the device as unusable and returns false. */
 bool hardware_cdi_clean(struct cdi_edits *d, const char *what, struct str path,

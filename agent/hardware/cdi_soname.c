@@ -73,7 +73,8 @@ static void read_segments(struct elf *f)
     }
 }
 
-/* Finds the address that the SONAME has once the library is loaded. */
+/* Finds the address that the SONAME string has once the library is loaded. Returns false if the
+ * dynamic segment names none. */
 static bool find_address(const struct elf *f, const struct segment *dynamic, uint64_t *ret)
 {
     uint8_t bytes[DYNAMIC_BYTES_MAX];

@@ -146,7 +146,8 @@ static void decode_caps(const struct hardware_cpuid *t, struct hardware_facts *f
     }
 }
 
-/* Leaf 7 says whether the RDT leaves 0xf (monitoring) and 0x10 (allocation) are valid. */
+/* Adds the processor's RDT capabilities (control of caches and memory bandwidth) to f->raw. CPUID
+ * leaf 7 says whether the leaves 0xf (monitoring) and 0x10 (allocation) are valid. */
 static void decode_rdt(const struct hardware_cpuid *t, struct hardware_facts *f)
 {
     uint32_t ebx = leaf_find(t, 7, 0)->ebx;
@@ -175,7 +176,8 @@ static void decode_rdt(const struct hardware_cpuid *t, struct hardware_facts *f)
     }
 }
 
-/* Leaf 4 (Intel) and leaf 0x8000001d (AMD) have the same layout. */
+/* Fills f->caches from CPUID leaf 4 (Intel) or leaf 0x8000001d (AMD), which have the same layout.
+ */
 static void decode_caches(const struct hardware_cpuid *t, struct hardware_facts *f)
 {
     static const uint8_t types[] = { 0, HARDWARE_CACHE_DATA, HARDWARE_CACHE_CODE,

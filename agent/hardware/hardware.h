@@ -24,8 +24,9 @@
 #include "common/json.h"
 #include "common/str.h"
 
-/* These numbers are sent between nodes, so only append, and never renumber. The ranges are 0-111
- * for x86, 112-127 for RDT and 128-191 for arm64. Kernel features count down from 127. */
+/* A capability is a feature of the processor or kernel. These numbers are sent between nodes, so
+ * only append, and never renumber. The ranges are 0-111 for x86, 112-127 for RDT (Intel's control
+ * of caches and memory bandwidth) and 128-191 for arm64. Kernel features count down from 127. */
 enum hardware_cap {
     HARDWARE_CAP_ADX,
     HARDWARE_CAP_AESNI,
@@ -184,25 +185,25 @@ struct hardware_cache {
 /* The cgroup controllers that the agent uses. IO is called blkio in cgroup v1. */
 enum hardware_controller {
     HARDWARE_CGROUP_CPU,
-    HARDWARE_CGROUP_CPUACCT, /* v1 only: in v2 the cpu controller includes it */
+    HARDWARE_CGROUP_CPUACCT, /* cgroup v1 only: in v2 the cpu controller includes it */
     HARDWARE_CGROUP_CPUSET,
     HARDWARE_CGROUP_MEMORY,
     HARDWARE_CGROUP_IO,
     HARDWARE_CGROUP_PIDS,
-    HARDWARE_CGROUP_DEVICES, /* v1 only */
-    HARDWARE_CGROUP_FREEZER, /* v1 only: v2 has cgroup.freeze in every group */
+    HARDWARE_CGROUP_DEVICES, /* cgroup v1 only */
+    HARDWARE_CGROUP_FREEZER, /* cgroup v1 only: v2 has cgroup.freeze in every group */
     HARDWARE_CGROUP_CONTROLLERS
 };
 
 struct hardware_cgroup {
     uint8_t version;    /* cgroup version, 1 or 2; 0: not available */
-    uint16_t hierarchy; /* v1: the number in /proc/cgroups; v2: 0 */
+    uint16_t hierarchy; /* cgroup v1: the hierarchy's number in /proc/cgroups; v2: 0 */
     char mount[64];     /* mount point of its hierarchy; "" when not mounted or too long */
 };
 
 struct hardware_rdt_cache {
     bool present; /* resctrl has an info directory for this cache */
-    bool cdp;     /* mounted with CDP: separate masks for code and data */
+    bool cdp;     /* resctrl is mounted with CDP: separate cache masks for code and data */
     uint32_t closids;
     uint64_t cbm_mask;
     uint32_t min_cbm_bits;
@@ -239,7 +240,7 @@ struct hardware_facts {
     uint32_t max_mhz; /* 0: unknown */
 
     uint32_t cpus_online;
-    uint32_t cpus_usable;     /* CPUs in our affinity mask, which reflects our cpuset */
+    uint32_t cpus_usable;     /* CPUs in this process's affinity mask, which reflects its cpuset */
     uint32_t cpu_quota_milli; /* our tightest cgroup quota, in 1/1000 CPU; 0: none */
     uint32_t cores;
     uint32_t threads_per_core;
@@ -260,7 +261,7 @@ struct hardware_facts {
 
     uint64_t xcr0;
     bool flags_known;           /* /proc/cpuinfo's flags were read */
-    struct hardware_caps flags; /* those flags; valid only with flags_known */
+    struct hardware_caps flags; /* the capabilities that those flags name; needs flags_known */
     struct hardware_caps raw;
     struct hardware_caps usable;
     struct hardware_caps masked; /* capabilities hidden by node.capabilities_mask */
@@ -278,7 +279,8 @@ const char *hardware_cap_name(enum hardware_cap cap);
  * ("AESNI") or the kernel's flag ("PCLMULQDQ"). If two architectures share the name, arch decides;
  * HARDWARE_ARCH_UNKNOWN prefers x86. Returns 0 or -ENOENT. */
 int hardware_cap_by_name(struct str name, enum hardware_arch arch, enum hardware_cap *ret);
-/* Writes the set as 48 hex digits and a NUL, the form used in the shared table and on the wire. */
+/* Writes the set as 48 hex digits and a NUL, the form in which nodes send it to each other and
+ * store it in the cluster's shared table. */
 void hardware_caps_hex(const struct hardware_caps *c, char dst[49]);
 
 /* Parses node.capabilities_mask: the names to hide, separated by commas or spaces, each with an
@@ -286,7 +288,8 @@ void hardware_caps_hex(const struct hardware_caps *c, char dst[49]);
  * (-AVX hides AVX2 and AVX512…). "" is an empty mask. With -EINVAL, e names the first unknown word.
  */
 int hardware_mask_parse(struct str s, struct hardware_caps *ret, struct err *e);
-/* Adds the mask to f->masked, and recomputes f->usable and f->microarch_level. */
+/* Hides the capabilities in `mask`: adds them to f->masked, and recomputes f->usable and
+ * f->microarch_level. */
 void hardware_mask_apply(struct hardware_facts *f, const struct hardware_caps *mask);
 /* These write the values of OPENSSL_ia32cap and GLIBC_TUNABLES that hide the masked capabilities
  * from a sandboxed program too. The value is "" if the variable can express nothing in the mask.
@@ -301,15 +304,16 @@ void hardware_mask_glibc(const struct hardware_caps *mask, char dst[HARDWARE_MAS
 uint64_t hardware_llc_bytes(const struct hardware_facts *f);
 /* Computes the node class, an id shared by machines that run code equally fast. It is a hash (16
  * hex digits and a NUL) of architecture, vendor, family, model, brand, the usable capabilities that
- * affect speed, and the cache size rounded down to a power of two. RDT is excluded, so that
- * mounting resctrl does not invalidate the class's profiles. The result is the same on every node,
- * compiler and version. */
+ * affect speed, and the cache size rounded down to a power of two. The cache-control (RDT)
+ * capabilities are excluded, so that mounting resctrl does not discard what was learned about jobs
+ * on this class. The result is the same on every node, compiler and version. */
 void hardware_class(const struct hardware_facts *f, char id[HARDWARE_CLASS_LEN + 1]);
 
 /* ---- JSON ----------------------------------------------------------------------------------- */
 
 /* Writes one object with "class", "arch", "cpu", "caches", "memory", "kernel", "cgroup", "rdt",
- * "capabilities" (usable names) and "capabilities_unusable" (raw but not usable). */
+ * "capabilities" (usable names) and "capabilities_unusable" (claimed by the processor, but not
+ * usable). */
 void hardware_to_json(const struct hardware_facts *f, struct json_w *w);
 
 /* ---- pure parsers ---- */
@@ -320,18 +324,18 @@ struct hardware_cpuid_leaf {
 };
 struct hardware_cpuid {
     uint32_t count;
-    uint64_t xcr0; /* 0 when OSXSAVE is off */
+    uint64_t xcr0; /* the register states that the OS has enabled; 0 when OSXSAVE is off */
     struct hardware_cpuid_leaf leaves[HARDWARE_CPUID_MAX];
 };
 /* Fills in arch, vendor, brand, family, model, stepping, hypervisor, frequencies, caches, raw, xcr0
  * and threads per core, as far as the CPUID leaves provide them. */
 void hardware_decode_cpuid(const struct hardware_cpuid *t, struct hardware_facts *f);
-/* arm64: sets arch, raw and usable from the two HWCAP words. */
+/* For arm64: sets f->arch, f->raw and f->usable from getauxval()'s AT_HWCAP and AT_HWCAP2. */
 void hardware_decode_hwcap(uint64_t hwcap, uint64_t hwcap2, struct hardware_facts *f);
 
 /* Computes f->usable and f->microarch_level; call it after all other facts are set. A capability is
- * usable if it is raw, is in the kernel's flags (when known), is enabled in XCR0, is not masked,
- * and has usable prerequisites. RDT capabilities follow f->rdt. */
+ * usable if the processor claims it (f->raw), it is in the kernel's flags (when known), is enabled
+ * in XCR0, is not masked, and has usable prerequisites. RDT capabilities follow f->rdt. */
 void hardware_settle(struct hardware_facts *f);
 
 /* The first processor's block of /proc/cpuinfo: its flags as capabilities, and fallbacks for fields
@@ -368,9 +372,11 @@ int hardware_parse_cache(struct str level, struct str type, struct str size, str
                          struct str line, struct str cpus, struct hardware_cache *ret);
 uint64_t hardware_parse_meminfo(struct str text); /* MemTotal in bytes, or 0 */
 void hardware_parse_kernel(struct str release, struct hardware_facts *f);
-/* Parses /proc/cgroups, to find the controllers that are attached to a v1 hierarchy. */
+/* Parses /proc/cgroups, and marks in f->cgroups the controllers that are attached to a cgroup v1
+ * hierarchy. */
 void hardware_parse_cgroups(struct str text, struct hardware_facts *f);
-/* Parses cgroup.controllers of the v2 root. Listed controllers that are not in v1 get version 2. */
+/* Parses cgroup.controllers of the cgroup v2 root. In f->cgroups, the listed controllers that are
+ * not in cgroup v1 get version 2. */
 void hardware_parse_cgroup_controllers(struct str text, struct hardware_facts *f);
 /* Finds the mount points of the cgroup hierarchies in /proc/self/mountinfo. Returns true if resctrl
  * is mounted, and copies its mount point to rdt_mount (64 bytes, may be NULL). */

@@ -26,7 +26,8 @@ enum hardware_reg {
 };
 
 enum {
-    CAP_NOT_IN_CLASS = 1 /* does not affect speed, so it is not part of the node class */
+    /* The capability does not affect speed, so it is not hashed into the node class. */
+    CAP_NOT_IN_CLASS = 1
 };
 
 /* XCR0 bits that the operating system must have enabled for a capability. */
@@ -46,8 +47,8 @@ struct hardware_cap_info {
     uint32_t xcr0;
     uint8_t how; /* flags: CAP_NOT_IN_CLASS */
     uint8_t
-        /* Its prerequisites. 0 means none, which is safe because nothing depends on ADX (number 0).
-         */
+        /* The capabilities that this one depends on. 0 means none, which is safe because nothing
+         * depends on capability 0, ADX. */
         needs[2];
 };
 

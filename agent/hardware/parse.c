@@ -106,8 +106,9 @@ static uint32_t brand_mhz(struct str brand)
     return leading_u32(s) % 100 * 1000 + leading_u32(str_slice(s, (size_t)dot + 1, 2)) * 10;
 }
 
-/* The base frequency is used to estimate the speed of runs, so it must be stable. "cpu MHz" is
- * therefore used only under a hypervisor; on bare metal it is the momentary frequency. */
+/* Returns the processor's base frequency in MHz, or 0. It is used to estimate the speed of runs, so
+ * it must be stable. The brand string comes first. "cpu MHz" of /proc/cpuinfo is used only under a
+ * hypervisor; on bare metal it is the momentary frequency. */
 static uint32_t steady_mhz(const struct hardware_facts *f, const struct hardware_cpuinfo *ci)
 {
     uint32_t mhz = brand_mhz(str_of(f->brand));
@@ -142,7 +143,8 @@ void hardware_merge_cpuinfo(struct hardware_facts *f, const struct hardware_cpui
     if (f->base_mhz == 0) {
         f->base_mhz = steady_mhz(f, ci);
     }
-    /* AMD's CPUID leaves for allocation differ from Intel's, so take the kernel's RDT flags too. */
+    /* Also accept the cache and bandwidth control (RDT) flags that the kernel lists, because AMD's
+     * CPUID leaves for them differ from Intel's. */
     for (size_t i = 0; i < ARRAY_LEN(rdt); i++) {
         if (rdt[i].there) {
             hardware_caps_set(&f->raw, rdt[i].cap);

@@ -10,7 +10,7 @@ enum { TEXT_MAX = 262144 }; /* enough for the mountinfo of thousands of mounts *
 
 static const struct {
     const char *v1;
-    const char *v2; /* NULL: no such controller in v2 */
+    const char *v2; /* its name in cgroup v2; NULL: no such controller there */
 } controllers[HARDWARE_CGROUP_CONTROLLERS] = {
     [HARDWARE_CGROUP_CPU] = { "cpu", "cpu" },
     [HARDWARE_CGROUP_CPUACCT] = { "cpuacct", NULL },
@@ -49,7 +49,8 @@ static bool list_has(struct str list, const char *name)
     return false;
 }
 
-/* The columns are "#subsys_name hierarchy num_cgroups enabled". Hierarchy 0 means not in v1. */
+/* Parses /proc/cgroups, whose columns are "#subsys_name hierarchy num_cgroups enabled". Hierarchy 0
+ * means that the controller is not used in cgroup v1. */
 void hardware_parse_cgroups(struct str text, struct hardware_facts *f)
 {
     struct str line;
@@ -87,7 +88,8 @@ void hardware_parse_cgroup_controllers(struct str text, struct hardware_facts *f
     }
 }
 
-/* Keeps the first mount point of a hierarchy. A mount point with escapes (\040) is skipped. */
+/* Copies a mount point to dst, unless dst already has one. A mount point that has escapes (\040) or
+ * is too long is skipped. */
 static void mount_note(char dst[64], struct str where)
 {
     if (dst[0] == '\0' && str_find(where, '\\') < 0 && where.n < 64) {
@@ -96,8 +98,8 @@ static void mount_note(char dst[64], struct str where)
     }
 }
 
-/* A line looks like "36 31 0:33 / /sys/fs/cgroup/devices rw,relatime shared:9 - cgroup cgroup
- * rw,devices". */
+/* Finds the cgroup and resctrl mounts in /proc/self/mountinfo. A line looks like "36 31 0:33 /
+ * /sys/fs/cgroup/devices rw,relatime shared:9 - cgroup cgroup rw,devices". */
 bool hardware_parse_mountinfo(struct str text, struct hardware_facts *f, char *rdt_mount)
 {
     bool rdt = false;
@@ -136,7 +138,8 @@ bool hardware_parse_mountinfo(struct str text, struct hardware_facts *f, char *r
     return rdt;
 }
 
-/* Lines look like "4:memory:/a/b", "2:cpu,cpuacct:/" or "0::/system.slice/agent.service". */
+/* Finds our cgroup's path in /proc/self/cgroup. Its lines look like "4:memory:/a/b",
+ * "2:cpu,cpuacct:/" or "0::/system.slice/agent.service". */
 bool hardware_parse_cgroup_path(struct str text, unsigned version, const char *controller,
                                 char *dst, size_t cap)
 {

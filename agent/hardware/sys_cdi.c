@@ -15,7 +15,7 @@
 #include "common/sys/sys_fd.h"
 #include "common/sys/sys_file.h"
 
-enum { ENTRIES_MAX = 4096 }; /* entries of one directory, including other files */
+enum { ENTRIES_MAX = 4096 }; /* the most entries in a directory, CDI files or not */
 
 /* ---- directories ---- */
 
@@ -32,8 +32,8 @@ static bool is_cdi_name(struct str name)
            (str_ends(name, ".json") || str_ends(name, ".yaml") || str_ends(name, ".yml"));
 }
 
-/* Inserts a name in sorted order and keeps only the first names, so that the result does not depend
- * on the order of readdir(). */
+/* Inserts a file name in sorted order. If the listing is full, the name that sorts last is dropped,
+ * so that the result does not depend on the order of readdir(). */
 static void insert(struct listing *l, const char *name)
 {
     size_t at = 0;
@@ -124,7 +124,8 @@ static int store(struct reading *r, struct str dir, const char *name, struct str
     return 0;
 }
 
-/* Only root may be able to write CDI files, because they decide which host files a job sees. */
+/* Fails unless the file or directory belongs to root and only root can write it. CDI files decide
+ * which host files a job sees. */
 static int check_owner(const struct stat *st, const char *what, struct err *e)
 {
     if (st->st_uid != 0) {
@@ -296,8 +297,8 @@ int hardware_cdi_write(const struct hardware_cdi *c, struct str unhealthy, const
 
 /* ---- changes ---- */
 
-/* Mixes a file's status into the stamp, or the error from opening it. The ctime also changes with
- * the owner and the mode. */
+/* Hashes a file's status, or the error from opening it, into `stamp` and returns the result. The
+ * ctime also changes with the owner and the mode. */
 static uint64_t mix(uint64_t stamp, int fd)
 {
     struct stat st = { 0 };
@@ -335,7 +336,8 @@ uint64_t hardware_cdi_stamp(int root_fd, const char *dirs)
             continue;
         }
         for (size_t i = 0; i < l.len; i++) {
-            /* The path starts at the root again, because the file may be an absolute link. */
+            /* Open the file from root_fd, not from its directory: it may be a symbolic link with an
+             * absolute target. */
             (void)snprintf(path + dir.n, sizeof path - dir.n, "/%s", l.names[i]);
             AUTO_FD int file = sys_open_beneath(root_fd, path, O_PATH, 0, SYS_IN_ROOT);
             stamp = mix(stamp, file);

@@ -171,8 +171,8 @@ static void probe_topology(struct probe *p)
     }
 }
 
-/* Prefers the kernel's list of CPU 0's caches, which says which CPUs share them. Without that list,
- * the caches from CPUID stay. */
+/* Replaces f->caches with the list of CPU 0's caches in sysfs, which also says which CPUs share
+ * them. Without that list, the caches from CPUID stay. */
 static void probe_caches(struct probe *p)
 {
     static const char *const files[6] = {
@@ -394,7 +394,8 @@ static void probe_frequencies(struct probe *p)
     }
 }
 
-/* ENODEV counts as support: no core has sibling threads, so jobs cannot share a core anyway. */
+/* Sets HARDWARE_CAP_SCHED_CORE if the kernel can keep different jobs off the threads of one core.
+ * ENODEV counts as support: no core has sibling threads, so jobs cannot share a core anyway. */
 static void probe_core_scheduling(struct hardware_facts *f)
 {
     uint64_t cookie = 0;

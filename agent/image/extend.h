@@ -1,8 +1,9 @@
 /*
  * extend - the configuration and the manifest of an image that adds layers to a base image. Pure.
  *
- * `agent push --from` and the zip uploads of /2 both use it. The result depends only on the
- * arguments: it has no time and no history, so equal input gives an equal digest.
+ * `agent push --from` and the zip uploads of the IronWorker API (/2) both use it. The result
+ * depends only on the arguments: it has no time and no history, so equal input gives an equal
+ * digest.
  */
 #ifndef AGENT_IMAGE_EXTEND_H
 #define AGENT_IMAGE_EXTEND_H
@@ -40,9 +41,9 @@ struct image_extended {
 int image_extend(const struct image_extend_args *args, struct image_extended *ret, struct err *e);
 void image_extended_release(struct image_extended *x); /* accepts a zeroed struct */
 
-/* Writes an index of n images. platforms is a JSON array of n objects; the optional member
- * "platform" of each is copied to that image's entry. The caller releases ret->text. Returns 0 or
- * -ENOMEM. */
+/* Writes an OCI index (a list of manifests, one per platform) of n images. platforms is a JSON
+ * array of n objects; the optional member "platform" of each is copied to that image's entry. The
+ * caller releases ret->text. Returns 0 or -ENOMEM. */
 int image_extend_index(const struct image_extended *images, const struct json *platforms, size_t n,
                        struct image_document *ret, struct err *e);
 

@@ -32,9 +32,10 @@ enum {
 
 /* ---- names ---- */
 
-/* [a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*(/…)*, at most IMAGE_NAME_MAX bytes. */
+/* Returns true for a valid repository name: [a-z0-9]+((\.|_|__|-+)[a-z0-9]+)*(/…)*, at most
+ * IMAGE_NAME_MAX bytes. */
 bool image_name_ok(struct str s);
-/* [a-zA-Z0-9_][a-zA-Z0-9._-]{0,127} */
+/* Returns true for a valid tag: [a-zA-Z0-9_][a-zA-Z0-9._-]{0,127} */
 bool image_tag_ok(struct str s);
 
 struct image_ref {
@@ -55,7 +56,7 @@ int image_ref_parse(struct str s, struct image_ref *ret, struct err *e);
 /* Writes "repository:tag@digest", omitting the parts that ref does not have. Returns dst. */
 char *image_ref_format(const struct image_ref *ref, char dst[IMAGE_REF_CAP]);
 
-/* ---- requests of the distribution protocol ---- */
+/* ---- requests of the registry API (OCI distribution spec) ---- */
 
 enum image_route_kind {
     IMAGE_ROUTE_BASE,      /* /v2/ */
@@ -85,7 +86,7 @@ int image_range_parse(struct str header, uint64_t size, uint64_t *ret_from, uint
 /* Parses an upload's Content-Range: "a-b", or "bytes a-b/…". Returns 0 or -EINVAL. */
 int image_chunk_range_parse(struct str header, uint64_t *ret_from, uint64_t *ret_to);
 
-/* ---- documents ---- */
+/* ---- manifests, indexes (lists of manifests, one per platform) and configs ---- */
 
 #define IMAGE_TYPE_OCI_MANIFEST "application/vnd.oci.image.manifest.v1+json"
 #define IMAGE_TYPE_OCI_INDEX "application/vnd.oci.image.index.v1+json"
@@ -118,7 +119,7 @@ struct image_descriptor {
 struct image_manifest {
     bool index; /* true: the entries are manifests; false: they are layers */
     char media_type[IMAGE_MEDIA_TYPE_MAX + 1];
-    char artifact_type[IMAGE_MEDIA_TYPE_MAX + 1]; /* as listed by the referrers API; "": none */
+    char artifact_type[IMAGE_MEDIA_TYPE_MAX + 1]; /* the type shown in /v2/…/referrers; "": none */
     struct image_descriptor config;               /* unset in an index */
     struct image_descriptor *entries;
     size_t entries_len;
@@ -156,7 +157,8 @@ struct image_platforms {
 };
 /* Lists, without duplicates, the platforms that image_index_select() finds an entry for. */
 void image_index_platforms(const struct image_manifest *index, struct image_platforms *ret);
-/* A platform as text: "amd64", "amd64/v3". The parser returns -EINVAL for malformed text. */
+/* Format and parse a platform as text: "amd64", or "amd64/v3" with an x86-64 level. The parser
+ * returns -EINVAL for malformed text. */
 enum { IMAGE_PLATFORM_CAP = 24 };
 char *image_platform_format(const char *arch, uint8_t level, char dst[IMAGE_PLATFORM_CAP]);
 int image_platform_parse(struct str s, char arch[16], uint8_t *ret_level);

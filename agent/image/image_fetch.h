@@ -35,8 +35,9 @@ struct image_fetcher_options {
     uint64_t image_bytes_max; /* config and layers of one image; 0: 64 GiB */
 };
 
-/* Creates a fetcher. It ends with the store, and no fetch calls back after that; the client must
- * live until then. opt may be NULL; members that are zero select the defaults. */
+/* Creates a fetcher, which runs all image downloads. It is freed when the store closes, and no
+ * fetch calls back after that; the client must live until then. opt may be NULL; members that are
+ * zero select the defaults. */
 int image_fetcher_new(struct loop *l, struct image_store *store, struct http_client *client,
                       const struct image_fetcher_options *opt, struct image_fetcher **ret,
                       struct err *e);
@@ -64,8 +65,8 @@ struct image_source {
 
 /* Reports the layers of a runnable image while its other blobs are still downloading. fn is called
  * once for each layer whose blob is in the store, after the config has arrived. Layers that
- * complete last are not reported. diff_id is unverified, as the config states it. fn must not end
- * the fetch, and arg must outlive the store. */
+ * complete last are not reported. diff_id, the digest of the uncompressed layer, is taken from the
+ * config unverified. fn must not end the fetch, and arg must outlive the store. */
 struct image_layer_hook {
     /* NULL: no layers are reported. */
     void (*fn)(void *arg, const struct digest *blob, const struct digest *diff_id);
@@ -75,14 +76,15 @@ struct image_layer_hook {
 struct image_fetch_request {
     const char *repository; /* the local repository that receives the image */
     struct digest digest;   /* of a manifest or an index; DIGEST_NONE: fetch by tag */
-    const char *tag;        /* set locally when the image is complete; may be NULL */
+    const char *tag;        /* set in the local store once the image is complete; may be NULL */
     const struct image_source *sources;
     size_t sources_len;   /* 1 … IMAGE_SOURCES_MAX */
     uint64_t deadline_ms; /* from now; 0: none */
-    /* If this scope ends, the fetch goes on without calling fn; may be NULL. */
+    /* The caller's scope, or NULL. If it ends, the fetch goes on, but the callback of
+     * image_fetch_start() is not called. */
     struct scope *caller;
     struct image_layer_hook on_layer;
-    bool index_alone; /* for an index, fetch none of its manifests */
+    bool index_alone; /* of an index, fetch none of the images that it lists */
     bool digest_only; /* only look up the tag's digest, and store nothing */
 };
 
@@ -104,8 +106,8 @@ typedef void image_fetch_fn(void *arg, int rc, const struct image_fetched *got, 
  */
 int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request *req,
                       image_fetch_fn *fn, void *arg, struct image_fetch **ret, struct err *e);
-/* Cancels the fetch; fn is not called. Partial blobs are discarded, and complete blobs stay for the
- * store's grace time. Accepts NULL. */
+/* Cancels the fetch; its callback is not called. Partial blobs are discarded, and complete blobs
+ * stay for image_store_options.grace_ms. Accepts NULL. */
 void image_fetch_cancel(struct image_fetch *fetch);
 
 #endif

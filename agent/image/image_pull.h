@@ -54,7 +54,8 @@ bool image_login_name(const struct image_url *url, char dst[IMAGE_LOGIN_NAME_CAP
 /* Appends the value of the named secret to out. Returns 0 or -Exxx. */
 typedef int image_secret_fn(void *arg, struct str name, struct buf *out);
 void image_puller_set_secrets(struct image_puller *p, image_secret_fn *fn, void *arg);
-/* Returns true if a configured upstream would use the login secret of this registry. */
+/* Returns true if the secret that image_login_name() names for this URL would be used by one of the
+ * configured upstream registries. */
 bool image_puller_has_login_use(const struct image_puller *p, const struct image_url *url);
 /* Pulls the reference. If it has both a digest and a tag, the digest is pulled and the local tag is
  * set to it. After 0, fn is called once from the loop. Errors: -ENOENT (no upstream for the

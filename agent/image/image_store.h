@@ -62,11 +62,11 @@ struct image_resolved_layer {
 };
 
 struct image_resolved {
-    struct digest digest; /* of the requested manifest or index: the digest to pin and to show */
-    struct digest manifest_digest;    /* the image for this platform */
+    struct digest digest; /* of the requested manifest or index; callers pin and show this one */
+    struct digest manifest_digest;    /* of the manifest for this node's platform */
     struct image_platforms platforms; /* the index's platforms; n is 0 if unknown or not an index */
-    /* Set with -ENOTSUP if the image is only for other platforms. Only digest and platforms are
-     * valid then. */
+    /* The image is only for other platforms, and resolving it fails with -ENOTSUP. Only digest and
+     * platforms are valid then. */
     bool foreign;
     struct image_config config;
     struct image_resolved_layer *layers; /* the lowest first; may be none */
@@ -76,13 +76,14 @@ struct image_resolved {
 };
 struct image_resolved *image_resolved_free(struct image_resolved *r); /* returns NULL */
 
-/* With status 0 the callback owns *image and must free it. -ENOENT: the repository, tag or digest,
- * or a part of the image, is not in the store. -EINVAL, -ENOTSUP: the image cannot run here. e has
- * the message. With -ENOTSUP, image may still be set (see `foreign`) and must then be freed too. */
+/* Receives the result of image_store_resolve(). With status 0 the callback owns *image and must
+ * free it. -ENOENT: the repository, tag or digest, or a part of the image, is not in the store.
+ * -EINVAL, -ENOTSUP: the image cannot run here. e has the message. With -ENOTSUP, image may still
+ * be set (see `foreign`) and must then be freed too. */
 typedef void image_resolve_fn(void *arg, int status, struct image_resolved *image,
                               const struct err *e);
-/* Resolves a reference: by digest if it has one (in any repository), otherwise by tag. This counts
- * as a use of the image. */
+/* Finds the config and layers of an image: by digest if the reference has one (in any repository),
+ * otherwise by tag. This counts as a use of the image, which delays its eviction. */
 int image_store_resolve(struct image_store *s, struct scope *scope, const struct image_ref *ref,
                         image_resolve_fn *fn, void *arg);
 /* Returns the cached digest of a recent image_store_resolve() for this reference, if the store has
@@ -93,18 +94,19 @@ int image_store_known(struct image_store *s, const struct image_ref *ref, struct
 enum { IMAGE_BASE_PLATFORMS_MAX = 8 };
 struct image_base_request {
     struct digest digest;                /* of a manifest or an index */
-    char repository[IMAGE_NAME_MAX + 1]; /* the layers are mounted into it; "": mount nothing */
+    char repository[IMAGE_NAME_MAX + 1]; /* the layers are added to this repository; "": to none */
     /* The platforms to select from an index. */
     struct image_platform platforms[IMAGE_BASE_PLATFORMS_MAX];
     size_t platforms_len;
 };
-/* text is {"digest","images":[{"platform","manifest","config"}]}, with manifest and config as
- * strings. -ENOENT: the manifest or index with the digest *missing, or one of its blobs, is not in
- * the store. */
+/* Receives the result of image_store_base(). text is
+ * {"digest","images":[{"platform","manifest","config"}]}, with manifest and config as strings.
+ * -ENOENT: the manifest or index with the digest *missing, or one of its blobs, is not in the
+ * store. */
 typedef void image_base_fn(void *arg, int status, struct str text, const struct digest *missing,
                            const struct err *e);
-/* Prepares an image as the base of a new image (extend.h): reads its documents, and mounts its
- * layers into the new image's repository. */
+/* Prepares an image as the base of a new image (extend.h): reads its manifests and configs, and
+ * adds its layers to the new image's repository without copying them. */
 int image_store_base(struct image_store *s, struct scope *scope,
                      const struct image_base_request *request, image_base_fn *fn, void *arg);
 
@@ -120,8 +122,9 @@ int image_store_blob_open(struct image_store *s, const struct digest *d, uint64_
 int image_store_pin(struct image_store *s, const struct digest *d); /* 0 or -ENOMEM */
 void image_store_unpin(struct image_store *s, const struct digest *d);
 
-/* The store evicts and prunes none of these manifests or indexes; unlike pinned ones they can still
- * be deleted. Replaces the earlier set, which is in memory only, as pins are. 0 or -ENOMEM. */
+/* Protects these manifests or indexes from eviction and pruning; unlike pinned ones they can still
+ * be deleted. The list replaces that of the previous call, and is kept in memory only. Returns 0 or
+ * -ENOMEM. */
 int image_store_protect(struct image_store *s, const struct digest *digests, size_t len);
 
 /* -- listing and cleaning -- */
@@ -137,8 +140,8 @@ int image_store_list(struct image_store *s, struct scope *scope, image_text_fn *
 int image_store_tags(struct image_store *s, struct scope *scope, bool all, image_text_fn *fn,
                      void *arg);
 
-/* A line for each manifest or index of each repository: "repository@digest", and for an index the
- * digests that it names, each after a space. */
+/* Lists what the repositories hold, with a line for each manifest or index of each repository:
+ * "repository@digest", and for an index the digests that it names, each after a space. */
 int image_store_holds(struct image_store *s, struct scope *scope, image_text_fn *fn, void *arg);
 
 /* Says that a tag has pointed to ref's digest since since_us. Without a digest, the tag was
@@ -157,7 +160,7 @@ int image_store_retag(struct image_store *s, struct scope *scope,
                       void *arg);
 
 struct image_pruned {
-    uint64_t images; /* tags, or manifests without one */
+    uint64_t images; /* removed tags, or removed manifests that had no tag */
     uint64_t blobs;
     uint64_t bytes;
 };
@@ -171,8 +174,8 @@ int image_store_delete(struct image_store *s, struct scope *scope, const struct 
 /* Removes unreferenced data that is older than the grace time, and then the least recently used
  * images while the store is over its limit. The store also prunes itself periodically. */
 int image_store_prune(struct image_store *s, struct scope *scope, image_pruned_fn *fn, void *arg);
-/* Lists the DiffIDs that stored images still refer to. Unpacked layers with other DiffIDs may be
- * removed from layers/. */
+/* Lists the DiffIDs (digests of uncompressed layers) that stored images still refer to. Unpacked
+ * layers with other DiffIDs may be removed from the directory layers/. */
 typedef void image_diff_ids_fn(void *arg, int status, const struct digest *diff_ids, size_t n,
                                const struct err *e);
 int image_store_diff_ids(struct image_store *s, struct scope *scope, image_diff_ids_fn *fn,

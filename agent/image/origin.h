@@ -53,12 +53,13 @@ struct image_challenge {
 /* Parses a WWW-Authenticate value into its first Basic or Bearer challenge. Without such a
  * challenge the scheme is IMAGE_AUTH_NONE. */
 void image_challenge_parse(struct str value, struct image_challenge *ret);
-/* Builds the URL that requests a pull token from the challenge's realm:
+/* Builds the URL that requests a pull token from the token service (c->realm):
  * "/path?[account=…&][service=…&]scope=…". The scope is the challenge's, or else
  * repository:NAME:pull. Returns -EINVAL if the realm is not a URL. */
 int image_token_url(const struct image_challenge *c, const char *repository, const char *user,
                     struct image_url *ret_url, struct err *e);
-/* Appends the form to POST to the realm when the login is an identity token. */
+/* Appends the form that is POSTed to the token service (c->realm) to exchange an identity token, an
+ * OAuth 2 refresh token, for a pull token. */
 void image_token_form(struct buf *out, const struct image_challenge *c, const char *repository,
                       const char *identity);
 /* Extracts "token" or "access_token" from a token service's response. Returns 0 or -EINVAL. */
@@ -119,9 +120,10 @@ void image_upstreams_release(struct image_upstreams *u);
 /* Returns the upstream that serves a repository, or NULL. */
 const struct image_upstream *image_upstreams_find(const struct image_upstreams *u,
                                                   const char *repository);
-/* An image name may also give an upstream's mirror by host and port, whatever the entry's prefix
- * is. Such a repository has the local prefix "HOST_PORT/" and is requested from that mirror only.
- * Writes "HOST_PORT", or returns -ENOENT if no mirror has this host and port. */
+/* Finds the local name prefix for an image name that begins with the host and port of an upstream's
+ * mirror, whatever that upstream's own prefix is. Such a repository has the local prefix
+ * "HOST_PORT/" and is requested from that mirror only. Writes "HOST_PORT", or returns -ENOENT if no
+ * mirror has this host and port. */
 int image_upstreams_alias(const struct image_upstreams *u, struct str host, uint16_t port,
                           char dst[IMAGE_HOST_MAX + 8]);
 /* Writes the name that the repository has at this mirror. Returns -ENAMETOOLONG or -EINVAL if the

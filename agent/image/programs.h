@@ -38,8 +38,9 @@ enum {
 
 /* ---- a layer's index ---- */
 
-/* Begins an index. out must be empty, with a max of IMAGE_INDEX_MAX. All paths must be normalized
- * and relative. If an entry does not fit, image_index_end() marks the whole index as incomplete. */
+/* Begins a layer's index, the list of its ELF files, scripts, links and deletions. out must be
+ * empty, with a max of IMAGE_INDEX_MAX. All paths must be normalized and relative. If an entry does
+ * not fit, image_index_end() marks the whole index as incomplete. */
 void image_index_begin(struct buf *out);
 void image_index_elf(struct buf *out, struct str path, const struct image_elf *elf);
 void image_index_script(struct buf *out, struct str path, struct str interpreter);
@@ -56,7 +57,7 @@ void image_index_end(struct buf *out);
  * file is not a script. */
 struct str image_script_interpreter(struct str head);
 
-/* ---- an image's facts ---- */
+/* ---- an image's "facts": what its programs need from the processor ---- */
 
 struct image_program {
     char path[IMAGE_PROGRAM_PATH_CAP];
@@ -65,28 +66,31 @@ struct image_program {
 
 struct image_programs {
     bool known; /* false: the scan has no result, so draw no conclusions */
-    /* The start program is the entrypoint, so a job's command does not replace it. */
+    /* The program that the image starts is its Entrypoint, not its Cmd, so a job's command does not
+     * replace it. */
     bool entrypoint;
     bool script;      /* the start program is a script */
     uint8_t isa;      /* x86-64 level that the start program needs, 1 to 4; 0: not declared */
     uint8_t features; /* bits of enum image_feature */
     char arch[16];    /* of the start program, "amd64"; "": unknown, or the image is an OCI index */
-    /* For an OCI index, or an image for another architecture: its platforms, and the position of
-     * the platform that the other members describe. platform == platforms.n means that none was
-     * scanned. */
+    /* For a multi-platform image (an OCI index), or an image for another architecture: its
+     * platforms, and the position in them of the platform that the other fields describe. platform
+     * == platforms.n means that none was scanned. */
     struct image_platforms platforms;
     uint8_t platform;
     uint32_t files;           /* ELF files in the image */
-    uint64_t owners_replaced; /* layer entries whose owner was replaced by nobody (unpack.h) */
+    uint64_t owners_replaced; /* files whose too high uid or gid became nobody (unpack.h) */
     struct image_elf_counts counts;
-    /* Other programs that need more than x86-64-v1, in the order of their layers. */
+    /* Programs other than the start program that need more than x86-64-v1, in the order of their
+     * layers. */
     struct image_program programs[IMAGE_PROGRAMS_MAX];
     size_t programs_len;
 };
 
-/* Computes an image's facts. indexes has one element per layer, the lowest first; an empty element
- * means that the layer has no index. k0 and k1 are a random hash key. Fails only with -ENOMEM; an
- * unreadable index leaves ret->known false. */
+/* Works out what an image's programs need from the processor. `indexes` has each layer's list of
+ * files (see image_index_begin()), the lowest layer first; an empty element means that the layer
+ * has none. k0 and k1 are a random seed for a hash table. Fails only with -ENOMEM; an unreadable
+ * index leaves ret->known false. */
 int image_programs_find(const struct str *indexes, size_t n, const struct image_config *config,
                         uint64_t k0, uint64_t k1, struct image_programs *ret);
 

@@ -71,9 +71,10 @@ int image_unpack_stream(int in_fd, int root_dirfd, const struct image_limits *li
                         struct buf *opaque, struct buf *index, struct image_unpack_report *ret,
                         struct err *e);
 
-/* Upgrades a layer that was unpacked by a release up to 0.2.0, which kept file capabilities
- * unchanged, to what image_unpack_stream() produces. *ret_mended counts the changed files. If the
- * call is interrupted, another call completes the work. Changes the working directory. */
+/* Upgrades a layer that was unpacked by a release up to 0.2.0 to what image_unpack_stream()
+ * produces: clears the "effective" flag on files that ask for more capabilities than a job has.
+ * *ret_mended counts the changed files. If the call is interrupted, another call completes the
+ * work. Changes the working directory. */
 int image_mend_layer(int root_dirfd, uint64_t *ret_mended, struct err *e);
 
 #endif

@@ -17,8 +17,8 @@ struct scope;
 struct image_registry;
 struct image_puller;
 
-/* Creates the registry, which owns the upload sessions and ends with the store. Close the HTTP
- * server before the store ends. Returns 0 or -ENOMEM. */
+/* Creates the registry, which owns the upload sessions and is freed when the store closes. Close
+ * the HTTP server before that. Returns 0 or -ENOMEM. */
 int image_registry_new(struct loop *l, struct image_store *store, struct image_registry **ret,
                        struct err *e);
 /* Enables pull-through: a requested manifest that is not in the store is pulled from its upstream,
@@ -27,23 +27,24 @@ void image_registry_proxy(struct image_registry *r, struct image_puller *puller)
 typedef void image_tags_confirmed_fn(void *arg, const char *missing);
 /* Hooks for the code that shares tags with other nodes. All are called on the loop thread. */
 struct image_tag_hooks {
-    /* Called before a push of `count` tags, of which ref has one. Returns -EDQUOT and sets e if
+    /* Checks that `count` tags, of which ref has one, may be pushed. Returns -EDQUOT and sets e if
      * there is no capacity for them. */
     int (*check)(void *arg, const struct image_ref *ref, size_t count, struct err *e);
     void (*pushed)(void *arg, const struct image_ref *ref); /* ref has tag and digest */
-    /* Called when a tag, or all tags of a digest, are deleted. Returns how many of them were known.
-     */
+    /* Reports that a tag, or all tags of a digest, are deleted. Returns how many of those tags the
+     * hook's owner knew. */
     size_t (*deleted)(void *arg, const struct image_ref *ref);
-    /* Called after pushed() or deleted(). Calls done from the loop when the changes are in effect,
-     * unless the scope ends first. Its `missing` names the nodes that may lack the changes, or is
-     * "". */
+    /* Waits until the changes reported to pushed() or deleted() are in effect. Then calls done from
+     * the loop, unless the scope ends first. done's argument `missing` names the nodes that may
+     * lack the changes, or is "". */
     void (*confirm)(void *arg, struct scope *scope, image_tags_confirmed_fn *done, void *done_arg);
 };
-/* hooks must outlive the registry. */
+/* Installs the hooks that are told about pushed and deleted tags. *hooks must outlive the registry.
+ */
 void image_registry_hook(struct image_registry *r, const struct image_tag_hooks *hooks, void *arg);
 /* Handles a request for /v2 or a path below it, and always sends a response. The caller has already
- * authorized the request. With sees_all the client may mount any blob of the store; otherwise it
- * must name a repository that has the blob, or upload the blob. */
+ * authorized the request. With sees_all the client may reuse ("mount") any blob of the store by its
+ * digest alone; otherwise it must name a repository that has the blob, or upload the blob. */
 void image_registry_handle(struct image_registry *r, struct http_req *req, bool sees_all);
 /* Sends a response in the registry's error format, for callers that reject a /v2 request themselves
  * (401: "UNAUTHORIZED", 429: "TOOMANYREQUESTS"). Add any headers before the call. */

@@ -12,7 +12,8 @@
 
 /* ---- choosing the entry ---- */
 
-/* The parts of an entry's key. Docker writes whole URLs, podman writes "HOST/PATH". */
+/* The parts of an entry's name in "auths". Docker writes whole URLs there, podman writes
+ * "HOST/PATH". */
 struct entry_name {
     bool url;
     struct str host; /* with its port, if it has one */
@@ -64,9 +65,10 @@ static bool lies_under(const char *repository, struct str path)
            (name.n == path.n || name.p[path.n] == '/');
 }
 
-/* Rates how well an entry matches; 0 means no match. "v1" and "v2" are API paths, not repositories.
- * Docker ignores the path of a URL key, but Docker Hub keys with other paths hold tokens that are
- * not passwords, so these never match. */
+/* Rates how well the name of an entry in "auths" matches a registry and repository; 0 means no
+ * match. The paths "v1" and "v2" are API versions, not repositories. Docker ignores the path in a
+ * name that is a URL, but Docker Hub URLs with other paths hold tokens that are not passwords, so
+ * these never match. */
 static size_t entry_fits(struct str key, const struct image_url *url, const char *repository)
 {
     struct entry_name n = name_of(key);
@@ -127,7 +129,8 @@ static int take(struct str s, char **ret, struct err *e)
     return *ret == NULL ? err_set(e, -ENOMEM, "read a login") : 0;
 }
 
-/* By Docker's convention, the user name "<token>" means that the password is an identity token. */
+/* Copies a user and a password into *l. By Docker's convention, the user name "<token>" means that
+ * the password is an identity token. */
 static int take_both(struct str user, struct str password, struct image_login *l, struct err *e)
 {
     if (str_eqs(user, "<token>")) {

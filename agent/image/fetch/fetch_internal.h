@@ -18,13 +18,13 @@
 #include "common/map.h"
 
 enum {
-    IMAGE_FETCH_BLOBS_MAX = IMAGE_LAYERS_MAX + 1, /* of one image: layers and the config */
-    IMAGE_FETCH_BACKOFF_MS = 100,                 /* doubled at every attempt without progress */
+    IMAGE_FETCH_BLOBS_MAX = IMAGE_LAYERS_MAX + 1, /* blobs of one image: layers and config */
+    IMAGE_FETCH_BACKOFF_MS = 100, /* the first retry delay; it doubles while retries fail */
     IMAGE_FETCH_BACKOFF_MAX_MS = 5000,
     IMAGE_FETCH_WAIT_MAX_MS = 3 * 60 * 1000, /* a source with a longer Retry-After is abandoned */
 };
 
-/* ---- origins: reference-counted copies of the sources, shared by a fetch and its blobs ---- */
+/* ---- origins: reference-counted copies of the registries that a fetch may download from ---- */
 
 struct image_origin {
     struct http_target target; /* its strings point to host and tls_name below */
@@ -58,7 +58,7 @@ struct image_fetcher {
     unsigned fetches_len;
     struct map blobs;        /* digest and size → struct image_fetch_blob */
     struct list waiting;     /* blobs that wait until fewer than blobs_max are active */
-    struct scope_defer kick; /* starts waiting blobs */
+    struct scope_defer kick; /* starts waiting blobs from the loop */
     unsigned active;         /* blobs in transfer */
 };
 
@@ -79,22 +79,25 @@ struct image_ask_events {
     void *arg;
 };
 
-/* Starts a GET of the path `target` at origin i. `from` is the start offset for a Range header, or
- * 0 for the whole body. accept may be NULL. Events come from the loop. Returns NULL if out of
- * memory. */
+/* Starts a GET of the path `target` at the registry origins->v[i]. `from` is the start offset for a
+ * Range header, or 0 for the whole body. accept may be NULL. Events come from the loop. Returns
+ * NULL if out of memory. */
 struct image_ask *image_ask_start(struct image_fetcher *f, struct image_origins *origins, size_t i,
                                   const char *target, const char *accept, uint64_t from,
                                   uint64_t body_max, const struct image_ask_events *ev);
-/* Multiplies the HTTP client's timeout for the response head. Call before returning to the loop. */
+/* Multiplies the HTTP client's timeout for this request's response head by `times`. Call it after
+ * image_ask_start(), before returning to the loop. */
 void image_ask_wait_limit(struct image_ask *a, unsigned times);
-/* Sends HEAD instead of GET. Call before returning to the loop. */
+/* Makes the request a HEAD instead of a GET. Call it after image_ask_start(), before returning to
+ * the loop. */
 void image_ask_head(struct image_ask *a);
 void image_ask_pause(struct image_ask *a);
 void image_ask_resume(struct image_ask *a);
 /* Cancels and frees the request; no more events come. Accepts NULL, and returns NULL. */
 struct image_ask *image_ask_cancel(struct image_ask *a);
 
-/* Returns true if, after this error, it is useless to try the source again in this fetch. */
+/* Returns true if, after a request has failed with rc, it is useless to try the same registry again
+ * in this fetch. */
 bool image_ask_is_final(int rc);
 /* Checks that a request may move from one URL to another. From https to plain HTTP is never
  * allowed, and https needs a TLS context in the origin. Returns 0 or -EOPNOTSUPP. */
@@ -109,13 +112,14 @@ int image_ask_refusal(const struct image_origin *o, const char *who, int status,
 
 struct image_token;
 
-/* With rc 0 the token is stored in the origin. Errors are those of image_ask_events.on_done. The
- * struct image_token is already freed. */
+/* Receives the result of image_token_start(). With rc 0 the Bearer token is stored in
+ * image_origin.token. Errors are those of image_ask_events.on_done. The struct image_token is
+ * already freed. */
 typedef void image_token_fn(void *arg, int rc, const char *why, uint64_t wait_ms);
 
-/* Requests a token from the service named in the challenge that `from` has sent. fn is called from
- * the loop. The origin must outlive the request. Returns -EACCES if the request cannot be made, or
- * -ENOMEM. */
+/* Requests a Bearer token from the service named in c, the WWW-Authenticate challenge that the
+ * registry at `from` has sent. fn is called from the loop. *o must outlive the request. Returns
+ * -EACCES if the request cannot be made, or -ENOMEM. */
 int image_token_start(struct image_fetcher *f, struct image_origin *o, const struct image_url *from,
                       const struct image_challenge *c, image_token_fn *fn, void *arg,
                       struct image_token **ret, struct err *e);
@@ -133,8 +137,9 @@ struct image_fetch_want {
     void (*done)(struct image_fetch_want *w, int rc, uint64_t bytes, const char *why);
 };
 
-/* Joins the blob's transfer, or starts a transfer into `repository` that tries the source `first`
- * first. w->done is called from the loop. Returns 0 or -ENOMEM. */
+/* Makes w wait for the blob d. Joins its running transfer, or starts a transfer into `repository`
+ * that tries the registry at position `first` (modulo origins->n) first. w->done is called from the
+ * loop. Returns 0 or -ENOMEM. */
 int image_fetch_blob_want(struct image_fetcher *f, struct image_fetch_want *w,
                           const struct image_descriptor *d, const char *repository,
                           struct image_origins *origins, size_t first);
@@ -152,13 +157,15 @@ struct image_fetch_doc {
     bool parsed;
 };
 
-/* Loads the document from the store. Returns -ENOENT if it is missing or damaged. */
+/* Reads the manifest or index with doc->digest from the store into doc->text. Returns -ENOENT if it
+ * is missing or damaged. */
 int image_fetch_load(struct image_store *s, struct image_fetch_doc *doc, struct err *e);
-/* Mounts those of m's blobs that the store already has into the repository, and sets here[i] for
- * each. The layers come first in `here`, then the config. */
+/* Finds the blobs of manifest m that the store already has, makes them part of the repository, and
+ * sets here[i] for each. The layers come first in `here`, then the config. */
 int image_fetch_look(struct image_store *s, const char *repository, const struct image_manifest *m,
                      bool *here, struct err *e);
-/* Stores the documents, the innermost (last) first. The tag, unless NULL, is set to docs[0]. */
+/* Stores the fetched indexes and the manifest that they lead to, the last of `docs` first. The tag,
+ * unless NULL, is pointed to docs[0]. */
 int image_fetch_put(struct image_store *s, const char *repository, struct image_fetch_doc *docs,
                     size_t docs_len, const char *tag, struct err *e);
 

@@ -233,7 +233,7 @@ static bool take_parameters(struct str *s, struct image_challenge *c)
         struct str key = take_word(s);
         skip(s, " \t");
         if (key.n == 0 || s->n == 0 || s->p[0] != '=') {
-            *s = before; /* the next scheme, or the end */
+            *s = before; /* not a parameter: the next challenge begins, or the header ends */
             return true;
         }
         *s = str_slice(*s, 1, s->n);

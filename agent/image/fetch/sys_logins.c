@@ -60,8 +60,8 @@ static bool same(const struct stat *a, const struct stat *b)
            memcmp(&a->st_ctim, &b->st_ctim, sizeof(a->st_ctim)) == 0;
 }
 
-/* The file may be half-written by the program that renews it. The previous logins then stay in use.
- */
+/* Reads the credentials file again if it has changed, and returns true if that worked. The file may
+ * be half-written by the program that renews it; the previous logins then stay in use. */
 bool image_logins_refresh(struct image_logins *l)
 {
     struct stat now = { 0 };

@@ -93,7 +93,8 @@ static void alias_write(const struct image_url *url, char dst[IMAGE_HOST_MAX + 8
     }
 }
 
-/* Returns the rest of the repository name after the mirror's alias, or NULL without that prefix. */
+/* Returns the rest of a repository name that begins with this mirror's "HOST_PORT/", or NULL if it
+ * does not. */
 static const char *behind_alias(const struct image_url *mirror, const char *repository)
 {
     char alias[IMAGE_HOST_MAX + 8];
@@ -174,7 +175,7 @@ int image_upstream_name(const struct image_upstream *u, size_t mirror, const cha
         return -ENOENT;
     }
     if (rest != NULL) {
-        buf_reset(&name); /* with an alias, the mirror's path is not prepended */
+        buf_reset(&name); /* a name that began with "HOST_PORT/" does not get the mirror's path */
     } else {
         rest = repository + (n > 0 ? n + 1 : 0);
     }

@@ -58,14 +58,15 @@ struct fetch_blob_want {
     bool again;
 };
 
-/* The part of a fetch that is passed to pool threads: the documents, and the job's results. */
+/* The part of a fetch that is passed to pool threads: the indexes and manifest fetched so far
+ * (`docs`), and the job's results. */
 struct fetch_job {
     struct image_store *store;
     char repository[IMAGE_NAME_MAX + 1];
     char tag[IMAGE_TAG_MAX + 1]; /* "": none */
     struct image_fetch_doc docs[DOCS_MAX];
     size_t docs_len;    /* the last of docs is the one being fetched */
-    struct digest said; /* the source's Docker-Content-Digest */
+    struct digest said; /* the digest that the registry's response header claims */
     char type[IMAGE_MEDIA_TYPE_MAX + 1];
     bool here[IMAGE_FETCH_BLOBS_MAX];
     int rc;
@@ -103,8 +104,8 @@ struct image_fetch {
     struct image_layer_hook on_layer;
     bool index_alone;
     bool digest_only;
-    bool by_head;              /* digest_only tries HEAD, which registries do not count as a pull */
-    struct config_job *config; /* NULL: not read (yet) */
+    bool by_head; /* ask for the digest with HEAD, which registries do not count as a pull */
+    struct config_job *config; /* the image's parsed config; NULL: not read (yet) */
 
     struct err error;
     struct image_fetched got;
@@ -366,7 +367,7 @@ static void look(struct image_fetch *t)
     SCOPE_WORK(&t->job, look_work, look_done, t);
 }
 
-/* ---- documents ---- */
+/* ---- documents: the image's indexes and its manifest ---- */
 
 static void load(struct image_fetch *t);
 static void ask_document(struct image_fetch *t);
@@ -514,7 +515,7 @@ static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
         fetch_end(t, 0);
         return;
     }
-    if (t->by_head && (rc == 0 || rc == -EOPNOTSUPP)) { /* this source needs a GET */
+    if (t->by_head && (rc == 0 || rc == -EOPNOTSUPP)) { /* HEAD gave no digest: repeat with GET */
         t->by_head = false;
         fetch_move(t, FETCH_RESTING);
         ask_document(t);
@@ -555,8 +556,8 @@ static void ask_document(struct image_fetch *t)
     if (t->by_head) {
         image_ask_head(t->ask);
     }
-    /* A registry may be pulling the image itself before it responds, so the timeout doubles with
-     * each round over the sources. A source that hangs in the first round thus costs little time.
+    /* A registry may be pulling the image itself before it responds, so the timeout doubles each
+     * time all registries have been tried. One that hangs at the first try thus costs little time.
      */
     image_ask_wait_limit(t->ask, 1U << (t->attempts / t->origins->n));
 }

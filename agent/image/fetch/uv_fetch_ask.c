@@ -29,7 +29,8 @@ struct image_ask {
     struct image_ask_events ev;
     struct http_call *call;
     struct image_token *token; /* the token request in flight, or NULL */
-    struct scope_defer end;    /* defers the first send, or the end after on_head has failed */
+    /* Defers the first send, or the cancellation after on_head has failed. */
+    struct scope_defer end;
     struct image_url place;
     bool elsewhere; /* redirected to another host */
     char *accept;
@@ -104,8 +105,9 @@ static void ask_token(struct image_ask *a)
     }
 }
 
-/* Returns true if the request can be repeated with credentials after this 401. A request handles up
- * to two challenges, because a cached Bearer token may have expired. */
+/* Counts a 401 response's challenge, and returns true if the request can be repeated with
+ * credentials. A request handles up to two challenges, because a cached Bearer token may have
+ * expired. */
 static bool meets(struct image_ask *a)
 {
     struct image_origin *o = a->origin;
@@ -167,8 +169,8 @@ static void question_data(void *arg, struct http_call *call, struct str data)
     }
 }
 
-/* Maps an HTTP status to an error. A Retry-After above IMAGE_FETCH_WAIT_MAX_MS counts as a refusal.
- */
+/* Maps an HTTP status to an error. 429 and 5xx give -EAGAIN (retry), but -EACCES if the Retry-After
+ * (wait_ms) is above IMAGE_FETCH_WAIT_MAX_MS. */
 static int status_error(int status, uint64_t wait_ms)
 {
     int later = wait_ms <= IMAGE_FETCH_WAIT_MAX_MS ? -EAGAIN : -EACCES;
@@ -203,7 +205,8 @@ int image_ask_may_lead(const struct image_origin *o, const struct image_url *fro
     return 0;
 }
 
-/* The message mentions the missing login only for statuses where a login might help. */
+/* Builds the error for an HTTP error response. The message says that no login was used only for
+ * statuses where a login might help. */
 int image_ask_refusal(const struct image_origin *o, const char *who, int status, struct str body,
                       uint64_t wait_ms, struct err *e)
 {
@@ -254,7 +257,7 @@ static void question_done(void *arg, struct http_call *call, int rc, int status,
     struct err e = { 0 };
     a->call = NULL;
     if (a->refused < 0) {
-        return; /* end_refused() is already scheduled */
+        return; /* on_head has failed, and end_refused() will end the request */
     }
     if (status >= 200 && status < 300) {
         ask_end(a, rc, why);
@@ -328,7 +331,8 @@ static void send_question(struct image_ask *a)
     http_call_send(a->call);
 }
 
-/* The first send is deferred to the loop, so that no event fires inside image_ask_start(). */
+/* Sends the request for the first time. This runs from the loop, so that no event fires inside
+ * image_ask_start(). */
 static void begin(void *a)
 {
     send_question(a);

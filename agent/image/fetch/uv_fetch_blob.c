@@ -52,13 +52,14 @@ static const unsigned blob_next[] = {
 struct image_fetch_blob {
     struct image_fetcher *fetcher;
     struct list wants;
-    struct list place; /* in fetcher->waiting */
+    struct list place; /* links the blob into fetcher->waiting */
     struct scope_timer rest;
     struct scope_hook ended;
     struct image_blob_file *file; /* NULL while a pool job uses the file */
     enum blob_state state;
-    bool placed;       /* counts in fetcher->active */
-    char key[KEY_CAP]; /* in fetcher->blobs: digest and size, as a manifest may give a wrong size */
+    bool placed; /* the transfer has started, and counts in fetcher->active */
+    /* The key in fetcher->blobs: digest and size, because a manifest may give a wrong size. */
+    char key[KEY_CAP];
     char text[DIGEST_TEXT_CAP];
     uint64_t size;
     struct image_origins *origins;
@@ -149,8 +150,8 @@ static bool next_source(struct image_fetch_blob *b)
     return false;
 }
 
-/* Schedules the next attempt. Every source is tried once without delay; then the delay doubles with
- * each round. */
+/* Schedules the next download attempt. Every registry is tried once without delay; then the delay
+ * doubles each time all have been tried, and is at least the Retry-After in wait_ms. */
 static void rest(struct image_fetch_blob *b, uint64_t wait_ms)
 {
     unsigned round = b->attempts / (unsigned)b->origins->n;
@@ -170,8 +171,8 @@ static bool may_go_on(struct image_fetch_blob *b)
     return b->attempts < b->fetcher->opt.attempts_max + b->origins->n - 1 && next_source(b);
 }
 
-/* An attempt that delivers only a few bytes is not progress. Otherwise a source could keep the
- * transfer alive forever. */
+/* Returns true if the last request delivered at least PROGRESS_BYTES, or a quarter of what was
+ * missing. If a few bytes counted as progress, a registry could keep the transfer alive forever. */
 static bool made_progress(const struct image_fetch_blob *b)
 {
     uint64_t came = b->file->size - b->asked_at;
@@ -247,8 +248,9 @@ static void finish_done(void *arg)
 
 /* ---- requesting the blob ---- */
 
-/* A 206 must begin at the requested offset. A 200 has the whole blob, so the bytes that the file
- * already has are skipped. */
+/* Checks the response's status, range and length, and returns 0 to accept its body. A 206 must
+ * begin at the requested offset. A 200 has the whole blob, so the bytes that the file already has
+ * are skipped. */
 static int answer_head(void *arg, const struct http1_head *head)
 {
     struct image_fetch_blob *b = arg;
@@ -282,7 +284,7 @@ static void answer_data(void *arg, struct str data)
     data = str_slice(data, over, data.n);
     b->bytes += data.n;
     b->given |= data.n > 0 ? 1U << b->current : 0;
-    (void)buf_addstr(&b->fill, data); /* the buffer keeps an error for blob_pump() */
+    (void)buf_addstr(&b->fill, data); /* blob_pump() checks the buffer for errors */
     if (b->fill.len >= IMAGE_FILL_MAX && b->file == NULL) {
         b->paused = true;
         image_ask_pause(b->ask);

@@ -89,7 +89,7 @@ struct image_origins *image_origins_ref(struct image_origins *o)
     return o;
 }
 
-/* Wipes the string first, so that no secret stays in freed memory. */
+/* Frees a string after wiping it, so that no secret stays in freed memory. */
 static void free_secret(char *s)
 {
     if (s != NULL) {

@@ -65,7 +65,7 @@ static void on_head(void *arg, struct http_call *call, const struct http1_head *
 static void on_data(void *arg, struct http_call *call, struct str data)
 {
     struct image_token *t = arg;
-    (void)buf_addstr(&t->answer, data); /* the buffer keeps an error for take() */
+    (void)buf_addstr(&t->answer, data); /* take() checks the buffer for errors */
 }
 
 static int token_send(struct image_token *t, struct err *e);

@@ -65,7 +65,8 @@ static void setup_release(struct setup *s)
     s->tls = tls_context_unref(s->tls);
 }
 
-/* Logs the upstreams that are used anonymously although a credentials file is configured. */
+/* Logs the upstream registries for which the credentials file, if there is one, has no usable
+ * login. */
 static void report_logins(const struct setup *s)
 {
     for (size_t i = 0; s->logins.file != NULL && i < s->upstreams.n; i++) {
@@ -111,8 +112,8 @@ static int setup_read(struct setup *s, const struct image_puller_options *opt, s
     r = image_logins_open(&s->logins, opt->credentials_file, e);
     if (r == 0 && s->upstreams.n > 0) {
         r = take_authorities(s, outbound_authorities(opt->outbound, opt->ca_file), e);
-        /* Plain HTTP upstreams need no CA file, unless they redirect to https; that pull then
-         * fails. */
+        /* Ignore an unusable CA file if all upstreams use plain HTTP. They need none unless they
+         * redirect to https, and then only that pull fails. */
         r = r == -ENOMEM || wants_tls(s) ? r : 0;
     }
     if (r < 0) {
@@ -141,7 +142,8 @@ int image_puller_alias(const struct image_puller *p, struct str host, uint16_t p
 
 bool image_login_name(const struct image_url *url, char dst[IMAGE_LOGIN_NAME_CAP])
 {
-    const bool hub = image_host_is_hub(str_of(url->host)); /* Docker Hub has several hosts */
+    /* All hosts of Docker Hub share one secret. */
+    const bool hub = image_host_is_hub(str_of(url->host));
     char name[IMAGE_HOST_MAX + 32];
 
     if (url->port == (url->https ? 443 : 80)) {
@@ -174,7 +176,8 @@ bool image_puller_has_login_use(const struct image_puller *p, const struct image
     return false;
 }
 
-/* Fills in *ret from the registry's login secret, if there is one. Returns 0 or -ENOMEM. */
+/* Fills in *ret from the cluster's secret that holds USER:PASSWORD for this registry, if there is
+ * one. Returns 0 or -ENOMEM. */
 static int secret_login(const struct image_puller *p, const struct image_url *url,
                         struct image_login *ret)
 {
@@ -241,8 +244,8 @@ struct place {
     struct err nobody; /* why there is no login */
 };
 
-/* Fills in *place and the source *ret for one mirror. Returns -ENOENT if the repository's alias
- * names another mirror. */
+/* Describes one mirror of an upstream registry for a fetch: fills in *place, and *ret, which points
+ * into it. Returns -ENOENT if the repository's "HOST_PORT/" prefix names another mirror. */
 static int find_place(const struct image_puller *p, const struct image_upstream *u, size_t mirror,
                       const char *repository, struct place *place, struct image_source *ret,
                       struct err *e)

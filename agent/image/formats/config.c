@@ -275,7 +275,7 @@ static int strv_add_all(struct image_strv *to, const struct image_strv *from)
     return 0;
 }
 
-/* An entrypoint of one empty string means that there is no entrypoint. */
+/* Returns true if the entrypoint is one empty string, which means that there is no entrypoint. */
 static bool is_cleared(const struct image_strv *entrypoint)
 {
     return entrypoint->n == 1 && entrypoint->v[0][0] == '\0';

@@ -182,7 +182,8 @@ static void dynamic_read(const struct in *in, const struct segment *segments, si
 
 /* ---- notes ---- */
 
-/* Reads the properties of one note. Each has a type, a length and data, padded to the word size. */
+/* Reads the properties of a GNU property note, and raises ret->level to the x86-64 level that they
+ * require. Each property has a type, a length and data, padded to the word size. */
 static void properties_read(const struct in *in, struct str bytes, struct image_elf *ret)
 {
     struct cur c;
@@ -199,7 +200,7 @@ static void properties_read(const struct in *in, struct str bytes, struct image_
         }
         if (type == x86_isa_needed && len == 4) {
             cur_init(&value, data.p, data.n);
-            uint32_t bits = u32_of(in, &value) & 0xf; /* baseline, v2, v3, v4 */
+            uint32_t bits = u32_of(in, &value) & 0xf; /* one bit each for x86-64-v1 to v4 */
             for (uint8_t level = 4; level > ret->level; level--) {
                 if ((bits >> (level - 1) & 1) != 0) {
                     ret->level = level;
@@ -246,8 +247,8 @@ static void more(uint32_t *count)
     *count += *count < UINT32_MAX ? 1 : 0;
 }
 
-/* Counts legacy-encoded instructions that begin with 0F 38 or 0F 3A. sixty_six says that the prefix
- * 66 precedes them, perhaps with a REX byte in between. */
+/* Counts the x86 instruction at `at`, which begins with 0F 38 or 0F 3A, if it is one of AES, CLMUL
+ * or SHA. sixty_six says that the prefix 66 precedes it, perhaps with a REX byte in between. */
 static void legacy(const uint8_t *at, bool sixty_six, struct image_elf_counts *c)
 {
     uint8_t map = at[1];
@@ -266,7 +267,8 @@ static void legacy(const uint8_t *at, bool sixty_six, struct image_elf_counts *c
     }
 }
 
-/* Counts instructions with a three-byte VEX prefix: C4 RXB.map W.vvvv.L.pp opcode. */
+/* Counts the x86 instruction at `at` if it is one of AES or CLMUL. It has a three-byte VEX prefix:
+ * C4 RXB.map W.vvvv.L.pp opcode. */
 static void vex3(const uint8_t *at, struct image_elf_counts *c)
 {
     unsigned map = at[1] & 0x1f;
@@ -283,7 +285,8 @@ static void vex3(const uint8_t *at, struct image_elf_counts *c)
     }
 }
 
-/* Returns true for integer operations. AVX has them only with 128 bits, so 256 bits mean AVX2. */
+/* Returns true for the opcodes of vector operations on integers. AVX has them only with 128 bits,
+ * so with 256 bits they mean AVX2. */
 static bool integer_op(uint8_t op)
 {
     return (op >= 0x60 && op <= 0x6d && op != 0x64 && op != 0x66) || (op >= 0x74 && op <= 0x76) ||
@@ -323,12 +326,12 @@ void image_elf_count(const void *p, size_t n, struct image_elf_counts *counts)
                 vex3(b + i, &c);
             }
             break;
-        case 0xc5: /* VEX with two bytes: R.vvvv.L.pp opcode */
+        case 0xc5: /* AVX's two-byte VEX prefix; next come R.vvvv.L.pp and the opcode */
             if ((b[i + 1] & 7) == 5 && integer_op(b[i + 2])) {
                 more(&c.avx2);
             }
             break;
-        case 0x62: /* EVEX */
+        case 0x62: /* the EVEX prefix of AVX-512 */
             if (left >= 5 && (b[i + 1] & 0x0c) == 0 && (b[i + 2] & 4) != 0 &&
                 (b[i + 3] & 0x60) == 0x40 && wide_op(b[i + 1] & 3, b[i + 4])) {
                 more(&c.avx512);

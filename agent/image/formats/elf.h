@@ -39,7 +39,7 @@ enum image_feature {
 };
 
 struct image_elf_counts {
-    uint32_t aes, clmul, sha, avx2, avx512; /* pattern matches; they saturate at UINT32_MAX */
+    uint32_t aes, clmul, sha, avx2, avx512; /* instructions found; each stops at UINT32_MAX */
     uint64_t code_bytes;                    /* bytes of code that were scanned */
 };
 

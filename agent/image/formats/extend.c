@@ -106,7 +106,8 @@ static void write_descriptor(struct json_w *w, const char *type, const struct im
     json_w_end(w);
 }
 
-/* The new manifest is an OCI manifest, so Docker's layer type gets its OCI name. */
+/* Copies a layer's descriptor from the base image's manifest. The new manifest is an OCI manifest,
+ * so Docker's media type is replaced by its OCI name. */
 static void write_base_layer(struct json_w *w, const struct json *layer)
 {
     if (strcmp(json_text(layer, "mediaType"), DOCKER_LAYER) != 0) {
@@ -119,7 +120,8 @@ static void write_base_layer(struct json_w *w, const struct json *layer)
     json_w_end(w);
 }
 
-/* Returns the number of layers. */
+/* Writes the new image's manifest: the base's layers, then the added ones. Returns the number of
+ * layers. */
 static size_t write_manifest(const struct image_extend_args *a, const struct image_blob *config,
                              struct buf *out)
 {

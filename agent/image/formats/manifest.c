@@ -166,7 +166,8 @@ static bool in_list(struct str s, const char *const list[2])
     return str_eqs(s, list[0]) || str_eqs(s, list[1]);
 }
 
-/* Sets m->index and m->media_type. */
+/* Decides whether the JSON document is a manifest or an index, and sets m->index and m->media_type.
+ * `type` is the Content-Type that it came with, or empty. */
 static int decide_type(const struct json *root, struct str type, struct image_manifest *m,
                        struct err *e)
 {
@@ -333,8 +334,8 @@ static uint64_t variant_number(const char *variant)
     return n;
 }
 
-/* Ranks an entry's platform for this host. Higher is better, and 0 means that it cannot run here.
- */
+/* Ranks the platform of an index's entry for this host. Higher is better, and 0 means that it
+ * cannot run here. */
 static uint64_t platform_rank(const struct image_platform *p, const struct image_platform *host)
 {
     if (strcmp(p->os, host->os) != 0 || strcmp(p->architecture, host->architecture) != 0) {
@@ -388,8 +389,8 @@ int image_index_select(const struct image_manifest *index, const struct image_pl
     return 0;
 }
 
-/* Sets *ret to the level of an entry's platform. Returns false for a variant that we cannot match
- * to machines. */
+/* Sets *ret to the platform's x86-64 level, or to 1 for other architectures. Returns false for a
+ * variant that we cannot match to machines. */
 static bool level_of(const struct image_platform *p, uint8_t *ret)
 {
     bool amd64 = strcmp(p->architecture, "amd64") == 0;

@@ -1,5 +1,6 @@
-/* Computes an image's facts. The layers' indexes are merged into a small in-memory file system, in
- * which programs and libraries are looked up. */
+/* Works out what an image's programs need from the processor. Each layer's list of files (its
+ * "index") is merged into a small in-memory file system, in which programs and libraries are looked
+ * up. */
 #include "agent/image/programs.h"
 
 #include <errno.h>
@@ -13,7 +14,7 @@
 
 enum {
     LINKS_MAX = 40,
-    CLOSURE_MAX = 512, /* files that one program is linked with */
+    CLOSURE_MAX = 512, /* the most files that one program is linked with */
     SEARCH_DIRS_MAX = 32,
     LOOKUPS_MAX = 2000000, /* path lookups in total; limits a hostile image to about a second */
     FIRST = 1024,
@@ -27,16 +28,16 @@ struct place {
     int layer;     /* the layer that `entry` is from; -1: none */
     int whiteout;  /* the highest layer that deleted the path; -1: none */
     int opaque;    /* the highest layer that made the directory opaque; -1: none */
-    uint32_t seen; /* the number of the last closure that included this file */
+    uint32_t seen; /* the last search for a program's libraries (finder.closure) that met it */
 };
 
 struct finder {
     struct place *places;
     size_t len, cap;
-    struct map by_path; /* filled after all places were added, because realloc moves them */
+    struct map by_path; /* path to place; filled after all were added, as realloc moves them */
     uint32_t closure;
     unsigned lookups;
-    uint64_t owners; /* entries whose owner was replaced, in all layers */
+    uint64_t owners; /* files whose too high uid or gid became nobody, in all layers */
     const struct image_config *config;
 };
 
@@ -84,8 +85,8 @@ static int layer_read(struct finder *f, struct str index, int layer)
     return rc;
 }
 
-/* Merges all entries with the same path into the first of them, which preserves the paths' order.
- */
+/* Merges all of f->places that have the same path into the first of them, and fills f->by_path. The
+ * order of the paths is preserved. */
 static int places_join(struct finder *f)
 {
     for (size_t i = 0; i < f->len; i++) {
@@ -337,7 +338,7 @@ static uint8_t closure_level(struct finder *f, struct place *program)
     return c.level;
 }
 
-/* ---- facts ---- */
+/* ---- the results for the whole image ---- */
 
 static void others_find(struct finder *f, const struct place *own, struct image_programs *ret)
 {
@@ -439,7 +440,8 @@ uint8_t image_programs_isa(const struct image_programs *p, struct str program)
     for (size_t i = 0; i < p->programs_len; i++) {
         if (str_eq(last_part(str_of(p->programs[i].path)), last_part(program)) &&
             (isa == 0 || p->programs[i].isa < isa)) {
-            /* Take the lower level, so that no node is wrongly excluded. */
+            /* Of several programs with this name, take the lowest x86-64 level, so that no node is
+             * wrongly excluded. */
             isa = p->programs[i].isa;
         }
     }

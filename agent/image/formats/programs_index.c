@@ -1,4 +1,5 @@
-/* Writes and reads the binary format of a layer's index. */
+/* Writes and reads the binary format of a layer's index, the list of its ELF files, scripts, links
+ * and deletions. */
 #include <errno.h>
 #include <string.h>
 

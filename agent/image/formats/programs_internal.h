@@ -14,11 +14,13 @@ enum image_index_kind {
     IMAGE_INDEX_HARD_LINK = 4,
     IMAGE_INDEX_WHITEOUT = 5,
     IMAGE_INDEX_OPAQUE = 6,
-    /* Describes the whole layer, so it has no path; release 0.2.0 cannot read it. */
+    /* A count for the whole layer (see `owners`), so it has no path. Release 0.2.0 cannot read it.
+     */
     IMAGE_INDEX_OWNERS = 7,
 };
 
-/* One entry of a layer's index. The strings point into the index's bytes. */
+/* One entry of a layer's index, the list of its ELF files, scripts, links and deletions. The
+ * strings point into the index's bytes. */
 struct image_index_entry {
     enum image_index_kind kind;
     struct str path;
@@ -29,13 +31,14 @@ struct image_index_entry {
     bool program;
     struct str interpreter, runpath;
     struct image_elf_counts counts;
-    uint64_t owners; /* IMAGE_INDEX_OWNERS: the number of entries whose owner was replaced */
+    uint64_t owners; /* IMAGE_INDEX_OWNERS: files whose too high uid or gid became nobody */
 };
 
 struct image_index_reader {
     struct cur c;
 };
-/* Returns -EBADMSG if the bytes are not an index, or if the index is marked as incomplete. */
+/* Starts to read a layer's index. Returns -EBADMSG if the bytes are not an index, or if the index
+ * is marked as incomplete. */
 int image_index_open(struct image_index_reader *r, struct str index);
 /* Returns 1 with the next entry in *ret, 0 at the end, or -EBADMSG. */
 int image_index_next(struct image_index_reader *r, struct image_index_entry *ret);

@@ -1,5 +1,5 @@
-/* An image's facts as JSON, as used in rows of the shared table, in the node's file of image facts,
- * and in the API. */
+/* Converts struct image_programs (what an image needs from the processor) to and from JSON. That
+ * form is used in the cluster's shared table, in the node's file of image facts, and in the API. */
 #include <errno.h>
 
 #include "agent/image/programs.h"
@@ -36,7 +36,7 @@ static void platforms_of(const struct json *v, struct image_programs *p)
     struct image_platforms all = { .n = 0 };
     struct str chosen = STR("");
     struct str text;
-    bool found = !json_str(json_get(v, "platform"), &chosen); /* absent: none was scanned */
+    bool found = !json_str(json_get(v, "platform"), &chosen); /* no "platform": none was scanned */
 
     if (list == NULL || list->type != JSON_ARRAY || list->count > IMAGE_PLATFORMS_MAX) {
         return;
@@ -71,7 +71,8 @@ static const struct fields_row program_fields[] = {
 };
 
 #define FACT(...) FIELD(image_programs, __VA_ARGS__)
-/* A member that the brief form (FIELDS_INTERNAL) omits when it is empty. */
+/* Two rows for one JSON member: the full form (FIELDS_EXTERNAL) always has it, and the brief form
+ * (FIELDS_INTERNAL) omits it when it is empty. */
 #define BRIEF(...) \
     FACT(__VA_ARGS__, .flags = FIELDS_EXTERNAL), \
         FACT(__VA_ARGS__, .flags = FIELDS_INTERNAL | FIELDS_OMIT)

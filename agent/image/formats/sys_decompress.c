@@ -39,7 +39,7 @@ void image_limits_default(struct image_limits *ret)
     };
 }
 
-/* Fills `in` when it is used up. */
+/* Reads more input into f->in, if all of it has been consumed. */
 static int refill(struct inflater *f, struct err *e)
 {
     if (f->in_at < f->in_len || f->in_ended) {
@@ -66,7 +66,8 @@ static int emit(struct inflater *f, const void *p, size_t n, struct err *e)
         return err_say(e, -E2BIG, "the layer is larger than %llu bytes when unpacked",
                        (unsigned long long)f->limits->bytes_max);
     }
-    /* in_bytes includes up to one buffer of read-ahead, which lowers the ratio only slightly. */
+    /* Check the compression ratio. in_bytes includes up to one buffer of read-ahead, which lowers
+     * the ratio only slightly. */
     if (f->limits->ratio_max > 0 && f->counts.out_bytes > ratio_free_bytes &&
         f->counts.out_bytes / f->limits->ratio_max > f->counts.in_bytes) {
         return err_say(e, -E2BIG, "the layer is compressed more than %llu:1",
@@ -92,8 +93,8 @@ static int copy_plain(struct inflater *f, struct err *e)
     }
 }
 
-/* Only zero padding may follow the last gzip member. Go's reader rejects other data too, so no
- * image that works elsewhere has any. */
+/* Reads the input after the last gzip member, and fails unless it is all zeroes. Go's gzip reader
+ * rejects other data too, so no image that works elsewhere has any. */
 static int check_padding(struct inflater *f, struct err *e)
 {
     for (;;) {
@@ -184,7 +185,7 @@ static int unzstd(struct inflater *f, struct err *e)
         return -ENOMEM;
     }
     ZSTD_DCtx_setParameter(z, ZSTD_d_windowLogMax, ZSTD_WINDOW_LOG_MAX);
-    size_t hint = 0; /* 0: between frames */
+    size_t hint = 0; /* zstd's last result; 0: no frame is partly decoded */
     int r;
     for (;;) {
         r = refill(f, e);

@@ -34,7 +34,7 @@ struct unpack {
     int file; /* the file being written; -1: none */
     uint64_t file_left;
     uint64_t file_at;  /* the current offset of `file` */
-    struct buf *index; /* the index of the layer's programs (programs.h) */
+    struct buf *index; /* collects the layer's ELF files, scripts, links and deletions */
 };
 
 /* ---- attributes ---- */
@@ -44,9 +44,10 @@ static struct timespec entry_mtime(const struct image_tar_entry *entry)
     return (struct timespec){ .tv_sec = entry->mtime_s, .tv_nsec = entry->mtime_ns };
 }
 
-/* Keeps user.* attributes, and file capabilities, which apply only inside the sandbox and up to the
- * job's own. All others (trusted.*, overlayfs markers, another host's labels and ACLs) have a
- * meaning on this host that an image must not control. */
+/* Returns true for the extended attributes that are unpacked: user.*, and file capabilities, which
+ * apply only inside the sandbox and cannot exceed the job's own. All others (trusted.*, overlayfs
+ * markers, another host's labels and ACLs) have a meaning on this host that an image must not
+ * control. */
 static bool xattr_wanted(struct str name, bool dir)
 {
     if (str_starts(name, "user.")) {
@@ -166,12 +167,12 @@ static int make_or_replace(struct unpack *u, const char *base, struct err *e)
     if (r < 0) {
         return err_set(e, r, "make '%s'", u->path);
     }
-    /* A directory that replaces a whiteout must be opaque, or the deleted lower one would show
-     * through. */
+    /* If this directory replaces a whiteout (a marker that deletes the path in lower layers), mark
+     * it as opaque. Otherwise the deleted directory's content would show through. */
     return whiteout && dir ? image_tree_add_opaque(&u->tree, str_of(u->path), e) : 0;
 }
 
-/* Adds the file to the layer's index if it is an executable script or an ELF file. A file that
+/* Adds the file just written to u->index if it is an executable script or an ELF file. A file that
  * cannot be read or parsed is left out. */
 static void index_file(struct unpack *u)
 {
@@ -338,7 +339,7 @@ static int unpack_hardlink(struct unpack *u, const char *base, struct err *e)
     return err_set(e, -errno, "hard link '%s' to '%s'", u->path, target);
 }
 
-/* ---- whiteouts ---- */
+/* ---- whiteouts: entries named ".wh.NAME", which delete NAME from lower layers ---- */
 
 static const char wh_prefix[] = ".wh.";
 
@@ -350,7 +351,7 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
         return image_tree_add_opaque(&u->tree, parent, e);
     }
     if (strncmp(name, wh_prefix, sizeof(wh_prefix) - 1) == 0) {
-        return 0; /* metadata of aufs: ignored */
+        return 0; /* other ".wh..wh." names are metadata of aufs: ignored */
     }
     if (name[0] == '\0' || strcmp(name, ".") == 0 || strcmp(name, "..") == 0) {
         return err_say(e, -EINVAL, "whiteout '%s' names no file", u->path);
@@ -380,8 +381,8 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
 
 /* ---- entries ---- */
 
-/* Sets the entry's owner. Archives packed on a Mac or under a domain account have ids that
- * sandboxes do not have. They rarely matter, so they are replaced by nobody. */
+/* Sets u->uid and u->gid to the entry's owner. Archives packed on a Mac or under a domain account
+ * have ids that sandboxes do not have. They rarely matter, so they are replaced by nobody. */
 static void take_owner(struct unpack *u)
 {
     uint64_t max = u->tree.limits->id_max;
@@ -464,7 +465,7 @@ static int unpack_entry(struct unpack *u, const struct image_tar_entry *entry, s
 static int unpack_data(struct unpack *u, struct str data, struct err *e)
 {
     if (u->file < 0) {
-        return 0; /* the content of a whiteout entry is ignored */
+        return 0; /* no file was created for this entry (a whiteout): ignore its content */
     }
     /* Seeking over a gap leaves a hole in a sparse file. */
     if (u->entry->at != u->file_at && lseek(u->file, (off_t)u->entry->at, SEEK_SET) < 0) {

@@ -33,8 +33,8 @@ struct str image_capability(struct str value, char room[IMAGE_CAPABILITY_MAX])
     return (struct str){ room, value.n };
 }
 
-/* Adapts the capabilities of the file `name` in the working directory. Returns 1 if they were
- * changed, 0 if not, or -Exxx. */
+/* Applies image_capability() to the file `name` in the working directory. Returns 1 if its
+ * attribute was changed, 0 if not, or -Exxx. */
 static int mend_file(const char *name)
 {
     char value[IMAGE_CAPABILITY_MAX];

@@ -45,7 +45,7 @@ int image_tree_add_opaque(struct image_tree *t, struct str path, struct err *e)
     return 0;
 }
 
-/* Errors are ignored, because a directory's mtime is only cosmetic. */
+/* Sets a directory's mtime. Errors are ignored, because it is only cosmetic. */
 static void restore_mtime(int dir, struct timespec mtime)
 {
     struct timespec times[2] = { { .tv_nsec = UTIME_OMIT }, mtime };
@@ -114,7 +114,7 @@ static bool walk_next(struct walk *w, char part[NAME_MAX + 1], int *ret_error)
     return true;
 }
 
-/* Prepends the link's target to w->rest. */
+/* Follows the symbolic link `part` in dir, by prepending its target to w->rest. */
 static int walk_link(struct walk *w, int dir, const char *part)
 {
     char target[REST_MAX];

@@ -41,7 +41,7 @@ struct image_tar {
     struct image_sparse sparse;
     struct buf path, link; /* entry.path and entry.link point into these */
     struct image_tar_entry entry;
-    size_t extent;     /* the position of the sparse file's next extent */
+    size_t extent;     /* the index of the sparse file's next run of data in sparse.extents */
     uint64_t at, part; /* the file offset of the next data, and the bytes up to the next hole */
 };
 
@@ -103,7 +103,8 @@ static bool all_zero(const uint8_t *p, size_t n)
     return true;
 }
 
-/* Old tars summed signed bytes; both sums are in use. */
+/* Returns true if the header's checksum is right. Old tar programs summed the bytes as signed, so
+ * both sums are accepted. */
 static bool checksum_ok(const uint8_t b[BLOCK])
 {
     int64_t want = 0;
@@ -120,7 +121,7 @@ static bool checksum_ok(const uint8_t b[BLOCK])
     return want == plain || want == with_sign;
 }
 
-/* A text field ends with NUL or is full. */
+/* Returns the text in a header field of n bytes. It ends at a NUL, or fills the field. */
 static struct str text_field(const uint8_t *p, size_t n)
 {
     const uint8_t *nul = memchr(p, 0, n);
@@ -208,7 +209,8 @@ static int take_type(struct image_tar *t, struct err *e)
     if (link && t->link.len == 0) {
         return bad(e, "a link without a target");
     }
-    /* Ambiguous: some readers skip such content, others parse it as the next header. */
+    /* Reject a size on anything but a file: some tar readers skip that many bytes, others parse
+     * them as the next header. */
     if (entry->type != IMAGE_TAR_FILE && entry->size != 0) {
         return bad(e, "an entry that is no file has a size");
     }
@@ -250,7 +252,8 @@ static int take_map(struct image_tar *t, struct err *e)
     return r == 0 ? begin_content(t, e) : r < 0 ? r : IMAGE_TAR_MORE;
 }
 
-/* Parses the start of the map in a GNU header of type S. Returns 1 if more map blocks follow. */
+/* Parses the start of a sparse file's map in a GNU header of type S. Returns 1 if more map blocks
+ * follow, 0 if not, or -Exxx. */
 static int begin_gnu_sparse(struct image_tar *t, struct err *e)
 {
     int64_t size = 0;
@@ -518,8 +521,8 @@ int image_tar_finish(struct image_tar *t, struct err *e)
         if (!all_zero(t->block, t->have)) {
             return bad(e, "it is cut off in a header");
         }
-        /* If entry.path is set, the extended headers belong to an entry that was already returned.
-         */
+        /* Fail if extended headers were read, but not the entry that they describe. If entry.path
+         * is set, they belong to an entry that was already returned. */
         if (t->entry.path.p == NULL && (t->has_pax || t->has_gnu_path || t->has_gnu_link)) {
             return bad(e, "it ends after an extended header");
         }

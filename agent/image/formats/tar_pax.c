@@ -86,8 +86,8 @@ static int unhex_digit(char c)
     return c >= 'A' && c <= 'F' ? c - 'A' + 10 : -1;
 }
 
-/* LIBARCHIVE.xattr.* has a percent-encoded name and an unpadded base 64 value. Decoding shrinks
- * both, so it is done in place. */
+/* Decodes %XX escapes, as in the name of a LIBARCHIVE.xattr. record (its value is unpadded base
+ * 64). Decoding shrinks the text, so it is done in place. */
 static int decode_url(char *p, size_t n, struct str *ret)
 {
     size_t out = 0;
@@ -103,7 +103,7 @@ static int decode_url(char *p, size_t n, struct str *ret)
     return str_find(*ret, '\0') < 0 ? 0 : -EINVAL;
 }
 
-/* Decodes in place, which works because the output is shorter than the input. */
+/* Decodes base 64 in place, which works because the output is shorter than the input. */
 static int decode_base64(char *p, size_t n, struct str *ret)
 {
     ret->p = p;
@@ -146,7 +146,8 @@ static int take_xattr(struct image_pax *pax, struct str key, struct str value, c
         return add_xattr(pax, str_slice(key, sizeof(schily_xattr) - 1, key.n), value, true, e);
     }
     key = str_slice(key, sizeof(libarchive_xattr) - 1, key.n);
-    /* base is a writable pointer to the same bytes as origin. */
+    /* Decode name and value in place. They point into `origin`, and `base` is a writable pointer to
+     * the same bytes. */
     struct str name = STR("");
     struct str bytes = STR("");
     if (decode_url(base + (key.p - origin), key.n, &name) < 0 ||
@@ -165,8 +166,8 @@ static int take_text(struct str value, bool *has, struct str *ret, struct err *e
         return err_say(e, -E2BIG, "a name of %zu bytes; at most %d are allowed", value.n,
                        IMAGE_TAR_PATH_MAX);
     }
-    /* In pax an empty value cancels a global header's value. We use none, so it just means "not
-     * set". */
+    /* In pax an empty value cancels the value from a global header. We take no values from global
+     * headers, so it just means "not set". */
     *has = value.n > 0;
     *ret = value;
     return 0;

@@ -29,7 +29,8 @@ struct image_pax {
  * -ENOTSUP, -E2BIG. */
 int image_pax_parse(char *p, size_t n, struct image_pax *ret, struct image_sparse *sparse,
                     struct err *e);
-/* Checks a global pax header. Returns -ENOTSUP if it has a key that would change entries. */
+/* Checks a global pax header, which applies to all later entries. Returns -ENOTSUP if it sets
+ * something that would change them, such as the path, size or owner. */
 int image_pax_check_global(char *p, size_t n, struct err *e);
 /* Parses a tar number field: octal, or base 256 if the first bit is set. Returns 0 or -EINVAL. */
 int image_tar_number(const uint8_t *p, size_t n, int64_t *ret);

@@ -1,5 +1,5 @@
-/* Every sparse format reduces to the same sequence of numbers: the offset and length of each
- * extent. */
+/* Parses the map of a sparse file in a tar archive. Every format of it reduces to the same sequence
+ * of numbers: the offset and length of each extent, a run of data between holes. */
 #include "agent/image/formats/tar_sparse.h"
 
 #include <errno.h>

@@ -17,7 +17,8 @@ struct image_extent {
 
 enum { IMAGE_TAR_EXTENTS_MAX = 1 << 16 };
 
-/* The map as parsed so far. Initialize it with zeroes, and set a max for `extents`. */
+/* A sparse file's map (where its data lies between the holes), as parsed so far. Initialize it with
+ * zeroes, and set a max for `extents`. */
 struct image_sparse {
     struct buf extents; /* struct image_extent: ascending, not overlapping, none empty */
     struct str name;    /* GNU.sparse.name: a slice of the pax header */
@@ -30,19 +31,20 @@ struct image_sparse {
     unsigned digits;    /* digits of `number` read so far */
     bool said;          /* the entry has sparse records, so it is a sparse file */
     bool has_size, has_blocks;
-    uint8_t version; /* of the pax records: major * 2 + minor */
+    uint8_t version; /* of GNU's sparse format in pax records: major * 2 + minor */
 };
 
 void image_sparse_reset(struct image_sparse *s);
 /* Handles the pax record with the key GNU.sparse.`what`. */
 int image_sparse_pax(struct image_sparse *s, struct str what, struct str value, struct err *e);
-/* Call after the entry's header. Returns 1 for format 1.0, whose map precedes the content;
- * otherwise 0 or -Exxx. */
+/* Says whether a sparse map must still be read after the entry's header. Returns 1 for GNU's sparse
+ * format 1.0, whose map precedes the content; otherwise 0 or -Exxx. */
 int image_sparse_begin(const struct image_sparse *s, struct err *e);
 /* Parses one block of a format 1.0 map. Returns 1 if another block follows, 0 if not, or -Exxx. */
 int image_sparse_text(struct image_sparse *s, const uint8_t block[512], struct err *e);
-/* Parses the n extent fields at p: 4 in a header of type S, 21 in a continuation block. Returns 1
- * if the flag after them announces another block, 0 if not, or -Exxx. */
+/* Parses the n (offset, length) fields at p: 4 in a GNU tar header of type S (sparse), 21 in a
+ * continuation block. Returns 1 if the flag after them announces another block, 0 if not, or -Exxx.
+ */
 int image_sparse_gnu(struct image_sparse *s, const uint8_t *p, size_t n, struct err *e);
 /* Checks that the complete map is consistent and matches `stored` bytes of content. */
 int image_sparse_check(const struct image_sparse *s, uint64_t stored, struct err *e);

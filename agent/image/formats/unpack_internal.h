@@ -31,7 +31,8 @@ int image_tree_enter(struct image_tree *t, struct str path, struct err *e);
 /* Restores the mtime of t->parent and closes it. */
 void image_tree_leave(struct image_tree *t);
 /* Removes the existing entry `base` from t->parent, unless it is a directory and want_dir is set.
- * *ret_whiteout says whether the removed entry was a whiteout. */
+ * *ret_whiteout says whether the removed entry was a whiteout, overlayfs's marker for a deleted
+ * file. */
 int image_tree_clear(struct image_tree *t, const char *base, bool want_dir, bool *ret_whiteout,
                      struct err *e);
 /* Records the directory at the normalized `path` as opaque: it hides its content in lower layers.
@@ -41,8 +42,9 @@ int image_tree_add_opaque(struct image_tree *t, struct str path, struct err *e);
 int image_tree_count(struct image_tree *t, struct err *e);
 bool image_tree_is_whiteout(const struct stat *st);
 
-/* image_capability() in sys_unpack_caps.c adapts a file's capability attribute for use in jobs. It
- * returns `value` itself, or a changed copy in `room`. */
+/* image_capability() takes the value of a file's security.capability attribute, and clears its
+ * "effective" flag if the file asks for more capabilities than a job has. It returns `value`
+ * itself, or a changed copy in `room`. */
 #define IMAGE_CAPABILITY_NAME "security.capability"
 enum { IMAGE_CAPABILITY_MAX = 24 }; /* bytes */
 struct str image_capability(struct str value, char room[IMAGE_CAPABILITY_MAX]);

@@ -19,8 +19,8 @@ struct image_registry {
     struct map sessions; /* id → struct image_upload */
     struct list uploads; /* struct image_upload, all of them */
     unsigned uploads_len;
-    struct share_pool places;    /* permits for upload sessions, including those being opened */
-    struct image_puller *puller; /* NULL: pull-through is off */
+    struct share_pool places;    /* limits the upload sessions, including those being opened */
+    struct image_puller *puller; /* fetches missing images from upstream registries; NULL: off */
     const struct image_tag_hooks *hooks; /* NULL: none */
     void *hooks_arg;
 };
@@ -36,7 +36,7 @@ struct image_reg_job {
 
     char last[IMAGE_NAME_MAX + 1]; /* paging: list the names after this one */
     char type[IMAGE_MEDIA_TYPE_MAX + 1];
-    char from[IMAGE_NAME_MAX + 1]; /* the source repository of a blob mount */
+    char from[IMAGE_NAME_MAX + 1]; /* ?from=: the repository whose blob the client wants to reuse */
     uint64_t n;
     uint64_t length; /* the Content-Length of an upload's POST */
     enum digest_algo algo;
@@ -49,7 +49,7 @@ struct image_reg_job {
     struct image_manifest_info info;
     struct digest subject;
     bool has_subject;
-    char next[IMAGE_NAME_MAX + 1]; /* paging: `last` for the next page; "": no more */
+    char next[IMAGE_NAME_MAX + 1]; /* paging: where the next page starts; "": no more */
     char upload[IMAGE_UPLOAD_NAME_CAP];
     int fd;
     uint64_t size;
@@ -61,14 +61,15 @@ struct image_reg_op {
     struct image_registry *registry;
     struct http_req *req; /* NULL: the client went away */
     struct image_reg_job *job;
-    /* Notifies the tag hooks; may be NULL. If it returns true, tags have changed, and answer() is
-     * called only after the confirm() hook has completed. */
+    /* Tells the registry's image_tag_hooks about pushed or deleted tags; may be NULL. If it returns
+     * true, tags have changed, and answer() is called only after the confirm() hook has completed.
+     */
     bool (*report)(struct image_reg_op *op);
     void (*answer)(struct image_reg_op *op);
     bool head;
     struct image_pull *pull;
-    bool pulled;              /* a pull was tried; do not try again */
-    struct share_claim place; /* the permit for the upload session being opened */
+    bool pulled;              /* the upstream registry was already asked; do not ask again */
+    struct share_claim place; /* this request's claim on image_registry.places */
     char group[HTTP_GROUP_CAP];
 };
 
@@ -78,8 +79,9 @@ struct image_reg_op *image_reg_op_new(struct image_registry *r, struct http_req 
 /* Runs op->job on the pool, then calls op->answer() and frees op. */
 void image_reg_op_start(struct image_reg_op *op);
 void image_reg_op_free(struct image_reg_op *op);
-/* Sends the HTTP status and error code for a store error. For -ENOENT, no_repo and the route's kind
- * select the …_UNKNOWN code. */
+/* Sends the HTTP status and registry error code for a store error. For -ENOENT, the route's kind
+ * and no_repo (the repository does not exist) select the code, such as BLOB_UNKNOWN or
+ * NAME_UNKNOWN. */
 void image_reg_answer_error(struct http_req *req, const struct image_route *route, int error,
                             bool no_repo, const char *text);
 /* Sends the response for an error that any route can have: too large (413), no space (507), or an

@@ -124,8 +124,9 @@ static void client_gone(void *arg, bool aborted)
 {
     struct image_reg_op *op = arg;
     op->req = NULL;
-    /* Let a pull finish, so that the client's retry finds the image. One waiter keeps it alive, so
-     * drop this one if there is another; a client that keeps reconnecting then adds no waiters. */
+    /* If the request waits for a pull from an upstream registry, let that finish, so that the
+     * client's retry finds the image. One waiter keeps a pull alive, so drop this one if there is
+     * another; a client that keeps reconnecting then adds no waiters. */
     if (op->pull != NULL && image_pull_shared(op->pull)) {
         image_pull_cancel(op->pull);
         image_reg_op_free(op);
@@ -135,7 +136,7 @@ static void client_gone(void *arg, bool aborted)
 static void job_release(void *p)
 {
     struct image_reg_job *job = p;
-    /* No session took ownership of the upload's file. */
+    /* Remove an upload's file if no upload session has taken it over. */
     if (job->fd >= 0 && job->upload[0] != '\0') {
         image_blob_file_discard(job->store, job->upload, fd_take(&job->fd));
     }
@@ -202,8 +203,8 @@ static void pull_came(void *arg, int rc, const struct image_fetched *got, const 
     }
 }
 
-/* Starts a pull if the requested manifest is missing and has an upstream. Returns true if it did.
- */
+/* Starts a pull from an upstream registry if the requested manifest is not in the store and an
+ * upstream serves its repository. Returns true if it started one. */
 static bool pull_instead(struct image_reg_op *op)
 {
     struct image_registry *r = op->registry;
@@ -418,7 +419,8 @@ static void manifest_delete(struct image_registry *r, struct http_req *req,
     }
 }
 
-/* Returns the i-th tag of a push as a reference. It has the digest once the job has computed it. */
+/* Returns the i-th tag of a manifest PUT as a reference. Its digest is set once the pool job has
+ * hashed the manifest. */
 static struct image_ref pushed_tag(const struct image_reg_op *op, size_t i)
 {
     struct image_ref ref = op->job->route.ref;
@@ -427,8 +429,8 @@ static struct image_ref pushed_tag(const struct image_reg_op *op, size_t i)
     return ref;
 }
 
-/* Checks the push's tags with the check() hook. Returns false after it has sent an error response.
- */
+/* Asks the check() hook whether there is capacity for the tags of a manifest PUT. Returns false
+ * after it has sent an error response. */
 static bool tags_have_room(struct image_reg_op *op)
 {
     const struct image_registry *r = op->registry;

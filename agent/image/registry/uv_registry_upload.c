@@ -47,7 +47,8 @@ struct image_upload {
     bool one_shot;        /* POST with a digest: the client never learns the session's id */
     bool paused;
     bool body_over;
-    uint64_t promise; /* the final offset according to Content-Range; UINT64_MAX: not given */
+    /* The file's size after this request, according to Content-Range; UINT64_MAX: not given. */
+    uint64_t promise;
     struct buf fill;
 };
 
@@ -145,7 +146,9 @@ static void write_done(void *arg)
     }
 }
 
-/* Called when all bytes received from the current request have been written to the file. */
+/* Continues once all bytes received from the current request are in the file: commits the blob,
+ * answers 202 and waits for the next request, or handles a wrong length or a disconnected client.
+ */
 static void received(struct image_upload *u)
 {
     if (u->req == NULL) { /* the client disconnected; it can resume from the Range that we report */
@@ -262,7 +265,7 @@ static void open_run(struct image_reg_job *job)
         if (job->status != -ENOENT) {
             return;
         }
-        job->mount = false; /* the blob is not there: open an ordinary upload */
+        job->mount = false; /* the blob to reuse is not there: open an ordinary upload */
         job->error = (struct err){ 0 };
         job->want = (struct digest){ 0 };
     }
@@ -370,8 +373,9 @@ static bool take_wishes(struct image_reg_op *op, bool sees_all)
         image_registry_error(req, 400, "UNSUPPORTED", "digest-algorithm is sha256 or sha512");
         return false;
     }
-    /* Treat a mount as an ordinary upload if `from` is not a valid name, or if `from` is missing
-     * (any repository) and the client may not see all repositories. */
+    /* ?mount= asks to reuse a stored blob instead of uploading it. Treat it as an ordinary upload
+     * if `from` is not a valid name, or if `from` is missing (any repository) and the client may
+     * not see all repositories. */
     bool anybodys = op->job->mount && op->job->from[0] == '\0' && !sees_all;
     if (anybodys || (op->job->from[0] != '\0' && !image_name_ok(str_of(op->job->from)))) {
         op->job->mount = false;

@@ -51,7 +51,7 @@ struct image_db {
 struct image_memo {
     char ref[IMAGE_REF_CAP];
     struct digest digest;
-    int changes;    /* image_memo_changes() when the entry was made */
+    int changes;    /* the database's change count when the entry was made */
     uint64_t at_ms; /* when the entry was made; 0: unused */
 };
 enum { IMAGE_MEMO_MAX = 64, IMAGE_PUSHED_MAX = 512, IMAGE_UNTAGGED_MAX = 64 };
@@ -66,8 +66,8 @@ struct image_pushed {
     } v[IMAGE_PUSHED_MAX];
 };
 
-/* A ring of the tags that users last deleted on this node. It keeps an older change that is still
- * in flight (image_store_retag()) from restoring such a tag. */
+/* A ring of the tags that users last deleted on this node. It keeps an older push on another node,
+ * which reaches image_store_retag() only later, from restoring such a tag. */
 struct image_untagged {
     size_t count;
     struct {
@@ -76,12 +76,12 @@ struct image_untagged {
     } v[IMAGE_UNTAGGED_MAX];
 };
 
-/* The store is allocated in a scope of its own. Pool jobs get a pointer to it, and use only members
- * that are constant or guarded by one of the locks. */
+/* The image store. It is allocated in a scope of its own. Jobs on pool threads get a pointer to it,
+ * and use only members that are constant or guarded by one of the locks. */
 struct image_store {
     struct scope_timer prune_timer;
     struct image_store_options opt;
-    bool pruning; /* an automatic prune or sweep is running */
+    bool pruning; /* an automatic cleanup is running */
     uint64_t started_ms;
 
     char *data_dir; /* the copy that opt.data_dir points to */
@@ -162,7 +162,8 @@ int image_blob_write(struct image_store *s, const struct digest *d, const void *
                      struct err *e);
 /* Removes the blob's file. The caller holds the lock. */
 void image_blob_unlink(struct image_store *s, const struct digest *d);
-/* Returns the blob's size if the blob is in the repository. The lookup renews its grace time. */
+/* Gets the blob's size if the blob is in the repository. The lookup also renews the time for which
+ * an unreferenced blob is kept (grace_ms). */
 int image_blob_stat(struct image_store *s, const char *repo, const struct digest *d,
                     uint64_t *ret_size, struct err *e);
 /* Links a blob of the repository `from` ("": any repository) into repo. Returns -ENOENT if `from`
@@ -171,13 +172,14 @@ int image_blob_mount(struct image_store *s, const char *from, const char *repo,
                      const struct digest *d, struct err *e);
 int image_blob_delete(struct image_store *s, const char *repo, const struct digest *d,
                       struct err *e);
-/* Checks that n more bytes fit, for a file that already has `there` bytes on disk but no row.
- * Evicts unused images if necessary. Returns -ENOSPC if the disk is full or the store is at its
- * limit. */
+/* Checks that n more bytes fit into the store, for an upload that has already written `there`
+ * bytes, which the store's totals do not include yet. Evicts unused images if necessary. Returns
+ * -ENOSPC if the disk is full or the store is at its limit. */
 int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct err *e);
-/* Checks that the repositories with this name prefix ("": no check) may grow by n bytes. The quota
- * is what common/share.h gives a single prefix in an empty store, because a store is usually full
- * of images that can be evicted. Returns 0 or -ENOSPC. */
+/* Checks that the repositories with this name prefix ("": no check) may grow by n bytes. Their
+ * quota is a part of limit_bytes: what share_left() of common/share.h allows one user of an empty
+ * store. What others hold is ignored, because a store is usually full of images that can be
+ * evicted. Returns 0 or -ENOSPC. */
 int image_store_share(struct image_store *s, const char *prefix, uint64_t n, struct err *e);
 
 /* ---- sys_store_manifests.c ---- */
@@ -198,7 +200,8 @@ int image_manifest_find(struct image_store *s, const struct image_ref *ref,
 int image_manifest_put(struct image_store *s, const char *repo, const struct digest *d,
                        struct str text, const struct image_manifest *m, const char *const *tags,
                        size_t tags_len, struct err *e);
-/* Applies image_config_runs() to the manifest's config, if the config is stored and readable. */
+/* Returns -ENOTSUP if no node can run the image (see image_config_runs()). Returns 0 if it can run,
+ * or if its config is not stored or not readable. */
 int image_manifest_runs(struct image_store *s, const struct image_manifest *m, struct err *e);
 /* Deletes only the tag ref->tag, or, if ref has a digest, that manifest and all its tags. */
 int image_manifest_delete(struct image_store *s, const struct image_ref *ref, bool *ret_no_repo,
@@ -208,7 +211,8 @@ int image_manifest_delete(struct image_store *s, const struct image_ref *ref, bo
  * written. */
 int image_store_names(struct image_store *s, const char *repo, const char *after, uint64_t n,
                       struct json_w *w, char ret_last[IMAGE_NAME_MAX + 1], struct err *e);
-/* Appends descriptors of up to n manifests whose subject is d, paged like image_store_names(). */
+/* Appends descriptors of up to n manifests that are attached to d by their "subject" member, such
+ * as signatures. Paging works as in image_store_names(). */
 int image_store_referrers(struct image_store *s, const char *repo, const struct digest *d,
                           const char *artifact_type, const char *after, uint64_t n,
                           struct json_w *w, char ret_last[DIGEST_TEXT_CAP], struct err *e);
@@ -226,8 +230,8 @@ int image_store_collect(struct image_store *s, bool untagged, uint64_t room,
                         struct image_pruned *ret, struct err *e);
 /* Returns true if `room` more bytes would exceed the limit. Takes only the `brief` lock. */
 bool image_store_is_over(struct image_store *s, uint64_t room);
-/* Removes the manifest's rows unless a repository, an index or a pin still needs it. The caller
- * holds the lock and has opened a transaction. */
+/* Removes the manifest's database rows unless a repository, an index or a pin still needs it. The
+ * caller holds the lock and has opened a transaction. */
 int image_manifest_drop(struct image_store *s, const char *digest, struct err *e);
 /* The blocking part of image_store_delete(). Also removes the blobs that only this image needed. */
 int image_store_delete_now(struct image_store *s, const struct image_ref *ref,

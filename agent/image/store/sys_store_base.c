@@ -1,5 +1,5 @@
-/* image_store_base() on a pool thread: reads the documents of a base image, and mounts its layers.
- */
+/* The blocking part of image_store_base(): reads the manifests and configs of a base image, and
+ * adds its layers to the new image's repository. */
 #include <errno.h>
 
 #include "agent/image/store/store_internal.h"
@@ -14,7 +14,8 @@ struct reading {
     struct digest missing;
 };
 
-/* The layer may be in the repository from an earlier push; then nothing has to be written. */
+/* Checks that a layer of the base image is in the store, and adds it to the new image's repository.
+ * If an earlier push has put it there, nothing is written. */
 static int mount_layer(const struct reading *r, const struct image_descriptor *layer, struct err *e)
 {
     const char *into = r->request->repository;
@@ -70,8 +71,8 @@ static int read_image(struct reading *r, const struct image_descriptor *d,
 static int read_document(struct reading *r, const struct image_descriptor *d, unsigned depth,
                          struct err *e);
 
-/* Reads the selected entries in the index's order, so that the result does not depend on the order
- * of the requested platforms. */
+/* Reads the images that an OCI index has for the requested platforms. It goes in the index's order,
+ * so that the result does not depend on the order of the request. */
 static int read_index(struct reading *r, const struct image_manifest *index, unsigned depth,
                       struct err *e)
 {

@@ -35,7 +35,8 @@ int image_blobs_init(struct image_store *s, struct err *e)
     if (r < 0) {
         return r;
     }
-    s->blobs = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC); /* root may have made it a symlink */
+    /* Without O_NOFOLLOW, because root may have made the directory a symbolic link. */
+    s->blobs = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (s->blobs < 0) {
         return err_set(e, -errno, "open '%s'", path);
     }
@@ -96,8 +97,8 @@ static int blob_dir(struct image_store *s, const char *name, int *ret_fd, struct
     return 0;
 }
 
-/* Inserts the blob's row, and links the blob to repo unless that is NULL. The caller holds the
- * lock. */
+/* Records the blob in the database, and adds it to the repository `repo` unless that is NULL. The
+ * caller holds the lock. */
 static int record(struct image_store *s, const char *digest, uint64_t size, const char *repo,
                   struct err *e)
 {
@@ -111,8 +112,8 @@ static int record(struct image_store *s, const char *digest, uint64_t size, cons
     int r = image_db_run(db, q, e);
     bool added = r == 0 && sqlite3_changes(db->handle) > 0;
     if (r == 0 && !added) {
-        /* Renew the grace time, so that an unreferenced blob survives until its new manifest is
-         * stored. */
+        /* The blob was already stored. Restart the time for which an unreferenced blob is kept, so
+         * that it survives until its new manifest is stored. */
         q = image_db_query(db, "UPDATE blobs SET added = ?2 WHERE digest = ?1");
         image_db_text(q, 1, digest);
         image_db_int(q, 2, now);
@@ -133,9 +134,9 @@ static int record(struct image_store *s, const char *digest, uint64_t size, cons
     return r;
 }
 
-/* Removes a blob's file after a failed commit, unless the blob already has a row. The file would
- * otherwise waste space until the next start, probably on a full disk. The caller holds the lock.
- */
+/* Removes a blob's file after a failed commit, unless the database already lists the blob. The file
+ * would otherwise waste space until the next start, probably on a full disk. The caller holds the
+ * lock. */
 static void unname(struct image_store *s, const struct digest *d, const char *text)
 {
     sqlite3_stmt AUTO_QUERY *q = image_db_query(&s->db, "SELECT 1 FROM blobs WHERE digest = ?1");
@@ -295,8 +296,9 @@ static int find_link(struct image_store *s, const char *repo, const char *digest
     if (now - sqlite3_column_int64(q, 1) < (int64_t)s->opt.grace_ms * 1000 / 2) {
         return 0;
     }
-    /* A client that learns that the blob exists will not upload it, so renew the grace time until
-     * its manifest arrives. A failure (a full disk) is ignored, so that downloads still work. */
+    /* A client that learns that the blob exists will not upload it. So restart the time for which
+     * an unreferenced blob is kept, to keep it until the client's manifest arrives. A failure (a
+     * full disk) is ignored, so that downloads still work. */
     sqlite3_stmt *touch =
         image_db_query(db, "UPDATE links SET added = ?3 WHERE repo = ?1 AND digest = ?2");
     image_db_int(touch, 1, id);

@@ -16,7 +16,8 @@ static const char *const migrations[SCHEMA_VERSION] = {
     "CREATE TABLE blobs(digest TEXT PRIMARY KEY, size INTEGER NOT NULL, added INTEGER NOT NULL)"
     " WITHOUT ROWID;"
     "CREATE TABLE repos(id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE);"
-    /* A blob is visible in the repositories that it was pushed to or mounted in. */
+    /* links: the repositories in which a blob is visible, because it was pushed to them or added to
+     * them from another repository. */
     "CREATE TABLE links(repo INTEGER NOT NULL, digest TEXT NOT NULL, added INTEGER NOT NULL,"
     " PRIMARY KEY(repo, digest)) WITHOUT ROWID;"
     "CREATE INDEX links_digest ON links(digest);"
@@ -25,7 +26,7 @@ static const char *const migrations[SCHEMA_VERSION] = {
     " created INTEGER NOT NULL, subject TEXT, artifact_type TEXT NOT NULL, annotations TEXT)"
     " WITHOUT ROWID;"
     "CREATE INDEX manifests_subject ON manifests(subject) WHERE subject IS NOT NULL;"
-    /* Which repositories have a manifest. */
+    /* holds: which repositories have which manifest. */
     "CREATE TABLE holds(repo INTEGER NOT NULL, digest TEXT NOT NULL, pushed INTEGER NOT NULL,"
     " used INTEGER NOT NULL, PRIMARY KEY(repo, digest)) WITHOUT ROWID;"
     "CREATE INDEX holds_digest ON holds(digest);"

@@ -197,8 +197,9 @@ struct candidate {
     char digest[DIGEST_TEXT_CAP];
 };
 
-/* Picks the query's first manifest that is not pinned. Protected manifests are skipped too, unless
- * by_user is set. Returns 1 if one was found, 0 if not, or -Exxx. */
+/* Picks the query's first manifest that is not pinned. Those given to image_store_protect() are
+ * skipped too, unless a user asked for the deletion (by_user). Returns 1 if one was found, 0 if
+ * not, or -Exxx. */
 static int pick(struct image_store *s, sqlite3_stmt *q, bool by_user, struct candidate *ret,
                 struct err *e)
 {
@@ -218,8 +219,10 @@ static int pick(struct image_store *s, sqlite3_stmt *q, bool by_user, struct can
 
 static int pick_untagged(struct image_store *s, struct candidate *ret, struct err *e)
 {
-    /* A manifest with a subject (such as a signature) stays as long as its subject does. A recently
-     * used manifest stays too: a run that was queued before the tag moved still needs it. */
+    /* Select old manifests that have no tag and that no index lists. One that is attached to
+     * another manifest, its "subject" (as a signature is), stays as long as that one does. A
+     * recently used manifest stays too: a run that was queued before the tag moved still needs it.
+     */
     sqlite3_stmt AUTO_QUERY *q = image_db_query(
         &s->db, "SELECT h.repo, h.digest FROM holds h WHERE h.pushed < ?1 AND h.used < ?1"
                 " AND NOT EXISTS(SELECT 1 FROM tags t WHERE t.repo = h.repo"
@@ -241,7 +244,7 @@ static int pick_least_used(struct image_store *s, struct candidate *ret, struct 
     return pick(s, q, false, ret, e);
 }
 
-/* Removes the candidate and its tags from its repository. The caller holds the lock. */
+/* Removes the manifest c and its tags from its repository. The caller holds the lock. */
 static int evict(struct image_store *s, const struct candidate *c, struct err *e)
 {
     int r = image_db_begin(&s->db, e);
@@ -266,8 +269,8 @@ bool image_store_is_over(struct image_store *s, uint64_t room)
            (stats.bytes > stats.limit_bytes || room > stats.limit_bytes - stats.bytes);
 }
 
-/* Removes manifests that only a former pin had kept, and empty repositories. The caller holds the
- * lock. */
+/* Removes the manifests that no repository or index has any more, which had stayed only because
+ * they were pinned. Also removes empty repositories. The caller holds the lock. */
 static int tidy(struct image_store *s, struct err *e)
 {
     struct digest_list AUTO_MEM *list = mem_alloc(sizeof(*list));
@@ -299,8 +302,9 @@ static int tidy(struct image_store *s, struct err *e)
     return image_db_end(&s->db, r, e);
 }
 
-/* Returns true once the grace time since the start is over. Pins are kept in memory only, so after
- * a restart their users need this time to set them again. */
+/* Returns true once grace_ms has passed since the store was opened; only then may images be
+ * evicted. Pins (image_store_pin()) are kept in memory only, so after a restart their users need
+ * this time to set them again. */
 static bool settled(const struct image_store *s)
 {
     return sys_mono_ms() - s->started_ms >= s->opt.grace_ms;

@@ -178,8 +178,9 @@ static int hold(struct image_store *s, int64_t repo, const char *digest, const c
     return r;
 }
 
-/* Loads the config, which has the image's creation time and DiffIDs. Does nothing for an index, or
- * for an artifact, whose config can be anything. */
+/* Loads the image's config, which has its creation time and the digests of its uncompressed layers.
+ * Does nothing for an index, or for an artifact that is not an image, whose config can be anything.
+ */
 static int load_config(struct image_store *s, const struct image_manifest *m,
                        struct image_config *config)
 {
@@ -205,8 +206,8 @@ int image_manifest_runs(struct image_store *s, const struct image_manifest *m, s
     return r;
 }
 
-/* Ends the grace time of the manifest's blobs, since the manifest's references now keep them. A
- * later request for such a blob starts a new grace time. */
+/* Zeroes the timestamps that keep the manifest's newly pushed blobs from being collected, since the
+ * manifest's references now keep them. A later request for such a blob sets its timestamp again. */
 static int settle_links(struct image_store *s, int64_t repo, const char *digest, struct err *e)
 {
     sqlite3_stmt *q = image_db_query(&s->db, "UPDATE links SET added = 0 WHERE repo = ?1 AND digest"
@@ -249,7 +250,8 @@ static int count_new_tags(struct image_store *s, struct put *p, struct err *e)
     return 0;
 }
 
-/* The caller holds the lock. */
+/* Writes the database rows of a pushed manifest: the manifest, its references, its repository and
+ * its tags. Fails if one of its blobs is missing. The caller holds the lock. */
 static int put_rows(struct image_store *s, struct put *p, struct err *e)
 {
     int64_t repo = image_db_repo(&s->db, p->repo, true, e);

@@ -167,8 +167,8 @@ static int take_layers(struct image_store *s, const struct image_manifest *m,
     return 0;
 }
 
-/* Marks a single image (not an index) for another architecture as foreign, and records its
- * platform. */
+/* Handles an image whose config is for another architecture: if it was requested directly, not
+ * through an index, sets image->foreign and lists its one platform in image->platforms. */
 static void take_foreign(struct image_resolved *image)
 {
     const struct image_platform *of = &image->config.platform;
@@ -261,7 +261,7 @@ int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,
         return r;
     }
     pthread_mutex_lock(&s->lock);
-    if (image_memo_changes(s) == changes) { /* cache only if no row has changed meanwhile */
+    if (image_memo_changes(s) == changes) { /* cache only if the database is unchanged */
         image_memo_keep(s, ref, &found, changes);
     }
     pthread_mutex_unlock(&s->lock);

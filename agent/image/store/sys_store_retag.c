@@ -5,7 +5,8 @@
 #include "agent/image/store/store_internal.h"
 #include "common/sys/sys.h"
 
-/* In the statements ?1 is the repository, ?2 the tag, ?3 the new digest and ?4 its time. */
+/* The SQL condition for a local tag that a change from another node supersedes. ?1 is the
+ * repository, ?2 the tag, ?3 the change's digest and ?4 its time. */
 #define OUTDATED "repo = ?1 AND tag = ?2 AND digest <> ?3 AND pushed <= ?4"
 
 static sqlite3_stmt *query(struct image_store *s, const char *sql, int64_t repo,
@@ -41,8 +42,8 @@ static bool deleted_since(const struct image_store *s, int64_t repo,
     return false;
 }
 
-/* Applies one change, and sets *removed if the tag is removed. The caller holds the lock and has
- * opened a transaction. */
+/* Applies one tag change from another node, and sets *removed if the tag is removed. The caller
+ * holds the lock and has opened a transaction. */
 static int retag(struct image_store *s, const struct image_tag_change *c, bool *removed,
                  struct err *e)
 {

@@ -30,7 +30,7 @@ void image_blob_file_discard(struct image_store *store, const char *name, int fd
         return;
     }
     *job = here;
-    scope_end(scope_of(job)); /* there is no callback; the pool job still runs */
+    scope_end(scope_of(job)); /* nothing waits for the job below; it still runs */
     SCOPE_WORK(&job, discard_work, NULL, NULL);
 }
 
@@ -62,11 +62,11 @@ struct image_blob_file *image_blob_file_new(struct scope *scope, struct image_st
 
 static int find_room(struct image_blob_file *f)
 {
-    /* Check before every write: other transfers use space too, and the body's length may be
-     * unknown. */
+    /* The store's free space is checked before every write, because other transfers use space too,
+     * and the body's length may be unknown. */
     const uint64_t more = f->need > f->chunk.len ? f->need : f->chunk.len;
     f->need = 0;
-    /* Check the quota every 16 MiB. */
+    /* The quota of f->prefix is checked only when the file grows past a multiple of 16 MiB. */
     const bool is_checked = f->size >> 24 == (f->size + more) >> 24;
     const int r =
         is_checked ? 0 : image_store_share(f->store, f->prefix, f->size + more, &f->error);
@@ -98,7 +98,8 @@ void image_blob_file_write(void *file)
     buf_reset(&f->chunk);
 }
 
-/* Hashes the file again, because the wanted digest uses another algorithm than the running hash. */
+/* Reads the file back and hashes it into f->got. This is needed when f->want uses another algorithm
+ * than the hash computed while writing. */
 static int rehash(struct image_blob_file *f)
 {
     struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;

@@ -10,27 +10,30 @@
 
 enum {
     IMAGE_FILL_MAX = 256 * 1024, /* bytes buffered during a write before the sender is paused */
-    IMAGE_FILL_CAP = IMAGE_FILL_MAX + (1024 * 1024), /* leaves space for one more read */
+    /* The size of that buffer, which leaves space for one more read. */
+    IMAGE_FILL_CAP = IMAGE_FILL_MAX + (1024 * 1024),
 };
 
 struct image_blob_file {
     struct image_store *store;
     char repository[IMAGE_NAME_MAX + 1];
-    char prefix[IMAGE_NAME_MAX + 1];  /* the name prefix of the pushing token; "": none */
+    /* The pushing token's repository prefix, whose quota the upload counts against; "": none. */
+    char prefix[IMAGE_NAME_MAX + 1];
     char name[IMAGE_UPLOAD_NAME_CAP]; /* in blobs/uploads */
     int fd;                           /* -1: not created yet */
     enum digest_algo algo;            /* the algorithm of `hash` */
     struct digest_ctx *hash;
     uint64_t size; /* bytes written and hashed */
     struct buf chunk;
-    uint64_t need; /* expected bytes; the next write checks that they fit */
+    uint64_t need; /* bytes still expected; the next write checks that the store has room */
     struct digest want, got;
     bool committed;
     int rc; /* the result of the last pool job */
     struct err error;
 };
 
-/* The scope must be a descendant of the store's scope. Returns NULL if out of memory. */
+/* Allocates the struct in `scope`, which must be a descendant of the store's scope. It does not
+ * create the file. Returns NULL if out of memory. */
 struct image_blob_file *image_blob_file_new(struct scope *scope, struct image_store *store,
                                             const char *repository, enum digest_algo algo);
 /* Work functions for SCOPE_WORK(). open creates the file. write appends `chunk` and empties it.
