@@ -94,7 +94,7 @@ static void name_unfinished(struct node *n, const struct run *run)
         }
     }
     if (last[0] != '\0' && buf_add(&n->executor->unfinished, last, sizeof last) == -ENOMEM) {
-        base_out_of_memory("the runs of an earlier life");
+        base_out_of_memory("the runs from before the restart");
     }
 }
 

@@ -797,7 +797,7 @@ void runs_failover_return(struct node *n)
 
 void runs_failover_init(struct node *n)
 {
-    struct runs_failovers *h = base_new(sizeof *h, "the heirs");
+    struct runs_failovers *h = base_new(sizeof *h, "the state of failovers");
 
     n->runs->failovers = h;
     h->node = n;
