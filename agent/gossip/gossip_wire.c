@@ -1,5 +1,5 @@
 /* Encodes and decodes messages. Each message type has a table of its keys, sorted bytewise, which
- * is the order in which Go writes them. */
+ * is the order in which memberlist, the Go library whose wire format this is, writes them. */
 #include "agent/gossip/gossip_wire.h"
 
 #include "common/insist.h"

@@ -199,8 +199,8 @@ void lease_book_drop(struct lease *l, struct lease_entry *e);
 /* Recomputes what the permit adds to its counters. Call it after the permit's entries have changed.
  */
 void lease_book_count(struct lease *l, struct lease_permit *p);
-/* Stops counting the attempts that other members only suspected to be running on this member. Call
- * it when this member's own report is complete and current. */
+/* Stops counting the attempts that other members only suspected to be running on the member `link`.
+ * Call it when that member's own report is complete and current. */
 void lease_book_confirmed(struct lease *l, const struct lease_link *link);
 /* Cleans up what an absent member had reported. Drops what the member cannot be using; once its
  * lease has expired, only the starts that count in rate limits are kept. */

@@ -328,9 +328,9 @@ static void walk_on(void *arg)
     }
 }
 
-/* Continues the walk after the store has noted the members' disks. If this node has adopted ended
- * runs of a member that has returned, it asks that member to recheck its runs: the member does not
- * know of the adoption yet. */
+/* Called when the store has saved the id of each member's data directory, by which a replaced disk
+ * is recognized. Before the scan of the runs goes on, each returned member whose ended runs this
+ * node has adopted is asked to recheck its runs, because it does not know of the adoption yet. */
 static void on_disks(void *arg, int status)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);

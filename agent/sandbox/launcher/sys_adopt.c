@@ -128,8 +128,8 @@ void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_
         rc = 0;
     }
     /* Prefer the usage file that a launcher wrote when the run ended. Without that file, no
-     * launcher saw the run end. If the run is also from an earlier boot, assume a planned reboot
-     * after the launcher had stopped. */
+     * launcher saw the run end. If the launcher is stopping, or the run is from an earlier boot,
+     * such a run is taken to have been ended by the machine's shutdown. */
     bool unseen = sandbox_rundir_usage_read(run_dir, &kept) < 0;
     bool shutdown = unseen && (l->stopping || strcmp(state.boot_id, l->boot_id) != 0);
     if (unseen) {
