@@ -22,8 +22,8 @@ void spec_refused_explain(struct job_result *r, char dst[ERR_TEXT_MAX])
 {
     static const char *const why[RUN_REFUSAL_COUNT] = {
         [RUN_REFUSED_NONE] = "",
-        [RUN_REFUSED_NODE] = "the node's own address; a job reaches a server there through "
-                             "\"services\", and starts jobs through \"submits\"",
+        [RUN_REFUSED_NODE] = ("the node's own address; a job reaches a server there through "
+                              "\"services\", and starts jobs through \"submits\""),
         [RUN_REFUSED_CLOSED] = "closed to jobs, unless sandbox.nat_open names it",
         [RUN_REFUSED_EGRESS] = "not in the job's \"egress\" list",
         [RUN_REFUSED_SERVICE] = "a service that does not answer, or has too many connections",
