@@ -42,9 +42,14 @@ class Podman:
     def agent(self, *args, **more):
         return self("exec", "-i", self.name, "agent", *args, **more)
 
+    def groups(self):
+        """Other tests remove their cgroups meanwhile; os.walk() skips those, and glob() fails."""
+        return [pathlib.Path(parent, self.name) for parent, names, _ in os.walk("/sys/fs/cgroup")
+                if self.name in names]
+
     def close(self):
         self("rm", "--all", "--force", "--time", "20", check=False)
-        for top in pathlib.Path("/sys/fs/cgroup").glob(f"**/{self.name}"):
+        for top in self.groups():
             for group, _, _ in os.walk(top, topdown=False):
                 wait_until("the group is empty", lambda g=group: not pathlib.Path(
                     g, "cgroup.procs").read_text())
@@ -86,7 +91,7 @@ def test_limits_hold_in_a_privileged_container(podman, image_tar):
     run, = json.loads(podman.agent("runs", "-n", "1", "-o", "json").stdout)["runs"]
     used = json.loads(podman.agent("inspect", run["id"], "-o", "json").stdout)["resources"]
     assert used["cpu_throttled_seconds"] > 0
-    own = [group for top in pathlib.Path("/sys/fs/cgroup").glob(f"**/{podman.name}")
+    own = [group for top in podman.groups()
            for group in top.glob("libpod-*/**/agent-????????")]
     assert own, "the runs' groups are below the container's, so its limits hold for them"
     doctor = podman.agent("doctor", check=False).stdout.splitlines()

@@ -351,6 +351,8 @@ def test_tokens(world):
 def test_the_same_requests_work_for_the_owner(world):
     """So the refusals above were for the token, not for a wrong path. It deletes, so it is late."""
     for route in sorted(routes("named", "looked_up"), key=lambda r: r.startswith("DELETE")):
+        if "/terminals/" in route:  # test_debug.py tries these with an open terminal
+            continue
         answer = world.blue.http(*request(route, world.blue), at=0 if "images" in route else 1)
         assert answer.status < 300 or answer.status == 409, (route, answer.body)
 
