@@ -4,6 +4,7 @@
 #include <errno.h>
 
 #include "common/insist.h"
+#include "common/text.h"
 
 struct rule {
     size_t at, len; /* the pattern's place in cli_ignore.patterns */
@@ -333,7 +334,7 @@ void cli_ignore_release(struct cli_ignore *ig)
 
 int cli_ignore_add(struct cli_ignore *ig, size_t dir_len, struct str file, struct err *e)
 {
-    struct str rest = str_slice(file, str_starts(file, "\xef\xbb\xbf") ? 3 : 0, SIZE_MAX);
+    struct str rest = text_unmarked(file);
     struct str line;
 
     for (size_t number = 1; str_split(&rest, '\n', &line); number++) {
