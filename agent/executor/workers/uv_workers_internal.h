@@ -29,7 +29,7 @@ struct executor_pool {
     uint64_t secrets;  /* changes when the job's secrets do: cluster_secrets_stamp() */
     char *devices;     /* the devices that its runs reserve; NULL: none */
     struct doc *doc;
-    struct run run; /* the latest run to join; a new worker gets its limits */
+    struct run run; /* the last run that joined this pool; new workers get its limits */
     bool scheduled; /* a scheduled run has used this pool */
     struct executor_failure failure;
 };

@@ -180,7 +180,7 @@ int image_upstream_name(const struct image_upstream *u, size_t mirror, const cha
         rest = repository + (n > 0 ? n + 1 : 0);
     }
     if (short_is_library(u, mirror) && str_starts(str_of(rest), "docker.io/")) {
-        /* Other tools write Docker Hub's images with this prefix. */
+        /* Drop "docker.io/", which other tools put before the names of Docker Hub's images. */
         rest += sizeof("docker.io/") - 1;
     }
     if (strchr(rest, '/') == NULL && short_is_library(u, mirror)) {

@@ -359,7 +359,8 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
         rc = make_users_dir(workdir, u, e);
     }
     for (size_t i = 0; rc == 0 && i < job->spec.volumes_len; i++) {
-        (void)make_dir(job->spec.volumes[i], NULL); /* if the image has a file there, it stays */
+        /* This fails if the image has a file at the volume's path; that file stays. */
+        (void)make_dir(job->spec.volumes[i], NULL);
     }
     if (rc == 0 && str_of(job->spec.files).n != 0) {
         rc = make_results(job->spec.files, u, e);
