@@ -73,7 +73,8 @@ int table_remove(struct table_shell *s, unsigned type, struct str key, table_don
 int table_rewrite(struct table_shell *s, unsigned type, struct str key, struct str value,
                   struct err *e);
 /* Calls done() when all of this node's writes so far are durable and confirmed by the members. If
- * it returns -ENOMEM or -ECANCELED, done() is not called. */
+ * it returns -ENOMEM or -ECANCELED, done() is not called. With done NULL, the call only sends the
+ * writes to all members as soon as they are durable. */
 int table_confirm(struct table_shell *s, table_done_fn *done, void *arg);
 /* Cancels all pending done() callbacks that have this arg. */
 void table_forget(struct table_shell *s, const void *arg);

@@ -1,5 +1,6 @@
 """Schedules, subscriptions, secrets of a whole cluster: one owner each, and another takes over."""
 import base64
+import contextlib
 import hashlib
 import hmac
 import os
@@ -7,6 +8,7 @@ import pathlib
 import shutil
 import signal
 import sqlite3
+import subprocess
 import tempfile
 import time
 from collections import Counter
@@ -16,9 +18,10 @@ import pytest
 
 from conftest import wait_for, wait_until
 from faults import PAUSE, go_on, output
+from members import metric
 from test_cluster import Cluster, own_cluster  # noqa: F401 (a fixture)
 from test_replicas import rows
-from test_sensors import broker  # noqa: F401 (a fixture)
+from test_sensors import broker, subscribed  # noqa: F401 (a fixture)
 from test_triggers import put
 
 pytestmark = pytest.mark.timeout(180)
@@ -282,7 +285,7 @@ def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa:
         for i in range(2, 7):
             broker.publish(f"t/{i}", 90 + i)
         (second,) = wait_for(another, 60)
-        broker.publish("t/1", 99)  # as hot as when the first one saw it: no crossing
+        broker.publish("t/1", 199)  # as hot as when the first one saw it: no crossing
         broker.publish("t/7", 97)
         meanwhile = ran(*range(92, 98))
         assert all(meanwhile[v] == 1 for v in range(92, 98)), meanwhile
@@ -293,11 +296,47 @@ def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa:
             """the second node has let the session go"""
             return "'t/#': another node is" in c[second].log()
         wait_for(let_go, 60)
-        broker.publish("t/7", 99)
+        broker.publish("t/7", 799)
         broker.publish("t/8", 98)
         ran(*range(91, 99))
         time.sleep(2)
         assert ran() == {v: 1 for v in range(91, 99)}
+    finally:
+        c.close()
+
+
+@contextlib.contextmanager
+def repeating(broker, topic, value):  # noqa: F811
+    """A device that reports the same value fifty times a second."""
+    device = subprocess.Popen(["mosquitto_pub", "-h", broker.address, "-p", str(broker.port),
+                               "-t", topic, "-q", "1", "-m", str(value),
+                               "--repeat", "6000", "--repeat-delay", "0.02"])
+    try:
+        yield
+    finally:
+        device.kill()
+        device.wait(10)
+
+
+@pytest.mark.parametrize("seed", ["owner", "other"])
+def test_a_returning_owner_knows_what_fired_meanwhile(image_tar, broker, seed):  # noqa: F811
+    """The seed node has no gossip.join, so only its roster tells it that it is not alone."""
+    c = Cluster(("alpha", "beta"), mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
+    try:
+        c.ready(image_tar, ["alpha", "beta"])
+        filters = [f"t{i}/#" for i in range(8)]
+        put(c["alpha"], "hot", "cat", triggers={"sensors": [
+            {"name": f"s{i}", "mqtt": f, "when": "value > 80"} for i, f in enumerate(filters)]})
+        owner, other = (c["alpha"], c["beta"]) if seed == "owner" else (c["beta"], c["alpha"])
+        chosen = wait_for(lambda: [f for f in filters if f"subscribed to '{f}'" in owner.log()])[0]
+        owner.stop()
+        subscribed(other, chosen)
+        with repeating(broker, chosen.replace("#", "x"), 91):
+            wait_for(lambda: ended_on(other, "hot"))
+            owner.start()
+            wait_until("the owner has its session back and has read 100 messages", lambda: metric(
+                owner, 'agent_mqtt_messages_total{result="received"}') >= 100, 60)
+        assert sum(len(runs) for runs in all_runs(c, "hot").values()) == 1
     finally:
         c.close()
 

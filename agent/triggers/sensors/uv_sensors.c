@@ -10,6 +10,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/triggers/sensors/sys_reading.h"
 #include "agent/triggers/sensors/uv_mqtt.h"
 #include "agent/triggers/sensors/uv_streams.h"
@@ -32,8 +33,7 @@ enum {
     SESSIONS_MAX = 1024, /* most topic filters on this node */
     CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
     LATE_BYTES_MAX = 16 * 1024 * 1024, /* memory for runs that wait to be resubmitted */
-    /* Ticks that a node with gossip.join waits for members before assuming that it is alone. */
-    ALONE_LOOKS = 4,
+    JOIN_TICKS = 4, /* most ticks that a starting node waits for its cluster before it subscribes */
 };
 
 /* A run on its way through runs_submit(). */
@@ -62,7 +62,7 @@ struct triggers_sensors {
     struct map mine;                   /* struct filter by text, except those that are leaving */
     struct map unparsable;             /* see uv_unparsable.c */
     struct log_limit limit;
-    unsigned looks;
+    unsigned join_ticks; /* ticks waited for the cluster; JOIN_TICKS: the wait is over */
     bool newly; /* this node has gained filters, and has to load their sensors' published states */
     char password[PASSWORD_MAX];
 };
@@ -156,7 +156,10 @@ static struct str keep_text(char **at, struct str s)
     return kept;
 }
 
-static void go_off(struct triggers_sensors *s, const struct trigger_stream *x,
+/* Starts a sensor's run, and sends the sensor's new state to the members without waiting for the
+ * next push of the table: if this node dies, a next owner with the old state would fire again. The
+ * run does not wait for the members, because a crash in that time would lose the run. */
+static void go_off(struct triggers_sensors *s, struct trigger_stream *x,
                    const struct trigger_sensor_def *def, struct str payload)
 {
     struct str filter = str_of(def->mqtt);
@@ -175,6 +178,9 @@ static void go_off(struct triggers_sensors *s, const struct trigger_stream *x,
     list_init(&g->link);
     list_push_back(&s->going, &g->link);
     log_info("sensor '%s' of job '%s' has gone off", x->sensor, x->job);
+    if (trigger_stream_publish(&s->streams, x, &def->rule)) {
+        (void)table_confirm(s->node->table, NULL, NULL);
+    }
     going_submit(g);
 }
 
@@ -227,7 +233,6 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
     } else if (trigger_sensor_reading(&x->state, &def->rule, trigger_streams_now_ms(&s->streams),
                                       holds, rearm, missing)) {
         go_off(s, x, def, p->payload);
-        (void)trigger_stream_publish(&s->streams, x, &def->rule);
     }
     if (x->state.state != TRIGGER_SENSOR_PENDING) {
         buf_release(&x->last);
@@ -567,19 +572,27 @@ static void look_at(struct triggers_sensors *s, const struct trigger_group *g, c
     }
 }
 
+/* Does this node belong to a cluster whose table it has not yet received since its start? Such a
+ * node must not subscribe: it would take the sessions of other owners, and evaluate messages
+ * without the sensors' states that were published while it was down. */
+static bool awaits_cluster(const struct node *n)
+{
+    struct table_sizes sizes;
+
+    table_sizes(table_core(n->table), &sizes);
+    return !sizes.has_matched && (n->settings.gossip.join[0] != '\0' || roster_size(n) > 1);
+}
+
 static void subscriptions(struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
-    size_t len = member_ids(s->node, ids, MEMBERS_MAX);
 
-    if (len == 1 && s->node->settings.gossip.join[0] != '\0' && s->looks < ALONE_LOOKS) {
-        /* Wait for gossip. Believing itself alone, this node would claim all topic filters, and
-         * take the MQTT sessions away from their owners. */
-        s->looks++;
+    if (s->join_ticks < JOIN_TICKS && awaits_cluster(s->node)) {
+        s->join_ticks++;
         return;
     }
-    s->looks = ALONE_LOOKS;
-    len = with_broker(s->node, ids, len);
+    s->join_ticks = JOIN_TICKS;
+    const size_t len = with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX));
     LIST_EACH (l, &s->filters) {
         LIST_ITEM(l, struct filter, link)->used = false;
     }
@@ -632,7 +645,7 @@ static void changed(struct node *n, const struct trigger_entry *before,
         triggers_unparsable_forget(&s->unparsable, n, before);
     }
     if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
-        s->looks < ALONE_LOOKS || n->settings.mqtt.url[0] == '\0') {
+        s->join_ticks < JOIN_TICKS || n->settings.mqtt.url[0] == '\0') {
         return;
     }
     size_t len = with_broker(n, ids, member_ids(n, ids, MEMBERS_MAX));
