@@ -454,13 +454,13 @@ static void on_leave(struct gossip *g)
     const struct gossip_msg m = { .node = gossip_str_of(self->name),
                                   .from = gossip_str_of(self->name),
                                   .incarnation = self->incarnation };
+    gossip_remember(g);
     g->leaving = true;
     gossip_serf_leave(g);
     g->left_at = g->now + LEAVE_MS;
     gossip_on_dead(g, &m);
     g->urgent = true;
     g->settling = false;
-    (void)gossip_fx_bytes(g, GOSSIP_FX_REMEMBER, STR(""));
 }
 
 static void leave_due(struct gossip *g)

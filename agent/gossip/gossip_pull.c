@@ -476,11 +476,8 @@ static void remember_line(struct buf *b, struct str name, const struct gossip_ad
                    (long long)since_s);
 }
 
-static void remember_due(struct gossip *g)
+void gossip_remember(struct gossip *g)
 {
-    if (!g->remember_dirty || g->now < g->remember_at || g->leaving) {
-        return;
-    }
     AUTO_BUF struct buf b =
         BUF_INIT((size_t)REMEMBER_LINE_MAX * (GOSSIP_REMEMBER_MAX + REMEMBER_LIVE_MAX));
     uint32_t live = 0;
@@ -502,6 +499,13 @@ static void remember_due(struct gossip *g)
         (void)gossip_fx_bytes(g, GOSSIP_FX_REMEMBER, buf_str(&b));
     } else {
         g->failed = true;
+    }
+}
+
+static void remember_due(struct gossip *g)
+{
+    if (g->remember_dirty && g->now >= g->remember_at && !g->leaving) {
+        gossip_remember(g);
     }
 }
 

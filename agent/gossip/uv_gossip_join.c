@@ -169,8 +169,8 @@ void gossip_join_fire(struct loop_timer *t)
 }
 
 /* Speeds up the join attempts on a few random nodes after a member has left, because it may be a
- * seed (a node named in gossip.join) that is restarting. A node that leaves forgets its members,
- * and a seed may have no address to join, so it stays alone until it is contacted. */
+ * seed (a node named in gossip.join) that is restarting. Release 0.3.0 forgets its members when
+ * it stops, and a seed may have no address to join, so it stays alone until it is contacted. */
 void gossip_join_member_left(struct gossip_shell *s)
 {
     const size_t alive = gossip_count(s->core, GOSSIP_ALIVE);

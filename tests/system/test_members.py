@@ -62,13 +62,23 @@ def test_remembers_without_a_seed(make_node):
         wait_states(node, {"n0": "alive", "n1": "alive", "n2": "alive"})
 
 
+def test_a_stopped_node_returns_when_its_seed_is_gone(make_node):
+    """The machine in gossip.join has been replaced, and no other node's setting names this one."""
+    seed, node, other = cluster(make_node, 3)
+    assert seed.stop() == 0 and node.stop() == 0
+    wait_states(other, {"n0": "left", "n1": "left"})
+    node.start()
+    wait_states(node, {"n2": "alive"})
+
+
 def test_a_restarted_seed_is_found_again(make_node):
-    """A node that is stopped forgets its members, and a seed has nobody to join: the others have to
+    """A seed that 0.3.0 stopped has no saved members, and nobody to join: the others have to
     come, and sooner than with their regular try every 30 seconds."""
     seed, *others = cluster(make_node, 3)
     for _ in range(2):  # in the second round all have long been joined
         assert seed.stop() == 0
         wait_states(others[0], {"n0": "left"})
+        (seed.data / "db" / "members").write_text("")
         seed.start()
         wait_for(lambda: sum(m["state"] == "alive" for m in members(seed).values()) == 3, 15)
         for node in others:
