@@ -4,6 +4,7 @@
 enum {
     TICK_GAP_MAX_MS = 2000, /* a longer gap between two ticks means that this process stalled */
     CATCH_UP_MS = 5000,
+    FIRST_MATCH_MS = 4000,
     ASK_MS = 100,
     BACKLOG_MS = 250,
 };
@@ -18,6 +19,18 @@ bool roster_may_be_behind(const struct node *n)
     const struct roster *r = n->cluster->roster;
 
     return r->len > 1 && (is_tick_overdue(n) || loop_now_ms(n->loop) - r->resumed_ms < CATCH_UP_MS);
+}
+
+bool roster_awaits_table(const struct node *n)
+{
+    struct table_sizes sizes;
+
+    if (loop_now_ms(n->loop) - n->started_ms >= FIRST_MATCH_MS ||
+        (n->settings.gossip.join[0] == '\0' && roster_size(n) <= 1)) {
+        return false;
+    }
+    table_sizes(table_core(n->table), &sizes);
+    return !sizes.has_matched;
 }
 
 bool roster_has_stalled(const struct node *n)

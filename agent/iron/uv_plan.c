@@ -10,6 +10,7 @@
 #include <stdio.h>
 
 #include "agent/cluster/rows.h"
+#include "agent/cluster/uv_roster.h"
 #include "agent/iron/uv_iron_internal.h"
 #include "agent/triggers/plan.h"
 
@@ -232,7 +233,7 @@ static void on_time(void *arg)
     struct trigger_plan_event members = { .type = TRIGGER_PLAN_MEMBERS, .members = ids };
     struct trigger_plan_event tick = { .type = TRIGGER_PLAN_TICK };
 
-    if (!x->node->ready) {
+    if (!x->node->ready || roster_awaits_table(x->node)) {
         tick_after(x, TRIGGER_PLAN_RETRY_MS);
         return;
     }

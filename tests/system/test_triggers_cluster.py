@@ -96,6 +96,23 @@ def test_a_schedule_fires_once_in_the_cluster_and_outlives_its_owner(own_cluster
     assert len(set(own)) == len(own), "nothing is doubled"
 
 
+@pytest.mark.parametrize("name", ["alpha", "beta"])
+def test_a_returning_node_does_not_repeat_firings(own_cluster, name):  # noqa: F811
+    """Its own table says that the firings since it stopped are still due, or missed."""
+    c = own_cluster(("alpha", "beta"))
+    put(c["alpha"], "tick", "true",
+        triggers={"schedules": [{"cron": "* * * * * *", "start_deadline": "8s"}]})
+    known_everywhere(c, "tick")
+    fired(c, "tick", 2)
+    c[name].stop()
+    fired(c, "tick", len(planned_of(c, "tick")) + 12)
+    c[name].start()
+    c.whole()
+    times = planned(fired(c, "tick", len(planned_of(c, "tick")) + 4))
+    assert len(set(times)) == len(times), times
+    assert "firings were skipped" not in c[name].log()
+
+
 def test_a_schedule_goes_on_when_its_run_was_taken_over(own_cluster):  # noqa: F811
     """Its node was away, another one has the run now: no end of it will be heard of here."""
     c = own_cluster()

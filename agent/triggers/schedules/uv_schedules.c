@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/cluster/uv_roster.h"
 #include "agent/table/uv_table.h"
 #include "agent/triggers/plan.h"
 #include "agent/triggers/schedules/plain.h"
@@ -19,6 +20,7 @@ enum {
     ZONES_MS = 3600 * 1000,  /* interval for checking the host's time zone files */
     TICK_MAX_MS = 10 * 1000, /* longest timer wait, because the wall clock may jump */
     TICK_US = 10 * 1000,     /* time spent firing before yielding to the loop */
+    AWAIT_MS = 100,          /* interval for checking roster_awaits_table() */
     NEXT_SHOWN = 5,
     METRICS_MAX = 1000, /* most schedules that get metric series */
 };
@@ -117,6 +119,10 @@ static void on_time(void *arg)
     struct trigger_plan_event ev = { .type = TRIGGER_PLAN_TICK };
     uint64_t until_us = sys_mono_us() + TICK_US;
 
+    if (roster_awaits_table(t->node)) {
+        scope_timer_start(&t->node->scope, &t->timer, AWAIT_MS, 0, on_time, t);
+        return;
+    }
     members_notify(t);
     /* Thousands of schedules may be due at a full minute, and one step handles only some. */
     do {

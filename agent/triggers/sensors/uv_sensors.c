@@ -33,7 +33,6 @@ enum {
     SESSIONS_MAX = 1024, /* most topic filters on this node */
     CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
     LATE_BYTES_MAX = 16 * 1024 * 1024, /* memory for runs that wait to be resubmitted */
-    JOIN_TICKS = 4, /* most ticks that a starting node waits for its cluster before it subscribes */
 };
 
 /* A run on its way through runs_submit(). */
@@ -62,7 +61,6 @@ struct triggers_sensors {
     struct map mine;                   /* struct filter by text, except those that are leaving */
     struct map unparsable;             /* see uv_unparsable.c */
     struct log_limit limit;
-    unsigned join_ticks; /* ticks waited for the cluster; JOIN_TICKS: the wait is over */
     bool newly; /* this node has gained filters, and has to load their sensors' published states */
     char password[PASSWORD_MAX];
 };
@@ -572,26 +570,13 @@ static void look_at(struct triggers_sensors *s, const struct trigger_group *g, c
     }
 }
 
-/* Does this node belong to a cluster whose table it has not yet received since its start? Such a
- * node must not subscribe: it would take the sessions of other owners, and evaluate messages
- * without the sensors' states that were published while it was down. */
-static bool awaits_cluster(const struct node *n)
-{
-    struct table_sizes sizes;
-
-    table_sizes(table_core(n->table), &sizes);
-    return !sizes.has_matched && (n->settings.gossip.join[0] != '\0' || roster_size(n) > 1);
-}
-
 static void subscriptions(struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
 
-    if (s->join_ticks < JOIN_TICKS && awaits_cluster(s->node)) {
-        s->join_ticks++;
+    if (roster_awaits_table(s->node)) {
         return;
     }
-    s->join_ticks = JOIN_TICKS;
     const size_t len = with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX));
     LIST_EACH (l, &s->filters) {
         LIST_ITEM(l, struct filter, link)->used = false;
@@ -645,7 +630,7 @@ static void changed(struct node *n, const struct trigger_entry *before,
         triggers_unparsable_forget(&s->unparsable, n, before);
     }
     if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
-        s->join_ticks < JOIN_TICKS || n->settings.mqtt.url[0] == '\0') {
+        roster_awaits_table(n) || n->settings.mqtt.url[0] == '\0') {
         return;
     }
     size_t len = with_broker(n, ids, member_ids(n, ids, MEMBERS_MAX));
