@@ -178,8 +178,8 @@ static inline void cli_http_cleanup(struct cli_http **h)
 
 /* Sends the request and reads the response's status and headers; after 0, see cli_http_status(). If
  * a kept-alive connection turns out to be closed, the request is sent again, unless its body is
- * streamed (req->source). Returns -ECONNREFUSED or similar if no node is reachable, and -ECONNRESET
- * or -EPIPE if the connection broke. */
+ * streamed (req->source) or it is a POST without an idempotency key. Returns -ECONNREFUSED or
+ * similar if no node is reachable, and -ECONNRESET or -EPIPE if the connection broke. */
 int cli_http_request(struct cli_http *h, const struct cli_request *req, struct err *e);
 /* Like cli_http_request(), but does not wait for the response. Call cli_http_pump() to receive it.
  */

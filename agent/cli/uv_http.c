@@ -318,6 +318,14 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
     return rc;
 }
 
+/* Is it harmless if the node gets the request twice? */
+static bool is_repeatable(const struct cli_request *req)
+{
+    return req->source == NULL &&
+           (strcmp(req->method, "POST") != 0 ||
+            (req->headers != NULL && strstr(req->headers, "Idempotency-Key:") != NULL));
+}
+
 int cli_http_request(struct cli_http *h, const struct cli_request *req, struct err *e)
 {
     IGNORE_SIGPIPE;
@@ -327,9 +335,9 @@ int cli_http_request(struct cli_http *h, const struct cli_request *req, struct e
         if (rc != 0) {
             h->call = http_call_cancel(h->call);
         }
-        /* Retry only if the node closed a kept-alive connection between requests, and so never saw
-         * this one. */
-        if (!h->reused || req->source != NULL || (rc != -EPIPE && rc != -ECONNRESET)) {
+        /* A node may have closed a kept-alive connection as idle just before this request. That
+         * looks the same as a node that crashed after accepting the request. */
+        if (!h->reused || !is_repeatable(req) || (rc != -EPIPE && rc != -ECONNRESET)) {
             return rc;
         }
     }
