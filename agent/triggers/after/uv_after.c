@@ -520,6 +520,7 @@ static void on_source(void *arg, int status, const struct run *run, const struct
     if (f->payload->files && status != 0 && status != -ENOENT) {
         landed(f);
         try_again(f, err_name(status));
+        pump(f->node);
         return;
     }
     if (f->payload->files) {
