@@ -53,17 +53,32 @@ static int userns_enter(uint32_t maker, uint64_t pids_max)
     return rc == 0 && sandbox_keyed_unshare(CLONE_NEWUSER) < 0 ? -errno : rc;
 }
 
-/* The child that creates a user namespace and, if with_net is set, a network namespace. Sends 'u'
- * once it is in the user namespace, waits for the id maps, then sends 'n' for success. On failure
- * it sends an errno value. */
+/* In the child: sends a step's result (0 or -Exxx), and waits until the parent answers or closes
+ * the socket. Returns true if the step succeeded and the parent asks for the next one. */
+static bool step_report(int sock, int rc)
+{
+    uint8_t byte = (uint8_t)-rc;
+
+    return write(sock, &byte, 1) == 1 && read(sock, &byte, 1) == 1 && rc == 0;
+}
+
+/* In the parent: returns the result of the child's step, or -EIO if the child has died. */
+static int step_result(int sock)
+{
+    uint8_t byte = 0;
+
+    return read(sock, &byte, 1) == 1 ? -(int)byte : -EIO;
+}
+
+/* The child that creates a user namespace, waits for its id maps, and then creates a network
+ * namespace if with_net is set. It exits when the parent has opened the namespaces. */
 static void userns_child(int sock, uint32_t maker, uint64_t pids_max, bool with_net)
 {
-    char c = 'u';
     int rc = userns_enter(maker, pids_max);
-    if (rc == 0 && (write(sock, &c, 1) != 1 || read(sock, &c, 1) != 1)) {
+    if (!step_report(sock, rc)) {
         _exit(1);
     }
-    if (rc == 0 && with_net) {
+    if (with_net) {
         /* Forbid nested user namespaces, as a second defence behind seccomp. */
         if (sys_write_text(AT_FDCWD, "/proc/sys/user/max_user_namespaces", "0") < 0 ||
             sandbox_keyed_unshare(CLONE_NEWNET) < 0) {
@@ -73,10 +88,7 @@ static void userns_child(int sock, uint32_t maker, uint64_t pids_max, bool with_
             net_sysctls();
         }
     }
-    c = rc == 0 ? 'n' : (char)(-rc & 0x7f);
-    if (write(sock, &c, 1) == 1) {
-        (void)!read(sock, &c, 1); /* wait until the parent has opened the namespaces */
-    }
+    (void)step_report(sock, rc);
     _exit(0);
 }
 
@@ -119,16 +131,17 @@ static int ns_open(pid_t pid, const char *name)
 static int userns_parent(pid_t pid, int sock, const struct userns_ids *ids, int *ret_userns,
                          int *ret_netns, struct err *e)
 {
-    char c = 0;
-    if (read(sock, &c, 1) != 1 || c != 'u') {
-        return err_set(e, c != 0 ? -c : -EIO, "make a user namespace (user.max_user_namespaces?)");
+    int rc = step_result(sock);
+    if (rc < 0) {
+        return err_set(e, rc, "make a user namespace (user.max_user_namespaces?)");
     }
-    int rc = userns_map(pid, ids);
+    rc = userns_map(pid, ids);
     if (rc < 0) {
         return err_set(e, rc, "map ids %u to %u", ids->inside, ids->outside);
     }
-    if (write(sock, &c, 1) != 1 || read(sock, &c, 1) != 1 || c != 'n') {
-        return err_set(e, c > 0 ? -c : -EIO, "make a network namespace");
+    rc = write(sock, "", 1) == 1 ? step_result(sock) : -EIO;
+    if (rc < 0) {
+        return err_set(e, rc, "make a network namespace");
     }
     AUTO_FD int userns = ns_open(pid, "user");
     AUTO_FD int netns = ret_netns != NULL ? ns_open(pid, "net") : -1;
@@ -168,8 +181,8 @@ int sandbox_userns_make(const struct userns_ids *ids, uint64_t pids_max, int *re
     return rc;
 }
 
-/* The child that creates a network namespace inside `userns`. Sends 'n' once it exists, then waits
- * until the parent has opened it. */
+/* The child that creates a network namespace inside `userns`. It exits when the parent has opened
+ * the namespace. */
 static void netns_child(int sock, int userns)
 {
     int rc =
@@ -180,17 +193,13 @@ static void netns_child(int sock, int userns)
         rc = loopback_up();
         net_sysctls_nat();
     }
-    char c = rc == 0 ? 'n' : (char)(-rc & 0x7f);
-    if (write(sock, &c, 1) == 1) {
-        (void)!read(sock, &c, 1);
-    }
+    (void)step_report(sock, rc);
     _exit(0);
 }
 
 int sandbox_userns_netns(int userns, int *ret_netns, struct err *e)
 {
     int sock[2];
-    char c = 0;
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, sock) < 0) {
         return err_set(e, -errno, "make a socket pair");
     }
@@ -201,8 +210,9 @@ int sandbox_userns_netns(int userns, int *ret_netns, struct err *e)
         netns_child(sock[1], userns);
     }
     fd_close(sock[1]);
-    if (rc == 0 && (read(sock[0], &c, 1) != 1 || c != 'n')) {
-        rc = err_set(e, c > 0 ? -c : -EIO, "make a network namespace");
+    const int made = rc == 0 ? step_result(sock[0]) : 0;
+    if (made < 0) {
+        rc = err_set(e, made, "make a network namespace");
     }
     if (rc == 0) {
         int fd = ns_open(pid, "net");
