@@ -59,9 +59,9 @@ int spec_context(const struct run *run, const struct job *job, struct buf *out);
 /* ---- spec_worker.c: for a job with a worker, spec_make() specifies the worker's sandbox, and
  * in->run carries the worker's id ---- */
 
-/* The longest time from telling a worker to stop until it is killed. It is short because others may
- * need the worker's capacity. */
-enum { SPEC_WORKER_GRACE_MAX_MS = 1000 };
+/* Returns the time from telling a worker to stop until it is killed: the job's grace, but a second
+ * at most, because others may need the worker's capacity. */
+uint64_t spec_worker_grace_ms(uint64_t job_grace_ms);
 
 /* Computes the hash that selects a run's pool of workers: runs with the same hash can share a
  * worker. `secrets` is a number that changes whenever the job's secrets do. -ENOMEM. */

@@ -93,8 +93,14 @@ void spec_worker_make(const struct spec_input *in, struct sandbox_spec *s)
         in->job->worker.speaks == JOB_SPEAKS_LAMBDA ? SANDBOX_DOOR_LISTENS : SANDBOX_DOOR_DIALS;
     s->payload = false;
     s->limits.timeout_ms = 0; /* the timeout applies to each run, not to the worker */
-    s->limits.grace_ms = s->limits.grace_ms < SPEC_WORKER_GRACE_MAX_MS ? s->limits.grace_ms
-                                                                       : SPEC_WORKER_GRACE_MAX_MS;
+    s->limits.grace_ms = spec_worker_grace_ms(s->limits.grace_ms);
+}
+
+uint64_t spec_worker_grace_ms(uint64_t job_grace_ms)
+{
+    enum { GRACE_MAX_MS = 1000 };
+
+    return job_grace_ms < GRACE_MAX_MS ? job_grace_ms : GRACE_MAX_MS;
 }
 
 void spec_worker_failure(const struct sandbox_result *r, const char *said,

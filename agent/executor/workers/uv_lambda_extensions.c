@@ -193,9 +193,7 @@ void lambda_extensions_stop(struct executor_worker *w)
 {
     AUTO_BUF struct buf event = BUF_INIT(EVENT_MAX);
     const enum worker_reason reason = w->rules.reason;
-    const uint64_t grace_ms = w->limits.grace_ms < SPEC_WORKER_GRACE_MAX_MS
-                                  ? w->limits.grace_ms
-                                  : SPEC_WORKER_GRACE_MAX_MS;
+    const uint64_t grace_ms = spec_worker_grace_ms(w->limits.grace_ms);
 
     if (w->facts.init_us == 0) {
         blame(w);
