@@ -58,11 +58,7 @@ static bool has_device(const struct needs *n, const struct needs_device *d)
 static const char *first_missing(const struct job_list *now, const struct job_list *old)
 {
     for (size_t i = 0; i < old->n; i++) {
-        size_t k = 0;
-        while (k < now->n && strcmp(now->v[k], old->v[i]) != 0) {
-            k++;
-        }
-        if (k == now->n) {
+        if (!job_list_has(now, old->v[i])) {
             return old->v[i];
         }
     }

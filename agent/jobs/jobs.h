@@ -51,6 +51,7 @@ struct job_list {
     size_t n;
 };
 int job_list_add(struct job_list *l, struct str s); /* appends a copy of s; -ENOMEM */
+bool job_list_has(const struct job_list *l, const char *entry);
 void job_list_release(struct job_list *l);
 
 /* A rate limit: at most `starts` starts in any interval of period_ms. */

@@ -108,6 +108,16 @@ int job_list_add(struct job_list *l, struct str s)
     return 0;
 }
 
+bool job_list_has(const struct job_list *l, const char *entry)
+{
+    for (size_t i = 0; i < l->n; i++) {
+        if (strcmp(l->v[i], entry) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void job_list_release(struct job_list *l)
 {
     for (size_t i = 0; i < l->n; i++) {

@@ -9,16 +9,6 @@
 #include "agent/jobs/jobs_internal.h"
 #include "common/mem.h"
 
-static bool list_has(const struct job_list *l, const char *entry)
-{
-    for (size_t i = 0; i < l->n; i++) {
-        if (strcmp(l->v[i], entry) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Opens the member `key` unless *open says that it is open already. */
 static void open_once(struct json_w *w, const char *key, bool is_array, bool *open)
 {
@@ -60,7 +50,7 @@ static void w_variables(struct json_w *w, const struct job_list *base, const str
         struct str value = str_of(run->v[i]);
         struct str name = STR("");
         (void)str_split(&value, '=', &name);
-        if (!list_has(base, run->v[i]) &&
+        if (!job_list_has(base, run->v[i]) &&
             (with_event || !(str_starts(name, "HOOK_") || str_starts(name, "CE_")))) {
             open_once(w, "env", false, open);
             json_w_keystr(w, name);
@@ -139,7 +129,7 @@ void job_options_between(const struct job *base, const struct job *run, bool wit
     w_limits(&w, base, run);
     open = false;
     for (size_t i = 0; i < run->require.n; i++) {
-        if (!list_has(&base->require, run->require.v[i])) {
+        if (!job_list_has(&base->require, run->require.v[i])) {
             open_once(&w, "require", true, &open);
             json_w_cstr(&w, run->require.v[i]);
         }
