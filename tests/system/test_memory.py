@@ -11,7 +11,7 @@ import pytest
 import faults
 import runtime_images
 import worker_jobs
-from conftest import wait_until
+from conftest import proc_status, wait_until
 from data_jobs import MIB, finish, needs_loop, ran, start
 from debian_image import Unavailable
 from faults import PAUSE, go_on, put_job, shell, trigger
@@ -178,6 +178,23 @@ def test_an_idle_worker_makes_room_for_a_run_that_grows(small):
     assert job.why_ended(worker) == "room"
     go_on([node])
     assert end_of(node.wait_run(run)) == ("succeeded", 1)
+
+
+def test_a_kill_inside_a_pipeline_fails_the_run(small):
+    """cgroup v1 kills one process, and the shell exits with 0 before the launcher reacts."""
+    node = small()
+    run = start(node, f"{PAUSE}; {takes(100)} | wc -c", memory="32MiB", **ONCE)
+    await_pauses([node], 1)
+    pause, = faults.pausing([node])
+    job = int(proc_status(pause)["PPid"])
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        os.kill(pause, signal.SIGTERM)
+        faults.await_death(job)
+    finally:
+        node.process.send_signal(signal.SIGCONT)
+    record = node.wait_run(run)
+    assert (record["state"], record["reason"]) == ("failed", "oom"), record
 
 
 def test_a_kill_by_the_kernel_above_all_runs_ends_one_run(small):

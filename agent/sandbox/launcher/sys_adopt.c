@@ -33,16 +33,27 @@ static bool ended_from_outside(const struct sandbox_result *r)
     }
 }
 
-/* Completes init's exit record, or makes one up if it could not be read (rc < 0). The kernel's OOM
- * counter decides whether an unexplained SIGKILL was an OOM kill. `shutdown`: the machine was going
- * down, which sends SIGTERM and then SIGKILL to all processes. Returns true if *r needs
- * rewriting. */
+/* Did the run end for lack of memory, although init did not know? cgroup v1 kills one process only.
+ * A script may go on without that process and exit with any code, even 0, before the launcher's
+ * order INIT_OOM arrives. */
+static bool ran_out_of_memory(const struct sandbox_result *r, const struct sandbox_usage *usage)
+{
+    const bool counted = (usage->base.has & usage->end.has & TELEMETRY_HAS_OOM) != 0 &&
+                         usage->end.oom_kills > usage->base.oom_kills;
+    const bool killed = r->reason == SANDBOX_LOST ||
+                        (r->reason == SANDBOX_SIGNAL && r->signal == 9) ||
+                        (r->reason == SANDBOX_EXIT && r->exit_code == 137);
+
+    return killed ? counted || (usage->hits & SANDBOX_HIT_ROOM) != 0
+                  : counted && (r->reason == SANDBOX_EXIT || r->reason == SANDBOX_SIGNAL);
+}
+
+/* Completes init's exit record, or makes one up if it could not be read (rc < 0). `shutdown`: the
+ * machine was going down, which sends SIGTERM and then SIGKILL to all processes. Returns true if *r
+ * needs rewriting. */
 static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usage *usage,
                      const struct sandbox_state *state, bool shutdown)
 {
-    uint64_t base = usage->base.oom_kills;
-    bool oom = ((usage->end.has & TELEMETRY_HAS_OOM) != 0 && usage->end.oom_kills > base) ||
-               (usage->hits & SANDBOX_HIT_ROOM) != 0;
     bool changed = false;
     if (rc < 0) {
         *r = (struct sandbox_result){ .reason = SANDBOX_LOST,
@@ -54,9 +65,7 @@ static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usag
         snprintf(r->text, sizeof(r->text), "the sandbox's init ended without a record");
         changed = true;
     }
-    bool killed = r->reason == SANDBOX_LOST || (r->reason == SANDBOX_SIGNAL && r->signal == 9) ||
-                  r->reason == SANDBOX_OOM || (r->reason == SANDBOX_EXIT && r->exit_code == 137);
-    if (oom && killed && r->reason != SANDBOX_OOM) {
+    if (ran_out_of_memory(r, usage)) {
         r->reason = SANDBOX_OOM;
         changed = true;
     }
