@@ -15,6 +15,13 @@
 
 enum { EXIT_NOT_STARTED = 127 };
 
+void sys_child_die_with(pid_t parent)
+{
+    if (prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) != 0 || getppid() != parent) {
+        _exit(EXIT_NOT_STARTED);
+    }
+}
+
 pid_t sys_child_fork(const char *user, struct err *e)
 {
     const pid_t parent = getpid();
@@ -29,10 +36,10 @@ pid_t sys_child_fork(const char *user, struct err *e)
     }
     if ((is_root && (setgroups(0, NULL) != 0 || setresgid(gid, gid, gid) != 0 ||
                      setresuid(uid, uid, uid) != 0)) ||
-        prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 ||
-        prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) != 0 || getppid() != parent) {
+        prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0) {
         _exit(EXIT_NOT_STARTED);
     }
+    sys_child_die_with(parent);
     return 0;
 }
 

@@ -7,6 +7,10 @@
 #include "common/buf.h"
 #include "common/err.h"
 
+/* In a forked child: has the kernel kill it when its parent ends, and exits at once if `parent`
+ * has ended already. Call it after any change of ids, which would clear the setting. */
+void sys_child_die_with(pid_t parent);
+
 /* Forks a child that dies with its parent. If the caller is root, the child switches to `user` (see
  * sys_user_find()). Returns 0 in the child, the child's pid in the parent, or -Exxx. */
 pid_t sys_child_fork(const char *user, struct err *e);

@@ -12,7 +12,7 @@ import pytest
 
 import patience
 import sandbox_client as sc
-from conftest import children
+from conftest import children, proc_status
 from test_sandbox import DRIVER, alive, fresh, prepared_inits, run  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
@@ -192,6 +192,26 @@ def test_unpacking_ends_with_its_launcher(fresh):
     box.start()
     until(lambda: not list((box.data / "layers").glob("*-*")), "half a layer is left")
     os.close(pipe)
+
+
+def test_unpacking_ends_with_a_launcher_that_dies_while_it_changes_ids(fresh):
+    """The change of ids clears the parent-death signal; strace holds both children just there."""
+    box = fresh()
+    launcher = box.process.pid
+    tracer = subprocess.Popen(["strace", "-f", "-qq", "-o", os.devnull, "-p", str(launcher),
+                               "-e", "trace=capset", "-e", "inject=capset:delay_enter=3s"])
+    pipe = None
+    try:
+        until(lambda: proc_status(launcher)["TracerPid"] != "0", "strace does not attach")
+        pipe, inner, _ = unpack_without_end(box)
+        until(lambda: all(proc_status(c)["Uid"].split()[0] != "0" for c in inner), "ids stay")
+        box.kill()
+        until(lambda: not any(map(alive, inner)), "what it started unpacks on")
+    finally:
+        if pipe is not None:
+            os.close(pipe)
+        tracer.terminate()
+        tracer.wait()
 
 
 def test_a_killed_errand_leaves_nothing(fresh):

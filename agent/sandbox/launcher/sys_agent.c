@@ -21,6 +21,7 @@
 #include "agent/sandbox/sys_data.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "common/sys/sys_child.h"
 #include "common/sys/sys_user.h"
 
 enum { BACKOFF_FIRST_MS = 200, BACKOFF_MAX_MS = 10000, LIVED_LONG_MS = 60000 };
@@ -106,12 +107,7 @@ static void agent_child(struct launcher *l, int sock, pid_t parent)
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     if (rc == 0) {
-        /* Die with the launcher. This must be set after changing ids, which would clear it. An
-         * orphaned agent also sees end of file on its socket. */
-        prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
-        if (getppid() != parent) {
-            _exit(1);
-        }
+        sys_child_die_with(parent);
         static char empty[] = "";
         (void)syscall(SYS_execveat, exe, empty, l->config->agent_argv, environ, AT_EMPTY_PATH);
         err_set(&e, -errno, "start the agent process");

@@ -10,7 +10,6 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/epoll.h>
-#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
@@ -22,6 +21,7 @@
 #include "common/log.h"
 #include "common/map.h"
 #include "common/mem.h"
+#include "common/sys/sys_child.h"
 
 static const char removing[] = "rm-";
 
@@ -117,12 +117,14 @@ static void close_all_but(int one, int other)
     (void)syscall(SYS_close_range, high + 1, ~0u, 0);
 }
 
-static void helper_child(struct helper *w, int report)
+static void helper_child(struct helper *w, pid_t launcher, int report)
 {
     struct helper_answer a = { .rc = 0 };
     struct err e = { 0 };
     sigset_t none;
-    prctl(PR_SET_PDEATHSIG, w->kind == HELPER_SYNC_LAYERS ? 0 : SIGKILL, 0, 0, 0);
+    if (w->kind != HELPER_SYNC_LAYERS) {
+        sys_child_die_with(launcher);
+    }
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     close_sockets(w->l);
@@ -156,9 +158,10 @@ static int helper_start(struct helper *w)
     if (rc < 0 || (rc = fd_pipe(report)) < 0) {
         return rc;
     }
+    const pid_t launcher = getpid();
     pid_t pid = fork();
     if (pid == 0) {
-        helper_child(w, report[1]);
+        helper_child(w, launcher, report[1]);
     }
     fd_close(report[1]);
     w->report = report[0];

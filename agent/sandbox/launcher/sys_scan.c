@@ -13,7 +13,6 @@
 #include <stdlib.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>
-#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/sysmacros.h>
@@ -27,6 +26,7 @@
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
+#include "common/sys/sys_child.h"
 
 enum {
     EVERY_MS = 30000,
@@ -130,7 +130,6 @@ static int scan_main(const struct launcher *l, int file, struct err *e)
     struct buf AUTO_BUF text = BUF_INIT(SANDBOX_INVENTORY_MAX);
     struct json_w w;
 
-    prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
     keep_only(fds, ARRAY_LEN(fds));
     if (setns(fds[HOST_MOUNTS], CLONE_NEWNS) < 0 || fchdir(fds[HOST_ROOT]) < 0 || chroot(".") < 0) {
         return err_set(e, -errno, "enter the host's mounts");
@@ -174,6 +173,7 @@ static uint64_t stamp_of(const struct launcher *l)
 static void scan_begin(struct launcher *l)
 {
     struct scan *s = &l->scan;
+    const pid_t launcher = getpid();
     s->began_ms = sys_mono_ms();
     s->due_ms = s->began_ms + EVERY_MS;
     s->stamp = stamp_of(l);
@@ -181,6 +181,7 @@ static void scan_begin(struct launcher *l)
     s->pid = s->making < 0 ? -1 : fork();
     if (s->pid == 0) {
         struct err e = { 0 };
+        sys_child_die_with(launcher);
         if (scan_main(l, s->making, &e) < 0) {
             log_warn("look at disks, volumes and devices: %s", e.text);
             _exit(1);

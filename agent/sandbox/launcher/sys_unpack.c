@@ -9,6 +9,7 @@
 #include <grp.h>
 #include <linux/capability.h>
 #include <linux/sched.h>
+#include <poll.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
@@ -37,6 +38,7 @@ struct unpack {
     struct sandbox_unpack_limits limits;
     char tmp[DIGEST_TEXT_CAP + 8];
     int blob;
+    int helper; /* in a child: a pidfd of its parent */
     int pipe[2];
     int result;  /* memfd with each child's struct child_answer, at a fixed offset */
     int opaque;  /* memfd with the paths of opaque directories, which hide lower layers' files */
@@ -103,10 +105,16 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
     }
     struct __user_cap_header_struct h = { .version = _LINUX_CAPABILITY_VERSION_3 };
     struct __user_cap_data_struct d[2] = { { (uint32_t)caps, (uint32_t)caps, 0 }, { 0 } };
-    /* Set the parent-death signal again, because the change of ids has cleared it. */
+    /* The parent-death signal comes last, because a change of ids clears it. */
     if (syscall(SYS_capset, &h, d) < 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ||
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) < 0) {
         return err_set(e, -errno, "drop privileges");
+    }
+    /* The helper may have died before that. getppid() cannot tell: in a new pid namespace it is 0.
+     */
+    struct pollfd ended = { .fd = u->helper, .events = POLLIN };
+    if (poll(&ended, 1, 0) != 0) {
+        _exit(1);
     }
     return 0;
 }
@@ -205,9 +213,13 @@ static pid_t child_start(struct unpack *u, void (*body)(struct unpack *))
                  CLONE_NEWCGROUP,
         .exit_signal = SIGCHLD,
     };
+    AUTO_FD int self = sys_pidfd_open(getpid());
+    if (self < 0) {
+        return self;
+    }
     long pid = syscall(SYS_clone3, &args, sizeof(args));
     if (pid == 0) {
-        prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0);
+        u->helper = self;
         body(u);
         _exit(1);
     }
