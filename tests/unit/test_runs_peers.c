@@ -247,9 +247,11 @@ TEST_WITH_FIXTURE(a_run_waits_while_an_absent_node_could_take_it)
     assert_int_equal(runs_case_effect(f, JOB_FX_STORE)->run->reason, RUN_REASON_NO_MATCH);
 }
 
-TEST_WITH_FIXTURE(what_was_cancelled_meanwhile_is_recalled)
+/* The peer starts the attempt at once, so the run and its permit must last until it reports. */
+TEST_WITH_FIXTURE(a_run_cancelled_during_its_offer_ends_when_the_peer_has_stopped_it)
 {
     struct runs_case *f = *state;
+    const struct job_result stopped = { .reason = RUN_REASON_CANCELLED, .exit_code = 143 };
     struct runs_peer p;
 
     peer(f, "n2", 2);
@@ -258,7 +260,18 @@ TEST_WITH_FIXTURE(what_was_cancelled_meanwhile_is_recalled)
     runs_case_place(f, id, 100, NULL);
     runs_case_job(f, (struct job_event){ .type = JOB_EV_CANCEL, .id = id, .token = 4 });
     offered(f, id, "n2", RUNS_OFFER_ACCEPTED, 0);
-    assert_true(f->fx.recall);
+    assert_false(f->fx.recall);
+    assert_int_equal(runs_case_effect(f, JOB_FX_STORE)->run->state, RUN_PREPARING);
+    assert_non_null(runs_case_effect(f, JOB_FX_STOP));
+    assert_true(runs_core_peer(f->core, STR("n2"), &p));
+    assert_int_equal(p.slots_free, 1);
+    runs_case_job(f, (struct job_event){ .type = JOB_EV_ENDED,
+                                         .id = id,
+                                         .attempt = 1,
+                                         .node = "n2",
+                                         .elsewhere = true,
+                                         .result = &stopped });
+    assert_int_equal(runs_case_effect(f, JOB_FX_STORE)->run->state, RUN_CANCELLED);
     assert_true(runs_core_peer(f->core, STR("n2"), &p));
     assert_int_equal(p.slots_free, 2);
 }

@@ -457,7 +457,7 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
         return;
     }
     struct run *r = job_core_unpack(c, e);
-    if ((c->draining && !ev->elsewhere) || r->cancel_asked) {
+    if (!ev->elsewhere && (c->draining || r->cancel_asked)) {
         back_to_queue(c, e, r);
         return;
     }
@@ -485,6 +485,10 @@ static void on_placed(struct job_core *c, const struct job_event *ev)
     changed(c, e, r);
     if (!ev->elsewhere) {
         (void)job_core_fx(c, JOB_FX_LAUNCH, e, r);
+    } else if (r->cancel_asked) {
+        /* The peer is starting the attempt already, so it keeps its permit until the peer reports
+         * its end. A stop that was sent during the offer has not reached the peer. */
+        stop(c, e, r);
     }
 }
 
