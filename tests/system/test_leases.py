@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import json
 import os
+import re
 import signal
 import urllib.parse
 
@@ -23,6 +24,8 @@ note() { echo "$1 $AGENT_JOB $AGENT_RUN_ID $AGENT_ATTEMPT $AGENT_NODE ${payload:
 note start
 until sleep 0.1; [ -e "/v/open-$AGENT_JOB" ]; do note beat; done
 note end"""
+# A kill can cut a write short at a page boundary; the next note then continues that line.
+NOTE = re.compile(r"(start|beat|end) (\S+) (\w{26}) (\d+) (\S+) (\S+)$")
 Execution = collections.namedtuple("Execution", "job run attempt node payload first last ended")
 
 
@@ -43,7 +46,7 @@ class Volume:
         """In the order of their starts. first and last are line numbers."""
         seen = {}
         for number, line in enumerate((self.path / "log").read_text().split("\n")[:-1]):
-            what, name, run, attempt, node, payload = line.split()
+            what, name, run, attempt, node, payload = NOTE.search(line).groups()
             if name == job:
                 key = (run, attempt, node)
                 first = seen[key].first if key in seen else number
