@@ -318,7 +318,7 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
     return rc;
 }
 
-/* Is it harmless if the node gets the request twice? */
+/* May the request be resent? Not with a streamed body, nor as a POST without idempotency key. */
 static bool is_repeatable(const struct cli_request *req)
 {
     return req->source == NULL &&

@@ -418,7 +418,7 @@ void gossip_exchange_done(struct gossip *g, const struct gossip_exchange *x, boo
  * dead, and dropped when it returns or leaves. */
 void gossip_lost_add(struct gossip *g, uint32_t slot);
 void gossip_lost_drop(struct gossip *g, struct str name);
-/* Has the lost and the live members saved now, for gossip_lost_read() after a restart. */
+/* Emits the effect that saves the addresses of live and lost members, to rejoin after a restart. */
 void gossip_remember(struct gossip *g);
 void gossip_lost_read(struct gossip *g, struct str text);
 void gossip_lost_release(struct gossip *g);

@@ -7,8 +7,8 @@
 #include "common/buf.h"
 #include "common/err.h"
 
-/* In a forked child: has the kernel kill it when its parent ends, and exits at once if `parent`
- * has ended already. Call it after any change of ids, which would clear the setting. */
+/* Asks the kernel to kill the calling process when its parent ends, and exits at once if `parent`
+ * has ended already. Call it after any change of user or group ids, which undoes that request. */
 void sys_child_die_with(pid_t parent);
 
 /* Forks a child that dies with its parent. If the caller is root, the child switches to `user` (see

@@ -38,7 +38,7 @@ struct unpack {
     struct sandbox_unpack_limits limits;
     char tmp[DIGEST_TEXT_CAP + 8];
     int blob;
-    int helper; /* in a child: a pidfd of its parent */
+    int helper; /* pidfd of the helper process, by which its children see whether it has died */
     int pipe[2];
     int result;  /* memfd with each child's struct child_answer, at a fixed offset */
     int opaque;  /* memfd with the paths of opaque directories, which hide lower layers' files */
@@ -105,13 +105,13 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
     }
     struct __user_cap_header_struct h = { .version = _LINUX_CAPABILITY_VERSION_3 };
     struct __user_cap_data_struct d[2] = { { (uint32_t)caps, (uint32_t)caps, 0 }, { 0 } };
-    /* The parent-death signal comes last, because a change of ids clears it. */
+    /* Ask to be killed with the helper process only now: changing user ids undoes that request. */
     if (syscall(SYS_capset, &h, d) < 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ||
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) < 0) {
         return err_set(e, -errno, "drop privileges");
     }
-    /* The helper may have died before that. getppid() cannot tell: in a new pid namespace it is 0.
-     */
+    /* No signal comes if the helper process had already died, so check its pidfd. getppid() cannot
+     * tell, because it is always 0 in a new pid namespace. */
     struct pollfd ended = { .fd = u->helper, .events = POLLIN };
     if (poll(&ended, 1, 0) != 0) {
         _exit(1);

@@ -53,8 +53,8 @@ static int userns_enter(uint32_t maker, uint64_t pids_max)
     return rc == 0 && sandbox_keyed_unshare(CLONE_NEWUSER) < 0 ? -errno : rc;
 }
 
-/* In the child: sends a step's result (0 or -Exxx), and waits until the parent answers or closes
- * the socket. Returns true if the step succeeded and the parent asks for the next one. */
+/* Called by the child process after it has tried to create a namespace. Sends the result (0 or
+ * -Exxx), and returns true if it was 0 and the parent process then tells the child to go on. */
 static bool step_report(int sock, int rc)
 {
     uint8_t byte = (uint8_t)-rc;
@@ -62,7 +62,7 @@ static bool step_report(int sock, int rc)
     return write(sock, &byte, 1) == 1 && read(sock, &byte, 1) == 1 && rc == 0;
 }
 
-/* In the parent: returns the result of the child's step, or -EIO if the child has died. */
+/* Waits until the child process has tried to create a namespace: 0, -Exxx, or -EIO if it died. */
 static int step_result(int sock)
 {
     uint8_t byte = 0;

@@ -20,7 +20,7 @@ enum {
     ZONES_MS = 3600 * 1000,  /* interval for checking the host's time zone files */
     TICK_MAX_MS = 10 * 1000, /* longest timer wait, because the wall clock may jump */
     TICK_US = 10 * 1000,     /* time spent firing before yielding to the loop */
-    AWAIT_MS = 100,          /* interval for checking roster_awaits_table() */
+    AWAIT_MS = 100,          /* poll interval while a starting node waits for the shared table */
     NEXT_SHOWN = 5,
     METRICS_MAX = 1000, /* most schedules that get metric series */
 };
