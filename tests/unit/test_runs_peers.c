@@ -276,6 +276,24 @@ TEST_WITH_FIXTURE(a_run_cancelled_during_its_offer_ends_when_the_peer_has_stoppe
     assert_int_equal(p.slots_free, 2);
 }
 
+TEST_WITH_FIXTURE(an_accepted_offer_is_recalled_if_its_run_has_ended)
+{
+    struct runs_case *f = *state;
+    const struct job_result refusal = { .reason = RUN_REASON_SANDBOX, .exit_code = -1 };
+    struct runs_peer p;
+
+    peer(f, "n2", 2);
+    runs_case_place(f, runs_case_submit(f, 100), 100, NULL);
+    struct ulid id = runs_case_submit(f, 100);
+    runs_case_place(f, id, 100, NULL);
+    runs_case_job(f, (struct job_event){
+                         .type = JOB_EV_REFUSED, .id = id, .attempt = 1, .result = &refusal });
+    offered(f, id, "n2", RUNS_OFFER_ACCEPTED, 0);
+    assert_true(f->fx.recall);
+    assert_true(runs_core_peer(f->core, STR("n2"), &p));
+    assert_int_equal(p.slots_free, 2);
+}
+
 TEST_WITH_FIXTURE(peers_that_drain_or_go_get_nothing)
 {
     struct runs_case *f = *state;
