@@ -11,9 +11,10 @@ enum protocol_level {
     PROTOCOL_0_2 = 0, /* release 0.2 and all earlier releases */
     PROTOCOL_0_3 = 1,
     PROTOCOL_0_4 = 2,
+    PROTOCOL_0_5 = 3,
 
     PROTOCOL_OLDEST = PROTOCOL_0_3, /* a cluster member below this level is refused */
-    PROTOCOL_CURRENT = PROTOCOL_0_4,
+    PROTOCOL_CURRENT = PROTOCOL_0_5,
 };
 
 #endif

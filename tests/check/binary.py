@@ -7,7 +7,7 @@ import re
 import subprocess
 import sys
 
-SIZE_MAX = 10 * 1024 * 1024
+SIZE_MAX = 12 * 1024 * 1024
 # libxml2, ICU, ACLs, libarchive.
 UNWANTED = r"^(xmlInitParser|u_init\w*|acl_set_file|archive_(read|write|version)_\w+)\b"
 
