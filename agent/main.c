@@ -9,12 +9,12 @@
 
 #include "agent/cli/cli.h"
 #include "agent/cli/cli_doctor.h"
-#include "agent/daemon.h"
+#include "agent/daemon/daemon.h"
+#include "agent/daemon/secrets.h"
 #include "agent/hardware/sys_cdi.h"
 #include "agent/sandbox/sandbox.h"
 #include "agent/sandbox/sys_data.h"
 #include "agent/sandbox/sys_nat_try.h"
-#include "agent/secrets.h"
 #include "common/mem.h"
 #include "common/sys/sys_fd.h"
 

@@ -17,6 +17,7 @@ MAY_SEE["api"] = PARTS + ["ui"]  # and what node.h itself includes
 MAY_SEE["iron"] = CORES + PARTS + ["api"]
 MAY_SEE["cli"] = ["image", "hardware", "jobs"]  # pure headers only
 MAY_SEE["ui"] = []
+MAY_SEE["daemon"] = list(MAY_SEE)
 
 # Exported names begin with one of these. In agent/ by folder; in common/ by file, where the rule is
 # the first word of the file's name.
@@ -32,8 +33,7 @@ PREFIX["executor"] = ["executor_", "attempt_", "remote_attempt", "learn_", "repo
 PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "request_"]
 PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]
-# agent/main.c and the daemon beside it.
-PREFIX_MAIN = ["main", "daemon_"]
+PREFIX_MAIN = ["main"]
 PREFIX_COMMON = {
     "ids": ["ulid_", "time_"],
     "digest": ["digest_", "hmac_", "mem_"],

@@ -1,5 +1,5 @@
 /* Passes certificates and keys from root's files to the agent process; see secrets.h. */
-#include "agent/secrets.h"
+#include "agent/daemon/secrets.h"
 
 #include <errno.h>
 #include <fcntl.h>

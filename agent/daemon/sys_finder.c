@@ -10,7 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "agent/daemon.h"
+#include "agent/daemon/daemon.h"
 #include "agent/gossip/gossip.h"
 #include "common/log.h"
 #include "common/settings.h"

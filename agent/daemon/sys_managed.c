@@ -3,7 +3,7 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/secrets.h"
+#include "agent/daemon/secrets.h"
 #include "common/digest.h"
 #include "common/insist.h"
 #include "common/sys/sys_cert.h"

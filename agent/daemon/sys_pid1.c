@@ -7,7 +7,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "agent/daemon.h"
+#include "agent/daemon/daemon.h"
 #include "common/insist.h"
 
 /* Passes signals on and reaps orphans. Returns the child's exit code. */

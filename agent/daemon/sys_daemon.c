@@ -17,12 +17,12 @@
 #include <unistd.h>
 
 #include "agent/cli/cli.h"
-#include "agent/daemon.h"
+#include "agent/daemon/daemon.h"
+#include "agent/daemon/secrets.h"
 #include "agent/gossip/sys_gossip.h"
 #include "agent/image/programs.h"
 #include "agent/image/unpack.h"
 #include "agent/sandbox/sandbox.h"
-#include "agent/secrets.h"
 #include "common/digest.h"
 #include "common/log.h"
 #include "common/mem.h"
