@@ -8,7 +8,8 @@
 # tests/tests.mk has the tests and checks, tests/bench/bench.mk the benchmarks and demos, and
 # packaging/packaging.mk installation and releases. Each lists its targets at its top.
 #
-# Variables: B (build directory), CC (gcc or clang), ARCH (amd64 or arm64), WERROR=1, VERSION.
+# Variables: B (build directory), CC (gcc or clang), ARCH (amd64 or arm64), WERROR=1, VERSION,
+# OPTIMIZE (-O0 builds in less than half the time).
 
 MAKEFLAGS += --no-builtin-rules
 .SUFFIXES:
@@ -32,7 +33,7 @@ ifeq ($(origin CC),default)
 CC := $(CROSS)gcc$(if $(CROSS), --sysroot=$(SYSROOT))
 endif
 MACHINE := $(shell $(CC) -dumpmachine)
-CLANG ?= $(firstword $(foreach c,clang-14 clang,$(if $(shell command -v $c 2>/dev/null),$c)) clang)
+CLANG ?= clang
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 JOBS ?= $(shell nproc)
 
@@ -51,9 +52,10 @@ HARDEN := -fstack-protector-strong -fstack-clash-protection $(BRANCHES) -D_FORTI
 INCLUDE := -I. -ffile-prefix-map=$(CURDIR)=. -ffile-prefix-map=$(B)/=build/
 BASE := $(LANGUAGE) $(WARNINGS) $(INCLUDE) -g -MMD -MP $(if $(WERROR),-Werror)
 
+OPTIMIZE ?= -O2
 CC_obj := $(CC)
 # How to unwind its functions is for debuggers: in agent.debug, not among what is loaded.
-CFLAGS_obj := $(BASE) $(HARDEN) -O2 -ffunction-sections -fdata-sections \
+CFLAGS_obj := $(BASE) $(HARDEN) $(OPTIMIZE) -ffunction-sections -fdata-sections \
 	-fno-asynchronous-unwind-tables
 
 # RELR packs half a megabyte of relative relocations into a few kilobytes (glibc 2.36 applies it).
@@ -66,8 +68,8 @@ LIBS := -l:libuv_a.a -l:libhttp_parser.a -lyajl_s -lseccomp -lzstd -lz -lsqlite3
 
 # ---------------------------------------------------------------- sources
 
-SRC := $(filter-out agent/main.c,$(wildcard agent/*.c agent/*/*.c agent/*/*/*.c common/*.c common/*/*.c))
-HDR := $(wildcard agent/*.h agent/*/*.h agent/*/*/*.h common/*.h common/*/*.h)
+SRC := $(wildcard agent/*/*.c agent/*/*/*.c common/*.c common/*/*.c)
+HDR := $(wildcard agent/*/*.h agent/*/*/*.h common/*.h common/*/*.h)
 UI := $(sort $(wildcard agent/ui/*.html agent/ui/*.css agent/ui/*.js agent/ui/*.svg)) \
 	$(wildcard agent/api/openapi.json)
 
@@ -78,7 +80,7 @@ objects = $(patsubst %.c,$(B)/$1/%.o,$(SRC)) $(B)/$1/gen/version.o $(B)/$1/gen/u
 # ---------------------------------------------------------------- the product
 
 .PHONY: all
-all: $(if $(wildcard agent/main.c),$(B)/agent,$(B)/libagent.a)
+all: $(B)/agent
 
 $(B)/agent: $(B)/agent.debug
 	@$(CROSS)objcopy --strip-all $< $@.tmp
@@ -120,7 +122,7 @@ $(eval $(call flavour,obj))
 
 # No run waits for this code, so it is made small rather than fast.
 $(addprefix $(B)/obj/,agent/cli/%.o agent/hardware/%.o common/conf%.o common/settings%.o): \
-	private CFLAGS_obj += -Os
+	private CFLAGS_obj += $(OPTIMIZE:-O2=-Os)
 
 $(B)/gen/version.c: FORCE
 	@mkdir -p $(@D); new=$$(packaging/gen-version $(VERSION)); \

@@ -25,26 +25,27 @@
 
 SANITIZE := -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
 
-# Beside the product: gcc with sanitizers or coverage; clang for its warnings; libFuzzer.
-# banned.h comes first in two of them only: it includes much, and would hide a missing #include.
-FIRST := -include common/banned.h
+# make check and .ci/run compile three flavours: the product, `san` and `tsan`. `san` serves the unit
+# tests, the sanitized agent, the fuzzers and clang's warnings. Optimising it would take longer than
+# its tests run. `cov` is for make coverage, and `clang`, the product by clang, for make check-all.
+# banned.h comes first in `san` only: it includes much, and would hide a missing #include.
+FIRST_san := -include common/banned.h
 # Whose headers have members of banned names: these include banned.h themselves, behind them.
 BANNED_LATER := agent/triggers/sensors/uv_mqtt.c agent/cli/sys_dependencies.c
-CC_san := gcc
-CFLAGS_san := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O1 $(SANITIZE)
-FIRST_san := $(FIRST)
-CC_tsan := gcc
-CFLAGS_tsan := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O1 -fsanitize=thread
+CC_san := $(CLANG)
+CFLAGS_san := $(BASE) -fPIE -O0 $(SANITIZE) -fsanitize=fuzzer-no-link -fno-sanitize-coverage=stack-depth
+CC_tsan := $(CLANG)
+CFLAGS_tsan := $(BASE) -fPIE -O0 -fsanitize=thread
 CC_cov := gcc
 CFLAGS_cov := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O0 --coverage
 CC_clang := $(CLANG)
-FIRST_clang := $(FIRST)
 CFLAGS_clang := $(BASE) $(HARDEN) -O2
-CC_fuzz := $(CLANG)
-CFLAGS_fuzz := $(BASE) -fPIE -O1 $(SANITIZE) -fsanitize=fuzzer-no-link -Wno-unused-command-line-argument
+# There are 200 test programs, and lld links them several times as fast as GNU ld.
+LINK_san := $(CLANG) -fuse-ld=lld $(SANITIZE)
+LINK_tsan := $(CLANG) -fuse-ld=lld -fsanitize=thread
 LIBS_mixed := -Wl,-Bstatic $(filter-out -lm,$(LIBS)) -Wl,-Bdynamic -lm -lpthread -ldl
 
-$(foreach f,san tsan cov clang fuzz,$(eval $(call flavour,$f)))
+$(foreach f,san tsan cov clang,$(eval $(call flavour,$f)))
 
 # ---------------------------------------------------------------- sources
 
@@ -55,11 +56,11 @@ VIRTUAL_SRC := $(wildcard tests/lib/virtual_*.c)
 TESTLIB_SRC := $(filter-out $(VIRTUAL_SRC),$(wildcard tests/lib/*.c tests/sim/route_sim*.c))
 UNIT_SRC := $(wildcard tests/unit/test_*.c)
 FUZZ_SRC := $(wildcard tests/fuzz/fuzz_*.c)
-ALL_C := $(SRC) $(wildcard agent/main.c) $(TESTLIB_SRC) $(VIRTUAL_SRC) $(UNIT_SRC) $(FUZZ_SRC) \
+ALL_C := $(SRC) agent/main.c $(TESTLIB_SRC) $(VIRTUAL_SRC) $(UNIT_SRC) $(FUZZ_SRC) \
 	$(wildcard tests/sim/*.c tests/wire/*.c tests/bench/*.c tests/system/*.c tests/vm/*.c)
 ALL_H := $(HDR) $(wildcard tests/*/*.h)
 
-$(foreach f,san tsan cov clang fuzz,$(eval $(B)/$f/libagent.a: $(call objects,$f)))
+$(foreach f,san tsan cov clang,$(eval $(B)/$f/libagent.a: $(call objects,$f)))
 $(foreach f,san tsan cov,$(eval $(B)/$f/libtest.a: $(TESTLIB_SRC:%.c=$(B)/$f/%.o)))
 
 # ---------------------------------------------------------------- unit tests
@@ -74,7 +75,7 @@ unit: $(UNIT_WANTED)
 
 $(B)/san/unit/%: $(B)/san/tests/unit/%.o $(B)/san/libtest.a $(B)/san/libagent.a
 	@mkdir -p $(@D); echo "  LINK    $@"
-	@$(CC_san) $(SANITIZE) -o $@ $(filter %.o,$^) $(filter %.a,$^) -lcmocka $(LIBS_mixed)
+	@$(LINK_san) -o $@ $(filter %.o,$^) $(filter %.a,$^) -lcmocka $(LIBS_mixed)
 
 # The same programs under ThreadSanitizer: for what runs beside the loop.
 UNIT_TSAN := $(UNIT_WANTED:$(B)/san/%=$(B)/tsan/%)
@@ -85,13 +86,11 @@ unit-tsan: $(UNIT_TSAN)
 $(B)/tsan/unit/%: $(B)/tsan/tests/unit/%.o $(B)/tsan/tests/system/sanitized_close.o \
 		$(B)/tsan/libtest.a $(B)/tsan/libagent.a
 	@mkdir -p $(@D); echo "  LINK    $@"
-	@$(CC_tsan) -fsanitize=thread -Wl,--wrap=syscall -o $@ $(filter %.o,$^) $(filter %.a,$^) \
+	@$(LINK_tsan) -Wl,--wrap=syscall -o $@ $(filter %.o,$^) $(filter %.a,$^) \
 		-lcmocka $(LIBS_mixed)
 
-$(foreach f,san tsan cov,$(eval $(B)/$f/unit/test_node_sim $(B)/$f/unit/test_rate_sim \
-	$(B)/$f/unit/test_return_sim $(B)/$f/unit/test_silence_sim \
-	$(B)/$f/unit/test_locate_sim $(B)/$f/unit/test_fleet_sim $(B)/$f/unit/test_roster_sim: \
-	$(VIRTUAL_SRC:%.c=$(B)/$f/%.o)))
+UNIT_VIRTUAL := $(shell grep -l '"tests/lib/virtual' tests/unit/test_*_sim.c)
+$(foreach f,san tsan cov,$(eval $(UNIT_VIRTUAL:tests/%.c=$(B)/$f/%): $(VIRTUAL_SRC:%.c=$(B)/$f/%.o)))
 
 # Lines that the unit tests run: make coverage [FILE=common/str.c]
 UNIT_COV := $(UNIT:$(B)/san/%=$(B)/cov/%)
@@ -192,9 +191,9 @@ fuzz: $(if $(TARGET),$(filter %/fuzz_$(TARGET),$(FUZZ)),$(FUZZ))
 	@$(PYTHON) tests/lib/run_fuzz.py --seconds $(SECONDS) --jobs $(JOBS) --corpus tests/fuzz/corpus \
 		--new $(B)/fuzz/corpus $^
 
-$(B)/fuzz/fuzz_%: $(B)/fuzz/tests/fuzz/fuzz_%.o $(B)/fuzz/libagent.a
+$(B)/fuzz/fuzz_%: $(B)/san/tests/fuzz/fuzz_%.o $(B)/san/libagent.a
 	@mkdir -p $(@D); echo "  LINK    $@"
-	@$(CC_fuzz) $(SANITIZE) -fsanitize=fuzzer -o $@ $^ $(if $(filter tar,$*),-l:libarchive.a) $(LIBS_mixed)
+	@$(LINK_san) -fsanitize=fuzzer -o $@ $^ $(if $(filter tar,$*),-l:libarchive.a) $(LIBS_mixed)
 
 # ---------------------------------------------------------------- system tests
 
@@ -234,10 +233,7 @@ SANITIZED := $(patsubst %,tests/system/test_%.py,hangups api batches triggers ho
 system-address system-thread: system-%:
 	@$(MAKE) --no-print-directory system SAN=$* FILES='$(SANITIZED)' WORKERS=4
 
-# A sanitized agent is two programs: see tests/system/sanitized_launcher.c. The sanitizers' own
-# libraries are static because the shared UBSan ignores log_path.
-RUNTIME_san := $(SANITIZE) -static-libasan -static-libubsan
-RUNTIME_tsan := -fsanitize=thread -static-libtsan
+# A sanitized agent is two programs: see tests/system/sanitized_launcher.c.
 $(B)/san/bin/agent $(B)/tsan/bin/agent: $(B)/%/bin/agent: tests/system/sanitized_launcher.c \
 		$(B)/%/agent-process $(B)/obj/agent/main.o $(B)/libagent.a packaging/link
 	@mkdir -p $(@D); echo "  LINK    $@"
@@ -249,7 +245,7 @@ $(B)/san/agent-process $(B)/tsan/agent-process: $(B)/%/agent-process: $(B)/%/age
 		$(B)/%/tests/system/sanitized_process.o $(B)/%/tests/system/sanitized_close.o \
 		$(B)/%/libagent.a
 	@echo "  LINK    $@"
-	@$(CC_$*) $(RUNTIME_$*) -Wl,--wrap=sandbox_agent_confine,--wrap=syscall -o $@ $^ \
+	@$(LINK_$*) -Wl,--wrap=sandbox_agent_confine,--wrap=syscall -o $@ $^ \
 		$(LIBS_mixed)
 	@chmod 755 $@
 
@@ -263,7 +259,7 @@ upgrade: $(B)/agent previous-if-known
 # ---------------------------------------------------------------- checks
 
 CHECK := $(PYTHON) tests/check
-CLANG_OBJ := $(patsubst %.c,$(B)/clang/%.o,$(SRC) $(wildcard agent/main.c))
+CLANG_OBJ := $(patsubst %.c,$(B)/clang/%.o,$(SRC) agent/main.c)
 # ONLY="paths" narrows format, tidy, lint and shell to these files, and headers to those among them.
 only = $(if $(ONLY),$(filter $(ONLY),$1),$1)
 # clang-tidy reads the product, and the tests that are not in unlinted.txt. DEPTH=short gives its
@@ -272,7 +268,7 @@ TIDY_DIR := $(B)/tidy$(DEPTH:%=-%)
 TIDY_FLAGS_short := -Xclang -analyzer-config -Xclang max-nodes=40000
 TIDY_TESTS := $(filter-out $(shell grep '\.c$$' tests/check/unlinted.txt), \
 	$(wildcard tests/*/*.c tests/*/*/*.c))
-TIDY := $(patsubst %.c,$(TIDY_DIR)/%.ok,$(call only,$(SRC) $(wildcard agent/main.c) $(TIDY_TESTS)))
+TIDY := $(patsubst %.c,$(TIDY_DIR)/%.ok,$(call only,$(SRC) agent/main.c $(TIDY_TESTS)))
 CPPCHECK := cppcheck --quiet --error-exitcode=1 --std=c11 --inline-suppr -j $(JOBS) \
 	--enable=warning,performance,portability --suppressions-list=tests/check/cppcheck.txt \
 	--template='{file}:{line}: {severity}: {message} [{id}]' -I. -D_GNU_SOURCE -D__linux__ -D__x86_64__ \
@@ -291,7 +287,7 @@ static: $(STATIC:%=check-%)
 build-system: all $(DRIVERS) $(PROBES)
 build-flavours: $(B)/san/bin/agent $(B)/tsan/bin/agent $(B)/agent.clang $(B)/clang/libagent.a \
 	$(B)/san/libtest.a $(patsubst %.c,$(B)/san/%.o,$(UNIT_SRC) $(VIRTUAL_SRC)) \
-	$(B)/fuzz/libagent.a $(FUZZ_SRC:%.c=$(B)/fuzz/%.o)
+	$(FUZZ_SRC:%.c=$(B)/san/%.o)
 build-tests: $(UNIT) $(FUZZ)
 
 check-borrowed:

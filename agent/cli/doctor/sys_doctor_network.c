@@ -50,7 +50,7 @@ static int try_nft(void)
     AUTO_BUF struct buf out = BUF_INIT(MESSAGES_MAX);
     const struct nfgenmsg batch = { .res_id = (uint16_t)(NFNL_SUBSYS_NFTABLES << 8) };
     const struct nfgenmsg inet = { .nfgen_family = NFPROTO_INET };
-    const unsigned type = NFNL_SUBSYS_NFTABLES << 8;
+    const uint16_t type = NFNL_SUBSYS_NFTABLES << 8;
     struct netlink n;
     netlink_init(&n, &out, 0);
     netlink_begin(&n, NFNL_MSG_BATCH_BEGIN, 0, &batch, sizeof(batch));
