@@ -8,8 +8,11 @@ directory of their own.
     make_node    make_node(**settings): more nodes, or nodes with settings; section.key is written
                  section__key
     node_with_image  the same, with IMAGE
+    make_cluster make_cluster(names=("alpha", "beta", "gamma"), **settings): a cluster that has
+                 formed, with IMAGE on every node (cluster.py)
     node_modules the folder with the npm packages of tests/package.json
 """
+import contextlib
 import http.client
 import itertools
 import json
@@ -46,7 +49,7 @@ for _sig in (signal.SIGINT, signal.SIGQUIT):
 ENDED = ("succeeded", "failed", "timed_out", "cancelled", "lost")
 
 
-def own_ports(count=2000):
+def own_ports(count=500):
     """Ports below those that the kernel gives to clients, and none that other tests beside these
     take, be they workers of pytest-xdist or of another checkout: a node that is down keeps its
     own."""
@@ -373,6 +376,16 @@ def node_with_image(make_node, image_tar):
         node.cli("push", image_tar)
         return node
     return make
+
+
+@pytest.fixture
+def make_cluster(image_tar):
+    from cluster import NAMES, Cluster  # which imports this module
+    with contextlib.ExitStack() as made:
+        def make(names=NAMES, base=None, **settings):
+            c = made.enter_context(contextlib.closing(Cluster(names, base or {}, **settings)))
+            return c.ready(image_tar, names)
+        yield make
 
 
 @pytest.fixture(scope="session")

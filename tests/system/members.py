@@ -3,6 +3,7 @@ import base64
 import json
 import os
 
+from cluster import await_formed
 from conftest import free_port, wait_for
 
 
@@ -69,8 +70,7 @@ def cluster(make_node, count, **settings):
         if i == 0:
             own["gossip__listen"] = f"127.0.0.1:{seed}"
         nodes.append(make_node(**own))
-    for node in nodes:
-        wait_states(node, {f"n{i}": "alive" for i in range(count)})
+    await_formed(nodes)
     return nodes
 
 

@@ -3,6 +3,7 @@ import contextlib
 import json
 
 import tiny_image
+from cluster import await_formed
 from conftest import ENDED, Node, free_port, let_in, wait_until
 from members import key, key_file
 from test_auth import bearer, new_token
@@ -85,8 +86,8 @@ class Cluster:
                 node.start(wait=False)
             for node in self.nodes:
                 tls_ready(node, node.tls)
-            self.admin.everywhere("all see each other", "/v1/status",
-                                  lambda a: a.json()["cluster"].get("answered") == len(self.nodes))
+            await_formed(self.nodes, get=lambda node, path: self.admin.http(
+                "GET", path, at=self.nodes.index(node)))
         except BaseException:
             self.__exit__()
             raise

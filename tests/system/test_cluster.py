@@ -2,6 +2,7 @@
 
 Where a run goes is the tests' choice: a requirement of node.name."""
 import concurrent.futures
+import functools
 import http.client
 import http.server
 import json
@@ -18,79 +19,10 @@ import pytest
 import faults
 import lab_image
 import patience
-from conftest import AGENT, ENDED, TOP, Node, wait_for, wait_until
+from cluster import NAMES, QUICK, Cluster
+from conftest import AGENT, ENDED, TOP, wait_for, wait_until
 from faults import PAUSE, log_of, output, shell
 from members import wait_states
-
-NAMES = ("alpha", "beta", "gamma")
-
-
-class Cluster:
-    def __init__(self, names=NAMES, **settings):
-        self.nodes = {}
-        for name in names:
-            self.add(name, **settings)
-
-    def add(self, name, **settings):
-        node = Node(node__name=name, **{"gossip__profile": "local", "node__slots": 2,
-                                        "sandbox__grace": "1s", **settings})
-        if self.nodes:
-            first = next(iter(self.nodes.values()))
-            node.settings["gossip.join"] = first.settings["gossip.listen"]
-        self.nodes[name] = node
-        return node.start()
-
-    def __getitem__(self, name):
-        return self.nodes[name]
-
-    def __iter__(self):
-        return iter(self.nodes.values())
-
-    def whole(self, seconds=20):
-        """Every node sees every other one and knows what it is."""
-        def seen():
-            """every node is in every node's table"""
-            for node in self:
-                r = node.http("GET", "/v1/nodes").json()
-                if sorted(n["name"] for n in r["nodes"] if n["state"] == "alive") != \
-                        sorted(self.nodes) or r.get("partial"):
-                    return False
-            return True
-        wait_for(seen, seconds, 0.1)
-
-    def settled(self, node, requirement="node.name=gamma"):
-        """A run that needs that node is accepted: its row has come."""
-        def known():
-            """the other node's capabilities are known"""
-            r = node.http("POST", "/v1/runs", shell("true", require=[requirement]))
-            return r.status == 202
-        wait_for(known, 20, 0.1)
-
-    def knows(self, job):
-        wait_until(f"every node knows '{job}'",
-                   lambda: all(n.http("GET", f"/v1/jobs/{job}").status == 200 for n in self))
-
-    def kill(self, name):
-        """Returns when all others know that it is dead."""
-        faults.kill_launcher(self[name])
-        others = [n for n in self if n.process.poll() is None]
-        wait_until(f"all know that {name} is dead", lambda: all(
-            m["state"] == "dead" for n in others
-            for m in n.http("GET", "/v1/members").json()["members"] if m["name"] == name), 40, 0.1)
-
-    def ready(self, image_tar, push_to):
-        """Whole, the image on those nodes, and every node takes runs for every other one."""
-        self.whole()
-        for name in push_to:
-            self[name].cli("push", image_tar)
-        for node in self:
-            for other in self.nodes:
-                self.settled(node, f"node.name={other}")
-        return self
-
-    def close(self):
-        for node in self:
-            node.close()
 
 
 @pytest.fixture(scope="module")
@@ -103,16 +35,9 @@ def cluster(image_tar):
 
 
 @pytest.fixture
-def own_cluster(image_tar):
+def own_cluster(make_cluster):
     """One that a test may break."""
-    made = []
-
-    def make(names=NAMES, **settings):
-        made.append(Cluster(names, **settings))
-        return made[-1].ready(image_tar, names)
-    yield make
-    for c in made:
-        c.close()
+    return functools.partial(make_cluster, base=QUICK)
 
 
 def start(node, script, where, **fields):

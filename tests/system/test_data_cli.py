@@ -6,9 +6,9 @@ import subprocess
 import pytest
 
 import faults
+from cluster import Cluster
 from conftest import AGENT, IMAGE, wait_until
 from faults import shell
-from test_cluster import Cluster
 
 pytestmark = pytest.mark.skipif(not os.path.exists("/dev/loop-control"),
                                 reason="this machine has no loop devices")

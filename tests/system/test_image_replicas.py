@@ -6,9 +6,9 @@ import pytest
 
 import faults
 import lab_image
+from cluster import Cluster
 from conftest import wait_until
 from lab_image import entry, layer
-from test_cluster import Cluster
 
 
 def push(node, name, version, **more):
@@ -30,15 +30,15 @@ def lacking(node):
 
 
 @pytest.fixture
-def make_cluster():
+def bare_cluster():
     with contextlib.ExitStack() as made:
         yield lambda *names, **settings: made.enter_context(
             contextlib.closing(Cluster(names, **settings)))
 
 
-def test_jobs_start_after_every_first_node_was_replaced(make_cluster):
+def test_jobs_start_after_every_first_node_was_replaced(bare_cluster):
     settings = {"cluster__repair_after": "1s"}
-    c = make_cluster("old0", "old1", **settings)
+    c = bare_cluster("old0", "old1", **settings)
     first = c["old0"]
     pinned = push(first, "app:live", "pinned")
     foreign = push(first, "multi:", "foreign", document={"architecture": "s390x"})
@@ -77,8 +77,8 @@ def test_jobs_start_after_every_first_node_was_replaced(make_cluster):
     wait_until("no image lacks a replica", lambda: lacking(third) == 0)
 
 
-def test_a_single_copy_moves_only_when_its_node_leaves(make_cluster):
-    c = make_cluster("a", "b", store__replicas=1)
+def test_a_single_copy_moves_only_when_its_node_leaves(bare_cluster):
+    c = bare_cluster("a", "b", store__replicas=1)
     c.whole()
     a, b = c
     images = [("app", push(a, f"app:{i}", str(i))) for i in range(6)]
@@ -91,8 +91,8 @@ def test_a_single_copy_moves_only_when_its_node_leaves(make_cluster):
     assert left.returncode == 1 and b"6 images" in left.stderr, left.stderr
 
 
-def test_the_rate_of_repairs_does_not_hold_up_a_leave(make_cluster):
-    c = make_cluster("a", "b", cluster__repair_bytes_per_s=1000)
+def test_the_rate_of_repairs_does_not_hold_up_a_leave(bare_cluster):
+    c = bare_cluster("a", "b", cluster__repair_bytes_per_s=1000)
     c.whole()
     a, b = c
     first = push(a, "app:1", "1")  # it uses up many minutes of that rate
@@ -104,8 +104,8 @@ def test_the_rate_of_repairs_does_not_hold_up_a_leave(make_cluster):
     assert all(holds(b, "app", digest) for digest in later)
 
 
-def test_replicas_are_in_different_zones_and_follow_a_new_disk(make_cluster):
-    c = make_cluster("a0", "a1", "a2", node__labels="zone=a")
+def test_replicas_are_in_different_zones_and_follow_a_new_disk(bare_cluster):
+    c = bare_cluster("a0", "a1", "a2", node__labels="zone=a")
     other = c.add("b0", node__labels="zone=b")
     c.whole()
     wait_until("every node knows the zones", lambda: all(
@@ -126,8 +126,8 @@ def test_replicas_are_in_different_zones_and_follow_a_new_disk(make_cluster):
     replicated()
 
 
-def test_an_image_without_room_at_its_replica_is_counted_once(make_cluster):
-    c = make_cluster("a", "b", store__replicas=3)
+def test_an_image_without_room_at_its_replica_is_counted_once(bare_cluster):
+    c = bare_cluster("a", "b", store__replicas=3)
     full = c.add("full", store__replicas=3, image__max_bytes="1MiB")
     c.whole()
     large = layer(entry("file", "f", bytes(2 << 20)))

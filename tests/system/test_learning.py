@@ -13,6 +13,7 @@ import pytest
 
 import faults
 import tiny_image
+from cluster import await_formed
 from conftest import IMAGE, free_port, wait_until
 from faults import shell, trigger
 from members import wait_states
@@ -48,17 +49,16 @@ class Cluster:
 
 
 @pytest.fixture
-def make_cluster(make_node, image_tar):
+def masked_cluster(make_node, image_tar):
     def make(count, prices=None):
         seed = f"127.0.0.1:{free_port()}"
         first, others = {"gossip__listen": seed}, {"node__capabilities_mask": "cpu-cpuid.AESNI"}
         c = Cluster([make_node(node__name=f"n{i}", gossip__join=seed, **(others if i else first),
                                **({"node__price": prices[i]} if prices else {}))
                      for i in range(count)])
+        await_formed(c.nodes)
         for node in c.nodes:
-            wait_states(node, {f"n{i}": "alive" for i in range(count)})
             node.cli("push", image_tar)
-        wait_until("n0 knows every node", lambda: len(c.get(0, "/v1/nodes")["nodes"]) == count)
         if count > 1 and len({n["class"] for n in c.get(0, "/v1/nodes")["nodes"]}) == 1:
             pytest.skip("this machine's processor has no AES instructions to hide")
         for i in range(count):
@@ -79,17 +79,17 @@ def where(runs):
 
 
 @pytest.mark.speed
-def test_a_job_that_uses_up_its_cpus_learns_where_it_is_fast(make_cluster):
-    c = make_cluster(2)
+def test_a_job_that_uses_up_its_cpus_learns_where_it_is_fast(masked_cluster):
+    c = masked_cluster(2)
     c.job("bound", f"n=160000; {ON_N0} || n=20000; {SPIN}", cpus=0.1)
     on = where([c.run(0, "bound") for _ in range(24)])
     assert on[12:].count("1") >= 10, on
 
 
 @pytest.mark.speed
-def test_edits_keep_what_was_learned(make_cluster):
+def test_edits_keep_what_was_learned(masked_cluster):
     """A label keeps the variant. A variable makes a new one, which leans on the earlier ones."""
-    c = make_cluster(2)
+    c = masked_cluster(2)
 
     def edited(field):
         runs = []
@@ -105,8 +105,8 @@ def test_edits_keep_what_was_learned(make_cluster):
 
 
 @pytest.mark.speed
-def test_other_jobs_do_not_keep_a_job_from_its_best_node(make_cluster):
-    c = make_cluster(2)
+def test_other_jobs_do_not_keep_a_job_from_its_best_node(masked_cluster):
+    c = masked_cluster(2)
 
     def play(name, script, count):
         c.job(name, script)
@@ -121,8 +121,8 @@ def test_other_jobs_do_not_keep_a_job_from_its_best_node(make_cluster):
 
 
 @pytest.mark.speed
-def test_large_payloads_on_one_of_two_equal_nodes_are_no_saving(make_cluster):
-    c = make_cluster(2)
+def test_large_payloads_on_one_of_two_equal_nodes_are_no_saving(masked_cluster):
+    c = masked_cluster(2)
     c.job("sum", "sha256sum")
     spec = json.dumps({"require": ["node.name=n1"]})
     at_n1 = "/v1/jobs/sum/runs?spec=" + urllib.parse.quote(spec)
@@ -138,8 +138,8 @@ def test_large_payloads_on_one_of_two_equal_nodes_are_no_saving(make_cluster):
     assert b"set node.price" in advice and b"COST" not in advice, advice
 
 
-def test_advice_follows_the_prices(make_cluster):
-    c = make_cluster(2, prices=("0.25", "25"))
+def test_advice_follows_the_prices(masked_cluster):
+    c = masked_cluster(2, prices=("0.25", "25"))
     c.job("spin", f"n=20000; {SPIN}", memory="1GiB")
     for i in range(24):
         spec = urllib.parse.quote(json.dumps({"require": [f"node.name=n{i % 2}"]}))
@@ -160,8 +160,8 @@ def test_advice_follows_the_prices(make_cluster):
 
 
 @pytest.mark.speed
-def test_a_slower_image_is_named(make_cluster, tmp_path):
-    c = make_cluster(1)
+def test_a_slower_image_is_named(masked_cluster, tmp_path):
+    c = masked_cluster(1)
     tiny_image.write_docker_save(str(tmp_path / "slow.tar"), "lab/slow:1",
                                  config={"Env": ["PATH=/bin", "PAUSE=1"]})
     c[0].cli("push", tmp_path / "slow.tar")
@@ -173,11 +173,11 @@ def test_a_slower_image_is_named(make_cluster, tmp_path):
 
 
 @pytest.mark.speed
-def test_a_crowded_node_does_not_make_a_job_look_light(make_cluster):
+def test_a_crowded_node_does_not_make_a_job_look_light(masked_cluster):
     cpus = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(cpus)})
     try:
-        c = make_cluster(1)
+        c = masked_cluster(1)
     finally:
         os.sched_setaffinity(0, cpus)
     c.job("spin", f"n=150000; {SPIN}")
@@ -187,8 +187,8 @@ def test_a_crowded_node_does_not_make_a_job_look_light(make_cluster):
 
 
 @pytest.mark.speed
-def test_timeouts_count_against_the_slow_node(make_cluster):
-    c = make_cluster(2)
+def test_timeouts_count_against_the_slow_node(masked_cluster):
+    c = masked_cluster(2)
     c.job("t", f"read s; {ON_N0} && sleep $s && sleep $s && sleep $s; sleep $s",
           timeout="700ms", grace="100ms")
     on = where([c.run(0, "t", b"0.3" if i % 2 else b"0.025") for i in range(60)])
@@ -196,8 +196,8 @@ def test_timeouts_count_against_the_slow_node(make_cluster):
 
 
 @pytest.mark.speed
-def test_a_node_that_fails_every_run_gets_few_of_a_burst(make_cluster):
-    c = make_cluster(3)
+def test_a_node_that_fails_every_run_gets_few_of_a_burst(masked_cluster):
+    c = masked_cluster(3)
     for name in ("one", "two", "three"):
         c.job(name, '[ "$AGENT_NODE" = n0 ] && exit 1; sleep 0.5')
         assert b"several jobs fail" not in c[1].cli("status").stdout
@@ -207,8 +207,8 @@ def test_a_node_that_fails_every_run_gets_few_of_a_burst(make_cluster):
     wait_until("every node says so", lambda: b"n0: several jobs fail" in c[1].cli("status").stdout)
 
 
-def test_one_illegal_instruction_keeps_a_job_from_its_class(make_cluster):
-    c = make_cluster(3)
+def test_one_illegal_instruction_keeps_a_job_from_its_class(masked_cluster):
+    c = masked_cluster(3)
     script = f"{ON_N0} || kill -ILL $$"
     c.job("ill", script)
     runs = [c.run((i + 1) % 3, "ill") for i in range(12)]
@@ -226,8 +226,8 @@ def test_one_illegal_instruction_keeps_a_job_from_its_class(make_cluster):
     assert b"illegal instruction there" not in c[1].cli("explain", "--job", "ill").stdout
 
 
-def test_a_job_that_may_run_only_once_is_not_repeated_for_it(make_cluster):
-    c = make_cluster(2)
+def test_a_job_that_may_run_only_once_is_not_repeated_for_it(masked_cluster):
+    c = masked_cluster(2)
     c.job("once", "kill -ILL $$", retries={"max": 0})
     c.job("everywhere", "kill -ILL $$")
     assert c.run(0, "once")["attempt"] == 1
@@ -235,8 +235,8 @@ def test_a_job_that_may_run_only_once_is_not_repeated_for_it(make_cluster):
 
 
 @pytest.mark.speed
-def test_a_node_that_has_recovered_gets_runs_again(make_cluster):
-    c = make_cluster(2)
+def test_a_node_that_has_recovered_gets_runs_again(masked_cluster):
+    c = masked_cluster(2)
     c.job("j", f"{ON_N0} || exec sleep 0.15; read s; sleep $s")
     well = where([c.run(0, "j", b"0.1") for _ in range(20)])
     slow = where([c.run(0, "j", b"0.5") for _ in range(40)])

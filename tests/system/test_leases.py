@@ -14,9 +14,9 @@ import urllib.parse
 import pytest
 
 import faults
+from cluster import Cluster
 from conftest import let_in, wait_until
 from members import states
-from test_cluster import Cluster
 
 # The payload is a line of JSON without spaces. An execution ends when its job's gate is open.
 WORK = """read -r payload

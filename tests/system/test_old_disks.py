@@ -9,10 +9,10 @@ import time
 import pytest
 
 import faults
+from cluster import Cluster
 from conftest import AGENT, let_in, wait_until
 from faults import shell
 from members import key, key_file
-from test_cluster import Cluster
 
 DAY_MS = 86_400_000
 
@@ -51,7 +51,7 @@ def ended_copies(node, job):
 
 
 @pytest.fixture
-def make_cluster(tmp_path):
+def secret_cluster(tmp_path):
     secrets = key_file(let_in(tmp_path), "secrets.key", key())
     with contextlib.ExitStack() as made:
         def make(*members):
@@ -127,8 +127,8 @@ def test_documents_that_0_3_had_only_in_its_store_move_to_the_table(node):
 
 
 @pytest.mark.parametrize("upgraded", [False, True])
-def test_a_node_that_was_away_for_weeks_revives_nothing(make_cluster, upgraded):
-    c = make_cluster("alpha", "away")
+def test_a_node_that_was_away_for_weeks_revives_nothing(secret_cluster, upgraded):
+    c = secret_cluster("alpha", "away")
     alpha, away = c
     for name in "kept", "retired":
         faults.put_job(alpha, name, shell("true"))
@@ -161,13 +161,13 @@ def test_a_node_that_was_away_for_weeks_revives_nothing(make_cluster, upgraded):
     assert "job 'retired' is at revision" not in alpha.log().split("job 'retired' is deleted")[1]
 
 
-def test_a_new_cluster_does_not_wipe_a_node_that_is_restored_into_it(make_cluster):
-    (old,) = make_cluster("old")
+def test_a_new_cluster_does_not_wipe_a_node_that_is_restored_into_it(secret_cluster):
+    (old,) = secret_cluster("old")
     faults.put_job(old, "nightly", shell("true"))
     old.cli("pause", "nightly")
     old.cli("secret", "set", "db", stdin=b"value")
     set_life(old, 60, 30)
-    (new,) = make_cluster("new")
+    (new,) = secret_cluster("new")
     set_life(new, 1, 0)
     new.start()
     old.settings["gossip.join"] = new.settings["gossip.listen"]
@@ -180,8 +180,8 @@ def test_a_new_cluster_does_not_wipe_a_node_that_is_restored_into_it(make_cluste
             (["nightly"], ["db"], 1))
 
 
-def test_runs_that_ended_after_a_backup_are_not_executed_again(make_cluster, image_tar, tmp_path):
-    c = make_cluster("alpha", "beta").ready(image_tar, ["alpha", "beta"])
+def test_runs_that_ended_after_a_backup_are_not_executed_again(secret_cluster, image_tar, tmp_path):
+    c = secret_cluster("alpha", "beta").ready(image_tar, ["alpha", "beta"])
     alpha, beta = c
     places = [f"--node.data_dir={alpha.data}", "--node.user=nobody"]
     faults.put_job(alpha, "pay", shell("cat /proc/sys/kernel/random/uuid -"))

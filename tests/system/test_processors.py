@@ -6,9 +6,9 @@ import signal
 
 import pytest
 
+from cluster import Cluster
 from conftest import wait_until
 from faults import PAUSE, go_on, pausing, put_job, shell, trigger
-from test_cluster import Cluster
 
 SPIN = "awk 'BEGIN { for (i = 0; i < %d; i++) s += i }'"
 

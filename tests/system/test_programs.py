@@ -11,8 +11,9 @@ import pytest
 import lab_image
 import tiny_elf
 import tiny_image
-from conftest import children, wait_for, wait_until
-from members import cluster, wait_states
+from cluster import await_formed
+from conftest import children, wait_for
+from members import cluster
 
 LOW = "cpu-cpuid.AVX2"  # without it, a processor is x86-64-v2
 
@@ -61,16 +62,6 @@ def ran_on(node, run):
     return record["node"]
 
 
-def wait_for_placement(*nodes):
-    """Until each node may place runs on every other one, and fetch images from it."""
-    names = {node.settings["node.name"] for node in nodes}
-    for node in nodes:
-        wait_states(node, dict.fromkeys(names, "alive"))
-        for kind in "capability", "load":
-            wait_until(f"the node has every node's {kind}", lambda: names <= {
-                row["owner"] for row in node.http("GET", f"/v1/table?type={kind}").json()["rows"]})
-
-
 @pytest.fixture
 def two(make_node):
     """n0 is the lower machine."""
@@ -86,7 +77,7 @@ def two(make_node):
         """each knows the other's processor"""
         return all(submit(a, "none:1", require=[f"node.name={b}"]).json()["code"] == "unknown_image"
                    for a in (low, high) for b in ("n0", "n1"))
-    wait_for_placement(low, high)
+    await_formed([low, high])
     wait_for(known, 20)
     return low, high
 
@@ -164,7 +155,7 @@ def test_what_a_peer_finds_out_late(two, make_node):
     low, high = two
     owner = make_node(node__name="n2", gossip__join=low.settings["gossip.listen"],
                       gossip__profile="local")
-    wait_for_placement(low, high, owner)
+    await_formed([low, high, owner])
     name = without_a_tag(high, tiny_elf.program(3))
     run = accepted(owner, name, prefer=["node.name=n0"], require=["node.name!=n2"])
     assert ran_on(owner, run) == "n1"

@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from cluster import Cluster
 from hashlib import sha256
 
 import pytest
@@ -22,7 +23,6 @@ from conftest import Node, proc_status, wait_until
 from members import metric
 from small_runs import (KIB, KINDS, LIMIT, LINE, SIZES, Runs, assert_bytes, assert_log, payload_of,
                         put, read, same)
-from test_cluster import Cluster
 from test_cluster import own_cluster  # noqa: F401 (a fixture)
 from test_replicas import copies, rows
 

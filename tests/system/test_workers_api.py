@@ -77,12 +77,6 @@ def text(node, *args):
 
 def test_an_entry_node_without_a_worker_sends_runs_to_the_warm_one(nodes):
     apply(nodes, "warm")
-
-    def scored():
-        """every node has the capabilities of all three"""
-        return all(sum("score" in c for c in candidates(n, "/v1/jobs/warm").values()) == 3
-                   for n in nodes)
-    wait_for(scored)
     first = call(nodes[1], "warm")
     said = candidates(nodes[1], f"/v1/runs/{first['id']}")
     assert {c["worker"]["source"] for c in said.values()} == {"guess"}

@@ -11,8 +11,8 @@ import time
 import pytest
 
 import faults
+from cluster import NAMES, Cluster
 from conftest import ENDED, let_in, wait_until
-from test_cluster import NAMES, Cluster
 from worker_jobs import Job, Run, as_uuid, await_pause, finish, image_on, numbered, restart, spec
 
 pytestmark = pytest.mark.timeout(180)
