@@ -99,6 +99,8 @@ static long attempt(const char *what, const char *a)
         return syscall(SYS_init_module, text, sizeof(text), "");
     } else if (strcmp(what, "io_uring") == 0) {
         return syscall(SYS_io_uring_setup, 1, text);
+    } else if (strcmp(what, "sigaction") == 0) {
+        return signal(number(a), SIG_IGN) == SIG_ERR ? -1 : 0;
     } else if (strcmp(what, "perf") == 0) {
         return syscall(SYS_perf_event_open, NULL, 0, -1, -1, 0);
     } else if (strcmp(what, "exec") == 0) {

@@ -145,14 +145,22 @@ def test_its_filter_kills_what_only_an_intruder_does(scene):
     attempts = [("mount", "/tmp"), ("umount", "/proc"), ("open_tree", "/"), ("unshare", 0x20000),
                 ("unshare", 0x10000000), ("setns", 1), ("chroot", "/"), ("ptrace", scene.init),
                 ("process_vm_readv", scene.init), ("setuid", 0), ("setgroups", 0), ("bpf", 0),
-                ("kexec", 0), ("module", 0), ("io_uring", 0), ("perf", 0), ("exec", "/bin/sh")]
+                ("kexec", 0), ("module", 0), ("perf", 0), ("exec", "/bin/sh")]
     assert_refused(tries(scene, "confined", attempts), ("killed",))
+
+
+def test_a_call_that_its_filter_kills_for_is_named():
+    p = subprocess.run([DRIVER, "65534", "65534", "confined", "chroot", "/", "exec", "/bin/sh"],
+                       capture_output=True, text=True, check=True)
+    assert p.stdout == "chroot / killed\nexec /bin/sh killed\n"
+    assert [line.split("kills the process: ")[1] for line in p.stderr.splitlines()] == [
+        "chroot", "execve"]
 
 
 def test_its_filter_refuses_the_rest(scene):
     attempts = [("clone", 0x10000000), ("fork", 0), ("kill", scene.init), ("kill", 0),
-                ("prlimit", scene.init), ("mmap_exec", 0), ("socket", 17)]
+                ("prlimit", scene.init), ("mmap_exec", 0), ("socket", 17), ("sigaction", 31)]
     assert_refused(tries(scene, "confined", attempts), ("EPERM",))
-    # What glibc tries and can do without: no word in the log for these.
-    assert tries(scene, "confined", [("clone3", 0), ("socket", 16)]) == {
-        ("clone3", "0"): "ENOSYS", ("socket", "16"): "EAFNOSUPPORT"}
+    # What glibc and libuv try and can do without: no word in the log for these.
+    assert tries(scene, "confined", [("clone3", 0), ("io_uring", 0), ("socket", 16)]) == {
+        ("clone3", "0"): "ENOSYS", ("io_uring", "0"): "ENOSYS", ("socket", "16"): "EAFNOSUPPORT"}

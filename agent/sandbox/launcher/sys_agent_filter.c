@@ -2,10 +2,10 @@
  * The seccomp filter of the agent process. That process faces the network, so it gets only what a
  * file server needs: no new processes, namespaces or mounts, and no new executable code.
  *
- * A call is refused in one of three ways. Calls that only an intruder would make kill the process;
- * the launcher starts a new one, which adopts the live runs. clone3 gets ENOSYS, so that the C
- * library falls back to clone, whose flags a filter can read. Any other call gets EPERM and is
- * logged with its number, so that a gap in the allow-list is noticed.
+ * A call is refused in one of three ways. Calls that only an intruder would make are logged by name
+ * and kill the process; the launcher starts a new one, which adopts the live runs. Calls that a
+ * library tries and can do without get ENOSYS. Any other call gets EPERM and is logged with its
+ * number, so that a gap in the allow-list is noticed.
  */
 #include <errno.h>
 #include <linux/sockios.h>
@@ -14,6 +14,7 @@
 #include <signal.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -146,7 +147,6 @@ static const char *const allowed[] = {
     "nanosleep",
     "restart_syscall",
     "rseq",
-    "rt_sigaction",
     "rt_sigprocmask",
     "rt_sigreturn",
     "sched_getaffinity",
@@ -161,6 +161,9 @@ static const char *const allowed[] = {
     "times",
     "uname",
 };
+
+/* The C library falls back to clone, whose flags a filter can read, and libuv to epoll. */
+static const char *const absent[] = { "clone3", "io_uring_setup" };
 
 static const char *const deadly[] = {
     "acct",
@@ -177,7 +180,6 @@ static const char *const deadly[] = {
     "fsopen",
     "fspick",
     "init_module",
-    "io_uring_setup",
     "ioperm",
     "iopl",
     "kcmp",
@@ -277,12 +279,41 @@ static int add_judged(scmp_filter_ctx ctx)
     }
     /* prlimit64 is allowed only on the process itself (pid 0). */
     const struct scmp_arg_cmp own[] = { SCMP_A0(SCMP_CMP_MASKED_EQ, UINT32_MAX, 0) };
-    rc = seccomp_rule_add_exact_array(ctx, SCMP_ACT_ALLOW, SCMP_SYS(prlimit64), 1, own);
-    return rc < 0 ? rc : seccomp_rule_add_exact(ctx, SCMP_ACT_ERRNO(ENOSYS), SCMP_SYS(clone3), 0);
+    return seccomp_rule_add_exact_array(ctx, SCMP_ACT_ALLOW, SCMP_SYS(prlimit64), 1, own);
 }
 
-/* The SIGSYS handler: logs the refused call's number and makes the call return EPERM. It calls only
- * write(2), which is async-signal-safe. */
+/* Allows a handler for every signal but SIGSYS, whose handler carries out the filter's kills. */
+static int add_signal_handlers(scmp_filter_ctx ctx)
+{
+    int rc = 0;
+
+    for (unsigned sig = 1; sig < NSIG && rc == 0; sig++) {
+        const struct scmp_arg_cmp is[] = { SCMP_A0(SCMP_CMP_MASKED_EQ, UINT32_MAX, sig) };
+        if (sig != SIGSYS) {
+            rc = seccomp_rule_add_exact_array(ctx, SCMP_ACT_ALLOW, SCMP_SYS(rt_sigaction), 1, is);
+        }
+    }
+    return rc;
+}
+
+/* For the SIGSYS handler: if the call is in deadly[], logs its name and does not return. */
+static void kill_if_deadly(int nr)
+{
+    for (size_t i = 0; i < ARRAY_LEN(deadly); i++) {
+        if (seccomp_syscall_resolve_name(deadly[i]) != nr) {
+            continue;
+        }
+        char text[128] = "the agent process's filter refused a system call and kills the process: ";
+        char *end = mempcpy(text + strlen(text), deadly[i], strlen(deadly[i]));
+        *end++ = '\n';
+        (void)!write(STDERR_FILENO, text, (size_t)(end - text));
+        /* SIGSYS is blocked in its handler, so the kernel kills the process for a second try. */
+        (void)syscall(nr);
+    }
+}
+
+/* The SIGSYS handler: logs the refused call's number and makes the call return EPERM. It only reads
+ * constant tables and calls write(2), which is async-signal-safe. */
 static void on_refused(int sig, siginfo_t *si, void *context)
 {
     static volatile sig_atomic_t said;
@@ -290,6 +321,7 @@ static void on_refused(int sig, siginfo_t *si, void *context)
     char text[] = "the agent process's filter refused system call 0000\n";
     size_t at = sizeof(text) - 3;
 
+    kill_if_deadly(si->si_syscall);
     for (int nr = si->si_syscall; nr > 0 && text[at] == '0'; nr /= 10) {
         text[at--] = (char)('0' + nr % 10);
     }
@@ -322,7 +354,8 @@ int sandbox_agent_confine(struct err *e)
     rc = rc == 0 ? seccomp_attr_set(ctx, SCMP_FLTATR_CTL_TSYNC, 1) : rc;
     rc = rc == 0 ? seccomp_attr_set(ctx, SCMP_FLTATR_ACT_BADARCH, SCMP_ACT_KILL_PROCESS) : rc;
     rc = rc == 0 ? add_names(ctx, SCMP_ACT_ALLOW, allowed, ARRAY_LEN(allowed)) : rc;
-    rc = rc == 0 ? add_names(ctx, SCMP_ACT_KILL_PROCESS, deadly, ARRAY_LEN(deadly)) : rc;
+    rc = rc == 0 ? add_names(ctx, SCMP_ACT_ERRNO(ENOSYS), absent, ARRAY_LEN(absent)) : rc;
+    rc = rc == 0 ? add_signal_handlers(ctx) : rc;
     rc = rc == 0 ? add_judged(ctx) : rc;
     rc = rc == 0 ? seccomp_load(ctx) : rc;
     seccomp_release(ctx);
