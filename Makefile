@@ -62,9 +62,11 @@ CFLAGS_obj := $(BASE) $(HARDEN) $(OPTIMIZE) -ffunction-sections -fdata-sections 
 # Debian 12's linker can do it for x86 only.
 RELR := $(if $(filter x86_64%,$(MACHINE)),$(comma)-z$(comma)pack-relative-relocs)
 LDFLAGS_static := -static-pie -Wl,-z,relro,-z,now,-z,noexecstack$(RELR) -Wl,--gc-sections
-# pkg-config --static is wrong for libuv and yajl.
-LIBS := -l:libuv_a.a -l:libhttp_parser.a -lyajl_s -lseccomp -lzstd -lz -lsqlite3 -linih \
-	-lyaml -lpaho-mqtt3as -lssl -lcrypto -lm
+# pkg-config --static is wrong for libuv and yajl. Debian 12 has libuv_a.a, and 13 libuv.a. The
+# libcrypto of Debian 13 needs zstd and zlib behind it.
+LIBUV = $(if $(filter /%,$(shell $(CC) -print-file-name=libuv_a.a)),libuv_a.a,libuv.a)
+LIBS = -l:$(LIBUV) -l:libhttp_parser.a -lyajl_s -lseccomp -lsqlite3 -linih -lyaml -lpaho-mqtt3as \
+	-lssl -lcrypto -lzstd -lz -lm
 
 # ---------------------------------------------------------------- sources
 

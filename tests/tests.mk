@@ -43,7 +43,7 @@ CFLAGS_clang := $(BASE) $(HARDEN) -O2
 # There are 200 test programs, and lld links them several times as fast as GNU ld.
 LINK_san := $(CLANG) -fuse-ld=lld $(SANITIZE)
 LINK_tsan := $(CLANG) -fuse-ld=lld -fsanitize=thread
-LIBS_mixed := -Wl,-Bstatic $(filter-out -lm,$(LIBS)) -Wl,-Bdynamic -lm -lpthread -ldl
+LIBS_mixed = -Wl,-Bstatic $(filter-out -lm,$(LIBS)) -Wl,-Bdynamic -lm -lpthread -ldl
 
 $(foreach f,san tsan cov clang,$(eval $(call flavour,$f)))
 # Tests spend most of their time in these few files: text, JSON, hashes and maps.
@@ -307,7 +307,7 @@ check-symbols: $(call objects,obj) $(patsubst %.c,$(B)/obj/%.o,$(wildcard agent/
 check-style:
 	@$(CHECK)/style.py
 check-format:
-	@echo $(call only,$(ALL_C) $(ALL_H)) | xargs -r clang-format-14 --dry-run -Werror --ferror-limit=1 || \
+	@echo $(call only,$(ALL_C) $(ALL_H)) | xargs -r clang-format --dry-run -Werror --ferror-limit=1 || \
 		{ echo "FAIL format: run make format"; exit 1; }
 	@echo "ok   format: $(words $(call only,$(ALL_C) $(ALL_H))) files"
 check-clang: $(if $(wildcard agent/main.c),$(B)/agent.clang)
@@ -346,7 +346,7 @@ $(B)/agent.clang: $(CLANG_OBJ) $(B)/clang/gen/version.o $(B)/clang/gen/ui.o \
 $(TIDY_DIR)/%.ok: %.c .clang-tidy tests/check/model.h tests/check/model_cmocka.h
 	@mkdir -p $(@D); echo "  TIDY    $<"
 	@$(CLANG) $(LANGUAGE) -I. -MM -MP -MT $@ -MF $(@:.ok=.d) $<
-	@clang-tidy-14 --quiet $< -- $(LANGUAGE) -I. $(TIDY_FLAGS_$(DEPTH)) $(TIDY_FLAGS) \
+	@clang-tidy --quiet $< -- $(LANGUAGE) -I. $(TIDY_FLAGS_$(DEPTH)) $(TIDY_FLAGS) \
 		$(if $(filter common/err.c,$<),,-include tests/check/model.h) 2>$@.log || { cat $@.log; exit 1; }
 	@touch $@
 $(TIDY_DIR)/tests/unit/%.ok $(TIDY_DIR)/tests/lib/%.ok: TIDY_FLAGS := -include tests/check/model_cmocka.h
@@ -386,4 +386,4 @@ check-arm64: $(B)/agent
 
 .PHONY: format
 format:
-	clang-format-14 -i $(ALL_C) $(ALL_H)
+	clang-format -i $(ALL_C) $(ALL_H)

@@ -138,21 +138,21 @@ check-interop: $(B)/agent
 
 demo:
 	packaging/deps demo
-	$(MAKE) B=$(B) all
+	$(MAKE) -j$(JOBS) B=$(B) all
 	AGENT=$(abspath $(B)/agent) tests/demo/demo.sh
 
 # Real agents on loopback whose processors differ by mask: how jobs find the right ones.
 .PHONY: demo-routing
 demo-routing:
 	packaging/deps bench
-	$(MAKE) B=$(B) all $(B)/demo/crypt
+	$(MAKE) -j$(JOBS) B=$(B) all $(B)/demo/crypt
 	$(PYTHON) tests/demo/routing.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt \
 		--svg $(B)/demo/routing.svg $(DEMO_ARGS)
 
 .PHONY: demo-dashboard
 demo-dashboard:
 	packaging/deps bench
-	$(MAKE) B=$(B) all $(B)/demo/crypt
+	$(MAKE) -j$(JOBS) B=$(B) all $(B)/demo/crypt
 	$(PYTHON) tests/demo/dashboard.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt
 
 $(B)/demo/crypt: tests/demo/crypt.c packaging/link
@@ -163,11 +163,11 @@ $(B)/demo/crypt: tests/demo/crypt.c packaging/link
 .PHONY: demo-triggers
 demo-triggers:
 	packaging/deps demo-triggers
-	$(MAKE) B=$(B) all
+	$(MAKE) -j$(JOBS) B=$(B) all
 	AGENT=$(abspath $(B)/agent) $(PYTHON) tests/demo/triggers.py
 
 # Five real nodes as a closed cluster.
 demo-cluster:
 	packaging/deps demo
-	$(MAKE) B=$(B) all
+	$(MAKE) -j$(JOBS) B=$(B) all
 	AGENT=$(abspath $(B)/agent) tests/demo/cluster.sh

@@ -1,71 +1,50 @@
 #!/bin/bash
-# Does a newcomer's first command work? Makes a minimal Debian 12 in a scratch directory, clones the
-# committed tree into it and builds there with nothing installed but what packaging/deps installs.
-# With "check" or "demo" as argument it runs that target too.
+# Do a newcomer's first commands work? Makes a minimal Debian in a scratch directory, with make as its
+# only addition, and runs each target there in a new clone of the committed tree. No service may be
+# enabled afterwards.
 #
-#   sudo tests/check/fresh.sh [build|check|demo]
+#   sudo tests/check/fresh.sh bookworm|trixie TARGET...
 #
-# Needs root, debootstrap and a Debian mirror (the machine's own apt sources are used).
+# Needs root, mmdebstrap and a Debian mirror (the machine's own apt sources are used).
 set -eu
 
-what=${1:-build}
-top=$(git -C "$(dirname "$0")" rev-parse --show-toplevel)
-[ "$(id -u)" -eq 0 ] || {
-    echo "fresh: needs root" >&2
-    exit 1
-}
-command -v debootstrap >/dev/null || {
-    echo "fresh: needs debootstrap (packaging/deps all)" >&2
-    exit 1
-}
-dir=$(mktemp -d)
-root=$dir/root
-cleanup() {
-    umount -R -l "$root" 2>/dev/null || true
-    # Never through a mount that is still there.
-    rm -rf --one-file-system "$dir"
-}
-trap cleanup EXIT
-
-mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' 'Created-By: Packages' |
-    head -n 1)
-[ -n "$mirror" ] || { echo "fresh: apt knows no archive of Debian 12"; exit 1; }
-start=$SECONDS
-debootstrap --variant=minbase bookworm "$root" "$mirror" >"$dir/log" 2>&1 || {
-    tail -n 20 "$dir/log"
-    exit 1
-}
-echo "fresh: minimal Debian 12 in $((SECONDS - start)) s"
-
-cp -a /etc/apt/. "$root/etc/apt/"
-cp /etc/resolv.conf "$root/etc/resolv.conf" 2>/dev/null || true
-git clone -q --no-hardlinks "$top" "$root/src"
-# A root that is a mount point, as on every machine: what runs inside may change its propagation.
-mount --bind "$root" "$root"
-mount --make-private "$root"
-mount -t proc proc "$root/proc"
-mount --rbind /dev "$root/dev"
-mount --make-rslave "$root/dev"
-mount --rbind /sys "$root/sys"
-mount --make-rslave "$root/sys"
-inside() {
-    chroot "$root" /usr/bin/env -i HOME=/root LANG=C.UTF-8 \
-        PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
-        sh -c "cd /src && $1"
-}
-start=$SECONDS
-inside 'packaging/deps build'
-echo "fresh: packages for the build in $((SECONDS - start)) s"
-start=$SECONDS
-inside 'make -j"$(nproc)"' >"$dir/log" 2>&1 || {
-    tail -n 30 "$dir/log"
-    exit 1
-}
-inside 'build/agent version'
-echo "fresh: built in $((SECONDS - start)) s"
-if [ "$what" != build ]; then
-    start=$SECONDS
-    inside "git config --global --add safe.directory /src; make $what"
-    echo "fresh: make $what in $((SECONDS - start)) s"
+if [ $# -lt 2 ] || [ "$(id -u)" -ne 0 ]; then
+    echo "usage: sudo tests/check/fresh.sh bookworm|trixie TARGET..." >&2
+    exit 2
 fi
-echo "ok   fresh: $what"
+release=$1
+shift
+top=$(git -C "$(dirname "$0")" rev-parse --show-toplevel)
+root=$(mktemp -d -p /var/tmp)
+trap 'rm -rf --one-file-system "$root"' EXIT
+chmod 755 "$root"
+
+# By pivot_root, because the kernel refuses user namespaces to a process in a chroot. The mounts end
+# with their namespace.
+run_inside() {
+    unshare --mount --propagation private sh -ec '
+        mount --bind "$0" "$0" && cd "$0"
+        for dir in proc dev sys; do mount --rbind /$dir $dir; done
+        pivot_root . mnt && umount -l /mnt && cd /src
+        exec env -i HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"' "$root" "$@"
+}
+
+list_enabled() {
+    find "$root/etc" -type l \( -path '*/system/*.wants/*.s*' -o -path '*/rc2.d/S*' \) | sort
+}
+
+CODENAME=$release "$top/packaging/debian-root" --variant=minbase --include=make "$root"
+cp /etc/hosts "$root/etc/hosts"
+enabled=$(list_enabled)
+for target in "$@"; do
+    rm -rf "${root:?}/src"
+    git clone -q --no-hardlinks "$top" "$root/src"
+    start=$SECONDS
+    run_inside make "$target"
+    echo "ok   fresh: make $target on $release in $((SECONDS - start)) s," \
+        "with $(grep -c '^Package:' "$root/var/lib/dpkg/status") packages in all"
+done
+if [ "$(list_enabled)" != "$enabled" ]; then
+    echo "FAIL fresh: services are enabled: $(list_enabled)"
+    exit 1
+fi

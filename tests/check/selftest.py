@@ -183,7 +183,7 @@ def compile_all(root, cc="gcc", more=()):
 
 def run(check, root):
     if check.startswith("banned"):
-        cc = "clang-14" if check.endswith("clang") else "gcc"
+        cc = "clang" if check.endswith("clang") else "gcc"
         return compile_all(root, cc, ["-include", os.path.abspath(COMMON)])
     cmd = [sys.executable, os.path.join(HERE, check + ".py"), "--root", root]
     if check == "headers":

@@ -1,6 +1,7 @@
 /* Decides the number of slots for runs and for workers, from the CPUs, memory and descriptor
  * limit. */
 #include <errno.h>
+#include <fcntl.h>
 #include <sys/epoll.h>
 #include <sys/mount.h>
 #include <sys/resource.h>
