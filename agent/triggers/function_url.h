@@ -24,6 +24,9 @@ struct trigger_url_args {
 };
 /* Appends the JSON event for a request. Check buf_error(out) for errors. */
 void trigger_url_event(const struct trigger_url_args *a, struct buf *out);
+/* Appends bytes that are equal for two requests with the same method, path, query and credentials,
+ * in any order of the headers. Here a->query is the whole query. Returns 0, -ENOMEM or -ENOBUFS. */
+int trigger_url_identity(const struct trigger_url_args *a, struct buf *out);
 /* Extracts the request body from an event made by trigger_url_event(), and appends it. Returns 0,
  * -EINVAL or the buffer's error. */
 int trigger_url_event_body(struct str event, struct buf *out);

@@ -167,7 +167,8 @@ struct triggers_arrival {
     const struct http1_header *headers;
     size_t headers_len;
     struct trigger_hook_known known;
-    bool automatic; /* the sender marks the request as an automatic retry */
+    struct str identity; /* further bytes that a repeat must share; may be empty */
+    bool automatic;      /* the sender marks the request as an automatic retry */
 };
 /* Accounts for the web hooks whose runs are being submitted. */
 struct triggers_arrivals {

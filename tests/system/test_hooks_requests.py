@@ -186,3 +186,21 @@ def test_a_result_becomes_the_response_of_a_function_url(node):
     assert answer("echo private; exit 1").status == 502
     assert answer("sleep 3", wait="1s").status == 504
     assert answer("true", reply="id").status == 202
+
+
+@pytest.mark.parametrize("options", [{"format": "function_url"}, {"reply": "output"}])
+def test_a_key_replays_only_the_same_request_of_the_same_caller(node, options):
+    put(node, "pay", "true", triggers=OPEN,
+        trigger_options={"hook/in": {"methods": ["GET", "POST"], **options}})
+    first = {"Idempotency-Key": str(options), "Authorization": "ann", "Cookie": "s=1"}
+
+    def call(headers, target="", method="POST"):
+        return node.http(method, "/v1/hooks/pay/in" + target, b"", headers).headers["Agent-Run"]
+    runs = [call(first), call(first, method="GET"), call({"Idempotency-Key": str(options)})]
+    runs += [call(first, target) for target in ("?a=1", "?token=1", "?token=2")]
+    runs += [call(first, path) for path in ("/1/pay", "/2/pay") if "format" in options]
+    runs += [call(first | {name: "bob"}) for name in (
+        "Authorization", "Cookie", "X-Api-Key", "X-Session-Id", "X-Forwarded-User", "X-Signature")]
+    assert len(set(runs)) == len(runs)
+    retry = {name.lower(): value for name, value in reversed(first.items())}
+    assert call(retry | {"User-Agent": "other", "X-Retry-Count": "1"}) == runs[0]

@@ -3,9 +3,11 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "agent/triggers/hooks/form.h"
 #include "common/base64.h"
+#include "common/digest.h"
 #include "common/ids.h"
 #include "common/insist.h"
 
@@ -211,6 +213,48 @@ void trigger_url_event(const struct trigger_url_args *a, struct buf *out)
     w_context(&w, a, path);
     w_body(&w, a->req);
     json_w_end(&w);
+}
+
+/* May a handler, or a proxy before the node, identify the caller by this lower-case header? A
+ * signature that the node has verified is left out, because senders sign each retry anew. */
+static bool is_credential(const struct trigger_url_args *a, struct str name)
+{
+    if (str_matches(name, STR("*signature* *hmac*"))) {
+        return a->with_secrets;
+    }
+    return trigger_hook_is_secret(name) ||
+           (!str_ends(name, "user-agent") &&
+            str_matches(name, STR("*key* *session* *jwt* *oidc* *cert* *user* *email* *identity* "
+                                  "*principal* *account* *tenant* *client-id*")));
+}
+
+static int compare_digests(const void *a, const void *b)
+{
+    return memcmp(((const struct digest *)a)->b, ((const struct digest *)b)->b, 32);
+}
+
+int trigger_url_identity(const struct trigger_url_args *a, struct buf *out)
+{
+    AUTO_BUF struct buf line = BUF_INIT(SIZE_MAX / 2);
+    struct digest credentials[HTTP1_HEADERS_MAX];
+    size_t len = 0;
+
+    REQUIRE(a->req->headers_len <= HTTP1_HEADERS_MAX);
+    for (size_t i = 0; i < a->req->headers_len; i++) {
+        const struct http1_header *h = &a->req->headers[i];
+        const bool counts = is_credential(a, lowered(h->name, &line));
+        if (buf_addf(&line, ":%.*s", STR_ARG(h->value)) != 0 ||
+            (counts && digest_of(DIGEST_SHA256, line.data, line.len, &credentials[len++]) != 0)) {
+            return -ENOMEM;
+        }
+    }
+    qsort(credentials, len, sizeof credentials[0], compare_digests);
+    (void)buf_addf(out, "%.*s %.*s?%.*s\n", STR_ARG(a->method), STR_ARG(a->path),
+                   STR_ARG(a->query));
+    for (size_t i = 0; i < len; i++) {
+        (void)buf_add(out, credentials[i].b, 32);
+    }
+    return buf_error(out);
 }
 
 /* Appends the body of an event or a result. Both have it in "body" and "isBase64Encoded". */

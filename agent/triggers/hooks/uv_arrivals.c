@@ -150,7 +150,7 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
     if (a->document == NULL || a->headers == NULL || (in->event.n != 0 && a->event == NULL)) {
         base_out_of_memory("a hook");
     }
-    buf_init(&a->known, in->known.id.n + in->known.beside.n + 1024);
+    buf_init(&a->known, in->known.id.n + in->known.beside.n + in->identity.n + 1024);
     if (in->known.id.n != 0) {
         (void)buf_addstr(&a->known, in->known.id);
         (void)buf_addc(&a->known, '\n');
@@ -159,6 +159,7 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
             triggers_hash(in->delivery->row.body, hash);
             (void)buf_add(&a->known, hash, sizeof hash);
         }
+        (void)buf_addstr(&a->known, in->identity);
     }
     a->headers_len = in->headers_len;
     (void)str_copy(a->tenant, sizeof a->tenant, str_of(tenant));

@@ -403,6 +403,24 @@ static void hook_event(const struct trigger_hook *h, const struct triggers_hook_
     trigger_url_event(&args, out);
 }
 
+/* Appends what a repeat must share with the first request, besides its id and body. That concerns
+ * hooks that respond to many callers: function URLs, and open hooks that reply with the output. */
+static void write_identity(const struct trigger_hook *h, const struct triggers_hook_call *call,
+                           const struct trigger_hook_request *req, struct buf *out)
+{
+    const bool is_open = h->rule.kind == TRIGGER_HOOK_NONE;
+    const struct trigger_url_args args = { .req = req,
+                                           .with_secrets = is_open,
+                                           .method = call->method,
+                                           .path = call->path,
+                                           .query = call->query };
+
+    if ((trigger_is_function_url(&h->common) || (is_open && trigger_reply_ms(&h->common) != 0)) &&
+        trigger_url_identity(&args, out) != 0) {
+        base_out_of_memory("a hook");
+    }
+}
+
 /* Processes a verified delivery: answers a handshake, or submits a run if the hook's condition
  * holds. Takes ownership of d. known: detect repeats by the id that the sender gave the delivery.
  */
@@ -421,6 +439,7 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
     AUTO_BUF struct buf event = BUF_INIT(SIZE_MAX / 2);
+    AUTO_BUF struct buf identity = BUF_INIT(SIZE_MAX / 2);
     struct err e = { 0 };
     char detail[ERR_TEXT_MAX];
     char seen[ERR_TEXT_MAX];
@@ -458,6 +477,10 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
     };
     if (known) {
         arrival.known = trigger_hook_known(&h->rule, &req, payload);
+    }
+    if (arrival.known.id.n != 0) {
+        write_identity(h, call, &req, &identity);
+        arrival.identity = buf_str(&identity);
     }
     triggers_arrive(n, &arrival, fn, arg);
 }
