@@ -104,17 +104,25 @@ static bool plain(unsigned char c)
     return c >= 0x20 && c < 0x7f && c != '"' && c != '\\';
 }
 
-static void w_escape(struct buf *out, unsigned char c)
+enum { ESCAPE_MAX = 6 };
+
+/* Writes the escape sequence of an ASCII byte that is not plain(), and returns its length. */
+static size_t escape_byte(unsigned char c, char dst[ESCAPE_MAX])
 {
-    static const char from[] = "\"\\\n\r\t\b\f";
-    static const char to[] = "\"\\nrtbf";
-    const char *at = strchr(from, c);
-    if (c != '\0' && at != NULL) {
-        char pair[2] = { '\\', to[at - from] };
-        buf_add(out, pair, sizeof pair);
-    } else {
-        buf_addf(out, "\\u%04x", c);
+    static const char letters[0x80] = { ['"'] = '"',  ['\\'] = '\\', ['\n'] = 'n', ['\r'] = 'r',
+                                        ['\t'] = 't', ['\b'] = 'b',  ['\f'] = 'f' };
+    static const char digits[] = "0123456789abcdef";
+
+    dst[0] = '\\';
+    if (letters[c] != '\0') {
+        dst[1] = letters[c];
+        return 2;
     }
+    dst[1] = 'u';
+    dst[2] = dst[3] = '0';
+    dst[4] = digits[c >> 4];
+    dst[5] = digits[c & 15];
+    return ESCAPE_MAX;
 }
 
 /* Is plain() true for all 8 bytes at p? Each term sets the top bit of a byte that is not plain. */
@@ -162,6 +170,26 @@ static void w_plain(struct buf *out, struct str s)
     buf_grow(out, s.n + 2);
 }
 
+/* Appends valid UTF-8 with its escapes. The bytes are collected in chunks, because a call for each
+ * byte would stall the loop on a large text. */
+static void w_escaped(struct buf *out, struct str s)
+{
+    char chunk[1024];
+
+    for (size_t i = 0; i < s.n && buf_error(out) == 0;) {
+        size_t len = 0;
+        for (; i < s.n && len + ESCAPE_MAX <= sizeof chunk; i++) {
+            const unsigned char c = (unsigned char)s.p[i];
+            if (c >= 0x80 || plain(c)) {
+                chunk[len++] = s.p[i];
+            } else {
+                len += escape_byte(c, chunk + len);
+            }
+        }
+        buf_add(out, chunk, len);
+    }
+}
+
 static void w_string(struct buf *out, struct str s)
 {
     if (plain_span(s) == s.n) {
@@ -169,30 +197,15 @@ static void w_string(struct buf *out, struct str s)
         return;
     }
     buf_addc(out, '"');
-    while (s.n != 0) {
-        size_t run = plain_span(s);
-        buf_add(out, s.p, run);
-        s = str_slice(s, run, SIZE_MAX);
-        if (s.n == 0) {
-            break;
-        }
-        size_t take = 1;
-        if ((unsigned char)s.p[0] < 0x80) {
-            w_escape(out, (unsigned char)s.p[0]);
+    while (s.n != 0 && buf_error(out) == 0) {
+        size_t take = str_utf8_span(s);
+        if (take != 0) {
+            w_escaped(out, (struct str){ s.p, take });
         } else {
-            take = 0;
-            size_t span = str_utf8_span(str_slice(s, 0, 4));
-            while (take < span && (unsigned char)s.p[take] >= 0x80) {
-                take++;
-            }
-            if (take == 0) {
-                buf_adds(out, "\xef\xbf\xbd"); /* U+FFFD */
-                take = 1;
-            } else {
-                buf_add(out, s.p, take);
-            }
+            buf_addstr(out, s.p[0] == '\0' ? STR("\\u0000") : STR("\xef\xbf\xbd")); /* U+FFFD */
+            take = 1;
         }
-        s = str_slice(s, take, SIZE_MAX);
+        s = (struct str){ s.p + take, s.n - take };
     }
     buf_addc(out, '"');
 }

@@ -204,3 +204,15 @@ def test_a_key_replays_only_the_same_request_of_the_same_caller(node, options):
     assert len(set(runs)) == len(runs)
     retry = {name.lower(): value for name, value in reversed(first.items())}
     assert call(retry | {"User-Agent": "other", "X-Retry-Count": "1"}) == runs[0]
+
+
+def test_control_characters_do_not_multiply_a_large_body(node):
+    body = b"\1" * 24_000_000
+    put(node, "count", "wc -c", triggers=OPEN,
+        trigger_options={"hook/in": {"format": "function_url"}})
+    r = node.http("POST", "/v1/hooks/count/in", body, {"Content-Type": "text/plain"})
+    assert r.status == 200 and 32_000_000 < int(r.body) < 32_002_000
+    put(node, "picky", "true",
+        triggers={"hooks": [{"name": "in", "verify": "none", "when": "payload.a == 1"}]})
+    r = node.http("POST", "/v1/hooks/picky/in", b"a=" + body[:2_000_000], {"Content-Type": FORM})
+    assert b"too many bytes that are not text" in r.body

@@ -63,7 +63,9 @@ void trigger_form_to_json(struct str form, struct json_w *w)
     size_t n = 0;
 
     json_w_obj(w);
-    while (n < TRIGGER_FORM_FIELDS_MAX && trigger_form_next(&form, &names[n], &value)) {
+    for (size_t seen = 0; seen < TRIGGER_FORM_PAIRS_MAX && n < TRIGGER_FORM_FIELDS_MAX &&
+                          trigger_form_next(&form, &names[n], &value);
+         seen++) {
         bool again = false;
         for (size_t i = 0; i < n; i++) {
             again = again || str_eq(names[i], names[n]);
@@ -83,8 +85,9 @@ void trigger_form_to_json(struct str form, struct json_w *w)
 
 int trigger_form_parse(struct str form, const struct json_limits *limits, struct json_doc **ret)
 {
-    /* JSON escaping can turn one byte into six: "\u0001". */
-    AUTO_BUF struct buf text = BUF_INIT(6 * form.n + 16 * TRIGGER_FORM_FIELDS_MAX);
+    /* JSON escaping at most doubles text. A control character takes six bytes, "\u0001", so a large
+     * form of those is refused. */
+    AUTO_BUF struct buf text = BUF_INIT(2 * form.n + 1024 * 1024);
     struct json_w w;
 
     if (trigger_form_field(form, "payload", &text) == 0 &&

@@ -14,7 +14,8 @@
 #include "common/json.h"
 #include "common/str.h"
 
-enum { TRIGGER_FORM_FIELDS_MAX = 256 }; /* further fields are ignored */
+enum { TRIGGER_FORM_FIELDS_MAX = 256 };  /* further fields are ignored */
+enum { TRIGGER_FORM_PAIRS_MAX = 65536 }; /* the same, if repeated names count too */
 
 /* Is the Content-Type that of a URL-encoded form? Parameters such as charset are ignored. */
 bool trigger_form_is(struct str content_type);

@@ -173,8 +173,20 @@ static void w_context(struct json_w *w, const struct trigger_url_args *a, struct
     json_w_end(w);
 }
 
+/* Does the text have a control character that takes six bytes in JSON? */
+static bool has_control_character(struct str text)
+{
+    for (size_t i = 0; i < text.n; i++) {
+        const unsigned char c = (unsigned char)text.p[i];
+        if (c < '\b' || c == '\v' || (c > '\r' && c < ' ') || c == 0x7f) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Writes the body as text or base64. Like Lambda, it decides by the Content-Type, and encodes forms
- * as base64 too. */
+ * as base64 too. Either way the body at most doubles in size. */
 static void w_body(struct json_w *w, const struct trigger_hook_request *req)
 {
     AUTO_BUF struct buf text = BUF_INIT(SIZE_MAX / 2);
@@ -184,7 +196,7 @@ static void w_body(struct json_w *w, const struct trigger_hook_request *req)
     (void)str_split(&rest, ';', &type);
     const bool is_text =
         str_matches(str_trim(type), STR("text/* */json *+json */xml *+xml */javascript")) &&
-        str_is_utf8(req->body);
+        !has_control_character(req->body) && str_is_utf8(req->body);
     buf_reset(&text);
     if (!is_text && base64_encode(&text, req->body.p, req->body.n) != 0) {
         w->out->error = buf_error(&text);

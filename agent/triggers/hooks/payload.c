@@ -13,14 +13,17 @@ static bool is_utf16(struct str s)
                         (s.p[0] == '\0') != (s.p[1] == '\0'));
 }
 
+/* Appends s, and escapes only the characters that have a meaning in a form. */
 static void add_encoded(struct str s, struct buf *out)
 {
     for (size_t i = 0; i < s.n; i++) {
-        char c = s.p[i];
-        if ((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')) {
-            (void)buf_addc(out, c);
+        const char c = s.p[i];
+        if (c == '%' || c == '&' || c == '+' || c == '=') {
+            char escape[4] = "%";
+            str_hex(escape + 1, &c, 1);
+            (void)buf_add(out, escape, 3);
         } else {
-            (void)buf_addf(out, "%%%02x", (unsigned char)c);
+            (void)buf_addc(out, c);
         }
     }
 }
@@ -71,12 +74,15 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
     if (rc == 0) {
         return 0;
     }
-    if (form) {
-        return trigger_form_parse(body, &limits, ret);
-    }
-    if (multipart) {
-        rc = parse_multipart(body, &parts, &limits, ret);
-        return rc == 0 ? 0 : err_say(e, rc, "the payload is no form with the boundary of its type");
+    if (form || multipart) {
+        rc = form ? trigger_form_parse(body, &limits, ret)
+                  : parse_multipart(body, &parts, &limits, ret);
+        if (rc == -ENOBUFS) {
+            return err_say(e, rc, "the form's fields have too many bytes that are not text");
+        }
+        return rc == 0 || form
+                   ? rc
+                   : err_say(e, rc, "the payload is no form with the boundary of its type");
     }
     (void)err_prefix(e, "the payload is not JSON");
     return rc;
