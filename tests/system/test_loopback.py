@@ -150,6 +150,19 @@ def test_a_tenant_gives_no_more_than_it_has(tmp_path):
         assert [r["path"] for r in records] == ["/v1/jobs/red-child/runs"]
 
 
+def test_runs_of_two_tenants_share_no_idempotency_keys(tmp_path):
+    with guards.site(tmp_path) as world:
+        world.admin.apply("common", **guards.job("echo $AGENT_RUN_ID"))
+        for job in "red-a", "blue-a":
+            world.admin.apply(job, **guards.job(
+                'wget -qO- --header "Authorization: Bearer $AGENT_TOKEN" --header '
+                "'Idempotency-Key: day-1' --header 'Prefer: wait=60' --header 'Accept: text/plain' "
+                "--post-data x $AGENT_ADDR/v1/jobs/common/runs", submits=["common"]))
+        red, blue, red_again = (world.admin.cli("submit", "--wait", job).stdout
+                                for job in ("red-a", "blue-a", "red-a"))
+        assert red == red_again != blue
+
+
 # ---- services ----
 
 def test_a_service_is_on_the_runs_loopback(node):

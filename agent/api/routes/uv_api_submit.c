@@ -370,17 +370,28 @@ static void parent_find(struct submit *s)
     }
 }
 
+/* Returns the prefix of the tenant whose idempotency keys the call uses, or "". A run uses the keys
+ * of its own job's tenant, also when it submits a job outside that prefix. */
+static const char *find_key_tenant(const struct api_call *c)
+{
+    if (c->socket != NULL) {
+        return base_tenant_of(c->api->node, str_of(c->socket->job));
+    }
+    return c->caller.tenant ? c->caller.prefix : "";
+}
+
 static void submit_begin(struct submit *s)
 {
     struct api_call *c = s->call;
     struct str secret = http1_header(c->head, "X-Callback-Secret");
+    const char *tenant = find_key_tenant(c);
     if (secret.n != 0 && !caller_has(&c->caller, TOKEN_SUBMIT)) {
         api_fail(c, 403, "forbidden_scope",
                  "X-Callback-Secret needs a token with the scope submit");
     } else if (c->caller.tenant && secret.n != 0 && !str_starts(secret, c->caller.prefix)) {
         api_fail(c, 403, "forbidden", "X-Callback-Secret must begin with '%s'", c->caller.prefix);
-    } else if (c->caller.tenant && s->key.n != 0 &&
-               api_tenant_key(c->caller.prefix, s->key, s->tenant_key) != 0) {
+    } else if (tenant[0] != '\0' && s->key.n != 0 &&
+               api_tenant_key(tenant, s->key, s->tenant_key) != 0) {
         api_fail(c, 503, "queue_full", "out of memory");
     } else {
         parent_find(s);
