@@ -55,6 +55,10 @@ struct str image_ref_host(struct str s);
 int image_ref_parse(struct str s, struct image_ref *ret, struct err *e);
 /* Writes "repository:tag@digest", omitting the parts that ref does not have. Returns dst. */
 char *image_ref_format(const struct image_ref *ref, char dst[IMAGE_REF_CAP]);
+/* The tag of an image that is made from a job's `code` is this prefix and the first digits of the
+ * image's digest. The prefix tells apart the tags of jobs that share a repository. */
+enum { IMAGE_CODE_TAG_DIGITS = 12 };
+void image_code_tag_prefix(const char *job, const char *repository, char dst[STR_NAME_MAX + 2]);
 
 /* ---- requests of the registry API (OCI distribution spec) ---- */
 

@@ -301,6 +301,11 @@ typedef void job_store_jobs_fn(void *arg, int status, const struct job *const *j
                                bool more);
 int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
                         job_store_jobs_fn *fn, void *arg);
+/* Lists the images of all stored revisions whose documents contain `part`, one on each line. `part`
+ * has at most JOB_STORE_KEY_MAX bytes. */
+typedef void job_store_images_fn(void *arg, int status, struct str images);
+int job_store_list_images(struct job_store *s, struct scope *scope, struct str part,
+                          job_store_images_fn *fn, void *arg);
 /* Deletes a job. Its existing runs continue. -ENOENT. */
 int job_store_delete_job(struct job_store *s, struct scope *scope, struct str name,
                          job_store_done_fn *fn, void *arg);

@@ -65,6 +65,16 @@ static void on_member(struct node *n, const struct member_news *news)
     n->supply->replicas_due = true;
 }
 
+static void on_job(struct node *n, const struct job_news *news)
+{
+    struct image_ref ref;
+
+    supply_kept_job(n, news);
+    if (news->here && image_ref_parse(str_of(news->job->image), &ref, NULL) == 0) {
+        supply_code_tags_prune(n, news->job->name, &ref);
+    }
+}
+
 static void release(struct node *n)
 {
     LIST_EACH_SAFE (pos, &n->supply->images) {
@@ -83,7 +93,7 @@ const struct node_part supply_part = {
     .tick = tick,
     .reload = reload,
     .member = on_member,
-    .job = supply_kept_job,
+    .job = on_job,
     .job_gone = supply_kept_job_gone,
     .release = release,
 };

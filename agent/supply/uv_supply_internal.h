@@ -136,6 +136,10 @@ struct supply_tag {
 void supply_kept_tick(struct node *n, const struct map *tags);
 void supply_kept_pushed(struct node *n, const struct supply_tag *tag); /* the same for one tag */
 
+/* -- uv_code_tags.c -- */
+/* Removes the job's old code tags, if `image`, the job's present image, has such a tag. */
+void supply_code_tags_prune(struct node *n, const char *job, const struct image_ref *image);
+
 /* -- uv_refresh.c -- */
 /* If ref's tag was pulled from an upstream, asks that registry whether the tag has moved, and then
  * pulls the new image. This happens in the background. */

@@ -294,18 +294,26 @@ def test_apply_pushes_the_code(real, app, tmp_path):
     assert real.cli("submit", "--wait", "Coded").stdout == b"two\n"
 
 
-def test_old_tags_go_and_waiting_runs_keep_their_code(real, app):
+def test_old_tags_go_unless_a_revision_of_any_job_names_them(real, app):
     path = document(app, "edited", image="team/edited:dev")
     real.cli("apply", "-f", document(app.parent, "edited-too", image="team/edited"))
     real.cli("apply", "-f", path)
     real.cli("pause", "edited")
     waiting = real.submit("edited")
-    for i in range(12):
+    images = [real.run(waiting)["image"]]
+    for i in range(14):
         fill(app, {"main.sh": f"echo {i}"})
         real.cli("apply", "-f", path)
+        images.append(real.http("GET", "/v1/jobs/edited").json()["image"])
+        if i < 2:
+            real.http("PUT", "/v1/jobs/prod", {"image": images[-1], "command": ["sh", "main.sh"]})
+    assert real.cli("submit", "--wait", "prod").stdout == b"1\n"
+    own = [name.partition(":")[2] for name in images]
+    wait_until("the unnamed tags go", lambda: not set(own[3:5]) & set(tags(real, "team/edited")))
     stems = [tag.partition(".")[0] for tag in tags(real, "team/edited")]
-    assert sorted(stems) == ["dev", *["edited"] * 10, "edited-too"]
-    assert real.cli("submit", "--wait", "team/edited:dev", "--", "sh", "main.sh").stdout == b"11\n"
+    # ten revisions of the job, the waiting run's, and two of prod
+    assert sorted(stems) == ["dev", *["edited"] * 13, "edited-too"]
+    assert real.cli("submit", "--wait", "team/edited:dev", "--", "sh", "main.sh").stdout == b"13\n"
     real.cli("resume", "edited")
     assert real.cli("output", "-f", waiting).stdout == b"one\n"
 

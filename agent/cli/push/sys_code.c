@@ -5,14 +5,9 @@
  * unchanged one does not, and the push alone changes no job.
  */
 #include <errno.h>
-#include <stdio.h>
-#include <stdlib.h>
 #include <unistd.h>
 
 #include "agent/cli/push/sys_push_folder.h"
-#include "common/mem.h"
-
-enum { TAGS_KEPT = 10 }; /* image tags kept per job: as many as a node keeps revisions */
 
 /* ---- before the document is applied ---- */
 
@@ -126,10 +121,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
     if (rc != 0) {
         return rc;
     }
-    /* Choose the tag's prefix. It is the job's name unless the repository already has that name, so
-     * that jobs that share a repository do not remove each other's old tags. */
-    const bool is_own = strcmp(name, ret->image.repository) == 0;
-    (void)snprintf(prefix, sizeof prefix, "%.63s%c", is_own ? "code" : name, is_own ? '-' : '.');
+    image_code_tag_prefix(name, ret->image.repository, prefix);
     dir_write(file, json_text(code, "dir"), &dir);
     const struct cli_push_folder_args args = {
         .dir = buf_error(&dir) == 0 ? buf_cstr(&dir) : "",
@@ -168,69 +160,6 @@ static int named_tag_set(struct cli_ctx *ctx, const struct cli_code *code, struc
                                code->named_tag, e);
 }
 
-struct earlier {
-    const char *tag;
-    int64_t pushed_us;
-};
-
-/* Is `image`, an entry of the node's image list, from another push of the same job's folder as
- * `now`? Its tag then has the same prefix, followed by the first digits of its own digest. */
-static bool is_earlier(const struct image_ref *now, const struct json *image)
-{
-    const struct str tag = json_slice(image, "tag");
-    const size_t prefix = strlen(now->tag) - CLI_TAG_DIGITS;
-    const struct str digits = str_slice(tag, prefix, SIZE_MAX);
-
-    return strcmp(json_text(image, "repository"), now->repository) == 0 &&
-           tag.n == strlen(now->tag) && !str_eqs(tag, now->tag) &&
-           memcmp(tag.p, now->tag, prefix) == 0 &&
-           str_eq(digits, str_slice(json_slice(image, "digest"), strlen("sha256:"), digits.n));
-}
-
-static int newest_first(const void *a, const void *b)
-{
-    const struct earlier *x = a;
-    const struct earlier *y = b;
-
-    if (x->pushed_us != y->pushed_us) {
-        return x->pushed_us > y->pushed_us ? -1 : 1;
-    }
-    return strcmp(x->tag, y->tag);
-}
-
-/* Removes all but the newest TAGS_KEPT of the tags that pushes of this job's folder have created.
- * The images stay for queued runs, as they do when a tag is moved. */
-static int old_tags_remove(struct cli_ctx *ctx, const struct image_ref *now, struct err *e)
-{
-    AUTO_JSON struct json_doc *doc = NULL;
-    int rc = cli_get(ctx, "/v1/images", &doc, e);
-    const struct json *first = rc == 0 ? json_first(json_root(doc), "images") : NULL;
-    size_t n = 0;
-
-    if (first == NULL) {
-        return rc;
-    }
-    AUTO_MEM struct earlier *all =
-        mem_calloc(json_get(json_root(doc), "images")->count, sizeof *all);
-    if (all == NULL) {
-        return err_set(e, -ENOMEM, "list the tags");
-    }
-    for (const struct json *v = first; v != NULL; v = v->next) {
-        if (is_earlier(now, v)) {
-            all[n++] = (struct earlier){ json_text(v, "tag"), cli_json_time(v, "pushed_at") };
-        }
-    }
-    qsort(all, n, sizeof *all, newest_first);
-    for (size_t i = TAGS_KEPT - 1; rc == 0 && i < n; i++) {
-        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-        int status = 0;
-        (void)buf_addf(&target, "/v2/%s/manifests/%s", now->repository, all[i].tag);
-        rc = cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, &status, e);
-        rc = status == 404 ? 0 : rc;
-    }
-    return rc;
-}
-
 void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code)
 {
     const char *repository = code->image.repository;
@@ -239,8 +168,5 @@ void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code)
     if (code->named_tag[0] != '\0' && named_tag_set(ctx, code, &e) != 0) {
         (void)cli_fail(0, "warning: the tag %s:%s was not set: %s", repository, code->named_tag,
                        e.text);
-    }
-    if (repository[0] != '\0' && old_tags_remove(ctx, &code->image, &e) != 0) {
-        (void)cli_fail(0, "warning: old tags of %s were not removed: %s", repository, e.text);
     }
 }

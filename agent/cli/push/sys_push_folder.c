@@ -206,7 +206,7 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
     ret->digest = ret->is_index ? p.index.blob.digest : p.images[0].manifest.blob.digest;
     if (args->tag_prefix != NULL) {
         (void)snprintf(to->ref.tag, sizeof to->ref.tag, "%.100s%.*s", args->tag_prefix,
-                       CLI_TAG_DIGITS, digest_hex(&ret->digest, hex));
+                       IMAGE_CODE_TAG_DIGITS, digest_hex(&ret->digest, hex));
     }
     return args->dry ? 0 : send_all(&p, e);
 }

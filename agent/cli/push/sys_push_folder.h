@@ -9,13 +9,11 @@
 
 /* ---- sys_push_folder.c ---- */
 
-enum { CLI_TAG_DIGITS = 12 };
-
 struct cli_push_folder_args {
     const char *dir;
     const char *from;
     const char *at; /* the folder's path in the image; NULL: /app */
-    /* If not NULL, the tag is this prefix followed by CLI_TAG_DIGITS digits of the image's digest.
+    /* If not NULL, the tag is this prefix followed by the first digits of the image's digest.
      */
     const char *tag_prefix;
     bool dry; /* only compute the digest and the tag; upload nothing */
@@ -49,8 +47,7 @@ struct cli_code {
 int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *document,
                   struct cli_code *ret, struct json_doc **ret_doc, struct err *e);
 /* Finishes cli_code_push() after the job document has been applied: points the tag that the
- * document's "image" names at the pushed image, and removes the oldest tags of the job's earlier
- * pushes. A failure is only a warning. */
+ * document's "image" names at the pushed image. A failure is only a warning. */
 void cli_code_applied(struct cli_ctx *ctx, const struct cli_code *code);
 
 #endif

@@ -163,3 +163,10 @@ char *image_ref_format(const struct image_ref *ref, char dst[IMAGE_REF_CAP])
     INSIST(n >= 0 && n < IMAGE_REF_CAP);
     return dst;
 }
+
+void image_code_tag_prefix(const char *job, const char *repository, char dst[STR_NAME_MAX + 2])
+{
+    const bool is_own = strcmp(job, repository) == 0;
+
+    (void)snprintf(dst, STR_NAME_MAX + 2, "%.63s%c", is_own ? "code" : job, is_own ? '-' : '.');
+}

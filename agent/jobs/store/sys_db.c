@@ -91,6 +91,11 @@ static const char beside[] =
     "CREATE TABLE IF NOT EXISTS disk("
     " node INTEGER NOT NULL UNIQUE, disk INTEGER NOT NULL, adopted INTEGER NOT NULL);";
 
+/* Is the revision d of the job j no longer kept? The parameter is JOB_STORE_REVISIONS - 1. */
+#define REVISION_IS_OLD \
+    "((j.revision - d.revision NOT BETWEEN 0 AND ? OR j.deleted > 0) AND NOT EXISTS" \
+    " (SELECT 1 FROM run_count c WHERE c.job = d.name AND c.revision = d.revision AND c.n > 0))"
+
 static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_READ_BEGIN] = "BEGIN",
     [JOB_ST_WRITE_BEGIN] = "BEGIN IMMEDIATE",
@@ -160,10 +165,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " JOIN job j ON j.name = d.name WHERE d.name = ? AND d.revision = ?",
     [JOB_ST_REVISION_OLD] =
         "DELETE FROM job_revision WHERE rowid IN (SELECT d.rowid FROM job_revision d JOIN job j ON"
-        " j.name = d.name WHERE (j.revision - d.revision NOT BETWEEN 0 AND ? OR j.deleted > 0)"
-        " AND NOT EXISTS"
-        " (SELECT 1 FROM run_count c WHERE c.job = d.name AND c.revision = d.revision AND c.n > 0)"
-        " LIMIT 1000)",
+        " j.name = d.name WHERE " REVISION_IS_OLD " LIMIT 1000)",
+    [JOB_ST_REVISION_IMAGES] =
+        "SELECT DISTINCT json_extract(d.document, '$.image') FROM job_revision d JOIN job j ON"
+        " j.name = d.name WHERE instr(d.document, ?) AND NOT " REVISION_IS_OLD,
     [JOB_ST_JOB_OLD] = "DELETE FROM job WHERE deleted > 0 AND deleted < ? AND NOT EXISTS"
                        " (SELECT 1 FROM job_revision d WHERE d.name = job.name)",
     [JOB_ST_STATS_ALL] = "SELECT state, sum(n) FROM run_count GROUP BY state",

@@ -187,6 +187,20 @@ int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct j
     return end != 0 ? end : r;
 }
 
+int job_db_list_images(struct job_db *db, struct str part, struct buf *out)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_IMAGES);
+
+    sys_sqlite_bind_text(&u, part);
+    sys_sqlite_bind_i64(&u, JOB_STORE_REVISIONS - 1);
+    while (sys_sqlite_row(&u)) {
+        (void)buf_addstr(out, sys_sqlite_column(&u, 0));
+        (void)buf_addc(out, '\n');
+    }
+    const int r = sys_sqlite_end(&u);
+    return r != 0 ? r : buf_error(out);
+}
+
 int job_db_delete_job(struct job_db *db, struct str name)
 {
     struct job_head h;

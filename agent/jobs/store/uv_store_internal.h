@@ -66,6 +66,7 @@ struct store_request {
         job_store_job_fn *job;
         job_store_jobs_fn *jobs;
         job_store_revision_fn *revision;
+        job_store_images_fn *images;
         job_store_gone_fn *gone;
         job_store_stats_fn *stats;
         job_store_whole_fn *whole;

@@ -497,6 +497,30 @@ int job_store_last_revision(struct job_store *s, struct scope *scope, struct str
     return send_write(s, q);
 }
 
+static int images_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_list_images(db, name_of(q), &q->text);
+}
+
+static void images_done(struct job_store *s, struct store_request *q)
+{
+    q->fn.images(q->arg, q->status, str_of(buf_cstr(&q->text)));
+}
+
+int job_store_list_images(struct job_store *s, struct scope *scope, struct str part,
+                          job_store_images_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, images_work, images_done, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    set_name(q, part);
+    buf_init(&q->text, (size_t)64 << 20);
+    q->fn.images = fn;
+    return send_read(s, q);
+}
+
 static int take_job_work(struct job_db *db, struct store_request *q)
 {
     return job_db_take_job(db, name_of(q), &q->version, buf_str(&q->text), &q->created, &q->changed,
