@@ -393,6 +393,57 @@ TEST(retention_is_by_age_and_bytes)
     unmake(f);
 }
 
+static void retain_twice(struct fixture *f, int64_t now_us, struct str tenants)
+{
+    for (int i = 0; i < 2; i++) {
+        (void)job_store_retain(f->s, NULL, now_us, tenants, on_gone, f);
+        await(f, 1);
+    }
+}
+
+static void spare_live_batch(struct str tenants)
+{
+    enum { LEN = 300, EACH = 100 + JOB_STORE_RECORD_BYTES + JOB_STORE_ROW_BYTES };
+    struct fixture *f = make();
+    struct run batch = new_run(f, "j", T0);
+
+    batch.batch_len = LEN;
+    assert_int_equal(accept_run(f, &batch, ""), 0);
+    for (uint32_t i = 1; i <= LEN + 2; i++) { /* the last two are single runs */
+        struct run r = batch;
+        r.id = ulid_plus(batch.id, i);
+        r.batch_len = i <= LEN ? LEN : 0;
+        r.batch_index = i <= LEN ? i : 0;
+        assert_int_equal(accept_run(f, &r, ""), 0);
+        finish(&r, RUN_SUCCEEDED, T0 + i);
+        assert_int_equal(put(f, &r, NULL), 0);
+    }
+    keep(f, 0, 0, EACH * 3 / 2);
+    retain_twice(f, T0 + 1000000, tenants);
+    retain_twice(f, T0 + 2000000, tenants);
+    for (uint32_t i = 1; i <= LEN + 2; i++) {
+        assert_int_equal(get(f, ulid_plus(batch.id, i)), i == LEN + 1 ? -ENOENT : 0);
+    }
+    finish(&batch, RUN_SUCCEEDED, T0 + 3000000);
+    struct run_outbox_entry follower = run_outbox_entry_of(&batch, RUN_OUTBOX_AFTER, 0);
+    assert_true(run_outbox_add(&batch.outbox, &follower));
+    assert_int_equal(put(f, &batch, NULL), 0);
+    retain_twice(f, T0 + 100000000, tenants);
+    assert_int_equal(get(f, ulid_plus(batch.id, 1)), 0);
+    follower.state = RUN_OUTBOX_DELIVERED;
+    assert_true(run_outbox_mark(&batch.outbox, &follower));
+    assert_int_equal(put(f, &batch, NULL), 0);
+    retain_twice(f, T0 + 200000000, tenants);
+    assert_int_equal(get(f, ulid_plus(batch.id, 1)), -ENOENT);
+    unmake(f);
+}
+
+TEST(a_live_batch_is_spared_at_no_cost_to_other_runs)
+{
+    spare_live_batch(STR(""));
+    spare_live_batch(STR("red-,"));
+}
+
 TEST(what_failed_stays_longer)
 {
     static const enum run_state ends[] = { RUN_SUCCEEDED, RUN_FAILED, RUN_CANCELLED, RUN_TIMED_OUT,

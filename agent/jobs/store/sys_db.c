@@ -96,6 +96,14 @@ static const char beside[] =
     "((j.revision - d.revision NOT BETWEEN 0 AND ? OR j.deleted > 0) AND NOT EXISTS" \
     " (SELECT 1 FROM run_count c WHERE c.job = d.name AND c.revision = d.revision AND c.n > 0))"
 
+/* Does the index row k belong to a batch that has not ended, or whose outbox is open? Retention
+ * spares such runs. After a failover, a batch and its runs may be in different tables. */
+#define IS_SPARED \
+    "(k.batch IS NOT NULL AND (" \
+    "EXISTS (SELECT 1 FROM run b WHERE b.id = k.batch AND (b.ended = 0 OR b.outbox = 2)) OR " \
+    "EXISTS (SELECT 1 FROM copy b WHERE b.id = k.batch AND (b.ended = 0 OR b.outbox = 2))))"
+#define FROM_RUNS " FROM run r LEFT JOIN card k ON k.owner = 0 AND k.id = r.id"
+
 static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_READ_BEGIN] = "BEGIN",
     [JOB_ST_WRITE_BEGIN] = "BEGIN IMMEDIATE",
@@ -124,12 +132,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
         "SELECT id, attempt, state, ended FROM run WHERE id > ? AND id <= ? ORDER BY id",
     [JOB_ST_REPLICA_BATCHED] = "SELECT record FROM copy WHERE id > ? AND id <= ? ORDER BY id",
     [JOB_ST_RUN_DELETE] = "DELETE FROM run WHERE id = ?",
-    [JOB_ST_RUN_OLD] = "SELECT id, ended, bytes, attempt FROM run WHERE ended > 0 AND ended <= ?"
-                       " AND outbox != 2 ORDER BY ended LIMIT ?",
-    [JOB_ST_RUN_OLD_GOOD] = "SELECT id, ended, bytes, attempt FROM run WHERE ended > 0"
-                            " AND ended > ? AND ended <= ?"
-                            " AND state NOT IN ('failed','timed_out','lost') AND outbox != 2"
-                            " ORDER BY ended LIMIT ?",
+    [JOB_ST_RUN_OLD_GOOD] = "SELECT r.id, attempt" FROM_RUNS " WHERE ended > ?"
+                            " AND ended > 0 AND ended <= ?"
+                            " AND r.state NOT IN ('failed','timed_out','lost') AND outbox != 2"
+                            " AND NOT " IS_SPARED " ORDER BY ended LIMIT ?",
     [JOB_ST_ATTEMPT_PUT] = "INSERT OR REPLACE INTO run_attempt(id, attempt, record) VALUES(?,?,?)",
     [JOB_ST_ATTEMPTS] = "SELECT record FROM run_attempt WHERE id = ? ORDER BY attempt LIMIT ?",
     [JOB_ST_ATTEMPTS_DELETE] = "DELETE FROM run_attempt WHERE id = ?",
@@ -182,13 +188,12 @@ static const char *const statements[JOB_ST_COUNT_] = {
                            " WHERE id = ?",
     [JOB_ST_REPLICA_GET] = "SELECT record, spec FROM copy WHERE id = ?",
     [JOB_ST_REPLICA_DELETE] = "DELETE FROM copy WHERE id = ?",
-    [JOB_ST_REPLICA_OLD] = "SELECT id, ended, bytes FROM copy WHERE ended > 0 AND outbox != 2"
-                           " ORDER BY ended LIMIT ?",
-    [JOB_ST_RUN_ENDED] = "SELECT id, ended, bytes, attempt, job, outbox != 2 FROM run"
-                         " WHERE ended > 0 AND ended > ? ORDER BY ended",
-    [JOB_ST_REPLICA_ENDED] = "SELECT c.id, c.ended, c.bytes, 0, k.job, c.outbox != 2 FROM copy c"
-                             " LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
-                             " WHERE c.ended > 0 AND c.ended > ? ORDER BY c.ended",
+    [JOB_ST_RUN_ENDED] =
+        "SELECT r.id, ended, bytes, attempt, r.job, outbox != 2," IS_SPARED FROM_RUNS
+        " WHERE ended > ? AND ended > 0 ORDER BY ended",
+    [JOB_ST_REPLICA_ENDED] = "SELECT c.id, c.ended, c.bytes, 0, k.job, c.outbox != 2," IS_SPARED
+                             " FROM copy c LEFT JOIN card k ON k.owner = c.owner AND k.id = c.id"
+                             " WHERE c.ended > ? AND c.ended > 0 ORDER BY c.ended",
     [JOB_ST_REPLICAS] =
         "SELECT record FROM copy WHERE ended = 0 AND owner = ? AND id > ? ORDER BY id LIMIT ?",
     [JOB_ST_REPLICAS_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"

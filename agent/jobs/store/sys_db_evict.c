@@ -1,7 +1,10 @@
 /*
- * Chooses the ended runs to delete when they exceed store.retention_bytes on a node with tenants:
- * the oldest runs of the prefix that holds the most bytes. All jobs without a tenant count as one
- * prefix.
+ * Chooses the ended runs to delete: the oldest. When they exceed store.retention_bytes on a node
+ * with tenants, these are the oldest runs of the prefix that holds the most bytes. All jobs without
+ * a tenant count as one prefix.
+ *
+ * The runs of a live batch are spared, but count as deleted. Otherwise a large batch would have all
+ * other runs deleted as soon as they end.
  *
  * The bytes of each prefix are counted when they are first needed or the tenants have changed, and
  * are then updated with each write. Own runs and replicas are two separate pools.
@@ -15,6 +18,7 @@
 struct share {
     struct str prefix;
     int64_t bytes;
+    int64_t spared_bytes; /* of the runs of live batches up to passed_us */
     int64_t passed_us; /* the prefix's runs that ended up to this time are deleted, or must stay */
     bool is_stuck;     /* this job_db_evict() call found no run of the prefix that it may delete */
 };
@@ -62,13 +66,15 @@ void job_db_shares_forget(struct job_db *db, enum job_db_total_name pool)
 void job_db_shares_rewind(struct job_db *db)
 {
     for (size_t pool = 0; pool < JOB_DB_TOTALS; pool++) {
+        db->spared[pool] = (struct job_db_spared){ 0, 0 };
         for (size_t i = 0; db->shares[pool] != NULL && i < db->shares[pool]->len; i++) {
             db->shares[pool]->v[i].passed_us = 0;
+            db->shares[pool]->v[i].spared_bytes = 0;
         }
     }
 }
 
-enum { ID, ENDED, BYTES, ATTEMPTS, JOB, MAY_GO };
+enum { ID, ENDED, BYTES, ATTEMPTS, JOB, MAY_GO, IS_SPARED };
 
 static struct sys_sqlite_use ended_after(struct job_db *db, enum job_db_total_name pool, int64_t us)
 {
@@ -77,6 +83,38 @@ static struct sys_sqlite_use ended_after(struct job_db *db, enum job_db_total_na
 
     sys_sqlite_bind_i64(&u, us);
     return u;
+}
+
+int job_db_find_oldest(struct job_db *db, enum job_db_total_name pool, int64_t until_us,
+                       int64_t over, struct job_store_gone *gone, size_t limit, size_t *ret_n)
+{
+    enum { RESCAN_MAX = 256 }; /* more spared runs than this are not read again at each call */
+    struct job_db_spared spared = db->spared[pool];
+    struct sys_sqlite_use u = ended_after(db, pool, spared.until_us);
+    size_t spared_len = 0;
+    size_t n = 0;
+
+    while (n < limit && sys_sqlite_row(&u) &&
+           (over > spared.bytes || sqlite3_column_int64(u.st, ENDED) <= until_us)) {
+        const struct str id = sys_sqlite_column(&u, ID);
+        if (id.n != sizeof gone->id.b || sqlite3_column_int64(u.st, MAY_GO) == 0) {
+            continue;
+        }
+        if (sqlite3_column_int64(u.st, IS_SPARED) != 0) {
+            spared.until_us = sqlite3_column_int64(u.st, ENDED);
+            spared.bytes += sqlite3_column_int64(u.st, BYTES);
+            spared_len++;
+        } else {
+            memcpy(gone[n].id.b, id.p, id.n);
+            gone[n++].attempts = (uint32_t)sqlite3_column_int64(u.st, ATTEMPTS);
+            over -= sqlite3_column_int64(u.st, BYTES);
+        }
+    }
+    if (spared_len > RESCAN_MAX) {
+        db->spared[pool] = spared;
+    }
+    *ret_n = n;
+    return sys_sqlite_end(&u);
 }
 
 static int count(struct job_db *db, enum job_db_total_name pool, struct str tenants, int64_t total)
@@ -118,7 +156,7 @@ struct choice {
 };
 
 /* Adds the oldest runs of the tenant `of` to c, until they add up to `bytes`. Returns the bytes of
- * the chosen runs. */
+ * the chosen and the spared runs. */
 static int64_t choose(struct sys_sqlite_use *u, struct job_db_shares *s, struct share *of,
                       int64_t bytes, struct choice *c)
 {
@@ -129,8 +167,12 @@ static int64_t choose(struct sys_sqlite_use *u, struct job_db_shares *s, struct 
         of->passed_us = sqlite3_column_int64(u->st, ENDED);
         if (id.n == sizeof c->gone->id.b && sqlite3_column_int64(u->st, MAY_GO) != 0 &&
             share_of(s, sys_sqlite_column(u, JOB)) == of) {
-            memcpy(c->gone[c->len].id.b, id.p, id.n);
-            c->gone[c->len++].attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS);
+            if (sqlite3_column_int64(u->st, IS_SPARED) != 0) {
+                of->spared_bytes += sqlite3_column_int64(u->st, BYTES);
+            } else {
+                memcpy(c->gone[c->len].id.b, id.p, id.n);
+                c->gone[c->len++].attempts = (uint32_t)sqlite3_column_int64(u->st, ATTEMPTS);
+            }
             given += sqlite3_column_int64(u->st, BYTES);
         }
     }
@@ -178,6 +220,10 @@ int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tena
     if (before == NULL) {
         return -ENOMEM;
     }
+    for (size_t i = 0; i < s->len; i++) {
+        s->v[i].bytes -= s->v[i].spared_bytes;
+        c.over -= s->v[i].spared_bytes;
+    }
     for (struct share *of;
          r == 0 && c.over > 0 && c.len < limit && (of = largest(s, &lead)) != NULL;) {
         const size_t len = c.len;
@@ -186,7 +232,7 @@ int job_db_evict(struct job_db *db, enum job_db_total_name pool, struct str tena
         r = sys_sqlite_end(&u);
         /* If no run of this tenant could be chosen, its runs have pending call-backs and must stay.
          * The other tenants do not have to make up for those bytes. */
-        of->is_stuck = c.len == len;
+        of->is_stuck = c.len == len && given == 0;
         c.over -= of->is_stuck ? of->bytes : given;
         of->bytes -= given;
     }

@@ -7,7 +7,7 @@
  *   sys_db_run.c            runs and idempotency keys
  *   sys_db_body.c           small payloads, outputs and samples
  *   sys_db_job.c            job documents, statistics, retention
- *   sys_db_evict.c          which runs retention deletes first on a node with tenants
+ *   sys_db_evict.c          which runs retention deletes first
  *   sys_db_replica.c        replicas of other nodes' runs, claims of keys
  *   sys_db_outbox.c         the outboxes of runs
  *   sys_db_outbox_import.c  imports the pending work of release 0.3.0 into outboxes
@@ -54,7 +54,6 @@ enum job_db_statement {
     JOB_ST_INDEX_ROW_IS_BATCH,
     JOB_ST_INDEX_ROW_OWNER,
     JOB_ST_RUN_DELETE,
-    JOB_ST_RUN_OLD,
     JOB_ST_RUN_OLD_GOOD,
     JOB_ST_ATTEMPT_PUT,
     JOB_ST_ATTEMPTS,
@@ -83,7 +82,6 @@ enum job_db_statement {
     JOB_ST_REPLICA_PUT,
     JOB_ST_REPLICA_GET,
     JOB_ST_REPLICA_DELETE,
-    JOB_ST_REPLICA_OLD,
     JOB_ST_RUN_ENDED,
     JOB_ST_REPLICA_ENDED,
     JOB_ST_REPLICAS,
@@ -160,8 +158,12 @@ struct job_db {
     uint64_t counted; /* number of counter changes since opening, for job_db_changes() */
     /* State of retention (sys_db_job.c). */
     int64_t rest_us;   /* when old revisions, deleted jobs and empty counters were last purged */
-    int64_t passed_us; /* all remaining runs that ended before this time are failed runs */
+    int64_t passed_us; /* all remaining runs that ended before this time failed or are spared */
     bool has_shrunk;   /* pages were freed, so the next checkpoint shortens the file */
+    /* Runs of live batches that job_db_find_oldest() skips until job_db_shares_rewind(). */
+    struct job_db_spared {
+        int64_t until_us, bytes;
+    } spared[JOB_DB_TOTALS];
     /* Bytes for each tenant (sys_db_evict.c); NULL: not counted yet. */
     struct job_db_shares *shares[JOB_DB_TOTALS];
 };
@@ -194,6 +196,10 @@ static inline void job_db_bind_id(struct sys_sqlite_use *u, const struct ulid *i
  * job's tenant in it. */
 void job_db_add_bytes(struct job_db *db, enum job_db_total_name pool, const char *job,
                       int64_t bytes);
+/* Lists in `gone` the runs that ended by until_us, and later ones until they add up to `over`
+ * bytes. For replicas, gone[].attempts is not filled in. */
+int job_db_find_oldest(struct job_db *db, enum job_db_total_name pool, int64_t until_us,
+                       int64_t over, struct job_store_gone *gone, size_t limit, size_t *ret_n);
 /* Chooses ended runs whose deletion shrinks the own runs or the replicas (`pool`) from `total`
  * bytes to `most`, and lists them in `gone`. tenants: as for job_store_retain(). For replicas,
  * gone[].attempts is not filled in. */

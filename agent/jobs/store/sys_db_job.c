@@ -229,22 +229,19 @@ struct old {
     int64_t failed; /* the cutoff for failed runs; never later than `cutoff` */
 };
 
-/* Collects runs to delete into `gone`, from rows of (id, ended, bytes, attempts). Takes those that
- * ended by until_us, and later ones until they add up to `over` bytes. */
-static int take_old(struct sys_sqlite_use *u, int64_t until_us, int64_t over,
-                    struct job_store_gone *gone, size_t limit, size_t *ret_n)
+/* Collects runs to delete into `gone`, from rows of (id, attempts). */
+static int take_old(struct sys_sqlite_use *u, struct job_store_gone *gone, size_t limit,
+                    size_t *ret_n)
 {
     size_t n = 0;
 
     while (n < limit && sys_sqlite_row(u)) {
         struct str id = sys_sqlite_column(u, 0);
-        if (id.n != sizeof gone[n].id.b ||
-            (over <= 0 && sqlite3_column_int64(u->st, 1) > until_us)) {
+        if (id.n != sizeof gone[n].id.b) {
             break;
         }
         memcpy(gone[n].id.b, id.p, id.n);
-        gone[n].attempts = (uint32_t)sqlite3_column_int64(u->st, 3);
-        over -= sqlite3_column_int64(u->st, 2);
+        gone[n].attempts = (uint32_t)sqlite3_column_int64(u->st, 1);
         n++;
     }
     *ret_n = n;
@@ -258,19 +255,16 @@ static int find_old(struct job_db *db, const struct old *o, struct job_store_gon
 {
     int64_t from = o->failed > db->passed_us ? o->failed : db->passed_us;
 
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_RUN_OLD);
-    sys_sqlite_bind_i64(&u, o->over > 0 ? INT64_MAX : o->failed);
-    sys_sqlite_bind_i64(&u, (int64_t)limit);
-    int r = take_old(&u, o->failed, o->over, gone, limit, ret_n);
+    int r = job_db_find_oldest(db, JOB_DB_KEPT, o->failed, o->over, gone, limit, ret_n);
     *ret_more = *ret_n != 0;
     if (r != 0 || *ret_n != 0 || from >= o->cutoff) {
         return r;
     }
-    u = sys_sqlite_use(&db->sql, JOB_ST_RUN_OLD_GOOD);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_RUN_OLD_GOOD);
     sys_sqlite_bind_i64(&u, from);
     sys_sqlite_bind_i64(&u, o->cutoff);
     sys_sqlite_bind_i64(&u, (int64_t)limit);
-    r = take_old(&u, o->cutoff, 0, gone, limit, ret_n);
+    r = take_old(&u, gone, limit, ret_n);
     *ret_more = *ret_n == limit;
     if (r == 0 && !*ret_more) {
         db->passed_us = o->cutoff;

@@ -383,27 +383,6 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c)
 
 /* ---- retention ---- */
 
-static int find_old(struct job_db *db, int64_t cutoff_us, int64_t over, struct job_store_gone *gone,
-                    size_t limit, size_t *ret_n)
-{
-    size_t n = 0;
-
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REPLICA_OLD);
-    sys_sqlite_bind_i64(&u, (int64_t)limit);
-    while (n < limit && sys_sqlite_row(&u)) {
-        struct str id = sys_sqlite_column(&u, 0);
-        if (id.n != sizeof gone[n].id.b ||
-            (sqlite3_column_int64(u.st, 1) > cutoff_us && over <= 0)) {
-            break;
-        }
-        memcpy(gone[n].id.b, id.p, id.n);
-        over -= sqlite3_column_int64(u.st, 2);
-        n++;
-    }
-    *ret_n = n;
-    return sys_sqlite_end(&u);
-}
-
 int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
                            struct job_store_gone *gone, size_t limit, size_t *ret_n)
 {
@@ -412,7 +391,9 @@ int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
     int r = job_db_total(db, JOB_DB_REPLICAS, &kept);
     int64_t over = bytes != 0 && kept > 0 && bytes < (uint64_t)kept ? kept - (int64_t)bytes : 0;
 
-    r = r != 0 ? r : find_old(db, cutoff_us, tenants.n == 0 ? over : 0, gone, limit, &n);
+    r = r != 0 ? r
+               : job_db_find_oldest(db, JOB_DB_REPLICAS, cutoff_us, tenants.n == 0 ? over : 0, gone,
+                                    limit, &n);
     if (r == 0 && n == 0 && over > 0 && tenants.n != 0) {
         r = job_db_evict(db, JOB_DB_REPLICAS, tenants, kept, (int64_t)bytes, gone, limit, &n);
     }
