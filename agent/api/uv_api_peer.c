@@ -6,6 +6,7 @@
  *   POST /v1/peer/started|end                  executor to owner
  *   GET  /v1/peer/payload/{run}                executor fetches a run's payload
  *   PUT  /v1/peer/output/{run}?attempt=&file=  executor uploads a file, before it reports the end
+ *   GET  /v1/peer/stdout|files/{run}?attempt=&bytes=   a successor fetches an `after` job's input
  *   POST /v1/peer/job-lock                     writer to coordinator (agent/node/README.md)
  *   POST /v1/peer/replicate                    owner to replica nodes: records, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to replica nodes: a file, before its record
@@ -23,6 +24,7 @@
 #include <string.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/base/uv_bodies.h"
 #include "agent/cluster/peer_msg.h"
 #include "common/loop/http_client.h"
 
@@ -145,6 +147,34 @@ static void payload_send(struct api_call *c, struct str from)
 
 /* ---- outputs ---- */
 
+/* Sends an attempt's stdout or the tar file of its results, whichever node owns the run now. */
+static void result_send(struct api_call *c, bool files)
+{
+    struct ulid id;
+    uint64_t attempt = 0;
+    uint64_t bytes = 0;
+    if (!api_param_run(c, &id)) {
+        return;
+    }
+    if (api_query_u64(c->head->query, "attempt", 1, RUN_ATTEMPT_MAX, 0, &attempt, NULL) != 0 ||
+        api_query_u64(c->head->query, "bytes", 1, INT64_MAX, 0, &bytes, NULL) != 0 ||
+        attempt == 0 || bytes == 0) {
+        api_fail(c, 400, "bad_request", "attempt and bytes are needed");
+        return;
+    }
+    const int fd = (files ? runs_results_open : bodies_open_stdout)(&c->api->node->dirs, id,
+                                                                    (uint32_t)attempt, bytes);
+    if (fd == -ENOENT) {
+        api_fail(c, 404, "not_found", "this node does not have the whole file");
+    } else if (fd < 0) {
+        api_fail(c, 500, "internal", "the file cannot be opened: %s", err_name(fd));
+    } else {
+        c->on_stop = NULL;
+        api_headers(c);
+        http_res_send_file(c->req, 200, "application/octet-stream", fd, 0, bytes);
+    }
+}
+
 struct put {
     struct ulid id;
     uint32_t attempt;
@@ -247,6 +277,10 @@ void api_peer(struct api_call *c)
         http_req_read_all(c->req, PEER_BODY_MAX, question_came, c);
     } else if (str_eqs(c->head->method, "GET") && rest_is(c, "payload")) {
         payload_send(c, from);
+    } else if (str_eqs(c->head->method, "GET") && rest_is(c, "stdout")) {
+        result_send(c, false);
+    } else if (str_eqs(c->head->method, "GET") && rest_is(c, "files")) {
+        result_send(c, true);
     } else if (str_eqs(c->head->method, "PUT") && rest_is(c, "output")) {
         file_take(c, from, false);
     } else if (str_eqs(c->head->method, "PUT") && rest_is(c, "copy")) {

@@ -46,6 +46,20 @@ int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t at
     return rc == -ENOENT ? open_row(from, key, true, ret, e) : rc;
 }
 
+int bodies_open_stdout(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                       uint64_t bytes)
+{
+    struct sandbox_output *o = NULL;
+    int rc = bodies_open_output(from, id, attempt, &o, NULL);
+
+    if (rc == 0) {
+        const struct body *out = sandbox_output_part(o, SANDBOX_PART_STDOUT);
+        rc = body_size(out) < bytes ? -ENOENT : body_open(out);
+    }
+    sandbox_output_free(o);
+    return rc;
+}
+
 int bodies_peek_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret)
 {

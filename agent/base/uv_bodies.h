@@ -17,6 +17,10 @@ int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct bod
  * Returns -ENOENT otherwise. */
 int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret, struct err *e);
+/* Opens an attempt's stdout, which according to its record has `bytes` bytes, more than 0. Returns
+ * the descriptor, -ENOENT if the output is not here or is shorter, or another -Exxx. */
+int bodies_open_stdout(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                       uint64_t bytes);
 /* Like bodies_open_output(), but never blocks, so the event loop may call it. Returns -ENOENT
  * unless the store has the output in memory, as it does from the attempt's end until some time
  * after writing it to the database. */

@@ -261,6 +261,7 @@ static void fetch_done(void *arg, struct http_call *call, int rc, int status, co
     if (rc != 0 || status != 200 || f->left != 0) {
         (void)snprintf(text, sizeof(text), "%s (status %d)", why != NULL ? why : "not whole",
                        status);
+        rc = status == 404 ? -ENOENT : rc;
         fetch_over(f, rc != 0 ? rc : -EPROTO, text);
     } else if (f->job != NULL) {
         fetch_flush(f);

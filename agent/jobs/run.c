@@ -92,6 +92,16 @@ uint64_t *run_batch_count(struct run *r, enum run_state s)
     return &r->usage.counts[s];
 }
 
+uint64_t run_batch_sum(const struct run *r, uint32_t states)
+{
+    uint64_t sum = 0;
+
+    for (unsigned s = 0; s < RUN_STATE_COUNT; s++) {
+        sum += (states & BIT(s)) != 0 ? r->usage.counts[s] : 0;
+    }
+    return sum;
+}
+
 uint32_t run_owner(const struct run *r)
 {
     return r->owner != 0 ? r->owner : ulid_node(r->id);

@@ -470,7 +470,8 @@ struct run_cause {
     struct ulid run;
     struct str job;
     const struct run *end;
-    struct str token; /* the name of the caller's token */
+    struct str token;       /* the name of the caller's token */
+    struct str input_error; /* why the run's payload could not be made; `payload` is then empty */
     struct run_trace trace;
     struct run_payload payload;
 };
@@ -478,6 +479,8 @@ struct run_cause {
  * the text is too long, first the tracestate and then the topic is left out; the other members
  * always fit. */
 void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP]);
+/* Does the run's cause have an input_error? Such a run never starts; `why` gets its detail. */
+bool run_lacks_input(const struct run *r, char why[RUN_DETAIL_CAP]);
 
 /* Initialises a queued run with attempt 1, epoch 1 and exit_code -1, created and queued at now_us.
  * All other members are zero. */
@@ -530,6 +533,8 @@ struct ulid run_batch(const struct run *r);
 /* Returns the batch's counter of runs in state s. A batch keeps these counters in usage.counts,
  * which it does not need otherwise. */
 uint64_t *run_batch_count(struct run *r, enum run_state s);
+/* Returns the sum of those counters for a set of BIT(state). */
+uint64_t run_batch_sum(const struct run *r, uint32_t states);
 
 /* Is any entry of the run's outbox still waiting? */
 bool run_has_open_outbox(const struct run *r);

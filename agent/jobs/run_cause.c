@@ -1,5 +1,10 @@
 /* Writes what triggered a run, as the JSON object `cause` of its record. */
+#include <stdio.h>
+#include <string.h>
+
 #include "agent/jobs/run.h"
+
+enum { INPUT_ERROR_MAX = 160 };
 
 static void w_text(struct json_w *w, const char *key, struct str text)
 {
@@ -28,6 +33,7 @@ static void w_cause(struct buf *out, const struct run_cause *c, enum without wit
         }
     }
     w_text(&w, "token", c->token);
+    w_text(&w, "input_error", str_slice(c->input_error, 0, INPUT_ERROR_MAX));
     w_text(&w, "content_type", str_of(c->payload.content_type));
     w_text(&w, "file_name", str_of(c->payload.file_name));
     w_text(&w, "traceparent", str_of(c->trace.parent));
@@ -56,4 +62,17 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
     }
     const bool none = buf_error(&text) != 0 || buf_str(&text).n <= 2;
     (void)str_copy(dst, RUN_CAUSE_CAP, none ? STR("") : buf_str(&text));
+}
+
+bool run_lacks_input(const struct run *r, char why[RUN_DETAIL_CAP])
+{
+    AUTO_JSON struct json_doc *cause = NULL;
+
+    if (r->trigger != RUN_TRIGGER_AFTER || strstr(r->cause, "\"input_error\":") == NULL) {
+        return false;
+    }
+    const int rc = json_parse(r->cause, strlen(r->cause), NULL, &cause, NULL);
+    (void)snprintf(why, RUN_DETAIL_CAP, "no input: %.180s; submit the preceding job again",
+                   rc == 0 ? json_text(json_root(cause), "input_error") : err_name(rc));
+    return true;
 }

@@ -180,7 +180,9 @@ struct job_store_batched {
     uint32_t index; /* from 0 */
     uint32_t attempt;
     enum run_state state;
+    uint32_t owner; /* of a replica; 0: this node */
     int64_t ended_us;
+    uint64_t output_bytes;
 };
 typedef void job_store_batched_fn(void *arg, int status, const struct job_store_batched *v,
                                   size_t n);

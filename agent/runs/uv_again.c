@@ -155,6 +155,8 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         refuse(x, ANSWER_CONFLICT, "the job's document is not in the store any more");
     } else if (run->debug != RUN_DEBUG_NONE) {
         refuse(x, ANSWER_CONFLICT, "this is a debug run: name the run that it was made from");
+    } else if (run_lacks_input(run, x->error.detail)) {
+        x->error.code = ANSWER_CONFLICT;
     } else if (x->current) {
         const struct runs_revise_args args = { &x->caller, run, spec, 0 };
         runs_revise(n, scope_of(x), &args, on_revised, x);

@@ -170,6 +170,8 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
                      "the job's document is not in the store any more");
     } else if (run->debug != RUN_DEBUG_NONE) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "a debug run cannot be retried");
+    } else if (run_lacks_input(run, refusal.detail)) {
+        request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", refusal.detail);
     } else if (wants_other_document(r, run)) {
         revise(r, run, spec);
     } else if (!runs_may_repeat(r->node, &r->caller, run->job, spec, &refusal)) {

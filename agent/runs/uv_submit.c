@@ -446,6 +446,15 @@ static void as_batch(struct run *run, const struct runs_submit_args *s)
     run->limits.timeout_ms = 0;
 }
 
+/* Accepts a run that lacks its input, which placement fails. The run gets no retries, and a digest
+ * that no image has, so that a successor of release 0.4.0 cannot start it either. */
+static void accept_without_input(struct request *r)
+{
+    r->run.policy.retries_max = r->run.policy.retries_asked_max = 0;
+    r->run.image_digest = (struct digest){ .algo = DIGEST_SHA256 };
+    claim(r);
+}
+
 /* Builds the run's record from its final document, then resolves its image. */
 static void with_document(struct request *r, const struct runs_submit_args *s)
 {
@@ -492,7 +501,10 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     }
     r->run.debug = (uint8_t)s->debug;
     r->run.image_digest = s->image;
-    if (digest_eq(&s->image, &(const struct digest){ 0 })) {
+    char why[RUN_DETAIL_CAP];
+    if (run_lacks_input(&r->run, why)) {
+        accept_without_input(r);
+    } else if (digest_eq(&s->image, &(const struct digest){ 0 })) {
         request_find_image(r);
     } else {
         image_found(r);

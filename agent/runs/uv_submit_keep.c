@@ -19,11 +19,20 @@ struct runs_submit_args *runs_submit_keep(struct scope *scope,
                                           const struct runs_submit_args *submit)
 {
     struct runs_submit_args *s = base_alloc(scope, sizeof *s, NULL);
-    struct str *const texts[] = {
-        &s->job,          &s->document,        &s->spool_name, &s->payload,   &s->idempotency_key,
-        &s->callback_url, &s->callback_secret, &s->delivery,   &s->then_only, &s->cause.trigger,
-        &s->cause.topic,  &s->cause.job,       &s->cause.token
-    };
+    struct str *const texts[] = { &s->job,
+                                  &s->document,
+                                  &s->spool_name,
+                                  &s->payload,
+                                  &s->idempotency_key,
+                                  &s->callback_url,
+                                  &s->callback_secret,
+                                  &s->delivery,
+                                  &s->then_only,
+                                  &s->cause.trigger,
+                                  &s->cause.topic,
+                                  &s->cause.job,
+                                  &s->cause.token,
+                                  &s->cause.input_error };
     size_t bytes = 0;
 
     *s = *submit;

@@ -201,8 +201,8 @@ def test_a_job_after_it_gets_them(node):
     faults.trigger(node, "makes")
     assert node.cli("payload", followed(node, "takes", 2)["id"]).stdout == bytes(1024)
     node.cli("submit", "makes", "--count", "2")
-    wait_until("the log says why", lambda: "a batch has no files to hand on" in node.log())
-    assert len(runs_of(node, "takes")) == 2
+    run = followed(node, "takes", 3)
+    assert run["state"] == "failed" and "a batch has no files to hand on" in run["detail"]
 
 
 def test_what_cannot_be_handed_on(node):

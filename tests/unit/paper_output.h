@@ -33,6 +33,12 @@ int bodies_open_payload(const struct node_dirs *from, struct ulid id, struct bod
     return -ENOENT;
 }
 
+int bodies_open_stdout(const struct node_dirs *from, struct ulid id, uint32_t attempt,
+                       uint64_t bytes)
+{
+    return -ENOENT;
+}
+
 int bodies_peek_output(const struct node_dirs *from, struct ulid id, uint32_t attempt,
                        struct sandbox_output **ret)
 {

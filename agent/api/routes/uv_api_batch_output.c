@@ -1,7 +1,8 @@
 /*
  * Streams the results of a batch, in input order or as its runs end: either the raw bytes of one
  * stream, or a line of JSON for each run. With follow it waits for runs that have not ended;
- * otherwise it skips them.
+ * otherwise it skips them. A lost record or output gives a line with "output_gone". In a raw stream
+ * it gives 410, or breaks off a response that has begun.
  *
  *   the batch ─> its next run ─┬─ has ended ─> read a chunk, or its line (pool) ─> write ─> …
  *        ^                     └─ has not: wait for its end, or the batch's
@@ -20,7 +21,7 @@ enum {
     TICK_MS = 1000,
 };
 
-enum mark { MARK_ASK, MARK_WAITS, MARK_DONE };
+enum mark { MARK_ASK, MARK_WAITS, MARK_DONE, MARK_UNKNOWN /* done, without a record */ };
 
 struct wish {
     enum sandbox_stream stream;
@@ -50,6 +51,10 @@ struct outputs {
     struct wish wish;
     uint8_t *marks; /* an enum mark for each run of the batch */
     uint32_t len, done;
+    /* Runs that were not cancelled: how many the batch has counted as ended, and how many have a
+     * record. A batch counts the runs that it never created as cancelled. */
+    uint32_t expected, found;
+    bool only_succeeded;
     uint32_t from; /* no run before this index needs to be fetched */
     bool over;     /* the batch has ended */
     bool idle;     /* waiting for a run to end */
@@ -79,6 +84,10 @@ static bool read_up_to(struct reading *o, enum sandbox_stream s, size_t max, str
 
     if (o->rc == 0 && n != 0 && o->out == NULL) {
         o->rc = bodies_open_output(&o->dirs, o->run.id, o->run.attempt, &o->out, NULL);
+        if (o->rc == 0 && s == SANDBOX_STDOUT &&
+            body_size(sandbox_output_part(o->out, SANDBOX_PART_STDOUT)) < o->run.output_bytes) {
+            o->rc = -ENOENT;
+        }
     }
     while (o->rc == 0 && n != 0 && to->len <= max) {
         void *room = buf_reserve(to, CHUNK);
@@ -163,19 +172,80 @@ static void work_read(void *job)
 
 static void next(struct outputs *o);
 static void ask_batch(struct api_call *c);
+static void outputs_drained(void *arg, struct http_req *req);
+
+static void begin_response(struct outputs *o)
+{
+    struct api_call *c = o->call;
+
+    if (!http_res_started(c->req)) {
+        api_headers(c);
+        http_res_header(c->req, "X-Accel-Buffering", "no");
+        http_res_begin(c->req, 200,
+                       o->job->lines ? "application/x-ndjson" : "application/octet-stream",
+                       outputs_drained, o);
+    }
+}
+
+static void fail_response(struct outputs *o, int rc)
+{
+    if (rc == -ENOENT && !http_res_started(o->call->req)) {
+        api_fail(
+            o->call, 410, "gone",
+            "a part of the batch's output is gone: retention has deleted it, or it was on a node that is gone");
+    } else {
+        http_res_abort(o->call->req);
+    }
+}
 
 static void was_read(void *arg)
 {
     struct outputs *o = arg;
 
     if (o->job->rc != 0 || buf_error(&o->job->text) != 0) {
-        http_res_abort(o->call->req);
-    } else if (o->job->text.len == 0 ||
-               http_res_write(o->call->req, o->job->text.data, o->job->text.len)) {
+        fail_response(o, o->job->rc);
+        return;
+    }
+    begin_response(o);
+    if (o->job->text.len == 0 ||
+        http_res_write(o->call->req, o->job->text.data, o->job->text.len)) {
         next(o);
     } else {
         o->blocked = true;
     }
+}
+
+/* Writes a line for each record that is gone, and then ends the response. Runs are created in
+ * order, so those are the first runs without a record. */
+static void end_response(struct outputs *o)
+{
+    struct buf *line = &o->job->text;
+    struct json_w w;
+
+    begin_response(o);
+    for (uint32_t i = 0; i < o->len && o->found < o->expected; i++) {
+        if (o->marks[i] != MARK_UNKNOWN) {
+            continue;
+        }
+        o->marks[i] = MARK_DONE;
+        o->found++;
+        buf_reset(line);
+        json_w_begin(&w, line);
+        json_kv_u64(&w, "index", i);
+        json_kv_ulid(&w, "run", ulid_plus(o->batch, (int64_t)i + 1));
+        json_kv_bool(&w, "output_gone", true);
+        json_w_end(&w);
+        if (buf_addc(line, '\n') != 0) {
+            fail_response(o, -ENOMEM);
+            return;
+        }
+        if (!http_res_write(o->call->req, line->data, line->len)) {
+            o->blocked = true;
+            return;
+        }
+    }
+    o->call->on_stop = NULL;
+    http_res_end(o->call->req);
 }
 
 static void read_more(struct outputs *o)
@@ -205,10 +275,12 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         return;
     }
     if (ended || o->over || !o->wish.follow) {
-        o->marks[o->job->index] = MARK_DONE;
+        o->marks[o->job->index] = error == NULL ? MARK_DONE : MARK_UNKNOWN;
         o->done++;
+        o->found +=
+            error == NULL && (run->state != RUN_CANCELLED || run->user_retries != 0) ? 1 : 0;
     }
-    if (ended) {
+    if (ended && (run->state == RUN_SUCCEEDED || !o->only_succeeded)) {
         o->job->run = *run;
         read_more(o);
     } else {
@@ -220,20 +292,22 @@ static void next(struct outputs *o)
 {
     struct api_call *c = o->call;
 
-    while (o->from < o->len && (o->marks[o->from] == MARK_DONE ||
+    while (o->from < o->len && (o->marks[o->from] >= MARK_DONE ||
                                 (o->marks[o->from] == MARK_WAITS && o->wish.as_ended))) {
         o->from++;
     }
     if (o->job->more) {
         read_more(o);
+    } else if (!o->job->lines && o->found + (o->len - o->done) < o->expected) {
+        fail_response(o, -ENOENT);
     } else if (o->done == o->len) {
-        c->on_stop = NULL;
-        http_res_end(c->req);
+        end_response(o);
     } else if (o->from < o->len && o->marks[o->from] == MARK_ASK) {
         o->job->index = o->from;
         o->marks[o->job->index] = MARK_WAITS;
         runs_get(c->api->node, ulid_plus(o->batch, (int64_t)o->job->index + 1), run_came, c);
     } else {
+        begin_response(o);
         o->idle = true;
         api_due_set(c, TICK_MS, ask_batch);
     }
@@ -267,7 +341,7 @@ static void on_changed(void *arg, const struct run *run)
     }
 }
 
-/* Begins the response. Returns false after sending an error response instead. */
+/* Prepares the response. Returns false after sending an error response instead. */
 static bool begin(struct outputs *o, const struct answer_error *error, const struct run *batch)
 {
     struct api_call *c = o->call;
@@ -288,10 +362,8 @@ static bool begin(struct outputs *o, const struct answer_error *error, const str
     o->len = batch->batch_len;
     c->watch = o->wish.follow ? watch_run(c->api->node, NULL, on_changed, c) : NULL;
     c->on_stop = api_abort;
-    api_headers(c);
-    http_res_header(c->req, "X-Accel-Buffering", "no");
-    http_res_begin(c->req, 200, o->job->lines ? "application/x-ndjson" : "application/octet-stream",
-                   outputs_drained, o);
+    o->only_succeeded =
+        batch->state == RUN_SUCCEEDED && !o->job->lines && o->wish.stream == SANDBOX_STDOUT;
     return true;
 }
 
@@ -307,6 +379,9 @@ static void batch_came(void *arg, const struct answer_error *error, const struct
     /* Look at the awaited runs again at each poll of the batch, because the watch misses runs that
      * another node ended or that were never created. */
     o->over = error == NULL && run_is_ended(run);
+    if (error == NULL) {
+        o->expected = (uint32_t)run_batch_sum(run, BIT(RUN_SUCCEEDED) | RUN_STATES_FAILED);
+    }
     ask_again(o, o->from);
     for (uint32_t i = 0; o->over && i < o->len; i++) {
         ask_again(o, i);

@@ -124,7 +124,10 @@ static int show_run(struct batch *b, struct err *e)
     s.fd = STDERR_FILENO;
     rc = rc == 0 ? show_stream(s, run, "log", e) : rc;
     /* Report failures that the run's own log cannot show. */
-    if (!str_among(cli_json_str(run, "state"), "succeeded cancelled")) {
+    if (cli_json_null(run, "state")) {
+        (void)buf_adds(&why, "its record and its output are gone (store.retention)");
+        b->gone++;
+    } else if (!str_among(cli_json_str(run, "state"), "succeeded cancelled")) {
         cli_text_safe(&why, cli_json_str(run, "detail"));
     } else if (!cli_json_null(run, "output_gone")) {
         (void)buf_adds(&why, "its output was lost with its node (store.replicate_output_bytes)");

@@ -35,7 +35,8 @@ static int own(struct job_db *db, const struct ulid *batch, const struct ulid *l
         struct job_store_batched *x = &v[*n];
         *x = (struct job_store_batched){ .index = index_of(batch, sys_sqlite_column(&u, 0)),
                                          .attempt = (uint32_t)sqlite3_column_int64(u.st, 1),
-                                         .ended_us = sqlite3_column_int64(u.st, 3) };
+                                         .ended_us = sqlite3_column_int64(u.st, 3),
+                                         .output_bytes = (uint64_t)sqlite3_column_int64(u.st, 4) };
         r = x->index >= len || run_state_parse(sys_sqlite_column(&u, 2), &x->state) != 0
                 ? err_say(&db->sql.error, -EBADMSG, "store: a run's row")
                 : 0;
@@ -60,7 +61,9 @@ static int copies(struct job_db *db, const struct ulid *batch, const struct ulid
             v[(*n)++] = (struct job_store_batched){ .index = run.batch_index - 1,
                                                     .attempt = run.attempt,
                                                     .state = (enum run_state)run.state,
-                                                    .ended_us = run.ended_us };
+                                                    .owner = run_owner(&run),
+                                                    .ended_us = run.ended_us,
+                                                    .output_bytes = run.output_bytes };
         }
     }
     int end = sys_sqlite_end(&u);

@@ -346,6 +346,8 @@ static void place_now(void *arg)
 
     if (p->run.job[0] != '\0' && roster_is_catching_up(n)) {
         await_catch_up(p);
+    } else if (run_lacks_input(&p->run, why)) {
+        give_up(p, JOB_EV_REFUSED, why);
     } else if (runs_quota_exceeded(n, &p->run, why)) {
         give_up_for(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
     } else if (runs_batch_paused(n, &p->run)) {

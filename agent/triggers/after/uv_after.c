@@ -17,7 +17,6 @@
 #include "agent/triggers/after/uv_after_payload.h"
 #include "agent/triggers/uv_outbox.h"
 #include "agent/triggers/uv_triggers_internal.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -27,7 +26,7 @@ enum {
     AGAIN_AT_ONCE = 1000,  /* refused submits that are retried at a time */
     RETURN_MS = 20 * 1000, /* by this time after startup, a node knows which runs were adopted */
     HELD_MS = 250,         /* how often to check whether the shared table has caught up */
-    WAIT_LIMIT = 15,       /* retries while no known node has the image or could run the job */
+    WAIT_LIMIT = 15,       /* retries for lack of the image or a node, or after read errors */
 };
 
 /* The per-node state of `after` triggers. */
@@ -78,7 +77,8 @@ struct following {
     bool fan_in;
     uint64_t rows; /* do not submit before rows_durable reaches this value */
     unsigned tries;
-    unsigned lacks; /* tries that failed for lack of the image or of a suitable node */
+    unsigned lacks;   /* tries that failed for lack of the image, a suitable node or the payload */
+    uint32_t awaited; /* the missing node that may have a part of the payload; 0: none */
     struct triggers_payload *payload; /* for the current try; NULL: the job gets no payload */
 };
 
@@ -325,7 +325,10 @@ static void try_again(struct following *f, const char *why)
     if (f->fan_in) {
         note_completed(f->entry);
     }
-    f->payload = scope_free(f->payload);
+    if (f->payload != NULL) {
+        (void)scope_end(scope_of(f->payload));
+        f->payload = NULL;
+    }
     list_push_back(&a->late, &f->link);
     if (!scope_timer_active(&a->timer)) {
         scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
@@ -368,7 +371,8 @@ static const struct trigger_after *after_of(const struct node *n, const struct t
 static void submit(struct following *f, const struct run *prior)
 {
     const struct trigger_after *a = after_of(f->node, &f->what);
-    struct triggers_payload *job = f->payload;
+    const bool lacks_input = f->payload != NULL && f->payload->error.code != 0;
+    struct triggers_payload *job = lacks_input ? NULL : f->payload;
     struct runs_submit_args s = { .job = str_of(f->what.job),
                                   .trigger = RUN_TRIGGER_AFTER,
                                   .cause = { .trigger =
@@ -385,6 +389,8 @@ static void submit(struct following *f, const struct run *prior)
     }
     if (job != NULL) {
         s.cause.payload = job->said;
+    } else if (lacks_input) {
+        s.cause.input_error = str_of(err_text(&f->payload->error));
     }
     triggers_hash(s.idempotency_key, s.request_hash);
     runs_submit(f->node, &s, on_followed, f);
@@ -417,127 +423,20 @@ static void ask_prior(struct following *f)
     base_asked(job_store_get_record(f->node->store, scope_of(f), f->what.run, on_prior, f));
 }
 
-/* Gives the payload the preceding job's output type, and goes on to submit. The concatenated
- * outputs of a batch do not have that type. */
-static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+/* Submits the run with its payload, or as a run that fails for lack of it, or tries again later. */
+static void on_payload(void *arg)
 {
     struct following *f = arg;
+    const int rc = f->payload->error.code;
 
-    if (status == 0 && spec != NULL && !run_is_batch(run)) {
-        run_payload_read(str_of(spec->output_type), STR(""), &f->payload->said);
-    }
-    ask_prior(f);
-}
-
-static void output_read(void *arg)
-{
-    struct following *f = arg;
-    struct node *n = f->node;
-
-    if (f->payload->rc == 0 && f->payload->files) {
-        f->payload->said = (struct run_payload){ "application/x-tar", "files.tar" };
+    if (rc == 0 || rc == -ENODATA || (rc != -EAGAIN && rc != -ENOSPC && f->lacks++ >= WAIT_LIMIT)) {
         ask_prior(f);
         return;
     }
-    if (f->payload->rc == 0) {
-        base_asked(job_store_get_run(n->store, scope_of(f), f->what.run, on_document, f));
-        return;
-    }
+    f->awaited = f->payload->awaited;
     landed(f);
-    if (f->payload->rc == -ENOENT || f->payload->rc == -EFBIG) {
-        give_up(f, err_text(&f->payload->error));
-    } else {
-        try_again(f, err_text(&f->payload->error)); /* for example, the disk is full */
-    }
-    pump(n);
-}
-
-static void begin_reading(struct following *f)
-{
-    struct triggers_after *a = own(f->node);
-
-    (void)snprintf(f->payload->spool, sizeof f->payload->spool, "after-%llu",
-                   (unsigned long long)++a->files);
-    SCOPE_WORK(&f->payload, triggers_payload_work, output_read, f);
-}
-
-static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t n)
-{
-    struct following *f = arg;
-
-    for (size_t i = 0; status == 0 && i < n; i++) {
-        f->payload->attempts[v[i].index] = v[i].attempt;
-    }
-    begin_reading(f);
-}
-
-/* Starts copying the result files. attempt is the record of the preceding attempt, or NULL if it is
- * gone. */
-static void begin_results(struct following *f, const struct run *attempt)
-{
-    struct node *n = f->node;
-    const char *why = attempt == NULL ? "its record is gone, and its files with it"
-                      : run_is_batch(attempt)
-                          ? "a batch has no files to hand on; \"payload\": \"output\" works for one"
-                      : attempt->files_bytes > n->settings.http.max_body_bytes
-                          ? "its files are more than a payload may be (http.max_body_bytes)"
-                          : NULL;
-
-    if (why != NULL) {
-        landed(f);
-        give_up(f, why);
-        pump(n);
-        return;
-    }
-    f->payload->files_bytes = attempt->files_bytes;
-    begin_reading(f);
-}
-
-static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
-{
-    struct following *f = arg;
-    const struct run *attempt = NULL;
-
-    for (size_t i = 0; status == 0 && i < len; i++) {
-        attempt = runs[i].attempt == f->what.attempt ? &runs[i] : attempt;
-    }
-    begin_results(f, attempt);
-}
-
-static void on_source(void *arg, int status, const struct run *run, const struct job *spec)
-{
-    struct following *f = arg;
-
-    if (status == -ENOENT && f->entry != NULL) {
-        on_prior(f, status, NULL, NULL);
-        return;
-    }
-    if (f->payload->files && status == 0 &&
-        run->attempt != f->what.attempt) { /* a user has retried the run since it ended */
-        base_asked(job_store_attempts(f->node->store, scope_of(f), run->id, on_attempts, f));
-        return;
-    }
-    if (f->payload->files && status != 0 && status != -ENOENT) {
-        landed(f);
-        try_again(f, err_name(status));
-        pump(f->node);
-        return;
-    }
-    if (f->payload->files) {
-        begin_results(f, status == 0 ? run : NULL);
-        return;
-    }
-    if (status != 0 || !run_is_batch(run)) {
-        begin_reading(f);
-        return;
-    }
-    f->payload->attempts = mem_calloc(run->batch_len, sizeof f->payload->attempts[0]);
-    f->payload->attempts_len = run->batch_len;
-    if (f->payload->attempts == NULL) {
-        base_out_of_memory("a run after a batch");
-    }
-    base_asked(
-        job_store_batched(f->node->store, scope_of(f), run->id, run->batch_len, on_batched, f));
+    try_again(f, err_text(&f->payload->error));
+    pump(f->node);
 }
 
 static void fly(struct following *f, bool wants_output, bool files)
@@ -551,16 +450,18 @@ static void fly(struct following *f, bool wants_output, bool files)
         try_again(f, error.detail); /* do not copy the output until the queue admits the run */
         return;
     }
+    if (wants_output && f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
+        roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
+        try_again(f, "a node is missing");
+        return;
+    }
     a->flying_len++;
     if (!wants_output) {
         ask_prior(f);
         return;
     }
-    f->payload = base_alloc(scope_of(f), sizeof *f->payload, triggers_payload_release);
-    *f->payload = (struct triggers_payload){
-        .dirs = n->dirs, .run = f->what.run, .attempt = f->what.attempt, .files = files
-    };
-    base_asked(job_store_get_record(n->store, scope_of(f), f->what.run, on_source, f));
+    const struct triggers_payload_args args = { f->what.run, f->what.attempt, files, ++a->files };
+    f->payload = triggers_payload_make(n, scope_of(f), &args, on_payload, f);
 }
 
 /* Submits the waiting jobs, up to FLYING_MAX at a time. */

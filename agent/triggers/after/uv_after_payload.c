@@ -1,9 +1,19 @@
+/*
+ *   records ─> list of parts ─> copy (pool) ─┬─ all are copied
+ *                                 ^          └─ a part is not here ─┬─ no node has it, or its node
+ *                                 └──────── fetch it from a peer <──┘  is missing
+ */
 #include "agent/triggers/after/uv_after_payload.h"
 
 #include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdio.h>
 
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
+#include "agent/cluster/uv_cluster.h"
+#include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_runs.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -11,102 +21,334 @@
 
 enum {
     OUTPUT_MAX = 64 * 1024 * 1024, /* largest output that can become a payload */
-    OUTPUT_CHUNK = 64 * 1024,
+    CHUNK = 64 * 1024,
 };
 
-void triggers_payload_release(void *p)
-{
-    struct triggers_payload *job = p;
+/* The output or the result files of one attempt. */
+struct part {
+    struct ulid run;
+    uint32_t attempt;
+    uint32_t owner; /* as in the run's record; 0: this node or the entry node */
+    uint64_t bytes;
+};
 
-    if (job->spool[0] != '\0') {
-        files_remove(job->dirs.spool, job->spool);
+/* The pool job that appends parts to the payload, until a part is not here. */
+struct copying {
+    struct node_dirs dirs;
+    char spool[32];
+    char fetched[40]; /* the file in spool/ that has parts[next]; "": none */
+    bool files;
+    int fd; /* of the payload; -1 before the first part */
+    int rc;
+    uint32_t next, len;
+    struct part parts[];
+};
+
+struct making {
+    struct triggers_payload result; /* first, so that scope_of() works for it */
+    struct node *node;
+    int spool_dir;
+    struct ulid run;
+    uint32_t attempt;
+    bool files;
+    bool only_succeeded; /* of a batch's runs */
+    uint64_t expected;   /* the least number of a batch's runs that the payload consists of */
+    unsigned asked;      /* nodes that were considered for the part that is not here */
+    struct copying *job;
+    void (*fn)(void *arg);
+    void *arg;
+};
+
+/* ---- on a pool thread ---- */
+
+static int open_part(const struct copying *job, const struct part *part)
+{
+    if (job->fetched[0] != '\0') {
+        const int fd = openat(job->dirs.spool, job->fetched, O_RDONLY | O_CLOEXEC);
+        return fd < 0 ? -EIO : fd;
     }
-    mem_free(job->attempts);
+    return (job->files ? runs_results_open : bodies_open_stdout)(&job->dirs, part->run,
+                                                                 part->attempt, part->bytes);
 }
 
-/* Appends the whole stdout of a run to fd. */
-static int copy_output(struct triggers_payload *job, struct sandbox_output *o, int fd,
-                       struct err *e)
+static int copy_part(const struct copying *job, const struct part *part)
 {
-    char *piece = mem_alloc(OUTPUT_CHUNK);
-    int rc = piece == NULL ? err_set(e, -ENOMEM, "read its output") : 0;
-    uint64_t pos = 0;
-    size_t n = 1;
+    static const char empty_tar[USTAR_END] = { 0 };
 
-    while (rc == 0 && n != 0) {
-        rc = sandbox_output_read(o, SANDBOX_STDOUT, &pos, piece, OUTPUT_CHUNK, &n, e);
-        job->bytes += rc == 0 ? n : 0;
-        if (job->bytes > OUTPUT_MAX) {
-            rc = err_say(e, -EFBIG, "its output is over %d bytes", OUTPUT_MAX);
-        } else if (rc == 0 && (rc = sys_write_full(fd, piece, n)) != 0) {
-            (void)err_set(e, rc, "keep its output");
+    if (part->bytes == 0) {
+        return job->files ? sys_write_full(job->fd, empty_tar, sizeof empty_tar) : 0;
+    }
+    AUTO_FD int from = open_part(job, part);
+    if (from < 0) {
+        return from;
+    }
+    AUTO_MEM char *piece = mem_alloc(CHUNK);
+    int rc = piece == NULL ? -ENOMEM : 0;
+    for (uint64_t at = 0; rc == 0 && at < part->bytes; at += CHUNK) {
+        const size_t n = part->bytes - at < CHUNK ? (size_t)(part->bytes - at) : CHUNK;
+        rc = sys_pread_full(from, piece, n, at) == (ssize_t)n ? sys_write_full(job->fd, piece, n)
+                                                              : -EIO;
+    }
+    return rc;
+}
+
+static void remove_fetched(struct copying *job)
+{
+    if (job->fetched[0] != '\0') {
+        files_remove(job->dirs.spool, job->fetched);
+        job->fetched[0] = '\0';
+    }
+}
+
+static void copy_parts(void *p)
+{
+    struct copying *job = p;
+
+    job->fd = job->fd >= 0 ? job->fd : files_new(job->dirs.spool, job->spool);
+    job->rc = job->fd < 0 ? job->fd : 0;
+    while (job->rc == 0 && job->next < job->len) {
+        job->rc = copy_part(job, &job->parts[job->next]);
+        job->next += job->rc == 0 ? 1 : 0;
+        remove_fetched(job);
+    }
+}
+
+static void copying_release(void *p)
+{
+    struct copying *job = p;
+
+    remove_fetched(job);
+    fd_close(job->fd);
+}
+
+/* ---- copying and fetching ---- */
+
+static void report_error(struct making *m, int rc, const char *action)
+{
+    (void)err_set(&m->result.error, rc, "%s", action);
+    m->fn(m->arg);
+}
+
+static void report_lack(struct making *m, int rc, struct ulid run, const char *what)
+{
+    char id[ULID_TEXT_CAP];
+
+    (void)err_say(&m->result.error, rc, "run %s: %s", base_id_text(run, id), what);
+    m->fn(m->arg);
+}
+
+static void fetch_part(struct making *m);
+
+static void on_copied(void *arg)
+{
+    struct making *m = arg;
+
+    if (m->job->rc == -ENOENT) {
+        m->asked = 0;
+        fetch_part(m);
+    } else if (m->job->rc != 0) {
+        report_error(m, m->job->rc, "copy the payload");
+    } else {
+        m->fn(m->arg);
+    }
+}
+
+static void on_fetched(void *arg, int rc, const char *why)
+{
+    struct making *m = arg;
+
+    if (rc == 0) {
+        m->result.awaited = 0;
+        SCOPE_WORK(&m->job, copy_parts, on_copied, m);
+    } else if (rc == -ENOENT) {
+        fetch_part(m);
+    } else {
+        /* A node that does not respond is about to be missing, or to respond again. */
+        report_lack(m, rc == -EPROTO ? rc : -EAGAIN, m->job->parts[m->job->next].run, why);
+    }
+}
+
+/* Asks the next node that may have the part: the run's owner, then its first owner. */
+static void fetch_part(struct making *m)
+{
+    struct copying *job = m->job;
+    const struct part *part = &job->parts[job->next];
+    const uint32_t nodes[] = { part->owner, ulid_node(part->run) };
+    char id[ULID_TEXT_CAP];
+    char target[128];
+
+    while (m->asked < ARRAY_LEN(nodes)) {
+        const uint32_t node = nodes[m->asked++];
+        if (node == 0 || node == m->node->id32) {
+            continue;
+        }
+        const struct member *peer = member_by_id(m->node, node);
+        if (peer != NULL) {
+            (void)snprintf(job->fetched, sizeof job->fetched, "%s-part", m->result.spool);
+            (void)snprintf(target, sizeof target, "/v1/peer/%s/%s?attempt=%u&bytes=%" PRIu64,
+                           m->files ? "files" : "stdout", base_id_text(part->run, id),
+                           part->attempt, part->bytes);
+            (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, m->spool_dir,
+                                   job->fetched, part->bytes, on_fetched, m);
+            return;
+        }
+        if (roster_state_of(m->node, node) != ROSTER_REMOVED) {
+            m->result.awaited = node;
         }
     }
-    mem_free(piece);
-    return rc;
-}
-
-static int copy_run(struct triggers_payload *job, struct ulid run, uint32_t attempt, int fd,
-                    struct err *e)
-{
-    struct sandbox_output *o = NULL;
-    int rc = bodies_open_output(&job->dirs, run, attempt, &o, e);
-
-    rc = rc == 0 ? copy_output(job, o, fd, e) : rc;
-    sandbox_output_free(o);
-    return rc;
-}
-
-/* Concatenates the outputs of a batch's runs, in the order of the batch's lines. */
-static int copy_batch(struct triggers_payload *job, int fd, struct err *e)
-{
-    int rc = 0;
-
-    for (uint32_t i = 0; rc == 0 && i < job->attempts_len; i++) {
-        rc = job->attempts[i] != 0
-                 ? copy_run(job, ulid_plus(job->run, (int64_t)i + 1), job->attempts[i], fd, e)
-                 : 0;
-        rc = rc == -ENOENT ? 0 : rc; /* this run never got far enough to write output */
-    }
-    return rc;
-}
-
-/* Copies the tar file of the run's results. A run without result files gives an empty tar archive,
- * which every tar can read. */
-static int copy_results(struct triggers_payload *job, int fd, struct err *e)
-{
-    AUTO_FD int tar = -1;
-
-    if (job->files_bytes != 0 &&
-        (tar = runs_results_open(&job->dirs, job->run, job->attempt, job->files_bytes)) < 0) {
-        return err_set(e, tar, "open its files");
-    }
-    char *piece = mem_zalloc(OUTPUT_CHUNK);
-    int rc = piece == NULL ? -ENOMEM : 0;
-    while (rc == 0 && job->bytes < (tar >= 0 ? job->files_bytes : USTAR_END)) {
-        ssize_t n = tar >= 0 ? sys_pread_full(tar, piece, OUTPUT_CHUNK, job->bytes) : USTAR_END;
-        rc = n < 0 ? (int)n : n == 0 ? -EIO : sys_write_full(fd, piece, (size_t)n);
-        job->bytes += rc == 0 ? (uint64_t)n : 0;
-    }
-    mem_free(piece);
-    return rc == 0 ? 0 : err_set(e, rc, "copy its files");
-}
-
-void triggers_payload_work(void *p)
-{
-    struct triggers_payload *job = p;
-    AUTO_FD int fd = files_new(job->dirs.spool, job->spool);
-
-    if (fd < 0) {
-        job->rc = err_set(&job->error, fd, "keep its output");
-    } else if (job->files) {
-        job->rc = copy_results(job, fd, &job->error);
+    if (m->result.awaited != 0) {
+        report_lack(m, -EAGAIN, part->run, "its result is on a node that is missing");
     } else {
-        job->rc = job->attempts != NULL ? copy_batch(job, fd, &job->error)
-                                        : copy_run(job, job->run, job->attempt, fd, &job->error);
+        report_lack(m, -ENODATA, part->run,
+                    m->files ? "its files are lost or incomplete"
+                             : "its output is lost or incomplete");
     }
-    if (job->rc != 0 || job->bytes == 0) {
-        files_remove(job->dirs.spool, job->spool);
-        job->spool[0] = '\0';
+}
+
+static void begin_copying(struct making *m)
+{
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < m->job->len; i++) {
+        bytes += m->job->parts[i].bytes;
     }
+    m->result.bytes = m->files && bytes == 0 ? USTAR_END : bytes;
+    if (bytes > (m->files ? m->node->settings.http.max_body_bytes : OUTPUT_MAX)) {
+        report_lack(m, -ENODATA, m->run,
+                    m->files ? "its files are more than a payload may be (http.max_body_bytes)"
+                             : "its output is over 64 MiB");
+    } else if (m->result.bytes == 0) {
+        m->result.spool[0] = '\0';
+        m->fn(m->arg);
+    } else {
+        SCOPE_WORK(&m->job, copy_parts, on_copied, m);
+    }
+}
+
+/* ---- listing the parts ---- */
+
+static void allocate_parts(struct making *m, uint32_t len)
+{
+    m->job = base_alloc(scope_of(m), sizeof *m->job + len * sizeof(struct part), copying_release);
+    m->job->dirs = m->node->dirs;
+    m->job->files = m->files;
+    m->job->fd = -1;
+    m->job->len = len;
+    memcpy(m->job->spool, m->result.spool, sizeof m->job->spool);
+}
+
+static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t len)
+{
+    struct making *m = arg;
+    uint64_t found = 0;
+    bool is_live = false;
+
+    for (size_t i = 0; i < len; i++) {
+        if ((BIT(v[i].state) & RUN_STATES_LIVE) != 0) {
+            is_live = true;
+        } else if (v[i].state == RUN_SUCCEEDED || !m->only_succeeded) {
+            m->job->parts[v[i].index] =
+                (struct part){ ulid_plus(m->run, (int64_t)v[i].index + 1), v[i].attempt, v[i].owner,
+                               v[i].output_bytes };
+            found += v[i].state != RUN_CANCELLED ? 1 : 0;
+        }
+    }
+    if (status != 0) {
+        report_error(m, status, "read the batch's runs");
+    } else if (found >= m->expected) {
+        begin_copying(m);
+    } else if (is_live) {
+        report_lack(m, -EAGAIN, m->run, "a run of this batch is being repeated");
+    } else {
+        report_lack(m, -ENODATA, m->run, "records of this batch's runs are gone");
+    }
+}
+
+static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct making *m = arg;
+
+    if (status != 0 && status != -ENOENT) {
+        report_error(m, status, "read the preceding run");
+        return;
+    }
+    for (size_t i = 0; i < len; i++) {
+        if (runs[i].attempt == m->attempt) {
+            allocate_parts(m, 1);
+            m->job->parts[0] =
+                (struct part){ m->run, m->attempt, runs[i].owner,
+                               m->files ? runs[i].files_bytes : runs[i].output_bytes };
+            begin_copying(m);
+            return;
+        }
+    }
+    report_lack(m, -ENODATA, m->run, "its record is gone");
+}
+
+static void list_batch(struct making *m, const struct run *batch)
+{
+    if (m->files) {
+        report_lack(m, -ENODATA, m->run,
+                    "a batch has no files to hand on; \"payload\": \"output\" works for one");
+    } else if (batch->attempt != m->attempt) {
+        report_lack(m, -ENODATA, m->run, "this batch was retried before its output was read");
+    } else {
+        m->only_succeeded = batch->state == RUN_SUCCEEDED;
+        m->expected =
+            run_batch_sum(batch, BIT(RUN_SUCCEEDED) | (m->only_succeeded ? 0 : RUN_STATES_FAILED));
+        allocate_parts(m, batch->batch_len);
+        base_asked(job_store_batched(m->node->store, scope_of(m), m->run, batch->batch_len,
+                                     on_batched, m));
+    }
+}
+
+static void on_source(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct making *m = arg;
+
+    if (status != 0) {
+        on_attempts(m, status, NULL, 0, false);
+        return;
+    }
+    if (run_is_batch(run)) {
+        list_batch(m, run);
+        return;
+    }
+    if (m->files) {
+        m->result.said = (struct run_payload){ "application/x-tar", "files.tar" };
+    } else if (spec != NULL) {
+        run_payload_read(str_of(spec->output_type), STR(""), &m->result.said);
+    }
+    if (run->attempt == m->attempt) {
+        on_attempts(m, 0, run, 1, false);
+    } else { /* a user has retried the run since it ended */
+        base_asked(job_store_attempts(m->node->store, scope_of(m), m->run, on_attempts, m));
+    }
+}
+
+static void making_release(void *p)
+{
+    const struct making *m = p;
+
+    if (m->result.spool[0] != '\0') {
+        files_remove(m->spool_dir, m->result.spool);
+    }
+}
+
+struct triggers_payload *triggers_payload_make(struct node *n, struct scope *scope,
+                                               const struct triggers_payload_args *args,
+                                               void (*fn)(void *arg), void *arg)
+{
+    struct making *m = base_open(scope, sizeof *m, making_release);
+
+    *m = (struct making){ .node = n,
+                          .spool_dir = n->dirs.spool,
+                          .run = args->run,
+                          .attempt = args->attempt,
+                          .files = args->files,
+                          .fn = fn,
+                          .arg = arg };
+    (void)snprintf(m->result.spool, sizeof m->result.spool, "after-%" PRIu64, args->number);
+    base_asked(job_store_get_run(n->store, scope_of(m), m->run, on_source, m));
+    return &m->result;
 }

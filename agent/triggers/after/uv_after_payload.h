@@ -1,31 +1,34 @@
 /*
  * uv_after_payload - turns a run's output or result files into the payload of the job that follows
- * it. The data is copied from file to file, never into memory as a whole. Used by uv_after.c.
+ * it. The payload has every byte that the records name, or is an error. The data is copied from
+ * file to file, never into memory as a whole. Used by uv_after.c.
  */
 #ifndef AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
 #define AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
 
 #include "agent/base/uv_base.h"
 
-/* A pool job that makes the payload of a run that follows another. */
 struct triggers_payload {
-    struct node_dirs dirs;
-    struct ulid run; /* the preceding run */
-    uint32_t attempt;
-    char spool[32];     /* file name in spool/; "": no file, or runs_submit() owns it */
-    uint32_t *attempts; /* after a batch: the last attempt of each of its runs; 0: none */
-    uint32_t attempts_len;
-    bool files;              /* copy the result files instead of the output */
-    uint64_t files_bytes;    /* size of the result files' tar; 0: there are none */
-    uint64_t bytes;          /* size of the payload written */
+    /* The file's name in spool/; "": no file. Clear the name to take ownership of the file. */
+    char spool[32];
+    uint64_t bytes;
     struct run_payload said; /* the payload's type and name, for the new run's record */
-    int rc;
+    /* The code is 0, -ENODATA (the payload can never be made), -EAGAIN (a part may still come), or
+     * an error of the store, the disk or a peer. */
     struct err error;
+    uint32_t awaited; /* with -EAGAIN: the node that may have the part; 0: none */
 };
 
-/* On a pool thread: writes the file `spool`, and sets bytes, rc and error. */
-void triggers_payload_work(void *p);
-/* Removes the spool file, unless runs_submit() has taken ownership of it. */
-void triggers_payload_release(void *p);
+struct triggers_payload_args {
+    struct ulid run; /* the preceding run */
+    uint32_t attempt;
+    bool files;      /* copy the result files instead of the output */
+    uint64_t number; /* unique in this process; names the file */
+};
+/* Begins to make a payload, and calls fn when the result is filled in. The result has its own
+ * scope, a child of `scope`, whose end removes the file. */
+struct triggers_payload *triggers_payload_make(struct node *n, struct scope *scope,
+                                               const struct triggers_payload_args *args,
+                                               void (*fn)(void *arg), void *arg);
 
 #endif
