@@ -34,6 +34,9 @@ static void move_row(struct table *t, struct table_row *r, struct table_stream *
     from->bytes -= size;
     from->content -= table_row_hash(r);
     r->clock = restamp ? ++t->clock : r->clock + later;
+    if (r->clock < t->types[r->type].oldest) {
+        t->types[r->type].oldest = r->clock;
+    }
     table_clock_seen(t, r->clock);
     r->stream = to;
     r->version = ++to->version;
