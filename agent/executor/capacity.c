@@ -4,37 +4,11 @@
 #include <errno.h>
 #include <string.h>
 
+#include "agent/executor/capacity_internal.h"
 #include "agent/sandbox/sandbox.h"
 #include "common/insist.h"
 #include "common/map.h"
 #include "common/mem.h"
-
-struct hold {
-    struct ulid run; /* the map's key */
-    uint32_t attempt;
-    uint64_t memory_bytes;
-    uint32_t cores_milli;
-    enum run_cache cache;
-    uint64_t disk_bytes;
-    char *devices; /* NULL: none */
-};
-
-struct capacity {
-    char name[RUN_NODE_CAP];
-    struct facts_size size;
-    struct map holds; /* struct hold */
-    unsigned slots_used;
-    uint64_t memory_used;
-    uint64_t cpu_held_milli;
-    unsigned cache_used[RUN_CACHE_COUNT]; /* slots_used, split by CPU cache class */
-    struct capacity_queue queue;
-    struct inventory *stock;
-    struct capacity_claims claims;
-    uint64_t run_us; /* moving mean of attempts' durations; 0: none has ended yet */
-    struct facts_class class_of;
-    struct route_fact facts[FACTS_MAX];
-    size_t facts_len;
-};
 
 int capacity_new(const char *name, uint64_t k0, uint64_t k1, struct capacity **ret)
 {

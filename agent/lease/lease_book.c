@@ -37,6 +37,7 @@ static struct lease_counter *counter_get(struct lease *l, char kind, struct str 
 void lease_counter_unref(struct lease *l, struct lease_counter *c)
 {
     if (c != NULL && --c->refs == 0 && c->name.n != 0) {
+        INSIST(c->held.runs == 0 && c->held.memory_bytes == 0 && c->held.disk_bytes == 0);
         pq_remove(&l->wakeups, &c->timer);
         (void)map_remove(&l->counters, c->name);
         mem_free(c);
@@ -91,11 +92,15 @@ static void uncount(struct lease *l, struct lease_permit *p)
         if (c == NULL) {
             continue;
         }
+        /* Members' reports could make the sums of bytes wrap, so lease_counter_unref() checks
+         * those. */
+        INSIST(c->held.runs >= p->held.runs && c->unstarted >= p->unstarted);
         c->held.runs -= p->held.runs;
         c->held.memory_bytes -= p->held.memory_bytes;
         c->held.disk_bytes -= p->held.disk_bytes;
         c->unstarted -= p->unstarted;
         if (i < LEASE_SCOPES && p->starts[i].node.in) {
+            INSIST(c->starts_len >= p->starts[i].times);
             pq_remove(&c->starts, &p->starts[i].node);
             c->starts_len -= p->starts[i].times;
         }

@@ -132,6 +132,7 @@ struct lease_shard {
 struct lease {
     struct lease_config cfg;
     uint64_t now_ms, resumed_ms;
+    uint64_t steps;  /* calls of lease_tick(); a simulator recounts when this has changed */
     uint64_t serial; /* counter for session numbers, ticket numbers and tie-breakers */
     bool ready, draining;
     struct list links;
@@ -214,5 +215,10 @@ void lease_judge_leave(struct lease *l, struct lease_entry *e); /* does nothing 
  * counter may be below its limit. */
 void lease_judge_wake(struct lease *l, struct lease_counter *c);
 void lease_judge(struct lease *l);
+
+/* -- lease_recount.c -- */
+
+/* For tests: returns NULL, or the first inconsistency in the state (common/recount.h). */
+const char *lease_recount(const struct lease *l);
 
 #endif

@@ -503,6 +503,7 @@ uint64_t lease_resumed_ms(const struct lease *l)
 
 void lease_tick(struct lease *l, uint64_t now_ms)
 {
+    l->steps++;
     if (now_ms <= l->now_ms) {
         return;
     }

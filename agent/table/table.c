@@ -119,6 +119,7 @@ void table_begin(struct table *t, uint64_t now_ms, int64_t wall_ms)
 {
     uint64_t before_ms = t->now_ms;
 
+    t->steps++;
     t->now_ms = now_ms > t->now_ms ? now_ms : t->now_ms;
     table_take_time(t, wall_ms > 0 ? wall_ms : 0, (int64_t)(t->now_ms - before_ms));
     t->fx_len = 0;

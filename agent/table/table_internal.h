@@ -196,6 +196,7 @@ struct table {
     uint64_t epoch;
     uint64_t clock;
     uint64_t streams_made;
+    uint64_t steps; /* calls of table_begin(); a simulator recounts when this has changed */
     uint64_t now_ms;
     int64_t wall_ms; /* this machine's clock plus off_ms */
     int64_t off_ms;  /* how far this machine's clock is behind most members; 0: it is right */
@@ -324,6 +325,8 @@ struct table_stream *table_stream_new(struct table *t, uint64_t id, unsigned kin
 void table_stream_drop(struct table *t, struct table_stream *s);
 /* Records that the stream changed just now. */
 void table_stream_changed(struct table *t, struct table_stream *s);
+/* Returns what the stream contributes to the hashes that members compare; 0: nothing. */
+uint64_t table_stream_hash(const struct table_stream *s);
 /* Updates the hashes that members compare (root and bucket of the stream's plane). Call it after
  * the stream's `report` or content has changed. */
 void table_stream_rehash(struct table *t, struct table_stream *s);
@@ -497,5 +500,12 @@ void table_garbage(struct table *t, void *p);
 void table_fx_changed(struct table *t, const struct table_row *r, const struct table_row *old);
 void table_fx_row(struct table *t, const struct table_row *r, bool drop);
 void table_fx_stream(struct table *t, const struct table_stream *s, bool drop);
+
+/* --- table_recount.c --- */
+
+/* For tests: returns NULL, or the first inconsistency in the state (common/recount.h). */
+const char *table_recount(const struct table *t);
+/* The same for the streams' hashes, which takes longer because it reads every byte of every row. */
+const char *table_recount_hashes(const struct table *t);
 
 #endif

@@ -63,16 +63,22 @@ void table_stream_changed(struct table *t, struct table_stream *s)
     list_push_front(&t->planes[s->kind & TABLE_KIND_VOLATILE].recent, &s->recent);
 }
 
+uint64_t table_stream_hash(const struct table_stream *s)
+{
+    const uint64_t all[3] = { s->id, s->report, s->content - s->held };
+
+    /* A stream without rows is left out of the hashes: no member can lack anything of it. */
+    if ((list_empty(&s->rows) && s->held == 0) || s->report == 0 || s->doubtful) {
+        return 0;
+    }
+    return map_hash(WIRE_K0, WIRE_K1, all, sizeof all) | 1;
+}
+
 void table_stream_rehash(struct table *t, struct table_stream *s)
 {
     struct table_plane *p = &t->planes[s->kind & TABLE_KIND_VOLATILE];
-    uint64_t all[3] = { s->id, s->report, s->content - s->held };
-    uint64_t now = 0;
+    const uint64_t now = table_stream_hash(s);
 
-    /* A stream without rows is left out of the hashes: no member can lack anything of it. */
-    if ((!list_empty(&s->rows) || s->held != 0) && s->report != 0 && !s->doubtful) {
-        now = map_hash(WIRE_K0, WIRE_K1, all, sizeof all) | 1;
-    }
     if (now != s->hashed) {
         p->root ^= s->hashed ^ now;
         p->hashes[s->id >> 58] ^= s->hashed ^ now;

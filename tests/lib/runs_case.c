@@ -7,6 +7,7 @@
 #include <cmocka.h>
 
 #include "common/mem.h"
+#include "tests/lib/recounts.h"
 
 struct runs_case *runs_case_new(unsigned slots, uint64_t settle_ms)
 {
@@ -42,6 +43,8 @@ void runs_case_step(struct runs_case *c, struct runs_event ev)
     ev.job.now_ms = c->now_ms;
     ev.job.now_us = (int64_t)c->now_ms * 1000 + 1700000000000000;
     runs_core_step(c->core, &ev, &c->fx);
+    assert_no_miscount(job_core_recount(runs_core_jobs(c->core)));
+    assert_no_miscount(capacity_recount(c->room));
 }
 
 void runs_case_job(struct runs_case *c, struct job_event ev)

@@ -3,8 +3,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "agent/table/table_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "tests/lib/recount_pace.h"
 
 enum { WORLD_EPOCH_MS = 1000000, WINDOW_MS = 5000, MAX_EVENTS = 8 * 1024 * 1024 };
 static const int64_t WALL_MS = 1790000000000;
@@ -247,6 +249,27 @@ static void set_timer(struct world *w, struct world_node *n)
     }
 }
 
+static void recount_table(const struct world *w, struct world_node *n)
+{
+    const struct table *t = n->table;
+    /* In a large world no row is in the processor's cache. */
+    const size_t per_step = w->cfg.nodes <= 10 ? RECOUNT_ITEMS_PER_STEP : 1;
+    const char *finding = NULL;
+
+    if (recount_is_due(&n->recounted, t->steps, t->index_len + t->peers.len, per_step)) {
+        finding = table_recount(t);
+    }
+    if (finding == NULL &&
+        recount_is_due(&n->rehashed, t->steps, t->bytes, RECOUNT_HASHED_BYTES_PER_STEP)) {
+        finding = table_recount_hashes(t);
+    }
+    if (finding != NULL) {
+        (void)fprintf(stderr, "FAIL seed %llu: %s has miscounted: %s\n",
+                      (unsigned long long)w->cfg.seed, n->name, finding);
+        abort();
+    }
+}
+
 static void carry_out(struct world *w, size_t node, const struct table_effects *fx)
 {
     struct world_node *n = &w->nodes[node];
@@ -271,6 +294,7 @@ static void carry_out(struct world *w, size_t node, const struct table_effects *
         }
     }
     n->waiting_seq = fx->persist_seq;
+    recount_table(w, n);
     set_timer(w, n);
 }
 
@@ -379,6 +403,7 @@ void world_start(struct world *w, size_t node)
     cfg.hash_k1 = rng_u64(&w->rng);
     cfg.persist = w->cfg.persist;
     n->epoch = cfg.epoch;
+    n->recounted = n->rehashed = 0;
     n->began_ms = w->now_ms;
     INSIST(table_new(&cfg, &n->table, &e) == 0);
     load(w, n);

@@ -52,6 +52,7 @@ struct world_node {
     uint64_t last_root;
     uint64_t in_step_at_ms;
     size_t changes;
+    uint64_t recounted, rehashed; /* the steps of the table at its last recounts */
 };
 
 struct world {

@@ -50,6 +50,9 @@ struct virtual_host {
     struct sandbox_client *client; /* the agent's end of the launcher's socket */
     uint64_t unpack_us[2];         /* when the last unpacking of an image began, and ended */
     bool off;                      /* the machine, not only the process */
+    struct {
+        uint64_t queue, lease, table, hashes;
+    } recounted; /* the steps of each core at its last recount */
 };
 
 /* Something that happens at a time, inside the struct of whoever wants it. */
@@ -72,6 +75,9 @@ void virtual_in(struct virtual_event *ev, struct virtual_host *h, uint64_t delay
 void virtual_cancel(struct virtual_event *ev);
 /* Everything up to that time happens. */
 void virtual_run(uint64_t until_us);
+/* Called after each event: ends the program if a core of that host has miscounted. h may be NULL.
+ */
+void virtual_recount(struct virtual_host *h);
 /* Whose process runs now: its clock and its entropy are asked. For calls from outside of events:
  * returns who it was before. */
 struct virtual_host *virtual_be(struct virtual_host *h);
@@ -85,11 +91,17 @@ uint64_t virtual_trace(void);
 
 /* -- the network (virtual_wire.c) -- */
 
+/* A held request waits on its way until its fate changes; it is lost if its caller gives up. */
+enum virtual_fate { VIRTUAL_DELIVERED, VIRTUAL_HELD, VIRTUAL_RESET };
+
 struct virtual_network {
     uint32_t delay_max_us;
     uint32_t late_permille;  /* of what is sent comes up to three seconds later */
     uint32_t reset_permille; /* of calls break off, before or after they were heard */
     uint32_t loss_permille;  /* of datagrams */
+    /* Decides about each request between nodes. NULL: all are delivered. */
+    enum virtual_fate (*fate)(const struct virtual_host *from, const struct virtual_host *to,
+                              const char *target);
 };
 extern struct virtual_network virtual_network;
 /* All hosts, by number; the cluster's. */

@@ -100,6 +100,7 @@ static void tell(struct virtual_host *h, const struct virtual_host *other, enum 
     m.meta.p = (const char *)text;
     struct virtual_host *was = virtual_be(h);
     cluster_on_member(h->node, change, &m);
+    virtual_recount(h);
     (void)virtual_be(was);
 }
 
@@ -269,6 +270,7 @@ void virtual_node_start(struct virtual_host *h)
 
     REQUIRE(virtual_node_is_down(h));
     h->off = false;
+    memset(&h->recounted, 0, sizeof h->recounted);
     *m = (struct seat){ .sees = m->sees };
     memset(m->sees, 0, all.opt.nodes * sizeof *m->sees);
     struct virtual_host *was = virtual_be(h);

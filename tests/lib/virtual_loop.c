@@ -122,6 +122,7 @@ void virtual_run(uint64_t until_us)
         }
         world.on = ev->host;
         ev->fn(ev);
+        virtual_recount(world.on);
         world.on = NULL;
     }
     world.now_us = until_us;

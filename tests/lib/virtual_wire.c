@@ -327,7 +327,14 @@ static void travels(struct virtual_event *ev)
     if (!gets_through(x, x->from, x->to, travels)) {
         return;
     }
-    if (virtual_chance(virtual_network.reset_permille)) {
+    const enum virtual_fate fate = virtual_network.fate != NULL
+                                       ? virtual_network.fate(x->from, x->to, x->target)
+                                       : VIRTUAL_DELIVERED;
+    if (fate == VIRTUAL_HELD && x->call == NULL) {
+        exchange_free(x);
+    } else if (fate == VIRTUAL_HELD) {
+        virtual_in(&x->ev, NULL, AGAIN_US, travels);
+    } else if (fate == VIRTUAL_RESET || virtual_chance(virtual_network.reset_permille)) {
         virtual_wire_counts.broken++;
         reply(x, -ECONNRESET, 0);
     } else if (x->to == &receiver) {

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "tests/lib/recounts.h"
 #include "tests/unit/paper_permits.h"
 
 enum { RUNS_MAX = 1024, JOBS = 2 };
@@ -52,6 +53,7 @@ static void step(struct job_event ev)
     ev.now_ms = w.now_ms;
     ev.now_us = T0 + (int64_t)w.now_ms * 1000;
     job_step(w.queue, &ev, &all);
+    assert_no_miscount(job_core_recount(w.queue));
     for (const struct job_effect *fx = all.v; fx < all.v + all.n; fx++) {
         const size_t job = fx->run != NULL && fx->run->job[0] == 'b';
         if (fx->type == JOB_FX_PERMIT) {

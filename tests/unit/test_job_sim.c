@@ -14,6 +14,7 @@
 #include "common/insist.h"
 #include "common/rng.h"
 #include "common/str.h"
+#include "tests/lib/recounts.h"
 #include "tests/unit/paper_permits.h"
 
 enum { RUNS = 150, JOBS = 5, SLOTS = 4, PENDING = 4096, ATTEMPTS = 64 };
@@ -318,6 +319,7 @@ static void check(struct world *w)
         assert_true(of_key[k] <= PER_KEY);
     }
     assert_true(live_runs(w) <= SLOTS);
+    assert_no_miscount(job_core_recount(w->c));
 }
 
 static void feed(struct world *w, struct job_event *ev)

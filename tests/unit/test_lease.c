@@ -7,6 +7,7 @@
 #include "common/insist.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/recounts.h"
 #include "tests/lib/seed.h"
 
 enum { NODES = 4, JOBS = 8, RUNS = 400, LEASE_MS = 20000, STEP_MS = 20, NOTICE_MS = 1000 };
@@ -142,6 +143,7 @@ static void carry(size_t from, size_t to)
     if (!c->is_lost) {
         assert_int_equal(
             lease_receive(w.nodes[to], (uint32_t)from + 1, buf_str(&c->bytes), &answer), 0);
+        assert_no_miscount(lease_recount(w.nodes[to]));
     }
     buf_reset(&c->bytes);
     (void)buf_addstr(&c->bytes, buf_str(&answer));

@@ -884,6 +884,7 @@ void job_step(struct job_core *c, const struct job_event *ev, struct job_effects
         c->now_ms = ev->now_ms;
     }
     c->now_us = ev->now_us;
+    c->steps++;
     fx->n = 0;
     c->fx = fx;
     c->runs_n = 0;

@@ -150,6 +150,16 @@ struct job_entry {
     uint8_t *packed;
 };
 
+/* The runs of a job that share one profile_key value. Exists while any of them has a permit request
+ * pending or waits in `beside`. */
+struct job_key {
+    uint64_t hash; /* a hash of the job and the key */
+    size_t asked;
+    uint64_t last_rank;
+    struct pq beside;
+    uint8_t waits_for; /* enum run_waits: the last permit response for this key */
+};
+
 struct job_core {
     struct job_core_config cfg;
     struct rng rng;
@@ -157,6 +167,7 @@ struct job_core {
     int64_t now_us;
     uint64_t next_seq; /* counter for the seq of durable STORE effects */
     uint64_t next_tie;
+    uint64_t steps;     /* calls of job_step(); a simulator recounts when this has changed */
     struct map entries; /* by id */
     struct map names;   /* queues by name */
     struct map keys;    /* struct job_key */
@@ -322,5 +333,10 @@ void job_core_dispatch(struct job_core *c);
 enum job_again { JOB_AGAIN_NO, JOB_AGAIN_RETRY, JOB_AGAIN_FREE };
 enum job_again job_core_again(struct job_core *c, const struct job_entry *e, struct run *r,
                               const struct job_result *res);
+
+/* --- job_core_recount.c --- */
+
+/* For tests: returns NULL, or the first inconsistency in the state (common/recount.h). */
+const char *job_core_recount(const struct job_core *c);
 
 #endif

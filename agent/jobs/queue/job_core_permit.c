@@ -26,16 +26,6 @@ enum {
     YIELD_MS = 2000
 };
 
-/* The runs of a job that share one profile_key value. Exists while any of them has a permit request
- * pending or waits in `beside`. */
-struct job_key {
-    uint64_t hash; /* a hash of the job and the key */
-    size_t asked;
-    uint64_t last_rank;
-    struct pq beside;
-    uint8_t waits_for; /* enum run_waits: the last permit response for this key */
-};
-
 static struct job_entry *first_of(const struct pq *heap)
 {
     return CONTAINER_OF(heap->root, struct job_entry, wait);

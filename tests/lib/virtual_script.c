@@ -1,0 +1,218 @@
+#include "tests/lib/virtual_script.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/runs/replicas/uv_replication.h"
+#include "common/insist.h"
+
+enum { SECOND_US = 1000000, STEP_US = 50000, HOUR_S = 3600, RULES_MAX = 32 };
+
+struct script_seen script_seen;
+static struct virtual_cluster cluster;
+static struct rule {
+    size_t from, to;
+    const char *route;
+    enum virtual_fate fate;
+} rules[RULES_MAX];
+static size_t rules_len;
+
+/* ---- the network ---- */
+
+static enum virtual_fate find_fate(const struct virtual_host *from, const struct virtual_host *to,
+                                   const char *target)
+{
+    const struct str route = str_slice(str_of(target), strlen("/v1/peer/"), SIZE_MAX);
+
+    for (size_t i = rules_len; i-- > 0;) {
+        if (rules[i].from == from->i && rules[i].to == to->i && str_eqs(route, rules[i].route)) {
+            return rules[i].fate;
+        }
+    }
+    return VIRTUAL_DELIVERED;
+}
+
+static void on_sent(const struct virtual_host *from, const struct virtual_host *to,
+                    const char *target, struct str body)
+{
+    script_seen.requests += find_fate(from, to, target) != VIRTUAL_DELIVERED;
+}
+
+void script_intercept(size_t from, size_t to, const char *route, enum virtual_fate fate)
+{
+    REQUIRE(rules_len < RULES_MAX);
+    rules[rules_len++] = (struct rule){ from, to, route, fate };
+}
+
+/* ---- the cluster ---- */
+
+static void on_start(struct virtual_host *h)
+{
+}
+
+static void on_began(const struct virtual_host *h, struct ulid run, uint32_t attempt)
+{
+    script_seen.starts++;
+}
+
+void script_pass(uint64_t seconds)
+{
+    virtual_run(virtual_now_us() + seconds * SECOND_US);
+}
+
+void script_step(uint64_t since_us, const char *awaited)
+{
+    virtual_check(virtual_now_us() - since_us < (uint64_t)SCRIPT_AWAIT_S * SECOND_US,
+                  "this never came true: %s", awaited);
+    virtual_run(virtual_now_us() + STEP_US);
+}
+
+void script_begin(const struct script_cluster *opt)
+{
+    const uint64_t hour_us = (uint64_t)HOUR_S * SECOND_US;
+
+    cluster =
+        (struct virtual_cluster){ .seed = opt->seed, .nodes = SCRIPT_HOSTS, .on_start = on_start };
+    settings_defaults(&cluster.settings);
+    cluster.settings.store.replicas = opt->replicas;
+    cluster.settings.store.replicas_min = opt->replicas_min != 0 ? opt->replicas_min : 1;
+    cluster.settings.cluster.repair_after_ms = hour_us / 1000;
+    script_seen = (struct script_seen){ 0 };
+    rules_len = 0;
+    virtual_network = (struct virtual_network){ .delay_max_us = 1000, .fate = find_fate };
+    virtual_jobs =
+        (struct virtual_jobs){ .run_min_us = hour_us, .run_max_us = hour_us, .slots = 4 };
+    virtual_box_began = on_began;
+    virtual_sent = on_sent;
+    virtual_cluster_start(&cluster);
+    for (size_t i = 0; i < SCRIPT_HOSTS; i++) {
+        virtual_hosts[i].wall_off_us = 0;
+        if (i < opt->nodes) {
+            virtual_node_start(&virtual_hosts[i]);
+        }
+    }
+    for (size_t i = 0; i < opt->nodes; i++) {
+        const struct node *n = virtual_hosts[i].node;
+        SCRIPT_AWAIT(runs_failover_knows_members(n) && roster_size(n) == opt->nodes);
+    }
+}
+
+void script_set_repair_after(uint64_t seconds)
+{
+    cluster.settings.cluster.repair_after_ms = seconds * 1000;
+    virtual_cluster_reload(&cluster.settings);
+}
+
+size_t script_host_of(uint32_t node_id)
+{
+    size_t host = 0;
+
+    while (cluster_id_of(str_of(virtual_hosts[host].name)) != node_id) {
+        host++;
+        REQUIRE(host < SCRIPT_HOSTS);
+    }
+    return host;
+}
+
+void script_finish(size_t host)
+{
+    virtual_boxes_prolong(&virtual_hosts[host], 0);
+}
+
+void script_power_off(size_t host)
+{
+    virtual_node_kill(&virtual_hosts[host], true);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+}
+
+void script_replace_disk(size_t host)
+{
+    script_power_off(host);
+    virtual_node_lose_disk(&virtual_hosts[host]);
+    virtual_node_start(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[host]));
+}
+
+/* ---- clients ---- */
+
+static void on_applied(void *arg, const struct answer_error *error, const struct job *job,
+                       bool created, bool changed)
+{
+    virtual_check(error == NULL, "a document is refused: %s", error != NULL ? error->detail : "");
+    *(bool *)arg = true;
+}
+
+void script_apply(size_t host, const char *more)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    bool is_applied = false;
+    char text[256];
+
+    (void)snprintf(text, sizeof text, "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"]%s}",
+                   more);
+    node_job_put(virtual_hosts[host].node, CALLER_NODE, STR("job"), str_of(text), 0, on_applied,
+                 &is_applied);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(is_applied);
+}
+
+static void on_answer(void *arg, const struct answer_error *error, const struct run *run,
+                      bool replayed)
+{
+    struct script_answer *answer = arg;
+
+    answer->came = true;
+    answer->code = error != NULL ? error->code : ANSWER_OK;
+    if (error == NULL) {
+        answer->run = *run;
+    }
+}
+
+void script_submit(size_t host, const char *key, struct script_answer *ret)
+{
+    const struct runs_submit_args args = { .job = STR("job"), .idempotency_key = str_of(key) };
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+
+    memset(ret, 0, sizeof *ret);
+    runs_submit(virtual_hosts[host].node, &args, on_answer, ret);
+    (void)virtual_be(was);
+}
+
+void script_cancel(size_t host, struct ulid id, struct script_answer *ret)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+
+    memset(ret, 0, sizeof *ret);
+    runs_cancel(virtual_hosts[host].node, id, on_answer, ret);
+    (void)virtual_be(was);
+}
+
+struct run script_accept(size_t host, const char *key)
+{
+    struct script_answer answer;
+
+    script_submit(host, key, &answer);
+    SCRIPT_AWAIT(answer.came);
+    virtual_check(answer.code == ANSWER_OK, "a run is refused: %s", answer_code_name(answer.code));
+    return answer.run;
+}
+
+static void on_record(void *arg, int status, const struct run *run, bool own)
+{
+    struct script_answer *answer = arg;
+
+    answer->came = true;
+    if (status == 0) {
+        answer->run = *run;
+    }
+}
+
+struct run script_record(size_t host, struct ulid id)
+{
+    struct node *n = virtual_hosts[host].node;
+    struct script_answer answer = { .came = false };
+
+    base_asked(job_store_get_known(n->store, &n->scope, id, on_record, &answer));
+    SCRIPT_AWAIT(answer.came);
+    return answer.run;
+}

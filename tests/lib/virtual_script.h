@@ -1,0 +1,64 @@
+/*
+ * virtual_script - the steps of which scenarios on whole nodes are written. Hosts are named by
+ * their numbers. The cluster has one job, "job", whose program runs until script_finish().
+ * A scenario ends with virtual_cluster_stop().
+ */
+#ifndef TESTS_LIB_VIRTUAL_SCRIPT_H
+#define TESTS_LIB_VIRTUAL_SCRIPT_H
+
+#include "agent/node/uv_node.h"
+#include "tests/lib/virtual_cluster.h"
+
+enum { SCRIPT_HOSTS = 5, SCRIPT_AWAIT_S = 120 };
+
+struct script_cluster {
+    uint64_t seed;
+    uint32_t nodes; /* the first so many hosts are started */
+    uint32_t replicas, replicas_min;
+};
+
+/* What a client was told. */
+struct script_answer {
+    bool came;
+    enum answer_code code;
+    struct run run; /* with ANSWER_OK */
+};
+
+struct script_seen {
+    unsigned starts;   /* of programs, on all hosts */
+    unsigned requests; /* that were sent while script_intercept() applied to them */
+};
+extern struct script_seen script_seen;
+
+/* Starts a cluster, and waits until it has formed. cluster.repair_after is longer than any wait. */
+void script_begin(const struct script_cluster *opt);
+void script_set_repair_after(uint64_t seconds);
+void script_pass(uint64_t seconds);
+
+/* Lets time pass until the condition holds. Ends the program after SCRIPT_AWAIT_S. */
+#define SCRIPT_AWAIT(cond) \
+    for (const uint64_t since_us = virtual_now_us(); !(cond);) \
+    script_step(since_us, __FILE__ ": " #cond)
+void script_step(uint64_t since_us, const char *awaited);
+
+/* Registers the job. `more` has further members of its document, each after a comma. */
+void script_apply(size_t host, const char *more);
+/* These fill *ret when the node responds. `key` is an idempotency key, or "". */
+void script_submit(size_t host, const char *key, struct script_answer *ret);
+void script_cancel(size_t host, struct ulid id, struct script_answer *ret);
+/* Submits a run, and waits until it is accepted. */
+struct run script_accept(size_t host, const char *key);
+/* The programs that run on that host exit. */
+void script_finish(size_t host);
+/* Returns the run's record or replica in that host's store; its epoch is 0 if there is none. */
+struct run script_record(size_t host, struct ulid id);
+size_t script_host_of(uint32_t node_id);
+
+/* The machine goes down, or starts again with an empty disk. */
+void script_power_off(size_t host);
+void script_replace_disk(size_t host);
+/* Decides the fate of requests to /v1/peer/`route` between two hosts, until the next call for them.
+ */
+void script_intercept(size_t from, size_t to, const char *route, enum virtual_fate fate);
+
+#endif
