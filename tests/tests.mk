@@ -74,7 +74,8 @@ UNIT_WANTED := $(if $(T),$(filter $(addprefix %/,$(T)),$(UNIT)),$(UNIT))
 .PHONY: unit
 unit: $(UNIT_WANTED)
 	@$(if $(T),$(if $(UNIT_WANTED),:,echo "no unit test '$(T)'"; exit 1),:)
-	@$(PYTHON) tests/lib/run_unit.py --results $(B)/results/unit.json --jobs $(JOBS) $^
+	@$(PYTHON) tests/lib/run_unit.py --results $(B)/results/unit.json --jobs $(JOBS) \
+		$(if $(T),,--probes) $^
 
 $(B)/san/unit/%: $(B)/san/tests/unit/%.o $(B)/san/libtest.a $(B)/san/libagent.a
 	@mkdir -p $(@D); echo "  LINK    $@"

@@ -4,6 +4,7 @@
 
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -280,6 +281,7 @@ void attempt_refused(struct attempt *a, int rc, const char *why)
         rc == -ENOBUFS || rc == -ESTALE || rc == -EAGAIN || rc == -ESHUTDOWN || rc == -ENODEV;
 
     if (rc == -EEXIST) {
+        CODE_PROBE(failover_attempt_number_taken);
         attempt_not_started(a, RUN_REASON_NODE_LOST, "another owner had an attempt of this number");
     } else if (rc == -ENOSPC) {
         telemetry_count(a->node->metrics, TELEMETRY_DISK_REFUSED_TOTAL, TELEMETRY_NO_LABELS, 1);

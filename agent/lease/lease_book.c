@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "agent/lease/lease_internal.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -145,6 +146,7 @@ static void sum_entries(struct lease_permit *p)
         }
     }
     for (size_t i = 0; i < LEASE_SCOPES; i++) {
+        CODE_PROBE_IF(lease_started_on_two_nodes, executors > 1);
         p->starts[i].times = executors > 1 ? executors : 1;
     }
 }
@@ -351,6 +353,7 @@ void lease_book_confirmed(struct lease *l, const struct lease_link *link)
         struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, doubt);
         if (e->doubted == link->member.id && (link->in.shards & lease_bit(e->shard)) != 0) {
             list_remove(&e->doubt);
+            CODE_PROBE(lease_doubt_cleared);
             e->state &= (uint8_t)~LEASE_LINE_DOUBTS;
             lease_book_count(l, e->permit);
         }
@@ -365,6 +368,7 @@ static unsigned may_be_true(const struct lease *l, const struct lease_entry *e)
     const bool never_heard = e->why.verdict == LEASE_GRANTED && !list_empty(&e->untold);
 
     if (l->now_ms >= link->absent_ms + l->cfg.lease_ms) {
+        CODE_PROBE(lease_of_absent_member_expired);
         return LEASE_LINE_STARTED | LEASE_LINE_HERE;
     }
     return LEASE_LINE_STARTED | LEASE_LINE_HERE | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS |

@@ -2,6 +2,7 @@
  * entry that cannot have a permit is parked at the first counter that refuses it, and costs no work
  * until that counter changes. Entries of a later rank cannot overtake it at that counter. */
 #include "agent/lease/lease_internal.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 
 enum { SAME_TIME_MS = 50 }; /* a member is not told if its expected wait grows by less than this */
@@ -96,6 +97,7 @@ static struct lease_why judge_fence(const struct lease *l, const struct lease_en
 {
     const struct lease_link *silent = l->shards[e->shard].silent;
 
+    CODE_PROBE_IF(lease_waits_for_silent_coordinator, silent != NULL);
     return silent == NULL ? verdict(LEASE_GRANTED)
                           : (struct lease_why){ LEASE_EARLIER_COORDINATOR, silent->member.id,
                                                 silent->absent_ms + l->cfg.lease_ms };

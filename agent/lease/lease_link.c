@@ -4,6 +4,7 @@
 #include <errno.h>
 
 #include "agent/lease/lease_internal.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/rendezvous.h"
@@ -332,6 +333,7 @@ void lease_answered(struct lease *l, uint32_t to, struct str answer)
         lease_ticket_judged(l, link, &v);
     }
     if (!ok) {
+        CODE_PROBE(lease_report_failed);
         link->out.retry_ms = !came || link->out.seq == 1 ? l->now_ms + RETRY_MS : 0;
         lease_tickets_resend(l, link);
         return;
@@ -489,6 +491,7 @@ static void resume(struct lease *l)
     LIST_EACH (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
         if (link->member.id != l->cfg.self) {
+            CODE_PROBE(lease_resumed_after_stall);
             l->resumed_ms = l->now_ms;
             lease_tickets_resend(l, link);
         }

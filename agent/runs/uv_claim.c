@@ -20,6 +20,7 @@
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 #include "common/fields.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -206,6 +207,7 @@ static size_t voters_of(const struct node *n, struct str key, uint32_t ret[RUNS_
         const size_t have = roster_replicas(n, rendezvous_key(key), 0, order, want);
         for (; seen < have && (seen < RUNS_ARBITERS || len < RUNS_QUORUM); seen++) {
             if (answers(n, order[seen])) {
+                CODE_PROBE_IF(claim_at_stand_in, seen >= RUNS_ARBITERS);
                 ret[len++] = order[seen];
             }
         }
@@ -354,11 +356,13 @@ static void on_located(void *arg, const char *name, const struct run *run)
         claim_end(x, ANSWER_OK, run);
     } else if (name == NULL && age_us > (int64_t)STRANDED_MS * 1000 &&
                waited_ms >= STRANDED_WAITS_MS && x->rounds < ROUNDS_MAX) {
+        CODE_PROBE(claim_stranded);
         x->claim.instead_of = x->theirs.run;
         begin_round(x);
     } else if (waited_ms < WAITS_MS) {
         scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, find_their_run, x);
     } else {
+        CODE_PROBE(claim_wait_ends);
         claim_end(x, ANSWER_KEY_IN_FLIGHT, NULL);
     }
 }
@@ -401,6 +405,7 @@ static void win(void *arg)
     end_round(x);
     for (size_t i = 0; i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_PENDING) {
+            CODE_PROBE(claim_won_before_last_arbiter);
             report(x->node, x->questions[i].node, x->key, &x->claim);
         }
     }
@@ -471,6 +476,7 @@ static void go_on(struct claiming *x)
         end_round(x);
         begin_round(x);
     } else {
+        CODE_PROBE(claim_without_arbiter);
         claim_end(x, ANSWER_STARTING, NULL);
     }
 }

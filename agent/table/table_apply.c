@@ -1,6 +1,7 @@
 #include <errno.h>
 
 #include "agent/table/table_internal.h"
+#include "common/code_probe.h"
 #include "common/mem.h"
 
 /*
@@ -82,6 +83,7 @@ static bool number_is_free(struct table *t, struct table_stream *s, const struct
                                  : str_cmp(table_row_key(other), r->key) > 0) {
         return false;
     }
+    CODE_PROBE(table_version_reused_for_other_key);
     table_fx_row(t, other, true);
     table_fx_changed(t, NULL, other);
     table_row_remove(t, other);
@@ -96,6 +98,7 @@ static bool is_known(const struct table_row *old, const struct table_wire_row *r
         return old->version > r->version;
     }
     if (old->clock != r->clock) {
+        CODE_PROBE(table_version_reused_for_same_key);
         return old->clock > r->clock;
     }
     return str_cmp(table_row_value(old), r->value) >= 0;
@@ -109,6 +112,7 @@ static enum took take_row(struct table *t, struct table_stream *s, const struct 
     struct table_row *old = table_row_find(t, r->type, owner, r->key);
 
     if (of_cluster && table_clock_ms(r->clock) > (uint64_t)t->wall_ms + t->cfg.skew_max_ms) {
+        CODE_PROBE(table_row_from_future);
         t->counters.refused_skew++;
         return TOOK_REFUSED;
     }
@@ -175,6 +179,7 @@ static struct table_stream *new_node_stream(struct table *t, struct table_peer *
 
     if (str_eq(sec->name, t->cfg.name)) {
         if (sec->epoch >= t->epoch) {
+            CODE_PROBE(table_epoch_from_future);
             table_epoch_jump(t, sec->epoch);
         }
         refuse(t, sec->id);
@@ -331,6 +336,7 @@ static void take_section(struct table *t, struct table_peer *from, const struct 
 
     if (s != NULL && s->own) {
         if (sec->to > s->version && (s->kind & TABLE_KIND_CLUSTER) != 0) {
+            CODE_PROBE(table_own_stream_from_backup);
             table_restream(t, s->kind);
         }
         skip_rows(t, sec, c);

@@ -15,6 +15,7 @@
  * silent members cannot keep it full.
  */
 #include "agent/table/table_internal.h"
+#include "common/code_probe.h"
 
 enum { REPEAT_MS = 250 }; /* time between requests to a member that has not acknowledged */
 
@@ -102,6 +103,7 @@ void table_confirm_release(struct table *t, struct table_peer *p)
 static void give_up(struct table *t, struct table_peer *p)
 {
     table_confirm_release(t, p);
+    CODE_PROBE(table_member_late);
     p->late = true;
     if (table_fx_room(t, 1)) {
         t->fx[t->fx_len++] =

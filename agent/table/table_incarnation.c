@@ -1,6 +1,7 @@
 #include <errno.h>
 
 #include "agent/table/table_internal.h"
+#include "common/code_probe.h"
 #include "common/mem.h"
 
 /*
@@ -161,6 +162,7 @@ void table_check_clock(struct table *t)
             uint64_t clock = first->clock;
             s->boot_version =
                 first->version <= s->boot_version ? first->version - 1 : s->boot_version;
+            CODE_PROBE(table_rows_dated_anew);
             restream(t, kind, true);
             t->clock = t->own[kind] == s ? clock : t->clock; /* out of memory: retry later */
         }
@@ -372,6 +374,7 @@ static void doubt_was_right(struct table *t, struct table_stream *s)
             table_fx_row(t, r, true);
             table_fx_changed(t, NULL, r);
         }
+        CODE_PROBE(table_doubtful_row_dropped);
         table_row_remove(t, r);
     }
 }
@@ -384,6 +387,7 @@ static void doubt_was_wrong(struct table *t, struct table_stream *s)
 
     if (now == NULL &&
         map_add(&t->streams, (struct str){ (const char *)&s->id, sizeof s->id }, s) == 0) {
+        CODE_PROBE(table_doubtful_rows_kept);
         s->doubtful = false;
         list_remove(&s->bucket);
         list_push_back(&t->planes[s->kind & TABLE_KIND_VOLATILE].buckets[s->id >> 58], &s->bucket);

@@ -12,6 +12,8 @@ import subprocess
 import sys
 import time
 
+import code_probes
+
 
 def run(program, timeout):
     env = dict(os.environ)
@@ -50,13 +52,16 @@ def main():
     ap.add_argument("--results")
     ap.add_argument("--jobs", type=int, default=2)
     ap.add_argument("--timeout", type=int, default=300)
+    ap.add_argument("--probes", action="store_true", help="fail for each unreached code probe")
     ap.add_argument("programs", nargs="*")
     args = ap.parse_args()
     total = [0, 0, 0]
+    texts = []
     with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
         for program, code, text, passed, failed, skipped, secs in pool.map(
                 lambda p: run(p, args.timeout), args.programs):
             total = [total[0] + passed, total[1] + failed, total[2] + skipped]
+            texts.append(text)
             name = os.path.basename(program)
             more = f", {skipped} skipped" if skipped else ""
             if failed or code != 0:
@@ -64,6 +69,8 @@ def main():
                 print(f"FAIL {name}: {passed} passed, {failed} failed{more} (exit {code})")
             else:
                 print(f"ok   {name}: {passed} passed{more} ({secs:.1f} s)")
+    if args.probes:
+        total[1] += code_probes.report_probes("\n".join(texts))
     print(f"unit: {total[0]} passed, {total[1]} failed, {total[2]} skipped")
     if args.results:
         os.makedirs(os.path.dirname(args.results), exist_ok=True)

@@ -50,6 +50,7 @@ struct virtual_host {
     struct sandbox_client *client; /* the agent's end of the launcher's socket */
     uint64_t unpack_us[2];         /* when the last unpacking of an image began, and ended */
     bool off;                      /* the machine, not only the process */
+    bool defers_removals;          /* the launcher is too busy to remove directories */
     struct {
         uint64_t queue, lease, table, hashes;
     } recounted; /* the steps of each core at its last recount */

@@ -403,6 +403,7 @@ static void host_make(uint32_t i)
 
 void virtual_cluster_start(const struct virtual_cluster *opt)
 {
+    virtual_check(virtual_hosts == NULL, "the previous case has left its cluster running");
     all.opt = *opt;
     virtual_begin(opt->seed);
     (void)snprintf(all.dir, sizeof all.dir, "/dev/shm/agent-virtual-XXXXXX");

@@ -389,6 +389,9 @@ int sandbox_client_remove_run(struct sandbox_client *c, struct ulid run, uint32_
     char name[SANDBOX_DIR_CAP];
     int rc = b == NULL ? -ENOENT : b->state != BOX_ENDED ? -EBUSY : 0;
 
+    if (h->defers_removals) {
+        return -ENOBUFS;
+    }
     if (rc == 0) {
         AUTO_FD int runs = sys_open_dir(h->dir, "runs", false);
         sandbox_dir_name(run, attempt, name);

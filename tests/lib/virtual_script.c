@@ -1,10 +1,12 @@
 #include "tests/lib/virtual_script.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/insist.h"
+#include "tests/lib/virtual_play.h"
 
 enum { SECOND_US = 1000000, STEP_US = 50000, HOUR_S = 3600, RULES_MAX = 32 };
 
@@ -84,6 +86,9 @@ void script_begin(const struct script_cluster *opt)
         (struct virtual_jobs){ .run_min_us = hour_us, .run_max_us = hour_us, .slots = 4 };
     virtual_box_began = on_began;
     virtual_sent = on_sent;
+    if (getenv("SCRIPT_LOG") != NULL) {
+        virtual_play_log("script");
+    }
     virtual_cluster_start(&cluster);
     for (size_t i = 0; i < SCRIPT_HOSTS; i++) {
         virtual_hosts[i].wall_off_us = 0;
@@ -139,21 +144,21 @@ static void on_applied(void *arg, const struct answer_error *error, const struct
                        bool created, bool changed)
 {
     virtual_check(error == NULL, "a document is refused: %s", error != NULL ? error->detail : "");
-    *(bool *)arg = true;
+    ((struct script_answer *)arg)->came = true;
 }
 
 void script_apply(size_t host, const char *more)
 {
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);
-    bool is_applied = false;
+    struct script_answer answer = { .came = false };
     char text[256];
 
     (void)snprintf(text, sizeof text, "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"]%s}",
                    more);
     node_job_put(virtual_hosts[host].node, CALLER_NODE, STR("job"), str_of(text), 0, on_applied,
-                 &is_applied);
+                 &answer);
     (void)virtual_be(was);
-    SCRIPT_AWAIT(is_applied);
+    SCRIPT_AWAIT(answer.came);
 }
 
 static void on_answer(void *arg, const struct answer_error *error, const struct run *run,

@@ -6,6 +6,7 @@
 #include "agent/jobs/queue/job_core_internal.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/scenario.h"
 
 /* A core, its last effects, and a clock that the test moves. */
 struct bench {
@@ -167,7 +168,7 @@ TEST(a_run_goes_through)
     bench_free(b);
 }
 
-TEST(an_end_is_stored_again_until_it_is)
+SCENARIO(an_end_is_stored_again_until_it_is)
 {
     struct bench *b = bench_new(10);
     struct run r = run_of(b, "", 0);
@@ -190,7 +191,7 @@ TEST(an_end_is_stored_again_until_it_is)
     bench_free(b);
 }
 
-TEST(what_is_not_stored_is_refused)
+SCENARIO(what_is_not_stored_is_refused)
 {
     struct bench *b = bench_new(2);
     struct run r = run_of(b, "", 0);
@@ -472,7 +473,7 @@ TEST(waiting_has_a_deadline)
     bench_free(b);
 }
 
-TEST(overtime_is_stopped)
+SCENARIO(overtime_is_stopped)
 {
     struct bench *b = bench_new(20);
     struct run r = run_of(b, "", 0);
@@ -622,7 +623,7 @@ TEST(a_drain_stops_and_keeps)
     bench_free(b);
 }
 
-TEST(recovery_takes_up_what_was)
+SCENARIO(recovery_takes_up_what_was)
 {
     struct bench *b = bench_new(20);
     struct run runs[6];

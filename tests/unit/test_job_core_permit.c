@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "tests/lib/recounts.h"
+#include "tests/lib/scenario.h"
 #include "tests/unit/paper_permits.h"
 
 enum { RUNS_MAX = 1024, JOBS = 2 };
@@ -190,7 +191,7 @@ TEST(a_limit_that_comes_or_changes_counts_what_runs)
     end();
 }
 
-TEST(busy_keys_hold_up_no_other)
+SCENARIO(busy_keys_hold_up_no_other)
 {
     char key[16];
 
@@ -251,7 +252,7 @@ static void share_a_quota(void)
     }
 }
 
-TEST(a_job_without_room_lets_others_have_the_quota)
+SCENARIO(a_job_without_room_lets_others_have_the_quota)
 {
     begin();
     share_a_quota();

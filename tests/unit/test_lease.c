@@ -8,6 +8,7 @@
 #include "common/rng.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/recounts.h"
+#include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 
 enum { NODES = 4, JOBS = 8, RUNS = 400, LEASE_MS = 20000, STEP_MS = 20, NOTICE_MS = 1000 };
@@ -326,7 +327,7 @@ TEST(the_oldest_run_goes_first_also_at_a_new_coordinator)
     end();
 }
 
-TEST(permits_of_a_silent_node_and_of_a_silent_coordinator_wait_for_the_lease)
+SCENARIO(permits_of_a_silent_node_and_of_a_silent_coordinator_wait_for_the_lease)
 {
     for (size_t offset = 0; offset < 2; offset++) {
         begin(2, (struct lease_limit){ .concurrency = 1 });
@@ -345,7 +346,7 @@ TEST(permits_of_a_silent_node_and_of_a_silent_coordinator_wait_for_the_lease)
     }
 }
 
-TEST(a_doubt_ends_when_the_doubted_node_reports)
+SCENARIO(a_doubt_ends_when_the_doubted_node_reports)
 {
     begin(3, (struct lease_limit){ .concurrency = 1 });
     const size_t owner = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
@@ -386,7 +387,7 @@ TEST(attempts_of_one_schedule_take_turns)
     end();
 }
 
-TEST(an_attempt_that_began_on_two_nodes_counts_twice_in_a_rate)
+SCENARIO(an_attempt_that_began_on_two_nodes_counts_twice_in_a_rate)
 {
     begin(6, (struct lease_limit){ .starts = 3, .period_ms = 10000 });
     const struct lease_use twice = { { { { 9 } }, 1 }, &w.jobs[0], "", { .runs = 1 }, "" };

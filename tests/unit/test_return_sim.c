@@ -4,6 +4,7 @@
 #include "agent/gossip/gossip.h"
 #include "agent/node/uv_node.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_cluster.h"
 
@@ -229,7 +230,7 @@ static void tell_of_first(enum gossip_state state, enum gossip_change change)
     }
 }
 
-TEST(a_new_run_stays_with_an_owner_whose_return_gossip_has_not_told_yet)
+SCENARIO(a_new_run_stays_with_an_owner_whose_return_gossip_has_not_told_yet)
 {
     begin(2);
     virtual_jobs.run_min_us = virtual_jobs.run_max_us = 5 * SECOND_US;

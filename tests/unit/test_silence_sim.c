@@ -8,6 +8,7 @@
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_cluster.h"
 
@@ -116,7 +117,7 @@ static void assert_rate_held(void)
     }
 }
 
-TEST(a_permit_that_waited_for_room_lapses_in_a_stall)
+SCENARIO(a_permit_that_waited_for_room_lapses_in_a_stall)
 {
     for (size_t i = 0; i < NODES; i++) {
         begin(1, RATE);
@@ -327,7 +328,7 @@ static void tell_first_is_dead(struct virtual_host *h)
     (void)virtual_be(was);
 }
 
-TEST(a_repeated_key_is_not_answered_with_a_run_that_its_owner_may_still_refuse)
+SCENARIO(a_repeated_key_is_not_answered_with_a_run_that_its_owner_may_still_refuse)
 {
     begin(2, "");
     struct virtual_host *owner = &virtual_hosts[0];

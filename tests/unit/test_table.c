@@ -7,6 +7,7 @@
 #include "common/mem.h"
 #include "common/rng.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/table_world.h"
 
@@ -408,7 +409,7 @@ TEST(lost_disk)
     world_free(w);
 }
 
-TEST(restored_disk)
+SCENARIO(restored_disk)
 {
     struct world *w = world_three((struct world_config){ .persist = true });
 
@@ -434,7 +435,7 @@ TEST(restored_disk)
 }
 
 /* The earlier life's clock was ahead: its epoch is greater than the new one's. */
-TEST(epoch_of_the_future)
+SCENARIO(epoch_of_the_future)
 {
     struct world *w = world_three((struct world_config){ .persist = true });
 
@@ -509,7 +510,7 @@ TEST(limits_change_while_it_runs)
 }
 
 /* Away for longer than tombstones live: what was deleted meanwhile does not come back. */
-TEST(long_absence)
+SCENARIO(long_absence)
 {
     struct world *w = world_three(
         (struct world_config){ .persist = true, .table = { .tombstone_ms = 5 * MINUTE } });
@@ -536,7 +537,7 @@ TEST(long_absence)
 }
 
 /* All were away as long: nobody knows better, everything stays. */
-TEST(long_absence_of_all)
+SCENARIO(long_absence_of_all)
 {
     struct world *w = world_three(
         (struct world_config){ .persist = true, .table = { .tombstone_ms = 5 * MINUTE } });

@@ -1,5 +1,6 @@
 /* Clocks that are wrong, and that are set right. */
 #include "tests/lib/cases.h"
+#include "tests/lib/scenario.h"
 #include "tests/lib/table_world.h"
 
 enum { MINUTE = 60 * 1000 };
@@ -73,7 +74,7 @@ TEST(a_row_that_is_put_again_yields_to_an_earlier_write)
 }
 
 /* Of two clocks nobody knows which is right. */
-TEST(clock_ahead)
+SCENARIO(clock_ahead)
 {
     struct world *w = world_three((struct world_config){ .persist = true });
 
@@ -98,7 +99,7 @@ TEST(clock_ahead)
 
 /* It was set right while the node was down: what the earlier life dated into the future holds up
  * nothing that comes after it. */
-TEST(clock_ahead_before_the_start)
+SCENARIO(clock_ahead_before_the_start)
 {
     struct world *w = world_three((struct world_config){ .persist = true });
 

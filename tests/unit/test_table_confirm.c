@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "tests/lib/cases.h"
+#include "tests/lib/scenario.h"
 #include "tests/lib/table_world.h"
 
 static struct world *started(struct world_config cfg)
@@ -77,7 +78,7 @@ TEST(members_have_the_row_despite_loss)
     }
 }
 
-TEST(a_silent_member_delays_one_round)
+SCENARIO(a_silent_member_delays_one_round)
 {
     struct world *w = world_three((struct world_config){ .persist = true, .down_ms = 60000 });
 

@@ -12,6 +12,7 @@
 
 #include "common/insist.h"
 #include "tests/lib/cases.h"
+#include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/table_world.h"
 
@@ -231,16 +232,41 @@ static void play(uint64_t seed)
     free(m);
 }
 
-/* Worlds that once did not come to the same. */
-TEST(known_worlds)
+/* n0 writes "b", gets its disk back from a backup, and writes `key` under the same version. */
+static void reuse_version(const char *key)
 {
-    static const uint64_t seeds[] = {
-        9235574956866192655u, /* a number used twice for one key, after an old disk came back */
-    };
+    struct world *w = world_three((struct world_config){ .persist = true });
 
-    for (size_t i = 0; i < ARRAY_LEN(seeds); i++) {
-        play(seeds[i]);
+    assert_int_equal(world_put(w, 0, TABLE_JOB, "a", "kept"), 0);
+    world_run(w, 2000);
+    struct world_disk *backup = world_disk_copy(w, 0);
+    assert_int_equal(world_put(w, 0, TABLE_JOB, "b", "earlier"), 0);
+    world_run(w, 2000);
+    world_crash(w, 0, true);
+    world_disk_restore(w, 0, backup);
+    world_start(w, 0);
+    assert_int_equal(world_put(w, 0, TABLE_JOB, key, "later"), 0);
+    /* After another restart n0 cannot tell which of its rows are newer than the backup. */
+    world_group(w, 0, 1);
+    world_run(w, 2000);
+    world_crash(w, 0, false);
+    world_start(w, 0);
+    world_heal(w);
+    assert_int_not_equal(world_run_until(w, 2 * MINUTE, world_converged, NULL), UINT64_MAX);
+    for (size_t i = 0; i < 3; i++) {
+        assert_true(world_has(w, i, TABLE_JOB, "", key, "later"));
     }
+    world_free(w);
+}
+
+SCENARIO(the_later_of_two_writes_of_a_key_with_one_version_stands)
+{
+    reuse_version("b");
+}
+
+SCENARIO(the_later_of_two_keys_with_one_version_stands)
+{
+    reuse_version("c");
 }
 
 TEST(worlds)

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "agent/jobs/queue/job_core_internal.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -351,6 +352,7 @@ static void settle(struct job_core *c, struct job_entry *e)
             .started_us = r->started_us,
             .detail = "the node went down while it ran",
         };
+        CODE_PROBE(queue_attempt_lost_in_restart);
         job_core_attempt_over(c, e, r, &lost);
     } else {
         back_to_queue(c, e, r);
@@ -366,6 +368,7 @@ static void stored_entry(struct job_core *c, struct job_entry *e, int status)
     c->n_storing--;
     job_core_answer(c, e, status, r);
     if (status != 0) {
+        CODE_PROBE(queue_new_run_not_stored);
         job_core_permit_unwait(c, e, false);
         job_core_ready(c, e->queue);
         (void)job_core_fx(c, JOB_FX_DROP, e, NULL);
@@ -380,6 +383,7 @@ static void stored_end(struct job_core *c, struct job_entry *e, int status)
 {
     c->n_ending--;
     if (status != 0) {
+        CODE_PROBE(queue_end_not_stored);
         e->phase = JOB_PH_END_AGAIN;
         job_core_set_timer(c, e, c->now_ms + JOB_STORE_RETRY_MS);
         return;
@@ -541,6 +545,7 @@ static void on_no_room(struct job_core *c, const struct job_event *ev)
         return;
     }
     if (ev->lapsed) {
+        CODE_PROBE(queue_permit_lapsed);
         job_core_permit_notify(c, e, JOB_PERMIT_RETURN);
     }
     back_to_queue(c, e, job_core_unpack(c, e));
@@ -807,6 +812,7 @@ static void on_timer(struct job_core *c, struct job_entry *e)
         finish(c, e, job_core_unpack(c, e));
     } else if (is_phase(e, JOB_PH_RUNNING)) {
         e->stop_sent = true;
+        CODE_PROBE(queue_overtime);
         e->overtime = true;
         stop(c, e, job_core_unpack(c, e));
         job_core_set_timer(c, e, c->now_ms + JOB_OVERTIME_MS);

@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "agent/jobs/queue/job_core_internal.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 
 /* Handles a run that was taken over from another owner and has no live attempt. A queued run waits
@@ -28,6 +29,7 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
         r->attempt += !handed_over && r->attempt < RUN_ATTEMPT_MAX ? 1 : 0;
         job_core_pack(e, r);
         (void)job_core_store(c, e, r, false);
+        CODE_PROBE_IF(queue_attempt_number_skipped, !handed_over);
         (void)job_core_fx(c, JOB_FX_CHANGED, e, r);
         job_core_wait(c, e, r);
     }
@@ -78,6 +80,7 @@ static void on_fence(struct job_core *c, const struct job_event *ev)
     case JOB_PH_LAUNCHING:
     case JOB_PH_RUNNING:
         if (!e->elsewhere) {
+            CODE_PROBE(queue_fenced_attempt_stopped);
             (void)job_core_fx(c, JOB_FX_STOP, e, job_core_unpack(c, e));
         }
         job_core_leave_active(c, e);

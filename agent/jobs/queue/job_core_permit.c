@@ -15,6 +15,7 @@
 #include <string.h>
 
 #include "agent/jobs/queue/job_core_internal.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
@@ -239,6 +240,7 @@ static void ask_first(struct job_core *c, struct job_queue *q)
 
     pq_remove(&q->line, &e->wait);
     if (is_key_full(k, e)) {
+        CODE_PROBE(queue_key_window_full);
         e->beside_key = true;
         pq_add(&k->beside, &e->wait);
     } else {
@@ -340,6 +342,7 @@ void job_core_permit_missed(struct job_core *c, struct job_queue *q)
 {
     if ((q->limits & JOB_LIMITED_BY_QUOTA) != 0 && q->wait.root != NULL &&
         c->now_ms >= q->moved_ms + YIELD_MS) {
+        CODE_PROBE(queue_yields_quota);
         q->yielded = q->yields = true;
         job_core_permit_reset(c, q, q->limits);
     }

@@ -9,6 +9,7 @@
 
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 
 enum { ANSWER_MS = 30 * 1000, CHECK_MS = 3000 };
@@ -148,6 +149,10 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
         a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, false };
         a->owners[i] = run_owner(&runs[i]);
         a->ended[i] = run_is_ended(&runs[i]);
+        CODE_PROBE_IF(
+            failover_from_surplus_replica_in_leave,
+            runs_is_leaving(n) && a->ended[i] &&
+                !runs_ids_have(runs[i].replica_nodes, runs[i].replica_nodes_len, n->id32));
         a->defers_to[i] = better_replica_node(n, &runs[i]);
     }
     check_with_all(a);

@@ -19,6 +19,7 @@
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -144,6 +145,7 @@ static void on_adopted(void *arg, int status)
     }
     x->adopted = true;
     if (run_is_ended(&x->run)) {
+        CODE_PROBE(failover_of_ended_run);
         log_debug("ended run %s is adopted (epoch %u)", base_id_text(x->run.id, id), x->run.epoch);
         runs_replication_adopted(n, &x->run, &x->before);
         BASE_NOTIFY(n, adopted, n, &x->run);
@@ -168,12 +170,15 @@ static void on_adopted(void *arg, int status)
         ev.here = executor_take_over(n, &x->run);
         ev.elsewhere = !ev.here && there != NULL && there->alive;
         if (!ev.here && !ev.elsewhere && !base_is_self(n, str_of(x->run.node))) {
+            CODE_PROBE(failover_attempt_given_up);
             runs_replaced_add(n, &x->run, x->run.node);
         }
     }
+    CODE_PROBE_IF(failover_attempt_goes_on_here, ev.here);
     runs_lease_taken_over(n, &x->before, !ev.here && !ev.elsewhere);
     ev.node = x->run.node;
     if (ev.elsewhere && !run_is_batch(&x->run)) {
+        CODE_PROBE(failover_attempt_goes_on_at_peer);
         runs_remote_adopt(n, &x->run);
     }
     runs_step_job(n, &ev);
@@ -488,6 +493,7 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
         failovers[i] = successor_of(n, &runs[i]);
         h->orphans += failovers[i] != 0 ? 1 : 0;
         if (seems_back(n, run_owner(&runs[i]))) {
+            CODE_PROBE(failover_owner_seems_back);
             failovers[i] = 0; /* a later scan decides */
         } else if (failovers[i] == n->id32 && has_just_died(n, run_owner(&runs[i]))) {
             runs_failover_take_id(n, runs[i].id);

@@ -3,6 +3,7 @@
 #include <errno.h>
 
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 
 enum { AT_ONCE = 64, WHERE_MS = 2000 };
 
@@ -146,6 +147,7 @@ static void on_owner(void *arg, const struct peer_call_end *end)
     struct str have;
 
     if (end->rc != 0) {
+        CODE_PROBE(claim_owner_does_not_respond);
         settled(arg, false);
         return;
     }
@@ -188,6 +190,7 @@ static void on_located(void *arg, const char *name, const struct run *run)
          */
         settled(x, name[0] == '\0' && !runs_replication_is_accepting(n, run->id));
     } else {
+        CODE_PROBE_IF(claim_owner_taken_for_dead, may_go && is_taken_for_dead(n, run_owner(run)));
         settled(x, !may_go || !is_taken_for_dead(n, run_owner(run)));
     }
 }

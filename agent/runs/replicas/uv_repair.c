@@ -12,6 +12,7 @@
 #include "agent/jobs/uv_store_replicas.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 
 enum {
     UNFINISHED_MAX = 1024, /* runs that get a new replica node in one tick */
@@ -204,6 +205,7 @@ static bool judge_replica(struct walk *w, const struct view *v, const struct job
         r->orphans_ms != 0 && loop_now_ms(n->loop) - r->orphans_ms >= SECOND_CHOICE_MS;
     const bool adopts = v->may_adopt && (is_first || is_late || v->leaving) &&
                         (is_gone || !runs_failover_may_restart(n, p->owner));
+    CODE_PROBE_IF(replica_owner_lost_disk, p->owner_lost_disk);
     w->orphans++;
     /* every replica node counts the run, because the first one, which should adopt it, may have
      * lost its replica */

@@ -16,6 +16,7 @@
 
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -58,6 +59,7 @@ static void take_over_cancel(struct node *n, const struct job_replica *v)
 
     if (v->run.cancel_asked && job_core_run(queue_of(n), v->run.id, &now) && !now.cancel_asked &&
         now.epoch <= v->run.epoch + 1) {
+        CODE_PROBE(failover_cancel_of_former_owner);
         runs_step_job(n, &ev);
     }
 }
@@ -74,9 +76,11 @@ static void give_end_back(struct node *n, const struct job_replica *v, uint32_t 
         return;
     }
     if (owner != n->id32) {
+        CODE_PROBE(replica_end_given_back_to_owner);
         runs_replication_send(n, &v->stands, owner);
     }
     if (sender != owner) {
+        CODE_PROBE(replica_end_given_back_to_sender);
         runs_replication_send(n, &v->stands, sender);
     }
 }
@@ -258,6 +262,8 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
     /* Also unknown: this node owned the run on a disk that it has lost, and has only received a
      * replica since. */
     older = older || (status == 0 && !own && run_owner(run) == x->node->id32);
+    CODE_PROBE_IF(replica_of_own_run_on_new_disk,
+                  status == 0 && !own && run_owner(run) == x->node->id32);
     const struct runs_replication *c = runs_replication_find(x->node, x->v[one->at].id);
     bool known = status != -ENOENT || (c != NULL && (!c->ended || c->gone));
     x->v[one->at].known = known && !older;
@@ -335,6 +341,8 @@ static void on_checked(void *arg, const struct peer_call_end *end)
             }
         }
         if (disowned != 0) {
+            CODE_PROBE_IF(failover_owner_lacks_run, !a.successor);
+            CODE_PROBE_IF(failover_successor_lacks_replica, a.successor);
             runs_adopt_disowned(n, v, disowned);
         }
         if (a.more) {

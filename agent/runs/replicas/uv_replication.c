@@ -13,6 +13,7 @@
 
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -284,6 +285,7 @@ static void accept_settle(struct runs_replication *c)
         return;
     }
     if (!job_replica_enough(have, n->settings.store.replicas_min)) {
+        CODE_PROBE(replicas_too_few_to_accept);
         give_up(c, -EHOSTUNREACH);
         return;
     }
@@ -384,6 +386,7 @@ void runs_replication_failed(struct runs_replication_at *h)
     runs_send_unmark(h);
     uint32_t next = runs_replication_next_node(c, h->id);
     if (next != 0) {
+        CODE_PROBE(replica_node_replaced_in_acceptance);
         *h = (struct runs_replication_at){ .copy = c, .id = next };
         list_init(&h->link);
     } else {

@@ -12,6 +12,7 @@
 
 #include "agent/base/uv_bodies.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -382,6 +383,7 @@ static void answered(struct sender *s, struct runs_replication_at *h,
         if (!h->has) {
             s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
         }
+        CODE_PROBE(replica_wanted_in_full);
         h->has = false;
         h->files = 0;
         runs_send_mark(h, true);
@@ -392,6 +394,7 @@ static void answered(struct sender *s, struct runs_replication_at *h,
         bool ours = run_owner(&stands) == n->id32;
         h->has = true;
         if (!ours || runs_replication_lacks_end(n, &stands)) {
+            CODE_PROBE(replica_refused_for_later_record);
             n->runs->copies.on_refused(n, &stands);
             h = held_of(s, stands.id); /* the entry may have been freed */
         }

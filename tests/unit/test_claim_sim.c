@@ -1,0 +1,98 @@
+/* Idempotency keys whose owners or arbiters fail, on whole nodes (tests/lib/virtual_script.h). */
+#include "agent/runs/uv_claim.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+static struct script_answer first, second;
+
+static void begin_cluster(uint32_t nodes, uint32_t replicas)
+{
+    script_begin(&(struct script_cluster){ test_seed("claim"), nodes, replicas, replicas });
+    script_apply(0, "");
+}
+
+/* n0 has the key for a run that it will refuse, because only n1 gets a replica. Meanwhile a second
+ * client repeats the key at n1, whose questions to n0 meet this fate. */
+static void repeat_key_of_refused_run(enum virtual_fate fate)
+{
+    begin_cluster(3, 3);
+    script_intercept(0, 2, "replicate", VIRTUAL_HELD);
+    script_submit(0, "key", &first);
+    SCRIPT_AWAIT(script_seen.requests == 1);
+    script_intercept(1, 0, "where", fate);
+    script_submit(1, "key", &second);
+    SCRIPT_AWAIT(first.came && second.came);
+    assert_int_not_equal(first.code, ANSWER_OK);
+}
+
+SCENARIO(a_failed_question_to_the_owner_is_no_acceptance)
+{
+    repeat_key_of_refused_run(VIRTUAL_RESET);
+    assert_int_equal(second.code, ANSWER_KEY_IN_FLIGHT);
+    virtual_cluster_stop();
+}
+
+SCENARIO(questions_that_time_out_do_not_prolong_the_wait_for_another_run)
+{
+    repeat_key_of_refused_run(VIRTUAL_HELD);
+    assert_int_equal(second.code, ANSWER_KEY_IN_FLIGHT);
+    assert_in_range(script_seen.requests, 3, 6); /* with the replica and its deletion */
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_key_whose_run_is_gone_goes_to_the_next_client)
+{
+    begin_cluster(3, 1);
+    const struct ulid gone = script_accept(0, "key").id;
+    script_power_off(0);
+    script_pass(15); /* the claim must be old enough */
+    const struct ulid id = script_accept(1, "key").id;
+    assert_false(ulid_eq(id, gone));
+    assert_true(ulid_eq(script_accept(2, "key").id, id));
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_key_holds_when_a_slow_arbiter_is_not_waited_for)
+{
+    begin_cluster(3, 2);
+    script_intercept(0, 2, "claim", VIRTUAL_HELD);
+    for (char key[] = "a"; key[0] <= 'b'; key[0]++) { /* for the second key n2 is known as slow */
+        const struct ulid id = script_accept(0, key).id;
+        assert_true(ulid_eq(script_accept(2, key).id, id));
+    }
+    virtual_cluster_stop();
+}
+
+SCENARIO(keys_hold_when_other_nodes_stand_in_for_dead_arbiters)
+{
+    begin_cluster(5, 2);
+    for (size_t host = 2; host < 5; host++) {
+        script_power_off(host);
+    }
+    for (size_t host = 2; host < 5; host++) {
+        SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[0], &virtual_hosts[host]) &&
+                     !virtual_node_sees(&virtual_hosts[1], &virtual_hosts[host]));
+    }
+    for (char key[] = "a"; key[0] <= 'h'; key[0]++) {
+        const struct ulid id = script_accept(0, key).id;
+        assert_true(ulid_eq(script_accept(1, key).id, id));
+    }
+    assert_int_not_equal(virtual_hosts[0].node->runs->claims->short_of_quorum, 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_run_is_refused_when_no_arbiter_of_its_key_responds)
+{
+    begin_cluster(5, 1);
+    for (size_t host = 1; host < 5; host++) {
+        script_intercept(0, host, "claim", VIRTUAL_RESET);
+    }
+    first.code = ANSWER_OK;
+    for (char key[] = "a"; key[0] <= 'z' && first.code == ANSWER_OK; key[0]++) {
+        script_submit(0, key, &first); /* n0 is an arbiter of some keys */
+        SCRIPT_AWAIT(first.came);
+    }
+    assert_int_equal(first.code, ANSWER_STARTING);
+    virtual_cluster_stop();
+}

@@ -1,0 +1,230 @@
+/* The rare ways of replication and failover, on whole nodes (tests/lib/virtual_script.h). */
+#include "agent/runs/replicas/uv_replicas.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+#define ONLY_ON(node) ",\"require\":[\"node.name=" node "\"]"
+#define NO_RETRIES ",\"retries\":{\"max\":0}"
+
+static void begin_cluster(uint32_t nodes, uint32_t replicas, const char *document)
+{
+    script_begin(&(struct script_cluster){
+        .seed = test_seed("failover"), .nodes = nodes, .replicas = replicas });
+    script_apply(0, document);
+}
+
+/* Submits a run at n0, and waits until its replica nodes know that it is running. */
+static struct run start_run(void)
+{
+    const struct run run = script_accept(0, "");
+
+    for (size_t i = 0; i < run.replica_nodes_len; i++) {
+        SCRIPT_AWAIT(script_record(script_host_of(run.replica_nodes[i]), run.id).state ==
+                     RUN_RUNNING);
+    }
+    return run;
+}
+
+static bool owns_run(size_t host, struct ulid id)
+{
+    const struct run run = script_record(host, id);
+
+    return run.epoch != 0 && script_host_of(run_owner(&run)) == host;
+}
+
+static void await_leave(size_t host)
+{
+    virtual_node_hand_over(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+}
+
+/* ---- replication ---- */
+
+SCENARIO(a_replica_node_that_fails_during_the_acceptance_is_replaced)
+{
+    begin_cluster(3, 2, "");
+    script_intercept(0, 1, "replicate", VIRTUAL_RESET);
+    while (script_seen.requests == 0) { /* until n1 is a run's first choice */
+        assert_int_equal(script_record(2, script_accept(0, "").id).epoch, 1);
+    }
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_replica_node_with_a_new_disk_gets_the_whole_run_again)
+{
+    begin_cluster(2, 2, ONLY_ON("n0"));
+    const struct ulid id = start_run().id;
+    script_replace_disk(1);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_RUNNING);
+    virtual_cluster_stop();
+}
+
+/* ---- unfinished runs ---- */
+
+SCENARIO(an_attempt_on_the_successor_goes_on)
+{
+    begin_cluster(2, 2, ONLY_ON("n1"));
+    const struct ulid id = start_run().id;
+    script_power_off(0);
+    SCRIPT_AWAIT(owns_run(1, id));
+    script_finish(1);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED);
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(an_attempt_on_a_third_node_goes_on)
+{
+    begin_cluster(3, 2, ONLY_ON("n2"));
+    struct run run = start_run();
+    while (script_host_of(run.replica_nodes[0]) != 1) {
+        script_finish(2);
+        run = start_run();
+    }
+    const unsigned starts = script_seen.starts;
+    script_power_off(0);
+    SCRIPT_AWAIT(owns_run(1, run.id));
+    script_finish(2);
+    SCRIPT_AWAIT(script_record(1, run.id).state == RUN_SUCCEEDED);
+    assert_int_equal(script_seen.starts, starts);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_run_fails_over_when_its_owner_is_back_at_once_with_a_new_disk)
+{
+    begin_cluster(2, 2, ONLY_ON("n1"));
+    const struct ulid id = start_run().id;
+    script_replace_disk(0);
+    SCRIPT_AWAIT(owns_run(1, id));
+    virtual_cluster_stop();
+}
+
+SCENARIO(the_second_replica_node_takes_over_when_the_first_has_a_new_disk)
+{
+    begin_cluster(3, 3, ONLY_ON("n0"));
+    const struct run run = start_run();
+    script_power_off(0);
+    script_replace_disk(script_host_of(run.replica_nodes[0]));
+    SCRIPT_AWAIT(owns_run(script_host_of(run.replica_nodes[1]), run.id));
+    virtual_cluster_stop();
+}
+
+SCENARIO(an_owner_that_was_cut_off_stops_its_attempt)
+{
+    begin_cluster(2, 2, ONLY_ON("n0") NO_RETRIES);
+    const struct ulid id = start_run().id;
+    virtual_hosts[0].group = 1;
+    script_intercept(1, 0, "replicate", VIRTUAL_HELD); /* only a refusal tells n0 of the failover */
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_LOST);
+    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[0], &virtual_hosts[1]));
+    virtual_hosts[0].group = 0;
+    SCRIPT_AWAIT(!virtual_boxes_have(&virtual_hosts[0], id, true));
+    assert_false(owns_run(0, id));
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_cancel_at_the_former_owner_binds_the_new_owner)
+{
+    struct script_answer cancel;
+
+    begin_cluster(2, 2, ONLY_ON("n1"));
+    const struct ulid id = start_run().id;
+    script_intercept(0, 1, "cancel", VIRTUAL_HELD);
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_intercept(1, 0, "replicate", VIRTUAL_HELD);
+    script_cancel(0, id, &cancel);
+    SCRIPT_AWAIT(script_record(0, id).cancel_asked);
+    script_power_off(0);
+    SCRIPT_AWAIT(owns_run(1, id));
+    assert_false(script_record(1, id).cancel_asked);
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
+SCENARIO(an_attempt_whose_number_another_owner_has_used_costs_no_retry)
+{
+    begin_cluster(2, 2, ONLY_ON("n1") ",\"retries\":{\"max\":1}");
+    script_intercept(0, 1, "offer", VIRTUAL_HELD);
+    const struct ulid id = script_accept(0, "").id;
+
+    /* n1 executes two attempts and keeps their directories, while its replica still says `queued`.
+     */
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_intercept(0, 1, "offer", VIRTUAL_DELIVERED);
+    virtual_hosts[1].defers_removals = true;
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000;
+    virtual_jobs.fail_permille = 1000;
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_FAILED);
+    assert_int_equal(script_seen.starts, 2);
+
+    virtual_jobs.fail_permille = 0;
+    script_power_off(0);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED);
+    assert_int_equal(script_record(1, id).attempt, 3);
+    assert_int_equal(script_record(1, id).retries, 0);
+    virtual_cluster_stop();
+}
+
+/* ---- ended runs ---- */
+
+SCENARIO(a_node_leaves_with_a_surplus_replica_of_a_dead_owner)
+{
+    struct ulid ids[16];
+    size_t surplus = 0;
+
+    begin_cluster(2, 2, "");
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000;
+    for (size_t i = 0; i < ARRAY_LEN(ids); i++) {
+        ids[i] = script_accept(0, "").id;
+        SCRIPT_AWAIT(script_record(1, ids[i]).state == RUN_SUCCEEDED);
+    }
+    /* n1 adopts the runs, and gives n2 the replicas. n0 returns, and keeps replicas too. */
+    script_power_off(0);
+    script_set_repair_after(10);
+    virtual_node_start(&virtual_hosts[2]);
+    for (size_t i = 0; i < ARRAY_LEN(ids); i++) {
+        SCRIPT_AWAIT(script_record(2, ids[i]).epoch == 2);
+    }
+    script_set_repair_after(3600);
+    virtual_node_start(&virtual_hosts[0]);
+    for (size_t i = 0; i < ARRAY_LEN(ids); i++) {
+        SCRIPT_AWAIT(script_record(0, ids[i]).epoch == 2);
+        surplus += script_host_of(script_record(0, ids[i]).replica_nodes[0]) == 2;
+    }
+    assert_int_not_equal(surplus, 0);
+
+    script_power_off(1);
+    await_leave(0);
+    for (size_t i = 0; i < ARRAY_LEN(ids); i++) {
+        assert_true(owns_run(2, ids[i]));
+    }
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_real_end_replaces_the_false_loss_that_its_owner_has_on_a_new_disk)
+{
+    begin_cluster(3, 3, ONLY_ON("n0") NO_RETRIES);
+    const struct ulid id = start_run().id;
+    virtual_hosts[1].group = 1;
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    script_finish(0);
+    SCRIPT_AWAIT(script_record(2, id).state == RUN_SUCCEEDED);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_LOST);
+
+    /* With its new disk n0 meets only n1, and afterwards only n2. */
+    virtual_hosts[0].group = 1;
+    script_replace_disk(0);
+    SCRIPT_AWAIT(script_record(0, id).state == RUN_LOST);
+    script_power_off(1);
+    virtual_hosts[0].group = 0;
+    SCRIPT_AWAIT(roster_disk(virtual_hosts[2].node, virtual_hosts[0].node->id32) ==
+                 roster_disk(virtual_hosts[0].node, virtual_hosts[0].node->id32));
+
+    await_leave(2);
+    assert_true(owns_run(0, id));
+    assert_int_equal(script_record(0, id).state, RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
