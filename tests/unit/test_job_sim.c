@@ -288,17 +288,24 @@ static void carry_out(struct world *w)
 
 /* --- safety --- */
 
+/* Like job_core_run(), without the cost of unpacking the record. */
+static bool has_run(const struct world *w, struct ulid id)
+{
+    const struct job_entry *e = job_core_find(w->c, &id);
+
+    return e != NULL && e->phase != JOB_PH_STORING;
+}
+
 static void check(struct world *w)
 {
     size_t live[JOBS] = { 0 };
     size_t of_key[ARRAY_LEN(keys)] = { 0 };
-    struct run r;
 
     for (size_t i = 0; i < w->n; i++) {
         const struct item *it = &w->items[i];
         if (it->acked) {
             assert_true(it->stored);
-            assert_true(run_is_ended(&it->durable) || job_core_run(w->c, it->id, &r));
+            assert_true(run_is_ended(&it->durable) || has_run(w, it->id));
         }
         if (it->told != 0) {
             assert_true(run_is_ended(&it->durable));
