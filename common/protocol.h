@@ -8,12 +8,11 @@
 #define COMMON_PROTOCOL_H
 
 enum protocol_level {
-    PROTOCOL_0_2 = 0, /* release 0.2 and all earlier releases */
-    PROTOCOL_0_3 = 1,
+    PROTOCOL_NONE = 0, /* releases before 0.4 announce no level */
     PROTOCOL_0_4 = 2,
     PROTOCOL_0_5 = 3,
 
-    PROTOCOL_OLDEST = PROTOCOL_0_3, /* a cluster member below this level is refused */
+    PROTOCOL_OLDEST = PROTOCOL_0_4, /* a cluster member below this level is refused */
     PROTOCOL_CURRENT = PROTOCOL_0_5,
 };
 

@@ -15,7 +15,6 @@
  *   POST /v1/peer/claim                        which run has this idempotency key?
  *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/README.md)
  *   POST /v1/peer/lease                        member to coordinator: permits, as bytes
- *   POST /v1/peer/places|rate|quota            what release 0.3.0 sends instead of lease
  *   GET  /v1/peer/keyring                      a managed cluster's keys, for any node certificate
  *
  * These routes are not for clients: they are not in openapi.json, and only nodes are served.
@@ -45,9 +44,6 @@ static const struct {
     { "where", NODE_ASK_WHERE },
     { "claim", NODE_ASK_CLAIM },
     { "lease", NODE_ASK_LEASE },
-    { "places", NODE_ASK_PLACES },
-    { "rate", NODE_ASK_RATE },
-    { "quota", NODE_ASK_QUOTA },
     { "room", NODE_ASK_ROOM },
     { "adopt", NODE_ASK_ADOPT },
     { "lacking", NODE_ASK_LACKING },

@@ -26,19 +26,16 @@ struct facts_size {
     uint32_t cpu_milli;      /* 1000: one processor */
     uint32_t cpu_room_milli; /* processors that all runs together may hold; 0: only slots count */
 };
-/* Returns the slot count that is shown to users and sent to members of release 0.3.0. It is the
- * `used` slots, whose runs reserve cpu_held_milli together, plus one slot for each whole processor
- * that is still unreserved, and at most size->slots. */
+/* Returns the slot count that is shown to users. It is the `used` slots, whose runs reserve
+ * cpu_held_milli together, plus one slot for each whole processor that is still unreserved, and at
+ * most size->slots. */
 unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli);
 
 /* How much of a node's processor capacity is reserved, as its load row and its responses report. */
 struct facts_cpu {
-    /* false: the member runs release 0.3.0, which does not report these figures; each of its
-     * used slots then counts as one processor */
-    bool reported;
     uint32_t held_milli;
     /* The number of free slots for which no whole processor is left, so that only mostly idle runs
-     * can use them. These slots are not reported to members of release 0.3.0. */
+     * can use them. Rows and messages count these slots apart from the other free slots. */
     unsigned light_slots;
 };
 

@@ -112,8 +112,8 @@ static const struct fields_row answer_fields[] = {
     ANSWER(says, "answer", ENUM, FIELDS_NAMES(peer_says_name, PEER_SAYS_COUNT),
            .flags = FIELDS_REQUIRED),
     ANSWER(slots_free, "slots_free", UINT, WITH_ROOM),
-    ANSWER(cpu.held_milli, "cpu_held_milli", UINT, FIELDS_IF(peer_answer, cpu.reported, 1)),
-    ANSWER(cpu.light_slots, "light_slots", UINT, FIELDS_IF(peer_answer, cpu.reported, 1)),
+    ANSWER(cpu.held_milli, "cpu_held_milli", UINT, WITH_ROOM),
+    ANSWER(cpu.light_slots, "light_slots", UINT, WITH_ROOM),
     ANSWER(memory_free_bytes, "memory_free_bytes", UINT, WITH_ROOM),
     ANSWER(wait_us, "wait_us", UINT, WITH_ROOM),
     ANSWER(workers.len, "workers", CUSTOM, .flags = FIELDS_OMIT, .write = workers_write,
@@ -126,17 +126,16 @@ void peer_answer_write(struct buf *out, const struct peer_answer *a)
     struct peer_answer sent = *a;
 
     sent.slots_free -= a->cpu.light_slots;
-    sent.cpu.reported = a->cpu.reported && tells_room(a);
     fields_format(out, answer_fields, &sent);
 }
 
 int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e)
 {
-    struct peer_answer a = { .cpu = { .held_milli = UINT32_MAX, .light_slots = UINT32_MAX } };
+    struct peer_answer a = { .slots_free = 0 };
     int rc = fields_parse(text, answer_fields, &a, NULL, "the answer", e);
 
-    if (a.cpu.held_milli == UINT32_MAX || a.cpu.light_slots >= UINT32_MAX - a.slots_free) {
-        a.cpu = (struct facts_cpu){ .reported = false }; /* a CPU field is missing or too large */
+    if (a.cpu.light_slots >= UINT32_MAX - a.slots_free) {
+        a.cpu.light_slots = 0; /* the sum would overflow */
     }
     a.slots_free += a.cpu.light_slots;
     if (rc == 0) {

@@ -31,7 +31,7 @@ enum roster_item { ROSTER_RUNS, ROSTER_IMAGES, ROSTER_ITEMS };
 struct roster_row {
     /* DRAINING: set by `agent drain --keep`. REMOVED: the node has stopped after `agent leave`. */
     enum roster_state state;
-    uint64_t disk; /* id of the node's data directory; 0: a node of release 0.3.0 */
+    uint64_t disk; /* id of the node's data directory; 0: unknown */
     char zone[ROSTER_TEXT_CAP];
     char address[ROSTER_TEXT_CAP]; /* gossip address; "" until the node has found its cluster */
     /* Two Unix times that another node writes while this row's node is away; 0: not yet. The first

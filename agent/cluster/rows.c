@@ -86,7 +86,7 @@ static int workers_read(struct fields_reader *r, const struct json *v, void *s)
 
 static const struct fields_row load_fields[] = {
     LOAD(slots_free, "free", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_REQUIRED),
-    LOAD(cpu.held_milli, "cpu", UINT, FIELDS_IF(row_load, cpu.reported, 1)),
+    LOAD(cpu.held_milli, "cpu", UINT),
     LOAD(cpu.light_slots, "light", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_OMIT),
     LOAD(memory_free_bytes, "mem", UINT, .flags = FIELDS_REQUIRED),
     LOAD(wait_us, "wait", UINT, .flags = FIELDS_REQUIRED),
@@ -220,7 +220,7 @@ void row_warnings_write(struct json_w *w, unsigned bits)
         { ROW_WARN_BROKER,
           "the MQTT broker lets no messages through: 'agent trigger ls' and the log say why" },
         { ROW_WARN_OUTDATED,
-          "a node of a release before 0.3.0 is refused: upgrade it (the log has its name)" },
+          "a node of a release before 0.4.0 is refused: upgrade it (the log has its name)" },
         { ROW_WARN_BROKEN,
           "several jobs fail on this node and succeed on others: 'agent runs --state failed' lists them" },
         { ROW_WARN_CERTIFICATE_ENDS,
@@ -460,7 +460,7 @@ static int facts_read(struct fields_reader *r, const struct json *v, void *s)
 
 #define CAPABILITY(...) FIELD(row_capability, __VA_ARGS__)
 
-/* The fields of a capability row. "slots" is for members of release 0.3.0. "slots_max" fills the
+/* The fields of a capability row. "slots" is the count that users see. "slots_max" fills the
  * same struct member, and overwrites that value because it is parsed later. */
 static const struct fields_row capability_fields[] = {
     CAPABILITY(version, "version", STR),

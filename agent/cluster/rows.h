@@ -6,7 +6,6 @@
  *   runs        key ""          the node's runs by state, its store and images, its warnings
  *               key "job:NAME"  that job's runs by state; NAME empty: one-offs
  *               key "failures"  the node's last failures in short form
- *               key "places"    active runs of jobs with a `concurrency`, for members of 0.3.0
  *               key "claims"    the roster for which its claims were moved (uv_claim_move.c)
  *   image       key "repo:tag"  the digest behind a tag that the node holds, since when, and what
  *                               the image's programs need
@@ -138,7 +137,7 @@ struct row_capability {
     struct facts_size size;
     struct str version;
     struct str class_id;
-    struct str brand;     /* the processor's name; release 0.2.0 does not publish it */
+    struct str brand;     /* the processor's name */
     uint64_t price_milli; /* node.price; 0: not published */
     struct route_fact facts[FACTS_MAX];
     size_t facts_len;

@@ -41,17 +41,13 @@ bool roster_has_stalled(const struct node *n)
            (r->stalled_ms != 0 && loop_now_ms(n->loop) - r->stalled_ms < BACKLOG_MS);
 }
 
-/* Are there other nodes that can confirm that this node's table is up to date? Members of release
- * 0.3.0 do not respond to that check. */
+/* Are there other nodes that can confirm that this node's table is up to date? */
 static bool has_witnesses(const struct node *n)
 {
     bool has_member = false;
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && m->level < PROTOCOL_0_4) {
-            return false;
-        }
         has_member = has_member || (m->alive && !m->hidden);
     }
     return has_member || roster_size(n) > 1;

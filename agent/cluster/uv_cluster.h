@@ -77,7 +77,7 @@ bool cluster_has_twin(const struct node *n);
 bool cluster_has_outdated(const struct node *n);
 /* The message for a member whose release is too old. Its argument is the member's name. */
 #define MEMBER_OUTDATED_FORMAT \
-    "node '%s' is refused: it runs a release before 0.3.0; upgrade that node"
+    "node '%s' is refused: it runs a release before 0.4.0; upgrade that node"
 
 /* Publishes a row of this node in the shared table. A failure is only logged. */
 void cluster_write(struct node *n, unsigned type, struct str key, struct str value);

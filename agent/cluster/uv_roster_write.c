@@ -2,7 +2,6 @@
  * Writes the roster's rows. Each node writes its own row, and writes it again whenever the table
  * has a different one. The live node with the lowest id also writes for the nodes that cannot:
  *
- *   a member of release 0.3.0 ─> its row
  *   missing for cluster.repair_after ─> dropped ─┬─ no item lacks a replica ─> repaired
  *   leaving, and has stopped ─> removed ─────────┘                 a day later the row is deleted
  */
@@ -10,9 +9,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "agent/cluster/rows.h"
 #include "agent/cluster/uv_roster_internal.h"
-#include "common/mem.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -117,36 +114,11 @@ static bool writes_for_others(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && m->level >= PROTOCOL_0_4 && m->id < n->id32) {
+        if (m->alive && !m->hidden && m->id < n->id32) {
             return false;
         }
     }
     return true;
-}
-
-static void write_for_older(struct node *n, const struct roster_node *node)
-{
-    const struct member *m = member_find(n, str_of(node->name));
-    struct roster_row row = { .state = ROSTER_SERVING };
-    struct table_row_view said;
-
-    if (m == NULL || m->hidden || m->level >= PROTOCOL_0_4 ||
-        !table_get(table_core(n->table), TABLE_CAPABILITY, str_of(m->name), STR(""), &said)) {
-        return;
-    }
-    struct row_capability *c = base_new(sizeof *c, "a member's capabilities");
-    if (row_capability_parse(said.value, c, NULL) == 0) {
-        for (size_t i = 0; i < c->facts_len; i++) {
-            if (str_eqs(c->facts[i].name, "zone")) {
-                (void)str_copy(row.zone, sizeof row.zone,
-                               str_slice(c->facts[i].value, 0, sizeof row.zone - 1));
-            }
-        }
-        row_capability_release(c);
-        put_offer(n, m->name);
-        put_row(n, m->name, &row, NULL);
-    }
-    mem_free(c);
 }
 
 int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,
@@ -233,9 +205,7 @@ void roster_write_tick(struct node *n)
         return;
     }
     for (size_t i = r->len; i-- > 0;) { /* backwards, because a removal shifts the later nodes */
-        if (r->nodes[i]->alive) {
-            write_for_older(n, r->nodes[i]);
-        } else {
+        if (!r->nodes[i]->alive) {
             write_for_absent(n, r->nodes[i]);
         }
     }

@@ -311,9 +311,7 @@ void capacity_load_of(const struct capacity *r, uint64_t now_ms, struct capacity
 
     *ret = (struct capacity_load){
         .slots_free = slots_free,
-        .cpu = { .reported = true,
-                 .held_milli = self.cpu_held_milli,
-                 .light_slots = slots_free - with_cpu },
+        .cpu = { .held_milli = self.cpu_held_milli, .light_slots = slots_free - with_cpu },
         .memory_free_bytes = self.memory_free_bytes,
         .queued = (unsigned)r->queue.waiting,
         .polluters = self.polluters,

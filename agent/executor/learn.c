@@ -23,9 +23,8 @@ struct str learn_name(const struct run *run, bool part, char dst[ROUTE_JOB_CAP])
 
 uint32_t learn_variant(const struct run *run)
 {
-    /* An owner node of release 0.3.0 sends no run->variant, so use the job's revision instead. The
-     * high bit keeps the result distinct from the revision numbers under which that release stores
-     * its profiles. */
+    /* A run that release 0.3.0 stored has no variant, so use the job's revision instead. The high
+     * bit keeps the result distinct from the revision numbers in that release's stored profiles. */
     const uint32_t program = run->variant != 0 ? run->variant : run->revision;
 
     return (uint32_t)map_hash(program, 0, run->image_digest.b, sizeof(uint64_t)) | 1U << 31;

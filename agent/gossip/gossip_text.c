@@ -249,9 +249,8 @@ enum meta_tag {
     META_CLUSTER = 8,
 };
 
-/* Bits of the field META_FEATURES. Release 0.3.0 does not know the field META_LEVEL: it announces
- * its protocol level by setting bits 1 to 9, and checks each of them in other members' metadata. */
-enum { FEATURE_TLS = 1, FEATURES_0_3 = 0x3fe };
+/* Bits of the field META_FEATURES. Do not reuse bits 1 to 9: releases 0.3 and 0.4 set them. */
+enum { FEATURE_TLS = 1 };
 
 static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned bytes)
 {
@@ -274,8 +273,7 @@ void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_
 
     REQUIRE(m->http_ip_len == 0 || m->http_ip_len == 4 || m->http_ip_len == 16);
     (void)buf_add_be16(&b, META_MAGIC);
-    put_number(&b, META_FEATURES,
-               (m->tls ? FEATURE_TLS : 0U) | (m->level >= PROTOCOL_0_3 ? FEATURES_0_3 : 0U), 2);
+    put_number(&b, META_FEATURES, m->tls ? FEATURE_TLS : 0U, 2);
     put_number(&b, META_HTTP_PORT, m->http_port, 2);
     if (m->http_ip_len != 0) {
         (void)buf_add_u8(&b, META_HTTP_IP);
@@ -285,7 +283,7 @@ void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_
     put_number(&b, META_CLASS, m->class_hash, 8);
     put_number(&b, META_CAPS, m->caps_hash, 8);
     put_number(&b, META_BOOT, m->boot, 8);
-    put_number(&b, META_LEVEL, m->level > PROTOCOL_0_3 ? m->level : 0, 1);
+    put_number(&b, META_LEVEL, m->level, 1);
     put_number(&b, META_CLUSTER, m->cluster, 4);
     INSIST(buf_error(&b) == 0 && b.data == (char *)dst);
     *ret_len = b.len;
@@ -305,9 +303,6 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
     switch (tag) {
     case META_FEATURES:
         m->tls = (number_of(value) & FEATURE_TLS) != 0;
-        if (m->level < PROTOCOL_0_3 && (number_of(value) & FEATURES_0_3) == FEATURES_0_3) {
-            m->level = PROTOCOL_0_3;
-        }
         break;
     case META_LEVEL:
         m->level = (uint8_t)number_of(value);
@@ -342,7 +337,7 @@ bool gossip_meta_read(struct str meta, struct gossip_meta *ret)
 {
     struct cur c;
 
-    *ret = (struct gossip_meta){ .level = PROTOCOL_0_2 };
+    *ret = (struct gossip_meta){ .level = PROTOCOL_NONE };
     cur_init(&c, meta.p, meta.n);
     if (cur_be16(&c) != META_MAGIC || !cur_ok(&c)) {
         return false;

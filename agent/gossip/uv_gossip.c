@@ -219,9 +219,6 @@ static void carry_out(struct gossip_shell *s, const struct gossip_effect *fx)
     case GOSSIP_FX_MEMBER:
         log_member(fx);
         report(s, fx);
-        if (fx->change == GOSSIP_WENT) {
-            gossip_join_member_left(s);
-        }
         break;
     case GOSSIP_FX_MESSAGE:
         report(s, fx);

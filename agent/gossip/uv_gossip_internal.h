@@ -73,7 +73,6 @@ struct gossip_shell {
     struct loop_timer join_timer;
     char found_file[SETTINGS_PATH_MAX + 32];
     uint64_t join_wait;
-    bool awaits_return; /* a member has left, so join attempts stay frequent for a while */
     struct gossip_join joins[GOSSIP_JOINS_MAX];
     unsigned joins_len;
     bool closing, leaving, left;
@@ -119,7 +118,6 @@ void gossip_stream_close_all(struct gossip_shell *s);
 
 /* uv_gossip_join.c */
 void gossip_join_start(struct gossip_shell *s);
-void gossip_join_member_left(struct gossip_shell *s);
 void gossip_join_fire(struct loop_timer *t);
 
 #endif

@@ -6,7 +6,6 @@
 #include "agent/gossip/sys_gossip.h"
 #include "agent/gossip/uv_gossip_internal.h"
 #include "common/sys/sys_file.h"
-#include "common/sys/sys_random.h"
 
 enum {
     PORT_DEFAULT = 7946,
@@ -14,7 +13,6 @@ enum {
     WAIT_SAID_MS = 4000, /* when the backoff reaches this, log once that the node is still alone */
     WAIT_MAX_MS = 10000,
     WAIT_JOINED_MS = 30000, /* retry interval after joining, for addresses without a member */
-    SEEKERS = 4,            /* about this many members retry quickly after a member has left */
 };
 
 /* Returns true if another live member has this address. */
@@ -154,8 +152,7 @@ void gossip_join_fire(struct loop_timer *t)
     for (unsigned i = 0; i < s->joins_len; i++) {
         try_place(&s->joins[i]);
     }
-    s->awaits_return = s->awaits_return && s->join_wait < WAIT_MAX_MS;
-    if (!alone && !s->awaits_return) {
+    if (!alone) {
         s->join_wait = WAIT_JOINED_MS;
     } else if (s->join_wait >= WAIT_MAX_MS) {
         s->join_wait = WAIT_MAX_MS;
@@ -166,20 +163,6 @@ void gossip_join_fire(struct loop_timer *t)
         }
     }
     loop_timer_start(t, s->join_wait, 0);
-}
-
-/* Speeds up the join attempts on a few random nodes after a member has left, because it may be a
- * seed (a node named in gossip.join) that is restarting. Release 0.3.0 forgets its members when
- * it stops, and a seed may have no address to join, so it stays alone until it is contacted. */
-void gossip_join_member_left(struct gossip_shell *s)
-{
-    const size_t alive = gossip_count(s->core, GOSSIP_ALIVE);
-
-    if (s->joins_len > 0 && (alive <= SEEKERS || sys_random_u64() % alive < SEEKERS)) {
-        s->awaits_return = true;
-        s->join_wait = WAIT_FIRST_MS / 2;
-        loop_timer_start(&s->join_timer, WAIT_FIRST_MS, 0);
-    }
 }
 
 void gossip_join_start(struct gossip_shell *s)

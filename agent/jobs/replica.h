@@ -18,8 +18,8 @@
  *
  * This is a total order, so merging is commutative, associative and idempotent.
  *
- * Members of release 0.3.0 compare the epoch first, and all nodes have to agree. So a run that was
- * accepted while such a member was present lacks `ends_stand`, and is always merged epoch first.
+ * A stored run that was accepted in a cluster with release 0.3.0 lacks `ends_stand`. All nodes have
+ * to agree on its order, so such a run is always merged epoch first.
  *
  * Within one epoch an owner's record never goes from ended to not ended: a retry that a user
  * requests begins a new epoch.

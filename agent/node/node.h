@@ -69,9 +69,6 @@ enum node_ask {
     NODE_ASK_RECHECK,   /* we adopted ended runs of yours while you were away */
     NODE_ASK_CLAIM,     /* a key for the whole cluster */
     NODE_ASK_LEASE,     /* these are our tickets: which get a permit? (agent/lease/lease_wire.h) */
-    NODE_ASK_PLACES,    /* of release 0.3.0: how many runs of this job do you have? */
-    NODE_ASK_RATE,      /* of release 0.3.0: how many runs of this job may start? */
-    NODE_ASK_QUOTA,     /* of release 0.3.0: does its quota let this run start? */
     NODE_ASK_ROOM,      /* keep what becomes free for this run */
 };
 /* from: who asks, as it was authenticated. Any answer_error is said before anything was taken. */

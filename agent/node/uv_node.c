@@ -150,9 +150,6 @@ static const struct {
     [NODE_ASK_RECHECK] = { runs_asked_to_recheck, true },
     [NODE_ASK_CLAIM] = { runs_asked_for_key, true },
     [NODE_ASK_LEASE] = { runs_asked_for_permits, false },
-    [NODE_ASK_PLACES] = { runs_asked_for_places, true },
-    [NODE_ASK_RATE] = { runs_asked_for_starts, true },
-    [NODE_ASK_QUOTA] = { runs_asked_for_quota, false },
     [NODE_ASK_ROOM] = { runs_asked_for_capacity, false },
 };
 

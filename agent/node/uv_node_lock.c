@@ -151,8 +151,8 @@ static bool can_grant(const struct node *n, uint32_t id)
 {
     const struct member *m = member_by_id(n, id);
 
-    return id == n->id32 || (m != NULL && m->alive && m->level >= PROTOCOL_0_4 &&
-                             !table_is_late(table_core(n->table), str_of(m->name)));
+    return id == n->id32 ||
+           (m != NULL && m->alive && !table_is_late(table_core(n->table), str_of(m->name)));
 }
 
 static void begin(void *arg)

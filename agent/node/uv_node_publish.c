@@ -356,9 +356,7 @@ static void load_write(struct json_w *w, const struct member_rows *m)
     if (memory != 0) {
         json_kv_u64(w, "memory_reserved_bytes", memory > unused ? memory - unused : 0);
     }
-    if (m->load.cpu.reported) {
-        json_kv_real(w, "cpus_reserved", m->load.cpu.held_milli / 1000.0, 3);
-    }
+    json_kv_real(w, "cpus_reserved", m->load.cpu.held_milli / 1000.0, 3);
     json_kv_u64(w, "running", m->load.running);
     json_kv_u64(w, "active", m->load.active);
     json_kv_u64(w, "queued", m->load.queued);

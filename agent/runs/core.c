@@ -78,8 +78,8 @@ static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev
         !job_core_run(c->jobs, ev->id, &run) || !run.limits.memory_learned) {
         return 0;
     }
-    /* An executor of release 0.3.0 does not report the memory that the run had. Assume that the run
-     * reached its limit, or the higher limit of its worker. */
+    /* If the result names no more memory than the run reserved, assume that the run reached its
+     * limit, or the higher limit of its worker. */
     const struct job_result *r = ev->result;
     const uint64_t limit =
         !ulid_is_zero(r->usage.worker.id) && r->usage.memory_peak_bytes > run.limits.memory_bytes

@@ -108,15 +108,13 @@ static bool is_at(const struct runs_core *c, const struct runs_capacity_claim *c
     return i == 0 ? claim->peer[0] == '\0' : strcmp(c->peers[i - 1]->name, claim->peer) == 0;
 }
 
-/* Could the candidate take the run once other runs have ended? Members of release 0.3.0, which do
- * not report their processors, do not support claims. */
+/* Could the candidate take the run once other runs have ended? */
 static bool may_claim(const struct runs_core *c, size_t i)
 {
     const enum route_verdict_kind kind = c->verdicts[i].kind;
 
-    return (route_is_scored(&c->verdicts[i]) || kind == ROUTE_DISK_TAKEN ||
-            kind == ROUTE_DEVICE_TAKEN) &&
-           (i == 0 || c->peers[i - 1]->p.cpu.reported);
+    return route_is_scored(&c->verdicts[i]) || kind == ROUTE_DISK_TAKEN ||
+           kind == ROUTE_DEVICE_TAKEN;
 }
 
 /* Of a resource of size `all`, `free` is unused. Returns how many thousandths of the used part have

@@ -86,9 +86,7 @@ void runs_core_heard(struct runs_core *c, const struct run *run, const struct ru
     char name[ROUTE_JOB_CAP];
 
     learn_observation_of(run, result, NULL, &o);
-    /* Learn nothing from members of release 0.3.0: they publish the attempt's measurements in the
-     * shared table under another key, so these would count twice. */
-    if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT || !peer->p.cpu.reported) {
+    if (c->learn == NULL || o.outcome == ROUTE_OUTCOME_CUT) {
         return;
     }
     facts_class_publish(&peer->class_of, &at);

@@ -327,15 +327,6 @@ static uint64_t age_ms(const struct runs_core *c, uint64_t since_ms)
     return c->now_ms > since_ms ? c->now_ms - since_ms : 0;
 }
 
-static uint32_t cpu_held(const struct runs_core_peer *p, const struct facts_cpu *cpu,
-                         unsigned slots_free)
-{
-    if (cpu->reported) {
-        return cpu->held_milli;
-    }
-    return p->p.size.slots > slots_free ? (p->p.size.slots - slots_free) * 1000 : 0;
-}
-
 size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_bytes)
 {
     const struct route_cold_line guess = route_cold_guess(ROUTE_COLD_AWAY);
@@ -352,8 +343,7 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .memory_bytes = p->p.size.memory_bytes,
             .memory_free_bytes = probed ? p->probe_memory_free : p->p.memory_free_bytes,
             .cpu_milli = p->p.size.cpu_milli,
-            .cpu_held_milli = probed ? cpu_held(p, &p->probe_cpu, p->probe_slots_free)
-                                     : cpu_held(p, &p->p.cpu, p->p.slots_free),
+            .cpu_held_milli = probed ? p->probe_cpu.held_milli : p->p.cpu.held_milli,
             .cpu_room_milli = p->p.size.cpu_room_milli,
             .slots = p->p.size.slots,
             .slots_free = blocked  ? 0

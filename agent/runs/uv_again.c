@@ -7,7 +7,6 @@
 
 #include "agent/base/uv_bodies.h"
 #include "agent/base/uv_tenants.h"
-#include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_request.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -59,7 +58,6 @@ static int payload_share(struct node *n, struct ulid from, struct body *row, cha
  * access to, so the caller must be allowed to apply the document. */
 static void make_debug(struct again *x, struct job *job)
 {
-    const struct job_level needed = { .level = PROTOCOL_0_4, .field = "debug" };
     struct node *n = x->query->node;
     const uint64_t most_ms = n->settings.sandbox.timeout_max_ms;
     const struct job_debug_args debug = {
@@ -75,8 +73,6 @@ static void make_debug(struct again *x, struct job *job)
         refuse(x, ANSWER_FORBIDDEN, "the run's document has more than this token could apply");
     } else if (run_is_batch(&x->run)) {
         refuse(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
-    } else if (runs_level_check(n, &needed, &e) != 0) {
-        refuse(x, ANSWER_CONFLICT, "%s", err_text(&e));
     } else if (job_make_debug(job, &debug, &e) != 0) {
         refuse(x, e.code == -ENOMEM ? ANSWER_INTERNAL : ANSWER_INVALID_OPTIONS, "%s", err_text(&e));
     }

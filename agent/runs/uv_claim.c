@@ -242,8 +242,7 @@ static bool awaits_members(struct node *n, struct str key)
     }
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
-        agrees =
-            agrees || (m->alive && (m->level < PROTOCOL_0_4 || !runs_claims_may_lag(n, m->name)));
+        agrees = agrees || (m->alive && !runs_claims_may_lag(n, m->name));
     }
     for (size_t i = runs_claim_arbiters(n, key, arbiters); i-- > 0;) {
         live += answers(n, arbiters[i]);

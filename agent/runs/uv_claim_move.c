@@ -240,13 +240,12 @@ static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
     AUTO_BUF struct buf body = BUF_INIT(PAGE_BYTES);
     struct json_w json;
 
-    /* A member of release 0.3.0 gets the claims only after its upgrade. Until then every new claim
-     * checks that member anyway. */
-    if (arbiter == n->id32 || (m != NULL && m->level < PROTOCOL_0_4)) {
+    if (arbiter == n->id32) {
         mark_placed(w, arbiter);
+        return;
     }
-    if (m == NULL || m->level < PROTOCOL_0_4) {
-        n->runs->claims->has_skipped |= arbiter != n->id32;
+    if (m == NULL) {
+        n->runs->claims->has_skipped = true;
         return;
     }
     json_w_init(&json, &body, false);

@@ -9,7 +9,6 @@
 #include <errno.h>
 #include <string.h>
 
-#include "agent/jobs/job_fields.h"
 #include "agent/runs/uv_request.h"
 
 static void begin(struct request *r);
@@ -101,18 +100,11 @@ static void on_revised(void *arg, const struct answer_error *error, struct job *
     }
 }
 
-/* Moves the run to another revision. That needs PROTOCOL_0_4 on all members, because a replica node
- * of an earlier release would keep the old document. */
+/* Moves the run to another revision. */
 static void revise(struct request *r, const struct run *run, const struct job *spec)
 {
-    const struct job_level needed = { .level = PROTOCOL_0_4, .field = "retry --current" };
     const struct runs_revise_args args = { &r->caller, run, spec, r->batch_revision };
-    struct err e = { .code = 0 };
 
-    if (!r->follows_batch && runs_level_check(r->node, &needed, &e) != 0) {
-        request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", err_text(&e));
-        return;
-    }
     r->run = *run;
     runs_revise(r->node, scope_of(r), &args, on_revised, r);
 }

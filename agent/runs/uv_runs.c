@@ -296,7 +296,6 @@ static void tick(struct node *n)
     runs_batches_tick(n);
     runs_replaced_tick(n);
     runs_limits_tick(n);
-    runs_limits_old_tick(n);
     runs_lease_tick(n);
     runs_quota_tick(n);
     if (n->runs->drained) {

@@ -261,10 +261,6 @@ void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, str
 void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_permits(struct node *n, struct query *q, struct str from, struct str body);
-/* Only members of release 0.3.0 send these three requests. */
-void runs_asked_for_places(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_for_starts(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_for_quota(struct node *n, struct query *q, struct str from, struct str body);
 /* Opens the payload of a run that this node has given to the member `from`, and gets its length.
  * Returns a descriptor that the caller must close, or -ENOENT if that member has no such run. */
 int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t *ret_bytes);

@@ -466,7 +466,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     if (s->batch_len != 0) {
         as_batch(&r->run, s);
     }
-    r->run.ends_stand = runs_level_reached(n, PROTOCOL_0_4);
+    r->run.ends_stand = true;
     runs_replication_choose(n, &r->run);
     run_set_text(r->run.entry_node, sizeof r->run.entry_node, str_of(n->settings.node.name));
     r->run.trigger = (uint8_t)s->trigger;

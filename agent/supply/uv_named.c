@@ -20,24 +20,6 @@ static void each_tag(struct node *n, supply_named_fn *fn, void *arg)
     }
 }
 
-/* Calls fn for each tag that only m, a member of release 0.3.0, publishes. Such members write no
- * TABLE_TAG rows, so their tags are read from their TABLE_IMAGE rows. */
-static void each_older_tag(struct node *n, const struct member *m, supply_named_fn *fn, void *arg)
-{
-    struct table_walk walk = { .type = TABLE_IMAGE, .owner = str_of(m->name) };
-    struct table_row_view row;
-    struct tag_state latest;
-    struct image_ref ref;
-
-    while (table_next(table_core(n->table), &walk, &row)) {
-        if (!table_get(table_core(n->table), TABLE_TAG, STR(""), row.key, NULL) &&
-            supply_tag_ref(row.key, &ref) && supply_tag_latest(n, row.key, &latest)) {
-            ref.digest = latest.digest;
-            fn(n, &ref, arg);
-        }
-    }
-}
-
 /* Does the job's document name its image by repository and digest? If so, *ret gets that reference,
  * without a tag. */
 static bool names_digest(const struct table_row_view *row, struct image_ref *ret)
@@ -63,12 +45,6 @@ void supply_each_named(struct node *n, supply_named_fn *fn, void *arg)
     struct image_ref ref;
 
     each_tag(n, fn, arg);
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->level < PROTOCOL_0_4) {
-            each_older_tag(n, m, fn, arg);
-        }
-    }
     while (table_next(table_core(n->table), &walk, &row)) {
         if (names_digest(&row, &ref)) {
             fn(n, &ref, arg);

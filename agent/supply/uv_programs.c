@@ -415,7 +415,7 @@ static void read_work(void *job)
         return;
     }
     if (r->is_index) {
-        r->facts.arch[0] = '\0'; /* release 0.1.0 would apply this arch to the whole index */
+        r->facts.arch[0] = '\0'; /* an index has an arch for each platform */
         r->facts.platforms = r->platforms;
         r->facts.platform = r->platform;
     }

@@ -60,7 +60,7 @@ struct walk {
 /* ---- collecting the images that need replicas ---- */
 
 /* Hashes an image's digest to the number from which roster_replicas() picks the nodes that store
- * the image. Release 0.3.0 picks its nodes from the same number. */
+ * the image. */
 static uint64_t place_of(const struct digest *d)
 {
     return rendezvous_key((struct str){ (const char *)d->b, 16 });
@@ -118,26 +118,13 @@ static void platforms_add(struct walk *w, const struct item *x, struct str diges
 
 /* ---- the nodes that hold an image ---- */
 
-static bool is_older(const struct member *m)
-{
-    return m != NULL && m->level < PROTOCOL_0_4;
-}
-
-/* Does the member hold the image? A member of release 0.3.0 publishes only its tags. */
 static bool member_holds(const struct node *n, const struct member *m, const struct item *x)
 {
-    char key[TABLE_KEY_MAX + 1];
-
-    if (!is_older(m)) {
-        return m != NULL && supply_held_by(n, m->name, x->id.hash);
-    }
-    return supply_tag_key(&x->index->ref, key) &&
-           supply_tag_held(n, m->name, str_of(key), &x->index->ref.digest);
+    return m != NULL && supply_held_by(n, m->name, x->id.hash);
 }
 
 struct replica_nodes {
-    size_t counted;  /* nodes that hold the image and count in the roster, this one included */
-    size_t live;     /* how many of those are alive */
+    size_t live;     /* live nodes that hold the image and count in the roster, this one too */
     uint32_t first;  /* the lowest id among the live ones; 0: none */
     bool at_leaving; /* a live member that is leaving the roster holds the image */
     const struct member *source; /* any live member that holds the image; NULL: none */
@@ -146,7 +133,7 @@ struct replica_nodes {
 static struct replica_nodes holders_find(const struct node *n, const struct item *x)
 {
     const bool self = x->here && roster_counts(n, n->id32);
-    struct replica_nodes h = { .counted = self, .live = self, .first = self ? n->id32 : 0 };
+    struct replica_nodes h = { .live = self, .first = self ? n->id32 : 0 };
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -157,7 +144,6 @@ static struct replica_nodes holders_find(const struct node *n, const struct item
         h.source = live ? m : h.source;
         h.at_leaving = h.at_leaving || (live && !roster_counts(n, m->id));
         if (roster_counts(n, m->id)) {
-            h.counted++;
             h.live += live;
             h.first = live && (h.first == 0 || m->id < h.first) ? m->id : h.first;
         }
@@ -193,9 +179,7 @@ static struct verdict judge(const struct node *n, const struct item *x,
             v.is_first = !live_before;
             v.lacks = v.lacks || !x->here;
         } else if (!member_holds(n, m, x)) {
-            /* This replica node lacks the image. For a node of release 0.3.0 that counts only while
-             * too few nodes hold the image, because only then does it fetch one. */
-            v.lacks = v.lacks || !is_older(m) || h->counted < len;
+            v.lacks = true;
         }
         live_before = live_before || (m != NULL && m->alive);
     }

@@ -5,9 +5,6 @@
  * a tag that was pulled from an upstream, stored by release 0.3.0, or pushed just before a crash.
  * Such a write can replace a later row that its node had not received yet; every node that sees
  * this happen writes the later row again.
- *
- * Members of release 0.3.0 write no such rows. Their pushes and deletions are read from their own
- * TABLE_IMAGE rows, and they read ours (uv_publish.c).
  */
 #include <errno.h>
 #include <stdio.h>
@@ -48,7 +45,7 @@ bool supply_tag_ref(struct str key, struct image_ref *ret)
 
 /* ---- reading ---- */
 
-static bool row_read(const struct node *n, struct str key, struct tag_state *ret)
+bool supply_tag_latest(const struct node *n, struct str key, struct tag_state *ret)
 {
     struct table_row_view row;
 
@@ -82,27 +79,6 @@ bool supply_tag_held(const struct node *n, const char *member, struct str key,
     struct tag_state held;
 
     return held_read(n, member, key, &held) && digest_eq(&held.digest, d);
-}
-
-static bool writes_no_rows(const struct member *m)
-{
-    return m != NULL && m->level < PROTOCOL_0_4;
-}
-
-bool supply_tag_latest(const struct node *n, struct str key, struct tag_state *ret)
-{
-    bool found = row_read(n, key, ret);
-
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        struct tag_state held;
-        if (writes_no_rows(m) && held_read(n, m->name, key, &held) &&
-            (!found || supply_tag_state_later(&held, ret))) {
-            *ret = held;
-            found = true;
-        }
-    }
-    return found;
 }
 
 bool supply_tag(const struct node *n, const char *repository, const char *tag, struct digest *ret)
@@ -172,7 +148,7 @@ static int push_check(void *arg, const struct image_ref *ref, size_t count, stru
     struct tag_state row;
 
     if (!supply_tag_key(ref, key) ||
-        (row_read(n, str_of(key), &row) && row.digest.algo != DIGEST_NONE) ||
+        (supply_tag_latest(n, str_of(key), &row) && row.digest.algo != DIGEST_NONE) ||
         table_bytes(table_core(n->table), TABLE_TAG) +
                 count * (strlen(key) + SUPPLY_TAG_STATE_MAX) <=
             most) {
@@ -202,7 +178,7 @@ void supply_tag_pulled(struct node *n, const struct image_ref *ref, const struct
     char key[TABLE_KEY_MAX + 1];
     struct tag_state known;
 
-    if (supply_tag_key(ref, key) && !(row_read(n, str_of(key), &known) && known.pushed)) {
+    if (supply_tag_key(ref, key) && !(supply_tag_latest(n, str_of(key), &known) && known.pushed)) {
         const struct tag_state now = { .digest = *d,
                                        .since_us = next_us(n, str_of(key)),
                                        .pulled = true };
@@ -210,20 +186,17 @@ void supply_tag_pulled(struct node *n, const struct image_ref *ref, const struct
     }
 }
 
-/* Collects the repository's tag keys, from the cluster's rows and from the members' own rows. */
+/* Collects the repository's tag keys. */
 static void repository_keys(const struct node *n, const char *repository, struct buf *keys)
 {
-    static const unsigned types[] = { TABLE_TAG, TABLE_IMAGE };
+    struct table_walk walk = { .type = TABLE_TAG };
     char prefix[IMAGE_NAME_MAX + 2];
     struct table_row_view row;
 
     (void)snprintf(prefix, sizeof prefix, "%s:", repository);
-    for (size_t i = 0; i < ARRAY_LEN(types); i++) {
-        struct table_walk walk = { .type = types[i] };
-        while (table_next(table_core(n->table), &walk, &row)) {
-            if (str_starts(row.key, prefix)) {
-                keys_add(keys, row.key);
-            }
+    while (table_next(table_core(n->table), &walk, &row)) {
+        if (str_starts(row.key, prefix)) {
+            keys_add(keys, row.key);
         }
     }
 }
@@ -247,8 +220,7 @@ size_t supply_tags_delete(struct node *n, const struct image_ref *ref, table_don
         const struct str key = str_of(buf_str(&keys).p + at);
         struct tag_state latest;
         at += key.n + 1;
-        if (str_eq(key, last) || !supply_tag_latest(n, key, &latest) ||
-            latest.digest.algo == DIGEST_NONE ||
+        if (!supply_tag_latest(n, key, &latest) || latest.digest.algo == DIGEST_NONE ||
             (by_digest && !digest_eq(&latest.digest, &ref->digest))) {
             continue;
         }
@@ -327,11 +299,12 @@ void supply_tag_stored(struct node *n, const struct supply_tag *tag, int64_t pus
     const struct tag_state here = { .digest = tag->digest, .since_us = pushed_us };
     const struct str key = str_of(tag->key);
     struct tag_state known;
+    const bool has_row = supply_tag_latest(n, key, &known);
 
-    if (supply_tag_latest(n, key, &known) && !digest_eq(&known.digest, &here.digest) &&
+    if (has_row && !digest_eq(&known.digest, &here.digest) &&
         supply_tag_state_later(&known, &here)) {
         supply_retag(n, key);
-    } else if (!row_read(n, key, &known) || supply_tag_state_later(&here, &known)) {
+    } else if (!has_row || supply_tag_state_later(&here, &known)) {
         (void)row_write(n, key, &here, NULL, NULL);
     }
 }
@@ -424,38 +397,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
 }
 
-/* Handles a push or deletion by a member of release 0.3.0. That member's rows also vanish when it
- * restarts or is forgotten, but only a real deletion leaves a tombstone. */
-static void held_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
-{
-    const struct table_row_view *any = row != NULL ? row : old;
-    struct node *n = arg;
-    struct tag_state held;
-    struct tag_state known;
-    int64_t ms = 0;
-
-    if (any == NULL || any->key.n == 0 || !writes_no_rows(member_find(n, any->owner)) ||
-        !held_parse(any->value, &held)) {
-        return;
-    }
-    const bool has_row = row_read(n, any->key, &known);
-    n->supply->replicas_due = true;
-    if (row != NULL) {
-        if (has_row && supply_tag_state_later(&held, &known)) {
-            (void)row_write(n, any->key, &held, NULL, NULL);
-        } else {
-            supply_retag(n, any->key);
-        }
-    } else if (has_row && !supply_tag_state_later(&known, &held) &&
-               table_deleted(table_core(n->table), TABLE_IMAGE, any->owner, any->key, &ms)) {
-        const struct tag_state gone = { .since_us = held.since_us + 1 };
-        (void)row_write(n, any->key, &gone, NULL, NULL);
-    }
-}
-
 int supply_tags_start(struct node *n)
 {
-    int rc = table_watch(n->table, &n->scope, TABLE_TAG, row_came, n);
-
-    return rc == 0 ? table_watch(n->table, &n->scope, TABLE_IMAGE, held_came, n) : rc;
+    return table_watch(n->table, &n->scope, TABLE_TAG, row_came, n);
 }

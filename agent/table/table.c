@@ -267,7 +267,6 @@ static void on_message(struct table *t, struct str name, struct str bytes)
     struct cur body;
     enum table_part part;
     uint64_t progress = t->progress;
-    /* stays 0 if the sender is release 0.3.0, which has no TABLE_PART_CREATED */
     uint64_t created_ms = 0;
     bool had_delta = false;
 

@@ -90,7 +90,7 @@ struct table_type_info {
     bool is_confirmed;  /* written by users: the write completes when the members have the row */
     uint32_t value_max; /* bytes of one value */
     /* Budget for keys and values: per node for node-owned and per-origin types, otherwise for the
-     * whole cluster. */
+     * whole cluster. Members of the previous release keep only 8 MiB of a type that is new. */
     uint32_t rows_bytes;
     /* Minimum time between two publications of a row; only the latest value is published. The
      * real interval grows with the cluster, to keep the traffic constant. 0: publish at once. */

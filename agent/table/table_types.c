@@ -17,11 +17,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_IMAGE] = { .name = "image",
                       .ownership = TABLE_OF_NODE,
                       .value_max = 4 * KIB,
-                      /* Nodes of release 0.3 write at most 256 KiB of these rows, and accept 8 MiB
-                       * from others. */
                       .rows_bytes = 1 * MIB },
-    /* Keep rows_bytes of the next two types within 8 MiB: nodes of release 0.3 do not know them,
-     * and store and forward only that much of each. */
     [TABLE_TAG] = { .name = "tag",
                     .ownership = TABLE_OF_CLUSTER,
                     .is_confirmed = true,
@@ -57,16 +53,12 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                          .ownership = TABLE_OF_CLUSTER,
                          .is_confirmed = true,
                          .value_max = 1 * KIB,
-                         /* Nodes of release 0.1 write at most 4 MiB of these rows, and accept 8 MiB
-                          * from others. */
                          .rows_bytes = 8 * MIB },
     [TABLE_PAUSE] = { .name = "pause",
                       .ownership = TABLE_OF_CLUSTER,
                       .is_confirmed = true,
                       .value_max = 256,
                       .rows_bytes = 1 * MIB },
-    /* Do not raise rows_bytes of the next three types: nodes of release 0.2 do not know them, and
-     * would not accept more of each. */
     [TABLE_HISTORY] = { .name = "history",
                         .ownership = TABLE_OF_CLUSTER,
                         .value_max = 8 * KIB,
@@ -90,15 +82,12 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                           .value_max = 512,
                           .rows_bytes = 256 * KIB,
                           .interval_ms = 300 },
-    /* No row of this type is written while any member's release does not know the type. */
     [TABLE_IRON] = { .name = "iron",
                      .ownership = TABLE_OF_CLUSTER,
                      .is_confirmed = true,
                      .is_private = true,
                      .value_max = 160 * KIB,
                      .rows_bytes = 32 * MIB },
-    /* Keep rows_bytes small: releases before 0.2 do not know this type, and allow 8 MiB for all
-     * rows of an unknown type together. */
     [TABLE_RUNS] = { .name = "runs",
                      .ownership = TABLE_OF_NODE,
                      .is_volatile = true,

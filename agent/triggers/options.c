@@ -53,7 +53,6 @@ static void read_methods(struct trigger_doc *d, const struct json *v, struct tri
         o->takes_get = o->refuses_post = false;
         trigger_doc_problem(d, "methods", "must be a list with \"GET\", \"POST\" or both");
     }
-    o->new_in_0_4 = "methods";
 }
 
 static void read_format(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
@@ -64,7 +63,6 @@ static void read_format(struct trigger_doc *d, const struct json *v, struct trig
     if (!o->is_function_url && !str_eqs(s, "body")) {
         trigger_doc_problem(d, "format", "must be \"body\" or \"function_url\"");
     }
-    o->new_in_0_4 = "format";
 }
 
 /* Refuses variables named HOOK_…: a hook passes its headers to the run under such names. */

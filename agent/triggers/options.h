@@ -2,8 +2,8 @@
  * options - the member "trigger_options" of a job's document: further settings of its triggers,
  * keyed by kind and name: {"schedule/nightly": {"payload": "{}"}}.
  *
- * Release 0.2.0 disables a job's triggers when they contain anything unknown, but ignores an
- * unknown top-level member. So every newer trigger setting goes here. A new option needs a row in
+ * A node disables a job's triggers when they contain anything unknown, but ignores an unknown
+ * option. So every new trigger setting goes here. A new option needs a row in
  * options.c and a member of struct trigger_options.
  */
 #ifndef AGENT_TRIGGERS_OPTIONS_H
@@ -22,8 +22,7 @@ struct trigger_options {
     bool says_reply;
     uint64_t wait_ms; /* how long the sender waits for that output; 0: not set */
     bool takes_get, refuses_post;
-    bool is_function_url;   /* see function_url.h */
-    const char *new_in_0_4; /* name of an option that releases before 0.4 ignore; NULL: none */
+    bool is_function_url; /* see function_url.h */
     /* Overrides for the runs that the trigger starts, the same as a direct call may give: a JSON
      * object that agent/jobs parses (JOB_OVERRIDE). NULL: none. */
     char *run;

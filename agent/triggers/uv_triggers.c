@@ -3,7 +3,6 @@
 #include <stdio.h>
 
 #include "agent/executor/uv_executor.h"
-#include "agent/jobs/job_fields.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -87,19 +86,6 @@ static int check_runs(struct node *n, const struct job *job, const struct trigge
     return rc;
 }
 
-/* Refuses trigger options that are new in release 0.4 while the cluster has an older member, which
- * would silently ignore them. */
-static int check_level(const struct node *n, const struct trigger_set *set, struct err *e)
-{
-    for (size_t i = 0; i < set->options_len; i++) {
-        if (set->options[i].new_in_0_4 != NULL) {
-            const struct job_level needed = { PROTOCOL_0_4, set->options[i].new_in_0_4 };
-            return runs_level_check(n, &needed, e);
-        }
-    }
-    return 0;
-}
-
 int triggers_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e)
 {
     struct trigger_problems *found = NULL;
@@ -126,7 +112,6 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
     } else {
         rc = err_set(e, rc, "triggers");
     }
-    rc = rc == 0 && set != NULL ? check_level(n, set, e) : rc;
     trigger_set_unref(set);
     mem_free(found);
     return rc;

@@ -228,9 +228,6 @@ static void ask(struct exchange *x, struct str what)
         [NODE_ASK_RECHECK] = "recheck",
         [NODE_ASK_CLAIM] = "claim",
         [NODE_ASK_LEASE] = "lease",
-        [NODE_ASK_PLACES] = "places",
-        [NODE_ASK_RATE] = "rate",
-        [NODE_ASK_QUOTA] = "quota",
         [NODE_ASK_ROOM] = "room",
     };
 

@@ -72,13 +72,11 @@ def test_a_stopped_node_returns_when_its_seed_is_gone(make_node):
 
 
 def test_a_restarted_seed_is_found_again(make_node):
-    """A seed that 0.3.0 stopped has no saved members, and nobody to join: the others have to
-    come, and sooner than with their regular try every 30 seconds."""
+    """A seed has nobody to join, so it contacts the members that it has saved."""
     seed, *others = cluster(make_node, 3)
     for _ in range(2):  # in the second round all have long been joined
         assert seed.stop() == 0
         wait_states(others[0], {"n0": "left"})
-        (seed.data / "db" / "members").write_text("")
         seed.start()
         wait_for(lambda: sum(m["state"] == "alive" for m in members(seed).values()) == 3, 15)
         for node in others:

@@ -548,15 +548,14 @@ TEST(the_level_of_a_member_follows_from_what_it_announces)
     uint8_t b[GOSSIP_META_OWN_MAX];
     size_t n;
 
-    assert_true(gossip_meta_read(str_of(bits_of_0_3), &m) && m.level == PROTOCOL_0_3 && !m.tls);
+    assert_true(gossip_meta_read(str_of(bits_of_0_3), &m) && m.level == PROTOCOL_NONE && !m.tls);
     assert_true(gossip_meta_read(STR("\xc5\xa9\x01\x02\x01\xff"), &m));
-    assert_true(m.level == PROTOCOL_0_2 && m.tls);
+    assert_true(m.level == PROTOCOL_NONE && m.tls);
     assert_true(gossip_meta_read(STR("\xc5\xa9\x07\x01\x09\x01\x02\x03\xfe"), &m));
     assert_int_equal(m.level, 9);
-    /* Release 0.3.0 finds its bits, and skips the level. */
     gossip_meta_write(&(struct gossip_meta){ .level = PROTOCOL_CURRENT }, b, &n);
-    assert_int_equal(n, sizeof bits_of_0_3 - 1 + 3);
-    assert_memory_equal(b, bits_of_0_3, sizeof bits_of_0_3 - 1);
+    assert_true(gossip_meta_read((struct str){ (const char *)b, n }, &m));
+    assert_int_equal(m.level, PROTOCOL_CURRENT);
 }
 
 TEST(addresses)

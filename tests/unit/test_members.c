@@ -5,10 +5,9 @@
 #include "agent/base/uv_base_internal.h"
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_cluster_internal.h"
-#include "agent/jobs/job_fields.h"
+#include "agent/jobs/document/job_parse_internal.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "agent/runs/uv_runs_internal.h"
-#include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "tests/lib/cases.h"
 
@@ -168,12 +167,17 @@ TEST(who_is_slow_comes_last)
     some_free(&s);
 }
 
+/* Checks a document as if "size" were a field of the coming release. */
 static int level_check(const struct node *n, const struct job *j, const struct job *base,
                        struct err *e)
 {
+    static const struct job_field coming[] = {
+        { FIELD(job, size, "size", UINT), .since = PROTOCOL_CURRENT },
+        { .modes = 0 },
+    };
     struct job_level level = { 0 };
 
-    job_level_raise(&level, j, base);
+    job_fields_raise_level(coming, &level, j, base);
     return runs_level_check(n, &level, e);
 }
 
@@ -182,7 +186,7 @@ TEST(old_members_are_named)
 {
     const struct job plain = { .size = 0 };
     const struct job sized = { .size = 5 };
-    struct member p = { .name = "old", .state = GOSSIP_DEAD, .level = PROTOCOL_0_3 };
+    struct member p = { .name = "old", .state = GOSSIP_DEAD, .level = PROTOCOL_OLDEST };
     struct err e = { 0 };
     struct some s;
 
@@ -194,50 +198,15 @@ TEST(old_members_are_named)
     assert_int_equal(level_check(s.n, &sized, NULL, &e), -EBUSY);
     assert_string_equal(err_text(&e),
                         "nodes of an earlier release do not know \"size\": upgrade old");
-    p.level = PROTOCOL_0_4;
+    assert_false(runs_level_reached(s.n, PROTOCOL_CURRENT));
+    p.level = PROTOCOL_CURRENT;
     member_set(s.n, &p);
+    assert_true(runs_level_reached(s.n, PROTOCOL_CURRENT));
     assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
-    p.level = PROTOCOL_0_3;
+    p.level = PROTOCOL_OLDEST;
     p.state = GOSSIP_LEFT;
     member_set(s.n, &p);
     assert_int_equal(level_check(s.n, &sized, NULL, &e), 0);
-    some_free(&s);
-}
-
-static int hook_check(struct node *n, const char *options, struct err *e)
-{
-    static struct job_problems problems;
-    AUTO_BUF struct buf text = BUF_INIT(1024);
-    struct job *job = NULL;
-
-    (void)buf_addf(&text,
-                   "{\"name\":\"j\",\"image\":\"i:1\",\"trigger_options\":{\"hook/h\":%s},"
-                   "\"triggers\":{\"hooks\":[{\"name\":\"h\",\"verify\":\"none\"}]}}",
-                   options);
-    assert_int_equal(job_parse_stored(buf_str(&text), &job, NULL), 0);
-    const int rc = triggers_check(n, job, &problems, e);
-    job_free(job);
-    return rc;
-}
-
-TEST(new_options_of_a_hook_wait_for_old_members)
-{
-    static struct triggers triggers;
-    struct member p = { .name = "old", .state = GOSSIP_DEAD, .level = PROTOCOL_0_3 };
-    struct err e = { 0 };
-    struct some s;
-
-    some_new(&s);
-    s.n->triggers = &triggers;
-    member_set(s.n, &p);
-    assert_int_equal(hook_check(s.n, "{\"reply\":\"output\"}", &e), 0);
-    assert_int_equal(hook_check(s.n, "{\"format\":\"function_url\"}", &e), -EBUSY);
-    assert_int_equal(hook_check(s.n, "{\"methods\":[\"GET\"]}", &e), -EBUSY);
-    assert_string_equal(err_text(&e),
-                        "nodes of an earlier release do not know \"methods\": upgrade old");
-    p.level = PROTOCOL_0_4;
-    member_set(s.n, &p);
-    assert_int_equal(hook_check(s.n, "{\"methods\":[\"GET\"]}", &e), 0);
     some_free(&s);
 }
 

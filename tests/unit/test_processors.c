@@ -70,7 +70,7 @@ TEST_WITH_FIXTURE(a_node_takes_as_many_runs_as_their_cores_allow)
     assert_int_equal(fill(f->room, 0, 2000), 20); /* node.slots is the only bound */
 }
 
-TEST_WITH_FIXTURE(the_previous_release_is_told_only_of_slots_with_a_processor)
+TEST_WITH_FIXTURE(slots_without_a_processor_are_sent_separately)
 {
     struct runs_case *f = *state;
     AUTO_BUF struct buf out = BUF_INIT(ROW_LOAD_BYTES);
@@ -84,14 +84,14 @@ TEST_WITH_FIXTURE(the_previous_release_is_told_only_of_slots_with_a_processor)
     row_load_write(&out, &(struct row_load){ .slots_free = load.slots_free, .cpu = load.cpu });
     assert_non_null(strstr(buf_cstr(&out), "\"free\":2,"));
     assert_int_equal(row_load_parse(buf_str(&out), &row, NULL), 0);
-    assert_true(row.slots_free == 63 && row.cpu.reported && row.cpu.held_milli == 5500);
+    assert_true(row.slots_free == 63 && row.cpu.held_milli == 5500);
 
     buf_reset(&out);
     peer_answer_write(&out,
                       &(struct peer_answer){ .slots_free = load.slots_free, .cpu = load.cpu });
     assert_non_null(strstr(buf_cstr(&out), "\"slots_free\":2,"));
     assert_int_equal(peer_answer_parse(buf_str(&out), &answer, NULL), 0);
-    assert_true(answer.slots_free == 63 && answer.cpu.reported && answer.cpu.held_milli == 5500);
+    assert_true(answer.slots_free == 63 && answer.cpu.held_milli == 5500);
 
     buf_reset(&out);
     is.size = two_cpus;
@@ -100,9 +100,6 @@ TEST_WITH_FIXTURE(the_previous_release_is_told_only_of_slots_with_a_processor)
     assert_int_equal(row_capability_parse(buf_str(&out), &is, NULL), 0);
     assert_true(is.size.slots == 64 && is.size.cpu_room_milli == 8000);
     row_capability_release(&is);
-
-    assert_int_equal(row_load_parse(STR("{\"free\":3,\"mem\":1,\"wait\":0}"), &row, NULL), 0);
-    assert_true(row.slots_free == 3 && !row.cpu.reported);
 }
 
 static void peer(struct runs_case *f, const char *name, struct facts_size size, unsigned slots_free,
@@ -140,7 +137,7 @@ TEST_WITH_FIXTURE(the_owner_counts_the_cores_that_it_sends_to_a_peer)
     const struct job_result done = { .reason = RUN_REASON_EXIT };
 
     assert_int_equal(fill(f->room, 0, 0), 8);
-    peer(f, "n2", two_cpus, 60, (struct facts_cpu){ .reported = true, .held_milli = 4000 });
+    peer(f, "n2", two_cpus, 60, (struct facts_cpu){ .held_milli = 4000 });
     const struct ulid id = place(f, 3000);
     assert_string_equal(f->fx.offer, "n2");
     runs_case_step(f, (struct runs_event){ .type = RUNS_EV_OFFERED,
@@ -161,19 +158,6 @@ TEST_WITH_FIXTURE(the_owner_counts_the_cores_that_it_sends_to_a_peer)
     assert_int_equal(known.cpu.held_milli, 4000);
 }
 
-TEST_WITH_FIXTURE(a_member_of_the_previous_release_holds_a_processor_for_each_slot)
-{
-    struct runs_case *f = *state;
-
-    assert_int_equal(fill(f->room, 0, 0), 8);
-    peer(f, "n2", (struct facts_size){ .slots = 8, .memory_bytes = 1000, .cpu_milli = 2000 }, 5,
-         (struct facts_cpu){ .reported = false });
-    (void)place(f, 10);
-    assert_int_equal(f->fx.candidates[1].cpu_held_milli, 3000);
-    (void)place(f, 10);
-    assert_int_equal(f->fx.candidates[1].cpu_held_milli, 4000);
-}
-
 TEST_WITH_FIXTURE(least_loaded_compares_processors_with_slots)
 {
     struct runs_case *f = *state;
@@ -181,7 +165,7 @@ TEST_WITH_FIXTURE(least_loaded_compares_processors_with_slots)
     runs_core_set_policy(f->core, ROUTE_LEAST_LOADED);
     assert_int_equal(capacity_hold(f->room, guest(1), 1, 1, 6000, RUN_CACHE_DEFAULT), 0);
     peer(f, "n2", (struct facts_size){ .slots = 8, .memory_bytes = 1000, .cpu_milli = 2000 }, 4,
-         (struct facts_cpu){ .reported = false });
+         (struct facts_cpu){ .held_milli = 4000 });
     (void)place(f, 0);
     assert_string_equal(f->fx.offer, "n2");
 }

@@ -24,7 +24,6 @@ struct world {
     size_t asked_len;
     bool capacity[2];
     bool cut;          /* a's messages do not reach b */
-    bool old;          /* b is of the previous release */
     unsigned messages; /* claims that a has sent */
     unsigned large_started;
 };
@@ -196,7 +195,6 @@ static void pass(struct world *w, uint64_t ms)
             (void)submit(w, 1, "small", 200, 1000, 0);
         }
         capacity_load_of(w->node[1]->room, now, &load);
-        load.cpu.reported = !w->old;
         step(w, 0,
              (struct runs_event){ .type = RUNS_EV_PEER,
                                   .peer = { .name = "b",
@@ -244,8 +242,8 @@ static struct ulid claim_in_vain(struct world *w, unsigned n)
     pass(w, 1000);
     const struct ulid id = submit(w, n, "large", 900, 1000, 100);
     pass(w, 6000);
-    assert_int_equal(claims_at_b(w), w->old ? 0 : 1);
-    assert_true(w->old || capacity_slots_used(w->node[1]->room) == 1);
+    assert_int_equal(claims_at_b(w), 1);
+    assert_true(capacity_slots_used(w->node[1]->room) == 1);
     return id;
 }
 
@@ -279,15 +277,6 @@ TEST_WITH_FIXTURE(a_claim_lapses_without_its_owner_and_comes_back_with_it)
     assert_int_equal(claims_at_b(w), 1);
 }
 
-TEST_WITH_FIXTURE(a_member_of_the_previous_release_gets_no_claim)
-{
-    struct world *w = *state;
-
-    w->old = true;
-    (void)claim_in_vain(w, 0);
-    assert_int_equal(w->messages, 0);
-}
-
 TEST_WITH_FIXTURE(the_older_of_two_claims_is_served_first)
 {
     struct world *w = *state;
@@ -313,7 +302,6 @@ static void tell(struct runs_case *f, const char *name, uint64_t memory_free)
                                                   .facts = &is_b,
                                                   .facts_len = 1,
                                                   .slots_free = 60,
-                                                  .cpu = { .reported = true },
                                                   .memory_free_bytes = memory_free } });
 }
 

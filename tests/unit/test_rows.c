@@ -96,7 +96,7 @@ TEST(other_versions_are_read)
     }
     /* The load row of release 0.1.0. */
     assert_int_equal(row_load_parse(STR("{\"free\":3,\"mem\":4096,\"wait\":5,\"run\":1,\"act\":2,"
-                                        "\"sens\":2," /* members of release 0.3.0 send this */
+                                        "\"sens\":2," /* an unknown member is ignored */
                                         "\"q\":6}"),
                                     &load, NULL),
                      0);

@@ -43,7 +43,6 @@ static void peer(struct fixture *f, const char *name, unsigned slots_free)
                             .size = { .slots = 4, .memory_bytes = 4000, .cpu_milli = 4000 },
                             .slots_free = slots_free,
                             .memory_free_bytes = 4000,
-                            .cpu = { .reported = true },
                             .facts = facts,
                             .facts_len = 2,
                             .images = &image,

@@ -124,8 +124,8 @@ const struct job_field job_fields[] = {
     { LIST(env, "env", .write = job_w_env), M_ALL, .read = job_parse_env },
     { STRING(workdir, "workdir"), M_DEFINES, .read = job_parse_workdir },
     { STRING(user, "user"), M_DEFINES, .read = job_parse_user },
-    { JOB(hostname, "hostname", TEXT, .flags = FIELDS_OMIT), M_DEFINES, .read = job_parse_hostname,
-      .since = PROTOCOL_0_4 },
+    { JOB(hostname, "hostname", TEXT, .flags = FIELDS_OMIT), M_DEFINES,
+      .read = job_parse_hostname },
     { JOB(stop_signal, "stop_signal", CUSTOM, .flags = FIELDS_OMIT, .write = job_w_signal),
       M_DEFINES, .read = job_parse_stop_signal },
     { JOB(init, "init", CUSTOM, .flags = FIELDS_OMIT, .write = w_init), M_DEFINES,
@@ -153,13 +153,13 @@ const struct job_field job_fields[] = {
      * "secrets". */
     { LIST(secret_modes, "secrets.mode", .flags = FIELDS_OMIT | FIELDS_INTERNAL,
            .write = job_w_env),
-      .modes = 0, .read = job_parse_secret_modes, .since = PROTOCOL_0_4 },
+      .modes = 0, .read = job_parse_secret_modes },
     { LIST(secret_places, "secrets.at", .flags = FIELDS_OMIT | FIELDS_INTERNAL, .write = job_w_env),
-      .modes = 0, .read = job_parse_secret_places, .since = PROTOCOL_0_4 },
+      .modes = 0, .read = job_parse_secret_places },
     { LIST(submits, "submits", .flags = FIELDS_OMIT, .write = w_list), M_JOB,
-      .read = job_parse_submits, .since = PROTOCOL_0_4 },
+      .read = job_parse_submits },
     { LIST(services, "services", .flags = FIELDS_OMIT, .write = job_w_services), M_JOB,
-      .read = job_parse_services, .since = PROTOCOL_0_4 },
+      .read = job_parse_services },
     { FIELD_KEY("retries", CUSTOM), M_DEFINES, .read = job_parse_retries,
       .members = job_retries_fields },
     { JOB(policy.queue_timeout_ms, "queue_timeout", MILLI, .max = 30 * JOB_DAY_MS,
@@ -178,8 +178,7 @@ const struct job_field job_fields[] = {
     { LIST(require, "require", .write = w_list), M_ALL, .read = job_parse_require },
     { LIST(prefer, "prefer", .flags = FIELDS_OMIT, .write = w_list), M_DEFINES,
       .read = job_parse_prefer },
-    { JOB(wait_for_node, "wait_for_node", BOOL, .flags = FIELDS_OMIT), M_DEFINES,
-      .since = PROTOCOL_0_4 },
+    { JOB(wait_for_node, "wait_for_node", BOOL, .flags = FIELDS_OMIT), .modes = M_DEFINES },
     { JOB(labels, "labels", JSON_OBJECT), M_ALL, .read = job_parse_labels, IN_RUN(labels) },
     { STRING(profile_key, "profile_key"), M_JOB, .read = job_parse_profile },
     { JSON(triggers, "triggers"), M_JOB, .read = job_parse_triggers },
@@ -195,8 +194,7 @@ const struct job_field job_fields[] = {
     { FIELD_KEY("args", CUSTOM), M_OVER, .read = job_parse_args },
     { JOB(delay_ms, "delay", CUSTOM), M_RUN, .read = job_parse_delay },
     { JOB(at_us, "at", CUSTOM), M_RUN, .read = job_parse_at },
-    { JOB(size, "size", CUSTOM), M_RUN, .read = job_parse_input_size, IN_RUN(size),
-      .since = PROTOCOL_0_4 },
+    { JOB(size, "size", CUSTOM), M_RUN, .read = job_parse_input_size, IN_RUN(size) },
     { JOB(payload, "payload", CUSTOM), M_RUN, .read = job_parse_payload, .owns = JOB_OWNS_STRING },
     { FIELD_KEY("payload_base64", CUSTOM), M_RUN, .read = job_parse_payload_base64 },
     { .modes = 0 },
@@ -313,8 +311,8 @@ void job_to_wire(const struct job *j, struct buf *out)
 
 /* --- the protocol level that a document needs --- */
 
-static void raise_level(const struct job_field *table, struct job_level *l, const struct job *j,
-                        const struct job *base)
+void job_fields_raise_level(const struct job_field *table, struct job_level *l, const struct job *j,
+                            const struct job *base)
 {
     JOB_FIELDS_EACH (f, table) {
         if (f->since > l->level && fields_has(&f->row, j) &&
@@ -322,14 +320,14 @@ static void raise_level(const struct job_field *table, struct job_level *l, cons
             *l = (struct job_level){ f->since, f->row.name.p };
         }
         if (f->members != NULL) {
-            raise_level(f->members, l, j, base);
+            job_fields_raise_level(f->members, l, j, base);
         }
     }
 }
 
 void job_level_raise(struct job_level *l, const struct job *j, const struct job *base)
 {
-    raise_level(job_fields, l, j, base);
+    job_fields_raise_level(job_fields, l, j, base);
 }
 
 /* --- creating a run of the job --- */

@@ -97,6 +97,10 @@ extern const struct job_field job_fields[], job_retries_fields[], job_worker_fie
 #define JOB_FIELDS_EACH(f, table) \
     for (const struct job_field *f = (table); f->row.name.p != NULL; f++) /* NOLINT */
 
+/* Like job_level_raise(), for the fields of `table`. */
+void job_fields_raise_level(const struct job_field *table, struct job_level *l, const struct job *j,
+                            const struct job *base);
+
 /* Parses each member of the object o by its row in `table`. */
 void job_parse_fields(struct job_parse *p, const struct json *o, const struct job_field *table);
 

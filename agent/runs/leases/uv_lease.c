@@ -166,7 +166,6 @@ static void observe(struct runs_leases *x)
             runs_lease_asked(lease_started(x->core, &use, LEASE_LONG_AGO_MS));
         }
     }
-    runs_limits_old_observe(x->node, x->core);
     lease_observed_all(x->core);
     x->observe = false;
 }
@@ -306,10 +305,9 @@ static struct lease_member member_of(struct node *n, const struct member *m)
 {
     return (struct lease_member){
         .id = m->id,
-        .present = m->level >= PROTOCOL_0_4 && !m->hidden &&
-                   (m->alive || !n->runs->leases->has_failed_over(n, m)),
+        .present = !m->hidden && (m->alive || !n->runs->leases->has_failed_over(n, m)),
         .draining = m->draining,
-        .said_goodbye = m->state == GOSSIP_LEFT || m->level < PROTOCOL_0_4 ||
+        .said_goodbye = m->state == GOSSIP_LEFT || m->level < PROTOCOL_OLDEST ||
                         roster_state_of(n, m->id) == ROSTER_REMOVED,
     };
 }

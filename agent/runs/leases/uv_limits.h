@@ -6,7 +6,6 @@
  *   uv_lease.c       drives agent/lease: members, messages, and the queue's permits
  *   uv_overlap.c     a schedule's `overlap`
  *   uv_replaced.c    attempts that were given up while their node was unreachable
- *   uv_limits_old.c  compatibility with members of release 0.3.0
  *   ../uv_waits.c    explains what a run waits for
  */
 #ifndef AGENT_RUNS_LEASES_UV_LIMITS_H
@@ -115,11 +114,5 @@ void runs_replaced_recount(struct node *n, const struct lease_job *job);
 /* Gives up the run's attempt although node `where` has not reported its end. The attempt keeps its
  * permit for cluster.lease, and is cancelled when that node is reachable again. */
 void runs_replaced_add(struct node *n, const struct run *run, const char *where);
-
-/* -- uv_limits_old.c -- */
-/* Reports the permits that members of release 0.3.0 hold to the lease core, with lease_observe().
- */
-void runs_limits_old_observe(struct node *n, struct lease *l);
-void runs_limits_old_tick(struct node *n);
 
 #endif

@@ -194,7 +194,7 @@ static void ask_members(struct runs_leave *l)
     l->unconfirmed = false;
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && m->level >= PROTOCOL_0_4 && roster_counts(n, m->id)) {
+        if (m->alive && !m->hidden && roster_counts(n, m->id)) {
             l->calls++;
             peer_post(n, &n->scope, m->name, "/v1/peer/lacking", &body, ASK_MS, on_lacking, l);
         }
@@ -227,19 +227,6 @@ static size_t unfinished(const struct node *n)
 
     job_core_counts(queue_of(n), &counts);
     return counts.live;
-}
-
-/* Is there a live member of release 0.3.0 whose replicas count? Such a member adopts no runs, and
- * does not report missing replicas. */
-static bool has_older_member(const struct node *n)
-{
-    LIST_EACH (pos, member_list(n)) {
-        const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && m->level < PROTOCOL_0_4 && roster_counts(n, m->id)) {
-            return true;
-        }
-    }
-    return false;
 }
 
 /* Is there a missing node that the roster has not given up yet (roster_counts()), and that could
@@ -337,7 +324,7 @@ void runs_leave_tick(struct node *n)
     } else if (l->asked != roster_version(n) || l->unconfirmed || !l->has_rows) {
         ask_members(l);
     } else {
-        end(l, !has_older_member(n));
+        end(l, true);
     }
 }
 

@@ -79,7 +79,7 @@ static void drop_surplus(struct node *n, const struct item *x)
             runs_ids_have(now.replica_nodes, now.replica_nodes_len, id)) {
             continue;
         }
-        if (m != NULL && m->level >= PROTOCOL_0_4 && id != ulid_node(now.id)) {
+        if (m != NULL && id != ulid_node(now.id)) {
             runs_replication_drop(n, &now, id);
         } else {
             /* Send the new record instead, which shows that node that it is no longer a replica

@@ -2,9 +2,8 @@
  * A run's outbox lists what its end still has to deliver: call-backs and `after` jobs.
  *
  * A replica node can miss the update that marks an outbox entry as done: if the node was away and
- * the owner has restarted since, or if the node ran release 0.3.0. After a failover it would
- * deliver that entry again. So it asks the owner about overdue entries, and the owner sends its
- * record.
+ * the owner has restarted since. After a failover it would deliver that entry again. So it asks
+ * the owner about overdue entries, and the owner sends its record.
  */
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/sys/sys.h"
