@@ -2,9 +2,8 @@
 
 #include "common/limits.h"
 
-/* The members of a job's "retries" and of its triggers that release 0.2 reads as durations, and
- * accepts only in the short form ("5m"). Members added later need not be listed: every node that
- * knows them accepts all forms. */
+/* The members of a job's "retries" and of its triggers whose durations are stored in the short form
+ * ("5m"). Adding a member would change the text of stored documents. */
 #define OF_RETRIES "delay max_delay"
 #define OF_TRIGGERS "tolerance jitter start_deadline run_every for debounce every"
 
@@ -124,8 +123,7 @@ static void write_members(struct json_w *w, const struct json *v, const char *na
 }
 
 /* Writes one trigger with its durations normalized. An MQTT sensor without `when` fires on each
- * message, and gets "when": "true", because release 0.2.0 disables all triggers of the job if
- * `when` is missing. */
+ * message, and gets "when": "true". */
 static void write_trigger(struct json_w *w, const struct json *v, bool sensor)
 {
     if (v->type != JSON_OBJECT) {

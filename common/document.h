@@ -1,9 +1,8 @@
 /*
- * document - writes a job's document in the form that every release can read.
+ * document - writes a job's document in its canonical form.
  *
- * Users may write "5 min", but a node of release 0.2 accepts only "5m", and disables all triggers
- * of a job if one of them uses a newer form. So code that sends or stores a document normalizes it
- * with these functions.
+ * Users may write "5 min" or "5m". Equal jobs need equal text, or an apply would make a new
+ * revision. So code that sends or stores a document normalizes it with these functions.
  */
 #ifndef COMMON_DOCUMENT_H
 #define COMMON_DOCUMENT_H

@@ -322,7 +322,7 @@ int str_size(struct str s, uint64_t *ret_bytes)
 }
 
 static const struct {
-    const char *plain; /* the spelling that release 0.2 reads; NULL: it has no such unit */
+    const char *plain; /* the spelling in the short form; NULL: that has no such unit */
     const char *names;
     uint64_t ms;
 } duration_units[] = {

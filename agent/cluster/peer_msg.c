@@ -152,7 +152,7 @@ void peer_offer_write(struct buf *out, const struct run *run, const struct job *
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
     struct json_w w;
 
-    job_to_wire(job, &text);
+    job_to_text(job, &text);
     json_w_begin(&w, out);
     json_w_key(&w, "run");
     run_to_record(&w, run);
@@ -176,7 +176,7 @@ static int document_of(struct str text, struct job **ret, struct err *e)
     if (rc != 0) {
         return rc;
     }
-    job_to_wire(*ret, &again);
+    job_to_text(*ret, &again);
     return buf_error(&again) == 0 ? 0 : err_set(e, buf_error(&again), "the offered document");
 }
 

@@ -581,23 +581,9 @@ void row_job_write(struct buf *out, const struct job *job)
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
     struct json_w w;
 
-    job_to_wire(job, &text);
+    job_to_text(job, &text);
     json_w_begin(&w, out);
     fields_write(&w, revision_fields, job, FIELDS_INTERNAL);
-    if (job->profile_key != NULL) { /* job_to_wire() usually omits it from the document */
-        json_kv_cstr(&w, "profile_key", job->profile_key);
-    }
-    if (job->trigger_options != NULL) {
-        json_kv_raw(&w, "trigger_options", str_of(job->trigger_options));
-    }
-    if (job->has_callers) {
-        json_kv_arr(&w, "callers");
-        for (size_t i = 0; i < job->callers.n; i++) {
-            json_w_cstr(&w, job->callers.v[i]);
-        }
-        json_w_end(&w);
-    }
-    job_w_rates(&w, job);
     json_kv_raw(&w, "document", buf_str(&text));
     json_w_end(&w);
     if (buf_error(&text) != 0 && out->error == 0) {

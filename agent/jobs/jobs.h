@@ -208,15 +208,10 @@ struct job *job_dup(const struct job *j); /* copies all but the payload; NULL: n
  * accepts the result in the same mode, for a registered job even with the revision and times that
  * an API response adds. */
 void job_to_json(struct json_w *w, const struct job *j);
-/* Writes the document as one compact object, for the store and for nodes of any release. Equal text
+/* Writes the document as one compact object, for the store and for other nodes. Equal text
  * means equal jobs. job_parse_stored() reads it. Lack of memory shows as the buffer's sticky error.
  */
 void job_to_text(const struct job *j, struct buf *out);
-/* Writes the document as it is sent to other nodes, without trigger_options, callers and rates,
- * which are sent separately. profile_key is written only together with concurrency_per_key, which
- * needs it: release 0.1.0 refuses a document with either field, and 0.2.0 refuses
- * concurrency_per_key without profile_key. */
-void job_to_wire(const struct job *j, struct buf *out);
 
 /* Is this a valid job name? It must have 1 to JOB_NAME_MAX letters, digits, '.', '_' or '-', and
  * begin with a letter or digit. */
@@ -242,8 +237,8 @@ const char *job_speaks_name(enum job_speaks speaks); /* such as "lambda" */
  * policy. The caller adds the trigger, digest, payload size and entry node. */
 void job_make_run(const struct job *j, struct ulid id, int64_t now_us, struct run *ret);
 
-/* The next three functions fill in the fields that job_to_wire() leaves out of a document, from the
- * JSON that another node sent beside it. A NULL value changes nothing. -ENOMEM. */
+/* The next three functions fill in the fields that a job's row has beside its document, if a
+ * release before 0.5 wrote the row. A NULL value changes nothing. -ENOMEM. */
 int job_take_trigger_options(struct job *j, const struct json *v);
 int job_take_callers(struct job *j, const struct json *v);
 void job_take_rates(struct job *j, const struct json *row); /* "rate" and "rate_per_key" */

@@ -328,8 +328,8 @@ static bool has_worker(const void *s)
     return !ulid_is_zero(((const struct run *)s)->usage.worker.id);
 }
 
-/* Writes "trigger" for a stored record. Release 0.2.0 refuses a record with an unknown trigger, so
- * an event is stored as "sensor", with an extra member that marks it as an event. */
+/* Writes "trigger" for a stored record. An event is stored as "sensor", with an extra member that
+ * marks it as an event. */
 static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const enum run_trigger trigger = ((const struct run *)s)->trigger;
@@ -341,8 +341,8 @@ static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const
     }
 }
 
-/* Writes "start_kind" for a stored record. Release 0.2.0 refuses a value that it does not know, so
- * "worker" is stored as "warm", with an extra member that marks it as a start in a worker. */
+/* Writes "start_kind" for a stored record. "worker" is stored as "warm", with an extra member that
+ * marks it as a start in a worker. */
 static void w_stored_start(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const enum run_start start = ((const struct run *)s)->start;

@@ -568,10 +568,7 @@ TEST(profile_keys_are_found_in_payloads)
     j = good(JOB_REGISTERED, "{\"image\":\"a:1\",\"profile_key\":\"header:X-Size\"}");
     assert_true(job_profile_header(j, &name) && str_eqs(name, "X-Size"));
     key_of(j, "{\"X-Size\":1}", "");
-    /* An older agent refuses a document with it, so it stands beside it. */
     AUTO_BUF struct buf wire = BUF_INIT(4096);
-    job_to_wire(j, &wire);
-    assert_null(strstr(buf_cstr(&wire), "profile_key"));
     job_to_text(j, &wire);
     assert_non_null(strstr(buf_cstr(&wire), "\"profile_key\":\"header:X-Size\""));
     job_free(j);

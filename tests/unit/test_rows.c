@@ -205,7 +205,6 @@ TEST(warnings_are_sentences)
 TEST(a_limit_by_key_is_told_with_the_key)
 {
     struct buf row = BUF_INIT(8192);
-    struct buf wire = BUF_INIT(8192);
     struct job *job = NULL;
 
     assert_true(row_job_halved(STR(BESIDE DOCUMENT "}}")));
@@ -214,29 +213,25 @@ TEST(a_limit_by_key_is_told_with_the_key)
     assert_string_equal(job->profile_key, "/who");
     row_job_write(&row, job);
     assert_false(row_job_halved(buf_str(&row)));
-    job_to_wire(job, &wire);
-    assert_non_null(strstr(buf_cstr(&wire), "\"profile_key\":\"/who\""));
     job_free(job);
     /* A run's copy of such a document has no key: the limit is in the run's record. */
-    buf_reset(&wire);
     assert_int_equal(job_parse_stored(STR(DOCUMENT "}"), &job, NULL), 0);
-    job_to_wire(job, &wire);
-    assert_null(strstr(buf_cstr(&wire), "concurrency_per_key"));
     job_free(job);
     buf_release(&row);
-    buf_release(&wire);
 }
 
-/* Release 0.1.0 refuses documents with members that it does not know. */
-TEST(newer_members_stand_beside_the_document)
+/* Releases before 0.5 write their rows in this form. */
+TEST(members_beside_the_document_are_read)
 {
     struct buf row = BUF_INIT(8192);
     struct job *job = NULL;
 
-    assert_int_equal(job_parse_stored(STR("{\"name\":\"j\",\"image\":\"a:1\",\"trigger_options\":{"
-                                          "\"schedule/0\":{\"payload\":\"x\"}},"
-                                          "\"callers\":[\"env.Q\"],\"rate\":\"10/m\"}"),
-                                      &job, NULL),
+    assert_int_equal(row_job_parse(STR("j"),
+                                   STR("{\"revision\":1,\"trigger_options\":{"
+                                       "\"schedule/0\":{\"payload\":\"x\"}},"
+                                       "\"callers\":[\"env.Q\"],\"rate\":\"10/m\","
+                                       "\"document\":{\"name\":\"j\",\"image\":\"a:1\"}}"),
+                                   &job, NULL),
                      0);
     row_job_write(&row, job);
     job_free(job);
@@ -247,14 +242,6 @@ TEST(newer_members_stand_beside_the_document)
                      0);
     assert_null(job->trigger_options);
     job_free(job);
-    const char *document = strstr(buf_cstr(&row), "\"document\"");
-    assert_non_null(document);
-    assert_null(strstr(document, "trigger_options"));
-    assert_null(strstr(document, "callers"));
-    assert_null(strstr(document, "rate"));
-    char *revision = strstr(buf_cstr(&row), "\"revision\":0");
-    assert_non_null(revision);
-    row.data[revision - row.data + 11] = '1';
     assert_int_equal(row_job_parse(STR("j"), buf_str(&row), &job, NULL), 0);
     assert_string_equal(job->trigger_options, "{\"schedule/0\":{\"payload\":\"x\"}}");
     assert_true(job->has_callers && job->callers.n == 1);

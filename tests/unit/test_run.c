@@ -350,7 +350,6 @@ TEST(a_record_names_its_worker)
         assert_true(ulid_eq(b.usage.worker.id, a.usage.worker.id));
         assert_true(b.usage.worker.number == 312 && b.usage.worker.shared == stored);
         assert_int_equal(b.start, RUN_START_WORKER);
-        /* Earlier releases refuse a record with a start_kind that they do not know. */
         assert_int_equal(strstr(buf_cstr(&text), "\"start_kind\":\"worker\"") == NULL, stored);
     }
 }
@@ -404,7 +403,6 @@ TEST(a_record_says_what_set_the_run_off)
     c.topic.n = sizeof topic;
     run_cause_text(&c, r.cause);
     assert_string_equal(r.cause, "{\"trigger\":\"t\"}");
-    /* Release 0.2.0 reads records, and knows no events. */
     r.trigger = RUN_TRIGGER_EVENT;
     json_w_init(&w, &seen, false);
     run_to_json(&w, &r);

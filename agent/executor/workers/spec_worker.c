@@ -14,13 +14,16 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     struct job words = *job;
 
     /* Hash the job document without the fields that a call may override for one run, and without
-     * those that are not sent to other nodes. */
+     * those that only decide when runs start. */
     words.context = words.require = (struct job_list){ NULL, 0 };
     words.labels[0] = '\0';
     words.limits.timeout_ms = 0;
     words.policy = (struct run_policy){ .priority = 0 };
     words.callbacks = words.delivery = words.triggers = NULL;
-    job_to_wire(&words, &text);
+    words.trigger_options = words.profile_key = NULL;
+    words.has_callers = false;
+    words.rate = words.rate_per_key = (struct job_rate){ 0 };
+    job_to_text(&words, &text);
     (void)buf_addf(&text, " %" PRIu32 " %s %" PRIu64 " %s %.*s", run->revision,
                    digest_format(&run->image_digest, image), secrets,
                    job->worker.per_key ? run->profile : "", STR_ARG(devices));

@@ -293,22 +293,6 @@ void job_to_text(const struct job *j, struct buf *out)
     json_w_end(&w);
 }
 
-void job_to_wire(const struct job *j, struct buf *out)
-{
-    struct job old = *j;
-
-    old.trigger_options = NULL;
-    old.has_callers = false;
-    old.rate = old.rate_per_key = (struct job_rate){ 0 };
-    if (old.profile_key == NULL) {
-        old.policy.concurrency_per_key = 0; /* the run's record carries this limit */
-    }
-    if (old.policy.concurrency_per_key == 0) {
-        old.profile_key = NULL;
-    }
-    job_to_text(&old, out);
-}
-
 /* --- the protocol level that a document needs --- */
 
 void job_fields_raise_level(const struct job_field *table, struct job_level *l, const struct job *j,

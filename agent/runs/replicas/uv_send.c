@@ -339,7 +339,7 @@ static bool add_whole(struct runs_replication_at *h, struct buf *out)
         }
         return false;
     }
-    job_to_wire(doc->job, &spec);
+    job_to_text(doc->job, &spec);
     doc_unref(doc);
     _Static_assert((int)JOB_BODY_MAX == PEER_REPLICA_PAYLOAD_MAX, "larger payloads are files");
     if (c->payload_bytes != 0 && c->payload_bytes <= JOB_BODY_MAX &&

@@ -1,8 +1,7 @@
 /*
- * plain - rewrites schedule syntax from other tools into the form that every release reads.
+ * plain - rewrites schedule syntax from other tools into plain cron syntax.
  *
- * Release 0.2.0 disables a job's triggers when it cannot parse an expression. So an expression
- * that has an equivalent in the older syntax is stored and sent as that equivalent:
+ * An expression that has a plain equivalent is stored and sent as that equivalent:
  *
  *   `0 12 ? * MON`, tabs, a CR at the end    `0 12 * * MON`
  *   `0/5`, `SAT-SUN`, `FRI-MON`              `0-59/5`, `SAT,SUN`, `FRI-6,0-MON`
