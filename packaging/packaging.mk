@@ -5,6 +5,7 @@
 #   make release [ARCHES=amd64]        build/release: binaries, packages, images, SBOMs and checksums
 #                                      for amd64 and arm64; DIRTY=1 accepts uncommitted changes
 #   make previous                      the release before: build/previous/agent (packaging/previous)
+#   make older                         the releases before that: build/older/VERSION/agent (packaging/older)
 
 PREFIX ?= /usr/local
 
@@ -69,9 +70,13 @@ release-files: deb
 			--zoneinfo $(ZONEINFO) $(if $(CROSS),--sysroot $(SYSROOT)) > $$name.spdx.json
 
 # The release whose nodes may be in the same cluster. Without its commit the tests say so and skip.
-.PHONY: previous oldest previous-if-known
-previous oldest:
-	@packaging/make-previous $(B) $@
+.PHONY: previous previous-if-known older
+previous:
+	@packaging/make-previous $(B)
+
+older:
+	@for version in $$(awk '/^[0-9]/ { print $$1 }' packaging/older); do \
+		packaging/make-previous $(B) $$version || exit; done
 
 previous-if-known:
 	@packaging/make-previous $(B) || [ $$? -eq 3 ]

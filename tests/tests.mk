@@ -12,6 +12,7 @@
 #   make system SAN=address|thread     the same with a sanitized agent process
 #   make system-address system-thread  the part of that which make check runs
 #   make upgrade                       a rolling upgrade from the release before, under load (root)
+#   make upgrade-old                   the data and the contracts of the releases before that (root)
 #   make static                        structural checks, format, linters
 #   make quick [SINCE=main]            what a change touched, in about two minutes (root)
 #   make check                         installs what the tests need, then all of the above (root)
@@ -253,12 +254,16 @@ $(B)/san/agent-process $(B)/tsan/agent-process: $(B)/%/agent-process: $(B)/%/age
 		$(LIBS_mixed)
 	@chmod 755 $@
 
-.PHONY: upgrade
-upgrade: $(B)/agent previous-if-known
-	@packaging/make-previous $(B) oldest || [ $$? -eq 3 ]
+.PHONY: upgrade upgrade-old
+upgrade: previous-if-known
+upgrade: RELEASES := not older/
+upgrade-old: older
+upgrade-old: RELEASES := older/
+upgrade upgrade-old: $(B)/agent
 	@mkdir -p $(B)/results
-	@AGENT=$(abspath $(B)/agent) PREVIOUS=$(abspath $(B)/previous/agent) $(PYTHON) -m pytest -q \
-		$(PYTEST_ARGS) --junitxml=$(B)/results/upgrade.xml tests/system/upgrade.py
+	@AGENT=$(abspath $(B)/agent) $(PYTHON) -m pytest -q $(PYTEST_ARGS) \
+		-k '$(RELEASES)$(if $(K), and ($(K)))' --junitxml=$(B)/results/$@.xml \
+		tests/system/upgrade.py tests/system/upgrade_contracts.py
 
 # ---------------------------------------------------------------- checks
 

@@ -9,14 +9,14 @@ import urllib.parse
 import pytest
 
 import faults
-from conftest import BUILD, wait_until
+from conftest import wait_until
+from releases import PREVIOUS, require_binary
 from routes import ROWS
 from tenants import EVERYTHING, Cluster
 from test_auth import basic
 from test_tags import fill_with_tags
 from test_tls import tls_ready
 
-PREVIOUS = BUILD / "previous/agent"
 DESCRIBED = json.loads((pathlib.Path(__file__).parents[2] / "agent/api/openapi.json").read_text())
 ROUTES = [f"{method.upper()} {path}" for path, methods in DESCRIBED["paths"].items()
           for method in methods]
@@ -358,10 +358,9 @@ def test_the_same_requests_work_for_the_owner(world):
 
 
 def test_a_node_of_the_previous_release_keeps_tenants_apart(world):
-    if not PREVIOUS.exists():
-        pytest.skip("no binary of the previous release: make previous (it needs its commit)")
+    binary = require_binary(PREVIOUS)
     old = world.node("old")
-    old.binary = str(PREVIOUS)
+    old.binary = binary
     plain = world.tenant("old-", ["read"], "old-plain", tenant=False)
     try:
         tls_ready(old.start(wait=False), old.tls)

@@ -1,6 +1,6 @@
 """A rolling upgrade from the previous release, under load (`make upgrade`): three of its nodes, a
-closed cluster, are replaced one by one, with their data and with what runs on them; then the
-previous release refuses a store.
+closed cluster, are replaced one by one, with their data and with what runs on them. What any
+release stored opens, and running nodes of older releases are refused (`make upgrade-old`).
 
 Nothing is lost, what runs is taken up by the new binary and not begun again, and in between, when
 old and new are one cluster, each does for the other what it does for its own."""
@@ -9,7 +9,6 @@ import contextlib
 import http.client
 import itertools
 import json
-import os
 import pathlib
 import re
 import shutil
@@ -29,14 +28,13 @@ import members
 import test_roster as roster
 import test_tags as tags
 from faults import output, shell, trigger
+from releases import PREVIOUS, each_older_release, each_release, node_of, require_binary
 from small_runs import LIMIT, Runs
 from test_auth import bearer, new_token
 from test_replicas import copies, ended
 from test_tls import Authority
 from upgrade_data import MARKED, Stored, marks, run_marked
 
-PREVIOUS = pathlib.Path(os.environ.get("PREVIOUS", pathlib.Path(AGENT).parent / "previous/agent"))
-OLDEST = PREVIOUS.parent.parent / "oldest/agent"
 NAMES = ("alpha", "beta", "gamma")
 NUMBER = itertools.count()
 # One line every tenth of a second: what was begun again or lost a line shows it.
@@ -77,7 +75,7 @@ class Member(Node):
 
 
 class Cluster:
-    def __init__(self, path):
+    def __init__(self, path, binary):
         authority = Authority(path)
         admin, line = new_token("root", "admin")
         files = {"gossip__key_file": members.key_file(path, "gossip.key", members.key()),
@@ -89,7 +87,7 @@ class Cluster:
             node = Member(authority.context(), env, node__slots=3, gossip__profile="local",
                           sandbox__grace="1s", callbacks__allow_private="yes", **files,
                           **authority.settings(name))
-            node.binary = str(PREVIOUS)
+            node.binary = binary
             if self.nodes:
                 node.settings["gossip.join"] = self["alpha"].settings["gossip.listen"]
             self.nodes[name] = node
@@ -134,12 +132,16 @@ class Cluster:
 
 
 @pytest.fixture
-def old_cluster(image_tar):
-    if not PREVIOUS.exists():
-        pytest.skip("no binary of the previous release: make previous (it needs its commit)")
+def release():
+    return PREVIOUS
+
+
+@pytest.fixture
+def old_cluster(release, image_tar):
+    binary = require_binary(release)
     path = pathlib.Path(tempfile.mkdtemp(prefix=PREFIX))
     path.chmod(0o755)
-    c = Cluster(path)
+    c = Cluster(path, binary)
     try:
         for node in c:
             node.cli("push", image_tar)
@@ -351,6 +353,25 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
     stored.close()
 
 
+@each_older_release
+@pytest.mark.timeout(300)
+def test_all_nodes_are_stopped_and_upgraded_together(old_cluster, image_tar):
+    c = old_cluster
+    stored = Stored(c, image_tar)
+    faults.put_job(c["alpha"], "work", shell("cat"))
+    keyed = {f"old {i}": trigger(c["alpha"], "work", b"x", key=f"old {i}") for i in range(12)}
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        list(pool.map(leave, c))
+    for node in c:
+        node.binary = AGENT
+        node.start()
+    c.whole()
+    assert_keys_hold(c, keyed)
+    stored.works()
+    stored.is_whole()
+    stored.close()
+
+
 def stored_by(node):
     """The rows of every database, and the files of runs. A database's own bytes change whenever it
     is opened and closed, since SQLite then empties its write-ahead log."""
@@ -364,12 +385,12 @@ def stored_by(node):
     return found
 
 
-def assert_refused(node, version_before):
-    """The previous release does not start on the stopped node's store, and says why. Its launcher
+def assert_refused(node, release, version_before):
+    """The earlier release does not start on the stopped node's store, and says why. Its launcher
     tries again until it is told to end."""
     assert schema(node) > version_before
     logged = len(node.log())
-    node.binary = str(PREVIOUS)
+    node.binary = str(release)
     node.start(wait=False)
     wait_until("the agent process has given up twice",
                lambda: node.log()[logged:].count("the agent process ended (exit 1)") >= 2)
@@ -381,31 +402,25 @@ def assert_refused(node, version_before):
 
 
 def back(c, versions, runs):
-    """A node cannot go back. With the new binary it is a member again, and knows what it knew."""
+    """A node cannot go back to an earlier version of the store. With the new binary it is a member
+    again, and knows what it knew."""
     node = c["beta"]
     told = {run: node.run(run) for run in runs}
     leave(node)
-    assert_refused(node, versions["beta"])
+    if schema(node) != versions["beta"]:
+        assert_refused(node, PREVIOUS, versions["beta"])
     node.start()
     c.whole()
     assert {run: node.run(run) for run in runs} == told
     works_both_ways(c, "beta", "gamma")
 
 
-def node_of(binary, make_node, **settings):
-    if not binary.exists():
-        pytest.skip(f"no {binary}: make {binary.parent.name} (it needs its commit)")
-    node = make_node(start=False, **settings)
-    node.binary = str(binary)
-    node.start()
-    return node
-
-
-def test_payloads_outputs_and_logs_of_the_previous_release_are_whole(make_node, image_tar):
+@each_release
+def test_payloads_outputs_and_logs_are_whole(release, make_node, image_tar):
     """Of runs that have ended and that wait, at their owner and at their replica. The second node
-    dies before the upgrade, so the first has nothing of it but what the previous release wrote."""
-    stays = node_of(PREVIOUS, make_node, node__name="stays", gossip__profile="local")
-    dies = node_of(PREVIOUS, make_node, node__name="dies", gossip__profile="local",
+    dies before the upgrade, so the first has nothing of it but what the earlier release wrote."""
+    stays = node_of(release, make_node, node__name="stays", gossip__profile="local")
+    dies = node_of(release, make_node, node__name="dies", gossip__profile="local",
                    gossip__join=stays.settings["gossip.listen"])
     for node in stays, dies:
         members.wait_states(node, {"stays": "alive", "dies": "alive"})
@@ -432,8 +447,9 @@ def test_payloads_outputs_and_logs_of_the_previous_release_are_whole(make_node, 
     dies.start().stop()  # ends the workers that it left
 
 
-def test_the_previous_release_refuses_an_upgraded_store_and_changes_nothing(make_node, image_tar):
-    node = node_of(PREVIOUS, make_node)
+@each_release
+def test_an_upgraded_store_is_read_whole_or_refused_unchanged(release, make_node, image_tar):
+    node = node_of(release, make_node)
     node.cli("push", image_tar)
     sizes, version_before = (1, 2 * LIMIT), schema(node)
     before = Runs([node], "before", sizes).submit().wait(node)
@@ -443,10 +459,13 @@ def test_the_previous_release_refuses_an_upgraded_store_and_changes_nothing(make
     after = Runs([node], "after", sizes).submit().wait(node)
     queued = Runs([node], "queued", sizes).tell(node, "pause").submit()
     node.stop()
-    upgraded = stored_by(node)
-    assert_refused(node, version_before)
-    refused = stored_by(node)
-    assert [path for path in {*upgraded, *refused} if upgraded.get(path) != refused.get(path)] == []
+    if schema(node) == version_before:
+        node.binary = str(release)
+    else:
+        upgraded = stored_by(node)
+        assert_refused(node, release, version_before)
+        refused = stored_by(node)
+        assert [p for p in {*upgraded, *refused} if upgraded.get(p) != refused.get(p)] == []
     node.start()
     for runs in before, after, queued.tell(node, "resume").wait(node):
         runs.assert_whole(node)
@@ -462,35 +481,28 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
                                         triggers={"schedules": [{"cron": "0 0 L * *"}]}))
         assert node.http("PUT", "/v1/quotas/j-", {"runs": 1}).status in (200, 201)
         assert node.http("GET", "/v1/status").json()["warnings"] == []
-
-
-def test_a_field_that_the_previous_release_ignores_waits_for_the_upgrade(make_node,
-                                                                         node_with_image):
-    new = node_with_image(node__name="new")
-    old = node_of(PREVIOUS, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
-    members.wait_states(new, {"new": "alive", "old": "alive"})
-    faults.put_job(new, "j", shell("true"))
-    requests = [("POST", "/v1/runs", shell("true", size=5)),
-                ("POST", "/v1/jobs/j/batches", b'{}\n{"size": 5}\n',
-                 {"Content-Type": "application/x-ndjson"})]
-    for request in requests:
-        refused = new.http(*request)
-        assert refused.status == 409, refused.json()
-        assert 'do not know "size": upgrade old' in refused.json()["detail"]
-    leave(old)
-    old.binary = AGENT
-    old.start()
-    for request in requests:
-        wait_for(lambda: new.http(*request).status in (201, 202))
+        assert node.http("POST", "/v1/runs", shell("true", size=5)).status == 202
+    for writer, reader in (new, old), (old, new):
+        name = f"from-{writer.settings['node.name']}"
+        faults.put_job(writer, name, shell(
+            "true", hostname="h", rate="9/s", rate_per_key="5/s", profile_key="/who",
+            callers=["env.Q"], triggers={"hooks": [{"name": "h", "verify": "none"}]},
+            trigger_options={"hook/h": {"methods": ["GET"]}},
+            require=[f"node.name={reader.settings['node.name']}"]))
+        path = f"/v1/jobs/{name}"
+        wait_for(lambda: reader.http("GET", path).status == 200)
+        assert reader.http("GET", path).json() == writer.http("GET", path).json()
+        assert writer.wait_run(trigger(writer, name))["state"] == "succeeded"
 
 
 def test_a_node_of_the_previous_release_is_missed(make_node):
     new = make_node(node__name="new")
     old = make_node(start=False, node__name="old", node__labels="zone=west",
                     gossip__join=new.settings["gossip.listen"])
-    old.binary = str(PREVIOUS)
+    old.binary = require_binary(PREVIOUS)
     old.start()
-    wait_for(lambda: roster.roster(new).get("old") == {"state": "serving", "zone": "west"}, 30)
+    roster.wait_rows(new, "old")
+    assert roster.roster(new)["old"].items() >= {"state": "serving", "zone": "west"}.items()
     old.kill()
     roster.restart(new)
     assert "old is missing" in roster.head(new)
@@ -526,8 +538,9 @@ def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):
     assert tags.runs(old, image="team/stored:1") == "stored" and tags.runs(old)[0] == 422
 
 
-def test_what_the_oldest_release_stored_opens(make_node, image_tar, tmp_path):
-    node = node_of(OLDEST, make_node, node__name="alone",
+@each_release
+def test_what_a_lone_node_stored_opens(release, make_node, image_tar, tmp_path):
+    node = node_of(release, make_node, node__name="alone",
                    secrets__key_file=members.key_file(tmp_path, "secrets.key", members.key()))
     node.cli("push", image_tar)
     node.cli("secret", "set", "word", stdin=b"sealed")
@@ -537,13 +550,14 @@ def test_what_the_oldest_release_stored_opens(make_node, image_tar, tmp_path):
     document = node.http("GET", "/v1/jobs/j").json()
     lab_image.push(node, "lab/marked:1", [lab_image.base_layer(), MARKED])
     run_marked(node)
-    assert marks(node) == 1
+    assert marks(node) == (1 if release.parent.name == "0.2.0" else 0)
     waiting = node.http("POST", "/v1/runs", shell(faults.PAUSE + "; echo went on")).json()["id"]
     wait_for(lambda: faults.pausing([node]))
     leave(node)
     node.binary = AGENT
     node.start()
     assert node.http("GET", "/v1/jobs/j").json() == document
+    wait_for(lambda: tags.row(node, "lab/marked:1"))
     record = node.run(before["id"])
     assert all(record[k] == before[k] for k in ("state", "exit_code", "ended_at", "image_digest"))
     assert output(node, before["id"]) == b"ended sealed"
@@ -554,12 +568,13 @@ def test_what_the_oldest_release_stored_opens(make_node, image_tar, tmp_path):
     assert marks(node) == 0
 
 
-def test_a_running_node_of_the_oldest_release_is_refused(make_node, node_with_image, image_tar):
+@each_older_release
+def test_a_running_node_is_refused(release, make_node, node_with_image, image_tar):
     new = node_with_image(node__name="new")
     faults.put_job(new, "ours", shell("true"))
-    old = node_of(OLDEST, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
-    sentence = "node 'old' is refused: it runs a release before 0.3.0; upgrade that node"
-    wait_for(lambda: "before 0.3.0 is refused" in str(new.http("GET", "/v1/status").json()))
+    old = node_of(release, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
+    sentence = "node 'old' is refused: it runs a release before 0.4.0; upgrade that node"
+    wait_for(lambda: "before 0.4.0 is refused" in str(new.http("GET", "/v1/status").json()))
     assert new.log().count(sentence) == 1
     r = new.http("POST", "/v1/peer/where", {}, {"Agent-Node": "old"})
     assert (r.status, r.json()["detail"]) == (403, sentence)
