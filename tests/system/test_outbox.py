@@ -180,7 +180,7 @@ def test_rounds_of_a_fan_in_that_wait_for_their_start_outlive_a_restart(busy):
     assert (len(runs_of(busy, "both")), len(runs_of(busy, "too"))) == (4, 5)
 
 
-def test_each_end_of_a_run_that_a_user_retries_is_follopen_outboxes(busy):
+def test_each_end_of_a_run_that_a_user_retries_is_followed(busy):
     put(busy, "first", "false")
     put(busy, "alarm", "true", triggers={"after": [{"job": "first", "on": "failed"}]})
     run = run_through(busy, "first")
