@@ -153,7 +153,8 @@ def old_cluster(release, image_tar):
 
 
 class Load(threading.Thread):
-    """Ten submits a second, each with a key, stubborn, at whichever node is there."""
+    """Ten submits a second, each with a key, stubborn, at whichever node is there. At most eight
+    wait at once, or their retries would keep a slow machine from ever catching up."""
 
     def __init__(self, nodes, name):
         super().__init__(daemon=True)
@@ -177,6 +178,8 @@ class Load(threading.Thread):
         for i in itertools.count():
             if self.over.wait(0.1):
                 break
+            if len(self.clients) - len(self.accepted) >= 8:
+                continue
             self.clients.append(threading.Thread(target=self.one, args=(i,), daemon=True))
             self.clients[-1].start()
 
