@@ -2,10 +2,14 @@
 the gossip key, an old request. What is promised, and what is not: manual/threats.md. Smuggling,
 slow and half-open clients: test_http.py; the registry: test_registry_abuse.py; a taken agent
 process: test_privileges.py."""
+import contextlib
 import json
+import os
 import re
 import shutil
 import socket
+import ssl
+import struct
 import subprocess
 import time
 
@@ -77,10 +81,41 @@ def test_cipher_suites(closed, suite, good):  # noqa: F811
     assert (f"Cipher is {suite}" in text) == good and ("Cipher is (NONE)" in text) != good
 
 
-def test_weak_groups_and_signatures(closed):  # noqa: F811
-    for option in ("-sigalgs", "RSA+SHA1"), ("-sigalgs", "ECDSA+SHA1"):
-        rc, text = s_client(closed.nodes["alpha"], *option)
-        assert rc != 0 and "Cipher is (NONE)" in text, option
+TLS_1_2, TLS_1_3, ALERT, HANDSHAKE = 0x0303, 0x0304, b"\x15", b"\x16"
+X25519, P_256, ECDSA_SHA256 = 29, 23, 0x0403
+
+
+def send_hello(port, version, groups=(X25519, P_256), signatures=(ECDSA_SHA256,)):
+    """Returns the type of the first record that the server answers with. The hello is built here,
+    because OpenSSL's client gives up before it offers only weak algorithms."""
+    def add_length(data, size=2):
+        return len(data).to_bytes(size, "big") + data
+
+    def pack_codes(*codes):
+        return struct.pack(f">{len(codes)}H", *codes)
+    share = pack_codes(X25519) + add_length(os.urandom(32)) if X25519 in groups else b""
+    extensions = {10: add_length(pack_codes(*groups)), 13: add_length(pack_codes(*signatures)),
+                  43: add_length(pack_codes(version), 1), 51: add_length(share)}
+    suites = pack_codes(0x1301, 0xc02b, 0xc02f)  # AES-128-GCM in TLS 1.3, with ECDSA, with RSA
+    hello = (pack_codes(TLS_1_2) + os.urandom(32) + b"\0" + add_length(suites) + b"\1\0" +
+             add_length(b"".join(pack_codes(k) + add_length(v) for k, v in extensions.items())))
+    with socket.create_connection(("127.0.0.1", port), timeout=30) as s:
+        s.sendall(HANDSHAKE + pack_codes(TLS_1_2) + add_length(b"\1" + add_length(hello, 3)))
+        return s.recv(1)
+
+
+SHA_1 = 0x0203, 0x0201  # with ECDSA and with RSA
+SMALL_CURVES = 16, 19, 21  # secp160r1, secp192r1, secp224r1
+
+
+@pytest.mark.parametrize("version, weak", [
+    (TLS_1_3, {"signatures": SHA_1}), (TLS_1_2, {"signatures": SHA_1}),
+    (TLS_1_3, {"groups": SMALL_CURVES}),
+    (TLS_1_2, {"groups": (*SMALL_CURVES, P_256)})])  # 1.2 wants the certificate's curve among them
+def test_weak_groups_and_signatures(closed, version, weak):  # noqa: F811
+    port = closed.nodes["alpha"].port
+    assert send_hello(port, TLS_1_3) == HANDSHAKE
+    assert send_hello(port, version, **weak) == ALERT
 
 
 def test_no_renegotiation_no_early_data_no_compression(closed):  # noqa: F811
@@ -239,12 +274,41 @@ def test_a_member_with_another_authoritys_certificate(closed, tmp_path, make_nod
 
 def test_a_request_of_a_peer_again(closed):  # noqa: F811
     """Who repeats a node's request over a connection of its own is no node; within TLS 1.3 a record
-    does not count twice, and nothing is taken as early data."""
-    body = json.dumps({"run": RUN, "attempt": 1}).encode()
-    first, again = (closed.ask("alpha", "/v1/peer/end", "POST", None, body, cert="beta")
-                    for _ in range(2))
-    assert first[0] == again[0] == 400 and b"bad_json" in first[1]
-    assert closed.ask("alpha", "/v1/peer/end", "POST", None, body)[0] == 403
+    does not count twice."""
+    node, path = closed.nodes["alpha"], "/v1/peer/probe"
+    request = (f"POST {path} HTTP/1.1\r\nHost: {node.addr}\r\nAgent-Node: beta\r\n"
+               "Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{}").encode()
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    tls = closed.authority.context("beta").wrap_bio(incoming, outgoing, server_hostname=node.ip)
+
+    def finish_step(step):
+        while True:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                return step()
+            s.sendall(outgoing.read())
+            data = s.recv(65536)
+            if not data:
+                raise ssl.SSLEOFError
+            incoming.write(data)
+
+    def send_record(record):
+        s.sendall(record)
+        answer = b""
+        while b"}" not in answer:
+            piece = finish_step(tls.read)
+            if not piece:
+                raise ssl.SSLZeroReturnError
+            answer += piece
+        return int(answer.split()[1])
+    with socket.create_connection((node.ip, node.port), timeout=30) as s:
+        finish_step(tls.do_handshake)
+        for _ in range(2):  # in a new record, the same request is served again
+            tls.write(request)
+            record = outgoing.read()
+            assert send_record(record) == 200
+        with pytest.raises(ssl.SSLError):
+            send_record(record)
+    assert closed.ask("alpha", path, "POST", None, b"{}", headers={"Agent-Node": "beta"})[0] == 403
 
 
 # -- comparisons, by their make
