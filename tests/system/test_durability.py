@@ -150,9 +150,8 @@ def test_an_end_during_the_outage_is_read_from_its_record(busy):
 
 
 def test_a_sandbox_that_died_during_the_outage_is_lost_or_tried_again(busy):
-    faults.put_job(busy, "once", shell("sleep 30"))
-    faults.put_job(busy, "again", shell("test $AGENT_ATTEMPT = 2 || sleep 30; echo two",
-                                        retries={"max": 2, "delay": "0s"}))
+    faults.put_job(busy, "once", shell("sleep 30", retries={"max": 0}))
+    faults.put_job(busy, "again", shell("test $AGENT_ATTEMPT = 2 || sleep 30; echo two"))
     once, again = trigger(busy, "once"), trigger(busy, "again")
     wait_state(busy, once, "running")
     wait_state(busy, again, "running")
@@ -294,7 +293,7 @@ class Checker:
                 self.ended[run] = record
 
     def judge(self, accepted):
-        """Counts by outcome, after all have ended."""
+        """Counts the outcomes and the lost attempts, after all runs have ended."""
         counts = {}
         dirs = faults.attempts_kept(self.node)
         assert set(dirs) <= set(accepted), f"nobody's: {set(dirs) - set(accepted)}"
@@ -304,12 +303,11 @@ class Checker:
             assert record["job"] == job
             counts[record["reason"]] = counts.get(record["reason"], 0) + 1
             assert max(dirs[run]) <= record["attempt"], (dirs[run], record)
-            if record["reason"] == "node_lost":
-                assert record["state"] == "lost" and "retries" not in document, record
-                continue
+            assert all(a["reason"] == "node_lost" for a in record.get("attempts", [])[:-1]), record
             assert record["reason"] == "exit" and record["exit_code"] == code, record
             assert record["state"] == ("failed" if code else "succeeded"), record
-            assert attempts_begun(record) == 1 or "retries" in document, record
+            if "retries" not in document:
+                counts["node_lost"] = counts.get("node_lost", 0) + attempts_begun(record) - 1
             out = faults.output(self.node, run)
             assert out == (payload if expected is None else expected), (record, len(out))
             assert record["output_bytes"] == len(out)

@@ -62,9 +62,8 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
             (c->draining && e->stop_sent)) {
             return JOB_AGAIN_FREE; /* not the run's fault, so it uses up no retry */
         }
-        /* A run that was lost on another node is retried by default, unless the document sets
-         * retries.max. */
-        if (e->elsewhere && r->policy.retries_asked_max > most) {
+        /* A lost run is retried by default, unless the document sets retries.max. */
+        if (r->policy.retries_asked_max > most) {
             most = r->policy.retries_asked_max;
         }
         break;

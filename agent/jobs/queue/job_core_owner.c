@@ -20,7 +20,6 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
     };
 
     list_remove(&e->link);
-    e->elsewhere = true; /* the retry policy must see that the attempt ran on another node */
     if (r->state != RUN_QUEUED || r->cancel_asked) {
         job_core_attempt_over(c, e, r, &lost);
     } else {
@@ -33,7 +32,6 @@ static void attempt_lost(struct job_core *c, struct job_entry *e, bool handed_ov
         (void)job_core_fx(c, JOB_FX_CHANGED, e, r);
         job_core_wait(c, e, r);
     }
-    e->elsewhere = false;
 }
 
 static void on_take(struct job_core *c, const struct job_event *ev)
