@@ -287,6 +287,9 @@ static void on_message(struct table *t, struct str name, struct str bytes)
         case TABLE_PART_CREATED:
             created_ms = cur_le64(&body);
             break;
+        case TABLE_PART_DOWN:
+            table_on_down(t, cur_le64(&body));
+            break;
         case TABLE_PART_SYNC:
             table_on_sync(t, from, &body, created_ms);
             table_confirm_heard(t, from);

@@ -65,6 +65,8 @@ enum table_type {
     TABLE_TAG = 22,    /* cluster-owned: the digest that a tag names, or when the tag was deleted */
     TABLE_ROSTER = 23, /* cluster-owned: the nodes that belong to the cluster */
     TABLE_HELD = 24, /* node-owned: which of the images that the cluster stores are on this node */
+    /* Tombstones that the table writes for itself (table_incarnation.c); no table_type_info(). */
+    TABLE_SEEN = 25,
 };
 
 enum {

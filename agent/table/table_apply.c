@@ -40,7 +40,7 @@ static bool stands(const struct table *t, const struct table_stream *s, uint64_t
                    const struct table_row *old)
 {
     if (old->stream->doubtful) {
-        return clock >= old->clock;
+        return true; /* take_row() has published a later doubtful row again, if it could */
     }
     if ((s->kind & TABLE_KIND_CLUSTER) == 0) {
         return true; /* node-owned: s is from a later start of the node than old's stream */
@@ -124,6 +124,14 @@ static enum took take_row(struct table *t, struct table_stream *s, const struct 
     }
     if (of_cluster) {
         table_clock_seen(t, r->clock);
+    }
+    if (old != NULL && old->stream->doubtful && old->clock > r->clock &&
+        !table_is_ahead(t, old->clock)) {
+        /* The member has an earlier write of this key, so it has never seen this node's row. */
+        const int rc = table_republish(t, old);
+        if (rc != -EPERM) {
+            return rc == 0 ? TOOK_KNOWN : TOOK_REFUSED;
+        }
     }
     if (old != NULL && old->stream != s && !stands(t, s, r->clock, old)) {
         return TOOK_KNOWN;

@@ -1,4 +1,5 @@
 #include <errno.h>
+#include <stdio.h>
 
 #include "agent/table/table_internal.h"
 #include "common/code_probe.h"
@@ -12,15 +13,19 @@
  *
  * If the node was down for longer than tombstones live, rows on its disk may have been deleted
  * meanwhile. Such rows are doubtful: readable, but not published. Once we are in sync with a member
- * that was not away, the rows which that member lacks are dropped. The rows become valid again if
- * all members were away as long, or if the members' table began only after this node went down, so
- * that they never had the rows to delete.
+ * that was not away, the rows which that member has seen and now lacks are dropped, and the others
+ * are published again. Members whose table began after this node went down have seen none.
+ *
+ * If all members were away as long, the member that went down last makes its rows valid again. A
+ * stream is forgotten once it has no rows, so that member also records what it has seen, in
+ * tombstones of the type TABLE_SEEN. Their keys are "STREAM:VERSION", and "0:TIME" for the Unix
+ * time in ms at which it went down. They expire before the tombstone of any later delete.
  *
  * A node with a new disk also does not know what the cluster deleted until it has synchronized with
  * such a member. But its rows are no older than the disk, so a restart does not make them doubtful.
  */
 
-enum { ALL_STALE_MS = 60 * 1000, SWEEP_STREAMS = 256 };
+enum { ALL_STALE_MS = 60 * 1000, SWEEP_STREAMS = 256, SEEN_TIME = 0 };
 
 /* --- moving rows from an own stream to a new one --- */
 
@@ -198,7 +203,7 @@ static void sweep_rows(struct table *t, struct table_rows *a)
         struct table_stream *s = r->stream;
         bool deleted = (r->flags & TABLE_ROW_DELETED) != 0;
         bool over = table_expired(t, r->type, r->flags, r->clock) && r->version <= s->report &&
-                    table_fx_room(t, 4);
+                    !(deleted && s->doubtful) && table_fx_room(t, 4);
         bool ours = !deleted && !t->stale && str_eq(table_row_owner(r), t->cfg.name);
         if (!over || ours) {
             a->oldest = r->clock < a->oldest ? r->clock : a->oldest;
@@ -366,10 +371,81 @@ void table_begin_incarnation(struct table *t)
     }
 }
 
-static void doubt_was_right(struct table *t, struct table_stream *s)
+uint64_t table_down_ms(const struct table *t)
 {
+    const uint64_t start_ms = t->cfg.epoch / 1000;
+    const uint64_t absent_ms = t->cfg.absent_ms;
+
+    return absent_ms > t->cfg.tombstone_ms && absent_ms < start_ms ? start_ms - absent_ms : 0;
+}
+
+/* Returns the greatest number that the cluster has recorded for a stream or for SEEN_TIME, or 0. */
+static uint64_t find_seen(const struct table *t, uint64_t id)
+{
+    const struct table_rows *a = &t->types[TABLE_SEEN];
+    uint64_t most = 0;
+
+    for (size_t i = 0; i < a->n; i++) {
+        struct str rest = table_row_key(a->v[i]);
+        struct str first;
+        uint64_t n = 0;
+        if (!a->v[i]->stream->doubtful &&
+            !table_expired(t, TABLE_SEEN, TABLE_ROW_DELETED, a->v[i]->clock) &&
+            str_split(&rest, ':', &first) && str_u64(first, &n) == 0 && n == id &&
+            str_u64(rest, &n) == 0 && n > most) {
+            most = n;
+        }
+    }
+    return most;
+}
+
+static void record_seen(struct table *t, uint64_t id, uint64_t number)
+{
+    char key[48];
+
+    if (number > find_seen(t, id)) {
+        (void)snprintf(key, sizeof key, "%llu:%llu", (unsigned long long)id,
+                       (unsigned long long)number);
+        table_write_seen(t, str_of(key));
+    }
+}
+
+/* Returns the version up to which the members have seen the doubtful stream s. */
+static uint64_t find_seen_version(const struct table *t, const struct table_stream *s)
+{
+    const struct table_stream *theirs = table_stream_find(t, s->id);
+    const uint64_t recorded = find_seen(t, s->id);
+    const uint64_t down_ms = find_seen(t, SEEN_TIME);
+
+    if (theirs != NULL && theirs->version > recorded) {
+        return theirs->version;
+    }
+    if (recorded != 0) {
+        return recorded;
+    }
+    /* The members have forgotten the stream, unless it was written after they had all gone down. */
+    LIST_EACH (i, &s->rows) {
+        const struct table_row *r = LIST_ITEM(i, struct table_row, link);
+        if (down_ms != 0 && table_clock_ms(r->clock) + t->cfg.skew_max_ms > down_ms) {
+            return r->version - 1;
+        }
+    }
+    return UINT64_MAX;
+}
+
+/* Empties a doubtful stream. Rows that the members have never seen are published again. The members
+ * have deleted the other rows. */
+static void merge_doubtful(struct table *t, struct table_stream *s)
+{
+    struct table_stream *theirs = table_stream_find(t, s->id);
+    const uint64_t seen = find_seen_version(t, s);
+
     while (!list_empty(&s->rows)) {
         struct table_row *r = LIST_ITEM(s->rows.next, struct table_row, link);
+        if (r->version > seen && (r->flags & TABLE_ROW_DELETED) == 0 &&
+            table_republish(t, r) == 0) {
+            continue;
+        }
         if (table_fx_room(t, 4)) {
             table_fx_row(t, r, true);
             table_fx_changed(t, NULL, r);
@@ -377,43 +453,48 @@ static void doubt_was_right(struct table *t, struct table_stream *s)
         CODE_PROBE(table_doubtful_row_dropped);
         table_row_remove(t, r);
     }
+    /* These versions count as seen now, or the next returning node would publish them again. */
+    if (theirs != NULL && theirs->version < s->version && table_fx_room(t, 4)) {
+        theirs->version = s->version;
+        table_fx_stream(t, theirs, false);
+        table_notify_up_to(t, theirs, s->version);
+    }
 }
 
-/* Makes a doubtful stream valid again and publishes its rows, unless a member has sent the same
- * stream meanwhile. */
-static void doubt_was_wrong(struct table *t, struct table_stream *s)
+/* Makes a doubtful stream valid again and publishes its rows. Returns false if the stream has no
+ * rows, or if a member has sent the same stream meanwhile. */
+static bool revive_doubtful(struct table *t, struct table_stream *s)
 {
-    struct table_stream *now = table_stream_find(t, s->id);
-
-    if (now == NULL &&
-        map_add(&t->streams, (struct str){ (const char *)&s->id, sizeof s->id }, s) == 0) {
-        CODE_PROBE(table_doubtful_rows_kept);
-        s->doubtful = false;
-        list_remove(&s->bucket);
-        list_push_back(&t->planes[s->kind & TABLE_KIND_VOLATILE].buckets[s->id >> 58], &s->bucket);
-        table_stream_changed(t, s);
-        table_stream_rehash(t, s);
-        table_hot(t, s, 0);
-        return;
+    if (list_empty(&s->rows) || table_stream_find(t, s->id) != NULL ||
+        map_add(&t->streams, (struct str){ (const char *)&s->id, sizeof s->id }, s) != 0) {
+        return false;
     }
-    doubt_was_right(t, s); /* a member sent this stream: its copy wins, so drop our rows */
+    CODE_PROBE(table_doubtful_rows_kept);
+    s->doubtful = false;
+    list_remove(&s->bucket);
+    list_push_back(&t->planes[s->kind & TABLE_KIND_VOLATILE].buckets[s->id >> 58], &s->bucket);
+    table_stream_changed(t, s);
+    table_stream_rehash(t, s);
+    table_hot(t, s, 0);
+    return true;
 }
 
 /* Clears t->stale, and decides about the doubtful rows, which the cluster may have deleted while
- * this node was down. Drops them if a member has `confirmed` that, and otherwise publishes them
- * again. */
+ * this node was down. `confirmed`: this node is in sync with a member that knows those deletes. */
 static void unstale(struct table *t, bool confirmed)
 {
     if (!t->stale) {
         return;
     }
     t->stale = false;
+    const bool follows_shutdown = find_seen(t, SEEN_TIME) != 0;
     while (!list_empty(&t->doubtful)) {
         struct table_stream *s = LIST_ITEM(t->doubtful.next, struct table_stream, bucket);
-        if (confirmed || list_empty(&s->rows)) {
-            doubt_was_right(t, s);
-        } else {
-            doubt_was_wrong(t, s);
+        if (confirmed || !revive_doubtful(t, s)) {
+            merge_doubtful(t, s);
+        }
+        if (follows_shutdown) {
+            record_seen(t, s->id, s->version);
         }
         if (s->doubtful) {
             if (table_stream_find(t, s->id) == NULL && table_fx_room(t, 4)) {
@@ -422,7 +503,23 @@ static void unstale(struct table *t, bool confirmed)
             table_stream_drop(t, s);
         }
     }
+    t->settled_seq = follows_shutdown ? t->persist_seq : 0;
     table_differs(t);
+}
+
+bool table_knows_deletes(const struct table *t)
+{
+    /* The hashes leave out the writes of unstale() until those are durable. */
+    return !t->stale && (t->durable_len == 0 || t->durable[0].seq > t->settled_seq);
+}
+
+/* A stale member that went down later than this node knows more deletes, so this node waits for it.
+ */
+void table_on_down(struct table *t, uint64_t down_ms)
+{
+    if (t->stale_ms != UINT64_MAX && down_ms > table_down_ms(t)) {
+        t->stale_ms = t->now_ms;
+    }
 }
 
 void table_in_step(struct table *t, uint64_t created_ms)
@@ -450,6 +547,7 @@ void table_heard(struct table *t, bool is_stale)
     } else if (t->stale_ms == 0) {
         t->stale_ms = t->now_ms;
     } else if (t->stale_ms != UINT64_MAX && t->now_ms - t->stale_ms >= ALL_STALE_MS) {
+        record_seen(t, SEEN_TIME, table_down_ms(t));
         unstale(t, false);
     }
 }

@@ -248,6 +248,7 @@ struct table {
     /* Since when all members that we heard from were `stale` too. 0: none was heard yet;
      * UINT64_MAX: a member that is not stale was heard. */
     uint64_t stale_ms;
+    uint64_t settled_seq; /* persist_seq of the last write that ended a long shutdown */
 
     struct table_effect *fx;
     size_t fx_len, fx_cap;
@@ -354,6 +355,7 @@ enum table_part {
     TABLE_PART_CREATED = 8, /* precedes a sync part: the sender's created_ms */
     TABLE_PART_CHECK = 9,
     TABLE_PART_AGREE = 10,
+    TABLE_PART_DOWN = 11, /* precedes a stale sender's sync part: its table_down_ms() */
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
@@ -466,6 +468,10 @@ void table_clock_seen(struct table *t, uint64_t clock);
 int table_own_nodes(struct table *t); /* creates this node's node-owned streams */
 /* Writes the row's value again with the current time, into this node's own stream. */
 void table_renew(struct table *t, const struct table_row *r);
+/* Writes a doubtful row or tombstone again, into this node's own stream. Returns 0, -ENOMEM, or
+ * -EPERM for a per-origin row of another node. */
+int table_republish(struct table *t, struct table_row *old);
+void table_write_seen(struct table *t, struct str key); /* a tombstone of the type TABLE_SEEN */
 void table_staged_tick(struct table *t);
 void table_staged_free(struct table *t);
 void table_on_persisted(struct table *t, uint64_t seq);
@@ -488,6 +494,11 @@ void table_begin_incarnation(struct table *t); /* ends the loading phase */
  * that has missed no delete has the same stable rows. That member's table began at created_ms. */
 void table_in_step(struct table *t, uint64_t created_ms);
 void table_heard(struct table *t, bool is_stale);
+/* Returns the Unix time when a long absence of this node began; 0: there was none, or unknown. */
+uint64_t table_down_ms(const struct table *t);
+void table_on_down(struct table *t, uint64_t down_ms);
+/* May a member conclude from this node's hashes which rows were deleted? */
+bool table_knows_deletes(const struct table *t);
 
 /* --- table.c --- */
 /* Every public function that fills a table_effects calls table_begin() first, which sets the time

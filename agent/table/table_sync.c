@@ -113,7 +113,12 @@ void table_sync_tick(struct table *t)
     (void)buf_add_le64(&body, t->cfg.created_ms);
     table_part_add(&message, TABLE_PART_CREATED, &body);
     buf_reset(&body);
-    (void)buf_add_u8(&body, t->stale ? TABLE_FLAG_STALE : 0);
+    if (t->stale && table_down_ms(t) != 0) {
+        (void)buf_add_le64(&body, table_down_ms(t));
+        table_part_add(&message, TABLE_PART_DOWN, &body);
+        buf_reset(&body);
+    }
+    (void)buf_add_u8(&body, table_knows_deletes(t) ? 0 : TABLE_FLAG_STALE);
     (void)buf_add_le64(&body, (uint64_t)(t->wall_ms - t->off_ms));
     for (size_t i = 0; i < TABLE_PLANES; i++) {
         (void)buf_add_le64(&body, t->planes[i].root);

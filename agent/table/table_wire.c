@@ -222,6 +222,7 @@ static bool part_check(enum table_part part, struct cur *c)
         cur_skip(c, 8 + 8);
         break;
     case TABLE_PART_CREATED:
+    case TABLE_PART_DOWN:
     case TABLE_PART_AGREE:
         cur_skip(c, 8);
         break;

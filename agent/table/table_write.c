@@ -146,9 +146,33 @@ void table_await_disk(struct table *t, struct table_stream *s, const struct tabl
     }
 }
 
-/* Adds r to this node's stream s in place of `old` (may be NULL), gives it a version and a clock,
- * and emits the effects. Members get it once it is durable. Cannot fail: the caller has reserved
- * all the memory. */
+/* Returns the clock for a write that replaces `old` (may be NULL). */
+static uint64_t date_write(struct table *t, const struct table_row *old)
+{
+    uint64_t clock = clock_next(t);
+
+    if (old != NULL && (clock <= old->clock || t->is_rewriting) && !table_is_ahead(t, old->clock)) {
+        clock = old->clock + 1;
+        table_clock_seen(t, clock);
+    }
+    return clock;
+}
+
+/* Returns a new row, with all the memory reserved that publish() needs; NULL: out of memory. */
+static struct table_row *prepare_row(struct table *t, unsigned type, unsigned flags, struct str key,
+                                     struct str value)
+{
+    struct table_row *r = table_row_new(t, type, flags, key, value);
+
+    if (r == NULL || table_row_reserve(t, type) != 0 || !table_fx_room(t, 8) ||
+        !table_durable_room(t)) {
+        return mem_free(r);
+    }
+    return r;
+}
+
+/* Adds r to this node's stream s in place of `old` (may be NULL), gives r a version, and emits the
+ * effects. Members get the row once it is durable. */
 static void publish(struct table *t, struct table_stream *s, struct table_row *r,
                     struct table_row *old)
 {
@@ -160,12 +184,6 @@ static void publish(struct table *t, struct table_stream *s, struct table_row *r
         change.taken = table_row_hash(old);
     }
     r->version = ++s->version;
-    r->clock = clock_next(t);
-    if (old != NULL && (r->clock <= old->clock || t->is_rewriting) &&
-        !table_is_ahead(t, old->clock)) {
-        r->clock = old->clock + 1;
-        table_clock_seen(t, r->clock);
-    }
     table_row_place(t, s, r, old);
     table_stream_changed(t, s);
     table_fx_row(t, r, false);
@@ -235,14 +253,37 @@ static int write_row(struct table *t, const struct table_type_info *i, unsigned 
     if (rc != 0 && (flags & TABLE_ROW_DELETED) == 0) {
         return rc;
     }
-    struct table_row *r = s != NULL ? table_row_new(t, type, flags, key, value) : NULL;
-    if (r == NULL || table_row_reserve(t, type) != 0 || !table_fx_room(t, 8) ||
-        !table_durable_room(t)) {
-        mem_free(r);
+    struct table_row *r = s != NULL ? prepare_row(t, type, flags, key, value) : NULL;
+    if (r == NULL) {
         return err_set(e, -ENOMEM, "write %s '%.*s'", i->name, STR_ARG(key));
     }
+    r->clock = date_write(t, old);
     publish(t, s, r, old);
     return 0;
+}
+
+int table_republish(struct table *t, struct table_row *old)
+{
+    if ((old->flags & TABLE_ROW_OWNED) != 0 && !str_eq(table_row_owner(old), t->cfg.name)) {
+        return -EPERM;
+    }
+    struct table_stream *s = table_own_stream(t, old->stream->kind);
+    struct table_row *r =
+        s != NULL ? prepare_row(t, old->type, old->flags, table_row_key(old), table_row_value(old))
+                  : NULL;
+    if (r == NULL) {
+        return -ENOMEM;
+    }
+    /* A row keeps its date, so that later writes win. A tombstone of that date has expired. */
+    const bool keeps_date = (old->flags & TABLE_ROW_DELETED) == 0 && !table_is_ahead(t, old->clock);
+    r->clock = keeps_date ? old->clock : date_write(t, old);
+    publish(t, s, r, old);
+    return 0;
+}
+
+void table_write_seen(struct table *t, struct str key)
+{
+    (void)write_row(t, table_limits(TABLE_SEEN), TABLE_SEEN, key, STR(""), TABLE_ROW_DELETED, NULL);
 }
 
 void table_renew(struct table *t, const struct table_row *r)

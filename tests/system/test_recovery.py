@@ -1,6 +1,8 @@
 """What survives when nodes return after an outage. unit/test_recovery_sim.c has more orders."""
 import faults
+from conftest import wait_until
 from faults import shell
+from test_old_disks import names, set_life, table_of
 from test_power import ends as cut_power
 
 
@@ -13,3 +15,20 @@ def test_a_run_that_loses_power_at_its_owner_is_retried(make_cluster):
     cut_power(node)
     record = node.start().wait_run(run)
     assert (record["state"], record["attempt"]) == ("succeeded", 2), record
+
+
+def test_the_last_writes_before_a_long_shutdown_survive(make_cluster):
+    first, last = cluster = make_cluster(("first", "last"))
+    for name in "kept", "deleted":
+        faults.put_job(last, name, shell("true"))
+    set_life(first, 60, 6)
+    faults.put_job(last, "newest", shell("true"))
+    last.cli("jobs", "rm", "deleted")
+    set_life(last, 60, 8)  # as if it returned two days after the first node
+    for node in cluster:
+        with table_of(node) as db:
+            db.execute("UPDATE row SET clock = clock - (8 * 86400000 << 16)")
+    first.start()
+    last.start()
+    wait_until("both nodes have the last writes",
+               lambda: [names(node, "jobs") for node in cluster] == [["kept", "newest"]] * 2)

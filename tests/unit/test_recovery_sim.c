@@ -127,3 +127,154 @@ TEST(a_run_that_loses_power_is_retried_three_times_wherever_it_ran)
     }
     virtual_cluster_stop();
 }
+
+/* ---- the shared table ---- */
+
+/* All nodes must be down. */
+static void pass_days(int64_t days)
+{
+    for (size_t i = 0; i < NODES; i++) {
+        virtual_hosts[i].wall_off_us += days * 86400 * SECOND_US;
+    }
+}
+
+/* A NULL value deletes the row. */
+static void write_secret(size_t host, const char *key, const char *value)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    struct table_shell *table = virtual_hosts[host].node->table;
+
+    assert_int_equal(
+        value != NULL
+            ? table_write(table, TABLE_SECRET, str_of(key), str_of(value), NULL, NULL, NULL)
+            : table_remove(table, TABLE_SECRET, str_of(key), NULL, NULL, NULL),
+        0);
+    (void)virtual_be(was);
+    pass_seconds(2);
+}
+
+static void assert_secret(const char *key, const char *value)
+{
+    for (size_t i = 0; i < NODES; i++) {
+        const struct table *table = table_core(virtual_hosts[i].node->table);
+        struct table_row_view row;
+        struct table_sizes sizes;
+        const bool has = table_get(table, TABLE_SECRET, STR(""), str_of(key), &row);
+        if (value != NULL ? !has || !str_eqs(row.value, value) : has) {
+            fail_msg("n%zu has the wrong row '%s'", i, key);
+        }
+        table_sizes(table, &sizes);
+        assert_true(sizes.settled);
+    }
+}
+
+/* n2, n1 and n0 go down in this order, with writes in between. */
+static void shut_down_in_turn(void)
+{
+    start_cluster(1);
+    write_secret(0, "kept", "old");
+    write_secret(0, "changed", "old");
+    write_secret(1, "deleted", "old");
+    write_secret(2, "recreated", "old");
+    write_secret(2, "recreated", NULL);
+    pass_seconds(110);
+    cut_power("2");
+    write_secret(1, "of-two", "new");
+    write_secret(1, "short-lived", "new");
+    cut_power("1");
+    write_secret(0, "of-one", "new");
+    write_secret(0, "changed", "new");
+    write_secret(0, "recreated", "new");
+    write_secret(0, "deleted", NULL);
+    write_secret(0, "short-lived", NULL);
+    cut_power("0");
+}
+
+static void assert_last_writes(void)
+{
+    assert_secret("of-one", "new");
+    assert_secret("of-two", "new");
+    assert_secret("kept", "old");
+    assert_secret("changed", "new");
+    assert_secret("recreated", "new");
+    assert_secret("deleted", NULL);
+    assert_secret("short-lived", NULL);
+}
+
+TEST(the_last_writes_survive_a_long_shutdown_in_any_order_of_return)
+{
+    static const char *const orders[][2] = { { "210", "" }, { "21", "0" }, { "20", "1" } };
+
+    for (size_t i = 0; i < ARRAY_LEN(orders); i++) {
+        shut_down_in_turn();
+        pass_days(200);
+        start_nodes(orders[i][0]);
+        pass_seconds(100);
+        start_nodes(orders[i][1]);
+        pass_seconds(30);
+        assert_last_writes();
+        virtual_cluster_stop();
+    }
+}
+
+TEST(the_last_writes_survive_when_only_the_last_node_was_down_for_too_long)
+{
+    shut_down_in_turn();
+    pass_days(6);
+    start_nodes("21");
+    pass_seconds(10);
+    cut_power("21");
+    pass_days(2);
+    start_nodes("210");
+    pass_seconds(30);
+    assert_last_writes();
+    virtual_cluster_stop();
+}
+
+TEST(the_only_row_of_the_last_node_survives_restarts_of_the_others)
+{
+    start_cluster(1);
+    pass_seconds(120);
+    cut_power("21");
+    write_secret(0, "only", "new");
+    cut_power("0");
+    pass_days(200);
+    start_nodes("21");
+    pass_seconds(130);
+    cut_power("21");
+    pass_days(3);
+    start_nodes("210");
+    pass_seconds(30);
+    assert_secret("only", "new");
+    virtual_cluster_stop();
+}
+
+TEST(a_node_that_was_away_before_a_long_shutdown_revives_nothing)
+{
+    static const char *const orders[][2] = { { "01", "2" }, { "12", "0" } };
+
+    for (size_t i = 0; i < ARRAY_LEN(orders); i++) {
+        start_cluster(1);
+        write_secret(0, "own", "old");
+        write_secret(1, "other", "old");
+        pass_seconds(120);
+        cut_power("0");
+        write_secret(2, "own", NULL);
+        write_secret(2, "other", NULL);
+        cut_power("12");
+        for (unsigned k = 0; k < 2; k++) { /* the tombstones expire */
+            pass_days(4);
+            start_nodes("12");
+            pass_seconds(10);
+            cut_power("12");
+        }
+        pass_days(200);
+        start_nodes(orders[i][0]);
+        pass_seconds(100);
+        start_nodes(orders[i][1]);
+        pass_seconds(30);
+        assert_secret("own", NULL);
+        assert_secret("other", NULL);
+        virtual_cluster_stop();
+    }
+}
