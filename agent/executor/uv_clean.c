@@ -184,7 +184,7 @@ struct orphan {
     uint32_t attempt;
 };
 
-static void on_looked_up(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_looked_up(void *arg, int status, const struct run *run, bool own)
 {
     struct orphan o = *(struct orphan *)arg;
 
@@ -193,8 +193,14 @@ static void on_looked_up(void *arg, int status, const struct run *run, const str
     /* Keep the directory of an attempt that still exists: its remote owner may need the output. */
     const struct attempt *a = attempt_find(o.node, o.run);
     bool is_here = a != NULL && a->run.attempt == o.attempt;
-    /* Retention deleted the run (or it was never durable) before its directory was removed. */
-    const bool forgotten = status == -ENOENT && !o.node->executor->owner->has(o.node, o.run);
+    /* Another node owns the run. If the run has ended here, this may be the only copy of its
+     * output. */
+    const bool is_foreign = status == 0 && !own &&
+                            !(run_is_ended(run) && o.attempt <= run->attempt &&
+                              base_is_self(o.node, str_of(run->node)));
+    /* -ENOENT: retention deleted the run (or it was never durable) before its directory. */
+    const bool forgotten =
+        (status == -ENOENT || is_foreign) && !o.node->executor->owner->has(o.node, o.run);
     /* The directory is also obsolete if its output is in the store: the agent stopped after that
      * commit, but before the removal. */
     const bool is_row =
@@ -212,7 +218,7 @@ void executor_orphan_check(struct node *n, struct ulid id, uint32_t attempt)
 
     *o = (struct orphan){ .node = n, .run = id, .attempt = attempt };
     n->executor->checking++;
-    base_asked(job_store_get_record(n->store, scope_of(o), id, on_looked_up, o));
+    base_asked(job_store_get_known(n->store, scope_of(o), id, on_looked_up, o));
 }
 
 void executor_orphans_tick(struct node *n)

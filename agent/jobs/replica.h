@@ -91,13 +91,14 @@ struct job_replica {
      * or our own unended record (our disk was restored from a backup). */
     bool own;
     bool gone; /* delete the replica, for example because the run was not accepted after all */
-    struct str spec;    /* the run's effective document, normalised */
-    struct str payload; /* only a small payload; a large one is kept in a file */
+    bool has_large_files; /* the run has ended with more output or results than are replicated */
+    struct str spec;      /* the run's effective document, normalised */
+    struct str payload;   /* only a small payload; a large one is kept in a file */
     /* the ended attempt's output, in the store's row format; empty: none was sent */
     struct str output;
     /* The remaining members are results. */
     enum job_replica_said said;
-    bool dropped;  /* if `gone` was set: nothing of the run is left in the store */
+    bool dropped;  /* if `gone` or `own` was set: nothing of the run is left in the store */
     bool restored; /* if `own` was set: the store now has the ended record as this node's own */
     bool doubled;  /* two owners each ended the run; the losing record is kept separately */
     /* if `said` is KEPT and the owner changed: the previous owner, which must be notified */

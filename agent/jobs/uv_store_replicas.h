@@ -18,6 +18,7 @@ struct job_placement {
     uint8_t replica_nodes_len;
     bool owner_lost_disk; /* a replica whose owner may not have the run any more */
     bool open_outbox;     /* a replica whose outbox still has waiting entries */
+    bool unsent_files;    /* a replica of a former own run, whose owner lacks the large files */
 };
 
 struct job_placements {
@@ -39,6 +40,10 @@ int job_store_placements(struct job_store *s, struct scope *scope, struct job_pl
  * or has another epoch by now is skipped. */
 int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const struct run *runs,
                                 size_t len, job_store_done_fn *fn, void *arg);
+
+/* Records that `node` has confirmed the large files (job_replica.has_large_files) of this run. */
+int job_store_note_files_sent(struct job_store *s, struct scope *scope, struct ulid id,
+                              uint32_t node, job_store_done_fn *fn, void *arg);
 
 struct job_disk {
     uint32_t node;

@@ -32,3 +32,25 @@ def test_the_last_writes_before_a_long_shutdown_survive(make_cluster):
     last.start()
     wait_until("both nodes have the last writes",
                lambda: [names(node, "jobs") for node in cluster] == [["kept", "newest"]] * 2)
+
+
+def test_large_outputs_and_files_return_with_their_node(make_cluster):
+    alpha, _, gamma = cluster = make_cluster(cluster__repair_after="1s")
+    faults.put_job(gamma, "dump", shell("seq 300000 | tee /out/all; echo said >&2", files="/out",
+                                        require=["node.name=gamma"]))
+    run = faults.trigger(gamma, "dump")
+    numbers = b"".join(b"%d\n" % i for i in range(1, 300001))
+    bodies = {f"/v1/runs/{run}/{part}": body for part, body in (
+        ("output", numbers), ("files/all", numbers), ("logs?stream=stderr", b"said\n"))}
+    assert gamma.wait_run(run)["state"] == "succeeded"
+    assert gamma.stop() == 0
+    wait_until("the run is adopted",
+               lambda: alpha.http("GET", f"/v1/runs/{run}").json().get("epoch") == 2, 40, 0.1)
+    refusals = [alpha.http("GET", path) for path in bodies]
+    gamma.start()
+    wait_until("every node serves them", lambda: all(
+        node.http("GET", f"/v1/runs/{run}").json().get("epoch") == 2 and
+        node.http("GET", path).body == body for node in cluster for path, body in bodies.items()))
+    assert run in faults.run_dirs(gamma)
+    for refusal in refusals:
+        assert refusal.status == 410 and "missing now: gamma" in refusal.json()["detail"]

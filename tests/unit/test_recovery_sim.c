@@ -278,3 +278,122 @@ TEST(a_node_that_was_away_before_a_long_shutdown_revives_nothing)
         virtual_cluster_stop();
     }
 }
+
+/* ---- outputs ---- */
+
+static bool has_output(size_t host, size_t i)
+{
+    const struct node *n = virtual_hosts[host].node;
+    struct sandbox_output *o = NULL;
+    const bool has = n != NULL && bodies_open_output(&n->dirs, seen.runs[i], 1, &o, NULL) == 0;
+
+    (void)sandbox_output_free(o);
+    return has;
+}
+
+static size_t count_outputs(size_t host)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < RUNS; i++) {
+        count += has_output(host, i) ? 1 : 0;
+    }
+    return count;
+}
+
+/* Counts the runs that n1 or n2 owns with their output. The API and `after` jobs read it there. */
+static size_t count_adopted_outputs(void)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < RUNS; i++) {
+        const uint32_t owner = run_owner(read_record(i));
+        for (size_t host = 1; host < NODES; host++) {
+            count += has_output(host, i) && virtual_hosts[host].node->id32 == owner ? 1 : 0;
+        }
+    }
+    return count;
+}
+
+/* n0 ends runs whose outputs are not replicated, and stays away until the runs are adopted. */
+static void lose_owner_of_outputs(void)
+{
+    start_cluster(1);
+    cluster.settings.store.replicate_output_bytes = 100; /* virtual jobs write 100 kB at most */
+    cluster.settings.cluster.repair_after_ms = 10000;
+    virtual_cluster_reload(&cluster.settings);
+    submit_runs();
+    assert_int_equal(count_outputs(0), RUNS);
+    cut_power("0");
+    pass_seconds(40);
+    assert_int_equal(count_adopted_outputs(), 0);
+}
+
+TEST(outputs_return_with_their_node_and_stay_until_retention)
+{
+    lose_owner_of_outputs();
+    start_nodes("0");
+    pass_seconds(30);
+    assert_int_equal(count_outputs(0), RUNS);
+    assert_int_equal(count_adopted_outputs(), RUNS);
+    assert_int_equal(roster_lacking(virtual_hosts[0].node, ROSTER_RUNS), 0);
+    cut_power("012");
+    pass_days(8);
+    start_nodes("012");
+    pass_seconds(30);
+    assert_int_equal(count_outputs(0) + count_outputs(1) + count_outputs(2), 0);
+    virtual_cluster_stop();
+}
+
+static bool is_uploading;
+
+static void on_sent(const struct virtual_host *from, const struct virtual_host *to,
+                    const char *target, struct str body)
+{
+    is_uploading = is_uploading || str_starts(str_of(target), "/v1/peer/copy/");
+}
+
+TEST(outputs_return_although_their_node_crashes_while_it_sends_them)
+{
+    lose_owner_of_outputs();
+    virtual_sent = on_sent;
+    start_nodes("0");
+    for (unsigned ms = 0; ms < 30000 && !is_uploading; ms++) {
+        virtual_run(virtual_now_us() + 1000);
+    }
+    virtual_sent = NULL;
+    cut_power("0");
+    start_nodes("0");
+    pass_seconds(30);
+    assert_int_equal(count_outputs(0), RUNS);
+    assert_int_equal(count_adopted_outputs(), RUNS);
+    virtual_cluster_stop();
+}
+
+TEST(a_node_that_returns_only_to_leave_hands_its_outputs_over)
+{
+    for (uint64_t seconds = 2; seconds <= 4; seconds++) {
+        lose_owner_of_outputs();
+        start_nodes("0");
+        pass_seconds(seconds);
+        virtual_node_hand_over(&virtual_hosts[0]);
+        pass_seconds(60);
+        assert_true(virtual_node_is_down(&virtual_hosts[0]));
+        assert_int_equal(count_adopted_outputs(), RUNS);
+        virtual_cluster_stop();
+    }
+}
+
+TEST(outputs_reach_the_next_owner_when_the_adopter_dies)
+{
+    lose_owner_of_outputs();
+    start_nodes("0");
+    pass_seconds(30);
+    cut_power("1");
+    pass_seconds(50);
+    for (size_t i = 0; i < RUNS; i++) {
+        assert_true(
+            has_output(run_owner(read_record(i)) == virtual_hosts[0].node->id32 ? 0 : 2, i));
+    }
+    virtual_cluster_stop();
+}

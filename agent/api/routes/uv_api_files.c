@@ -65,9 +65,7 @@ static void was_read(void *arg)
     struct api_call *c = arg;
     struct reading *r = c->state;
     if (r->fd == -ENOENT) {
-        api_fail(c, 410, "gone",
-                 "the run's files are not on this node, which answers for the run now: other nodes "
-                 "get copies up to store.replicate_output_bytes");
+        api_fail_output_lost(c);
     } else if (r->rc == -ENOENT || r->rc == -EISDIR || r->rc == -ELOOP) {
         api_fail(c, 404, "unknown_file", "%s", r->why.text);
     } else if (r->rc != 0) {

@@ -15,6 +15,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/base/uv_bodies.h"
+#include "agent/cluster/uv_roster.h"
 #include "common/loop/http_client.h"
 #include "common/sys/sys.h"
 
@@ -469,9 +470,20 @@ static void file_send(struct follow *f)
 
 void api_fail_output_lost(struct api_call *c)
 {
-    api_fail(c, 410, "gone",
-             "the run's output was on a node that is gone: other nodes "
-             "get copies up to store.replicate_output_bytes");
+    AUTO_BUF struct buf missing = BUF_INIT(API_JSON_MAX);
+    struct roster_absent absent;
+
+    for (size_t pos = 0; roster_next_absent(c->api->node, &pos, &absent);) {
+        if (absent.is_missing) {
+            (void)buf_addf(&missing, "%s%s", missing.len == 0 ? "; missing now: " : ", ",
+                           absent.name);
+        }
+    }
+    api_fail(
+        c, 410, "gone",
+        "output and files above store.replicate_output_bytes are only on the node that owned "
+        "the run at its end: they can be read again soon after that node returns with its disk%s",
+        buf_cstr(&missing));
 }
 
 static void opened(void *arg)

@@ -89,7 +89,11 @@ static const char beside[] =
     "CREATE INDEX IF NOT EXISTS card_by_parent ON card(owner, parent, id) WHERE parent IS NOT NULL;"
     "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;"
     "CREATE TABLE IF NOT EXISTS disk("
-    " node INTEGER NOT NULL UNIQUE, disk INTEGER NOT NULL, adopted INTEGER NOT NULL);";
+    " node INTEGER NOT NULL UNIQUE, disk INTEGER NOT NULL, adopted INTEGER NOT NULL);"
+    /* The runs whose large files this node keeps for another owner, and the node that has last
+     * confirmed those files (0: none). */
+    "CREATE TABLE IF NOT EXISTS large_files("
+    " id BLOB NOT NULL PRIMARY KEY, sent_to INTEGER NOT NULL) WITHOUT ROWID;";
 
 /* Is the revision d of the job j no longer kept? The parameter is JOB_STORE_REVISIONS - 1. */
 #define REVISION_IS_OLD \
@@ -201,11 +205,17 @@ static const char *const statements[JOB_ST_COUNT_] = {
                             " ORDER BY owner, id LIMIT ?",
     [JOB_ST_PLACEMENTS] =
         "SELECT owner, id, state, batch, holders, owner != 0 AND EXISTS (SELECT 1 FROM copy"
-        " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id) FROM card c"
+        " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id),"
+        " owner != 0 AND EXISTS (SELECT 1 FROM large_files WHERE id = c.id AND sent_to != c.owner)"
+        " FROM card c"
         " WHERE (owner, id) > (?, ?) ORDER BY owner, id",
     [JOB_ST_REPLICA_NODE_FORGET] =
         "UPDATE card SET holders = x'' WHERE owner = 0 AND instr(holders, ?)",
     [JOB_ST_OWNER_LOST_DISK] = "UPDATE card SET holders = x'00' WHERE owner = ?",
+    [JOB_ST_LARGE_FILES_PUT] = "INSERT INTO large_files VALUES(?1,?2)"
+                               " ON CONFLICT DO UPDATE SET sent_to = ?2 WHERE ?2 != 0",
+    [JOB_ST_LARGE_FILES_GET] = "SELECT 1 FROM large_files WHERE id = ?",
+    [JOB_ST_LARGE_FILES_DELETE] = "DELETE FROM large_files WHERE id = ?",
     [JOB_ST_DISK_GET] = "SELECT disk, adopted FROM disk WHERE node = ?",
     [JOB_ST_DISK_PUT] = "INSERT OR REPLACE INTO disk VALUES(?,?,0)",
     [JOB_ST_DISK_ADOPTED] = "INSERT INTO disk VALUES(?,0,1) ON CONFLICT DO UPDATE SET adopted = 1",

@@ -90,6 +90,9 @@ enum job_db_statement {
     JOB_ST_PLACEMENTS,
     JOB_ST_REPLICA_NODE_FORGET,
     JOB_ST_OWNER_LOST_DISK,
+    JOB_ST_LARGE_FILES_PUT,
+    JOB_ST_LARGE_FILES_GET,
+    JOB_ST_LARGE_FILES_DELETE,
     JOB_ST_DISK_GET,
     JOB_ST_DISK_PUT,
     JOB_ST_DISK_ADOPTED,
@@ -330,6 +333,11 @@ int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes,
 
 int job_db_placements(struct job_db *db, struct job_placements *page);
 int job_db_set_replica_nodes(struct job_db *db, const struct run *run);
+/* These use the table large_files. Node 0 adds the run's row, and leaves an existing row as it is.
+ */
+int job_db_note_files_sent(struct job_db *db, const struct ulid *id, uint32_t node);
+bool job_db_keeps_large_files(struct job_db *db, const struct ulid *id); /* true on an error */
+int job_db_forget_large_files(struct job_db *db, const struct ulid *id);
 int job_db_forget_replica_node(struct job_db *db, uint32_t node);
 int job_db_note_disk(struct job_db *db, struct job_disk *disk);
 int job_db_note_adoption(struct job_db *db, uint32_t former_owner);

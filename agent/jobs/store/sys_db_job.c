@@ -355,6 +355,7 @@ static int delete_belongings(struct job_db *db, const struct job_store_gone *gon
         job_db_bind_id(&u, &gone[i].id);
         r = sys_sqlite_run(&u);
         r = r != 0 ? r : job_db_bodies_delete(db, &gone[i].id);
+        r = r != 0 ? r : job_db_forget_large_files(db, &gone[i].id);
     }
     return r;
 }

@@ -29,7 +29,8 @@ static bool read_placement(struct sys_sqlite_use *u, struct job_placement *ret)
 
     *ret = (struct job_placement){ .owner = (uint32_t)sqlite3_column_int64(u->st, 0),
                                    .owner_lost_disk = replica_nodes.n == 1,
-                                   .open_outbox = sqlite3_column_int64(u->st, 5) != 0 };
+                                   .open_outbox = sqlite3_column_int64(u->st, 5) != 0,
+                                   .unsent_files = sqlite3_column_int64(u->st, 6) != 0 };
     cur_init(&c, replica_nodes.p, replica_nodes.n);
     while (cur_left(&c) >= 4 && ret->replica_nodes_len < RUN_REPLICA_NODES_MAX) {
         ret->replica_nodes[ret->replica_nodes_len++] = cur_le32(&c);
@@ -83,6 +84,32 @@ int job_db_set_replica_nodes(struct job_db *db, const struct run *run)
     }
     run_set_replica_nodes(&stored, run->replica_nodes, run->replica_nodes_len);
     return job_db_put(db, &stored, NULL);
+}
+
+int job_db_note_files_sent(struct job_db *db, const struct ulid *id, uint32_t node)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_LARGE_FILES_PUT);
+
+    job_db_bind_id(&u, id);
+    sys_sqlite_bind_i64(&u, node);
+    return sys_sqlite_run(&u);
+}
+
+bool job_db_keeps_large_files(struct job_db *db, const struct ulid *id)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_LARGE_FILES_GET);
+
+    job_db_bind_id(&u, id);
+    const bool found = sys_sqlite_row(&u);
+    return sys_sqlite_end(&u) != 0 || found;
+}
+
+int job_db_forget_large_files(struct job_db *db, const struct ulid *id)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_LARGE_FILES_DELETE);
+
+    job_db_bind_id(&u, id);
+    return sys_sqlite_run(&u);
 }
 
 int job_db_forget_replica_node(struct job_db *db, uint32_t node)

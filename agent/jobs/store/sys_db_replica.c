@@ -43,6 +43,7 @@ static int replica_delete(struct job_db *db, const struct run *have)
     if (r == 0) {
         job_db_add_bytes(db, JOB_DB_REPLICAS, have->job, -bytes_of(have));
     }
+    r = r != 0 ? r : job_db_forget_large_files(db, &have->id);
     return r != 0 ? r : index_row_delete(db, have);
 }
 
@@ -129,8 +130,11 @@ static int demote(struct job_db *db, const struct run *own, const struct job_rep
     }
     job_free(job);
     r = r != 0 ? r : job_db_delete_run(db, &own->id);
-    r = r != 0 || job_replica_is_same_end(own, &v->run) ? r
-                                                        : job_db_bodies_drop_from(db, &own->id, 1);
+    if (r == 0 && !job_replica_is_same_end(own, &v->run)) {
+        r = job_db_bodies_drop_from(db, &own->id, 1);
+    } else if (r == 0 && v->has_large_files) {
+        r = job_db_note_files_sent(db, &own->id, 0);
+    }
     return r != 0 ? r : replica_add(db, v, v->full ? v->spec : buf_str(&spec));
 }
 
@@ -200,6 +204,8 @@ static int restore_end(struct job_db *db, struct job_replica *v)
         /* the ended record may be stored already; this message may add its output */
         v->restored = have.epoch == v->run.epoch && have.ended_us == v->run.ended_us;
     }
+    /* Retention may have deleted the run while a former owner was sending its files. */
+    v->dropped = r == -ENOENT && v->has_large_files;
     return v->restored ? bodies_put(db, v) : r == -ENOENT || r == -ESTALE ? 0 : r;
 }
 
@@ -236,7 +242,9 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         v->said = JOB_REPLICA_KEPT;
         return 0;
     }
-    if (v->gone) {
+    /* A replica is never surplus on the node that keeps the run's large files. */
+    if (v->gone && !(r == 0 && job_replica_is_same_end(&have, &v->run) &&
+                     job_db_keeps_large_files(db, &have.id))) {
         v->said = JOB_REPLICA_KEPT;
         v->dropped = true;
         r = r == -ENOENT ? 0 : r != 0 ? r : replica_delete(db, &have);

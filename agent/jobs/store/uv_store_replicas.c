@@ -64,6 +64,25 @@ int job_store_set_replica_nodes(struct job_store *s, struct scope *scope, const 
     return 0;
 }
 
+static int files_sent_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_note_files_sent(db, &q->id, q->owner);
+}
+
+int job_store_note_files_sent(struct job_store *s, struct scope *scope, struct ulid id,
+                              uint32_t node, job_store_done_fn *fn, void *arg)
+{
+    struct store_request *q = request(scope, files_sent_work, 0, fn, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->id = id;
+    q->owner = node;
+    job_store_send(s, &s->lanes[STORE_WRITER], q);
+    return 0;
+}
+
 static int disks_work(struct job_db *db, struct store_request *q)
 {
     int r = 0;

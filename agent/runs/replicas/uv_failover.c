@@ -659,6 +659,16 @@ static void dirs_remove(struct node *n, const struct run *own)
     }
 }
 
+static bool is_sending_files(const struct runs_replication *c)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->moving && c->to[i].whole) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void runs_failover_fenced(struct node *n, const struct job_replica *v)
 {
     const struct run *stands = &v->run;
@@ -699,11 +709,12 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
     executor_let_go(n, stands->id);
     runs_batch_let_go(n, stands->id);
     BASE_NOTIFY(n, run_let_go, n, stands->id);
-    if (v->said == JOB_REPLICA_DEMOTED) {
+    if (v->said == JOB_REPLICA_DEMOTED && !is_same_end) {
         dirs_remove(n, &v->stands);
     }
-    /* Free the run's replication state, unless its submit still waits for the store's write. */
-    if (c != NULL && (c->run == NULL || c->stored)) {
+    /* Free the run's replication state, unless its submit still waits for the store's write, or
+     * a move would then take its large files for confirmed. */
+    if (c != NULL && (c->run == NULL || c->stored) && !is_sending_files(c)) {
         runs_replication_free(c);
     }
     /* Forward the winning final record to the nodes that this node had chosen as the run's replica
@@ -716,7 +727,8 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
             runs_replication_send(n, stands, v->stands.replica_nodes[i]);
         }
     }
-    n->runs->copies.changed = n->runs->copies.changed || (is_same_end && runs_is_leaving(n));
+    n->runs->copies.changed =
+        n->runs->copies.changed || v->has_large_files || (is_same_end && runs_is_leaving(n));
     if (!is_same_end) {
         watch_notify(n, stands);
     }
@@ -759,6 +771,7 @@ void runs_failover_refused(struct node *n, const struct run *stands)
     y->node = n;
     y->v.run = *stands;
     y->v.own = run_owner(stands) == n->id32;
+    y->v.has_large_files = runs_has_large_files(n, stands);
     n->runs->failovers->pending_writes++;
     buf_init(&y->record, 64 * 1024);
     json_w_init(&w, &y->record, false);

@@ -4,6 +4,7 @@
  *
  *   read the records ─┬─ replicate: send ─> confirmed ─> store the nodes ─> drop surplus replicas
  *                     ├─ hand over: send, large outputs too ─> confirmed ─> the successor adopts
+ *                     ├─ send files: large outputs to the owner ─> confirmed ─> store that
  *                     └─ adopt: uv_adopt.c
  *
  * The store lists a replica node only after that node has confirmed its replica. So after a crash
@@ -122,6 +123,37 @@ static void store_replica_nodes(struct moving *m)
     }
 }
 
+static bool sends_large_files(const struct item *x)
+{
+    return x->move.kind == RUNS_MOVE_HAND_OVER || x->move.kind == RUNS_MOVE_SEND_FILES;
+}
+
+static void on_files_noted(void *arg, int status)
+{
+    const struct item *x = arg;
+
+    if (x->move.kind == RUNS_MOVE_SEND_FILES) {
+        runs_replication_move_end(x->all->node, x->run.id);
+        x->all->result.done += status == 0 ? 1 : 0;
+    }
+    one_answered(x->all);
+}
+
+/* Stores which node has confirmed each run's large files, so that they are sent only once. */
+static void note_files_sent(struct moving *m)
+{
+    for (size_t i = 0; i < m->len; i++) {
+        struct item *x = &m->v[i];
+        const bool has_files =
+            x->move.kind == RUNS_MOVE_SEND_FILES || runs_has_large_files(m->node, &x->run);
+        if (x->active && sends_large_files(x) && has_files) {
+            m->pending++;
+            base_asked(job_store_note_files_sent(m->node->store, scope_of(m), x->run.id,
+                                                 x->move.to[0], on_files_noted, x));
+        }
+    }
+}
+
 struct hand_over {
     struct moving *all;
     uint32_t successor;
@@ -206,6 +238,7 @@ static void poll_confirmations(void *arg)
     }
     scope_timer_stop(&m->poll);
     store_replica_nodes(m);
+    note_files_sent(m);
     for (size_t i = 0; i < m->len; i++) {
         if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_HAND_OVER) {
             hand_over(m, i);
@@ -221,15 +254,15 @@ static uint64_t bytes_of(const struct node *n, const struct item *x)
     const struct run *r = &x->run;
     const uint64_t output = r->output_bytes + r->log_bytes + r->files_bytes;
     const uint64_t most =
-        x->move.kind == RUNS_MOVE_HAND_OVER ? UINT64_MAX : n->settings.store.replicate_output_bytes;
+        sends_large_files(x) ? UINT64_MAX : n->settings.store.replicate_output_bytes;
 
     return (RECORD_BYTES + r->payload_bytes + (output < most ? output : most)) * x->move.to_len;
 }
 
 static void send_one(struct moving *m, struct item *x)
 {
-    x->active = runs_replication_move(m->node, &x->run, x->move.to, x->move.to_len,
-                                      x->move.kind == RUNS_MOVE_HAND_OVER);
+    x->active =
+        runs_replication_move(m->node, &x->run, x->move.to, x->move.to_len, sends_large_files(x));
     m->result.bytes += x->active ? bytes_of(m->node, x) : 0;
 }
 
@@ -267,8 +300,9 @@ static void send_all(struct moving *m)
 static void on_record(void *arg, int status, const struct run *run, bool own)
 {
     struct item *x = arg;
+    const bool of_replica = x->move.kind == RUNS_MOVE_ADOPT || x->move.kind == RUNS_MOVE_SEND_FILES;
 
-    x->active = status == 0 && run_is_ended(run) && own == (x->move.kind != RUNS_MOVE_ADOPT);
+    x->active = status == 0 && run_is_ended(run) && own != of_replica;
     if (x->active) {
         x->run = *run;
     }

@@ -219,6 +219,12 @@ static bool judge(struct walk *w, struct view *v, const struct job_placement *p,
                   struct runs_move *ret)
 {
     *ret = (struct runs_move){ .id = p->id, .kind = RUNS_MOVE_ADOPT };
+    if (p->unsent_files && !p->owner_lost_disk && runs_failover_is_alive(w->node, p->owner)) {
+        w->lacking++;
+        ret->kind = RUNS_MOVE_SEND_FILES;
+        ret->to[ret->to_len++] = p->owner;
+        return true;
+    }
     if (p->owner != 0) {
         return judge_replica(w, v, p);
     }
@@ -305,6 +311,12 @@ static void on_moved(void *arg, const struct runs_moved *result)
                       walk_on, w);
 }
 
+/* Large files go one run at a time, because the payloads of new runs wait behind them. */
+static bool is_chunk_full(const struct runs_move *moves, size_t len)
+{
+    return len == RUNS_MOVES_MAX || (len != 0 && moves[len - 1].kind == RUNS_MOVE_SEND_FILES);
+}
+
 static void walk_on(void *arg)
 {
     struct walk *w = arg;
@@ -313,7 +325,7 @@ static void walk_on(void *arg)
     size_t len = 0;
 
     view_make(w->node, &view);
-    for (; w->at < w->page.len && len < RUNS_MOVES_MAX; w->at++) {
+    for (; w->at < w->page.len && !is_chunk_full(moves, len); w->at++) {
         if (judge(w, &view, &w->page.v[w->at], &moves[len])) {
             w->todo++;
             len += w->moving ? 1 : 0;

@@ -120,6 +120,7 @@ static void on_stored(void *arg, int status)
         if (v->former != 0 && v->former != n->id32) {
             /* the former owner may not know that it was replaced */
             runs_replication_send(n, &v->run, v->former);
+            n->runs->copies.changed = n->runs->copies.changed || v->has_large_files;
         }
         if (v->said == JOB_REPLICA_DEMOTED ||
             (v->restored && runs_replication_lacks_end(n, &v->run))) {
@@ -212,6 +213,7 @@ void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
+        v->has_large_files = runs_has_large_files(n, &v->run);
         files = files || is_ahead(v);
         if (is_ahead(v)) {
             runs_ahead_storing(n, v->run.id);

@@ -3,7 +3,7 @@
  *
  *   uv_replicas.c  the rule: which nodes should have a run's replicas
  *   uv_repair.c    the replica loop, which compares the store with that rule
- *   uv_move.c      the loop's actions for ended runs: replicate, hand over, adopt
+ *   uv_move.c      the loop's actions for ended runs: replicate, hand over, adopt, send files
  *   uv_adopt.c     adopting runs after a check with all members, or at a leaving owner's request
  *   uv_leave.c     a leaving node hands everything over before it stops
  */
@@ -42,6 +42,12 @@ size_t runs_replicas_zones(const struct node *n, const uint32_t *ids, size_t len
 /* Gets the members that can take over this node's runs when it leaves. Draining members are
  * included only if there is no other. */
 size_t runs_replicas_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
+/* Has the run ended with more output and results than its replica nodes get? */
+static inline bool runs_has_large_files(const struct node *n, const struct run *r)
+{
+    return run_is_ended(r) && r->output_bytes + r->log_bytes + r->files_bytes >
+                                  n->settings.store.replicate_output_bytes;
+}
 static inline bool runs_is_leaving(const struct node *n)
 {
     return roster_state_of(n, n->id32) == ROSTER_LEAVING;
@@ -62,9 +68,10 @@ uint64_t runs_repair_progress(const struct node *n);
 
 enum { RUNS_MOVES_MAX = 128 };
 enum runs_move_kind {
-    RUNS_MOVE_REPLICATE, /* make `to` the replica nodes of a run that this node owns */
-    RUNS_MOVE_HAND_OVER, /* make to[0] the owner of a run that this node owns */
-    RUNS_MOVE_ADOPT,     /* make this node the owner of a run of which it has a replica */
+    RUNS_MOVE_REPLICATE,  /* make `to` the replica nodes of a run that this node owns */
+    RUNS_MOVE_HAND_OVER,  /* make to[0] the owner of a run that this node owns */
+    RUNS_MOVE_ADOPT,      /* make this node the owner of a run of which it has a replica */
+    RUNS_MOVE_SEND_FILES, /* send the large files of a former own run to its owner, to[0] */
 };
 struct runs_move {
     struct ulid id;

@@ -674,7 +674,8 @@ bool runs_replication_move(struct node *n, const struct run *run, const uint32_t
     render(c, &next);
     c->moving = true;
     for (size_t i = 0; i < len; i++) {
-        const bool has = runs_ids_have(run->replica_nodes, run->replica_nodes_len, to[i]);
+        const bool has = to[i] == run_owner(run) ||
+                         runs_ids_have(run->replica_nodes, run->replica_nodes_len, to[i]);
         struct runs_replication_at *h = replica_node_at(c, to[i], has, to, len);
         INSIST(h != NULL);
         h->whole = whole;

@@ -37,7 +37,7 @@ struct runs_replication_at {
     bool dirty; /* the newest record is to be sent */
     bool sending;
     bool drop;  /* the node is no longer a replica node, and is told to drop its replica */
-    bool whole; /* the node is to become the owner, and gets outputs of any size */
+    bool whole; /* the node is or becomes the owner, and gets outputs of any size */
 };
 
 /* The replication state of one of this node's runs. It exists from the run's acceptance until every
@@ -111,7 +111,7 @@ uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed)
 /* Adds a replica node to an unfinished run. Does nothing if the run
  * has ended. */
 void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_node);
-/* Sends an ended run to these nodes: as its new replica nodes, or with `whole` as its next owner.
+/* Sends an ended run to these nodes: as its new replica nodes, or with `whole` as its new owner.
  * Returns false if the run has been retried since this record. After true, the caller must call
  * runs_replication_move_end(). */
 bool runs_replication_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
