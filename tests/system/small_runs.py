@@ -114,10 +114,10 @@ def assert_log(node, run, log, output, attempt=""):
 class Runs:
     """Runs of both kinds at all sizes, with a line or with the payload as their log."""
 
-    def __init__(self, nodes, name, sizes=SIZES, **fields):
+    def __init__(self, nodes, name, sizes=SIZES, kinds=KINDS, **fields):
         self.owner, self.sizes = nodes[0], sizes
         self.jobs = {put(nodes, f"{name}-{kind}-{len(env)}", kind, env, **fields): bool(env)
-                     for kind in KINDS for env in ({}, {"LOG_PAYLOAD": "1"})}
+                     for kind in kinds for env in ({}, {"LOG_PAYLOAD": "1"})}
         self.expected = {}  # {run: (payload, log)}
 
     def submit(self):

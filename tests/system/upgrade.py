@@ -28,8 +28,9 @@ import members
 import test_roster as roster
 import test_tags as tags
 from faults import output, shell, trigger
-from releases import PREVIOUS, each_older_release, each_release, node_of, require_binary
-from small_runs import LIMIT, Runs
+from releases import (PREVIOUS, each_older_release, each_release, each_release_since_0_3, node_of,
+                      require_binary)
+from small_runs import KINDS, LIMIT, Runs
 from test_auth import bearer, new_token
 from test_replicas import copies, ended
 from test_tls import Authority
@@ -418,7 +419,7 @@ def back(c, versions, runs):
     works_both_ways(c, "beta", "gamma")
 
 
-@each_release
+@each_release_since_0_3  # 0.2.0 cannot pause a queue
 def test_payloads_outputs_and_logs_are_whole(release, make_node, image_tar):
     """Of runs that have ended and that wait, at their owner and at their replica. The second node
     dies before the upgrade, so the first has nothing of it but what the earlier release wrote."""
@@ -455,7 +456,8 @@ def test_an_upgraded_store_is_read_whole_or_refused_unchanged(release, make_node
     node = node_of(release, make_node)
     node.cli("push", image_tar)
     sizes, version_before = (1, 2 * LIMIT), schema(node)
-    before = Runs([node], "before", sizes).submit().wait(node)
+    kinds = ("plain",) if release.parent.name == "0.2.0" else KINDS  # it has no workers
+    before = Runs([node], "before", sizes, kinds).submit().wait(node)
     node.stop()
     node.binary = AGENT
     node.start()

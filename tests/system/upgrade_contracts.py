@@ -80,10 +80,11 @@ def list_message(api, message, where):
 
 
 def list_operation(api, operation, route):
+    yield f"{route} takes parameters is object"
     yield from list_message(api, operation.get("requestBody", {}), f"{route} takes")
     for parameter in (resolve_ref(api, p) for p in operation.get("parameters", ())):
         if parameter["in"] != "path":
-            where = f"{route} takes .{parameter['in']}:{parameter['name']}"
+            where = f"{route} takes parameters.{parameter['in']}:{parameter['name']}"
             yield from list_schema(api, parameter.get("schema", {}), where)
             if parameter.get("required"):
                 yield f"{where} is required"
@@ -110,7 +111,7 @@ def test_openapi(release, make_node):
     # Only a route or an object that is new may require something new.
     owners = {line: line.rpartition(".")[0] for line in demands - demanded}
     assert_only_corrected((line for line, owner in owners.items()
-                           if f"{owner} is object" in before or owner.strip() in before), "new:")
+                           if f"{owner} is object" in before), "new:")
 
 
 # -- the command line and the settings

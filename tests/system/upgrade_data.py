@@ -73,7 +73,8 @@ class Stored:
         }
         for name, document in jobs.items():
             faults.put_job(self.old, name, document)
-            known(c, name)
+            if name != "keyed" or "/0.2.0/" not in self.old.binary:  # 0.2.0 does not spread it
+                known(c, name)
         self.old.cli("trigger", "pause", "paused")
         self.paused_at = stamp(time.time() + 2)
         self.receiver = Receiver()
