@@ -202,22 +202,40 @@ struct run script_accept(size_t host, const char *key)
     return answer.run;
 }
 
+/* ---- stores ---- */
+
+struct stored {
+    bool is_read, is_own;
+    struct run run;
+};
+
 static void on_record(void *arg, int status, const struct run *run, bool own)
 {
-    struct script_answer *answer = arg;
+    struct stored *stored = arg;
 
-    answer->came = true;
+    stored->is_read = true;
     if (status == 0) {
-        answer->run = *run;
+        stored->is_own = own;
+        stored->run = *run;
     }
+}
+
+static struct stored read_record(size_t host, struct ulid id)
+{
+    struct node *n = virtual_hosts[host].node;
+    struct stored stored = { .is_read = false };
+
+    base_asked(job_store_get_known(n->store, &n->scope, id, on_record, &stored));
+    SCRIPT_AWAIT(stored.is_read);
+    return stored;
 }
 
 struct run script_record(size_t host, struct ulid id)
 {
-    struct node *n = virtual_hosts[host].node;
-    struct script_answer answer = { .came = false };
+    return read_record(host, id).run;
+}
 
-    base_asked(job_store_get_known(n->store, &n->scope, id, on_record, &answer));
-    SCRIPT_AWAIT(answer.came);
-    return answer.run;
+bool script_owns_run(size_t host, struct ulid id)
+{
+    return read_record(host, id).is_own;
 }

@@ -52,6 +52,8 @@ struct run script_accept(size_t host, const char *key);
 void script_finish(size_t host);
 /* Returns the run's record or replica in that host's store; its epoch is 0 if there is none. */
 struct run script_record(size_t host, struct ulid id);
+/* Does that host's store have the run as its own, and not as a replica? */
+bool script_owns_run(size_t host, struct ulid id);
 size_t script_host_of(uint32_t node_id);
 
 /* The machine goes down, or starts again with an empty disk. */

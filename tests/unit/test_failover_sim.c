@@ -26,13 +26,6 @@ static struct run start_run(void)
     return run;
 }
 
-static bool owns_run(size_t host, struct ulid id)
-{
-    const struct run run = script_record(host, id);
-
-    return run.epoch != 0 && script_host_of(run_owner(&run)) == host;
-}
-
 static void await_leave(size_t host)
 {
     virtual_node_hand_over(&virtual_hosts[host]);
@@ -67,7 +60,7 @@ SCENARIO(an_attempt_on_the_successor_goes_on)
     begin_cluster(2, 2, ONLY_ON("n1"));
     const struct ulid id = start_run().id;
     script_power_off(0);
-    SCRIPT_AWAIT(owns_run(1, id));
+    SCRIPT_AWAIT(script_owns_run(1, id));
     script_finish(1);
     SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED);
     assert_int_equal(script_seen.starts, 1);
@@ -84,7 +77,7 @@ SCENARIO(an_attempt_on_a_third_node_goes_on)
     }
     const unsigned starts = script_seen.starts;
     script_power_off(0);
-    SCRIPT_AWAIT(owns_run(1, run.id));
+    SCRIPT_AWAIT(script_owns_run(1, run.id));
     script_finish(2);
     SCRIPT_AWAIT(script_record(1, run.id).state == RUN_SUCCEEDED);
     assert_int_equal(script_seen.starts, starts);
@@ -96,7 +89,7 @@ SCENARIO(a_run_fails_over_when_its_owner_is_back_at_once_with_a_new_disk)
     begin_cluster(2, 2, ONLY_ON("n1"));
     const struct ulid id = start_run().id;
     script_replace_disk(0);
-    SCRIPT_AWAIT(owns_run(1, id));
+    SCRIPT_AWAIT(script_owns_run(1, id));
     virtual_cluster_stop();
 }
 
@@ -106,7 +99,7 @@ SCENARIO(the_second_replica_node_takes_over_when_the_first_has_a_new_disk)
     const struct run run = start_run();
     script_power_off(0);
     script_replace_disk(script_host_of(run.replica_nodes[0]));
-    SCRIPT_AWAIT(owns_run(script_host_of(run.replica_nodes[1]), run.id));
+    SCRIPT_AWAIT(script_owns_run(script_host_of(run.replica_nodes[1]), run.id));
     virtual_cluster_stop();
 }
 
@@ -120,7 +113,7 @@ SCENARIO(an_owner_that_was_cut_off_stops_its_attempt)
     SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[0], &virtual_hosts[1]));
     virtual_hosts[0].group = 0;
     SCRIPT_AWAIT(!virtual_boxes_have(&virtual_hosts[0], id, true));
-    assert_false(owns_run(0, id));
+    assert_false(script_owns_run(0, id));
     virtual_cluster_stop();
 }
 
@@ -136,7 +129,7 @@ SCENARIO(a_cancel_at_the_former_owner_binds_the_new_owner)
     script_cancel(0, id, &cancel);
     SCRIPT_AWAIT(script_record(0, id).cancel_asked);
     script_power_off(0);
-    SCRIPT_AWAIT(owns_run(1, id));
+    SCRIPT_AWAIT(script_owns_run(1, id));
     assert_false(script_record(1, id).cancel_asked);
     script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
     virtual_node_start(&virtual_hosts[0]);
@@ -199,7 +192,7 @@ SCENARIO(a_node_leaves_with_a_surplus_replica_of_a_dead_owner)
     script_power_off(1);
     await_leave(0);
     for (size_t i = 0; i < ARRAY_LEN(ids); i++) {
-        assert_true(owns_run(2, ids[i]));
+        assert_true(script_owns_run(2, ids[i]));
     }
     virtual_cluster_stop();
 }
@@ -224,7 +217,7 @@ SCENARIO(a_real_end_replaces_the_false_loss_that_its_owner_has_on_a_new_disk)
                  roster_disk(virtual_hosts[0].node, virtual_hosts[0].node->id32));
 
     await_leave(2);
-    assert_true(owns_run(0, id));
+    assert_true(script_owns_run(0, id));
     assert_int_equal(script_record(0, id).state, RUN_SUCCEEDED);
     virtual_cluster_stop();
 }
