@@ -728,8 +728,8 @@ TEST(normal_form_is_a_fixed_point)
         "{\"image\":\"a:1\"}",
         "{\"image\":\"a:1\",\"command\":[],\"timeout\":0.25,\"cpus\":0.333,\"grace\":0}",
         "{\"image\":\"a:1\",\"entrypoint\":[\"\\u00e9\\n\\\"\"],\"retries\":{\"max\":0}}",
-        "{\"image\":\"a:1\",\"env\":{\"Z\":\"\",\"A\":\"x\"},\"labels\":{\"q/r\":\"\\\\\"},"
-        "\"stop_signal\":\"RTMIN+3\",\"queue_timeout\":\"90s\",\"require\":[\"a>=3\"]}",
+        ("{\"image\":\"a:1\",\"env\":{\"Z\":\"\",\"A\":\"x\"},\"labels\":{\"q/r\":\"\\\\\"},"
+         "\"stop_signal\":\"RTMIN+3\",\"queue_timeout\":\"90s\",\"require\":[\"a>=3\"]}"),
     };
 
     for (size_t i = 0; i < ARRAY_LEN(texts); i++) {
