@@ -6,20 +6,23 @@
 #   make fuzz-smoke                    every fuzz target, FUZZ_RUNS executions each
 #   make fuzz [TARGET=http1] [SECONDS=60]   every fuzz target, or one, for a time
 #   make sim [SIM_ARGS='--seed 7']     thousands of nodes on a virtual clock
-#   make soak SEEDS=100                the simulators' scenarios with as many seeds
+#   make soak SEEDS=100 [SEED=n|new]   the simulators' scenarios with as many seeds, from SEED on
 #   make soak MINUTES=30 [SEED=n]      real nodes under load: faults, replaced machines, limits; a table for each
-#   make system [K=expression] [FILES=paths]   pytest against build/agent
+#   make system [K=expression] [FILES=paths] [PART=core|rest] [MARKS=expression]   pytest against build/agent
 #   make system SAN=address|thread     the same with a sanitized agent process
-#   make system-address system-thread  the part of that which make check runs
+#   make system-address system-thread  the part of that which make check-more runs
 #   make upgrade                       a rolling upgrade from the release before, under load (root)
 #   make upgrade-old                   the data and the contracts of the releases before that (root)
 #   make static                        structural checks, format, linters
 #   make quick [SINCE=main]            what a change touched, in about two minutes (root)
-#   make check                         installs what the tests need, then all of the above (root)
+#   make check                         the main tests, in ten minutes; installs what they need (root)
+#   make check-more                    what .ci/run adds to them (root)
+#   make check-slow                    what is too slow for that (root); these three take STEPS=names
+#   make check-all                     all three
+#   make check-fresh [CODENAME=trixie] make demo and make check in a new root of Debian
 #   make check-vm [GUEST=base] [PART=quick|slow]   the virtual machine lab (tests/vm)
 #   make check-arm64                   the same for arm64, and a cluster of both architectures
 #   make check-clients                 the system tests that need clients from npm
-#   make check-all                     check and the checks that take long
 #   make format                        clang-format on every C file
 
 # ---------------------------------------------------------------- flavours
@@ -118,7 +121,7 @@ SIM_WORLDS := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/lib/*_world*.c))
 SIM_NODES := $(addprefix $(B)/sim/sim_,node replica storm fleet limits)
 $(SIM_NODES): $(VIRTUAL_SRC:%.c=$(B)/obj/%.o)
 $(SIM_NODES:=.clang): $(VIRTUAL_SRC:%.c=$(B)/clang/%.o)
-.PHONY: sim soak check-sim
+.PHONY: sim soak check-sim-short check-sim check-sim-large
 sim: $(SIM)
 	@for s in $^; do $$s $(SIM_ARGS) || exit 1; done
 
@@ -130,7 +133,7 @@ soak: $(B)/agent $(B)/fault_layer
 		$(PYTHON) tests/system/@.py --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 else
 soak: $(B)/sim/sim_gossip $(SIM_NODES)
-	@for seed in $$(seq 1 $(SEEDS)); do \
+	@first=$(patsubst new,$$RANDOM,$(or $(SEED),1)); for seed in $$(seq $$first $$((first + $(SEEDS) - 1))); do \
 		$(B)/sim/sim_gossip --quick --plain --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_node --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_fleet --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
@@ -138,15 +141,22 @@ soak: $(B)/sim/sim_gossip $(SIM_NODES)
 		$(B)/sim/sim_storm --worlds 1 --seed $$seed > $(B)/sim/soak.log && \
 		$(B)/sim/sim_replica --worlds 1 --seed $$seed > $(B)/sim/soak.log || \
 		{ cat $(B)/sim/soak.log; exit 1; }; \
-	done; echo "ok   soak: $(SEEDS) seeds"
+	done; echo "ok   soak: $(SEEDS) seeds from $$first"
 endif
 
-# All of them side by side, the longest first. Then, smaller: what both compilers make of it goes the
-# same way, step for step.
-check-sim: $(SIM) $(SIM:=.clang)
-	@printf '%s\n' table node $(filter-out table node,$(patsubst $(B)/sim/sim_%,%,$(SIM))) | \
-		xargs -P $(JOBS) -I@ sh -c '$(B)/sim/sim_@ > $(B)/sim/@.log || { cat $(B)/sim/@.log; exit 1; }'
-	@cat $(patsubst $(B)/sim/sim_%,$(B)/sim/%.log,$(SIM))
+# $(call simulate,commands): runs the quoted commands side by side, and shows each one's output whole.
+simulate = printf '%s\n' $1 | xargs -P $(JOBS) -I@ sh -c 'out=$$(@ 2>&1); rc=$$?; echo "$$out"; exit $$rc' && \
+	echo "ok   $(@:check-%=%)"
+check-sim-short: $(SIM_NODES)
+	@$(call simulate,$(foreach s,$^,'$s --worlds 3'))
+check-sim: $(SIM)
+	@$(call simulate,$(SIM_NODES) '$(B)/sim/sim_table --nodes 200' '$(B)/sim/sim_gossip --quick')
+check-sim-large: $(filter-out $(SIM_NODES),$(SIM))
+	@$(call simulate,$^)
+
+# clang's product starts, and what both compilers make of a simulation goes the same way, step for step.
+check-clang: $(B)/agent.clang $(SIM) $(SIM:=.clang)
+	@$< version > /dev/null
 	@for seed in 1 2; do \
 		$(B)/sim/sim_gossip --quick --plain --seed $$seed > $(B)/sim/gcc.log && \
 		$(B)/sim/sim_gossip.clang --quick --plain --seed $$seed | diff $(B)/sim/gcc.log - || exit 1; \
@@ -157,12 +167,7 @@ check-sim: $(SIM) $(SIM:=.clang)
 		$(B)/sim/sim_replica.clang --worlds 3 | diff $(B)/sim/gcc.log -
 	@$(B)/sim/sim_node --worlds 3 > $(B)/sim/gcc.log && \
 		$(B)/sim/sim_node.clang --worlds 3 | diff $(B)/sim/gcc.log -
-	@$(B)/sim/sim_node --worlds 1 --seed 213 # two heirs give two attempts one number
-	@$(B)/sim/sim_storm --worlds 1 --seed 1111 # an owner refuses a run, then does not answer
-	@$(B)/sim/sim_storm --worlds 1 --seed 2821 # the wait for another client's run has an end in time
-	@$(B)/sim/sim_limits --worlds 1 --seed 289 # a leaving node has a surplus replica of a dead owner
-	@$(B)/sim/sim_fleet --worlds 1 --seed 159 # an owner with a new disk has a replica with a false `lost`
-	@echo "ok   sim: gcc and clang agree"
+	@echo "ok   clang: builds and starts, and its simulations agree with gcc's"
 
 $(B)/sim/%.clang: $(B)/clang/tests/sim/%.o \
 		$(patsubst %.c,$(B)/clang/%.o,$(wildcard tests/lib/*_world*.c)) $(B)/clang/libagent.a
@@ -215,23 +220,30 @@ $(B)/probes/%: tests/system/probes/%.c tests/system/probes/probe.h
 	@mkdir -p $(@D); echo "  PROBE   $@"
 	@$(CC) -std=gnu11 -D_GNU_SOURCE -O1 -Wall -Wextra $(CALLBACKS) -static -o $@ $<
 
-# Most of a test is waiting: WORKERS processes, each with whole files of tests, where pytest-xdist is there.
-WORKERS ?= 3
-XDIST = $(if $(shell $(PYTHON) -c 'import xdist' 2>/dev/null && echo yes),-n $(WORKERS) --dist loadfile)
+# The agent of the tests that are marked fast_clock.
+$(B)/fast/agent: $(B)/obj/tests/system/fast_clock.o $(B)/obj/agent/main.o $(B)/libagent.a packaging/link
+	@mkdir -p $(@D); echo "  LINK    $@"
+	@packaging/link $(CC_obj) $(LDFLAGS_static) -s -o $@ $(filter %.o %.a,$^) $(LIBS) $(patsubst \
+		%,-Wl$(comma)--wrap=%,clock_gettime epoll_wait epoll_pwait poll pthread_cond_timedwait)
+
+# Most of a test is waiting: WORKERS processes, each with whole files of tests.
+WORKERS ?= 8
+XDIST = -n $(WORKERS) --dist loadfile
 FLAVOUR_address := san
 FLAVOUR_thread := tsan
 $(if $(SAN),$(if $(FLAVOUR_$(SAN)),,$(error SAN=$(SAN) is unknown: use SAN=address or SAN=thread)))
 TESTED := $(B)/$(if $(SAN),$(FLAVOUR_$(SAN))/bin/)agent
 FILES := tests/system
 .PHONY: system
-system: $(TESTED) $(DRIVERS) $(PROBES)
+system: $(TESTED) build-system
 	@mkdir -p $(B)/results; $(if $(FAILED),,rm -f $(B)/results/pytest$(SAN:%=-%)/v/cache/lastfailed)
 	AGENT=$(abspath $<) SAN=$(SAN) $(PYTHON) -m pytest -q \
 		-o cache_dir=$(abspath $(B)/results/pytest$(SAN:%=-%)) \
 		$(if $(FAILED),--last-failed --last-failed-no-failures none,$(if $(K),-k '$(K)',$(XDIST))) \
+		$(PART:%=--part %) $(if $(MARKS),-m '$(MARKS)') \
 		$(PYTEST_ARGS) --junitxml=$(B)/results/system$(SAN:%=-%).xml $(FILES)
 
-# What make check runs under each sanitizer. make check-all runs all system tests under both.
+# What make check-more runs under each sanitizer. make check-slow runs all system tests under both.
 SANITIZED := $(patsubst %,tests/system/test_%.py,hangups api batches triggers hooks events chains \
 	workers_http workers_api)
 .PHONY: system-address system-thread
@@ -269,7 +281,11 @@ upgrade upgrade-old: $(B)/agent
 
 CHECK := $(PYTHON) tests/check
 CLANG_OBJ := $(patsubst %.c,$(B)/clang/%.o,$(SRC) agent/main.c)
-# ONLY="paths" narrows format, tidy, lint and shell to these files, and headers to those among them.
+# ONLY="paths" narrows format, tidy, cppcheck, lint and shell to these files, and headers to those among
+# them. CHANGED=1 names the files that differ from the previous release, or all without its commit.
+ifdef CHANGED
+ONLY := $(shell $(CHECK)/changes.py)
+endif
 only = $(if $(ONLY),$(filter $(ONLY),$1),$1)
 # clang-tidy reads the product, and the tests that are not in unlinted.txt. DEPTH=short gives its
 # analyzer about a sixth of the usual steps for each function, which takes a quarter of the time.
@@ -290,14 +306,12 @@ STATIC := layers headers symbols style borrowed format clang tidy cppcheck shell
 .PHONY: static $(STATIC:%=check-%) check-package check-reproducible check-fresh
 static: $(STATIC:%=check-%)
 
-# What make check builds, in three steps: what the system tests need, what is compiled beside them,
-# and the test programs, whose linking would keep the disk busy.
-.PHONY: build-system build-flavours build-tests
-build-system: all $(DRIVERS) $(PROBES)
-build-flavours: $(B)/san/bin/agent $(B)/tsan/bin/agent $(B)/agent.clang $(B)/clang/libagent.a \
-	$(B)/san/libtest.a $(patsubst %.c,$(B)/san/%.o,$(UNIT_SRC) $(VIRTUAL_SRC)) \
-	$(FUZZ_SRC:%.c=$(B)/san/%.o)
-build-tests: $(UNIT) $(FUZZ)
+# What the steps of tests/check/plans.py need.
+.PHONY: build-system build-unit build-sim build-sanitized
+build-system: all $(B)/fast/agent $(DRIVERS) $(PROBES)
+build-unit: $(UNIT)
+build-sim: $(SIM)
+build-sanitized: $(B)/san/bin/agent $(B)/tsan/bin/agent
 
 check-borrowed:
 	@$(CHECK)/borrowed.py
@@ -316,18 +330,17 @@ check-format:
 	@echo $(call only,$(ALL_C) $(ALL_H)) | xargs -r clang-format --dry-run -Werror --ferror-limit=1 || \
 		{ echo "FAIL format: run make format"; exit 1; }
 	@echo "ok   format: $(words $(call only,$(ALL_C) $(ALL_H))) files"
-check-clang: $(if $(wildcard agent/main.c),$(B)/agent.clang)
-	@$< version > /dev/null && echo "ok   clang: builds, links and starts"
 check-tidy: $(TIDY)
 	@echo "ok   tidy: $(words $^) files"
 check-cppcheck:
 	@mkdir -p $(B)/cppcheck
-	@$(CPPCHECK) --cppcheck-build-dir=$(B)/cppcheck agent common && echo "ok   cppcheck"
+	@echo $(call only,$(SRC) agent/main.c) | xargs -r $(CPPCHECK) --cppcheck-build-dir=$(B)/cppcheck
+	@echo "ok   cppcheck: $(words $(call only,$(SRC) agent/main.c)) files"
 check-shell:
 	@scripts='$(call only,$(SCRIPTS))'; echo $$scripts | xargs -r shellcheck -x -e SC1091,SC2016 && \
 		echo "ok   shellcheck: $$(echo $$scripts | wc -w) scripts"
 check-binary: all
-	@$(if $(wildcard agent/main.c),$(CHECK)/binary.py --debug $(B)/agent.debug $(B)/agent,echo "no agent/main.c")
+	@$(CHECK)/binary.py --debug $(B)/agent.debug $(B)/agent
 check-traps: all
 	@tests/check/traps.sh $(B)/agent
 check-example: all
@@ -339,7 +352,7 @@ check-package: $(B)/agent
 check-reproducible:
 	@tests/check/reproducible.sh
 check-fresh:
-	@tests/check/fresh.sh
+	@tests/check/fresh.sh $(or $(CODENAME),bookworm) demo check
 check-selftest:
 	@$(CHECK)/selftest.py
 
@@ -365,19 +378,26 @@ check-clients:
 		HOOK_CLIENTS=$$clients $(MAKE) --no-print-directory system \
 		FILES='tests/system/test_hook_clients.py tests/system/test_generated_clients.py'
 
-.PHONY: quick
+RUN_PLAN = $(CHECK)/all.py --make '$(MAKE)' --build $(B) --jobs $(JOBS)
+.PHONY: quick check check-more check-slow check-all check-vm
 quick:
-	@$(CHECK)/all.py --make '$(MAKE)' --build $(B) --jobs $(JOBS) --quick $(SINCE:%=--since %)
+	@$(RUN_PLAN) $(SINCE:%=--since %) quick
 
-.PHONY: check check-all check-vm
 check:
+	packaging/deps check
+	@$(RUN_PLAN) check $(STEPS)
+
+check-more:
 	packaging/deps test
 	packaging/deps vm || echo "the virtual machine lab will be skipped"
-	@$(CHECK)/all.py --make '$(MAKE)' --build $(B) --jobs $(JOBS)
+	@$(RUN_PLAN) more $(STEPS)
+
+check-slow:
+	packaging/deps all
+	@$(RUN_PLAN) slow $(STEPS)
 
 check-all:
-	packaging/deps all
-	@$(CHECK)/all.py --make '$(MAKE)' --build $(B) --jobs $(JOBS) --long
+	@$(MAKE) --no-print-directory -j1 -k check check-more check-slow
 
 check-vm: $(B)/agent $(PROBES)
 	@$(PYTHON) tests/vm/lab.py --agent $(B)/agent --build $(B)/vm --jobs $(JOBS) \

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs every check and test, as much side by side as the machine allows, and sums up.
+"""Runs the steps of a plan (plans.py), or those that a change reaches, and sums up.
 
 Each step is a make target, so that any of them can be run by hand. A step that fails does not stop
 the others; its output is shown at once, and what failed is named again at the end. The closing line
@@ -14,50 +14,17 @@ import concurrent.futures
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 import time
 import xml.etree.ElementTree
 
 import changes
+import plans
 import second_try
+from plans import Step
 
-# (name, make target, results file or None, arguments of make)
-# These only need processor time, however slowly it comes: the longest first.
-BACKGROUND = [
-    ("sim", "check-sim", None),
-    ("tidy", "check-tidy", None, ["DEPTH=short", "-j2", "-k", "-Otarget"]),
-    ("lint", "check-lint", "lint.json"),
-    *((n, "check-" + n, None) for n in (
-        "cppcheck", "headers", "symbols", "selftest", "style", "layers", "borrowed", "format",
-        "shell", "binary")),
-]
-# These go side by side in themselves, or use the machine's cgroups: one at a time.
-SYSTEM = ("system", "system", "system.xml")
-ALONE = [
-    ("address", "system-address", "system-address.xml"),
-    ("thread", "system-thread", "system-thread.xml"),
-    ("upgrade", "upgrade", "upgrade.xml"),
-    ("package", "check-package", None),
-]
-SIDE_BY_SIDE = [
-    ("vm", "check-vm", "vm.json", ["PART=quick"]),
-    ("unit", "unit", "unit.json"),
-    ("fuzz", "fuzz-smoke", "fuzz.json"),
-    *((n, "check-" + n, None) for n in ("clang", "example", "traps")),
-]
-LONG = [
-    ("vm-slow", "check-vm", "vm.json", ["PART=slow"]),
-    ("clients", "check-clients", "system.xml"),
-    ("address-all", "system", "system-address.xml", ["SAN=address"]),
-    ("thread-all", "system", "system-thread.xml", ["SAN=thread"]),
-    ("tidy-deep", "check-tidy", None, ["-j2", "-k", "-Otarget"]),
-    ("arm64", "check-arm64", "arm64.json"),
-    ("tsan", "unit-tsan", "tsan.json"),
-    ("fuzz-long", "fuzz-long", "fuzz-long.json"),
-    ("reproducible", "check-reproducible", None),
-    ("fresh", "check-fresh", None),
-]
 QUICK_SECONDS = 80  # make quick begins no system test later than this after its build
 
 
@@ -89,37 +56,39 @@ class Runner:
         self.rows = []
         self.failures = []
 
-    def run(self, target, results, make_args=()):
-        """Exit code, what it printed, and [passed, failed, skipped]."""
+    def run(self, make_args, results):
+        """Exit code, what it printed, [passed, failed, skipped], and processor seconds."""
         path = os.path.join(self.args.build, "results", results) if results else None
         if path and os.path.exists(path):
             os.remove(path)
         # Other flags would make the build of whoever runs make quick begin anew.
-        werror = [] if self.args.quick else ["WERROR=1"]
-        p = subprocess.run([*self.args.make.split(), "--no-print-directory", *werror,
-                            f"B={self.args.build}", *make_args, target],
-                           stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                           stderr=subprocess.STDOUT)
-        text = p.stdout.decode(errors="replace").rstrip()
+        werror = [] if self.args.plan == "quick" else ["WERROR=1"]
+        with subprocess.Popen([*self.args.make.split(), "--no-print-directory", *werror, "-k",
+                               f"-j{self.args.jobs}", "-Otarget", f"B={self.args.build}",
+                               *shlex.split(make_args)], stdin=subprocess.DEVNULL,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as p:
+            text = p.stdout.read().decode(errors="replace").rstrip()
+            _, status, used = os.wait4(p.pid, 0)
+            p.returncode = os.waitstatus_to_exitcode(status)
         code = p.returncode or int(not werror and bool(re.search(r": warning: .*\[-W", text)))
         counts = (counts_from(path) if path else None) or ([1, 0, 0] if code == 0 else [0, 1, 0])
         if code != 0 and counts[1] == 0:
             counts[1] = 1
-        return code, text, counts
+        return code, text, counts, used.ru_utime + used.ru_stime
 
-    def step(self, name, target, results, make_args=()):
-        start = time.monotonic()
-        code, text, counts = self.run(target, results, make_args)
+    def step(self, step):
+        name, results, start = step.name, step.results, time.monotonic()
+        code, text, counts, cpu = self.run(step.make, results)
         again = 0
-        if code != 0 and target.startswith("system") and \
+        if code != 0 and step.make.startswith("system") and \
                 second_try.allowed(os.path.join(self.args.build, "results", results)):
             os.environ.pop("BEGIN_UNTIL", None)
-            code, more, second = self.run(target, results, [*make_args, "FAILED=1"])
+            code, more, second, _ = self.run(step.make + " FAILED=1", results)
             again = second[0]
             counts = [counts[0] + second[0], second[1], counts[2] + second[2]]
             text += "\n--- the second try\n" + more
         secs = time.monotonic() - start
-        self.rows.append((name, secs, counts, again, code))
+        self.rows.append((name, secs, counts, again, cpu, code))
         if code != 0:
             self.failures += [f"{name}: {x.strip()[:300]}" for x in failures_in(text)]
         verdict = "ok  " if code == 0 else "FAIL"
@@ -131,9 +100,10 @@ class Runner:
         total = [sum(counts[i] for _, _, counts, *_ in self.rows) for i in range(3)]
         if self.failures:
             print("\n--- what failed", *self.failures, sep="\n")
-        print("\nstep        seconds  passed  failed  skipped  again")
-        for name, secs, counts, again, _ in self.rows:
-            print(f"{name:<12} {secs:6.1f} {counts[0]:7} {counts[1]:7} {counts[2]:8} {again:6}")
+        print("\nstep        seconds  processor  passed  failed  skipped  again")
+        for name, secs, counts, again, cpu, _ in self.rows:
+            print(f"{name:<12} {secs:6.1f} {cpu:10.0f} {counts[0]:7} {counts[1]:7} {counts[2]:8} "
+                  f"{again:6}")
         line = f"{total[0]} passed, {total[1]} failed, {total[2]} skipped"
         with open(os.path.join(self.args.build, "results", "total"), "w", encoding="utf-8") as f:
             f.write(line + "\n")
@@ -146,28 +116,28 @@ def give_way():
     os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
 
 
-def check(runner, args):
-    """System tests mostly wait, so the other builds and the static checks get the processor time
-    that they leave."""
-    parallel = [f"-j{args.jobs}", "-k", "-Otarget"]
-    if not runner.step("build", "build-system", None, [*parallel, "previous-if-known"]):
+def run_plan(runner, plan, args):
+    names = [step.name for step in plan.first + plan.beside + plan.second]
+    if unknown := set(args.steps) - set(names):
+        sys.exit(f"no step '{unknown.pop()}'; there are: {' '.join(names)}")
+
+    def choose_steps(steps):
+        return [step for step in steps if step.name in (args.steps or names)]
+    if not runner.step(plan.build):
         return
     with concurrent.futures.ThreadPoolExecutor(args.jobs, initializer=give_way) as idle:
-        def flavours():
-            built = runner.step("flavours", "build-flavours", None, parallel)
-            return built, [idle.submit(runner.step, *step) for step in BACKGROUND]
-        building = idle.submit(flavours)
-        runner.step(*SYSTEM)
-        built, background = building.result()
-        for step in ALONE if built else []:
-            runner.step(*step)
-        built = built and runner.step("programs", "build-tests", None, parallel)
-        with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
-            list(pool.map(lambda s: runner.step(*s), SIDE_BY_SIDE if built else []))
-        for step in background:
-            step.result()
-    for step in LONG if built and args.long else []:
-        runner.step(*step)
+        def start_beside():
+            if not runner.step(plan.beside_build):
+                return None
+            return idle.map(runner.step, choose_steps(plan.beside))
+        building = idle.submit(start_beside)
+        for step in choose_steps(plan.first):
+            runner.step(step)
+        if (beside := building.result()) is None:
+            return
+        for step in choose_steps(plan.second):
+            runner.step(step)
+        list(beside)
 
 
 def quick(runner, args):
@@ -177,11 +147,10 @@ def quick(runner, args):
     unit = [os.path.basename(f)[:-2] for f in changes.tests_of(changed, "tests/unit", ".c")]
     system = changes.tests_of(changed, "tests/system", ".py")
     print("changed:", *changed, "\nunit tests:", *unit, "\nsystem tests:", *system, flush=True)
-    parallel = [f"-j{args.jobs}", "-k", "-Otarget"]
-    if not runner.step("build", "build-system", None, parallel):
+    if not runner.step(plans.CHECK.build):
         return
     os.environ["BEGIN_UNTIL"] = str(time.time() + QUICK_SECONDS)
-    steps = [("unit", "unit", "unit.json", [*parallel, "T=" + " ".join(unit)])] if unit else []
+    steps = [Step("unit", "unit T=" + shlex.quote(" ".join(unit)), "unit.json")] if unit else []
     for name, touched in (
             ("tidy", r"\.c$"), ("format", r"\.[ch]$"), ("headers", r"^(agent|common)/.*\.h$"),
             ("lint", r"\.(py|[cm]?js)$|/[^./]+$"), ("shell", r"\.sh$|/[^./]+$"),
@@ -189,12 +158,13 @@ def quick(runner, args):
             *((n, r"^(agent|common)/.*\.[ch]$") for n in (
                 "layers", "borrowed", "symbols", "example"))):
         if any(re.search(touched, f) for f in files):
-            steps.append((name, "check-" + name, "lint.json" if name == "lint" else None,
-                          ["-k", "ONLY=" + " ".join(files)]))
+            steps.append(Step(name, f"check-{name} ONLY=" + shlex.quote(" ".join(files)),
+                              "lint.json" if name == "lint" else None))
     with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
-        done = pool.map(lambda s: runner.step(*s), steps)
+        done = pool.map(runner.step, steps)
         if system:
-            runner.step(*SYSTEM, ["FILES=" + " ".join(system)])
+            runner.step(Step("system", "system FILES=" + shlex.quote(" ".join(system)),
+                             "system.xml"))
         list(done)
 
 
@@ -203,9 +173,9 @@ def main():
     ap.add_argument("--make", default="make")
     ap.add_argument("--build", default="build")
     ap.add_argument("--jobs", type=int, default=2)
-    ap.add_argument("--long", action="store_true")
-    ap.add_argument("--quick", action="store_true", help="only what a change touched")
-    ap.add_argument("--since", help="with --quick: the commit to compare with")
+    ap.add_argument("--since", help="for quick: the commit to compare with")
+    ap.add_argument("plan", choices=["quick", *plans.BY_NAME])
+    ap.add_argument("steps", nargs="*", help="only these steps of the plan")
     args = ap.parse_args()
     # Our own make calls are not part of the jobs of the one that started us.
     for name in ("MAKEFLAGS", "MFLAGS", "MAKELEVEL"):
@@ -213,7 +183,10 @@ def main():
     os.makedirs(os.path.join(args.build, "results"), exist_ok=True)
     started = time.monotonic()
     runner = Runner(args)
-    (quick if args.quick else check)(runner, args)
+    if args.plan == "quick":
+        quick(runner, args)
+    else:
+        run_plan(runner, plans.BY_NAME[args.plan], args)
     return runner.sum_up(started)
 
 

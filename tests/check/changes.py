@@ -1,4 +1,5 @@
-"""For make quick: which files have changed, and which tests belong to them."""
+"""Which files have changed, and which tests belong to them. As a program, it prints the files that
+the linters read in make check-more."""
 import fnmatch
 import glob
 import os
@@ -8,11 +9,12 @@ import subprocess
 # Folder: its unit and system tests, as patterns for NAME in test_NAME.c and test_NAME.py, the most
 # telling first. A file of common/ also has the tests that are named after it.
 TESTS = {
-    "agent": "service drain conf_d secrets",
+    "agent": "cli service",
     "agent/api": "api* auth tokens* tenants registry lambda_invoke hangups",
     "agent/base": "base feed api history hangups",
     "agent/cli": "cli* terminal data_cli",
     "agent/cluster": "members peer_msg rows cluster closed_cluster tags",
+    "agent/daemon": "service drain conf_d secrets",
     "agent/executor": "executor* spec stock room* learn_rows invoke workers* retries files memory",
     "agent/gossip": "gossip* members serf",
     "agent/hardware": "hardware cdi processors devices rdt",
@@ -81,3 +83,20 @@ def tests_of(files, folder, suffix):
         else:
             found += importers(path, tests)
     return list(dict.fromkeys(found))
+
+
+def list_unreleased():
+    """The files that differ from the previous release. A linter sees a header only through a
+    source, so each changed header brings a source that includes it."""
+    with open("packaging/previous", encoding="utf-8") as f:
+        files = [path for path in changed_files(f.read().split()[-1]) if os.path.isfile(path)]
+    for header in [path for path in files if path.endswith(".h")]:
+        users = subprocess.run(["git", "grep", "-lF", f'#include "{header}"', "--", "*.c"],
+                               stdout=subprocess.PIPE, text=True).stdout.split()
+        if not set(users) & set(files):
+            files += users[:1]
+    return files
+
+
+if __name__ == "__main__":
+    print(*list_unreleased())

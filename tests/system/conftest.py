@@ -29,6 +29,7 @@ import time
 
 import pytest
 
+import parts
 import sanitizers
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
@@ -102,6 +103,8 @@ class Node:
     ports. namespace: a netlab.Namespace that it and its clients run in; http() does not reach
     there."""
 
+    binary = AGENT  # a test may give a node another one, from its next start on
+
     def __init__(self, namespace=None, **settings):
         self.namespace = namespace
         self.dir = pathlib.Path(tempfile.mkdtemp(prefix=PREFIX))
@@ -118,7 +121,6 @@ class Node:
         }
         self.settings.update({k.replace("__", "."): v for k, v in settings.items()})
         self.process = None
-        self.binary = AGENT  # another one from the next start on
 
     # -- the daemon
 
@@ -300,6 +302,22 @@ def let_in(directory):
     return directory
 
 
+def pytest_addoption(parser):
+    parser.addoption("--part", choices=("core", "rest"), help="only that part (parts.py)")
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Other files than the core's may import what make check does not install."""
+    if config.option.part == "core" and collection_path.is_file():
+        return not parts.has_core_test(collection_path)
+    return None
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    items[:] = parts.choose_tests(items, config.option.part)
+
+
 def pytest_configure(config):
     """Each session has its temporary files to itself: pytest closes the directory that its sessions
     share whenever one begins, whoever still reads there."""
@@ -326,6 +344,14 @@ def pytest_runtest_setup(item):
         pytest.skip(f"not with a sanitizer: {mark.args[0]}")
     if item.get_closest_marker("speed"):
         item.user_properties.append(("speed", True))  # tests/check/second_try.py reads it
+
+
+@pytest.fixture(autouse=True)
+def choose_clock(request, monkeypatch):
+    """The nodes that a test marked fast_clock starts have the clock of fast_clock.c."""
+    if request.node.get_closest_marker("fast_clock") and not SAN and "REAL_CLOCK" not in os.environ:
+        monkeypatch.setattr(Node, "binary", str(BUILD / "fast" / "agent"))
+        monkeypatch.setenv("FAST_CLOCK_EPOCH", str(int(time.time())))
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -340,6 +340,7 @@ def used(box):
     return int(out.split()[0]) << 10
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not os.environ.get("SLOW"), reason="SLOW=1: half a minute")
 def test_a_million_files(box):
     """Two million and one entries: over the limit, and nothing is left of them."""

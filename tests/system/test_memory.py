@@ -364,6 +364,7 @@ def test_a_full_heap_is_explained(shared_node, runtime):
     assert 'set "memory" to more' in shared_node.cli("inspect", record["id"]).stdout.decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["java", "node", "python"])
 def test_payloads_of_any_size_in_any_order(shared_node, runtime, name):
     seed = int(os.environ.get("MEMORY_SEED", 1))

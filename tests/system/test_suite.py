@@ -4,13 +4,15 @@ import subprocess
 import sys
 import time
 
+import parts
 from conftest import TOP
 
 
-def collected(seed):
+def collected(seed, *more):
     p = subprocess.run([sys.executable, "-m", "pytest", "--collect-only", "-q", "-p",
-                        "no:cacheprovider", str(TOP / "tests" / "system")], check=True, text=True,
-                       capture_output=True, env={**os.environ, "PYTHONHASHSEED": str(seed)})
+                        "no:cacheprovider", str(TOP / "tests" / "system"), *more], check=True,
+                       text=True, capture_output=True,
+                       env={**os.environ, "PYTHONHASHSEED": str(seed)})
     return [line for line in p.stdout.splitlines() if "::" in line]
 
 
@@ -19,3 +21,10 @@ def test_names_of_tests_depend_on_neither_the_clock_nor_chance():
     first = collected(1)
     time.sleep(1)  # a clock shows another second
     assert len(first) > 1000 and collected(2) == first
+
+
+def test_every_test_is_in_one_part_and_the_lists_name_only_tests():
+    every = collected(1)
+    assert sorted(collected(1, "--part=core") + collected(1, "--part=rest")) == sorted(every)
+    known = {test.split(mark)[0] for test in every for mark in ("::", "[")}
+    assert set(parts.CORE + parts.LONGEST) <= known
