@@ -45,6 +45,8 @@ CALLBACKS := -Wno-unused-parameter # a call-back is given more than it may need
 WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes \
 	-Wmissing-prototypes -Wundef -Wvla -Wformat=2 -Wcast-qual -Wpointer-arith -Wwrite-strings \
 	-Wimplicit-fallthrough -Wswitch-enum -Wnull-dereference $(CALLBACKS)
+# Constants are enums here, and clang 19 warns of each that meets a double.
+CLANG_WARNINGS := -Wno-enum-float-conversion
 LANGUAGE := -std=c11 -D_GNU_SOURCE -fno-strict-aliasing -fno-common -ffp-contract=off
 BRANCHES := $(if $(filter aarch64%,$(MACHINE)),-mbranch-protection=standard,-fcf-protection=full)
 HARDEN := -fstack-protector-strong -fstack-clash-protection $(BRANCHES) -D_FORTIFY_SOURCE=2 -fPIE
@@ -56,7 +58,7 @@ OPTIMIZE ?= -O2
 CC_obj := $(CC)
 # How to unwind its functions is for debuggers: in agent.debug, not among what is loaded.
 CFLAGS_obj := $(BASE) $(HARDEN) $(OPTIMIZE) -ffunction-sections -fdata-sections \
-	-fno-asynchronous-unwind-tables
+	-fno-asynchronous-unwind-tables $(if $(findstring clang,$(CC)),$(CLANG_WARNINGS))
 
 # RELR packs half a megabyte of relative relocations into a few kilobytes (glibc 2.36 applies it).
 # Debian 12's linker can do it for x86 only.
@@ -90,8 +92,8 @@ $(B)/agent: $(B)/agent.debug
 	@mv $@.tmp $@
 	@echo "  AGENT   $@ ($$(stat -c %s $@) bytes)"
 
-# The linker warns of dlopen, getaddrinfo, gethostbyname and getpwuid_r in static programs; main()
-# and sys_* files see to it that none of these loads a second libc. Any other warning is shown, and
+# The linker warns of dlopen, getaddrinfo, gethostbyname, getpwuid_r and getgrgid_r in static programs;
+# main() and sys_* files see to it that none of these loads a second libc. Any other warning is shown, and
 # is an error with WERROR=1. The map says what was linked: packaging/gen-sbom reads it.
 $(B)/agent.debug: $(B)/obj/agent/main.o $(B)/libagent.a $(B)/obj/.flags packaging/link
 	@echo "  LINK    $@"

@@ -37,13 +37,14 @@ FIRST_san := -include common/banned.h
 # Whose headers have members of banned names: these include banned.h themselves, behind them.
 BANNED_LATER := agent/triggers/sensors/uv_mqtt.c agent/cli/sys_dependencies.c
 CC_san := $(CLANG)
-CFLAGS_san := $(BASE) -fPIE -O0 $(SANITIZE) -fsanitize=fuzzer-no-link -fno-sanitize-coverage=stack-depth
+CFLAGS_san := $(BASE) $(CLANG_WARNINGS) -fPIE -O0 $(SANITIZE) -fsanitize=fuzzer-no-link \
+	-fno-sanitize-coverage=stack-depth
 CC_tsan := $(CLANG)
-CFLAGS_tsan := $(BASE) -fPIE -O0 -fsanitize=thread
+CFLAGS_tsan := $(BASE) $(CLANG_WARNINGS) -fPIE -O0 -fsanitize=thread
 CC_cov := gcc
 CFLAGS_cov := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O0 --coverage
 CC_clang := $(CLANG)
-CFLAGS_clang := $(BASE) $(HARDEN) -O2
+CFLAGS_clang := $(BASE) $(CLANG_WARNINGS) $(HARDEN) -O2
 # There are 200 test programs, and lld links them several times as fast as GNU ld.
 LINK_san := $(CLANG) -fuse-ld=lld $(SANITIZE)
 LINK_tsan := $(CLANG) -fuse-ld=lld -fsanitize=thread

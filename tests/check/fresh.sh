@@ -1,7 +1,7 @@
 #!/bin/bash
-# Do a newcomer's first commands work? Makes a minimal Debian in a scratch directory, with make as its
-# only addition, and runs each target there in a new clone of the committed tree. No service may be
-# enabled afterwards.
+# Do a newcomer's first commands work? Makes a minimal Debian in a scratch directory, with make as
+# its only addition, and runs each target there in a new clone of the committed tree. No service may
+# be enabled afterwards.
 #
 #   sudo tests/check/fresh.sh bookworm|trixie TARGET...
 #

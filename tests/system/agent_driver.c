@@ -47,8 +47,7 @@ static long attempt(const char *what, const char *a)
 {
     static char text[64];
     struct iovec v = { text, sizeof(text) };
-    union bpf_attr none;
-    memset(&none, 0, sizeof(none));
+    static union bpf_attr none;
     int pid = number(a);
 
     if (strcmp(what, "read") == 0 || strcmp(what, "list") == 0) {
@@ -106,10 +105,7 @@ static long attempt(const char *what, const char *a)
     } else if (strcmp(what, "exec") == 0) {
         return execl(a, a, (char *)NULL);
     } else if (strcmp(what, "mmap_exec") == 0) {
-        return mmap(NULL, 4096, PROT_READ | PROT_EXEC, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0) ==
-                       MAP_FAILED
-                   ? -1
-                   : 0;
+        return (long)mmap(NULL, 4096, PROT_READ | PROT_EXEC, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     } else if (strcmp(what, "socket") == 0) {
         return socket(number(a), SOCK_RAW | SOCK_CLOEXEC, 0);
     }
