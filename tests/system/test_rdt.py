@@ -160,13 +160,14 @@ def test_a_run_that_outlives_the_launcher_stays_measured(emulate, rdt_node):
     e = emulate()
     e.rules(loads=[{"match": "outlives", "working_set": 4 * MIB, "stream": 1_000_000}])
     node = rdt_node(e)
-    faults.put_job(node, "job", shell(": outlives; sleep 4; true"))
+    faults.put_job(node, "job", shell(f": outlives; sleep 4 & {faults.PAUSE}; wait"))
     run_id = trigger(node, "job")
     wait_for(lambda: node.run(run_id)["state"] == "running")
     group = e.journal(op="task")[-1]["group"].lstrip("/")
     node.kill()
     node.start()
     assert len(e.read(f"{group}/tasks").split()) >= 2, "its group was swept"
+    faults.go_on([node])
     run = node.wait_run(run_id)
     assert run["state"] == "succeeded"
     assert run["resources"]["memory_bandwidth_bytes"] > 2 * 64_000_000

@@ -108,6 +108,7 @@ def test_ten_thousand_half_open_uploads(reg):
     before, fds = rss(reg), descriptors(reg)
     statuses = {}
     opened = []
+    began = time.monotonic()
     with socket.create_connection(("127.0.0.1", reg.port), timeout=30) as s:
         f = s.makefile("rb")
         for _ in range(10_000):
@@ -119,7 +120,9 @@ def test_ten_thousand_half_open_uploads(reg):
                 opened.append(headers[b"location"].decode())
             else:
                 assert status == 429 and headers[b"retry-after"]
-    assert statuses[202] <= 256 and statuses[429] >= 9_700, statuses
+    # The uploads age after 10 s, and on a busy machine the loop takes longer than that.
+    assert statuses[202] <= 256 * (1 + (time.monotonic() - began) // 10), statuses
+    assert len(list((reg.data / "blobs" / "uploads").iterdir())) <= 256
     assert (SAN or rss(reg) - before < 16 << 20) and descriptors(reg) - fds < 400
     # One that ends makes room at once; what is pushed in one request needs none for long.
     assert reg.http("DELETE", opened.pop()).status == 204
