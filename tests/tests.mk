@@ -235,13 +235,16 @@ FLAVOUR_thread := tsan
 $(if $(SAN),$(if $(FLAVOUR_$(SAN)),,$(error SAN=$(SAN) is unknown: use SAN=address or SAN=thread)))
 TESTED := $(B)/$(if $(SAN),$(FLAVOUR_$(SAN))/bin/)agent
 FILES := tests/system
+# pytest compiles the tests for seconds. For a whole PART that is done once, and not by every worker.
+unexport PYTHONDONTWRITEBYTECODE
 .PHONY: system
 system: $(TESTED) build-system
 	@mkdir -p $(B)/results; $(if $(FAILED),,rm -f $(B)/results/pytest$(SAN:%=-%)/v/cache/lastfailed)
+	@$(if $(PART),$(PYTHON) -m pytest -q --collect-only -p no:cacheprovider --part=$(PART) $(FILES) >/dev/null || :)
 	AGENT=$(abspath $<) SAN=$(SAN) $(PYTHON) -m pytest -q \
 		-o cache_dir=$(abspath $(B)/results/pytest$(SAN:%=-%)) \
 		$(if $(FAILED),--last-failed --last-failed-no-failures none,$(if $(K),-k '$(K)',$(XDIST))) \
-		$(PART:%=--part %) $(if $(MARKS),-m '$(MARKS)') \
+		$(PART:%=--part=%) $(if $(MARKS),-m '$(MARKS)') \
 		$(PYTEST_ARGS) --junitxml=$(B)/results/system$(SAN:%=-%).xml $(FILES)
 
 # What make check-more runs under each sanitizer. make check-slow runs all system tests under both.

@@ -38,12 +38,12 @@ CHECK = Plan(
     second=[Step("unit", "unit", "unit.json")])
 
 MORE = Plan(
-    build=Step("build", "build-system"),
+    build=Step("build", "build-system previous-if-known"),
     first=[
         Step("system", "system PART=rest MARKS='not speed'", "system.xml"),
         Step("speed", "system PART=rest MARKS=speed WORKERS=2", "system.xml"),
     ],
-    beside_build=Step("programs", "build-sanitized build-sim fuzz-build previous-if-known"),
+    beside_build=Step("programs", "build-sanitized build-sim fuzz-build"),
     beside=[
         Step("tidy", "check-tidy DEPTH=short CHANGED=1"),
         Step("sim", "check-sim"),

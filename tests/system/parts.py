@@ -7,6 +7,7 @@ CORE = """
     test_documents.py test_drain.py test_ends_stand.py test_events.py test_files.py test_hooks.py
     test_hooks_requests.py test_leave.py test_privileges.py test_result.py test_retries.py
     test_sandbox.py test_secrets.py test_sensors.py test_triggers.py test_workers_api.py
+    test_recovery.py test_whole_input.py
     test_cluster.py::test_push_apply_and_trigger_on_three_nodes
     test_learning.py::test_a_job_that_uses_up_its_cpus_learns_where_it_is_fast
     test_learning.py::test_one_illegal_instruction_keeps_a_job_from_its_class
@@ -15,6 +16,11 @@ CORE = """
 
 # The files that take longest, longest first: no worker then has such a file left at the end.
 LONGEST = """
+    test_official_images.py test_replicas.py test_cluster.py test_dashboard.py test_rdt.py
+    test_pools.py test_sandbox.py test_memory.py test_workers.py test_triggers_cluster.py
+    test_small_runs.py test_durability.py test_hostile_images.py test_triggers.py test_sensors.py
+    test_callbacks.py test_batches.py test_tenants.py test_workers_cluster.py test_leases.py
+    test_limits.py test_rate.py test_soak.py test_tags.py test_leave.py test_whole_input.py
 """.split()
 
 
