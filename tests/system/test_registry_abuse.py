@@ -4,6 +4,7 @@ import os
 import pathlib
 import re
 import socket
+import time
 
 import pytest
 

@@ -736,7 +736,7 @@ TEST_WITH_FETCHER(out_of_memory)
         unsigned before = f->done;
         mem_fail_after(n, 0);
         int r = start(f, "m", &d, NULL, 1, NULL);
-        for (int i = 0; r == 0 && f->done == before; i++) {
+        while (r == 0 && f->done == before) {
             uv_run(&f->uv, UV_RUN_ONCE);
         }
         mem_fail_after(-1, 0);

@@ -559,8 +559,8 @@ TEST(odd_facts)
         "{\"scanned\":true,\"platforms\":[\"amd64\"],\"platform\":\"arm64\"}",
         "{\"scanned\":true,\"platforms\":[\"amd64\",7],\"platform\":\"amd64\"}",
         "{\"scanned\":true,\"platforms\":[\"amd64\",\"amd64/v9\"],\"platform\":\"amd64\"}",
-        "{\"scanned\":true,\"platforms\":[\"a\",\"b\",\"c\",\"d\",\"e\",\"f\",\"g\",\"h\",\"i\","
-        "\"j\",\"k\",\"l\",\"m\",\"n\",\"o\",\"p\",\"q\"],\"platform\":\"a\"}",
+        ("{\"scanned\":true,\"platforms\":[\"a\",\"b\",\"c\",\"d\",\"e\",\"f\",\"g\",\"h\",\"i\","
+         "\"j\",\"k\",\"l\",\"m\",\"n\",\"o\",\"p\",\"q\"],\"platform\":\"a\"}"),
     };
     for (size_t k = 0; k < ARRAY_LEN(halves); k++) {
         struct json_doc *half = NULL;
