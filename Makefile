@@ -63,7 +63,8 @@ CFLAGS_obj := $(BASE) $(HARDEN) $(OPTIMIZE) -ffunction-sections -fdata-sections 
 # RELR packs half a megabyte of relative relocations into a few kilobytes (glibc 2.36 applies it).
 # Debian 12's linker can do it for x86 only.
 RELR := $(if $(filter x86_64%,$(MACHINE)),$(comma)-z$(comma)pack-relative-relocs)
-LDFLAGS_static := -static-pie -Wl,-z,relro,-z,now,-z,noexecstack$(RELR) -Wl,--gc-sections
+LDFLAGS_static := -static-pie -Wl,-z,relro,-z,now,-z,noexecstack$(RELR) -Wl,--gc-sections \
+	-Wl,-T,packaging/unwind.ld
 # pkg-config --static is wrong for libuv and yajl. Debian 12 has libuv_a.a, and 13 libuv.a. The
 # libcrypto of Debian 13 needs zstd and zlib behind it.
 LIBUV = $(if $(filter /%,$(shell $(CC) -print-file-name=libuv_a.a)),libuv_a.a,libuv.a)
@@ -95,7 +96,7 @@ $(B)/agent: $(B)/agent.debug
 # The linker warns of dlopen, getaddrinfo, gethostbyname, getpwuid_r and getgrgid_r in static programs;
 # main() and sys_* files see to it that none of these loads a second libc. Any other warning is shown, and
 # is an error with WERROR=1. The map says what was linked: packaging/gen-sbom reads it.
-$(B)/agent.debug: $(B)/obj/agent/main.o $(B)/libagent.a $(B)/obj/.flags packaging/link
+$(B)/agent.debug: $(B)/obj/agent/main.o $(B)/libagent.a $(B)/obj/.flags packaging/link packaging/unwind.ld
 	@echo "  LINK    $@"
 	@packaging/link $(if $(WERROR),--werror) $(CC_obj) $(LDFLAGS_static) -Wl,-Map=$(B)/agent.map \
 		-o $@ $< $(B)/libagent.a $(LIBS)
