@@ -135,19 +135,13 @@ struct http_req {
 
 struct http_server {
     uv_loop_t *loop;
-    union {
-        uv_handle_t handle;
-        uv_stream_t stream;
-        uv_tcp_t tcp;
-        uv_pipe_t pipe;
-    } uv;
+    uv_poll_t listener;
+    int listen_fd;    /* -1: the listener is closed */
     uv_timer_t timer; /* fires at the earliest deadline */
-    uv_timer_t grace;
-    uv_idle_t idle; /* active while connections in `kicked` wait for http_conn_pump() */
+    uv_timer_t grace; /* ends a pause in accepting, or the grace of a closing server */
+    uv_idle_t idle;   /* active while connections in `kicked` wait for http_conn_pump() */
     bool is_pipe;
     bool closing;
-    bool accept_stalled; /* an accept was postponed for lack of memory */
-    bool spare_used;
     unsigned handles; /* number of open handles: listener, timers, idle */
     unsigned files;   /* number of file reads running in the thread pool */
     uint64_t partial; /* bytes buffered for incomplete request bodies, over all requests */
@@ -165,7 +159,6 @@ struct http_server {
     unsigned req_pool_len;
     unsigned parser_pool_len;
     struct http1 *parser_pool[HTTP_POOL_MAX];
-    struct http_conn *spare; /* preallocated, to accept and close a connection when out of memory */
     uint64_t id_seed;
     uint64_t id_next;
     uint64_t date_at_ms;

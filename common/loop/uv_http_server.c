@@ -3,10 +3,13 @@
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <time.h>
 
 #include "common/loop/http_server_internal.h"
 #include "common/mem.h"
+
+enum { ACCEPT_PAUSE_MS = 100 };
 
 /* Maps "no timeout" to millions of years, so that such waits need no queue of their own. */
 static uint64_t limit_ms(unsigned timeout_ms)
@@ -168,20 +171,13 @@ static void conn_refuse(struct http_conn *c)
     http_res_problem(c, 503, "too many connections");
 }
 
-static int accept_one(struct http_server *s)
+/* Takes ownership of an accepted socket. Without memory, it closes the socket. */
+static void add_connection(struct http_server *s, int fd)
 {
     struct http_conn *c = mem_zalloc(sizeof(*c));
-    bool spare = c == NULL;
-    if (spare) {
-        if (s->spare_used) {
-            /* Out of memory, and the spare connection is in use. libuv keeps the new descriptor
-             * until uv_accept(), which is retried when a connection closes. */
-            s->accept_stalled = true;
-            return -ENOMEM;
-        }
-        c = s->spare;
-        memset(c, 0, sizeof(*c));
-        s->spare_used = true;
+    if (c == NULL) {
+        loop_close_fd(s->loop, fd);
+        return;
     }
     c->server = s;
     list_init(&c->wait_link);
@@ -192,15 +188,15 @@ static int accept_one(struct http_server *s)
     s->stats.connections++;
     s->stats.connections_total++;
     http_conn_wait(c, HTTP_WAIT_IDLE);
-    rc = uv_accept(&s->uv.stream, &c->uv.stream);
-    if (rc != 0 || spare || s->closing) {
+    rc = s->is_pipe ? uv_pipe_open(&c->uv.pipe, fd) : uv_tcp_open(&c->uv.tcp, fd);
+    if (rc != 0) {
+        loop_close_fd(s->loop, fd);
         http_conn_break(c);
     } else if (s->stats.connections - s->refused > s->opt.connections_max) {
         conn_refuse(c);
     } else {
         http_conn_start(c);
     }
-    return 0;
 }
 
 int http_server_connect(struct http_server *s)
@@ -229,18 +225,47 @@ int http_server_connect(struct http_server *s)
 }
 
 static void server_handle_closed(uv_handle_t *h);
+static void resume_accepting(uv_timer_t *t);
 
-static void connection_came(uv_stream_t *stream, int status)
+static void close_listener(struct http_server *s)
 {
-    struct http_server *s = stream->data;
-    if (status == 0 && !s->closing) {
-        (void)accept_one(s);
-    } else if (status == UV_EINVAL && !s->closing) {
-        /* The socket is no longer listening. Close the handle, or libuv would keep calling
-         * accept(). */
-        s->stats.listener_lost = true;
-        uv_close(&s->uv.handle, server_handle_closed);
+    if (s->listen_fd >= 0) {
+        uv_timer_stop(&s->grace);
+        uv_close((uv_handle_t *)&s->listener, server_handle_closed);
+        loop_close_fd(s->loop, s->listen_fd);
+        s->listen_fd = -1;
     }
+}
+
+/* The server calls accept() itself, because uv_listen() hides its errors from libuv 1.45 on, and
+ * then spins on a socket that was shut down. */
+static void accept_connections(uv_poll_t *listener, int status, int events)
+{
+    struct http_server *s = listener->data;
+
+    while (!s->closing) {
+        const int fd = accept4(s->listen_fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        if (fd >= 0) {
+            add_connection(s, fd);
+            continue;
+        }
+        if (errno == EINVAL) {
+            s->stats.listener_lost = true;
+            close_listener(s);
+        } else if (status != 0 || (errno != EAGAIN && errno != ECONNABORTED)) {
+            /* Out of descriptors, for example. The clients wait in the socket's backlog. */
+            uv_poll_stop(listener);
+            uv_timer_start(&s->grace, resume_accepting, ACCEPT_PAUSE_MS, 0);
+        }
+        return;
+    }
+}
+
+static void resume_accepting(uv_timer_t *t)
+{
+    struct http_server *s = t->data;
+
+    uv_poll_start(&s->listener, UV_READABLE, accept_connections);
 }
 
 void http_server_conn_closed(struct http_conn *c)
@@ -252,15 +277,7 @@ void http_server_conn_closed(struct http_conn *c)
     if (c->refused) {
         s->refused--;
     }
-    if (c == s->spare) {
-        s->spare_used = false;
-    } else {
-        mem_free(c);
-    }
-    if (s->accept_stalled && !s->closing) {
-        s->accept_stalled = false;
-        (void)accept_one(s);
-    }
+    mem_free(c);
     http_server_maybe_gone(s);
 }
 
@@ -297,7 +314,6 @@ static void server_free(struct http_server *s)
     mem_free(s->plain);
     mem_free(s->rbuf);
     (void)tls_context_unref(s->opt.tls);
-    mem_free(s->spare);
     mem_free(s);
 }
 
@@ -367,23 +383,16 @@ static void options_fill(struct http_server *s, const struct http_server_options
 
 static int server_listen(struct http_server *s, int fd)
 {
-    int rc;
-    s->is_pipe = uv_guess_handle(fd) == UV_NAMED_PIPE;
-    if (s->is_pipe) {
-        rc = uv_pipe_init(s->loop, &s->uv.pipe, 0);
-        INSIST(rc == 0);
-        rc = uv_pipe_open(&s->uv.pipe, fd);
-    } else {
-        rc = uv_tcp_init(s->loop, &s->uv.tcp);
-        INSIST(rc == 0);
-        rc = uv_tcp_open(&s->uv.tcp, fd);
-    }
-    s->uv.handle.data = s;
+    const int rc = listen(fd, 4096) == 0 ? uv_poll_init(s->loop, &s->listener, fd) : -errno;
     if (rc != 0) {
         loop_close_fd(s->loop, fd);
         return rc;
     }
-    return uv_listen(&s->uv.stream, 4096, connection_came);
+    s->is_pipe = uv_guess_handle(fd) == UV_NAMED_PIPE;
+    s->listen_fd = fd;
+    s->listener.data = s;
+    s->handles++;
+    return uv_poll_start(&s->listener, UV_READABLE, accept_connections);
 }
 
 int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options *opt,
@@ -391,21 +400,18 @@ int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options 
                       struct err *e)
 {
     struct http_server *s = mem_zalloc(sizeof(*s));
-    struct http_conn *spare = mem_zalloc(sizeof(*spare));
     char *plain = opt->tls != NULL ? mem_alloc(HTTP_READ_BUF + TLS_RECORD_MAX) : NULL;
     bool small = opt->connections_max != 0 && opt->connections_max <= HTTP_SERVER_SMALL;
     char *rbuf = small ? NULL : mem_alloc(HTTP_READ_BUF);
-    if (s == NULL || spare == NULL || (opt->tls != NULL && plain == NULL) ||
-        (!small && rbuf == NULL)) {
+    if (s == NULL || (opt->tls != NULL && plain == NULL) || (!small && rbuf == NULL)) {
         loop_close_fd(loop, fd);
         mem_free(s);
-        mem_free(spare);
         mem_free(plain);
         mem_free(rbuf);
         return err_set(e, -ENOMEM, "start HTTP server");
     }
     s->loop = loop;
-    s->spare = spare;
+    s->listen_fd = -1;
     s->plain = plain;
     s->rbuf = rbuf;
     s->handler = *handler;
@@ -427,7 +433,7 @@ int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options 
     s->timer.data = s;
     s->grace.data = s;
     s->idle.data = s;
-    s->handles = 4;
+    s->handles = 3;
     int rc = server_listen(s, fd);
     if (rc != 0) {
         http_server_close(s, 0, NULL, NULL);
@@ -468,9 +474,7 @@ void http_server_close(struct http_server *s, unsigned grace_ms, void (*on_close
     s->closing = true;
     s->on_closed = on_closed;
     s->closed_arg = arg;
-    if (!s->stats.listener_lost) {
-        uv_close(&s->uv.handle, server_handle_closed);
-    }
+    close_listener(s);
     for (int w = 0; w < HTTP_WAITS; w++) {
         LIST_EACH_SAFE (it, &s->waits[w]) {
             struct http_conn *c = LIST_ITEM(it, struct http_conn, wait_link);

@@ -1,7 +1,9 @@
 /* An HTTP server as a sandbox gets one: few connections, no time limits, a shared socket. */
 #include <limits.h>
 #include <malloc.h>
+#include <poll.h>
 #include <stdio.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -195,6 +197,27 @@ TEST(listener_shut_down)
     assert_int_not_equal(uv_backend_timeout(&w.peer.loop), 0); /* the loop would sleep */
     http_res_send(w.held, 200, NULL, "still", 5);
     HAS(peer_hear(&w.peer, fd, "still"), "200 OK");
+    (void)close(fd);
+    stop(&w);
+}
+
+TEST(clients_wait_while_descriptors_are_short)
+{
+    struct world w;
+    struct rlimit usual;
+    start(&w, &small);
+    int fd = peer_dial(&w.peer);
+    assert_int_equal(getrlimit(RLIMIT_NOFILE, &usual), 0);
+    assert_int_equal(setrlimit(RLIMIT_NOFILE, &(struct rlimit){ 3, usual.rlim_max }), 0);
+    (void)uv_run(&w.peer.loop, UV_RUN_NOWAIT);
+    assert_int_equal(setrlimit(RLIMIT_NOFILE, &usual), 0);
+    assert_int_equal(http_server_stats(w.server)->connections, 0);
+    struct pollfd events = { .fd = uv_backend_fd(&w.peer.loop), .events = POLLIN };
+    assert_int_equal(poll(&events, 1, 0), 0); /* the loop does not spin */
+    while (http_server_stats(w.server)->connections == 0) {
+        (void)uv_run(&w.peer.loop, UV_RUN_NOWAIT);
+    }
+    hold(&w, fd);
     (void)close(fd);
     stop(&w);
 }
