@@ -125,6 +125,9 @@ int main(int argc, char **argv)
     if (zones < 300) {
         die("has hardly any zones (Debian: tzdata)", argv[1]);
     }
+    if (read_file(argv[1], "US/Eastern", bytes, sizeof bytes) == 0) {
+        die("lacks the older names of zones, which jobs may use (Debian: tzdata-legacy)", argv[1]);
+    }
     size_t cap = ZSTD_compressBound(out_len);
     char *packed = malloc(cap);
     size_t packed_len = packed != NULL ? ZSTD_compress(packed, cap, out, out_len, 19) : 0;
