@@ -51,6 +51,8 @@ LINK_tsan := $(CLANG) -fuse-ld=lld -fsanitize=thread
 LIBS_mixed = -Wl,-Bstatic $(filter-out -lm,$(LIBS)) -Wl,-Bdynamic -lm -lpthread -ldl
 
 $(foreach f,san tsan cov clang,$(eval $(call flavour,$f)))
+# It calls functions of an enum as functions of unsigned. C allows that, and clang 19 reports it.
+$(B)/san/common/fields.o: private CFLAGS_san += -fno-sanitize=function
 # Tests spend most of their time in these few files: text, JSON, hashes and maps.
 HOT := $(wildcard $(patsubst %,common/%*.c,buf cur heap ids json map mem rendezvous rng str))
 $(foreach f,san tsan,$(eval $(HOT:%.c=$(B)/$f/%.o): private CFLAGS_$f += -O2))

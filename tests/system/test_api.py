@@ -133,7 +133,7 @@ def mismatches(schema, value, root, where="$"):
                           root, where)
     unknown = set(schema) - {"type", "properties", "required", "items", "enum", "oneOf", "pattern",
                              "description", "examples", "default", "format", "minimum", "maximum",
-                             "minItems", "maxItems", "additionalProperties",
+                             "minItems", "maxItems", "additionalProperties", "deprecated",
                              "maxLength", "minLength", "contentEncoding", "contentMediaType"}
     assert not unknown, unknown
     if "oneOf" in schema:

@@ -742,7 +742,8 @@ TEST(normal_form_is_a_fixed_point)
         job_to_text(b, &two);
         assert_string_equal(buf_cstr(&one), buf_cstr(&two));
         assert_int_equal(a->policy.retries_asked_max, b->policy.retries_asked_max);
-        assert_memory_equal(&a->limits, &b->limits, offsetof(struct run_limits, network));
+#define SAME_LIMIT(type, member, ...) assert_int_equal(a->limits.member, b->limits.member);
+        LIMITS(SAME_LIMIT, SAME_LIMIT)
         struct job *c = NULL;
         assert_int_equal(job_parse_stored(buf_str(&one), &c, &e), 0);
         job_to_text(c, &three);
