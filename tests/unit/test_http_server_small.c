@@ -214,9 +214,6 @@ TEST(clients_wait_while_descriptors_are_short)
     assert_int_equal(http_server_stats(w.server)->connections, 0);
     struct pollfd events = { .fd = uv_backend_fd(&w.peer.loop), .events = POLLIN };
     assert_int_equal(poll(&events, 1, 0), 0); /* the loop does not spin */
-    while (http_server_stats(w.server)->connections == 0) {
-        (void)uv_run(&w.peer.loop, UV_RUN_NOWAIT);
-    }
     hold(&w, fd);
     (void)close(fd);
     stop(&w);

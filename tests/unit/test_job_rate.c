@@ -33,7 +33,8 @@ TEST(rates_are_read_and_written)
         assert_int_equal(r.period_ms, good[i].period_ms);
         assert_string_equal(job_rate_text(&r, text), good[i].normal);
         assert_int_equal(job_rate_parse(str_of(text), &again, NULL), 0);
-        assert_memory_equal(&again, &r, sizeof r);
+        assert_int_equal(again.starts, r.starts);
+        assert_int_equal(again.period_ms, r.period_ms);
     }
 }
 
