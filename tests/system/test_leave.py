@@ -3,12 +3,16 @@ import json
 import os
 import signal
 
+import pytest
+
 import faults
 from conftest import wait_until
 from faults import PAUSE, output, shell
 from test_cluster import own_cluster as cluster  # noqa: F401 (a fixture)
 from test_cluster import running, start
 from test_replicas import copies, ended, rows
+
+pytestmark = pytest.mark.fast_clock
 
 LARGE = 3_000_000  # above store.replicate_output_bytes
 
