@@ -2,8 +2,10 @@
 import faults
 from conftest import wait_until
 from faults import shell
+from test_batches import ended
 from test_old_disks import names, set_life, table_of
 from test_power import ends as cut_power
+from test_whole_input import EVAL, LARGE, start_map
 
 
 def test_a_run_that_loses_power_at_its_owner_is_retried(make_cluster):
@@ -54,3 +56,17 @@ def test_large_outputs_and_files_return_with_their_node(make_cluster):
     assert run in faults.run_dirs(gamma)
     for refusal in refusals:
         assert refusal.status == 410 and "missing now: gamma" in refusal.json()["detail"]
+
+
+def test_the_output_of_a_batch_says_that_a_node_is_missing(make_cluster):
+    alpha, _, gamma = make_cluster(cluster__repair_after="1s")
+    faults.put_job(gamma, "map", shell(EVAL, require=["node.name=gamma"]))
+    batches = [ended(gamma, start_map(gamma, *scripts))["id"]
+               for scripts in ([LARGE], ["echo 1", LARGE])]
+    assert gamma.stop() == 0
+    wait_until("the batches are adopted", lambda: all(
+        alpha.http("GET", f"/v1/runs/{b}").json().get("epoch") == 2 for b in batches), 40, 0.1)
+    refused, broken = (alpha.cli("output", b, check=False) for b in batches)
+    assert refused.returncode != 0 and broken.returncode != 0
+    assert (b"missing now: gamma" in refused.stderr,
+            b"broke off after 2 bytes" in broken.stderr) == (True, True), (refused, broken)

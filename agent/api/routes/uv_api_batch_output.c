@@ -187,12 +187,15 @@ static void begin_response(struct outputs *o)
     }
 }
 
+/* -ENOENT: a run's output is not on this node. -ESTALE: a run's record is gone. */
 static void fail_response(struct outputs *o, int rc)
 {
     if (rc == -ENOENT && !http_res_started(o->call->req)) {
+        api_fail_output_lost(o->call);
+    } else if (rc == -ESTALE && !http_res_started(o->call->req)) {
         api_fail(
             o->call, 410, "gone",
-            "a part of the batch's output is gone: retention has deleted it, or it was on a node that is gone");
+            "a part of the batch's output is gone: the store no longer has its run (store.retention)");
     } else {
         http_res_abort(o->call->req);
     }
@@ -299,7 +302,7 @@ static void next(struct outputs *o)
     if (o->job->more) {
         read_more(o);
     } else if (!o->job->lines && o->found + (o->len - o->done) < o->expected) {
-        fail_response(o, -ENOENT);
+        fail_response(o, -ESTALE);
     } else if (o->done == o->len) {
         end_response(o);
     } else if (o->from < o->len && o->marks[o->from] == MARK_ASK) {

@@ -36,6 +36,15 @@ static int to_stdout(void *arg, struct str data, struct err *e)
     return 0;
 }
 
+static int report_incomplete(uint64_t bytes)
+{
+    return cli_fail(
+        CLI_EXIT_FAILED,
+        "the output is incomplete: the node's response broke off after %llu bytes. For a batch, the next part may be "
+        "on a missing node ('agent status' names those), or retention has deleted a part",
+        (unsigned long long)bytes);
+}
+
 /* Copies the response for target to stdout, and adds the bytes written to *bytes. resume says that
  * a repeated request gives the same bytes, so a broken download can continue. Returns the exit
  * code. */
@@ -58,7 +67,8 @@ static int copy_stream(struct cli_ctx *ctx, const char *target, bool resume, uin
         tries = s.seen > before ? 0 : tries;
         bool begun = s.seen > 0 || tries > 0;
         if (!broken || !resume || !begun || tries >= TRIES_MAX) {
-            return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+            return broken && status == 200 ? report_incomplete(s.seen)
+                                           : cli_fail(CLI_EXIT_FAILED, "%s", e.text);
         }
         if (tries == 0 && ctx->tty_err) {
             (void)cli_fail(0, "%s; trying again", e.text);
