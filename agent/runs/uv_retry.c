@@ -173,6 +173,43 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     }
 }
 
+/* Refuses the retry of the batch r->run if a run that succeeded has no record any more. The batch
+ * could not tell that run from a run that it never created, and would execute it again. */
+static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t len)
+{
+    struct request *r = arg;
+    uint32_t gone = (uint32_t)run_batch_sum(&r->run, BIT(RUN_SUCCEEDED));
+
+    for (size_t i = 0; status == 0 && i < len && gone != 0; i++) {
+        const bool is_later_retry = v[i].attempt > 1 && v[i].ended_us > r->run.ended_us;
+        gone -= v[i].state == RUN_SUCCEEDED && !is_later_retry ? 1 : 0;
+    }
+    if (status != 0) {
+        request_fail_store(r, status);
+    } else if (gone != 0) {
+        request_fail(
+            r, ANSWER_CONFLICT, 0, NULL,
+            "the store no longer has %u of the batch's runs that succeeded (store.retention), and a retry "
+            "would execute them again: retry the failed runs by their own ids, or submit the batch anew",
+            gone);
+    } else {
+        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run, r));
+    }
+}
+
+static void on_run_or_batch(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct request *r = arg;
+
+    if (status != 0 || !run_is_batch(run) || !run_is_ended(run) || run->state == RUN_SUCCEEDED) {
+        on_run(r, status, run, spec);
+        return;
+    }
+    r->run = *run;
+    base_asked(
+        job_store_batched(r->node->store, scope_of(r), r->id, run->batch_len, on_batched, r));
+}
+
 static void begin(struct request *r)
 {
     struct answer_error error;
@@ -180,7 +217,7 @@ static void begin(struct request *r)
     if (runs_admits(r->node, 0, &error) != ANSWER_OK) {
         request_refuse(r, &error);
     } else {
-        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run, r));
+        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run_or_batch, r));
     }
 }
 

@@ -75,6 +75,19 @@ def test_a_deleted_record_is_an_error(node_with_image):
     assert {x["index"]: "output_gone" in x for x in lines} == {0: True, 1: False}
 
 
+def test_a_retry_does_not_repeat_the_runs_that_retention_has_deleted(node_with_image):
+    node = node_with_image(store__retention="1s")
+    put(node, "map", EVAL)
+    b = ended(node, start_map(node, "true", "test $AGENT_ATTEMPT = 2", "true"))
+    path = f"/v1/runs?batch={b['id']}"
+    wait_until("only the failed run is left",
+               lambda: len(node.http("GET", path).json()["runs"]) == 1)
+    for flags in [], ["--current"]:
+        assert b"no longer has 2 of" in node.cli("retry", *flags, b["id"], check=False).stderr
+    (failed,) = node.http("GET", path).json()["runs"]
+    node.cli("retry", failed["id"])
+
+
 def test_a_batch_that_succeeded_hands_on_no_output_of_a_failed_run(node_with_image):
     node = node_with_image()
     put(node, "map", EVAL)
