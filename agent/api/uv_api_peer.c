@@ -7,6 +7,7 @@
  *   GET  /v1/peer/payload/{run}                executor fetches a run's payload
  *   PUT  /v1/peer/output/{run}?attempt=&file=  executor uploads a file, before it reports the end
  *   GET  /v1/peer/stdout|files/{run}?attempt=&bytes=   a successor fetches an `after` job's input
+ *   GET  /v1/peer/reply/{run}?form=&wait_ms=&text=     to the owner: the response to a replay
  *   POST /v1/peer/job-lock                     writer to coordinator (agent/node/README.md)
  *   POST /v1/peer/replicate                    owner to replica nodes: records, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to replica nodes: a file, before its record
@@ -23,6 +24,7 @@
 #include <string.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/api/uv_api_reply.h"
 #include "agent/base/uv_bodies.h"
 #include "agent/cluster/peer_msg.h"
 #include "common/loop/http_client.h"
@@ -277,6 +279,8 @@ void api_peer(struct api_call *c)
         result_send(c, false);
     } else if (str_eqs(c->head->method, "GET") && rest_is(c, "files")) {
         result_send(c, true);
+    } else if (str_eqs(c->head->method, "GET") && rest_is(c, "reply")) {
+        api_reply_serve(c);
     } else if (str_eqs(c->head->method, "PUT") && rest_is(c, "output")) {
         file_take(c, from, false);
     } else if (str_eqs(c->head->method, "PUT") && rest_is(c, "copy")) {

@@ -9,6 +9,7 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/api/uv_api_reply.h"
 #include "common/loop/http_client.h"
 
 struct proxy {
@@ -16,7 +17,8 @@ struct proxy {
     struct http_call *up;
     char node[RUN_NODE_CAP];
     int status;
-    bool body_left; /* more of the request's body is still to come */
+    bool body_left;                         /* more of the request's body is still to come */
+    void (*on_refused)(struct api_call *c); /* only for api_proxy_reply() */
 };
 
 static const char *const request_headers[] = {
@@ -68,21 +70,12 @@ static void answer_drained(void *arg, struct http_req *req)
     }
 }
 
-static void on_head(void *arg, struct http_call *up, const struct http1_head *head)
+static void begin_response(struct proxy *p, const struct http1_head *head)
 {
-    struct proxy *p = arg;
     struct api_call *c = p->call;
-    char value[6144]; /* X-Amz-Log-Result is 4 KiB in base64 */
     char type[256];
     p->status = head->status;
-    api_headers(c);
     http_res_header(c->req, "Agent-Answered-By", p->node);
-    for (size_t i = 0; i < ARRAY_LEN(answer_headers); i++) {
-        const char *v = text_of(http1_header(head, answer_headers[i]), value, sizeof(value));
-        if (v != NULL) {
-            http_res_header(c->req, answer_headers[i], v);
-        }
-    }
     const char *content = text_of(http1_header(head, "Content-Type"), type, sizeof(type));
     if (str_eqs(c->head->method, "HEAD") && head->has_length) {
         http_res_send_length(c->req, head->status, content, head->length);
@@ -93,10 +86,25 @@ static void on_head(void *arg, struct http_call *up, const struct http1_head *he
     }
 }
 
+static void on_head(void *arg, struct http_call *up, const struct http1_head *head)
+{
+    struct proxy *p = arg;
+    struct api_call *c = p->call;
+    char value[6144]; /* X-Amz-Log-Result is 4 KiB in base64 */
+    api_headers(c);
+    for (size_t i = 0; i < ARRAY_LEN(answer_headers); i++) {
+        const char *v = text_of(http1_header(head, answer_headers[i]), value, sizeof(value));
+        if (v != NULL) {
+            http_res_header(c->req, answer_headers[i], v);
+        }
+    }
+    begin_response(p, head);
+}
+
 static void on_data(void *arg, struct http_call *up, struct str data)
 {
     struct proxy *p = arg;
-    if (p->status != 204 && !str_eqs(p->call->head->method, "HEAD") &&
+    if (p->status != 0 && p->status != 204 && !str_eqs(p->call->head->method, "HEAD") &&
         !http_res_write(p->call->req, data.p, data.n)) {
         http_call_pause(up);
     }
@@ -109,7 +117,9 @@ static void on_done(void *arg, struct http_call *up, int rc, int status, const c
     p->up = NULL;
     c->on_stop = NULL;
     bool streams = http_res_started(c->req);
-    if (rc == 0 && p->status != 204 && !str_eqs(c->head->method, "HEAD")) {
+    if (p->on_refused != NULL && p->status == 0) {
+        p->on_refused(c);
+    } else if (rc == 0 && p->status != 204 && !str_eqs(c->head->method, "HEAD")) {
         http_res_end(c->req);
     } else if (rc != 0 && streams) {
         http_res_abort(c->req);
@@ -236,4 +246,62 @@ bool api_proxy_node(struct api_call *c)
     }
     api_proxy(c, c->param);
     return true;
+}
+
+/* Is this a header that the relaying node writes itself, or that is not for the client? */
+static bool is_hop_header(struct str name)
+{
+    static const char *const names[] = { "Connection",        "Content-Length",
+                                         "Content-Type",      "Date",
+                                         "Keep-Alive",        "Server",
+                                         "Transfer-Encoding", API_REPLY_HEADER };
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+        if (str_ieqs(name, names[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void on_reply_head(void *arg, struct http_call *up, const struct http1_head *head)
+{
+    struct proxy *p = arg;
+    char name[HTTP1_HEAD_MAX / 2];
+    if (http1_header(head, API_REPLY_HEADER).p == NULL) {
+        return;
+    }
+    api_due_clear(p->call);
+    p->call->on_stop = api_abort;
+    for (size_t i = 0; i < head->headers_len; i++) {
+        if (!is_hop_header(head->headers[i].name) &&
+            str_copy(name, sizeof name, head->headers[i].name) == 0) {
+            http_res_headerf(p->call->req, name, "%.*s", STR_ARG(head->headers[i].value));
+        }
+    }
+    begin_response(p, head);
+}
+
+void api_proxy_reply(struct api_call *c, struct str node, const char *target,
+                     void (*on_refused)(struct api_call *c))
+{
+    struct node *n = c->api->node;
+    struct proxy *p = scope_alloc(c->scope, sizeof(*p), NULL);
+    const struct http_call_events events = { .on_head = on_reply_head,
+                                             .on_data = on_data,
+                                             .on_done = on_done,
+                                             .arg = p,
+                                             .scope = c->scope };
+    struct http_target to;
+    if (p == NULL || !peer_target(n, node, &to) ||
+        (p->up = http_call_new(peer_streams(n), &to, "GET", target, UINT64_MAX, &events)) == NULL) {
+        on_refused(c);
+        return;
+    }
+    p->call = c;
+    p->on_refused = on_refused;
+    (void)str_copy(p->node, sizeof(p->node), node);
+    http_call_wait_limit(p->up, UINT16_MAX);
+    http_call_header(p->up, "X-Request-Id", c->request_id);
+    peer_identify(n, p->up);
+    http_call_send(p->up);
 }

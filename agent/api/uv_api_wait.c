@@ -42,7 +42,7 @@ bool api_wait(struct api_call *c, const struct run *run, const struct api_waiter
     if (waiter->catch_up != NULL) {
         waiter->catch_up(c);
     } else {
-        runs_get(n, run->id, on_read_again, c);
+        runs_get_anywhere(n, run->id, on_read_again, c);
     }
     return true;
 }

@@ -121,6 +121,7 @@ def test_a_token_reaches_a_node_that_was_away(closed):
 
 
 @pytest.mark.parametrize("method, path", [
+    ("GET", f"/v1/peer/reply/{RUN}"),
     ("GET", f"/v1/peer/payload/{RUN}"), ("POST", "/v1/peer/offer"), ("POST", "/v1/peer/end"),
     ("PUT", f"/v1/peer/output/{RUN}?attempt=1&file=stdout"), ("GET", "/v1/peer/nothing")])
 def test_who_is_no_node_is_not_a_peer(closed, method, path):

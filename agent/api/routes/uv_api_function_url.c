@@ -76,6 +76,11 @@ static void was_read(void *arg)
     struct str value;
 
     name_run(c, r->of.id);
+    if (r->rc == -ENOENT) {
+        api_fail(c, 502, "bad_result",
+                 "the run has succeeded, but this node cannot get its output");
+        return;
+    }
     if (r->rc != 0) {
         api_fail(c, 502, "bad_result", "the run's output is no result of a function URL: %s",
                  err_text(&r->error)[0] != '\0' ? err_text(&r->error) : err_name(r->rc));

@@ -10,6 +10,7 @@
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
+#include "agent/api/uv_api_reply.h"
 #include "common/digest.h"
 
 enum {
@@ -74,7 +75,7 @@ static void wait_over(struct api_call *c)
 {
     struct submit *s = c->state;
     api_wait_end(c);
-    runs_get(c->api->node, s->id, wait_read, c);
+    runs_get_anywhere(c->api->node, s->id, wait_read, c);
 }
 
 static void wait_changed(struct api_call *c, const struct run *run)
@@ -101,22 +102,35 @@ static void submitted(void *arg, const struct answer_error *error, const struct 
         return;
     }
     api_audit_accepted(c, run, 202);
-    char type[API_TYPE_CAP];
-    if (s->wait_s > 0 && !s->is_batch && !c->api->closing && api_accepts_output(c->head, type)) {
-        api_result(c, run, (uint64_t)s->wait_s * 1000, type);
-        return;
+    struct api_reply reply = { .form = API_REPLY_RECORD };
+    if (s->wait_s > 0 && !s->is_batch && api_accepts_output(c->head, reply.text)) {
+        reply.form = API_REPLY_OUTPUT;
     }
-    if (s->wait_s <= 0 || run_is_ended(run) || c->api->closing) {
+    if (s->wait_s <= 0 || c->api->closing ||
+        (reply.form == API_REPLY_RECORD && run_is_ended(run))) {
         answer(s, run);
         return;
     }
+    reply.wait_ms = (uint64_t)s->wait_s * 1000;
+    api_reply_send(c, run, replayed, &reply);
+}
+
+void api_submit_await_record(struct api_call *c, const struct run *run, uint64_t wait_ms)
+{
+    struct submit *s = api_state_new(c, sizeof(*s), NULL);
+    if (s == NULL) {
+        return;
+    }
+    s->call = c;
+    s->wait_s = (int64_t)(wait_ms / 1000);
+    s->is_batch = run_is_batch(run);
     s->id = run->id;
     if (!api_wait(c, run, &(const struct api_waiter){ wait_changed, wait_over, NULL })) {
         s->wait_s = -1; /* too many clients wait: just report the run as accepted */
         answer(s, run);
         return;
     }
-    api_due_set(c, (uint64_t)s->wait_s * 1000, wait_over);
+    api_due_set(c, wait_ms, wait_over);
 }
 
 int api_request_keyed(const uint8_t hash[32], struct str key, uint8_t ret[32])

@@ -8,6 +8,7 @@
 #include <errno.h>
 
 #include "agent/api/api_internal.h"
+#include "agent/api/uv_api_reply.h"
 #include "agent/triggers/cloudevent.h"
 #include "common/digest.h"
 #include "common/mem.h"
@@ -165,11 +166,11 @@ static void hook_answered(void *arg, const struct answer_error *error, const str
     api_audit_accepted(c, run, 202);
     (void)str_copy(c->hook_tenant, sizeof c->hook_tenant,
                    str_of(base_tenant_of(c->api->node, call.job)));
-    if (reply.is_function_url) {
-        api_function_url_result(c, run, reply.wait_ms, call.hook);
-    } else {
-        api_result(c, run, reply.wait_ms, NULL);
-    }
+    struct api_reply wanted = { .form = reply.is_function_url ? API_REPLY_FUNCTION_URL
+                                                              : API_REPLY_HOOK_OUTPUT,
+                                .wait_ms = reply.wait_ms };
+    (void)str_copy(wanted.text, sizeof wanted.text, call.hook);
+    api_reply_send(c, run, replayed, &wanted);
 }
 
 static void hook_body(void *arg, struct http_req *req, int status, struct str body)
