@@ -350,8 +350,11 @@ def pytest_runtest_setup(item):
 def choose_clock(request, monkeypatch):
     """The nodes that a test marked fast_clock starts have the clock of fast_clock.c."""
     if request.node.get_closest_marker("fast_clock") and not SAN and "REAL_CLOCK" not in os.environ:
-        monkeypatch.setattr(Node, "binary", str(BUILD / "fast" / "agent"))
-        monkeypatch.setenv("FAST_CLOCK_EPOCH", str(int(time.time())))
+        mark, copy = b"fast clock from\0", request.getfixturevalue("tmp_path") / "agent"
+        before, after = (BUILD / "fast" / "agent").read_bytes().split(mark + bytes(8))
+        copy.write_bytes(before + mark + int(time.time()).to_bytes(8, sys.byteorder) + after)
+        copy.chmod(0o755)
+        monkeypatch.setattr(Node, "binary", str(copy))
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -3,18 +3,13 @@
  * is for tests that mostly wait for the product's timers. The programs of jobs, the tests and the
  * times of files keep real time.
  *
- * The wall clock is right at FAST_CLOCK_EPOCH, in seconds since 1970, which all nodes of a test
- * share. The linker's --wrap puts these functions in place.
+ * The linker's --wrap puts these functions in place.
  */
 #include <poll.h>
 #include <pthread.h>
 #include <stdint.h>
-#include <stdlib.h>
 #include <sys/epoll.h>
 #include <time.h>
-
-#include "common/insist.h"
-#include "common/str.h"
 
 enum { SPEED = 4, NS_PER_S = 1000000000 };
 
@@ -24,14 +19,12 @@ __typeof__(epoll_wait) __wrap_epoll_wait;
 __typeof__(poll) __real_poll, __wrap_poll;
 __typeof__(pthread_cond_timedwait) __real_pthread_cond_timedwait, __wrap_pthread_cond_timedwait;
 
-static uint64_t epoch_s;
-
-__attribute__((constructor)) static void read_epoch(void)
-{
-    const char *text = getenv("FAST_CLOCK_EPOCH");
-
-    INSIST(text != NULL && str_u64_in(str_of(text), 1, INT64_MAX, &epoch_s) == 0);
-}
+/* The Unix time at which the wall clock is right. conftest.py writes it behind the mark in each
+ * test's copy of the program, because a sandbox's spawner gets no environment. */
+static volatile struct {
+    char mark[16];
+    int64_t seconds;
+} epoch = { .mark = "fast clock from" };
 
 static int shorten_timeout(int ms)
 {
@@ -44,7 +37,7 @@ int __wrap_clock_gettime(clockid_t id, struct timespec *t)
 
     if (rc == 0 &&
         (id == CLOCK_REALTIME || id == CLOCK_MONOTONIC || id == CLOCK_MONOTONIC_COARSE)) {
-        const int64_t from_s = id == CLOCK_REALTIME ? (int64_t)epoch_s : 0;
+        const int64_t from_s = id == CLOCK_REALTIME ? epoch.seconds : 0;
         const int64_t ns = ((t->tv_sec - from_s) * NS_PER_S + t->tv_nsec) * SPEED;
         *t = (struct timespec){ from_s + ns / NS_PER_S, ns % NS_PER_S };
     }
