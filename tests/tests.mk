@@ -36,11 +36,13 @@ SANITIZE := -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-fra
 FIRST_san := -include common/banned.h
 # Whose headers have members of banned names: these include banned.h themselves, behind them.
 BANNED_LATER := agent/triggers/sensors/uv_mqtt.c agent/cli/sys_dependencies.c
+# Line numbers are enough for a sanitizer's report. For a debugger: make unit SYMBOLS=-g
+SYMBOLS ?= -g1
 CC_san := $(CLANG)
-CFLAGS_san := $(BASE) $(CLANG_WARNINGS) -fPIE -O0 $(SANITIZE) -fsanitize=fuzzer-no-link \
+CFLAGS_san := $(BASE) $(CLANG_WARNINGS) $(SYMBOLS) -fPIE -O0 $(SANITIZE) -fsanitize=fuzzer-no-link \
 	-fno-sanitize-coverage=stack-depth
 CC_tsan := $(CLANG)
-CFLAGS_tsan := $(BASE) $(CLANG_WARNINGS) -fPIE -O0 -fsanitize=thread
+CFLAGS_tsan := $(BASE) $(CLANG_WARNINGS) $(SYMBOLS) -fPIE -O0 -fsanitize=thread
 CC_cov := gcc
 CFLAGS_cov := $(filter-out -Wnull-dereference,$(BASE)) -fPIE -O0 --coverage
 CC_clang := $(CLANG)

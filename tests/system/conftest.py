@@ -83,14 +83,14 @@ def free_port():
 
 def wait_until(sentence, holds, seconds=20, every=0.02):
     """Calls `holds` until it is true; its value. Fails with the sentence after the time, which is
-    longer on a busy machine."""
-    end = patience.clock() + seconds
+    longer on a busy machine. A long wait asks less often, down to ten times a second."""
+    began, end = time.monotonic(), patience.clock() + seconds
     while True:
         value = holds()
         if value:
             return value
         assert patience.clock() < end, f"not within {seconds} s: {sentence}"
-        time.sleep(every)
+        time.sleep(max(every, min((time.monotonic() - began) / 20, 5 * every, 0.1)))
 
 
 def wait_for(what, seconds=20, every=0.02):

@@ -492,6 +492,7 @@ def test_a_run_whose_end_is_forgotten_is_not_begun_again(cluster):
     assert a.http("GET", f"/v1/runs/{run}").status == 404
 
 
+@pytest.mark.fast_clock
 def test_a_run_that_nobody_can_tell_of_is_forgotten(cluster):
     """Alpha was away for longer than ends are kept, and the run's owner is gone for good."""
     c = cluster(names=("gamma", "alpha"), store__retention="5s")
