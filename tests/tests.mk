@@ -155,8 +155,9 @@ simulate = printf '%s\n' $1 | xargs -P $(JOBS) -I@ sh -c 'out=$$(@ 2>&1); rc=$$?
 check-sim-short: $(SIM_NODES)
 	@$(call simulate,$(foreach s,$^,'$s --worlds 3'))
 check-sim: $(SIM)
-	@$(call simulate,$(SIM_NODES) '$(B)/sim/sim_table --nodes 200' '$(B)/sim/sim_gossip --quick')
-check-sim-large: $(filter-out $(SIM_NODES),$(SIM))
+	@$(call simulate,$(foreach s,$(SIM_NODES),'$s --seed 4 --worlds 7') \
+		'$(B)/sim/sim_table --nodes 100' '$(B)/sim/sim_gossip --quick')
+check-sim-large: $(SIM)
 	@$(call simulate,$^)
 
 # clang's product starts, and what both compilers make of a simulation goes the same way, step for step.

@@ -7,7 +7,7 @@ CORE = """
     test_documents.py test_drain.py test_ends_stand.py test_events.py test_files.py test_hooks.py
     test_hooks_requests.py test_leave.py test_privileges.py test_result.py test_retries.py
     test_sandbox.py test_secrets.py test_sensors.py test_triggers.py test_workers_api.py
-    test_recovery.py test_whole_input.py
+    test_recovery.py test_replays.py test_whole_input.py
     test_cluster.py::test_push_apply_and_trigger_on_three_nodes
     test_learning.py::test_a_job_that_uses_up_its_cpus_learns_where_it_is_fast
     test_learning.py::test_one_illegal_instruction_keeps_a_job_from_its_class
@@ -21,6 +21,7 @@ LONGEST = """
     test_small_runs.py test_durability.py test_hostile_images.py test_triggers.py test_sensors.py
     test_callbacks.py test_batches.py test_tenants.py test_workers_cluster.py test_leases.py
     test_limits.py test_rate.py test_soak.py test_tags.py test_leave.py test_whole_input.py
+    test_programs.py test_pull.py test_nat.py test_profile.py test_overload.py test_netns.py
 """.split()
 
 

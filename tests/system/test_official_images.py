@@ -1,5 +1,6 @@
 """Images as people have them run unchanged: servers whose entrypoint works as root, gives files
 away and steps down; what CI scripts do as root; runtimes that size themselves by their limits."""
+import os
 import io
 import tarfile
 
@@ -8,6 +9,10 @@ import pytest
 import debian_image
 import official_images
 from conftest import Node
+
+# The first test on a machine also makes the file system, of 600 MB.
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200),
+              pytest.mark.skipif(not os.environ.get("SLOW"), reason="SLOW=1: takes minutes")]
 
 
 @pytest.fixture(scope="module")
