@@ -1,7 +1,7 @@
 """Images as people have them run unchanged: servers whose entrypoint works as root, gives files
 away and steps down; what CI scripts do as root; runtimes that size themselves by their limits."""
-import os
 import io
+import os
 import tarfile
 
 import pytest
