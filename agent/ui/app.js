@@ -57,12 +57,13 @@ function draw() {
 }
 
 async function load({page, name, q}) {
-	const pages = name ? ONES : LISTS;
+	const pages = name ? ONES : LISTS, sent = token();
 	try {
 		app.me = await get('me', 60);
 		if (!Object.hasOwn(pages, page)) throw URIError('There is no such page');
 		return await pages[page](decodeURIComponent(name), q);
 	} catch (e) {
+		if (token() && token() !== sent) throw e; // a later update has the new token
 		if (e.status === 401 || e.status === 403 && !app.me) {
 			if (token()) refusal = e.status === 401 ? 'The cluster does not know this token.' : e.message;
 			sessionStorage.clear();

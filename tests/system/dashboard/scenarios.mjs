@@ -155,6 +155,21 @@ export async function by_keyboard({ api, ask, heading, page, sees, signIn, until
   }
 }
 
+// A new tab gets the token of an open one while its own first request, without a token, is refused.
+function handOverDuringFirstRequest() {
+  const { fetch, BroadcastChannel: { prototype } } = window, { postMessage } = prototype;
+  prototype.postMessage = function (question) {
+    prototype.postMessage = postMessage;
+    window.fetch = async (...request) => {
+      window.fetch = fetch;
+      const refusal = await fetch(...request);
+      this.postMessage(question);
+      await new Promise((wake) => this.addEventListener("message", wake));
+      return refusal;
+    };
+  };
+}
+
 export async function addresses({ ask, context, heading, open, page, signIn }) {
   const id = await ask("ran", "fails");
   const list = async (on) => {
@@ -175,6 +190,7 @@ export async function addresses({ ask, context, heading, open, page, signIn }) {
   await page.reload();
   assert.deepEqual(await list(page), first);
   const second = await context.newPage();
+  await second.addInitScript(handOverDuringFirstRequest);
   await second.goto(address);
   assert.deepEqual(await list(second), first);
   assert.equal(await second.evaluate(() => localStorage.length + document.cookie.length), 0);
