@@ -35,8 +35,8 @@ static int take_expires(struct str s, int64_t now_us, int64_t *ret_us, struct er
         return 0;
     }
     if (str_duration_ms(s, &ms) == 0 && ms > 0 && ms <= UINT64_C(36600) * 24 * 3600 * 1000) {
-        /* Round the expiry to whole seconds. */
-        *ret_us = (now_us / 1000000 + (int64_t)((ms + 999) / 1000)) * 1000000;
+        /* Rounded up to a whole second, so the token lasts at least as long as was asked. */
+        *ret_us = (now_us + (int64_t)ms * 1000 + 999999) / 1000000 * 1000000;
         return 0;
     }
     return err_say(e, -EINVAL,

@@ -76,9 +76,12 @@ def test_scopes_and_prefixes(world, scopes, prefix, may, may_not):
 
 
 def test_expiry(world):
-    token = create(world, "short", "read", expires="1s").json()["token"]
-    assert status(world, token, "GET", "/v1/jobs") == 200
-    wait_for(lambda: status(world, token, "GET", "/v1/jobs") == 401)
+    began = time.time()
+    long, short = (create(world, name, "read", expires=life).json()["token"]
+                   for name, life in (("long", "1h"), ("short", "1s")))
+    wait_for(lambda: status(world, short, "GET", "/v1/jobs") == 401)
+    assert time.time() >= began + 1
+    assert status(world, long, "GET", "/v1/jobs") == 200
 
 
 def test_bad_documents(world):
