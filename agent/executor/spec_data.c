@@ -2,6 +2,7 @@
  * explanation. */
 #include <inttypes.h>
 #include <stdio.h>
+#include <string.h>
 
 #include "agent/executor/spec.h"
 #include "agent/sandbox/sandbox_libraries.h"
@@ -157,5 +158,30 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
         (void)snprintf(dst, ERR_TEXT_MAX, "its disk was full (%s)",
                        str_fmt_size(limit, sizeof limit, l->disk_bytes));
         r->detail = dst;
+    }
+}
+
+static bool mentions(struct str log, const char *words)
+{
+    return memmem(log.p, log.n, words, strlen(words)) != NULL;
+}
+
+void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,
+                           struct job_result *r)
+{
+    const uint64_t shm = l->shm_bytes != 0 ? l->shm_bytes : s->sandbox.shm_bytes;
+    /* Files are charged as memory until they are written to a device. */
+    const uint64_t in_memory = r->usage.memory_peak_bytes;
+    const uint64_t written = in_memory + (l->on_disk ? r->usage.io_write_bytes : 0);
+
+    if (!mentions(log_end, "o space left on device")) { /* Go and Node.js write "no" */
+        return;
+    }
+    if (mentions(log_end, "/dev/shm") && in_memory >= shm) {
+        r->usage.hits |= RUN_HIT_SHM;
+        r->detail = "reached its limit of /dev/shm";
+    } else if (is_full(written, l->disk_bytes)) {
+        r->usage.hits |= RUN_HIT_DISK;
+        r->detail = "reached its limit of disk";
     }
 }

@@ -288,7 +288,7 @@ uint64_t attempt_memory_held(const struct attempt *a);
  * use; r->detail may point into `detail` afterwards. Returns 0 for other jobs. `hits` has the bits
  * of enum sandbox_hit. */
 uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *last, uint8_t hits,
-                            struct job_result *r, char detail[ERR_TEXT_MAX]);
+                            struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX]);
 
 /* -- uv_progress.c -- */
 /* Reads the progress that the job last reported. Returns true if it is newer than the record's. */

@@ -6,6 +6,8 @@
 #include "agent/executor/uv_executor_internal.h"
 #include "common/sys/sys.h"
 
+enum { LOG_END_BYTES = 16384 };
+
 static void on_hello(void *arg, const struct sandbox_hello *h)
 {
     struct node *n = arg;
@@ -127,6 +129,30 @@ static void on_started(void *arg, struct sandbox_started *s)
     }
 }
 
+/* Returns the end of the log of a program that failed for no known cause, else an empty text. */
+static struct str read_log_end(const struct attempt *a, const struct job_result *r,
+                               char text[LOG_END_BYTES])
+{
+    const bool failed =
+        r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
+    struct sandbox_output *o;
+    uint64_t pos = r->log_bytes > LOG_END_BYTES ? r->log_bytes - LOG_END_BYTES : 0;
+    size_t len = 0;
+    size_t got = 1;
+
+    if (!failed || str_of(r->detail).n != 0 || r->log_bytes == 0 ||
+        sandbox_output_open(a->node->dirs.runs, a->run.id, a->run.attempt, &o, NULL) != 0) {
+        return STR("");
+    }
+    while (got != 0 && LOG_END_BYTES - len >= SANDBOX_READ_MIN &&
+           sandbox_output_read(o, SANDBOX_STDERR, &pos, text + len, LOG_END_BYTES - len, &got,
+                               NULL) == 0) {
+        len += got;
+    }
+    sandbox_output_free(o);
+    return (struct str){ text, len };
+}
+
 /* Builds the attempt's result from the launcher's report, and learns from it. */
 static void result_of(struct attempt *a, const struct sandbox_ended *s, struct job_result *ret,
                       char detail[ERR_TEXT_MAX])
@@ -137,6 +163,7 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
         r->ended_mono_us > r->started_mono_us ? r->ended_mono_us - r->started_mono_us : 0;
     struct telemetry_meter meter;
     struct telemetry_totals totals;
+    char text[LOG_END_BYTES];
 
     if (a->stage == ATTEMPT_RUNNING) {
         meter = a->meter;
@@ -155,7 +182,9 @@ static void result_of(struct attempt *a, const struct sandbox_ended *s, struct j
     if (s->adopted && a->stage != ATTEMPT_RUNNING) {
         attempt_adopt_data(a);
     }
-    const uint64_t used = attempt_end_memory(a, &s->usage.end, r->hits, ret, detail);
+    const struct str log_end = read_log_end(a, ret, text);
+    spec_explain_no_space(&a->run.limits, &n->settings, log_end, ret);
+    const uint64_t used = attempt_end_memory(a, &s->usage.end, r->hits, log_end, ret, detail);
     if (a->run.debug != RUN_DEBUG_NONE) {
         spec_debug_result(ret, detail);
         return;

@@ -11,7 +11,6 @@
 enum {
     FOLLOW_MS = 100,
     WHOLE_EVERY = 10, /* every so many polls, read memory.stat even if the total is unchanged */
-    LOG_END_BYTES = 16384,
     MIB = 1 << 20,
 };
 
@@ -113,11 +112,12 @@ void executor_memory_follow(struct node *n)
 
 /* ---- quotas ---- */
 
+/* Rounds down: a run that fills its quota up to the kernel's limit has not exceeded the quota. */
 static uint64_t above_limit(const struct attempt *a)
 {
-    const uint64_t held = a->stage == ATTEMPT_RUNNING ? attempt_memory_held(a) : 0;
+    const uint64_t used = a->stage == ATTEMPT_RUNNING ? a->memory.used_bytes / MIB * MIB : 0;
 
-    return a->run.limits.memory_learned ? held - lesser(held, a->run.limits.memory_bytes) : 0;
+    return a->run.limits.memory_learned ? used - lesser(used, a->run.limits.memory_bytes) : 0;
 }
 
 bool executor_each_attempt(const struct node *n, const void **pos, struct executor_attempt *ret)
@@ -166,32 +166,9 @@ void executor_kill_grown(struct node *n, const char *prefix)
 
 /* ---- an attempt's end ---- */
 
-static bool heap_was_full(const struct attempt *a, const struct job_result *r)
-{
-    char text[LOG_END_BYTES];
-    struct sandbox_output *o;
-    uint64_t pos = r->log_bytes - lesser(r->log_bytes, sizeof text);
-    size_t len = 0;
-    size_t got = 1;
-
-    if (a->invocation != NULL || r->log_bytes == 0 ||
-        sandbox_output_open(a->node->dirs.runs, a->run.id, a->run.attempt, &o, NULL) != 0) {
-        return false;
-    }
-    while (got != 0 && sizeof text - len >= SANDBOX_READ_MIN &&
-           sandbox_output_read(o, SANDBOX_STDERR, &pos, text + len, sizeof text - len, &got,
-                               NULL) == 0) {
-        len += got;
-    }
-    sandbox_output_free(o);
-    return executor_memory_heap_was_full((struct str){ text, len });
-}
-
 static void explain(const struct attempt *a, const struct executor_memory_end *end,
-                    struct job_result *r, char detail[ERR_TEXT_MAX])
+                    struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX])
 {
-    const bool failed =
-        r->reason == RUN_REASON_SIGNAL || (r->reason == RUN_REASON_EXIT && r->exit_code != 0);
     char size[24];
 
     if (r->reason == RUN_REASON_OOM && end->out_of_room) {
@@ -202,7 +179,7 @@ static void explain(const struct attempt *a, const struct executor_memory_end *e
                                     a->over_quota ? a->run.limits.memory_bytes
                                                   : capacity_reserve_of(&a->run.limits)));
         r->detail = detail;
-    } else if (failed && str_of(r->detail).n == 0 && heap_was_full(a, r)) {
+    } else if (executor_memory_heap_was_full(log_end)) {
         (void)snprintf(detail, ERR_TEXT_MAX,
                        "its heap was full. The job has no \"memory\", so its runtime saw a limit "
                        "of %s: set \"memory\" to more, or raise the heap's share of it (-Xmx, "
@@ -213,7 +190,7 @@ static void explain(const struct attempt *a, const struct executor_memory_end *e
 }
 
 uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *last, uint8_t hits,
-                            struct job_result *r, char detail[ERR_TEXT_MAX])
+                            struct str log_end, struct job_result *r, char detail[ERR_TEXT_MAX])
 {
     if (!a->run.limits.memory_learned) {
         return 0;
@@ -225,6 +202,6 @@ uint64_t attempt_end_memory(struct attempt *a, const struct telemetry_reading *l
         .out_of_room = (hits & SANDBOX_HIT_ROOM) != 0,
     };
     executor_memory_result(&a->run.limits, &end, r);
-    explain(a, &end, r, detail);
+    explain(a, &end, log_end, r, detail);
     return end.peak_bytes;
 }

@@ -101,9 +101,12 @@ def test_images_of_32_bits(shared_node, image, tmp_path):
     assert r.status == 400 and b"for linux/386" in r.body, r.body
 
 
+TELLS_LATER = 'said=$(dd if=/dev/zero of={0} bs=64k 2>&1); rm {0}; echo "$said" >&2; exit 1'
 HITS = {
     "disk": ({"disk": "8MiB"}, "dd if=/dev/zero of=/x bs=1M; exit 1"),
     "disk, and tidied up": ({"disk": "8MiB"}, "dd if=/dev/zero of=/x bs=1M || rm /x; exit 1"),
+    "disk, and told later": ({"disk": "8MiB"}, TELLS_LATER.format("/x")),
+    "shm, and told later": ({"shm": "1MiB"}, TELLS_LATER.format("/dev/shm/x")),
     "files": ({}, "i=0; while : > /dev/shm/$i; do i=$((i+1)); done"),
     "shm": ({"shm": "1MiB"}, "dd if=/dev/zero of=/dev/shm/x bs=64k; exit 1"),
     "pids": ({"pids": 16}, "for i in $(seq 40); do sleep 1 & done; wait"),
@@ -125,6 +128,12 @@ def test_limits_that_were_hit(shared_node, image, what):
     assert [line.split(None, 2)[2] for line in page if line.startswith("limits hit")] == [words]
     after = run_of(shared_node, image, command=["true"])
     assert "limits_hit" not in after["resources"] and after["detail"] is None, after
+
+
+def test_a_full_disk_elsewhere_is_no_limit(shared_node, image):
+    run = run_of(shared_node, image, retries={"max": 0}, disk="8MiB", command=[
+        "sh", "-c", "echo 'the server says: No space left on device' >&2; exit 1"])
+    assert "limits_hit" not in run["resources"] and run["detail"] is None, run
 
 
 def test_shm(shared_node, image):

@@ -296,6 +296,16 @@ def quota_used_mib(node):
     return node.http("GET", "/v1/quotas").json()["quotas"][0]["used"]["memory_bytes"] / MIB
 
 
+def test_a_quota_counts_no_more_than_a_run_uses(small):
+    """Rounded up, as the node's capacity has it, a run that fills its quota would exceed it."""
+    node = small()
+    node.cli("quota", "set", "t-", "--memory", "200MiB")
+    start(node, holds(140), "t-grown")
+    await_pauses([node], 1)
+    wait_until("the quota rounds down", lambda: 140 <= quota_used_mib(node) == held_mib(node) - 1)
+    go_on([node])
+
+
 def test_a_quota_bounds_and_counts_growth(small):
     node = small()
     node.cli("quota", "set", "t-", "--memory", "200MiB")

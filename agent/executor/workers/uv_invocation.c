@@ -307,7 +307,7 @@ static void on_written(void *arg, const struct sandbox_result *r, bool is_row)
     executor_delay_end(a, &v->end, &totals);
     executor_used_end(a, &a->meter, &v->end, totals.oom_kills);
     spec_result_of(r, &totals, &result);
-    (void)attempt_end_memory(a, &v->end, r->hits, &result, detail);
+    (void)attempt_end_memory(a, &v->end, r->hits, STR(""), &result, detail);
     result.usage.cache_class = a->cache;
     result.usage.worker = v->reported;
     memcpy(result.usage.devices, a->run.usage.devices, sizeof result.usage.devices);

@@ -1,7 +1,8 @@
 /* Detects full file systems: a limit that a program can hit without being killed.
  *
  * A write to a full file system just fails, and the program may delete its files before it exits.
- * So init also checks whenever the program writes to stderr, where it would report the error. */
+ * So init also checks whenever the program writes to stderr, where it would report the error. If
+ * the program is quicker, spec_explain_no_space() finds the error in the log. */
 #include <fcntl.h>
 #include <stdio.h>
 #include <sys/vfs.h>
