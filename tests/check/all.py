@@ -106,7 +106,7 @@ class Runner:
                   f"{again:6}")
         line = f"{total[0]} passed, {total[1]} failed, {total[2]} skipped"
         with open(os.path.join(self.args.build, "results", "total"), "w", encoding="utf-8") as f:
-            f.write(line + "\n")
+            print(line, *self.failures, sep="\n", file=f)
         print(f"all {time.monotonic() - started:15.1f}\n{line}", flush=True)
         return 1 if total[1] or any(code for *_, code in self.rows) else 0
 
