@@ -228,6 +228,8 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
     struct ulid *keyed = arg;
 
     (void)virtual_be(h);
+    virtual_check(error == NULL || error->code != ANSWER_INVALID_OPTIONS, "a submit is invalid: %s",
+                  error != NULL ? error->detail : "");
     if (error != NULL || h->dying) {
         return;
     }
@@ -251,8 +253,9 @@ static void submit_batch(struct virtual_host *h)
 {
     char body[64];
     char name[32];
-    const int len = snprintf(body, sizeof body,
-                             "{\"count\":%d,\"concurrency\":1,\"then\":\"report\"}", BATCH_LEN);
+    const int len =
+        snprintf(body, sizeof body,
+                 "{\"count\":%d,\"batch\":{\"concurrency\":1,\"then\":\"report\"}}", BATCH_LEN);
 
     (void)snprintf(name, sizeof name, "batch-%llu", (unsigned long long)virtual_now_us());
     INSIST(files_write(h->node->dirs.spool, name, body, (size_t)len) == 0);
