@@ -6,6 +6,7 @@
 #include "agent/base/files.h"
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/uv_request.h"
+#include "common/code_probe.h"
 #include "common/mem.h"
 #include "common/share.h"
 #include "common/sys/sys.h"
@@ -361,6 +362,18 @@ static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled cou
     }
 }
 
+/* A failover can give a batch and one of its runs different owners. A client's cancel is relayed to
+ * the run's owner; the batch's cancel travels in a record (take_over_cancel() in
+ * replicas/uv_replica_node.c). */
+static void send_cancel_to_owner(struct node *n, const struct run *replica)
+{
+    struct run cancelled = *replica;
+
+    CODE_PROBE(failover_cancel_of_batch_sent);
+    cancelled.cancel_asked = 1;
+    runs_replication_send(n, &cancelled, run_owner(replica));
+}
+
 /* Continues a cancel after the store had no run of this node with that id. If there is a replica
  * whose owner is absent, that is cancelled. This node may also have adopted the run just now. */
 static void on_replica_to_cancel(void *arg, int status, const struct run *run, bool own)
@@ -374,6 +387,9 @@ static void on_replica_to_cancel(void *arg, int status, const struct run *run, b
     } else if (status == 0 && runs_cancel_is_orphan(r->node, run)) {
         runs_cancel_orphans(r->node, scope_of(r), &run, 1, true, on_orphan_cancelled, r);
     } else {
+        if (status == 0 && !r->confirm && run_is_of_batch(run)) {
+            send_cancel_to_owner(r->node, run);
+        }
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL, "there is no run %s", base_id_text(r->id, id));
     }
 }

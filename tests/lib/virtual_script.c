@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "agent/base/files.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/insist.h"
 #include "tests/lib/virtual_play.h"
@@ -138,6 +139,15 @@ void script_replace_disk(size_t host)
     SCRIPT_AWAIT(virtual_node_is_ready(&virtual_hosts[host]));
 }
 
+void script_take_over(size_t host, struct ulid id)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+
+    runs_failover_take_id(virtual_hosts[host].node, id);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(script_owns_run(host, id));
+}
+
 /* ---- clients ---- */
 
 static void on_applied(void *arg, const struct answer_error *error, const struct job *job,
@@ -192,14 +202,35 @@ void script_cancel(size_t host, struct ulid id, struct script_answer *ret)
     (void)virtual_be(was);
 }
 
+static struct run await_acceptance(const struct script_answer *answer)
+{
+    SCRIPT_AWAIT(answer->came);
+    virtual_check(answer->code == ANSWER_OK, "a run is refused: %s",
+                  answer_code_name(answer->code));
+    return answer->run;
+}
+
 struct run script_accept(size_t host, const char *key)
 {
     struct script_answer answer;
 
     script_submit(host, key, &answer);
-    SCRIPT_AWAIT(answer.came);
-    virtual_check(answer.code == ANSWER_OK, "a run is refused: %s", answer_code_name(answer.code));
-    return answer.run;
+    return await_acceptance(&answer);
+}
+
+struct run script_accept_batch(size_t host, const char *document)
+{
+    const struct runs_submit_args args = { .job = STR("job"),
+                                           .spool_name = STR("batch"),
+                                           .payload_bytes = strlen(document) };
+    struct node *n = virtual_hosts[host].node;
+    struct virtual_host *was = virtual_be(&virtual_hosts[host]);
+    struct script_answer answer = { .came = false };
+
+    INSIST(files_write(n->dirs.spool, "batch", document, strlen(document)) == 0);
+    runs_submit_batch(n, &args, RUNS_BATCH_ONE, STR(""), on_answer, &answer);
+    (void)virtual_be(was);
+    return await_acceptance(&answer);
 }
 
 /* ---- stores ---- */

@@ -48,6 +48,8 @@ void script_submit(size_t host, const char *key, struct script_answer *ret);
 void script_cancel(size_t host, struct ulid id, struct script_answer *ret);
 /* Submits a run, and waits until it is accepted. */
 struct run script_accept(size_t host, const char *key);
+/* The same for a batch, with a document such as {"count": 4}. */
+struct run script_accept_batch(size_t host, const char *document);
 /* The programs that run on that host exit. */
 void script_finish(size_t host);
 /* Returns the run's record or replica in that host's store; its epoch is 0 if there is none. */
@@ -59,6 +61,8 @@ size_t script_host_of(uint32_t node_id);
 /* The machine goes down, or starts again with an empty disk. */
 void script_power_off(size_t host);
 void script_replace_disk(size_t host);
+/* That host takes over this single run, ahead of its scan for the runs of dead owners. */
+void script_take_over(size_t host, struct ulid id);
 /* Decides the fate of requests to /v1/peer/`route` between two hosts, until the next call for them.
  */
 void script_intercept(size_t from, size_t to, const char *route, enum virtual_fate fate);

@@ -6,6 +6,7 @@
 
 #define ONLY_ON(node) ",\"require\":[\"node.name=" node "\"]"
 #define NO_RETRIES ",\"retries\":{\"max\":0}"
+#define FOUR_IN_TURN "{\"count\":4,\"batch\":{\"concurrency\":1}}"
 
 static void begin_cluster(uint32_t nodes, uint32_t replicas, const char *document)
 {
@@ -134,6 +135,44 @@ SCENARIO(a_cancel_at_the_former_owner_binds_the_new_owner)
     script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
     virtual_node_start(&virtual_hosts[0]);
     SCRIPT_AWAIT(script_record(1, id).state == RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
+/* A cancel at the second replica node takes the batch over, while the first takes over its run. */
+SCENARIO(a_cancelled_batch_ends_although_another_node_owns_its_run)
+{
+    struct script_answer cancel;
+
+    begin_cluster(3, 3, "");
+    const struct run batch = script_accept_batch(0, FOUR_IN_TURN);
+    const struct ulid run = ulid_plus(batch.id, 1);
+    const size_t first = script_host_of(batch.replica_nodes[0]);
+    const size_t second = script_host_of(batch.replica_nodes[1]);
+    SCRIPT_AWAIT(script_record(first, run).state == RUN_RUNNING);
+    SCRIPT_AWAIT(script_record(second, run).state == RUN_RUNNING);
+    script_power_off(0);
+    script_take_over(first, run);
+    SCRIPT_AWAIT(script_record(second, run).epoch == 2);
+    script_take_over(second, batch.id);
+    script_cancel(second, batch.id, &cancel);
+    SCRIPT_AWAIT(script_record(second, batch.id).state == RUN_CANCELLED);
+    assert_int_equal(script_record(first, run).state, RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_cancelled_batch_ends_although_its_run_fails_over_later)
+{
+    struct script_answer cancel;
+
+    begin_cluster(2, 2, ONLY_ON("n1"));
+    const struct run batch = script_accept_batch(0, FOUR_IN_TURN);
+    const struct ulid run = ulid_plus(batch.id, 1);
+    SCRIPT_AWAIT(script_record(1, run).state == RUN_RUNNING);
+    script_power_off(0);
+    script_take_over(1, batch.id);
+    script_cancel(1, batch.id, &cancel);
+    SCRIPT_AWAIT(script_record(1, batch.id).state == RUN_CANCELLED);
+    assert_int_equal(script_record(1, run).state, RUN_CANCELLED);
     virtual_cluster_stop();
 }
 

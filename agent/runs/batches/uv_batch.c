@@ -339,12 +339,28 @@ static void make(struct runs_batch *b, uint32_t index, const struct line_run *li
     }
 }
 
+static bool is_live(const struct runs_batch *b, uint32_t index)
+{
+    const uint8_t state = b->progress.states[index];
+
+    return state < RUN_STATE_COUNT && (BIT(state) & RUN_STATES_LIVE) != 0;
+}
+
+/* Is the run live, and not known to be stopping? */
+static bool lacks_cancel(const struct runs_batch *b, uint32_t index)
+{
+    struct run now;
+
+    return is_live(b, index) &&
+           !(job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now) &&
+             now.cancel_asked);
+}
+
 static void sweep(struct runs_batch *b)
 {
     b->swept = true;
     for (uint32_t i = 0; i < b->progress.len; i++) {
-        if (b->progress.states[i] < RUN_STATE_COUNT &&
-            (BIT(b->progress.states[i]) & RUN_STATES_LIVE) != 0) {
+        if (lacks_cancel(b, i)) {
             cancel(b, i);
         }
     }
@@ -393,7 +409,7 @@ static void on_changed(void *arg, const struct run *run)
     }
 }
 
-/* ---- runs whose end this batch has missed ---- */
+/* ---- runs whose end this batch has missed, or that have missed its cancel ---- */
 
 /* Has a run that this batch still counts as live left the queue unnoticed? It may have ended while
  * the store was being read, or on another node that took it over first. Always false while a submit
@@ -401,10 +417,9 @@ static void on_changed(void *arg, const struct run *run)
  * its previous attempt. */
 static bool is_lost(const struct runs_batch *b, uint32_t index)
 {
-    uint8_t state = b->progress.states[index];
     struct run now;
 
-    return b->making == 0 && state < RUN_STATE_COUNT && (BIT(state) & RUN_STATES_LIVE) != 0 &&
+    return b->making == 0 && is_live(b, index) &&
            !job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now);
 }
 
@@ -413,6 +428,7 @@ static void on_checked(void *arg, int status, const struct job_store_batched *v,
     struct runs_batch *b = arg;
 
     b->checking = false;
+    b->swept = false; /* cancel again: the first cancel misses a run that is still failing over */
     for (size_t i = 0; status == 0 && i < len; i++) {
         if ((BIT(v[i].state) & RUN_STATES_ENDED) != 0 && is_lost(b, v[i].index)) {
             progress_set(&b->progress, v[i].index, (uint8_t)v[i].state);
@@ -430,7 +446,7 @@ static void check(struct runs_batch *b)
     }
     b->check_ms = now + CHECK_MS;
     for (uint32_t i = 0; i < b->progress.len && !b->checking; i++) {
-        b->checking = is_lost(b, i);
+        b->checking = is_lost(b, i) || (b->swept && lacks_cancel(b, i));
     }
     if (b->checking) {
         base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,

@@ -49,16 +49,16 @@ static void replicas_release(void *p)
     mem_free(job->body);
 }
 
-/* Cancels this node's run if the record that it has just refused, from a former owner, has a
- * cancel: a client was promised that cancel, so it binds this node too. It does not apply if the
- * run was retried since, which began yet another epoch. */
+/* Cancels this node's run if a record from a former owner, or from the owner of the run's batch,
+ * has a cancel: a client was promised that cancel, so it binds this node too. It does not apply if
+ * the run was retried since, which began yet another epoch. */
 static void take_over_cancel(struct node *n, const struct job_replica *v)
 {
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = v->run.id };
     struct run now;
 
     if (v->run.cancel_asked && job_core_run(queue_of(n), v->run.id, &now) && !now.cancel_asked &&
-        now.epoch <= v->run.epoch + 1) {
+        now.epoch <= v->run.epoch + (v->own ? 0 : 1)) {
         CODE_PROBE(failover_cancel_of_former_owner);
         runs_step_job(n, &ev);
     }
@@ -128,6 +128,8 @@ static void on_stored(void *arg, int status)
         } else if (v->said == JOB_REPLICA_REFUSED) {
             take_over_cancel(n, v);
             give_end_back(n, v, x->from);
+        } else if (v->own) {
+            take_over_cancel(n, v);
         }
         if (v->dropped && run_is_ended(&v->run)) {
             log_debug("the surplus replica of run %s is dropped", base_id_text(v->run.id, id));
