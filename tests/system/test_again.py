@@ -46,10 +46,13 @@ def test_without_a_payload_and_of_a_one_off(node_with_image):
 
 
 def test_the_payload_outlives_its_first_run(node_with_image):
-    node = node_with_image(store__retention="1s")
+    node = node_with_image()
     put(node, "cat", "cat")
     old = submit(node, "cat", b"x" * 100000)
     new = node.http("POST", f"/v1/runs/{old['id']}/again", b"").json()
+    node.stop()
+    node.settings["store.retention"] = "1s"  # not before: the old run had to be there until now
+    node.start()
     wait_until("the old run is forgotten",
                lambda: node.http("GET", f"/v1/runs/{old['id']}").status == 404)
     assert new["payload_bytes"] == 100000

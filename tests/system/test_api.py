@@ -13,7 +13,8 @@ import uuid
 
 import pytest
 
-from conftest import ENDED, SAN, proc_status, wait_for
+import faults
+from conftest import ENDED, SAN, proc_status, wait_for, wait_until
 
 
 def problem(answer, status, code):
@@ -549,9 +550,16 @@ def test_follow_sees_lines_as_they_come(api, job, shared_node):
     connection.close()
 
 
-def test_logs(api, job):
-    name = job(shell("for i in 1 2 3; do echo out $i; sleep 0.1; echo log $i >&2; sleep 0.1; done"))
-    base = f"/v1/runs/{submit(api, name).json()['id']}/logs"
+def test_logs(api, job, shared_node):
+    name = job(shell(f"hold() {{ {faults.PAUSE}; true; }} 2>/dev/null; "
+                     "for i in 1 2 3; do echo out $i; hold; echo log $i >&2; hold; done"))
+    run = faults.trigger(shared_node, name)
+    base = f"/v1/runs/{run}/logs"
+    for line in b"out 1", b"log 1", b"out 2", b"log 2", b"out 3", b"log 3":
+        # Lines that wait in two pipes have no order.
+        wait_until(f"{line} is kept", lambda x=line: x in api("GET", base + "?stream=both").body)
+        faults.go_on([shared_node])
+    shared_node.wait_run(run)
     assert api("GET", base).body == b"log 1\nlog 2\nlog 3\n"
     assert api("GET", base + "?tail=1").body == b"log 3\n"
     assert api("GET", base + "?tail=0").body == b""

@@ -102,12 +102,17 @@ def test_nothing_is_taken_of_a_bad_one(node, body, type_, status, said):
 
 
 def test_so_many_at_a_time(node):
-    put(node, "slow", "sleep 0.2")
-    b = batch(node, "slow", [{"batch": {"concurrency": 2, "labels": {"import": "7"}}}] + [{}] * 6)
-    most = 0
+    put(node, "slow", f'[ "$(cat)" != hold ] || {faults.PAUSE}; sleep 0.2')
+    b = batch(node, "slow", [{"batch": {"concurrency": 2, "labels": {"import": "7"}}}]
+              + [{"payload": "hold"}] * 2 + [{}] * 4)
+
+    def running():
+        return node.http("GET", f"/v1/batches/{b['id']}").json()["counts"]["running"]
+    wait_until("two run", lambda: running() >= 2)
+    most = running()
+    faults.go_on([node], 2)
     while node.http("GET", f"/v1/batches/{b['id']}").json()["ended_at"] is None:
-        now = node.http("GET", f"/v1/batches/{b['id']}").json()
-        most = max(most, now["counts"]["running"])
+        most = max(most, running())
     assert most == 2 and b["concurrency"] == 2 and b["labels"] == {"import": "7"}
     run = node.http("GET", f"/v1/runs?batch={b['id']}").json()["runs"][0]
     assert run["labels"] == {"import": "7"}

@@ -90,8 +90,7 @@ def receiver():
 
 @pytest.fixture
 def caller(node_with_image):
-    return lambda **settings: node_with_image(
-        **{"callbacks__allow_private": "yes", "callbacks__timeout": "2s", **settings})
+    return lambda **settings: node_with_image(**{"callbacks__allow_private": "yes", **settings})
 
 
 def put(node, name, *callbacks, script="true", status=(200, 201)):
@@ -173,6 +172,7 @@ def test_which_ends_are_told(caller, receiver):
     r = node.http("POST", "/v1/jobs/work/runs", b"fail", {"Prefer": "wait=30"})
     assert r.json()["state"] == "failed"
     all_ends.wait(2)
+    good.wait(1)
     bad.wait(1)
     types = [json.loads(b)["type"] for _, _, b in all_ends.came]
     assert sorted(types) == ["agent.run.failed", "agent.run.succeeded"]
@@ -246,15 +246,21 @@ def test_410_turns_a_receiver_off_until_the_job_is_applied_anew(caller, receiver
 
 
 def test_a_host_that_hangs_holds_up_nobody_else(caller, receiver):
-    node, slow, quick = caller(), receiver(*["hang"] * 8), receiver()
+    node, slow, quick = caller(callbacks__timeout="60s"), receiver(*["hang"] * 8), receiver()
     put(node, "slow", {"url": slow.url()})
     put(node, "quick", {"url": quick.url()})
-    runs = [run(node, "slow") for _ in range(6)]
+    for _ in range(6):
+        run(node, "slow")
     slow.wait(4)
-    time.sleep(0.3)
-    assert len(slow.came) == 4, "four at a time to one host"
     record = run(node, "quick")
     wait_state(node, record["id"], "delivered", 1.5)
+    assert len(slow.came) == 4, "four at a time to one host"
+
+
+def test_a_try_that_hangs_ends_and_makes_room(caller, receiver):
+    node, slow = caller(callbacks__timeout="1s"), receiver(*["hang"] * 100)
+    put(node, "slow", {"url": slow.url()})
+    runs = [run(node, "slow") for _ in range(6)]
     c = first_try(node, runs[0])
     assert c["state"] == "waiting" and c["status"] is None and c["detail"]
     slow.wait(6)

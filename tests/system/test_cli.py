@@ -12,7 +12,7 @@ import time
 import pytest
 
 import patience
-from conftest import free_port, wait_for
+from conftest import free_port, wait_for, wait_until
 from fake_node import FakeNode
 
 AGENT = os.environ.get("AGENT", os.path.join(os.path.dirname(__file__), "../../build/agent"))
@@ -609,11 +609,18 @@ def test_wait_takes_a_broken_follow_up_again(job):
     assert p.returncode == 0 and p.stdout == data and job.cut_follow == []
 
 
+def waiting_client(node, stdout=subprocess.PIPE):
+    return patience.Process([AGENT, "submit", "j", "--wait"], stdout=stdout, stderr=subprocess.PIPE,
+                            stdin=subprocess.DEVNULL, env=dict(os.environ, AGENT_ADDR=node.addr))
+
+
 def test_wait_over_attempts(job, tmp_path):
+    shown = threading.Semaphore(0)
+
     def twice(run):
         run.start()
         run.write(b"half of the first att")
-        time.sleep(0.2)
+        shown.acquire()
         run.again()
         time.sleep(0.2)
         run.start()
@@ -621,22 +628,26 @@ def test_wait_over_attempts(job, tmp_path):
         run.end("succeeded", "exit", 0)
     job.script = twice
     with open(tmp_path / "out", "wb") as out:
-        p = subprocess.run([AGENT, "submit", "j", "--wait"], stdout=out, stderr=subprocess.PIPE,
-                           stdin=subprocess.DEVNULL, env=dict(os.environ, AGENT_ADDR=job.addr))
-    assert p.returncode == 0 and (tmp_path / "out").read_bytes() == b"second\n"
-    p = agent(job, "submit", "j", "--wait")
-    assert p.stdout == b"half of the first attsecond\n" and b"attempt 2 begins" in p.stderr
+        p = waiting_client(job, out)
+    wait_until("the first attempt's output is in the file", (tmp_path / "out").read_bytes)
+    shown.release()
+    assert p.wait(60) == 0 and (tmp_path / "out").read_bytes() == b"second\n"
+    p = waiting_client(job)
+    assert p.stdout.read(21) == b"half of the first att"
+    shown.release()
+    assert p.stdout.read() == b"second\n" and b"attempt 2 begins" in p.stderr.read()
+    assert p.wait(60) == 0
 
 
 def interrupted(node, times, script):
     node.script = script
-    p = patience.Process([AGENT, "submit", "j", "--wait"], stdout=subprocess.PIPE,
-                         stderr=subprocess.PIPE, stdin=subprocess.DEVNULL,
-                         env=dict(os.environ, AGENT_ADDR=node.addr))
+    p = waiting_client(node)
     assert p.stdout.readline() == b"started\n"
-    for _ in range(times):
+    for i in range(times):
+        time.sleep(0.3 * i)  # a further one should find the cancel answered
         p.send_signal(signal.SIGINT)
-        time.sleep(0.3)
+        # Two signals that wait for the client are one.
+        wait_until("the client has cancelled the run", node.runs[0].cancelled.is_set)
     return p.wait(timeout=10)
 
 
@@ -671,15 +682,14 @@ def test_wait_on_a_node_that_is_far_away(job):
 
 def test_interrupts_while_the_node_is_stuck(job):
     job.script = play(lambda r: r.start(), lambda r: r.write(b"started\n"))
-    p = patience.Process([AGENT, "submit", "j", "--wait"], stdout=subprocess.PIPE,
-                         stderr=subprocess.PIPE, stdin=subprocess.DEVNULL,
-                         env=dict(os.environ, AGENT_ADDR=job.addr))
+    p = waiting_client(job)
     assert p.stdout.readline() == b"started\n"
     job.answering.clear()
     try:
-        for _ in range(2):
-            p.send_signal(signal.SIGINT)
-            time.sleep(0.3)
+        p.send_signal(signal.SIGINT)
+        wait_until("the client asks to cancel",
+                   lambda: any(r[1].endswith("/cancel") for r in job.requests))
+        p.send_signal(signal.SIGINT)
         assert p.wait(5) == 130 and b"has not answered" in p.stderr.read()
     finally:
         p.kill()
@@ -691,9 +701,7 @@ def test_wait_over_a_restart_after_silence(job):
     over = threading.Event()
     job.script = play(lambda r: r.start(), lambda r: over.wait(60), lambda r: r.write(b"done\n"),
                       lambda r: r.end("succeeded", "exit", 0))
-    p = patience.Process([AGENT, "submit", "j", "--wait"], stdout=subprocess.PIPE,
-                         stderr=subprocess.PIPE, stdin=subprocess.DEVNULL,
-                         env=dict(os.environ, AGENT_ADDR=job.addr))
+    p = waiting_client(job)
 
     def probes():
         """the waiting client has the kernel check, within seconds, that the node is there"""
@@ -720,9 +728,7 @@ def test_wait_ends_when_the_node_has_gone(job):
     job.run = forgetful
     job.script = play(lambda r: r.start(), lambda r: r.write(b"done\n"),
                       lambda r: r.end("succeeded", "exit", 0))
-    p = patience.Process([AGENT, "submit", "j", "--wait"], stdout=subprocess.PIPE,
-                         stderr=subprocess.PIPE, stdin=subprocess.DEVNULL,
-                         env=dict(os.environ, AGENT_ADDR=job.addr))
+    p = waiting_client(job)
     assert p.stdout.readline() == b"done\n"
     time.sleep(0.5)
     job.close()
@@ -769,7 +775,7 @@ def test_a_jobs_name_before_a_part_of_an_id(node):
                        lambda r: r.end("succeeded", "exit", 0))
     for name in ("0002", "j"):
         agent(node, "submit", name, check=True)
-    time.sleep(0.3)
+    wait_until("both have ended", lambda: all(r.over() for r in node.runs))
     assert node.runs[1].id.endswith("0002")
     assert text(agent(node, "output", "0002")) == text(agent(node, "output", "job/0002")) == "0002"
     assert text(agent(node, "output", "run/0002")) == text(agent(node, "output", "00002")) == "j"

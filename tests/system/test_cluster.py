@@ -494,8 +494,9 @@ def test_an_executor_tells_no_end_that_the_owner_has_not_taken(own_cluster):
 def test_the_executors_agent_restarts_and_the_run_goes_on(own_cluster):
     c = own_cluster()
     b, g = c["beta"], c["gamma"]
-    run = running(g, "for i in 1 2 3 4 5 6; do echo $i; sleep 0.5; done", "beta")
+    run = running(g, f"echo 1; {PAUSE}; for i in 2 3 4 5 6; do echo $i; sleep 0.5; done", "beta")
     assert faults.kill_agent(b)
+    faults.go_on([b])
     record = g.wait_run(run, 60)
     assert (record["state"], record["attempt"], record["node"]) == ("succeeded", 1, "beta")
     assert output(g, run) == b"1\n2\n3\n4\n5\n6\n"
@@ -562,10 +563,14 @@ def test_a_follower_never_gets_the_executors_error_as_output(own_cluster):
 def test_the_owner_restarts_and_takes_its_run_up_again(own_cluster, ends):
     c = own_cluster()
     a, b, g = c
-    run = running(g, f"echo one; sleep {1 if ends == 'while it is away' else 6}; echo two", "beta")
+    run = running(g, f"echo one; {PAUSE}; sleep {3 if ends == 'later' else 0}; echo two", "beta")
     faults.kill_both(g)
+    if ends == "while it is away":
+        faults.go_on([b])
     time.sleep(2)
     g.start()
+    if ends == "later":
+        faults.go_on([b])
     record = g.wait_run(run, 60)
     assert (record["state"], record["attempt"], record["node"]) == ("succeeded", 1, "beta")
     assert output(a, run) == b"one\ntwo\n"

@@ -109,7 +109,7 @@ HITS = {
     "shm, and told later": ({"shm": "1MiB"}, TELLS_LATER.format("/dev/shm/x")),
     "files": ({}, "i=0; while : > /dev/shm/$i; do i=$((i+1)); done"),
     "shm": ({"shm": "1MiB"}, "dd if=/dev/zero of=/dev/shm/x bs=64k; exit 1"),
-    "pids": ({"pids": 16}, "for i in $(seq 40); do sleep 1 & done; wait"),
+    "pids": ({"pids": 16}, "for i in $(seq 40); do sleep 60 & done; wait"),
 }
 
 

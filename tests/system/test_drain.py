@@ -11,11 +11,12 @@ import pytest
 import faults
 import patience
 from conftest import AGENT, wait_for, wait_until
-from faults import STREAM, STREAM_LOG, STREAM_OUTPUT, shell, trigger
+from faults import PAUSE, STREAM, STREAM_LOG, STREAM_OUTPUT, shell, trigger
 
 AGAIN = "test $AGENT_ATTEMPT = 1 || { echo again; exit 0; }; "
 POLITE = AGAIN + "trap 'echo told; exit 5' TERM; echo here; while :; do sleep 0.05; done"
 DEAF = AGAIN + "trap '' TERM; echo here; while :; do sleep 0.05; done"
+HELD_STREAM = f"({STREAM}); code=$?; {{ {PAUSE}; }} 2>/dev/null; exit $code"
 
 
 @pytest.fixture
@@ -23,8 +24,8 @@ def draining(node_with_image):
     def make(**settings):
         node = node_with_image(node__slots=2, **settings)
         for name, script, fields in (("polite", POLITE, {}), ("deaf", DEAF, {"grace": "500ms"}),
-                                     ("short", "sleep 1; echo done", {}), ("quick", "echo q", {}),
-                                     ("stream", STREAM, {})):
+                                     ("short", f"{PAUSE}; sleep 1; echo done", {}),
+                                     ("quick", "echo q", {}), ("stream", HELD_STREAM, {})):
             faults.put_job(node, name, shell(script, **fields))
         return node
     return make
@@ -39,39 +40,10 @@ def started(node, *runs):
 
 def test_sigterm_lets_short_runs_finish(draining):
     node = draining(sandbox__grace="20s")
-    run = trigger(node, "short")
-    started(node, run)
-    begin = patience.clock()
-    assert node.stop(60) == 0
-    assert patience.clock() - begin < 10
-    faults.assert_nothing_left(node)
-    node.start()
-    record = node.run(run)
-    assert record["state"] == "succeeded" and faults.output(node, run) == b"done\n"
-
-
-def test_sigterm_waits_also_after_an_earlier_drain(draining):
-    """The node was empty once, and takes runs again."""
-    node = draining(sandbox__grace="20s")
-    name = node.http("GET", "/v1/nodes").json()["nodes"][0]["name"]
-    for drain in (True, False):
-        r = node.http("POST", f"/v1/nodes/{name}/drain", {"draining": drain})
-        assert r.status == 200, r.body
-        time.sleep(0.2)
-    run = trigger(node, "short")
-    started(node, run)
-    assert node.stop() == 0
-    faults.assert_nothing_left(node)
-    node.start()
-    assert node.run(run)["state"] == "succeeded"
-
-
-def test_sigterm_stops_what_outlasts_the_grace(draining):
-    node = draining(sandbox__grace="1s")
-    polite, deaf = trigger(node, "polite"), trigger(node, "deaf")
-    started(node, polite, deaf)
+    runs = [trigger(node, "short") for _ in range(2)]
+    started(node, *runs)
     waiting = trigger(node, "quick")  # both slots are taken
-    begin, calm = time.monotonic(), patience.clock()
+    begin = patience.clock()
     early = []  # accepted before the signal had come
     node.process.send_signal(signal.SIGTERM)
 
@@ -86,7 +58,45 @@ def test_sigterm_stops_what_outlasts_the_grace(draining):
     assert r.status == 503
     assert node.http("GET", "/healthz").status == 200
     assert node.run(waiting)["state"] == "queued"
-    assert node.run(polite)["state"] == "running"
+    assert {node.run(run)["state"] for run in runs} == {"running"}
+    faults.go_on([node], 2)
+    assert node.process.wait(60) == 0
+    assert patience.clock() - begin < 10
+    faults.assert_nothing_left(node)
+    node.start()
+    for run in runs:
+        assert node.run(run)["state"] == "succeeded" and faults.output(node, run) == b"done\n"
+    for run in waiting, *early:
+        assert node.wait_run(run)["state"] == "succeeded"
+    assert faults.attempts_kept(node) == {run: [1] for run in (*runs, waiting, *early)}
+
+
+def test_sigterm_waits_also_after_an_earlier_drain(draining):
+    """The node was empty once, and takes runs again."""
+    node = draining(sandbox__grace="20s")
+    name = node.http("GET", "/v1/nodes").json()["nodes"][0]["name"]
+    for drain in (True, False):
+        r = node.http("POST", f"/v1/nodes/{name}/drain", {"draining": drain})
+        assert r.status == 200, r.body
+        time.sleep(0.2)
+    run = trigger(node, "short")
+    started(node, run)
+    node.process.send_signal(signal.SIGTERM)
+    wait_until("the node drains", lambda: node.http("GET", "/readyz").status == 503)
+    faults.go_on([node])
+    assert node.process.wait(30) == 0
+    faults.assert_nothing_left(node)
+    node.start()
+    assert node.run(run)["state"] == "succeeded"
+
+
+def test_sigterm_stops_what_outlasts_the_grace(draining):
+    node = draining(sandbox__grace="1s")
+    polite, deaf = trigger(node, "polite"), trigger(node, "deaf")
+    started(node, polite, deaf)
+    waiting = trigger(node, "quick")  # both slots are taken
+    begin, calm = time.monotonic(), patience.clock()
+    node.process.send_signal(signal.SIGTERM)
     assert node.process.wait(20) == 0
     # Grace, then the deaf one's own grace.
     assert time.monotonic() - begin > 1.4 and patience.clock() - calm < 8
@@ -95,16 +105,13 @@ def test_sigterm_stops_what_outlasts_the_grace(draining):
     # Nothing accepted is lost: what waited runs, what was stopped runs again, at no charge.
     node.start()
     assert faults.attempt_output(node, polite, 1) == b"here\ntold\n"
-    for run in early:
-        assert node.wait_run(run)["state"] == "succeeded"
     record = node.wait_run(waiting)
     assert record["state"] == "succeeded" and record["attempt"] == 1, record
     for run in (polite, deaf):
         record = node.wait_run(run)
         assert (record["state"], record["attempt"]) == ("succeeded", 2), record
         assert faults.output(node, run) == b"again\n"
-    assert faults.attempts_kept(node) == {polite: [1, 2], deaf: [1, 2], waiting: [1],
-                                          **{run: [1] for run in early}}
+    assert faults.attempts_kept(node) == {polite: [1, 2], deaf: [1, 2], waiting: [1]}
 
 
 def test_a_second_sigterm_does_not_wait(draining):
@@ -135,6 +142,7 @@ def test_sigquit_leaves_what_runs_to_the_next_start(draining):
     assert len(faults.sandbox_pids(node)) == 2
     assert faults.groups_left(node) != []
     node.start()
+    faults.go_on([node], 2)
     for run in runs:
         record = node.wait_run(run)
         assert (record["exit_code"], record["attempt"]) == (7, 1), record
@@ -160,16 +168,15 @@ def test_signals_to_a_node_that_is_not_ready_yet(make_node):
             assert status in (0, -sig, -signal.SIGTERM), (sig, delay, status, node.log())
 
 
-def reload(node, conf, text):
+def reload(node, conf, text, last="SIGHUP"):
     before = len(node.log())
     conf.write_text(text)
     node.reload()
 
     def said():
         """the reload is in the log"""
-        return "SIGHUP" in node.log()[before:]
+        return last in node.log()[before:]
     wait_for(said)
-    time.sleep(0.1)
     return node.log()[before:]
 
 
@@ -201,7 +208,8 @@ def test_sighup_says_what_it_took_and_what_needs_a_restart(make_node, image_tar)
         slow.sendall(b"GET /healthz")
         assert slow.recv(4096).startswith(b"HTTP/1.1 408 ")
 
-    said = reload(node, conf, "[http]\nmax_body_bytes = 1KiB\n[sandbox]\nuid_base = 1000000\n")
+    said = reload(node, conf, "[http]\nmax_body_bytes = 1KiB\n[sandbox]\nuid_base = 1000000\n",
+                  last="need a restart")
     assert "sandbox.uid_base" in said and "restart" in said, said
 
     said = reload(node, conf, "[http]\nmax_body_bytes = many\n")

@@ -134,11 +134,12 @@ def test_a_run_whose_document_cannot_be_read_holds_up_no_other(busy):
 
 
 def test_an_end_during_the_outage_is_read_from_its_record(busy):
-    faults.put_job(busy, "stream", shell(STREAM))
+    faults.put_job(busy, "stream", shell(f"{{ {PAUSE}; }} 2>/dev/null; {STREAM}"))
     runs = [trigger(busy, "stream") for _ in range(3)]
     for run in runs:
         wait_state(busy, run, "running")
     faults.kill_both(busy)
+    faults.go_on([busy], 3)
     wait_until("the sandboxes ended by themselves", lambda: not faults.sandbox_pids(busy), 30)
     busy.start()
     for run in runs:
@@ -214,7 +215,7 @@ def test_an_idempotency_key_holds_across_restarts(busy):
 def test_a_record_whose_payload_was_never_kept_is_forgotten(node_with_image):
     """As release 0.1.0 leaves it when it is stopped in the middle of accepting a run."""
     node = node_with_image(node__slots=1)
-    faults.put_job(node, "slow", shell("sleep 2"))
+    faults.put_job(node, "slow", shell(f"{PAUSE}; true"))
     faults.put_job(node, "echo", shell("cat", retries={"max": 5, "delay": "0s"}))
     slow = trigger(node, "slow")
     wait_state(node, slow, "running")
@@ -224,6 +225,7 @@ def test_a_record_whose_payload_was_never_kept_is_forgotten(node_with_image):
         assert db.execute("DELETE FROM body WHERE kind = 0 AND id = (SELECT min(id) FROM body "
                           "WHERE kind = 0)").rowcount == 1
     node.start()
+    faults.go_on([node])
     wait_for(lambda: node.http("GET", f"/v1/runs/{waiting[0]}").status == 404)
     again = trigger(node, "echo", b"payload", key="k0")
     assert again != waiting[0] and trigger(node, "echo", b"payload", key="k1") == waiting[1]

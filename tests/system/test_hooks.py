@@ -2,8 +2,10 @@
 import base64
 import hashlib
 import hmac
+import http.client
 import json
 import re
+import socket
 import subprocess
 import time
 import urllib.parse
@@ -136,10 +138,14 @@ def test_requests_as_others_write_them(hooked):
              "HTTP2-Settings: AAEAAEAAAAIAAAAA\r\n", body),
             (f"http://hooks.example.com{path} HTTP/1.1", length, body),
             (f"{path} HTTP/1.0", length, body)):
-        got = hooked.raw(f"POST {line}\r\nHost: hooks.example.com\r\n{sign}{headers}\r\n".encode()
-                         + sent, timeout=1)
-        assert b" 202 Accepted\r\n" in got, (line, headers, got)
-        run = hooked.wait_run(json.loads(got[got.rindex(b"\r\n\r\n"):])["id"])
+        with socket.create_connection((hooked.ip, hooked.port), timeout=120) as s:
+            s.sendall(f"POST {line}\r\nHost: hooks.example.com\r\n{sign}{headers}\r\n".encode()
+                      + sent)
+            r = http.client.HTTPResponse(s)
+            r.begin()
+            got = r.read()
+        assert (r.status, r.reason) == (202, "Accepted"), (line, headers, got)
+        run = hooked.wait_run(json.loads(got)["id"])
         assert hooked.http("GET", f"/v1/runs/{run['id']}/output").body == body
     # What a proxy writes anew is not what was signed.
     r = send(hooked, "stripe", json.dumps(json.loads(body)).encode(), by_stripe(body))

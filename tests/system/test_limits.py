@@ -123,11 +123,14 @@ def test_below_the_floor_new_work_is_refused(small_disk, tmp_path):
 def test_a_disk_without_a_byte(small_disk, tmp_path):
     node = small_disk(store__min_free_bytes="0")
     agent = node.agent_pid()
-    faults.put_job(node, "writer", shell("sleep 1.5; seq 1 500000; echo wrote >&2"))
-    faults.put_job(node, "slow", shell("sleep 1.5; exit 4"))
-    accepted = [trigger(node, j) for j in ("writer", "slow", "writer", "slow", "slow", "quick")]
-    wait_for(lambda: node.run(accepted[1])["state"] == "running")
+    wait = f'[ "$(cat) $AGENT_ATTEMPT" != "hold 1" ] || {{ {faults.PAUSE}; }} 2>/dev/null'
+    faults.put_job(node, "writer", shell(f"{wait}; sleep 1.5; seq 1 500000; echo wrote >&2"))
+    faults.put_job(node, "slow", shell(f"{wait}; sleep 1.5; exit 4"))
+    accepted = [trigger(node, j, b"hold") for j in ("writer", "slow")]
+    wait_for(lambda: all(node.run(run)["state"] == "running" for run in accepted))
+    accepted += [trigger(node, j) for j in ("writer", "slow", "slow", "quick")]
     fill(node, 0)
+    faults.go_on([node], 2)
     r = refused(node, payload=b"x" * 100000)
     assert r.json()["code"] == "disk_full", r.body
     image_of(tmp_path / "big.tar", "lab/big:1", 4 * MIB)
@@ -209,6 +212,7 @@ def test_a_run_without_a_slot_rests(make_node, image_tar):
     for group in groups:
         os.rmdir(group)
     run = node.http("POST", "/v1/runs", shell("true")).json()["id"]
+    wait_for(lambda: "make cgroup" in node.log())
     time.sleep(3)
     assert node.run(run)["ended_at"] is None
     assert 1 <= node.log().count("make cgroup") <= 10, node.log()[-3000:]
