@@ -4,6 +4,7 @@ import signal
 import time
 
 from conftest import IMAGE, wait_for
+from faults import PAUSE, pausing
 from members import cluster, metric
 
 BURN = "i=0; while [ $i -lt 400000 ]; do i=$((i+1)); done"
@@ -45,8 +46,9 @@ def test_counters_never_fall(node_with_image):
     assert abs(seen[-1] - used) < 0.01, (seen[-1], used)
     assert series(node, "container_processes", "burn") is None  # nothing lives
     # What an earlier process has counted of a run that lives on does not count twice.
-    put(node, "stay", f"{BURN}; sleep 20")
+    put(node, "stay", f"{BURN}; {PAUSE}; true")
     run = start(node, "stay")
+    wait_for(lambda: pausing([node]))  # it burns no more
     wait_for(lambda: (series(node, name, "stay") or 0) > 0.1)
     node.process.send_signal(signal.SIGQUIT)  # what runs goes on
     node.process.wait(20)

@@ -12,7 +12,8 @@ import pytest
 
 import patience
 import sandbox_client as sc
-from conftest import BUILD
+from conftest import BUILD, wait_until
+from faults import PAUSE, go_on
 from netlab import Lab, NODE4, NODE6, WORLD4
 from sandbox_client import Launcher, busybox_layer
 
@@ -153,7 +154,7 @@ def test_nobody_comes_in(box, lab):
     server = box.run(box.image, ["sh", "-c", "ip -o -4 addr; exec nc -l -p 80 -e echo hello"],
                      network=NAT)
     box.wait_started(server)
-    time.sleep(0.2)
+    wait_until("it has said its address", lambda: b"eth0" in box.output(server))
     addr = re.search(r"eth0 +inet ([0-9.]+)", box.output(server).decode()).group(1)
     lab.world.run("ip", "route", "replace", addr, "via", NODE4)
     for ns in (lab.world, lab.node):
@@ -276,7 +277,7 @@ def test_nothing_is_left_after_the_end(lab, fresh):
 def test_killed_and_started_again(lab, fresh):
     box = fresh()
     ends(box, "true")
-    live = box.run(box.image, ["sh", "-c", f"sleep 3; {ask(OPEN4)}; {ask(OTHER4)}"], network=NAT,
+    live = box.run(box.image, ["sh", "-c", f"{PAUSE}; {ask(OPEN4)}; {ask(OTHER4)}"], network=NAT,
                    egress=ONLY)
     box.wait_started(live)
     box.kill()
@@ -284,6 +285,7 @@ def test_killed_and_started_again(lab, fresh):
     box.adopt()
     assert box.wait("started", live)["numbers"][5] == 1
     box.wait("adopted")
+    go_on([box])
     end = box.wait_ended(live)
     assert box.output(live).decode().splitlines() == [f"{OPEN4} 80 from {NODE4}", "no"]
     assert end["end"][24] > end["base"][24]

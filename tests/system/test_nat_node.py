@@ -10,6 +10,7 @@ import pytest
 
 import patience
 from conftest import IMAGE, Node, wait_for
+from faults import PAUSE, await_death, go_on, pausing
 from iron_api import CALL
 from netlab import Lab, NODE4, NODE6
 
@@ -216,11 +217,15 @@ def test_problems_are_named(node):
 
 def test_a_restarted_agent_answers_again(node, lab):
     p = node.cli("submit", IMAGE, "--network", "nat", "--egress", "four.test:80", "--", "sh", "-c",
-                 f"nslookup four.test >/dev/null; sleep 5; nslookup other.test | grep -c {OTHER4};"
+                 f"nslookup four.test >/dev/null; {PAUSE}; nslookup other.test | grep -c {OTHER4};"
                  f" {dial('four.test')}")
     run = p.stdout.decode().split()[-1]
-    time.sleep(1.5)
-    os.kill(node.agent_pid(), 9)
+    wait_for(lambda: pausing([node]))
+    agent = node.agent_pid()
+    os.kill(agent, 9)
+    await_death(agent)
+    node.wait_ready()
+    go_on([node])
 
     def ended():
         """the run has ended"""

@@ -66,7 +66,8 @@ def test_stop_without_a_trap(box):  # noqa: F811
 def test_a_later_launcher_stops_it(box):  # noqa: F811
     """It outlives its launcher, and its init takes the next one's orders."""
     end = stop_after_adoption(
-        box, ["sh", "-c", "trap 'exit 6' TERM; while :; do sleep 0.05; done"], process_one=True)
+        box, ["sh", "-c", "trap 'exit 6' TERM; echo up; while :; do sleep 0.05; done"],
+        says=b"up\n", process_one=True)
     assert (end["reason"], end["exit_code"]) == ("stopped", 6), end
 
 

@@ -325,9 +325,11 @@ def test_what_a_run_did_is_in_its_record(ready):
 
 def test_one_run_of_a_key_at_a_time(ready):
     node = ready(node__slots=4)
-    faults.put_job(node, "each", {**shell("sleep 1"), "profile_key": "/who",
+    faults.put_job(node, "each", {**shell(f"{faults.PAUSE}; true"), "profile_key": "/who",
                                   "concurrency_per_key": 1})
     runs = [node.http("POST", "/v1/jobs/each/runs", {"who": who}).json()["id"] for who in "aabb"]
+    for _ in range(2):
+        faults.go_on([node], 2)
     a, a2, b, b2 = (node.wait_run(run) for run in runs)
     assert {r["state"] for r in (a, a2, b, b2)} == {"succeeded"}
     assert a2["started_at"] >= a["ended_at"] and b2["started_at"] >= b["ended_at"], (a, a2, b, b2)

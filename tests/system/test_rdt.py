@@ -179,8 +179,9 @@ def test_few_ids(emulate, rdt_node):
     says so once."""
     e = emulate(rmids=4)  # one group for runs
     node = rdt_node(e, node__slots=4)
-    faults.put_job(node, "job", shell("sleep 1.5"))
+    faults.put_job(node, "job", shell(f"{PAUSE}; true", memory="64MiB"))
     ids = [trigger(node, "job") for _ in range(4)]
+    faults.go_on([node], 4)
     runs = [node.wait_run(i) for i in ids]
     assert all(r["state"] == "succeeded" for r in runs)
     told = ["memory_bandwidth_bytes" in r["resources"] for r in runs]
@@ -273,9 +274,10 @@ def test_few_counters_of_bandwidth(emulate, rdt_node):
     of an earlier life of the agent are used again."""
     e = emulate(amd=True, counters=16)
     node = rdt_node(e, node__slots=16)
-    faults.put_job(node, "job", shell("sleep 1"))
+    faults.put_job(node, "job", shell(f"{PAUSE}; true", memory="64MiB"))
     for _ in range(2):
         ids = [trigger(node, "job") for _ in range(10)]
+        faults.go_on([node], 10)
         runs = [node.wait_run(i) for i in ids]
         assert sum("memory_bandwidth_bytes" in r["resources"] for r in runs) >= 5
         assert len(own(e, "mon_groups")) == 6  # 16, less two of the root's and two of the class

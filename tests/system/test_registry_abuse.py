@@ -100,7 +100,7 @@ def test_ranges_that_overflow(reg):
     for n in ("-1", "99999999999999999999", "1e3", "0x10", " 5", "5 5"):
         answer = reg.raw("PUT /v2/r/x/manifests/t HTTP/1.1\r\nHost: localhost\r\n"
                          f"Content-Length: {n}\r\nConnection: close\r\n\r\n".encode(),
-                         timeout=3)
+                         timeout=3 if n == " 5" else 30)  # that one may wait for its body
         assert re.match(rb"HTTP/1.1 4\d\d ", answer) or n == " 5", (n, answer[:80])
 
 

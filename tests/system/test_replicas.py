@@ -376,9 +376,10 @@ def cannot_write(small_disk, cluster, image_tar, monkeypatch):
         faults.put_job(g, "quick", shell("true", require=["node.name=gamma"]))
         g.wait_run(faults.trigger(g, "quick"))  # unpacks the image
         c.settled(g, f"node.name={where}")
-        run = running(g, "sleep 6", where)
+        run = running(g, f"exec 2>/dev/null; {PAUSE}; true", where)
         test_limits.fill(g, 0)
         test_limits.refused(g)
+        faults.go_on([c[where]])
         wait_until("the end could not be written",
                    lambda: "record could not be written" in g.log(), 20)
         return c["alpha"], g, run

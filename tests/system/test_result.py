@@ -1,10 +1,12 @@
 """A run's output as the answer to its submit."""
+import contextlib
 import http.client
 
 import pytest
 
 import members
 from conftest import wait_until
+from faults import PAUSE, go_on
 from test_cluster import own_cluster  # noqa: F401 (a fixture)
 from test_triggers import put
 
@@ -50,34 +52,46 @@ def test_who_gets_the_record(node, accept, output):
 
 
 def test_time_is_up(node):
-    put(node, "slow", "echo begun; sleep 3")
+    put(node, "first", "true")
+    assert call(node, "first").status == 200  # the image is unpacked before the second counts
+    put(node, "slow", f"echo begun; {PAUSE}; true")
     r = call(node, "slow", wait=1)
     assert r.status == 202 and r.json()["state"] == "running"
     assert r.headers["Location"] == f"/v1/runs/{r.json()['id']}"
+    go_on([node])
     assert node.wait_run(r.json()["id"])["state"] == "succeeded"
 
 
 def test_a_long_one_comes_as_a_stream(node):
     """It begins before the run has ended; of one that fails nobody takes half for whole."""
-    put(node, "long", "head -c 300000 /dev/zero; sleep 1; echo end; exit $(cat)",
+    put(node, "long", f"head -c 300000 /dev/zero; {PAUSE}; echo end; exit $(cat)",
         retries={"max": 0})
-    r = call(node, "long", b"0")
-    assert r.status == 200 and r.headers["Agent-State"] == "running"
-    assert r.body == b"\0" * 300000 + b"end\n"
+
+    def streamed(code):
+        with contextlib.closing(http.client.HTTPConnection(node.ip, node.port, timeout=120)) as c:
+            c.request("POST", "/v1/jobs/long/runs", code,
+                      {"Prefer": "wait=20", "Accept": "image/png"})
+            r = c.getresponse()
+            assert r.status == 200 and r.headers["Agent-State"] == "running"
+            go_on([node])
+            return r.read()
+    assert streamed(b"0") == b"\0" * 300000 + b"end\n"
     with pytest.raises(http.client.IncompleteRead):
-        call(node, "long", b"1")
+        streamed(b"1")
 
 
 def test_a_hook_answers_with_it(node):
     """So does a job answer Slack; who takes too long is accepted all the same."""
-    put(node, "slack", 'grep -q slow && sleep 3; echo "{\\"text\\": \\"hi\\"}"',
-        triggers={"hooks": [{"name": "in", "verify": "none"}, {"name": "id", "verify": "none"}]},
-        trigger_options={"hook/in": {"reply": "output", "wait": "1s"}})
+    put(node, "slack", f'grep -q slow && {PAUSE}; echo "{{\\"text\\": \\"hi\\"}}"',
+        triggers={"hooks": [{"name": name, "verify": "none"} for name in ("in", "brief", "id")]},
+        trigger_options={"hook/in": {"reply": "output", "wait": "20s"},
+                         "hook/brief": {"reply": "output", "wait": "1s"}})
     r = node.http("POST", "/v1/hooks/slack/in", b"quick")
     assert (r.status, r.json()) == (200, {"text": "hi"})
     assert r.headers["Content-Type"] == "application/json"
-    r = node.http("POST", "/v1/hooks/slack/in", b"slow")
+    r = node.http("POST", "/v1/hooks/slack/brief", b"slow")
     assert (r.status, r.json()) == (200, {"accepted": True})
+    go_on([node])
     assert "id" in node.http("POST", "/v1/hooks/slack/id", b"quick").json()
     r = put(node, "slack", "true", triggers={"hooks": [{"name": "in", "verify": "none"}]},
             trigger_options={"hook/in": {"reply": "all"}}, status=(422,))

@@ -1,5 +1,6 @@
 """Retries: what an exit code means, what the job asks for, the budget, and what failed for good."""
 import os
+import select
 import subprocess
 import time
 
@@ -96,16 +97,20 @@ def test_wait_gives_one_attempt(busy, tmp_path):  # noqa: F811
 def test_followers_see_every_attempt(busy):  # noqa: F811
     """And none twice or in part, when the node's agent dies in the second one."""
     put(busy, "steps", 'for i in 1 2 3 4 5 6; do echo $AGENT_ATTEMPT $i; echo $AGENT_ATTEMPT $i '
-        '>&2; sleep 0.4; done; [ $AGENT_ATTEMPT = 2 ] || exit 75',
+        f'>&2; [ $i != 2 ] || {{ {faults.PAUSE}; }} 2>/dev/null; sleep 0.3; done; '
+        '[ $AGENT_ATTEMPT = 2 ] || exit 75',
         retries={"max": 1, "delay": "100ms", "jitter": 0})
     run = submit(busy, "steps")
     env = {**os.environ, "AGENT_ADDR": busy.addr}
     followers = [subprocess.Popen([AGENT, *words, run], stdout=subprocess.PIPE, env=env,
                                   stderr=subprocess.DEVNULL)
                  for words in (("output", "-f"), ("logs", "-f"), ("logs", "-f", "--stdout"))]
+    wait_for(lambda: all(select.select([p.stdout], [], [], 0)[0] for p in followers))
+    faults.go_on([busy])
     wait_for(lambda: busy.run(run)["attempt"] == 2 and busy.run(run)["state"] == "running", 20)
-    time.sleep(0.5)
+    wait_for(lambda: faults.pausing([busy]))
     assert faults.kill_agent(busy)
+    faults.go_on([busy])
     for p in followers:
         assert p.communicate(timeout=60)[0] == \
             b"".join(b"%d %d\n" % (a, i) for a in (1, 2) for i in range(1, 7))

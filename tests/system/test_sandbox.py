@@ -803,10 +803,11 @@ def test_end_while_nobody_watches(fresh):
     box.wait("adopted")
 
 
-def stop_after_adoption(box, argv, **spec):
+def stop_after_adoption(box, argv, says=b"", **spec):
     """The end of a run that a later launcher takes up and stops."""
     r = box.run(box.image, argv, **spec)
     box.wait_started(r)
+    wait_until("the job is ready", lambda: box.output(r) == says)
     box.kill()
     box.start()
     box.adopt()

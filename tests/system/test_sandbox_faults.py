@@ -71,7 +71,8 @@ def test_full_queues(fresh):
 def test_an_order_that_init_has_no_room_for(fresh, again):
     """It is tried for as long as the job would have had to end; then all of it is ended."""
     box = fresh()
-    r = box.run(box.image, ["sh", "-c", "trap 'exit 3' TERM; while :; do sleep 0.05; done"],
+    r = box.run(box.image,
+                ["sh", "-c", "trap 'exit 3' TERM; echo up; while :; do sleep 0.05; done"],
                 grace_ms=20000 if again else 600)
     started = box.wait_started(r)
     uid = sc.UID_BASE + 65533 - started["slot"]  # may change its own limits on any host
@@ -79,6 +80,7 @@ def test_an_order_that_init_has_no_room_for(fresh, again):
     def room(signals):
         subprocess.run(["setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups", "prlimit",
                         f"--pid={started['pid']}", f"--sigpending={signals}:"], check=True)
+    until(lambda: box.output(r), "it never set its trap")
     room(0)
     before = time.monotonic()
     box.send(sc.encode(sc.STOP, r, 1))

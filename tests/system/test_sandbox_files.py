@@ -9,6 +9,7 @@ import pytest
 
 import sandbox_client as sc
 from conftest import BUILD
+from faults import PAUSE, go_on
 from sandbox_client import Launcher, busybox_layer
 
 DRIVER = BUILD / "sandbox_driver"
@@ -51,14 +52,15 @@ def test_files_of_groups(few):
             pytest.skip("this root may raise its limit of open files")
         image = [box.layer(busybox_layer)]
         for _ in range(2):
-            run = box.run(image, ["sh", "-c", "head -c 20000000 /dev/zero >/tmp/x; sleep 1"])
+            run = box.run(image, ["sh", "-c", f"head -c 20000000 /dev/zero >/tmp/x; {PAUSE}; true"])
             box.wait_started(run)
             assert keeps_files(box) == (not few)
+            go_on([box])
             end = box.wait_ended(run)
             assert end["reason"] == "exit" and end["exit_code"] == 0
             assert end["end"][PEAK] > 10 << 20, "its memory was measured"
         # A later launcher takes it up, short of descriptors as before.
-        run = box.run(image, ["sleep", "2"])
+        run = box.run(image, ["sh", "-c", f"{PAUSE}; true"])
         box.wait_started(run)
         box.process.kill()
         box.process.wait()
@@ -66,6 +68,7 @@ def test_files_of_groups(few):
         box.start()
         box.adopt()
         box.wait("adopted")
+        go_on([box])
         end = box.wait_ended(run)
         assert end["reason"] == "exit" and end["exit_code"] == 0
     finally:

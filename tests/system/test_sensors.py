@@ -187,8 +187,7 @@ def test_a_sensors_state_outlives_the_process(sensing, broker):
     put(sensing, "open", "cat", triggers={"sensors": [
         {"mqtt": "door", "when": "value == 'open'", "for": "5s"}]})
     subscribed(sensing, "plant/+")
-    wait_for(lambda: "subscribed to 'door'" in sensing.log())
-    time.sleep(0.5)
+    subscribed(sensing, "door")
     for value in 95, 95:
         broker.publish("plant/a", value)
     ended_runs(sensing, "hot", 1)
@@ -301,13 +300,10 @@ def test_two_clusters_of_one_session_name(node_with_image, broker):
     wait_for(lambda: "another cluster may have the same mqtt.session" in one.log(), 60)
     assert b"mqtt.session" in one.cli("trigger", "ls").stdout
     assert one.log().count("connected to the broker") < 6
-    other.stop()
     other.settings["mqtt.session"] = "other"
-    other.start()
+    again(other, other.stop)
     wait_for(lambda: one.http("GET", "/v1/triggers").json()["triggers"][0].get("problem") is None,
              60)
-    wait_for(lambda: "connected to the broker" in other.log())
-    time.sleep(0.3)
     broker.publish("t", 1)
     for node in one, other:
         ended_runs(node, "x", 1)

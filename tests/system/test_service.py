@@ -7,6 +7,7 @@ import socket
 import pytest
 
 from conftest import IMAGE, wait_for
+from faults import PAUSE, go_on
 
 
 def notify_socket(path):
@@ -72,15 +73,16 @@ def test_a_hung_agent_process_does_not_feed_the_watchdog(make_node):
 
 def test_a_drain_asks_for_more_time(make_node, image_tar):
     """systemd's patience may be shorter than the grace that runs get."""
-    node = make_node(start=False, sandbox__grace="5s")
+    node = make_node(start=False, sandbox__grace="60s")
     with notify_socket(node.dir / "notify") as s:
         node.start(env={"NOTIFY_SOCKET": str(node.dir / "notify")})
         node.cli("push", image_tar)
-        run = node.submit(IMAGE, "sleep", "3")
+        run = node.submit(IMAGE, "--", "sh", "-c", f"{PAUSE}; true")
         wait_for(lambda: node.run(run)["state"] == "running")
         node.process.terminate()
         assert "STOPPING=1" in messages(s, "STOPPING=1")
         messages(s, "EXTEND_TIMEOUT_USEC=")
+        go_on([node])
         assert node.process.wait(20) == 0
 
 

@@ -28,7 +28,10 @@ def all_of(master):
 def test_progress_on_a_terminal_only(job, tmp_path):
     f = tmp_path / "p"
     f.write_bytes(b"z" * (1 << 20))
-    job.script = play(lambda r: time.sleep(0.7), lambda r: r.start(), lambda r: time.sleep(0.7),
+    drawn = {b"queued": threading.Event(), b"running": threading.Event()}
+    job.script = play(lambda r: time.sleep(0.7), lambda r: drawn[b"queued"].wait(20),
+                      lambda r: r.start(),
+                      lambda r: time.sleep(0.7), lambda r: drawn[b"running"].wait(20),
                       lambda r: r.write(b"done\n"), lambda r: r.end("succeeded", "exit", 0))
     master, slave = pty.openpty()
     fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
@@ -37,7 +40,12 @@ def test_progress_on_a_terminal_only(job, tmp_path):
                              stdout=subprocess.PIPE,
                              env=dict(os.environ, AGENT_ADDR=job.addr, TERM="xterm"))
     os.close(slave)
-    seen = all_of(master)
+    seen = b""
+    for state, event in drawn.items():
+        while state not in seen:
+            seen += os.read(master, 65536)
+        event.set()
+    seen += all_of(master)
     assert p.stdout.read() == b"done\n" and p.wait() == 0
     assert b"queued" in seen and b"running" in seen and b"\r" in seen
     assert seen.endswith(b"\r\x1b[K")

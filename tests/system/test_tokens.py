@@ -150,12 +150,13 @@ def test_registry_clients(world):
     assert world.http("GET", "/v2/", headers={"Authorization": f"Basic {pair}"}).status == 401
 
 
-def test_a_stream_ends_with_its_token(world):
+def test_a_stream_ends_with_its_token(world, tmp_path):
     token = create(world, "watcher", "read").json()["token"]
-    p = subprocess.Popen(["curl", "-sN", "-H", f"Authorization: Bearer {token}",
+    head = tmp_path / "head"
+    p = subprocess.Popen(["curl", "-sN", "-D", head, "-H", f"Authorization: Bearer {token}",
                           f"http://{world.addr}/v1/events"], stdout=subprocess.DEVNULL)
     try:
-        time.sleep(0.5)
+        wait_for(lambda: head.exists() and b" 200 " in head.read_bytes())
         assert p.poll() is None
         world.http("DELETE", "/v1/tokens/watcher", headers=bearer(world.admin))
         assert p.wait(10) != 0

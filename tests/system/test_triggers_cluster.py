@@ -277,7 +277,8 @@ def test_one_node_subscribes_and_another_takes_over(image_tar, broker):  # noqa:
             s = subscribers()
             return s if len(s) == 1 else None
         (first,) = wait_for(one, 20)
-        time.sleep(1)
+        wait_until("the broker has the subscription",
+                   lambda: f"{broker.port} for 't/#'" in c[first].log())
         broker.publish("t/1", 91)
 
         def ran(*values):
