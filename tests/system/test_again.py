@@ -49,13 +49,18 @@ def test_the_payload_outlives_its_first_run(node_with_image):
     node = node_with_image()
     put(node, "cat", "cat")
     old = submit(node, "cat", b"x" * 100000)
+    node.cli("pause", "cat")
     new = node.http("POST", f"/v1/runs/{old['id']}/again", b"").json()
     node.stop()
     node.settings["store.retention"] = "1s"  # not before: the old run had to be there until now
     node.start()
     wait_until("the old run is forgotten",
                lambda: node.http("GET", f"/v1/runs/{old['id']}").status == 404)
-    assert new["payload_bytes"] == 100000
+    node.stop()
+    del node.settings["store.retention"]
+    node.start().cli("resume", "cat")
+    assert node.wait_run(new["id"])["payload_bytes"] == 100000
+    assert node.http("GET", f"/v1/runs/{new['id']}/output").body == b"x" * 100000
 
 
 def test_each_attempt_is_known(node_with_image):
