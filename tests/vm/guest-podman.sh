@@ -1,10 +1,10 @@
 #!/bin/sh
-# vm: cpu=max memory=1536 smp=2 disk=1024 timeout=400 part=slow programs=podman,conmon,crun
+# vm: cpu=max memory=1536 smp=2 disk=1024 timeout=400 part=slow programs=podman,conmon,runc
 # The agent's image under podman on cgroup v2: the container's limits and the jobs' hold.
 . /root/lib.sh
 
-if [ ! -x /usr/bin/podman ] || [ ! -x /usr/bin/crun ]; then
-    echo "SKIP podman: podman and crun are not installed on the host"
+if [ ! -x /usr/bin/podman ] || ! command -v runc >/dev/null; then
+    echo "SKIP podman: podman and runc are not installed on the host"
     echo DONE
     exit
 fi
@@ -12,7 +12,8 @@ mkdir -p /etc/containers /var/tmp /var/lib/node
 echo '{"default": [{"type": "insecureAcceptAnything"}]}' >/etc/containers/policy.json
 printf '[network]\nnetwork_backend = "cni"\n' >/etc/containers/containers.conf
 podman() {
-    /usr/bin/podman --storage-driver vfs --cgroup-manager cgroupfs --events-backend none "$@"
+    /usr/bin/podman --storage-driver vfs --cgroup-manager cgroupfs --events-backend none \
+        --runtime runc "$@"
 }
 check "load" podman load -i /root/agent.tar
 
