@@ -13,6 +13,7 @@
 
 #include "agent/executor/spec.h"
 #include "agent/executor/workers/uv_workers_internal.h"
+#include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -104,7 +105,9 @@ void lambda_extensions_load(struct executor_worker *w, const uint8_t saved[SANDB
     for (size_t i = 0; i < SANDBOX_EXTENSIONS_MAX; i++) {
         while (saved[i] != 0 && count_of(w) <= i) {
             const uint8_t flags = saved[count_of(w)];
-            extension_add(w, STR(""))->flags = flags;
+            struct extension *x = extension_add(w, STR(""));
+            INSIST(x != NULL);
+            x->flags = flags;
         }
     }
 }
