@@ -71,8 +71,9 @@ int main(int argc, char **argv)
     (void)__nss_configure_lookup("passwd", "files");
     (void)__nss_configure_lookup("group", "files");
     (void)__nss_configure_lookup("services", "files");
-    /* Skip the host's openssl.cnf, which could make this static program load a second libcrypto. */
-    (void)OPENSSL_init_crypto(OPENSSL_INIT_NO_LOAD_CONFIG, NULL);
+    /* Skip the host's openssl.cnf, which could make this static program load a second libcrypto.
+     * No clean-up in exit(): libuv ends its threads later, and they have state in OpenSSL. */
+    (void)OPENSSL_init_crypto(OPENSSL_INIT_NO_LOAD_CONFIG | OPENSSL_INIT_NO_ATEXIT, NULL);
     if (argc > 1 && strcmp(argv[1], DAEMON_AGENT_WORD) == 0) {
         return daemon_agent(argc, argv);
     }
