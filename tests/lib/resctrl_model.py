@@ -139,6 +139,7 @@ class Model:
         self.groups = {}     # CTRL_MON groups by name
         self.history = {}    # tid -> [(when, group)], the newest last
         self.advanced = Proc.now()
+        self.first_cpu = {}  # by a load's pid
 
     # ---- what there is
 
@@ -257,9 +258,12 @@ class Model:
             command = Proc.command(pid)
             load = next((x for x in loads if x["match"] in command), None)
             st = Proc.stat(pid) if load else None
-            if st is None or st[0] is None:
+            # A load's domains add up to its working set: it does not count again in a shell's
+            # child before the exec, and does not move while the domains are read in turn.
+            if st is None or st[0] is None or Proc.command(st[0]) == command:
                 continue
-            key = (self.group_of(pid), min(st[2] // per_domain, self.o.domains - 1))
+            cpu = self.first_cpu.setdefault(pid, st[2])
+            key = (self.group_of(pid), min(cpu // per_domain, self.o.domains - 1))
             wants[key] = wants.get(key, 0) + load["working_set"]
             misses[key] = misses.get(key, 0) + load.get("misses", 0)
             streams[key] = streams.get(key, 0) + load.get("stream", 0)
