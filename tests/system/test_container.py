@@ -14,6 +14,7 @@ from conftest import AGENT, IMAGE, PREFIX, children, wait_until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 MIB = 1 << 20
+pytestmark = pytest.mark.not_sanitized("the image holds the static binary")
 
 
 class Podman:

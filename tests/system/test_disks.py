@@ -179,6 +179,7 @@ def test_a_disk_that_no_node_has_is_refused(node_with_image):
 
 
 @needs_loop
+@pytest.mark.not_sanitized("LeakSanitizer does not work under strace")
 def test_no_loop_device_is_open_for_writing_when_it_is_mounted(make_node, image_tar, tmp_path):
     """Kernels without CONFIG_BLK_DEV_WRITE_MOUNTED refuse that. This one may not: strace looks."""
     if not shutil.which("strace") or subprocess.run(["strace", "-o/dev/null", "true"]).returncode:
