@@ -61,6 +61,11 @@ bool str_starts(struct str s, const char *prefix)
     return n <= s.n && (n == 0 || memcmp(s.p, prefix, n) == 0);
 }
 
+bool str_contains(struct str s, const char *part)
+{
+    return s.n != 0 && memmem(s.p, s.n, part, strlen(part)) != NULL;
+}
+
 bool str_ends(struct str s, const char *suffix)
 {
     size_t n = strlen(suffix);

@@ -28,6 +28,7 @@ bool str_ieqs(struct str a, const char *b); /* ASCII case folded */
 int str_cmp(struct str a, struct str b);    /* as memcmp, shorter first */
 bool str_starts(struct str s, const char *prefix);
 bool str_ends(struct str s, const char *suffix);
+bool str_contains(struct str s, const char *part);
 struct str str_trim(struct str s); /* spaces and tabs, CR, LF at both ends */
 /* Index of c, or -1. */
 ptrdiff_t str_find(struct str s, char c);

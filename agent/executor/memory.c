@@ -1,8 +1,6 @@
 /* Computes a sandbox's real memory use, and the growth of a learned limit. */
 #include "agent/executor/memory.h"
 
-#include <string.h>
-
 #include "agent/executor/capacity.h"
 
 static uint64_t greater(uint64_t a, uint64_t b)
@@ -61,14 +59,9 @@ void executor_memory_result(const struct run_limits *l, const struct executor_me
     r->memory_reserve_bytes = reserve;
 }
 
-static bool contains(struct str text, const char *words)
-{
-    return text.n != 0 && memmem(text.p, text.n, words, strlen(words)) != NULL;
-}
-
 bool executor_memory_heap_was_full(struct str log)
 {
-    return contains(log, "OutOfMemoryError: Java heap space") ||
-           contains(log, "OutOfMemoryError: GC overhead limit exceeded") ||
-           contains(log, "JavaScript heap out of memory");
+    return str_contains(log, "OutOfMemoryError: Java heap space") ||
+           str_contains(log, "OutOfMemoryError: GC overhead limit exceeded") ||
+           str_contains(log, "JavaScript heap out of memory");
 }

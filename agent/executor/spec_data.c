@@ -2,7 +2,6 @@
  * explanation. */
 #include <inttypes.h>
 #include <stdio.h>
-#include <string.h>
 
 #include "agent/executor/spec.h"
 #include "agent/sandbox/sandbox_libraries.h"
@@ -161,11 +160,6 @@ void spec_data_explain(const struct run_limits *l, const struct spec_data_end *e
     }
 }
 
-static bool mentions(struct str log, const char *words)
-{
-    return memmem(log.p, log.n, words, strlen(words)) != NULL;
-}
-
 void spec_explain_no_space(const struct run_limits *l, const struct settings *s, struct str log_end,
                            struct job_result *r)
 {
@@ -174,10 +168,10 @@ void spec_explain_no_space(const struct run_limits *l, const struct settings *s,
     const uint64_t in_memory = r->usage.memory_peak_bytes;
     const uint64_t written = in_memory + (l->on_disk ? r->usage.io_write_bytes : 0);
 
-    if (!mentions(log_end, "o space left on device")) { /* Go and Node.js write "no" */
+    if (!str_contains(log_end, "o space left on device")) { /* Go and Node.js write "no" */
         return;
     }
-    if (mentions(log_end, "/dev/shm") && in_memory >= shm) {
+    if (str_contains(log_end, "/dev/shm") && in_memory >= shm) {
         r->usage.hits |= RUN_HIT_SHM;
         r->detail = "reached its limit of /dev/shm";
     } else if (is_full(written, l->disk_bytes)) {
