@@ -77,8 +77,7 @@ class Net(test_netns.Net):
     """Its bridge has an address, too, and this process goes there."""
 
     def __init__(self):
-        test_netns.COUNT = COUNT
-        super().__init__()
+        super().__init__(COUNT)
         self.inside("br", "ip", "addr", "add", "10.213.7.254/24", "dev", "br0")
         self.inside("br", "ip", "link", "set", "lo", "up")
         self.home = os.open("/proc/self/ns/net", os.O_RDONLY)

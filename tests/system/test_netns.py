@@ -20,9 +20,9 @@ def run(*args, check=True):
 class Net:
     """A bridge in a namespace, and one namespace per node. Made and removed by the test."""
 
-    def __init__(self):
+    def __init__(self, count=COUNT):
         self.tag = f"agt{os.getpid()}"
-        self.names = [f"{self.tag}-{i}" for i in range(COUNT)]
+        self.names = [f"{self.tag}-{i}" for i in range(count)]
         run("ip", "netns", "add", f"{self.tag}-br")
         self.inside("br", "ip", "link", "add", "br0", "type", "bridge")
         self.inside("br", "ip", "link", "set", "br0", "up")
