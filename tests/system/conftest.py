@@ -190,6 +190,8 @@ class Node:
                 self.process.kill()
                 self.process.wait(10)
         log = self.log()
+        if "PYTEST_CURRENT_TEST" in os.environ:  # pytest shows this if the test has failed
+            print(f"--- the end of the log of {self.addr}", *log.splitlines()[-12:], sep="\n")
         for left in range(40, -1, -1):  # an errand that is just being ended may still make a file
             try:
                 shutil.rmtree(self.dir)
