@@ -3,10 +3,10 @@
  * kernel's HWCAP names on arm64. */
 #include "agent/hardware/hardware_internal.h"
 
-_Static_assert(HARDWARE_CAP_AESNI == 1, "capability numbers travel");
-_Static_assert(HARDWARE_CAP_CLMUL == 33, "capability numbers travel");
-_Static_assert(HARDWARE_CAP_SHA == 68, "capability numbers travel");
-_Static_assert(HARDWARE_CAP_XSAVES == 94, "capability numbers travel");
+_Static_assert(HARDWARE_CAP_AESNI == 1, "the node class hashes capability numbers");
+_Static_assert(HARDWARE_CAP_CLMUL == 33, "the node class hashes capability numbers");
+_Static_assert(HARDWARE_CAP_SHA == 68, "the node class hashes capability numbers");
+_Static_assert(HARDWARE_CAP_XSAVES == 94, "the node class hashes capability numbers");
 _Static_assert(HARDWARE_CAP_X86_END <= HARDWARE_CAP_RDTMON, "x86 numbers end before RDT's");
 _Static_assert(HARDWARE_CAP_RDT_END <= HARDWARE_CAP_SCHED_CORE,
                "RDT numbers end before the kernel's");
@@ -108,6 +108,9 @@ static const struct hardware_cap_info cap_table[HARDWARE_CAP_COUNT] = {
     [HARDWARE_CAP_XSAVEC] = { "cpu-cpuid.XSAVEC", "xsavec", "XSAVEC", REG_LD_EAX, 1, 0, 0, { HARDWARE_CAP_XSAVE, 0 } },
     [HARDWARE_CAP_XSAVEOPT] = { "cpu-cpuid.XSAVEOPT", "xsaveopt", NULL, REG_LD_EAX, 0, 0, 0, { HARDWARE_CAP_XSAVE, 0 } },
     [HARDWARE_CAP_XSAVES] = { "cpu-cpuid.XSAVES", "xsaves", NULL, REG_LD_EAX, 3, 0, 0, { HARDWARE_CAP_XSAVE, 0 } },
+    [HARDWARE_CAP_APX_F] = { "cpu-cpuid.APX_F", NULL, NULL, REG_L71_EDX, 21, X_APX, CAP_NOT_IN_CLASS, { 0, 0 } },
+    [HARDWARE_CAP_AVX10] = { "cpu-cpuid.AVX10", NULL, NULL, REG_L71_EDX, 19, X_512, CAP_NOT_IN_CLASS, { HARDWARE_CAP_AVX512F, 0 } },
+    [HARDWARE_CAP_HYBRID_CPU] = { "cpu-cpuid.HYBRID_CPU", NULL, NULL, REG_L7_EDX, 15, 0, CAP_NOT_IN_CLASS, { 0, 0 } },
     [HARDWARE_CAP_RDTMON] = { "cpu-rdt.RDTMON", NULL, NULL, REG_NONE, 0, 0, CAP_NOT_IN_CLASS, { 0, 0 } },
     [HARDWARE_CAP_RDTCMT] = { "cpu-rdt.RDTCMT", NULL, NULL, REG_NONE, 0, 0, CAP_NOT_IN_CLASS, { 0, 0 } },
     [HARDWARE_CAP_RDTMBM] = { "cpu-rdt.RDTMBM", NULL, NULL, REG_NONE, 0, 0, CAP_NOT_IN_CLASS, { 0, 0 } },

@@ -174,6 +174,9 @@ static void decode_rdt(const struct hardware_cpuid *t, struct hardware_facts *f)
             hardware_caps_set(&f->raw, HARDWARE_CAP_RDTMBA);
         }
     }
+    if ((leaf_find(t, 0x80000008U, 0)->ebx & BIT(6)) != 0) { /* AMD */
+        hardware_caps_set(&f->raw, HARDWARE_CAP_RDTMBA);
+    }
 }
 
 /* Fills f->caches from CPUID leaf 4 (Intel) or leaf 0x8000001d (AMD), which have the same layout.

@@ -24,7 +24,7 @@
 #include "common/json.h"
 #include "common/str.h"
 
-/* A capability is a feature of the processor or kernel. These numbers are sent between nodes, so
+/* A capability is a feature of the processor or kernel. The node class hashes these numbers, so
  * only append, and never renumber. The ranges are 0-111 for x86, 112-127 for RDT (Intel's control
  * of caches and memory bandwidth) and 128-191 for arm64. Kernel features count down from 127. */
 enum hardware_cap {
@@ -123,6 +123,9 @@ enum hardware_cap {
     HARDWARE_CAP_XSAVEC,
     HARDWARE_CAP_XSAVEOPT,
     HARDWARE_CAP_XSAVES,
+    HARDWARE_CAP_APX_F,
+    HARDWARE_CAP_AVX10,
+    HARDWARE_CAP_HYBRID_CPU,
     HARDWARE_CAP_X86_END,
 
     HARDWARE_CAP_RDTMON = 112,
@@ -279,8 +282,7 @@ const char *hardware_cap_name(enum hardware_cap cap);
  * ("AESNI") or the kernel's flag ("PCLMULQDQ"). If two architectures share the name, arch decides;
  * HARDWARE_ARCH_UNKNOWN prefers x86. Returns 0 or -ENOENT. */
 int hardware_cap_by_name(struct str name, enum hardware_arch arch, enum hardware_cap *ret);
-/* Writes the set as 48 hex digits and a NUL, the form in which nodes send it to each other and
- * store it in the cluster's shared table. */
+/* Writes the set as 48 hex digits and a NUL, the form that the node class hashes. */
 void hardware_caps_hex(const struct hardware_caps *c, char dst[49]);
 
 /* Parses node.capabilities_mask: the names to hide, separated by commas or spaces, each with an

@@ -26,16 +26,19 @@ enum hardware_reg {
 };
 
 enum {
-    /* The capability does not affect speed, so it is not hashed into the node class. */
+    /* The capability is not hashed into the node class: it does not affect speed, or the
+       processor's model implies it. Every added capability needs this flag, because a machine whose
+       class id changes loses its profiles. */
     CAP_NOT_IN_CLASS = 1
 };
 
 /* XCR0 bits that the operating system must have enabled for a capability. */
 enum {
-    X_AVX = 0x6,    /* SSE and AVX state */
-    X_MPX = 0x18,   /* bounds registers */
-    X_512 = 0xe6,   /* AVX, opmask and the upper ZMM state */
-    X_AMX = 0x60000 /* tile configuration and data */
+    X_AVX = 0x6,     /* SSE and AVX state */
+    X_MPX = 0x18,    /* bounds registers */
+    X_512 = 0xe6,    /* AVX, opmask and the upper ZMM state */
+    X_AMX = 0x60000, /* tile configuration and data */
+    X_APX = 0x80000  /* the general registers 16 to 31 */
 };
 
 struct hardware_cap_info {

@@ -332,7 +332,7 @@ TEST(names)
         assert_int_equal(hardware_cap_by_name(str_of(name), arch, &back), 0);
         assert_int_equal(back, c);
     }
-    assert_int_equal(named, 95 + 6 + 1 + 64);
+    assert_int_equal(named, 98 + 6 + 1 + 64);
     enum hardware_cap cap = HARDWARE_CAP_ADX;
     assert_int_equal(hardware_cap_by_name(STR("aes"), HARDWARE_ARCH_X86_64, &cap), 0);
     assert_int_equal(cap, HARDWARE_CAP_AESNI);
@@ -402,6 +402,59 @@ TEST(classes)
     hardware_mask_apply(&g, &mask);
     hardware_class(&g, b);
     assert_string_not_equal(a, b);
+}
+
+static struct hardware_facts decode_facts(const struct hardware_cpuid *t)
+{
+    struct hardware_facts f = { 0 };
+
+    hardware_decode_cpuid(t, &f);
+    hardware_settle(&f);
+    return f;
+}
+
+static bool is_usable(const struct hardware_facts *f, const char *name)
+{
+    enum hardware_cap cap;
+
+    assert_int_equal(hardware_cap_by_name(str_of(name), HARDWARE_ARCH_X86_64, &cap), 0);
+    return hardware_caps_has(&f->usable, cap);
+}
+
+TEST(avx10_apx_and_hybrid_have_names_and_change_no_class)
+{
+    struct hardware_cpuid t = icelake();
+    struct hardware_facts f = decode_facts(&t);
+    char before[HARDWARE_CLASS_LEN + 1];
+    char after[HARDWARE_CLASS_LEN + 1];
+    struct hardware_caps mask;
+
+    hardware_class(&f, before);
+    assert_false(is_usable(&f, "AVX10") || is_usable(&f, "APX_F") || is_usable(&f, "HYBRID_CPU"));
+    assert_int_equal(t.leaves[2].leaf, 7);
+    t.leaves[2].edx |= 1U << 15;
+    add(&t, 7, 1)->edx = 1U << 19 | 1U << 21;
+    f = decode_facts(&t);
+    assert_true(is_usable(&f, "cpu-cpuid.AVX10") && is_usable(&f, "cpu-cpuid.HYBRID_CPU"));
+    assert_false(is_usable(&f, "cpu-cpuid.APX_F")); /* the kernel does not save its registers */
+    t.xcr0 |= 1U << 19;
+    f = decode_facts(&t);
+    assert_true(is_usable(&f, "cpu-cpuid.APX_F"));
+    hardware_class(&f, after);
+    assert_string_equal(after, before);
+
+    assert_int_equal(hardware_mask_parse(STR("-AVX512F"), &mask, NULL), 0);
+    hardware_mask_apply(&f, &mask);
+    assert_false(is_usable(&f, "AVX10"));
+}
+
+TEST(amd_announces_bandwidth_allocation_in_its_own_leaf)
+{
+    struct hardware_cpuid t = { 0 };
+
+    add(&t, 0x80000008U, 0)->ebx = 1U << 6;
+    const struct hardware_facts f = decode_facts(&t);
+    assert_true(hardware_caps_has(&f.raw, HARDWARE_CAP_RDTMBA));
 }
 
 TEST(cpulists)
