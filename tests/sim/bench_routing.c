@@ -10,6 +10,7 @@
 #include "common/insist.h"
 #include "tests/sim/bench_trace.h"
 #include "tests/sim/route_sim_cases.h"
+#include "tests/sim/route_sim_rivals.h"
 
 struct options {
     unsigned seeds;
@@ -76,6 +77,30 @@ static void slowdowns(const struct options *o)
             (void)printf("  %5.2f", c->goal);
         }
         verdict(a.mean <= 1.05 * b.mean && (c->goal == 0 || a.mean <= 1.1 * c->goal));
+    }
+}
+
+static void print_rivals(const struct options *o)
+{
+    static const char *const titles[RSIM_FLEETS] = {
+        [RSIM_TRACE] = "the Squash trace",
+        [RSIM_TRACE_SLOW] = "the trace with two slow machines",
+        [RSIM_MIXED] = "jobs differ in their best class",
+    };
+
+    (void)printf("\n%-54s%14s%14s%14s\n", "against least-loaded, in %: processor time, response",
+                 "learned", "fastest free", "oracle");
+    for (enum rsim_fleet fleet = RSIM_TRACE; fleet < RSIM_FLEETS; fleet++) {
+        for (int percent = 30; percent <= 90; percent += 30) {
+            const struct rsim_contest c =
+                rsim_compare_rivals(fleet, percent / 100.0, o->seeds / 10);
+            (void)printf("  %-40sat %d %% load  %+6.1f%+6.1f  %+6.1f%+6.1f  %+6.1f%+6.1f",
+                         titles[fleet], percent, c.learned.cpu, c.learned.response,
+                         c.fastest_free.cpu, c.fastest_free.response, c.oracle.cpu,
+                         c.oracle.response);
+            verdict(c.learned.response < 0 &&
+                    c.learned.response < c.fastest_free.response + (fleet == RSIM_MIXED ? 0 : 5));
+        }
     }
 }
 
@@ -215,6 +240,7 @@ int main(int argc, char **argv)
         }
     }
     (void)printf("%d nodes of %d processors, %u seeds\n", RSIM_NODES, RSIM_PROCESSORS, o.seeds);
+    print_rivals(&o);
     regrets(&o);
     slowdowns(&o);
     savings(&o);

@@ -10,8 +10,7 @@
 #include "common/mem.h"
 
 enum {
-    SLOTS = 32 * RSIM_PROCESSORS, /* these two are node.slots = auto */
-    CPU_ROOM_MILLI = 4 * RSIM_PROCESSORS * 1000,
+    SLOTS = 32 * RSIM_PROCESSORS, /* node.slots = auto, like cpu_room_milli below */
     LIVE_MAX = RSIM_NODES * SLOTS,
     MISSES_MAX = 4, /* waiting runs that are tried in vain before the rest wait too */
 };
@@ -32,6 +31,7 @@ struct run {
     size_t number;
     unsigned job, entry, node;
     uint32_t variant, cores_milli;
+    const struct rsim_input *input; /* or NULL */
     double bytes, luck;
     double came, began, wakes; /* seconds */
     double cpu_left;
@@ -62,6 +62,9 @@ static double cpu_seconds_on(const struct rsim *s, const struct run *r, unsigned
     const struct rsim_job *j = &s->job[r->job];
     const double by_size = j->seconds * r->bytes / 1e6 * j->factor[s->node[node].class];
 
+    if (r->input != NULL) {
+        return r->input->seconds[s->node[node].class];
+    }
     return (j->fixed_seconds + by_size) * j->level * s->node[node].slow * r->luck;
 }
 
@@ -148,12 +151,32 @@ static struct route_candidate candidate_of(const struct rsim *s, unsigned node)
                                      .draining = n->down,
                                      .image_warm = true,
                                      .probed = true,
-                                     .cpu_milli = RSIM_PROCESSORS * 1000,
-                                     .cpu_room_milli = CPU_ROOM_MILLI,
+                                     .cpu_milli = n->processors * 1000,
+                                     .cpu_room_milli =
+                                         n->processors < 2 ? 8000 : n->processors * 4000,
                                      .slots = SLOTS,
                                      .slots_free = SLOTS,
                                      .class_id = str_of(class_ids[n->class]),
-                                     .features = class_features[n->class] };
+                                     .features = n->features };
+}
+
+static ptrdiff_t place_as_told(const struct rsim *s, const struct run *r,
+                               const struct route_candidate *c)
+{
+    static const double crowded = 100; /* more than any ratio of two classes' times */
+    double least = INFINITY;
+    ptrdiff_t best = -1;
+
+    for (unsigned i = 0; i < RSIM_NODES; i++) {
+        const double demand = (c[i].cpu_held_milli + 1000.0) / c[i].cpu_milli;
+        const double cost =
+            s->job[r->job].told_seconds[s->node[i].class] * (demand <= 1 ? 1 : crowded * demand);
+        if (!route_lacks_cpu(&c[i], 1000) && cost < least) {
+            least = cost;
+            best = i;
+        }
+    }
+    return best;
 }
 
 /* The node, or -1: the run waits. */
@@ -177,11 +200,14 @@ static ptrdiff_t place(struct rsim *s, const struct run *r)
     for (unsigned i = 0; i < RSIM_NODES; i++) {
         c[i] = candidate_of(s, i);
         c[i].local = i == r->entry;
-        c[i].forward_us = c[i].local ? 0 : route_forward_us(q.size_bytes);
+        c[i].forward_us = c[i].local ? 0 : route_forward_us(r->input != NULL ? 0 : q.size_bytes);
     }
     for (const struct run *other = w->live; other < w->live + w->live_len; other++) {
         c[other->node].slots_free--;
         c[other->node].cpu_held_milli += other->cores_milli != 0 ? other->cores_milli : 1000;
+    }
+    if (s->is_told) {
+        return place_as_told(s, r, c);
     }
     if (w->policy == ROUTE_LEARNED) {
         route_learn_predict(learn, &q, c, RSIM_NODES);
@@ -203,7 +229,9 @@ static void begin(struct rsim *s, struct run r, unsigned node)
     r.began = w->now;
     r.wakes = w->now + s->job[r.job].sleep_seconds;
     r.cpu_left = cpu_seconds_on(s, &r, node);
-    *o = (struct rsim_outcome){ .cpu_seconds = r.cpu_left, .least_cpu_seconds = r.cpu_left };
+    *o = (struct rsim_outcome){ .cpu_seconds = r.cpu_left,
+                                .least_cpu_seconds = r.cpu_left,
+                                .forwarded = node != r.entry };
     for (unsigned i = 0; i < RSIM_NODES; i++) {
         if (!s->node[i].down) {
             o->least_cpu_seconds = fmin(o->least_cpu_seconds, cpu_seconds_on(s, &r, i));
@@ -247,6 +275,10 @@ void rsim_submit(struct rsim *s, unsigned job, unsigned entry, double median_byt
     INSIST(s->runs <= RSIM_RUNS_MAX);
     r.bytes = median_bytes * route_exp(j->size_sd * route_normal(&s->rng));
     r.luck = route_exp(j->noise_sd * route_normal(&s->rng));
+    if (j->inputs != NULL) {
+        r.input = &j->inputs[rng_below(&s->rng, j->inputs_len)];
+        r.bytes = r.input->bytes;
+    }
     if (w->policy == ROUTE_LEARNED &&
         route_learn_totals(s->node[entry].learn, job_name(s, job), r.variant, &known)) {
         route_size_decide(&known, &(struct route_size_ask){ .size_bytes = (uint64_t)r.bytes },
@@ -269,7 +301,8 @@ static void end(struct rsim *s, const struct run *r)
     const struct route_candidate there = candidate_of(s, r->node);
     const struct route_row *row;
 
-    outcome->slowdown = (w->now - r->came) / seconds_alone(j, outcome->least_cpu_seconds);
+    outcome->response_seconds = w->now - r->came;
+    outcome->slowdown = outcome->response_seconds / seconds_alone(j, outcome->least_cpu_seconds);
     if (w->policy != ROUTE_LEARNED) {
         return;
     }
@@ -303,7 +336,8 @@ static bool step(struct rsim *s, double until)
     }
     for (size_t i = 0; i < w->live_len; i++) {
         struct run *r = &w->live[i];
-        rate[i] *= RSIM_PROCESSORS / fmax(demand[r->node], RSIM_PROCESSORS);
+        const double processors = s->node[r->node].processors;
+        rate[i] *= processors / fmax(demand[r->node], processors);
         const double left = rate[i] > 0 ? r->cpu_left / rate[i] : r->wakes - w->now;
         if (left < seconds) {
             seconds = left;
@@ -342,6 +376,21 @@ void rsim_finish(struct rsim *s)
 
 /* ---- the cluster ---- */
 
+void rsim_set_machine(struct rsim *s, unsigned node, unsigned processors,
+                      struct route_features features)
+{
+    struct rsim_node *n = &s->node[node];
+    const struct route_learn_config cfg = { .node = n->name,
+                                            .class_id = class_ids[n->class],
+                                            .features = features };
+
+    n->processors = processors;
+    n->features = features;
+    route_learn_free(n->learn);
+    INSIST(route_learn_new(&cfg, &n->learn) == 0);
+    route_learn_set_nodes(n->learn, RSIM_NODES);
+}
+
 struct rsim *rsim_new(enum route_policy policy, uint64_t seed, unsigned classes)
 {
     struct rsim *s = mem_zalloc(sizeof *s);
@@ -355,11 +404,7 @@ struct rsim *rsim_new(enum route_policy policy, uint64_t seed, unsigned classes)
         struct rsim_node *n = &s->node[i];
         *n = (struct rsim_node){ .class = i % classes, .slow = 1 };
         (void)snprintf(n->name, sizeof n->name, "n%u", i);
-        const struct route_learn_config cfg = { .node = n->name,
-                                                .class_id = class_ids[n->class],
-                                                .features = class_features[n->class] };
-        INSIST(route_learn_new(&cfg, &n->learn) == 0);
-        route_learn_set_nodes(n->learn, RSIM_NODES);
+        rsim_set_machine(s, i, RSIM_PROCESSORS, class_features[n->class]);
     }
     for (unsigned i = 0; i < RSIM_JOBS; i++) {
         (void)snprintf(s->state->job_name[i], sizeof s->state->job_name[i], "job%u", i);

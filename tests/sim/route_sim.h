@@ -17,10 +17,16 @@
 
 enum {
     RSIM_NODES = 8,
-    RSIM_PROCESSORS = 8, /* of each node */
+    RSIM_PROCESSORS = 8, /* of each node, unless rsim_set_machine() says otherwise */
     RSIM_CLASSES = 4,    /* from the newest, with all features, to the oldest */
     RSIM_JOBS = 32,
     RSIM_RUNS_MAX = 8192,
+};
+
+/* An input with measured times. The call states its size, so no payload moves. */
+struct rsim_input {
+    double bytes;
+    double seconds[RSIM_CLASSES];
 };
 
 /* The truth of a job. */
@@ -35,11 +41,17 @@ struct rsim_job {
     double level;    /* multiplies all processor time: an edit may change it */
     unsigned absent; /* enum route_feature_bit */
     uint32_t variant;
+    double output_bytes;
+    const struct rsim_input *inputs; /* if set, each run draws an input, and takes its time */
+    size_t inputs_len;
+    double told_seconds[RSIM_CLASSES]; /* see rsim.is_told */
 };
 
 struct rsim_node {
     char name[8];
     unsigned class;
+    unsigned processors;
+    struct route_features features;
     bool down;
     double slow; /* multiplies all processor time there */
     struct route_learn *learn;
@@ -51,6 +63,8 @@ struct rsim_outcome {
     double least_cpu_seconds; /* on the node that was best for it */
     double mean_cpu_seconds;  /* over all nodes that were up */
     double slowdown;          /* response over the time alone on the best node */
+    double response_seconds;
+    bool forwarded;
 };
 
 /* A scenario changes jobs and nodes as it likes, and reads the outcomes. */
@@ -58,6 +72,9 @@ struct rsim {
     struct rng rng; /* draws the workload: the same under every policy */
     struct rsim_job job[RSIM_JOBS];
     struct rsim_node node[RSIM_NODES];
+    /* In place of the policy: a free processor on the class with the least told_seconds. If none is
+     * free, the node with the least product of told_seconds and runs. */
+    bool is_told;
     size_t runs; /* submitted so far */
     struct rsim_outcome outcome[RSIM_RUNS_MAX];
     struct rsim_state *state;
@@ -66,6 +83,9 @@ struct rsim {
 /* Node i is of class i % classes. Every job takes a second, 1 : 1.15 : 1.5 : 2 by class. */
 struct rsim *rsim_new(enum route_policy policy, uint64_t seed, unsigned classes);
 void rsim_free(struct rsim *s);
+/* Call it before the first run. */
+void rsim_set_machine(struct rsim *s, unsigned node, unsigned processors,
+                      struct route_features features);
 unsigned rsim_any_node(struct rsim *s); /* that is up */
 /* A run comes in now, with a payload drawn about median_bytes. */
 void rsim_submit(struct rsim *s, unsigned job, unsigned entry, double median_bytes);
