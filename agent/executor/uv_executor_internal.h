@@ -248,6 +248,8 @@ int remote_attempts_load(struct node *n);
  * sandboxes from before a restart. */
 void remote_attempts_adopted(struct node *n);
 void remote_attempts_tick(struct node *n);
+/* Returns false if the run needs the host's network and this node's settings forbid that. */
+bool executor_allows_network(const struct node *n, const struct run *r);
 void remote_attempts_member(struct node *n, const struct member_news *news);
 void remote_attempt_started(struct attempt *a, int64_t at_us, enum run_start how);
 void remote_attempt_not_started(struct attempt *a, enum run_reason reason, const char *why);

@@ -405,8 +405,7 @@ static void take(struct node *n, struct query *q, struct peer_offer *o, const ch
     SCOPE_WORK(&a->noting, note_work, note_done, a);
 }
 
-/* Returns false if the run needs the host's network and this node's settings forbid that. */
-static bool allowed(const struct node *n, const struct run *r)
+bool executor_allows_network(const struct node *n, const struct run *r)
 {
     return r->limits.network != RUN_NETWORK_HOST || n->settings.sandbox.allow_host_network;
 }
@@ -458,7 +457,7 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
     struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request request;
 
-    if (!allowed(n, &o->run)) {
+    if (!executor_allows_network(n, &o->run)) {
         return PEER_SAYS_IMPOSSIBLE;
     }
     /* Refuse if this process has just been stalled for seconds: the owner may have given up on this

@@ -199,6 +199,8 @@ struct job_event {
      * another node's capacity. */
     bool elsewhere;
     bool here;
+    /* For JOB_EV_NO_ROOM: try the job again as soon as one of its own attempts is over. */
+    bool awaits_own;
     /* For JOB_EV_NO_ROOM: the run's permit may have expired, because this node has stalled or was
      * away; request a new one. */
     bool lapsed;
@@ -338,6 +340,8 @@ enum run_waits job_core_waits_for(const struct job_core *c, struct ulid id);
 /* Copies the record of a run that is in memory. Returns false otherwise; the run may then be in the
  * store. */
 bool job_core_run(const struct job_core *c, struct ulid id, struct run *ret);
+/* Is the run being placed, placed, preparing or running? */
+bool job_core_is_active(const struct job_core *c, struct ulid id);
 bool job_core_draining(const struct job_core *c);
 /* Returns the time since this attempt first found no capacity; 0 if that has not happened. */
 uint64_t job_core_missed_ms(const struct job_core *c, struct ulid id, uint64_t now_ms);

@@ -152,6 +152,36 @@ static void warmth_to_json(struct json_w *w, const struct route_warmth *warmth)
     json_w_end(w);
 }
 
+/* The run time of a job that never ran is only the model's prior, and is written as 0. */
+static void write_times(struct json_w *w, const struct route_times *t, bool has_run)
+{
+    const uint64_t run_us = has_run ? t->run_us : 0;
+
+    json_kv_obj(w, "expected");
+    seconds(w, "wait_seconds", t->wait_us);
+    seconds(w, "transfer_seconds", t->transfer_us);
+    seconds(w, "start_seconds", t->start_us);
+    seconds(w, "run_seconds", run_us);
+    seconds(w, "end_seconds", t->wait_us + t->transfer_us + t->start_us + run_us);
+    seconds(w, "delay_to_others_seconds", has_run ? t->harm_us : 0);
+    json_w_end(w);
+}
+
+static void write_score(struct json_w *w, const struct route_request *req,
+                        const struct route_candidate *c, const struct route_verdict *v)
+{
+    seconds(w, "score", v->score_us);
+    if (req->policy == ROUTE_LEARNED) {
+        write_times(w, &v->expected, c->learned.runs > 0);
+    }
+    if (req->prefer_len != 0) {
+        json_kv_u64(w, "preferences_held", v->preferred);
+    }
+    if (v->batch_full) {
+        json_kv_bool(w, "batch_full", true);
+    }
+}
+
 static void candidate_to_json(struct json_w *w, const struct route_request *req,
                               const struct route_candidate *c, const struct route_verdict *v)
 {
@@ -178,10 +208,7 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     data_to_json(w, req, v);
     warmth_to_json(w, &v->warmth);
     if (route_is_scored(v)) {
-        seconds(w, "score", v->score_us);
-        if (req->prefer_len != 0) {
-            json_kv_u64(w, "preferences_held", v->preferred);
-        }
+        write_score(w, req, c, v);
     }
     if (c->fails != ROUTE_FAILS_NONE) {
         json_kv_bool(w, "fails_there", true);
@@ -252,6 +279,9 @@ void route_to_json(struct json_w *w, const struct route_request *req,
     }
     if (decision->hold >= 0 && decision->basis == ROUTE_BASIS_HOLD) {
         json_kv_str(w, "waits_for", candidates[decision->hold].node);
+    }
+    if (decision->waits_for_batch) {
+        json_kv_bool(w, "waits_for_batch", true);
     }
     json_kv_bool(w, "possible", decision->possible);
     if (req->profile_key.n != 0) {

@@ -43,6 +43,9 @@ struct route_known {
     /* A trial is a run sent to trial_class to measure the job there. If it does not end, it counts
      * as lost after this many more changes of the job's rows. 0: no trial is pending. */
     unsigned trial_left;
+    /* Moving means over the successful attempts that this node has owned or executed since its
+     * start. Rows do not carry them. */
+    double outputs_seen, output_bytes, size_bytes;
     bool fresh;     /* `model` matches the current rows, for model_variant and `absent` */
     uint8_t absent; /* enum route_feature_bit: the instruction sets that `model` assumes unused */
     uint32_t model_variant;

@@ -155,7 +155,9 @@ enum { MEMO_MAX = 32 };
 struct memo {
     struct str class_id;
     char last; /* the last character of class_id, for a quick comparison */
+    struct route_point at;
     struct route_estimate y;
+    double ratio_sd; /* of y minus the y of the fastest class */
     double seconds;
     double drawn; /* the time by Thompson sampling's random draw, divided by the mean time */
     const struct route_model_class *seen;
@@ -183,12 +185,33 @@ static const struct memo *class_predict(struct prediction *p, const struct route
     (void)str_copy(id, sizeof id, c->class_id);
     route_point_add(&at, p->model, id, &c->features, p->x, 1);
     *m = (struct memo){ .class_id = c->class_id,
+                        .at = at,
                         .y = route_posterior_at(p->model, &at),
                         .last = last,
                         .drawn = route_exp(route_point_dot(&p->draw, &at)),
                         .seen = route_posterior_class(p->model, id) };
     m->seconds = route_exp(m->y.mean);
     return m;
+}
+
+static void compare_classes(struct prediction *p, const struct memo *fastest)
+{
+    for (struct memo *m = p->v; m < p->v + p->len; m++) {
+        struct route_point difference = { .unseen = m->at.unseen - fastest->at.unseen };
+        for (size_t i = 0; i < p->model->dim; i++) {
+            difference.v[i] = m->at.v[i] - fastest->at.v[i];
+        }
+        m->ratio_sd = route_posterior_at(p->model, &difference).sd;
+    }
+}
+
+/* An output is taken to grow with the input, but by no more than the input grows. */
+static uint64_t predict_output_bytes(const struct route_known *j, uint64_t size_bytes)
+{
+    const double slope = fmin(1, j->output_bytes / fmax(1, j->size_bytes));
+    const double bytes = j->output_bytes + slope * ((double)size_bytes - j->size_bytes);
+
+    return (uint64_t)fmax(0, fmin(bytes, 1e15));
 }
 
 /* Converts seconds to whole microseconds, at least 1. */
@@ -216,9 +239,13 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
     for (size_t i = 0; i < candidates_len; i++) {
         if (candidates[i].class_id.n != 0) {
             const struct memo *m = class_predict(&p, &candidates[i]);
-            fastest = m->y.mean < fastest.y.mean ? *m : fastest;
+            if (m->y.mean < fastest.y.mean) {
+                fastest = *m;
+            }
         }
     }
+    compare_classes(&p, &fastest);
+    const uint64_t output_bytes = j != NULL ? predict_output_bytes(j, q->size_bytes) : 0;
     for (struct route_candidate *c = candidates; c < candidates + candidates_len; c++) {
         if (c->class_id.n == 0) {
             continue;
@@ -233,6 +260,8 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
         c->learned = (struct route_learned){
             .mean_us = to_us(seconds),
             .spread = m->y.sd,
+            .ratio_spread = m->ratio_sd,
+            .output_bytes = output_bytes,
             .noise = sqrt(p.model->noise_var),
             .runs = p.model->n,
             .class_runs = m->seen != NULL ? m->seen->runs : 0,

@@ -71,6 +71,17 @@ static struct route_expected expect(struct route_learn *l, const struct route_ro
     return e;
 }
 
+static void learn_output(struct route_known *j, const struct route_observation *o)
+{
+    static const double window_runs = 16;
+
+    if (j != NULL && o->outcome == ROUTE_OUTCOME_OK) {
+        j->outputs_seen = fmin(j->outputs_seen + 1, window_runs);
+        j->output_bytes += ((double)o->output_bytes - j->output_bytes) / j->outputs_seen;
+        j->size_bytes += ((double)o->size_bytes - j->size_bytes) / j->outputs_seen;
+    }
+}
+
 static int add_end(struct route_learn *l, struct str job, uint32_t variant,
                    const struct route_candidate *at, const struct route_observation *o,
                    struct route_entry **ret)
@@ -85,6 +96,7 @@ static int add_end(struct route_learn *l, struct str job, uint32_t variant,
         return rc;
     }
     *ret = e;
+    learn_output(map_get(&l->by_name, job), o);
     if (!here && e->row.runs != 0 && o->ended_us <= e->published_us) {
         return 0;
     }

@@ -164,8 +164,9 @@ struct route_observation {
     uint64_t image;
     int64_t created_us, ended_us;
     uint64_t size_bytes; /* the input's size as the caller stated it, or else the payload's size */
-    uint64_t elapsed_us; /* from exec to exit, minus waiting for a processor; 0: never started */
-    uint64_t cpu_us;     /* user plus system time */
+    uint64_t output_bytes; /* output, log and result files */
+    uint64_t elapsed_us;   /* from exec to exit, minus waiting for a processor; 0: never started */
+    uint64_t cpu_us;       /* user plus system time */
     uint64_t memory_need_bytes; /* from route_memory_need(); 0: not measured */
     uint64_t memory_limit_bytes;
     uint64_t read_bytes, write_bytes, io_ops;

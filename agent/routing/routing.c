@@ -2,27 +2,18 @@
 
 #include <math.h>
 
+#include "agent/routing/batch.h"
 #include "agent/routing/data.h"
-#include "agent/routing/real.h"
+#include "agent/routing/score.h"
 #include "agent/routing/warm.h"
 #include "common/insist.h"
 
 /* Within this share of the best score the local node is preferred: forwarding is not free. */
 enum { LOCAL_SLACK_PERCENT = 2 };
 
-/* The share of a job's time that trials may cost, and the least that one is taken to cost. */
-static const double trial_budget = 0.05;
-static const double trial_loss_min = 0.1;
-static const double trial_health_min = 0.2;
-/* Runs of a job that share the cost of one cold start. */
-static const double cold_shared_by = 16;
-/* Scores are compared as whole microseconds; this is far more than any wait. */
-static const double score_max = 9e18;
-
-static uint64_t add_sat(uint64_t a, uint64_t b)
-{
-    return a > UINT64_MAX - b ? UINT64_MAX : a + b;
-}
+/* A draw takes a run from its entry node only while the error of the estimates could hide a
+ * difference of this share of the run's time. */
+static const double explored_error = 0.24;
 
 /* The one of an index that the candidate would run, or the lowest of its architecture when all are
  * above it; NULL: none is for its architecture. */
@@ -70,30 +61,9 @@ bool route_is_scored(const struct route_verdict *v)
     return v->kind == ROUTE_FIT || v->kind == ROUTE_BUSY;
 }
 
-/* A peer writes the payload to its disk, and checks its digest: about 250 MB/s. */
-uint64_t route_forward_us(uint64_t payload_bytes)
-{
-    enum { OFFER_US = 2000, BYTES_PER_US = 250 };
-
-    return OFFER_US + payload_bytes / BYTES_PER_US;
-}
-
 uint32_t route_cores_of(const struct route_request *req)
 {
     return req->cores_milli != 0 ? req->cores_milli : 1000;
-}
-
-/* Linux shares the processors among the runs that want them. A run that mostly waits is delayed
- * only in the part of its time in which it computes. */
-double route_crowding(const struct route_request *req, const struct route_candidate *c)
-{
-    const double own = route_cores_of(req);
-    const double demand = own + c->cpu_held_milli;
-
-    if (c->cpu_milli == 0 || demand <= c->cpu_milli) {
-        return 1;
-    }
-    return 1 + fmin(own / 1000, 1) * (demand / c->cpu_milli - 1);
 }
 
 bool route_lacks_cpu(const struct route_candidate *c, uint32_t cores_milli)
@@ -161,141 +131,10 @@ bool route_could_take(const struct route_request *req, const struct route_candid
     return is_equipped(&v);
 }
 
-/* What a cold start weighs: less, the more often the job has run, since the image stays warm for
- * the runs to come and a job seen n times will likely be seen n times more. */
-static uint64_t cold_cost(const struct route_candidate *c)
-{
-    double runs = c->learned.runs > 0 ? c->learned.runs : 0;
-
-    return c->image_warm ? 0 : (uint64_t)((double)c->cold_us / (1 + runs / cold_shared_by));
-}
-
-/* How much a node that is slow for this job is shunned beyond the time itself: ratio^(5/16). It
- * keeps the fast nodes' room for the jobs that gain most by them. */
-static double shunned(double ratio)
-{
-    const double fourth_root = sqrt(sqrt(ratio));
-
-    return fourth_root * sqrt(sqrt(fourth_root));
-}
-
-static uint64_t learned_score(const struct route_request *req, const struct route_candidate *c,
-                              const struct route_verdict *v, uint64_t run_us, uint64_t run_min_us)
-{
-    uint64_t there =
-        add_sat(add_sat(c->wait_us, c->forward_us), add_sat(v->data_us, v->warmth.wait_us));
-    uint64_t crowded_us = (uint64_t)fmin((double)run_us * route_crowding(req, c), score_max);
-    uint64_t sum = add_sat(add_sat(there, cold_cost(c)), crowded_us);
-
-    if (run_us == run_min_us) {
-        return sum; /* exact, and nothing to compute while nothing is learned */
-    }
-    double ratio = run_min_us != 0 ? (double)run_us / (double)run_min_us : 1;
-    double score = (double)sum * shunned(ratio);
-    return score < score_max ? (uint64_t)llround(score) : (uint64_t)score_max;
-}
-
-/* Millionths of its slots in use or waited for: what waits beside a free slot waits for another
- * node's, or is just being placed. */
-static uint64_t load_score(const struct route_candidate *c)
-{
-    if (c->cpu_room_milli != 0) { /* processors run out before slots do */
-        const bool full =
-            c->slots_free == 0 || c->cpu_held_milli + UINT64_C(1000) > c->cpu_room_milli;
-        const uint64_t held =
-            full ? c->cpu_room_milli + (uint64_t)c->queued * 1000 : c->cpu_held_milli;
-        return held * 1000000 / c->cpu_room_milli;
-    }
-    uint64_t used = (c->slots > c->slots_free ? c->slots - c->slots_free : 0) +
-                    (c->slots_free == 0 ? (uint64_t)c->queued : 0);
-
-    return used * 1000000 / (c->slots != 0 ? c->slots : 1);
-}
-
-/* A node goes on naming a job whose workers have all ended: its wait is then a whole start. */
-static bool is_warm(const struct route_verdict *v)
-{
-    return v->warmth.source == ROUTE_WARMTH_NODE &&
-           (v->warmth.wait_us == 0 || v->warmth.wait_us < v->warmth.init_us);
-}
-
-/* Does the job have a worker somewhere, though none of its runs is measured yet? Its times are then
- * draws of the prior, seconds perhaps for a handler of 2 ms, and no reason to start another one. */
-static bool is_warm_but_unknown(const struct route_candidate *c, size_t n,
-                                const struct route_verdict *v)
-{
-    bool warm = false;
-
-    for (size_t i = 0; i < n; i++) {
-        if (c[i].learned.runs > 0) {
-            return false;
-        }
-        warm = warm || is_warm(&v[i]);
-    }
-    return warm;
-}
-
-/* A class gets a run when the expected loss is small beside the job's time so far, and ever more
- * rarely: draws alone never try a class that the first runs or the prior have written off. A node
- * that would be the fastest but for its health gets a run now and then, within the same budget. */
-static bool is_trial(const struct route_request *req, const struct route_candidate *c,
-                     const struct route_verdict *v, uint64_t mean_min_us)
-{
-    const struct route_learned *l = &c->learned;
-    const double tries = l->class_tries + 1;
-
-    if (!l->may_try || v->kind != ROUTE_FIT || l->mean_us <= mean_min_us || mean_min_us == 0) {
-        return false;
-    }
-    const double ratio = (double)l->mean_us / (double)mean_min_us;
-    const double loss = fmax(ratio - 1, trial_loss_min);
-    if (loss * tries * tries * tries < trial_budget * l->runs) {
-        return true;
-    }
-    return l->health > trial_health_min && route_ln(ratio) < l->health - trial_loss_min &&
-           req->rng != NULL && rng_unit(req->rng) * loss < trial_budget;
-}
-
-/* A node of which nothing is known is taken to be as fast as the fastest. */
-static void score_all(const struct route_request *req, const struct route_candidate *c, size_t n,
-                      struct route_verdict *v)
-{
-    uint64_t run_min = UINT64_MAX;
-    uint64_t mean_min = UINT64_MAX;
-    const bool timed = !req->has_worker || !is_warm_but_unknown(c, n, v);
-
-    for (size_t i = 0; timed && i < n; i++) {
-        if (route_is_scored(&v[i]) && c[i].run_us != 0) {
-            run_min = c[i].run_us < run_min ? c[i].run_us : run_min;
-            if (c[i].learned.mean_us != 0 && c[i].learned.mean_us < mean_min) {
-                mean_min = c[i].learned.mean_us;
-            }
-        }
-    }
-    run_min = run_min != UINT64_MAX ? run_min : 0;
-    mean_min = mean_min != UINT64_MAX ? mean_min : 0;
-    for (size_t i = 0; i < n; i++) {
-        if (!route_is_scored(&v[i])) {
-            continue;
-        }
-        v[i].tie = req->rng != NULL ? rng_u64(req->rng) : 0;
-        if (req->policy != ROUTE_LEARNED) {
-            v[i].score_us = v[i].mean_score_us = load_score(&c[i]);
-            continue;
-        }
-        uint64_t run = timed && c[i].run_us != 0 ? c[i].run_us : run_min;
-        uint64_t mean = timed && c[i].learned.mean_us != 0 ? c[i].learned.mean_us : mean_min;
-        v[i].trial = is_trial(req, &c[i], &v[i], mean_min);
-        v[i].score_us = v[i].trial ? learned_score(req, &c[i], &v[i], run_min / 2, run_min / 2)
-                                   : learned_score(req, &c[i], &v[i], run, run_min);
-        v[i].mean_score_us = learned_score(req, &c[i], &v[i], mean, mean_min);
-    }
-}
-
 static bool eligible(const struct route_request *req, const struct route_candidate *c,
                      const struct route_verdict *v)
 {
-    return v->kind == ROUTE_FIT && (!req->probed_only || c->probed || c->local);
+    return v->kind == ROUTE_FIT && !v->batch_full && (!req->probed_only || c->probed || c->local);
 }
 
 /* Is a to be taken before b? A total order: failures, preferences, score, local, draw, name. */
@@ -370,49 +209,98 @@ static ptrdiff_t worth_waiting(const struct route_request *req, const struct rou
     return req->waited_us < v[chosen].score_us - v[best].score_us ? best : -1;
 }
 
-/* Is the local node as good as the best? It gets no slack against a node that has a worker ready
- * sooner: a second worker would hold its memory for minutes. */
-static bool is_within_slack(const struct route_verdict *local, const struct route_verdict *best)
+/* Returns the node that suits a run of a batch better than `chosen` does, even if the run has to
+ * wait there for the batch's other runs; or -1. */
+static ptrdiff_t find_batch_node(const struct route_request *req, const struct route_candidate *c,
+                                 size_t n, const struct route_verdict *v, ptrdiff_t chosen)
 {
-    const bool colder = is_warm(best) && local->warmth.wait_us > best->warmth.wait_us;
-    const uint64_t slack = colder ? 0 : best->score_us / 100 * LOCAL_SLACK_PERCENT;
+    const bool is_late = chosen >= 0 && route_batch_is_delayed(req, c, n, v, (size_t)chosen);
+    ptrdiff_t best = -1;
 
-    return local->score_us <= add_sat(best->score_us, slack);
+    for (size_t i = 0; i < n && req->batch_waiting != 0; i++) {
+        /* The limit for batches must not send a run to a node that it would otherwise avoid. */
+        const bool is_better =
+            chosen < 0 || c[i].fails < c[chosen].fails ||
+            (c[i].fails == c[chosen].fails && v[i].preferred > v[chosen].preferred);
+        const bool holds = is_late ? route_is_scored(&v[i]) && c[i].batch_runs != 0 &&
+                                         c[i].learned.mean_us < c[chosen].learned.mean_us
+                                   : v[i].kind == ROUTE_FIT && v[i].batch_full && is_better;
+        if (holds && (best < 0 || before(c, v, i, (size_t)best, true))) {
+            best = (ptrdiff_t)i;
+        }
+    }
+    return best;
+}
+
+/* Is there a reason to send the run from the local node to `peer`, which has the better score? */
+static bool is_worth_leaving(const struct route_candidate *c, const struct route_verdict *v,
+                             size_t local, size_t peer)
+{
+    /* A second worker would hold its memory for minutes. */
+    if (route_is_warm(&v[peer]) && v[local].warmth.wait_us > v[peer].warmth.wait_us) {
+        return v[peer].score_us < v[local].score_us;
+    }
+    const double error = route_estimate_error_us(&c[local], &c[peer]);
+    const bool explores = v[peer].trial || error > explored_error * (double)c[peer].learned.mean_us;
+    const double here = (double)(explores ? v[local].score_us : v[local].mean_score_us);
+    const double there = (double)(explores ? v[peer].score_us : v[peer].mean_score_us);
+
+    return here - there > fmax(explores ? 0 : error, there * LOCAL_SLACK_PERCENT / 100);
+}
+
+/* Returns the local node in place of the peer `best`, unless the run has a reason to leave. */
+static ptrdiff_t prefer_local(const struct route_request *req, const struct route_candidate *c,
+                              size_t n, const struct route_verdict *v, ptrdiff_t best)
+{
+    for (size_t i = 0; i < n && best >= 0 && !c[best].local; i++) {
+        if (c[i].local && eligible(req, &c[i], &v[i]) && c[i].fails <= c[best].fails &&
+            (!c[i].failed_last || c[best].failed_last) && v[i].preferred == v[best].preferred &&
+            !is_worth_leaving(c, v, i, (size_t)best)) {
+            const ptrdiff_t by_mean = best_of(req, c, n, v, true);
+            return is_worth_leaving(c, v, i, (size_t)by_mean) ? by_mean : (ptrdiff_t)i;
+        }
+    }
+    return best;
+}
+
+static enum route_basis find_basis(const struct route_request *req, const struct route_candidate *c,
+                                   size_t n, const struct route_verdict *v, bool timed,
+                                   ptrdiff_t chosen)
+{
+    if (c[chosen].local) {
+        return ROUTE_BASIS_LOCAL;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (eligible(req, &c[i], &v[i]) && v[i].preferred < v[chosen].preferred) {
+            return ROUTE_BASIS_PREFER;
+        }
+    }
+    if (c[chosen].run_us == 0 || !timed) {
+        return ROUTE_BASIS_WAIT;
+    }
+    return chosen == best_of(req, c, n, v, true) || (req->batch_waiting != 0 && !v[chosen].trial)
+               ? ROUTE_BASIS_LEARNED
+               : ROUTE_BASIS_EXPLORE;
 }
 
 /* The learned choice, and on what ground. */
 static void choose_learned(const struct route_request *req, const struct route_candidate *c,
-                           size_t n, const struct route_verdict *v, struct route_decision *d)
+                           size_t n, const struct route_verdict *v, bool timed,
+                           struct route_decision *d)
 {
-    d->chosen = best_of(req, c, n, v, false);
-    if (d->chosen < 0) {
+    const ptrdiff_t alone = prefer_local(req, c, n, v, best_of(req, c, n, v, false));
+    const ptrdiff_t for_batch = find_batch_node(req, c, n, v, alone);
+    const ptrdiff_t best = for_batch >= 0 ? for_batch : alone;
+
+    if (best < 0) {
         return;
     }
-    d->hold = worth_waiting(req, c, n, v, (size_t)d->chosen);
-    if (d->hold >= 0) {
-        d->chosen = -1;
-        d->basis = ROUTE_BASIS_HOLD;
-        return;
-    }
-    const struct route_verdict *best = &v[d->chosen];
-    d->basis = ROUTE_BASIS_WAIT;
-    if (c[d->chosen].run_us != 0 && !(req->has_worker && is_warm_but_unknown(c, n, v))) {
-        d->basis =
-            best_of(req, c, n, v, true) == d->chosen ? ROUTE_BASIS_LEARNED : ROUTE_BASIS_EXPLORE;
-    }
-    for (size_t i = 0; i < n; i++) {
-        if (!eligible(req, &c[i], &v[i])) {
-            continue;
-        }
-        if (v[i].preferred < best->preferred) {
-            d->basis = ROUTE_BASIS_PREFER;
-        } else if (c[i].local && c[i].fails <= c[d->chosen].fails &&
-                   (!c[i].failed_last || c[d->chosen].failed_last) &&
-                   v[i].preferred == best->preferred && is_within_slack(&v[i], best)) {
-            d->chosen = (ptrdiff_t)i;
-            d->basis = ROUTE_BASIS_LOCAL;
-            return;
-        }
+    d->waits_for_batch = !eligible(req, &c[best], &v[best]);
+    d->hold = d->waits_for_batch ? best : worth_waiting(req, c, n, v, (size_t)best);
+    if (d->hold < 0) {
+        d->chosen = best;
+        d->basis = find_basis(req, c, n, v, timed, best);
+        d->start_ahead = route_warm_find_better(req, c, n, v, (size_t)best);
     }
 }
 
@@ -469,7 +357,9 @@ static void choose_drawn(const struct route_request *req, const struct route_can
 void route_decide(const struct route_request *req, const struct route_candidate *candidates,
                   size_t candidates_len, struct route_verdict *verdicts, struct route_decision *ret)
 {
-    struct route_decision d = { .chosen = -1, .hold = -1, .basis = ROUTE_BASIS_NONE };
+    struct route_decision d = {
+        .chosen = -1, .hold = -1, .start_ahead = -1, .basis = ROUTE_BASIS_NONE
+    };
     size_t passed = 0;
     bool required = false;
 
@@ -484,10 +374,11 @@ void route_decide(const struct route_request *req, const struct route_candidate 
     }
     route_data_weigh(req, candidates, candidates_len, verdicts);
     route_warm_weigh(req, candidates, candidates_len, verdicts);
-    score_all(req, candidates, candidates_len, verdicts);
+    const bool timed = route_score_candidates(req, candidates, candidates_len, verdicts);
     switch (req->policy) {
     case ROUTE_LEARNED:
-        choose_learned(req, candidates, candidates_len, verdicts, &d);
+        route_batch_mark_full(req, candidates, candidates_len, verdicts);
+        choose_learned(req, candidates, candidates_len, verdicts, timed, &d);
         break;
     case ROUTE_LEAST_LOADED:
         d.chosen = best_of(req, candidates, candidates_len, verdicts, false);

@@ -7,10 +7,8 @@
  * needs, sizes that can never fit, volumes and devices: data.h), then whether the job fails there,
  * then the user's preferences, then room, then the policy:
  *
- *   learned         the least (wait + cold start + data + worker + r c) (r / least r)^0.31
- *                   r is the learned time on an idle node (learn.h fills run_us), c the crowding.
- *                   The power keeps a fast node free for those that need it most. Within 2 % of
- *                   the best the local node runs it.
+ *   learned         the least score (score.h). A run leaves the local node only for a trial or a
+ *                   clear gain, and the runs of a batch wait for a free processor (batch.h).
  *   least-loaded    the smallest share of its slots in use or waited for
  *   power-of-two    the less loaded of two drawn ones (Mitzenmacher 2001)
  *   random          one drawn
@@ -45,14 +43,16 @@ struct route_fact {
 
 /* What learn.h says of one candidate, for the record; run_us is what decides. */
 struct route_learned {
-    uint64_t mean_us;   /* expected time, without the draw; 0: nothing was asked */
-    double spread;      /* standard deviation of ln(mean_us): how sure that is */
-    double noise;       /* standard deviation of ln(one run's time) */
-    double runs;        /* runs of the job that count, decayed */
-    double class_runs;  /* of them on this class */
-    double class_tries; /* attempts there that make another trial less worth while */
-    bool may_try;       /* no trial of the job is under way */
-    double health;      /* ln(how much slower than its class the node is) */
+    uint64_t mean_us;      /* expected time, without the draw; 0: nothing was asked */
+    double spread;         /* standard deviation of ln(mean_us): how sure that is */
+    double ratio_spread;   /* the same of ln(mean_us / that of the fastest class) */
+    double noise;          /* standard deviation of ln(one run's time) */
+    double runs;           /* runs of the job that count, decayed */
+    double class_runs;     /* of them on this class */
+    double class_tries;    /* attempts there that make another trial less worth while */
+    bool may_try;          /* no trial of the job is under way */
+    double health;         /* ln(how much slower than its class the node is) */
+    uint64_t output_bytes; /* expected of this run: output, log and result files */
 };
 
 /* Does the job fail there? */
@@ -97,6 +97,9 @@ struct route_candidate {
     unsigned slots;
     unsigned slots_free;
     unsigned queued; /* runs that wait there */
+    /* Runs of this run's batch that are placed there, and the times since they were placed. */
+    unsigned batch_runs;
+    uint64_t batch_mean_age_us, batch_oldest_us;
     enum route_fails fails;
     bool illegal_there;  /* the job has died of SIGILL on its class */
     bool failed_last;    /* for a retry: the job's newest failure was there */
@@ -142,6 +145,10 @@ struct route_request {
     /* This run has waited so long already. It goes on waiting for a busy node only while that node
      * promises more than the wait has cost; UINT64_MAX: it takes what there is. */
     uint64_t waited_us;
+    /* Runs of this run's batch that could start now, with this run; 0: it belongs to no batch. */
+    uint32_t batch_waiting;
+    /* For the batch's limit, if the run was created before its job was measured; 0: cores_milli. */
+    uint32_t batch_cores_milli;
     bool probed_only;            /* only probed candidates and the local one may be chosen */
     uint64_t memory_bytes;       /* that room is held for */
     uint64_t memory_limit_bytes; /* that the run may use at most; 0: the same */
@@ -202,6 +209,16 @@ struct route_warmth {
     uint64_t init_us; /* that a new worker takes; 0: not known */
 };
 
+/* What a run is expected to take on a candidate. The first four add up to the time until its end.
+ */
+struct route_times {
+    uint64_t wait_us;
+    uint64_t transfer_us; /* the payload there, and the output back */
+    uint64_t start_us;    /* image, worker, and route_verdict.data_us */
+    uint64_t run_us;      /* beside the runs already there */
+    uint64_t harm_us;     /* the sum of the delays to those runs */
+};
+
 struct route_verdict {
     enum route_verdict_kind kind;
     size_t require_index; /* with ROUTE_REQUIREMENT */
@@ -214,11 +231,13 @@ struct route_verdict {
     uint64_t data_us;       /* of the score: cold caches, a slower disk, devices kept from others */
     enum route_caches cache;
     struct route_warmth warmth;
+    struct route_times expected; /* only under the learned policy */
+    bool batch_full; /* the run's batch holds all processors there, so the node is not chosen */
 };
 
 enum route_basis {
     ROUTE_BASIS_NONE,    /* nobody was chosen */
-    ROUTE_BASIS_LOCAL,   /* the local node was as good as any */
+    ROUTE_BASIS_LOCAL,   /* no peer promised a clear gain */
     ROUTE_BASIS_WAIT,    /* least expected wait and cold start: the time was not known */
     ROUTE_BASIS_REQUIRE, /* only one node passed the requirements */
     ROUTE_BASIS_PREFER,  /* a preference decided */
@@ -231,10 +250,12 @@ enum route_basis {
 };
 
 struct route_decision {
-    ptrdiff_t chosen; /* index of a candidate with ROUTE_FIT, or -1 */
-    ptrdiff_t hold;   /* with ROUTE_BASIS_HOLD: the node that is worth waiting for; else -1 */
-    bool possible;    /* some candidate could ever take it: waiting makes sense */
-    bool equipped;    /* and one of them has its volumes and devices today */
+    ptrdiff_t chosen;      /* index of a candidate with ROUTE_FIT, or -1 */
+    ptrdiff_t hold;        /* with ROUTE_BASIS_HOLD: the node that is worth waiting for; else -1 */
+    ptrdiff_t start_ahead; /* a candidate that should start a worker for later runs, or -1 */
+    bool waits_for_batch;  /* with `hold`: the run waits until a run of its own batch has ended */
+    bool possible;         /* some candidate could ever take it: waiting makes sense */
+    bool equipped;         /* and one of them has its volumes and devices today */
     enum route_basis basis;
 };
 

@@ -1,7 +1,10 @@
 /* Encodes a node's list of workers, and estimates a run's wait for a worker (warm.h). */
 #include "agent/routing/warm.h"
 
+#include <math.h>
+
 #include "agent/routing/data.h"
+#include "agent/routing/score.h"
 
 enum { WORKER_BYTES = ROUTE_WORKER_TEXT_LEN / 2, CLASSES_MAX = 16 };
 
@@ -165,4 +168,72 @@ void route_warm_weigh(const struct route_request *req, const struct route_candid
                                         : start_of(ROUTE_WARMTH_CLUSTER, of_all);
         }
     }
+}
+
+/* A node goes on naming a job whose workers have all ended: its wait is then a whole start. */
+bool route_is_warm(const struct route_verdict *v)
+{
+    return v->warmth.source == ROUTE_WARMTH_NODE &&
+           (v->warmth.wait_us == 0 || v->warmth.wait_us < v->warmth.init_us);
+}
+
+/* ---- starting a worker ahead ---- */
+
+/* Returns what each run would gain with a worker on candidate i, against its worker on `chosen`.
+ * Only a faster processor counts: a shorter way would give every entry node a worker of its own. */
+static double estimate_gain_us(const struct route_candidate *c, const struct route_verdict *v,
+                               size_t chosen, size_t i)
+{
+    const struct route_learned *l = &c[i].learned;
+    const struct route_times *t = &v[i].expected;
+    const double now_us = (double)c[chosen].learned.mean_us;
+    const double extra_us =
+        (double)(t->run_us - l->mean_us) + (double)t->harm_us +
+        fmax(0, (double)t->transfer_us - (double)v[chosen].expected.transfer_us);
+
+    if (v[i].trial || (l->class_tries < 0.5 && (double)l->mean_us <= now_us)) {
+        return now_us / 2 - extra_us; /* as every trial is scored */
+    }
+    return now_us - (double)l->mean_us - route_estimate_error_us(&c[chosen], &c[i]) - extra_us;
+}
+
+static bool has_warm_node(const struct route_candidate *c, size_t n, const struct route_verdict *v,
+                          struct str class_id)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (route_is_warm(&v[i]) && str_eq(c[i].class_id, class_id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+ptrdiff_t route_warm_find_better(const struct route_request *req, const struct route_candidate *c,
+                                 size_t n, const struct route_verdict *v, size_t chosen)
+{
+    /* A job whose worker is in use is expected to run twice as often again as it has so far. */
+    const double runs_to_come = 2 * c[chosen].learned.runs;
+    double most_us = 0;
+    ptrdiff_t best = -1;
+
+    if (!route_is_warm(&v[chosen]) || !(runs_to_come > 0) ||
+        (req->needs != NULL && req->needs->devices_len != 0)) {
+        return -1; /* only a run can reserve devices */
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (v[i].kind != ROUTE_FIT || c[i].fails != ROUTE_FAILS_NONE || c[i].learned.mean_us == 0 ||
+            v[i].preferred < v[chosen].preferred) {
+            continue;
+        }
+        const double profit_us =
+            runs_to_come * estimate_gain_us(c, v, chosen, i) - (double)v[i].expected.start_us;
+        /* Ties go by name, so that all decisions name the same node while its worker starts. */
+        const bool wins = profit_us > most_us || (best >= 0 && profit_us >= most_us &&
+                                                  str_cmp(c[i].node, c[best].node) < 0);
+        if (wins && !has_warm_node(c, n, v, c[i].class_id)) {
+            most_us = profit_us;
+            best = (ptrdiff_t)i;
+        }
+    }
+    return best;
 }

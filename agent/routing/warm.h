@@ -35,5 +35,11 @@ void route_workers_parse(struct str text, struct route_workers *ret);
  * that are ROUTE_FIT or ROUTE_BUSY. Does nothing unless the job has a worker. */
 void route_warm_weigh(const struct route_request *req, const struct route_candidate *c, size_t n,
                       struct route_verdict *v);
+/* Has the candidate a worker of the job, idle or soon free? */
+bool route_is_warm(const struct route_verdict *v);
+/* The run goes to the candidate `chosen`. Returns a candidate of another class on which a worker
+ * should start meanwhile, because later runs would gain more there than the start costs; or -1. */
+ptrdiff_t route_warm_find_better(const struct route_request *req, const struct route_candidate *c,
+                                 size_t n, const struct route_verdict *v, size_t chosen);
 
 #endif

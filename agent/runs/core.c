@@ -43,6 +43,7 @@ struct runs_core *runs_core_free(struct runs_core *c)
     }
     runs_core_peers_release(c);
     runs_core_claims_release(c);
+    runs_core_batched_release(&c->batched);
     job_core_free(c->jobs);
     return mem_free(c);
 }
@@ -117,6 +118,17 @@ static void job_event(struct runs_core *c, const struct job_event *ev, struct ru
     job_step(c->jobs, &grown, &fx->jobs);
 }
 
+/* A node with the run's replica has the payload already. */
+static uint64_t count_bytes_to_send(const struct run *run, const struct runs_core_peer *peer)
+{
+    for (size_t i = 0; i < run->replica_nodes_len; i++) {
+        if (run->replica_nodes[i] == peer->p.id) {
+            return 0;
+        }
+    }
+    return run->payload_bytes;
+}
+
 /* Computes a placement decision. `run` is NULL for a decision that is about no particular run. */
 static void decide(struct runs_core *c, const struct run *run, const struct route_request *request,
                    const struct runs_image *image, struct route_decision *ret, size_t *ret_len)
@@ -141,7 +153,8 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     *ret_len = runs_core_candidates(c, image->hash, request->image_bytes);
     for (size_t i = 1; i < *ret_len; i++) {
         struct route_candidate *peer = &c->candidates[i];
-        peer->forward_us = route_forward_us(run != NULL ? run->payload_bytes : 0);
+        peer->forward_us =
+            route_forward_us(run != NULL ? count_bytes_to_send(run, c->peers[i - 1]) : 0);
         /* The wait that a peer publishes is for a whole free processor. A run that needs less, and
          * fits now, does not have to wait. */
         if (peer->slots_free != 0 && route_lacks_cpu(peer, 1000) &&
@@ -151,6 +164,9 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     }
     if (run != NULL) {
         runs_core_claim_show(c, run->id, *ret_len);
+    }
+    if (run != NULL && req.batch_waiting != 0) {
+        runs_core_batched_count(c, run, *ret_len);
     }
     runs_core_learned(c, run, &req, *ret_len);
     route_decide(&req, c->candidates, *ret_len, c->verdicts, ret);
@@ -180,7 +196,8 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
 
     decide(c, run, &req, &place->image, &d, &len);
     c->rng = before; /* the real decision has to use the same random draws */
-    if (req.has_worker && d.hold > 0 && !c->candidates[d.hold].probed && max != 0) {
+    if (req.has_worker && d.hold > 0 && !d.waits_for_batch && !c->candidates[d.hold].probed &&
+        max != 0) {
         /* The decision is to wait for a busy worker on a peer. Probe that peer: short runs end long
          * before its next load row arrives. */
         ret[0] = c->peers[d.hold - 1]->name;
@@ -304,6 +321,39 @@ static bool still_placed(const struct runs_core *c, const struct job_event *ev)
            (run.state == RUN_PLACED || run.state == RUN_PREPARING);
 }
 
+/* Each decision names the node until its worker is ready. Returns true for the first decision, and
+ * then ever more rarely: the worker may be slow to start, or fail to. */
+static bool pace_start_ahead(struct runs_core *c, struct str job, struct str node)
+{
+    enum { PAUSE_MIN_MS = 100, PAUSE_MAX_MS = 60000 };
+    struct runs_ahead *a = &c->ahead[route_kind_hash(job) % RUNS_AHEAD_JOBS];
+    const uint32_t job_and_node = route_kind_hash(job) + route_kind_hash(node);
+
+    if (c->now_ms < a->next_ms) {
+        return false;
+    }
+    if (a->job_and_node != job_and_node || c->now_ms > a->next_ms + PAUSE_MAX_MS) {
+        *a = (struct runs_ahead){ .job_and_node = job_and_node, .first_ms = c->now_ms };
+    }
+    const uint64_t pause_ms = PAUSE_MIN_MS + (c->now_ms - a->first_ms) / 8;
+    a->next_ms = c->now_ms + (pause_ms < PAUSE_MAX_MS ? pause_ms : PAUSE_MAX_MS);
+    return true;
+}
+
+static void record_choice(struct runs_core *c, const struct run *run,
+                          const struct route_request *req, struct runs_effects *fx)
+{
+    const ptrdiff_t ahead = fx->decision.start_ahead;
+
+    runs_core_chosen(c, run, (size_t)fx->decision.chosen, fx->candidates_len);
+    if (req->batch_waiting != 0) {
+        runs_core_batched_add(c, run, (size_t)fx->decision.chosen);
+    }
+    if (ahead >= 0 && pace_start_ahead(c, req->job, c->candidates[ahead].node)) {
+        fx->start_ahead = c->candidates[ahead].node.p;
+    }
+}
+
 static void place(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
 {
     struct job_event answer = ev->job;
@@ -326,7 +376,7 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
         fx->decision.chosen = -1; /* too many peers have refused although they seemed free */
     }
     if (known && fx->decision.chosen >= 0) {
-        runs_core_chosen(c, &run, (size_t)fx->decision.chosen, fx->candidates_len);
+        record_choice(c, &run, &ev->request, fx);
     }
     if (fx->decision.chosen > 0) {
         struct runs_core_peer *p = c->peers[fx->decision.chosen - 1];
@@ -337,7 +387,9 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
     answer.type = JOB_EV_NO_ROOM;
     answer.waits_for =
         fx->decision.possible && fx->decision.equipped ? RUN_WAITS_ROOM : RUN_WAITS_NODE;
+    answer.awaits_own = fx->decision.waits_for_batch;
     answer.elsewhere = fx->decision.hold > 0 ||
+                       (answer.awaits_own && fx->verdicts[0].kind == ROUTE_FIT) ||
                        (fx->verdicts[0].kind != ROUTE_BUSY && fx->verdicts[0].kind != ROUTE_FIT);
     if (fx->verdicts[0].kind == ROUTE_BUSY) {
         c->wanted_ms = c->now_ms + WANTED_MS;
@@ -452,7 +504,7 @@ void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct run
     fx->capacity_freed = false;
     fx->decided = false;
     fx->candidates_len = 0;
-    fx->offer = NULL;
+    fx->offer = fx->start_ahead = NULL;
     fx->recall = false;
     fx->ask_absent = false;
     fx->claim_lost = false;

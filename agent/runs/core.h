@@ -71,6 +71,7 @@ enum { RUNS_PEER_HAS_LOAD = 1, RUNS_PEER_HAS_FACTS = 2, RUNS_PEER_HAS_IMAGES = 4
 
 struct runs_peer {
     const char *name;           /* never this node's name */
+    uint32_t id;                /* as in run.replica_nodes; set with RUNS_PEER_HAS_FACTS */
     enum runs_peer_state state; /* GONE: the core forgets the peer */
     unsigned has;
     struct facts_size size; /* set with RUNS_PEER_HAS_FACTS */
@@ -145,7 +146,9 @@ struct runs_effects {
     size_t candidates_len;
     struct route_decision decision;
     const char *offer; /* the peer to offer the run to, or NULL */
-    bool ask_absent;   /* no live node fits: send PLACE again, with `absent` filled in */
+    /* The node, perhaps this one, that should start a worker for the job's later runs; or NULL. */
+    const char *start_ahead;
+    bool ask_absent; /* no live node fits: send PLACE again, with `absent` filled in */
     bool recall;     /* after OFFERED: the attempt is no longer wanted, so cancel it at the peer */
     bool claim_lost; /* a run's claim on capacity was dropped because there were too many claims */
 };

@@ -224,9 +224,10 @@ void runs_core_claim_missed(struct runs_core *c, const struct run *run,
     }
     /* If placement passed over free capacity to wait for a better node, claim that node. */
     const ptrdiff_t hold = fx->decision.hold;
-    const size_t at = hold >= 0 ? (may_claim(c, (size_t)hold) ? (size_t)hold : len)
-                      : is_new  ? soonest(c, req, len, len)
-                                : choose(c, claim, req, len);
+    const size_t at = fx->decision.waits_for_batch ? len /* no other job is overtaking the run */
+                      : hold >= 0 ? (may_claim(c, (size_t)hold) ? (size_t)hold : len)
+                      : is_new    ? soonest(c, req, len, len)
+                                  : choose(c, claim, req, len);
     if (at == len) {
         fx->capacity_freed = (!is_new && claim_end(c, claim)) || fx->capacity_freed;
         return;

@@ -5,6 +5,10 @@
 #include "agent/runs/core.h"
 #include "common/rng.h"
 
+enum { RUNS_AHEAD_JOBS = 64 };
+
+struct runs_batched; /* core_batches.c */
+
 struct runs_core_peer {
     struct runs_peer p; /* its facts, images and workers point to memory that this struct owns */
     uint64_t seen_ms;   /* when the load in `p` was measured */
@@ -23,6 +27,7 @@ struct runs_core_peer {
     struct route_workers fresh_workers;
     uint64_t fresh_workers_ms; /* when fresh_workers was last updated; 0: never */
     uint64_t fresh_whole_ms; /* when the whole list was updated; a run's end updates only one job */
+    struct runs_batched *batched; /* runs of this node's batches that were placed on the peer */
     struct route_fact *facts;
     char *facts_text; /* what the facts' strings point into */
     uint64_t *images; /* sorted */
@@ -46,6 +51,12 @@ struct runs_core {
     enum route_policy policy;
     struct route_workers workers; /* of this node */
     struct rng rng;               /* for placement's random draws and tie-breaks */
+    struct runs_batched *batched; /* runs of batches that were placed on this node */
+    /* Paces the requests to start a worker ahead. The hash of the job's name selects the entry. */
+    struct runs_ahead {
+        uint32_t job_and_node; /* a hash */
+        uint64_t first_ms, next_ms;
+    } ahead[RUNS_AHEAD_JOBS];
     struct runs_capacity_claim *claims[RUNS_CLAIMS_MAX]; /* claims of this node's runs */
     size_t claims_len;
     struct ulid claim_first; /* the run that the queue was told to place first */
@@ -80,6 +91,11 @@ void runs_core_claim_answered(struct runs_core *c, struct ulid run, const char *
 bool runs_core_claims_tick(struct runs_core *c);
 uint64_t runs_core_claims_deadline_ms(const struct runs_core *c);
 void runs_core_claims_release(struct runs_core *c);
+/* Records that a run of a batch goes to this candidate (core_batches.c). */
+void runs_core_batched_add(struct runs_core *c, const struct run *run, size_t candidate);
+/* Counts the other active runs of the run's batch into candidates[0 … len - 1]. */
+void runs_core_batched_count(struct runs_core *c, const struct run *run, size_t len);
+void runs_core_batched_release(struct runs_batched **list);
 /* Records that the last decision, among `len` candidates, sends the run to candidates[chosen]. */
 void runs_core_chosen(struct runs_core *c, const struct run *run, size_t chosen, size_t len);
 /* Adds the measurements of an attempt that has ended on a peer to what was learned about its job,

@@ -62,6 +62,7 @@ static void peer_free(struct runs_core_peer *p)
 {
     facts_free(p);
     images_free(p);
+    runs_core_batched_release(&p->batched);
     mem_free(p);
 }
 
@@ -162,6 +163,7 @@ static void facts_take(struct runs_core_peer *to, const struct runs_peer *from)
     to->p.facts_len = n;
     to->facts_text = text;
     to->p.size = from->size;
+    to->p.id = from->id;
     facts_class_of(facts, n, &to->class_of);
 }
 

@@ -118,8 +118,9 @@ static inline struct job_core *queue_of(const struct node *n)
 /* -- uv_step.c -- */
 /* The results of a step that are left to the caller. The step's other effects were carried out. */
 struct runs_outcome {
-    char offer[RUN_NODE_CAP]; /* the peer to offer the run to; "": none */
-    bool ask_absent;          /* as in struct runs_effects */
+    char offer[RUN_NODE_CAP];       /* the peer to offer the run to; "": none */
+    char start_ahead[RUN_NODE_CAP]; /* as in struct runs_effects; "": none */
+    bool ask_absent;                /* as in struct runs_effects */
     bool recall; /* the accepted attempt is no longer wanted, so cancel it at the peer */
 };
 /* Passes one event to the core, and carries out the effects. Sets the current times in *ev first.
@@ -149,6 +150,9 @@ void runs_batches_init(struct node *n);
 void runs_batches_tick(struct node *n);
 /* Handles JOB_FX_PLACE for a batch: starts it on this node. */
 void runs_batch_place(struct node *n, const struct run *run);
+/* Returns how many runs of this run's batch could start now, with lines that are not runs yet; 0 if
+ * the run belongs to no batch of this node. */
+uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run);
 /* resumes a batch after a restart or a failover */
 void runs_batch_recover(struct node *n, const struct run *run);
 /* Cancels an active batch and its runs. Returns false if there is no such batch. */

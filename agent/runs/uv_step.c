@@ -252,6 +252,7 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
                         TELEMETRY_LABELS(route_basis_name(fx.decision.basis)), 1);
     }
     (void)str_copy(said.offer, sizeof said.offer, str_of(fx.offer));
+    (void)str_copy(said.start_ahead, sizeof said.start_ahead, str_of(fx.start_ahead));
     said.recall = fx.recall;
     said.ask_absent = fx.ask_absent;
     for (size_t i = 0; i < fx.jobs.n; i++) {

@@ -104,6 +104,24 @@ static void print_rivals(const struct options *o)
     }
 }
 
+static void print_batches(const struct options *o)
+{
+    static const double factors[] = { 1, 1.3, 2, 4, 12, 30 };
+
+    (void)printf("\n%-58s%7s%7s\n", "a batch's time with a second node, over the time without",
+                 "mean", "worst");
+    for (size_t i = 0; i < ARRAY_LEN(factors); i++) {
+        const struct rsim_batches b = rsim_compare_batches(factors[i], o->seeds / 8);
+        (void)printf("  the second node takes %4.1f %-29s%7.2f%7.2f", factors[i], "times as long",
+                     b.mean, b.worst);
+        verdict(b.worst <= 1.2);
+    }
+    (void)printf("\nof a job's first 100 runs on equally fast classes, %.0f are forwarded; "
+                 "with 20 MiB of output, %.0f\n",
+                 100 * rsim_count_needless_moves(0, o->seeds),
+                 100 * rsim_count_needless_moves(20 << 20, o->seeds));
+}
+
 static void savings(const struct options *o)
 {
     (void)printf("\n%-50s%7s%7s%9s%12s\n", "saved processor time in %, by `agent status`", "true",
@@ -243,6 +261,7 @@ int main(int argc, char **argv)
     print_rivals(&o);
     regrets(&o);
     slowdowns(&o);
+    print_batches(&o);
     savings(&o);
     memory(&o);
     decision_time();

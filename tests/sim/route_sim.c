@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/routing/batch.h"
 #include "agent/routing/savings.h"
 #include "agent/routing/size.h"
 #include "common/insist.h"
@@ -31,6 +32,7 @@ struct run {
     size_t number;
     unsigned job, entry, node;
     uint32_t variant, cores_milli;
+    bool is_of_batch;
     const struct rsim_input *input; /* or NULL */
     double bytes, luck;
     double came, began, wakes; /* seconds */
@@ -52,6 +54,7 @@ struct rsim_state {
     size_t live_len;
     struct run waiting[RSIM_RUNS_MAX];
     size_t waiting_len;
+    uint32_t batch_waiting;
     char job_name[RSIM_JOBS][8];
     struct outgoing row[RSIM_NODES][RSIM_JOBS];
     double health_next;
@@ -190,6 +193,7 @@ static ptrdiff_t place(struct rsim *s, const struct run *r)
     const struct route_request req = { .policy = w->policy,
                                        .rng = &w->dice,
                                        .cores_milli = r->cores_milli,
+                                       .batch_waiting = r->is_of_batch ? w->batch_waiting : 0,
                                        .waited_us = (uint64_t)((w->now - r->came) * 1e6) };
     const struct route_query q = { .job = job_name(s, r->job),
                                    .variant = r->variant,
@@ -205,6 +209,9 @@ static ptrdiff_t place(struct rsim *s, const struct run *r)
     for (const struct run *other = w->live; other < w->live + w->live_len; other++) {
         c[other->node].slots_free--;
         c[other->node].cpu_held_milli += other->cores_milli != 0 ? other->cores_milli : 1000;
+        if (r->is_of_batch && other->is_of_batch) {
+            route_batch_count_run(&c[other->node], (uint64_t)((w->now - other->began) * 1e6));
+        }
     }
     if (s->is_told) {
         return place_as_told(s, r, c);
@@ -225,6 +232,7 @@ static void begin(struct rsim *s, struct run r, unsigned node)
     struct rsim_outcome *o = &s->outcome[r.number];
     double up = 0;
 
+    w->batch_waiting -= r.is_of_batch;
     r.node = node;
     r.began = w->now;
     r.wakes = w->now + s->job[r.job].sleep_seconds;
@@ -262,7 +270,7 @@ static void place_waiting(struct rsim *s)
     }
 }
 
-void rsim_submit(struct rsim *s, unsigned job, unsigned entry, double median_bytes)
+static struct run *add_waiting(struct rsim *s, unsigned job, unsigned entry, double median_bytes)
 {
     struct rsim_state *w = s->state;
     const struct rsim_job *j = &s->job[job];
@@ -285,7 +293,22 @@ void rsim_submit(struct rsim *s, unsigned job, unsigned entry, double median_byt
                           &size);
         r.cores_milli = size.cores_milli;
     }
-    w->waiting[w->waiting_len++] = r;
+    w->waiting[w->waiting_len] = r;
+    return &w->waiting[w->waiting_len++];
+}
+
+void rsim_submit(struct rsim *s, unsigned job, unsigned entry, double median_bytes)
+{
+    (void)add_waiting(s, job, entry, median_bytes);
+    place_waiting(s);
+}
+
+void rsim_submit_batch(struct rsim *s, unsigned job, unsigned entry, unsigned runs)
+{
+    for (unsigned i = 0; i < runs; i++) {
+        add_waiting(s, job, entry, 1e6)->is_of_batch = true;
+    }
+    s->state->batch_waiting = runs;
     place_waiting(s);
 }
 
@@ -312,6 +335,7 @@ static void end(struct rsim *s, const struct run *r)
                                          .created_us = (int64_t)(r->came * 1e6),
                                          .ended_us = (int64_t)(w->now * 1e6),
                                          .size_bytes = (uint64_t)r->bytes,
+                                         .output_bytes = (uint64_t)j->output_bytes,
                                          .elapsed_us = (uint64_t)(measured * 1e6) + 1,
                                          .cpu_us = (uint64_t)(outcome->cpu_seconds * 1e6) };
     INSIST(route_learn_observe(s->node[r->node].learn, job_name(s, r->job), r->variant, &o, &row) ==

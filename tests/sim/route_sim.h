@@ -89,6 +89,8 @@ void rsim_set_machine(struct rsim *s, unsigned node, unsigned processors,
 unsigned rsim_any_node(struct rsim *s); /* that is up */
 /* A run comes in now, with a payload drawn about median_bytes. */
 void rsim_submit(struct rsim *s, unsigned job, unsigned entry, double median_bytes);
+/* The same for a batch of `runs` runs. There is at most one batch at a time. */
+void rsim_submit_batch(struct rsim *s, unsigned job, unsigned entry, unsigned runs);
 void rsim_pass(struct rsim *s, double seconds);
 void rsim_finish(struct rsim *s); /* until every run has ended */
 /* The share of processor time that `agent status` says was saved, at the first node. */

@@ -222,10 +222,10 @@ static void untidy(struct rsim *s)
 
 const struct rsim_crowd rsim_crowds[] = {
     { "nodes alike", single_threads, 6, 1, RSIM_NODES, 1, 0, 0.6, 1.00 },
-    { "four classes", single_threads, 6, 4, RSIM_NODES, 1, 0, 0.6, 1.20 },
+    { "four classes", single_threads, 6, 4, RSIM_NODES, 1, 0, 0.6, 1.10 },
     { "nodes alike, half of the jobs have 8 threads", half_threaded, 6, 1, RSIM_NODES, 1, 0, 0.6,
       1.07 },
-    { "four classes, half have 8 threads", half_threaded, 6, 4, RSIM_NODES, 1, 0, 0.6, 1.29 },
+    { "four classes, half have 8 threads", half_threaded, 6, 4, RSIM_NODES, 1, 0, 0.6, 1.24 },
     { "nodes alike, one entry node", single_threads, 6, 1, 1, 1, 0, 0.6, 0 },
     { "the same at 30 % load, in bursts of 32", single_threads, 6, 1, 1, 32, 0, 0.3, 0 },
     { "nodes alike at 90 % load", single_threads, 6, 1, RSIM_NODES, 1, 0, 0.9, 0 },
@@ -308,6 +308,79 @@ struct rsim_slowdown rsim_slowdown(const struct rsim_crowd *c, enum route_policy
         rsim_free(s);
     }
     return sum;
+}
+
+/* ---- batches ---- */
+
+static double time_batch(const struct rsim_batch *b, unsigned seed, bool has_slow_node)
+{
+    struct rsim *s = rsim_new(ROUTE_LEARNED, seed, RSIM_CLASSES);
+    const unsigned slow = 1 + seed % (RSIM_CLASSES - 1);
+    double seconds = 0;
+
+    s->job[0].factor[slow] = b->slow_factor;
+    s->job[0].noise_sd = 0.03;
+    for (unsigned i = 0; i < RSIM_NODES; i++) {
+        rsim_set_machine(s, i, b->processors, s->node[i].features);
+        s->node[i].down = i != slow;
+    }
+    one_by_one(s, 0, 1);
+    s->node[0].down = false;
+    s->node[slow].down = true;
+    one_by_one(s, 0, 20);
+    rsim_pass(s, 20);
+    s->node[slow].down = !has_slow_node;
+    rsim_submit_batch(s, 0, has_slow_node && seed % 2 == 0 ? slow : 0, b->runs);
+    rsim_finish(s);
+    for (size_t i = s->runs - b->runs; i < s->runs; i++) {
+        seconds = fmax(seconds, s->outcome[i].response_seconds);
+    }
+    rsim_free(s);
+    return seconds;
+}
+
+double rsim_compare_batch(const struct rsim_batch *b, unsigned seed)
+{
+    return time_batch(b, seed, true) / time_batch(b, seed, false);
+}
+
+struct rsim_batches rsim_compare_batches(double slow_factor, unsigned seeds)
+{
+    static const unsigned lengths[] = { 2, 3, 5, 9, 14, 24, 40, 200 };
+    struct rsim_batches ratios = { 0, 0 };
+    const size_t cases = 2 * ARRAY_LEN(lengths);
+
+    for (unsigned seed = 1; seed <= seeds; seed++) {
+        for (size_t i = 0; i < cases; i++) {
+            const struct rsim_batch b = { lengths[i / 2], i % 2 == 0 ? 1 : 4, slow_factor };
+            const double ratio = rsim_compare_batch(&b, seed);
+            ratios.mean += ratio / (double)(cases * seeds);
+            ratios.worst = fmax(ratios.worst, ratio);
+        }
+    }
+    return ratios;
+}
+
+/* ---- moves that gain nothing ---- */
+
+double rsim_count_needless_moves(double output_bytes, unsigned seeds)
+{
+    enum { RUNS = 100 };
+    double moves = 0;
+
+    for (unsigned seed = 1; seed <= seeds; seed++) {
+        struct rsim *s = rsim_new(ROUTE_LEARNED, seed, RSIM_CLASSES);
+        s->job[0].seconds = 0;
+        s->job[0].fixed_seconds = 0.2;
+        s->job[0].output_bytes = output_bytes;
+        for (size_t i = 0; i < RUNS; i++) {
+            rsim_submit(s, 0, seed % RSIM_NODES, 0);
+            rsim_finish(s);
+            moves += s->outcome[i].forwarded;
+        }
+        rsim_free(s);
+    }
+    return moves / (RUNS * seeds);
 }
 
 /* ---- savings ---- */

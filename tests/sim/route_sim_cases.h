@@ -41,6 +41,23 @@ struct rsim_slowdown {
 struct rsim_slowdown rsim_slowdown(const struct rsim_crowd *c, enum route_policy policy,
                                    unsigned seeds, size_t runs);
 
+/* A job's batch on one fast node and one slow node, after the job has run on both. */
+struct rsim_batch {
+    unsigned runs, processors;
+    double slow_factor;
+};
+/* Returns the batch's time over its time on the fast node alone. */
+double rsim_compare_batch(const struct rsim_batch *b, unsigned seed);
+struct rsim_batches {
+    double mean, worst;
+};
+/* The same for batches of 2 to 200 runs, on nodes of 1 and 4 processors. */
+struct rsim_batches rsim_compare_batches(double slow_factor, unsigned seeds);
+
+/* Returns the share of 100 runs of 0.2 s that leave their entry node, between four classes that are
+ * equally fast. */
+double rsim_count_needless_moves(double output_bytes, unsigned seeds);
+
 /* What `agent status` says was saved after 300 runs of one job. */
 struct rsim_saving {
     const char *title;

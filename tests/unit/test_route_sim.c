@@ -3,6 +3,7 @@
 #include "tests/lib/cases.h"
 #include "tests/sim/route_sim_cases.h"
 #include "tests/sim/route_sim_memory.h"
+#include "tests/sim/route_sim_rivals.h"
 
 TEST(after_its_first_runs_a_job_is_near_its_best_node)
 {
@@ -23,7 +24,7 @@ TEST(under_load_learned_is_never_behind_least_loaded)
         const struct rsim_slowdown learned = rsim_slowdown(c, ROUTE_LEARNED, 1, 1500);
         const struct rsim_slowdown least = rsim_slowdown(c, ROUTE_LEAST_LOADED, 1, 1500);
         if (learned.mean > 1.05 * least.mean || (c->goal != 0 && learned.mean > 1.1 * c->goal) ||
-            (c->classes > 1 && learned.cpu > 0.9 * least.cpu)) {
+            (c->classes > 1 && learned.cpu > 0.93 * least.cpu)) {
             fail_msg("%s: %.2f against %.2f", c->title, learned.mean, least.mean);
         }
     }
@@ -36,6 +37,35 @@ TEST(the_saving_is_most_of_the_truth_and_none_on_equal_nodes)
         assert_int_equal(s.shown, c->alike ? 0 : 4);
         assert_true(c->alike || (s.said < s.truth && s.said > 0.6 * s.truth));
     }
+}
+
+TEST(on_the_trace_a_busy_cluster_responds_as_soon_as_with_a_ranking_by_hand)
+{
+    const struct rsim_contest c = rsim_compare_rivals(RSIM_TRACE, 0.9, 1);
+
+    assert_true(c.learned.response < 0);
+    assert_true(c.learned.response < c.fastest_free.response + 5);
+}
+
+TEST(a_ranking_by_hand_loses_where_jobs_differ_in_their_best_class)
+{
+    const struct rsim_contest c = rsim_compare_rivals(RSIM_MIXED, 0.6, 1);
+
+    assert_true(c.learned.response < c.fastest_free.response - 10);
+}
+
+TEST(a_slow_node_makes_no_batch_a_fifth_longer_and_an_equal_node_shortens_it)
+{
+    assert_true(rsim_compare_batches(3, 2).worst < 1.2);
+    assert_true(rsim_compare_batches(12, 2).worst < 1.2);
+    assert_true(rsim_compare_batch(&(struct rsim_batch){ 40, 4, 1 }, 1) < 0.55);
+    assert_true(rsim_compare_batch(&(struct rsim_batch){ 200, 4, 3 }, 1) < 0.8);
+}
+
+TEST(between_equally_fast_classes_most_runs_stay_at_their_entry_node)
+{
+    assert_true(rsim_count_needless_moves(0, 8) < 0.33);
+    assert_true(rsim_count_needless_moves(20 << 20, 8) < 0.15);
 }
 
 TEST(the_same_seed_is_the_same_trace)

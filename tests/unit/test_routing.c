@@ -308,16 +308,54 @@ TEST(the_learned_time_decides)
     c[1].run_us = c[1].learned.mean_us = 40000;
     c[2].run_us = c[2].learned.mean_us = 20000;
     route_decide(&req, c, 3, v, &d);
-    /* 41 ms * 2^0.31 = 50.9 ms against 50 ms: the fast one, though it has a queue. */
-    assert_int_equal(d.chosen, 2);
-    assert_int_equal(d.basis, ROUTE_BASIS_LEARNED);
-    assert_int_equal(v[2].score_us, 50000);
-    assert_true(v[1].score_us > 50800 && v[1].score_us < 51000);
-    /* A draw that differs from what is expected is an exploration. */
-    c[1].run_us = 10000;
-    route_decide(&req, c, 3, v, &d);
     assert_int_equal(d.chosen, 1);
+    assert_int_equal(d.basis, ROUTE_BASIS_LEARNED);
+    assert_int_equal(v[1].score_us, 41000);
+    assert_int_equal(v[2].score_us, 50000);
+    /* A draw that differs from what is expected is an exploration. */
+    c[2].run_us = 10000;
+    route_decide(&req, c, 3, v, &d);
+    assert_int_equal(d.chosen, 2);
     assert_int_equal(d.basis, ROUTE_BASIS_EXPLORE);
+}
+
+TEST(the_delay_to_other_runs_counts)
+{
+    struct route_candidate c[] = { node("fast", false, 0), node("slow", false, 0) };
+    const struct route_request req = { .cores_milli = 1000 };
+    struct route_verdict v[2];
+    struct route_decision d;
+
+    c[0].run_us = c[0].learned.mean_us = 1000;
+    c[1].run_us = c[1].learned.mean_us = 2000;
+    c[0].cpu_held_milli = 2000;
+    route_decide(&req, c, 2, v, &d);
+    assert_int_equal(v[0].expected.run_us, 1500);
+    assert_int_equal(v[0].expected.harm_us, 2 * 500);
+    assert_int_equal(d.chosen, 1);
+}
+
+TEST(a_run_leaves_only_for_a_gain_beyond_the_error)
+{
+    struct route_candidate c[] = { node("a", true, 0), node("b", false, 0) };
+    const struct route_request req = { .memory_bytes = 1 };
+    struct route_verdict v[2];
+    struct route_decision d;
+
+    for (size_t i = 0; i < 2; i++) {
+        c[i].class_id = c[i].node;
+        c[i].run_us = i == 0 ? 110000 : 100000;
+        c[i].learned = (struct route_learned){ .mean_us = c[i].run_us, .class_runs = 10 };
+    }
+    c[0].learned.ratio_spread = 0.06;
+    route_decide(&req, c, 2, v, &d);
+    assert_int_equal(d.chosen, 0);
+    c[0].learned.ratio_spread = 0.03;
+    route_decide(&req, c, 2, v, &d);
+    assert_int_equal(d.chosen, 1);
+    c[0].learned.output_bytes = c[1].learned.output_bytes = 2 << 20;
+    route_decide(&req, c, 2, v, &d);
+    assert_int_equal(d.chosen, 0);
 }
 
 TEST(a_much_better_busy_node_is_waited_for)
@@ -462,12 +500,14 @@ TEST(a_crowded_node_loses_to_an_idle_one)
     for (size_t i = 0; i < 4; i++) {
         assert_int_equal(c[i].cpu_held_milli, 2000);
     }
-    /* A run that mostly waits is hardly delayed, and stays where it came in. */
+    /* A run that mostly waits stays on a full node, and leaves only one that is overloaded. */
     c[1].cpu_held_milli = 0;
-    c[0].cpu_held_milli = 4000;
     req.cores_milli = 10;
     route_decide(&req, c, 4, v, &d);
     assert_int_equal(d.chosen, 0);
+    c[0].cpu_held_milli = 4000;
+    route_decide(&req, c, 4, v, &d);
+    assert_int_equal(d.chosen, 1);
 }
 
 TEST(processors_are_room)

@@ -201,6 +201,37 @@ TEST(a_run_leaves_its_worker_for_more_than_a_start_costs)
     assert_int_equal(decide(&s), 2);
 }
 
+TEST(a_worker_starts_ahead_where_later_runs_repay_the_start)
+{
+    struct scene s;
+
+    scene_init(&s, 150 * MS);
+    s.workers[0] = says(2000, 0);
+    takes(&s, 2, 15 * MS);
+    s.c[2].learned.class_tries = 5;
+    assert_true(decide(&s) == 0 && s.d.start_ahead == 2);
+    s.c[2].fails = ROUTE_FAILS_SOME;
+    assert_true(decide(&s) == 0 && s.d.start_ahead == -1);
+    s.c[2].fails = ROUTE_FAILS_NONE;
+    s.c[0].learned.runs = 3;
+    assert_true(decide(&s) == 0 && s.d.start_ahead == -1);
+    s.workers[2] = says(2000, 0);
+    assert_true(decide(&s) == 2 && s.d.start_ahead == -1);
+}
+
+TEST(no_worker_starts_ahead_only_to_save_the_forwarding)
+{
+    struct scene s;
+
+    scene_init(&s, 2 * MS);
+    s.workers[2] = says(100, 0);
+    for (size_t i = 0; i < NODES; i++) {
+        s.c[i].learned.runs = 500;
+        s.c[i].learned.class_tries = 10;
+    }
+    assert_true(decide(&s) == 2 && s.d.start_ahead == -1);
+}
+
 TEST(the_local_slack_starts_no_second_worker)
 {
     struct scene s;

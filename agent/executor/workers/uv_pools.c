@@ -221,6 +221,23 @@ void attempt_join_pool(struct attempt *a)
     executor_workers_poke(n);
 }
 
+void executor_start_worker_ahead(struct node *n, const struct run *run, struct doc *doc)
+{
+    const struct job *job = doc->job;
+    struct run like = *run;
+
+    /* Devices and a learned disk are granted only to an attempt. */
+    if (n->closing || job->worker.speaks == JOB_NO_WORKER || !executor_allows_network(n, run) ||
+        (job->needs != NULL && job->needs->devices_len != 0) || run->limits.disk_learned) {
+        return;
+    }
+    like.trigger = RUN_TRIGGER_API; /* the pool follows a schedule only after a run of it here */
+    struct executor_pool *p =
+        executor_pool_of(n, &like, doc, cluster_secrets_stamp(n, job), STR(""));
+    p->rules.spare = p->rules.spare || !worker_pool_serves(&p->rules);
+    executor_workers_poke(n);
+}
+
 /* ---- carrying out effects ---- */
 
 /* Updates the node-wide limits in struct workers. Workers get the memory and disk that attempts

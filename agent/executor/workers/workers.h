@@ -73,7 +73,7 @@ struct worker_pool {
     uint64_t paused_until_us; /* no worker starts before this time */
     uint32_t failures;        /* consecutive failed starts */
     uint32_t early_exits;     /* consecutive workers that exited soon after their start */
-    bool spare;               /* a worker has retired, and its replacement should start now */
+    bool spare; /* a worker should start now, ahead of demand; the caller may set it */
     /* stale: worker_pool_outdate() was called. lingers: a run has still arrived since. */
     bool stale, lingers;
     /* The caller sets these after worker_pool_init(). */

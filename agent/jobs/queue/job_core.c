@@ -35,6 +35,13 @@ static bool is_active(const struct job_entry *e)
     return e->phase >= JOB_PH_PLACING && e->phase <= JOB_PH_RUNNING;
 }
 
+bool job_core_is_active(const struct job_core *c, struct ulid id)
+{
+    const struct job_entry *e = job_core_find(c, &id);
+
+    return e != NULL && is_active(e);
+}
+
 /* Removes an active entry from the counters, lists and timers of active entries. */
 void job_core_leave_active(struct job_core *c, struct job_entry *e)
 {
@@ -56,6 +63,9 @@ void job_core_leave_active(struct job_core *c, struct job_entry *e)
     job_core_amount_leave(e);
     list_remove(&e->link);
     pq_remove(&c->timers, &e->timer);
+    if (e->queue->awaits_own && !is_phase(e, JOB_PH_PLACING)) {
+        job_core_wake_queue(c, e->queue);
+    }
     job_core_ready(c, e->queue);
 }
 
@@ -553,6 +563,7 @@ static void on_no_room(struct job_core *c, const struct job_event *ev)
         job_core_delay(c, e, JOB_NO_ROOM_MS);
     } else if (is_phase(e, JOB_PH_WAITING) && !ev->lapsed) {
         e->waits_for = ev->waits_for == RUN_WAITS_NODE ? RUN_WAITS_NODE : RUN_WAITS_ROOM;
+        e->queue->awaits_own = ev->awaits_own;
         job_core_missed(c, e, ev->elsewhere);
     }
 }

@@ -82,6 +82,7 @@ struct job_queue {
     bool paused;    /* no run of this job may start */
     /* the job's first run found no capacity, so the job is skipped until job_core_wake() */
     bool resting;
+    bool awaits_own; /* with `resting`: the end of one of the job's attempts also wakes the job */
     /* in the queue of one-offs: runs moved to job_core.aside since the last job_core_wake() */
     unsigned missed;
     struct job_budget budget;
@@ -326,6 +327,8 @@ void job_core_hit(struct job_core *c, bool elsewhere);
 uint64_t job_core_dispatch_ms(const struct job_core *c);
 /* Lets the queues that were skipped for lack of capacity place runs again. */
 void job_core_wake(struct job_core *c);
+/* Lets a single resting job be placed again. */
+void job_core_wake_queue(struct job_core *c, struct job_queue *q);
 void job_core_dispatch(struct job_core *c);
 
 /* job_core_again() decides whether an ended attempt is retried, and whether that uses up a retry

@@ -258,10 +258,10 @@ void job_core_missed(struct job_core *c, struct job_entry *e, bool elsewhere)
     }
 }
 
-static void wake_queue(struct job_core *c, struct job_queue *q)
+void job_core_wake_queue(struct job_core *c, struct job_queue *q)
 {
     list_remove(&q->rest);
-    q->resting = false;
+    q->resting = q->awaits_own = false;
     q->missed = 0;
     job_core_ready(c, q);
 }
@@ -271,7 +271,7 @@ static void wake_queue(struct job_core *c, struct job_queue *q)
 static void wake_away(struct job_core *c, int n)
 {
     for (int i = 0; i < n && !list_empty(&c->away); i++) {
-        wake_queue(c, LIST_ITEM(c->away.next, struct job_queue, rest));
+        job_core_wake_queue(c, LIST_ITEM(c->away.next, struct job_queue, rest));
     }
     for (struct list *l = c->aside.next; l != &c->aside && n > 0;) {
         struct job_entry *e = LIST_ITEM(l, struct job_entry, link);
@@ -303,10 +303,10 @@ void job_core_wake(struct job_core *c)
             put(c, c->first, false);
         }
         pq_remove(&c->ready, &c->first->queue->ready); /* it is added again with a new sort key */
-        wake_queue(c, c->first->queue);
+        job_core_wake_queue(c, c->first->queue);
     }
     LIST_EACH_SAFE (l, &c->resting) {
-        wake_queue(c, LIST_ITEM(l, struct job_queue, rest));
+        job_core_wake_queue(c, LIST_ITEM(l, struct job_queue, rest));
     }
     wake_away(c, AWAY_BACK);
     bool more = !list_empty(&c->away) || !list_empty(&c->aside);

@@ -606,6 +606,14 @@ void runs_batch_place(struct node *n, const struct run *run)
     soon(batch_new(n, run));
 }
 
+uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run)
+{
+    const struct runs_batch *b = run_is_of_batch(run) ? find(n, run_batch(run)) : NULL;
+
+    return b != NULL && b->ready ? b->progress.counts[RUN_QUEUED] + progress_ahead(&b->progress)
+                                 : 0;
+}
+
 void runs_batch_recover(struct node *n, const struct run *run)
 {
     struct job_event ev = { .type = JOB_EV_HELD, .id = run->id, .attempt = run->attempt };

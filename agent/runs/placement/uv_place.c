@@ -10,7 +10,7 @@
  *
  * Probes: a peer's load row can be seconds old. So before a run goes to a peer, the best few peers
  * (routing.probes) are asked for their current load. They have 5 ms to respond; a later response
- * still counts for the next runs.
+ * still counts for the next runs. A probe can also ask the peer to start a worker for later runs.
  */
 #include <errno.h>
 
@@ -232,18 +232,31 @@ static void on_probed(void *arg, const struct peer_call_end *end)
     (void)scope_end(scope_of(x));
 }
 
-static void probe(struct runs_placing *p, const char *peer)
+/* `round` is 0 if the placement does not wait for the response. */
+static void send_probe(const struct runs_placing *p, const char *peer, unsigned round,
+                       struct buf *body)
 {
-    AUTO_BUF struct buf body = BUF_INIT(16);
     struct probe *x = base_open(&p->node->scope, sizeof *x, NULL);
 
-    *x = (struct probe){
-        .node = p->node, .run = p->run.id, .number = p->number, .round = p->probe_rounds
-    };
+    *x = (struct probe){ .node = p->node, .run = p->run.id, .number = p->number, .round = round };
     (void)str_copy(x->peer, sizeof x->peer, str_of(peer));
-    (void)buf_adds(&body, "{}");
-    p->probes_out++;
-    peer_post(p->node, scope_of(x), peer, "/v1/peer/probe", &body, PROBE_ANSWER_MS, on_probed, x);
+    peer_post(p->node, scope_of(x), peer, "/v1/peer/probe", body, PROBE_ANSWER_MS, on_probed, x);
+}
+
+/* The probe's body describes the worker, in the form of an offer. The response tells whether the
+ * worker is ready, sooner than the peer's load row would. */
+static void start_worker_ahead(const struct runs_placing *p, const char *node)
+{
+    AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
+
+    if (base_is_self(p->node, str_of(node))) {
+        executor_start_worker_ahead(p->node, &p->run, p->doc);
+        return;
+    }
+    struct run without_payload = p->run;
+    without_payload.payload_bytes = 0;
+    peer_offer_write(&body, &without_payload, p->doc->job, STR(""));
+    send_probe(p, node, 0, &body);
 }
 
 /* Sends probes if any are needed, and then returns true. Placement continues when the peers have
@@ -261,10 +274,12 @@ static bool probes_pending(struct runs_placing *p, const struct runs_event *ev)
         return false;
     }
     p->probe_rounds++;
-    p->probes_out = 0;
+    p->probes_out = (unsigned)len;
     scope_timer_start(scope_of(p), &p->probes_late, PROBE_WAIT_MS, 0, probes_over, p);
     for (size_t i = 0; i < len; i++) {
-        probe(p, peers[i]);
+        AUTO_BUF struct buf body = BUF_INIT(16);
+        (void)buf_adds(&body, "{}");
+        send_probe(p, peers[i], p->probe_rounds, &body);
     }
     return true;
 }
@@ -285,6 +300,7 @@ static void decide(struct runs_placing *p)
     capacity_request_of(&p->run, p->doc->job, texts, &ev.request);
     supply_programs_request(n, &p->run, p->doc->job, &ev.request);
     runs_workers_request(n, p->doc->job, &ev.request);
+    ev.request.batch_waiting = runs_batch_count_waiting(n, &p->run);
     ev.request.image_bytes = supply_bytes(n, image);
     ev.image.hash = row_image_hash(image);
     ev.image.warm = supply_is_warm(n, image);
@@ -297,6 +313,9 @@ static void decide(struct runs_placing *p)
     if (said.ask_absent) {
         ev.absent = runs_absent_fit(n, &ev.request) != NULL ? RUNS_ABSENT_FITS : RUNS_ABSENT_NONE;
         said = runs_step(n, &ev);
+    }
+    if (said.start_ahead[0] != '\0') {
+        start_worker_ahead(p, said.start_ahead);
     }
     if (said.offer[0] != '\0') {
         runs_remote_offer(n, p, &p->run, p->doc->job, payload_of(p), said.offer);

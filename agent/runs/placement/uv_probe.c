@@ -1,10 +1,30 @@
 /* This node's current load and workers: for a peer's probe, and for placement on this node. */
 #include "agent/runs/uv_runs_internal.h"
+#include "common/mem.h"
+
+/* A probe whose body is an offer asks for a worker of that run's job. The run itself is not taken.
+ */
+static void start_asked_worker(struct node *n, struct str body)
+{
+    struct peer_offer o;
+
+    if (str_eqs(body, "{}") || peer_offer_parse(body, &o, NULL) != 0) {
+        return;
+    }
+    struct doc *doc = doc_new(TAKE(o.job));
+    if (doc == NULL) {
+        base_out_of_memory("a job document");
+    }
+    executor_start_worker_ahead(n, &o.run, doc);
+    doc_unref(doc);
+    peer_offer_release(&o);
+}
 
 void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct capacity_load load;
 
+    start_asked_worker(n, body);
     capacity_load_of(executor_capacity(n), loop_now_ms(n->loop), &load);
     struct peer_answer a = { .says = load.draining          ? PEER_SAYS_DRAINING
                                      : load.slots_free == 0 ? PEER_SAYS_BUSY

@@ -23,10 +23,11 @@ static bool peer_of(const struct node *n, struct str owner, struct runs_event *e
     if (p == NULL || !p->alive || p->hidden) {
         return false;
     }
-    *ev = (struct runs_event){
-        .type = RUNS_EV_PEER,
-        .peer = { .name = p->name, .state = p->draining ? RUNS_PEER_DRAINING : RUNS_PEER_ALIVE }
-    };
+    *ev = (struct runs_event){ .type = RUNS_EV_PEER,
+                               .peer = { .name = p->name,
+                                         .id = p->id,
+                                         .state =
+                                             p->draining ? RUNS_PEER_DRAINING : RUNS_PEER_ALIVE } };
     return true;
 }
 

@@ -1,0 +1,191 @@
+/* Scores the candidates of a placement decision (score.h). */
+#include "agent/routing/score.h"
+
+#include <math.h>
+
+#include "agent/routing/real.h"
+#include "agent/routing/warm.h"
+
+/* The share of a job's time that trials may cost, and the least that one is taken to cost. */
+static const double trial_budget = 0.05;
+static const double trial_loss_min = 0.1;
+static const double trial_health_min = 0.2;
+/* Runs of a job that share the cost of one cold start. */
+static const double cold_shared_by = 16;
+/* A difference between two classes is clear if it exceeds this many standard deviations. */
+static const double clear_sds = 2;
+/* Scores are compared as whole microseconds; this is far more than any wait. */
+static const double score_max = 9e18;
+
+static uint64_t round_us(double us)
+{
+    return (uint64_t)(fmin(us, score_max) + 0.5);
+}
+
+/* The bytes cross the network and are written to a disk: about 250 MB/s. */
+static uint64_t estimate_copy_us(uint64_t bytes)
+{
+    enum { BYTES_PER_US = 250 };
+
+    return bytes / BYTES_PER_US;
+}
+
+uint64_t route_forward_us(uint64_t payload_bytes)
+{
+    enum { OFFER_US = 2000 };
+
+    return OFFER_US + estimate_copy_us(payload_bytes);
+}
+
+/* Linux shares the processors among the runs that want them. A run that mostly waits is delayed
+ * only in the part of its time in which it computes. */
+double route_crowding(const struct route_request *req, const struct route_candidate *c)
+{
+    const double own = route_cores_of(req);
+    const double demand = own + c->cpu_held_milli;
+
+    if (c->cpu_milli == 0 || demand <= c->cpu_milli) {
+        return 1;
+    }
+    return 1 + fmin(own / 1000, 1) * (demand / c->cpu_milli - 1);
+}
+
+/* Returns the sum of the delays that the run causes to the runs on the candidate, for each second
+ * that it would take alone. They lose the processor time that it takes beyond what is idle. */
+static double estimate_harm(const struct route_request *req, const struct route_candidate *c)
+{
+    const double own = route_cores_of(req);
+    const double taken = fmin(fmin(own, 1000), own + c->cpu_held_milli - c->cpu_milli);
+
+    return c->cpu_milli != 0 && taken > 0 ? taken / 1000 * c->cpu_held_milli / c->cpu_milli : 0;
+}
+
+double route_estimate_error_us(const struct route_candidate *a, const struct route_candidate *b)
+{
+    const double x = a->learned.ratio_spread;
+    const double y = b->learned.ratio_spread;
+
+    return str_eq(a->class_id, b->class_id)
+               ? 0
+               : clear_sds * sqrt(x * x + y * y) *
+                     fmin((double)a->learned.mean_us, (double)b->learned.mean_us);
+}
+
+/* Fills in v's times and scores. mean_us is the expected time alone there, drawn_us a draw of it.
+ */
+static void score_times(const struct route_request *req, const struct route_candidate *c,
+                        uint64_t mean_us, uint64_t drawn_us, struct route_verdict *v)
+{
+    const double crowding = route_crowding(req, c);
+    const double harm = estimate_harm(req, c);
+    const double cold_us = c->image_warm ? 0 : (double)c->cold_us;
+    const double ready_us = (double)v->data_us + (double)v->warmth.wait_us;
+    struct route_times *t = &v->expected;
+
+    t->wait_us = c->wait_us;
+    t->transfer_us = c->forward_us + (c->local ? 0 : estimate_copy_us(c->learned.output_bytes));
+    t->start_us = round_us(cold_us + ready_us);
+    t->run_us = round_us((double)mean_us * crowding);
+    t->harm_us = round_us((double)mean_us * harm);
+    /* A cold start weighs less the more often the job has run: the image stays warm, and a job that
+     * ran n times will likely run n times more. */
+    const double before_us = (double)t->wait_us + (double)t->transfer_us + ready_us +
+                             cold_us / (1 + fmax(c->learned.runs, 0) / cold_shared_by);
+    v->mean_score_us = round_us(before_us + (double)mean_us * (crowding + harm));
+    v->score_us = round_us(before_us + (double)drawn_us * (crowding + harm));
+}
+
+/* Millionths of its slots in use or waited for: what waits beside a free slot waits for another
+ * node's, or is just being placed. */
+static uint64_t load_score(const struct route_candidate *c)
+{
+    if (c->cpu_room_milli != 0) { /* processors run out before slots do */
+        const bool full =
+            c->slots_free == 0 || c->cpu_held_milli + UINT64_C(1000) > c->cpu_room_milli;
+        const uint64_t held =
+            full ? c->cpu_room_milli + (uint64_t)c->queued * 1000 : c->cpu_held_milli;
+        return held * 1000000 / c->cpu_room_milli;
+    }
+    uint64_t used = (c->slots > c->slots_free ? c->slots - c->slots_free : 0) +
+                    (c->slots_free == 0 ? (uint64_t)c->queued : 0);
+
+    return used * 1000000 / (c->slots != 0 ? c->slots : 1);
+}
+
+/* Does the job have a worker somewhere, though none of its runs is measured yet? Its times are then
+ * draws of the prior, seconds perhaps for a handler of 2 ms, and no reason to start another one. */
+static bool is_warm_but_unknown(const struct route_candidate *c, size_t n,
+                                const struct route_verdict *v)
+{
+    bool warm = false;
+
+    for (size_t i = 0; i < n; i++) {
+        if (c[i].learned.runs > 0) {
+            return false;
+        }
+        warm = warm || route_is_warm(&v[i]);
+    }
+    return warm;
+}
+
+/* A class gets a run when the expected loss is small beside the job's time so far, and ever more
+ * rarely: draws alone never try a class that the first runs or the prior have written off. A node
+ * that would be the fastest but for its health gets a run now and then, within the same budget. */
+static bool is_trial(const struct route_request *req, const struct route_candidate *c,
+                     const struct route_verdict *v, uint64_t mean_min_us)
+{
+    const struct route_learned *l = &c->learned;
+    const double tries = l->class_tries + 1;
+
+    if (!l->may_try || v->kind != ROUTE_FIT || l->mean_us <= mean_min_us || mean_min_us == 0) {
+        return false;
+    }
+    const double ratio = (double)l->mean_us / (double)mean_min_us;
+    const double loss = fmax(ratio - 1, trial_loss_min);
+    if (req->batch_waiting != 0 && l->class_tries >= 0.5 && loss > trial_loss_min) {
+        return false; /* the whole batch would wait for the trial */
+    }
+    if (loss * tries * tries * tries < trial_budget * l->runs) {
+        return true;
+    }
+    return l->health > trial_health_min && route_ln(ratio) < l->health - trial_loss_min &&
+           req->rng != NULL && rng_unit(req->rng) * loss < trial_budget;
+}
+
+/* A node of which nothing is known is taken to be as fast as the fastest. */
+bool route_score_candidates(const struct route_request *req, const struct route_candidate *c,
+                            size_t n, struct route_verdict *v)
+{
+    uint64_t run_min = UINT64_MAX;
+    uint64_t mean_min = UINT64_MAX;
+    const bool timed = !req->has_worker || !is_warm_but_unknown(c, n, v);
+
+    for (size_t i = 0; timed && i < n; i++) {
+        if (route_is_scored(&v[i]) && c[i].run_us != 0) {
+            run_min = c[i].run_us < run_min ? c[i].run_us : run_min;
+            if (c[i].learned.mean_us != 0 && c[i].learned.mean_us < mean_min) {
+                mean_min = c[i].learned.mean_us;
+            }
+        }
+    }
+    run_min = run_min != UINT64_MAX ? run_min : 0;
+    mean_min = mean_min != UINT64_MAX ? mean_min : 0;
+    for (size_t i = 0; i < n; i++) {
+        if (!route_is_scored(&v[i])) {
+            continue;
+        }
+        v[i].tie = req->rng != NULL ? rng_u64(req->rng) : 0;
+        if (req->policy != ROUTE_LEARNED) {
+            v[i].score_us = v[i].mean_score_us = load_score(&c[i]);
+            continue;
+        }
+        uint64_t run = timed && c[i].run_us != 0 ? c[i].run_us : run_min;
+        uint64_t mean = timed && c[i].learned.mean_us != 0 ? c[i].learned.mean_us : mean_min;
+        v[i].trial = is_trial(req, &c[i], &v[i], mean_min);
+        mean = mean != 0 ? mean : run;
+        /* A batch ends with its slowest run, so its runs are not placed by draws. */
+        run = req->batch_waiting != 0 ? mean : run;
+        score_times(req, &c[i], mean, v[i].trial ? run_min / 2 : run, &v[i]);
+    }
+    return timed;
+}
