@@ -14,8 +14,9 @@
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
 #   make check-interop                mixed clusters with Debian's Go memberlist
 #   make bench-routing [QUICK=1] [DATA=dir]   placement and sizes in a simulated cluster, against goals
+#   make bench-short-runs              real agents, and runs too short for placement to gain (root)
 #   make demo-routing                  a cluster of real agents that differ; who runs what (root)
-#   make demo-dashboard                the same cluster at work, to look at in a browser (root)
+#   make demo-dashboard                such a cluster at work, to look at in a browser (root)
 #   make demo-triggers                 all that sets a job off; owners killed, a split, counted (root)
 
 .PHONY: bench bench-routing demo demo-cluster
@@ -142,12 +143,16 @@ demo:
 	AGENT=$(abspath $(B)/agent) tests/demo/demo.sh
 
 # Real agents on loopback whose processors differ by mask: how jobs find the right ones.
-.PHONY: demo-routing
+.PHONY: demo-routing bench-short-runs
 demo-routing:
+	packaging/deps demo-routing
+	$(MAKE) -j$(JOBS) B=$(B) all
+	$(PYTHON) tests/demo/payoff.py --agent $(abspath $(B)/agent) --svg $(B)/routing.svg $(DEMO_ARGS)
+
+bench-short-runs:
 	packaging/deps bench
 	$(MAKE) -j$(JOBS) B=$(B) all $(B)/demo/crypt
-	$(PYTHON) tests/demo/routing.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt \
-		--svg $(B)/demo/routing.svg $(DEMO_ARGS)
+	$(PYTHON) tests/demo/routing.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt $(DEMO_ARGS)
 
 .PHONY: demo-dashboard
 demo-dashboard:

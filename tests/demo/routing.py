@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""The point of it all, live: real agents on one machine, some of which have no AES, some no SHA.
+"""Short runs on large payloads, where learned placement has nothing to gain and must lose nothing.
 
-    sudo make demo-routing      or   tests/demo/routing.py --agent build/agent [--runs N] [--svg F]
+    sudo make bench-short-runs      or   tests/demo/routing.py --agent build/agent [--runs N]
 
 Six nodes on loopback, with default settings. Each runs its jobs with a mask of processor features
 (OPENSSL_ia32cap, GLIBC_TUNABLES), so that they really differ: two have no AES, one has no SHA
 extensions. Files of this machine arrive at random nodes to be encrypted, hashed and compressed,
 while the jobs are edited and their image is replaced. Each policy has a cluster of its own, and all
-get the same stream at the same time, so that other load on the machine disturbs them alike. Nobody
-says what a job needs; the learned policy finds out. Nothing is left behind.
+get the same stream at the same time, so that other load on the machine disturbs them alike. Nothing
+is left behind. payoff.py and dashboard.py use this file's cluster.
 """
 import argparse
 import collections
@@ -59,10 +59,10 @@ def free_port():
         return s.getsockname()[1]
 
 
-def call(port, method, path, body=None, timeout=30):
+def call(port, method, path, body=None, timeout=30, wait=0):
     c = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
     try:
-        headers = {}
+        headers = {"Prefer": f"wait={wait}"} if wait else {}
         if isinstance(body, dict):
             body, headers = json.dumps(body), {"Content-Type": "application/json"}
         c.request(method, path, body=body, headers=headers)
@@ -124,15 +124,15 @@ def image_with_crypt(path, program, version):
 
 
 class Cluster:
-    """The nodes of NODES with the jobs of JOBS. `more` has further settings for every node."""
+    """These nodes with these jobs. `more` has further settings for every node."""
 
-    def __init__(self, agent, crypt, more):
-        self.agent, self.crypt = agent, crypt
+    def __init__(self, agent, crypt, more, masks=NODES, jobs=JOBS):
+        self.agent, self.crypt, self.jobs = agent, crypt, jobs
         self.edits = collections.Counter()
         self.dir = pathlib.Path(tempfile.mkdtemp(prefix="agent-demo-routing-"))
         self.dir.chmod(0o711)
         self.nodes, join = [], None
-        for name, mask in NODES:
+        for name, mask in masks:
             port, gossip = free_port(), free_port()
             log = open(self.dir / f"{name}.log", "wb")
             settings = {"node.name": name, "node.data_dir": self.dir / name, "node.user": "nobody",
@@ -166,7 +166,7 @@ class Cluster:
         self.command("push", self.dir / "image.tar")
 
     def apply(self):
-        for job, script in JOBS.items():
+        for job, script in self.jobs.items():
             status, body = call(self.nodes[0][1], "PUT", f"/v1/jobs/{job}", {
                 "image": IMAGE, "command": ["/bin/sh", "-c", script],
                 "labels": {"release": str(self.edits["label"])},
@@ -212,13 +212,13 @@ class Cluster:
     def whole(self):
         for _, port, _ in self.nodes:
             status, body = call(port, "GET", "/v1/nodes", timeout=5)
-            if status != 200 or sum(n["state"] == "alive" for n in body["nodes"]) < len(NODES):
+            if status != 200 or sum(n["state"] == "alive" for n in body["nodes"]) < len(self.nodes):
                 return False
         return True
 
     def jobs_known(self):
         return all(call(port, "GET", f"/v1/jobs/{job}", timeout=5)[0] == 200
-                   for _, port, _ in self.nodes for job in JOBS)
+                   for _, port, _ in self.nodes for job in self.jobs)
 
     def runs(self):
         out, after = [], ""
@@ -328,7 +328,8 @@ def spread(policy, runs):
 
 
 def table(title, rows):
-    print(f"\nProcessor seconds, {title}\n{'':14}" + "".join(f"{j:>9}" for j in [*JOBS, "all"]))
+    columns = [*next(iter(rows.values())), "all"]
+    print(f"\nProcessor seconds, {title}\n{'':14}" + "".join(f"{c:>9}" for c in columns))
     lines = {policy: [*cpu.values(), sum(cpu.values())] for policy, cpu in rows.items()}
     for policy, line in lines.items():
         print(f"{policy:14}" + "".join(f"{seconds:9.2f}" for seconds in line))
@@ -336,31 +337,6 @@ def table(title, rows):
         print(f"{'difference':14}" + "".join(
             f"{100 * (new / old - 1):+7.0f} %" if old else f"{'-':>9}"
             for new, old in zip(lines["learned"], lines["least-loaded"])))
-
-
-def plot(tables, path):
-    top = max(sum(cpu.values()) for rows in tables.values() for cpu in rows.values())
-    colours = ["#1764ab", "#4a98c9", "#94c4df", "#c6dbef", "#dddddd", "#999999"]
-    out, y = [], 0
-    for title, rows in tables.items():
-        out.append(f"<text x='20' y='{y + 22}' font-size='14'>Processor time, {title}</text>")
-        y += 34
-        for policy, cpu in rows.items():
-            x = 120.0
-            out.append(f"<text x='110' y='{y + 17}' text-anchor='end'>{policy}</text>")
-            for job, colour in zip(JOBS, colours):
-                w = cpu[job] / top * 440
-                out.append(f"<rect x='{x:.1f}' y='{y}' width='{w:.1f}' height='24' "
-                           f"fill='{colour}'/>")
-                x += w
-            out.append(f"<text x='{x + 6:.1f}' y='{y + 17}'>{sum(cpu.values()):.1f} s</text>")
-            y += 32
-    for i, (job, colour) in enumerate(zip(JOBS, colours)):
-        out.append(f"<rect x='{120 + i * 80}' y='{y + 8}' width='12' height='12' fill='{colour}'/>"
-                   f"<text x='{136 + i * 80}' y='{y + 19}'>{job}</text>")
-    head = (f"<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 620 {y + 32}' font-size='12' "
-            f"font-family='sans-serif'><rect width='620' height='{y + 32}' fill='#fff'/>")
-    pathlib.Path(path).write_text("\n".join([head, *out, "</svg>"]) + "\n")
 
 
 def main():
@@ -372,12 +348,11 @@ def main():
     p.add_argument("--seed", type=int, default=1)
     p.add_argument("--policy", action="append", choices=POLICIES,
                    help="may be repeated; default: least-loaded and learned")
-    p.add_argument("--svg")
     a = p.parse_args()
     if a.runs <= FIRST_RUNS or a.gap <= 0:
         p.error(f"--runs must be above {FIRST_RUNS}, and --gap above 0")
     if os.geteuid() != 0:
-        raise SystemExit("demo: needs root, as 'agent serve' does: sudo make demo-routing")
+        raise SystemExit("demo: needs root, as 'agent serve' does: sudo make bench-short-runs")
     plan = arrivals(a.runs, a.gap, a.seed)
     sizes = sorted(file.stat().st_size for _, _, _, file in plan)
     print(f"seed {a.seed}: {len(plan)} runs on files of {sizes[0] >> 10} KiB to "
@@ -394,16 +369,10 @@ def main():
         if "learned" in clusters:
             for words in (["profile", "aes-gcm"], ["status"]):
                 print(f"\n$ agent {' '.join(words)}\n{clusters['learned'].command(*words)}", end="")
-    tables = {title: {policy: cpu_seconds(runs, skip) for policy, runs in results.items()}
-              for title, skip in [("all runs", 0),
-                                  (f"after each job's first {FIRST_RUNS} runs", FIRST_RUNS)]}
-    for title, rows in tables.items():
-        table(title, rows)
-    print("\nBeside that, the agents themselves took " +
-          ", ".join(f"{seconds:.1f} s under {policy}" for policy, seconds in own.items()) + ".")
-    if a.svg:
-        plot(tables, a.svg)
-        print(f"plot: {a.svg}")
+    table(f"after each job's first {FIRST_RUNS} runs",
+          {policy: cpu_seconds(runs, FIRST_RUNS) for policy, runs in results.items()})
+    table("all runs", {policy: {**cpu_seconds(runs, 0), "agents": own[policy]}
+                       for policy, runs in results.items()})
 
 
 if __name__ == "__main__":
