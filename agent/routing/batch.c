@@ -1,14 +1,18 @@
 /* Limits the runs of a batch on each node (batch.h). */
 #include "agent/routing/batch.h"
 
+#include <limits.h>
 #include <math.h>
 
 #include "agent/routing/real.h"
+#include "agent/routing/warm.h"
 
 /* From the end of a run to the start of the next: the report, the decision, the sandbox. */
 static const double turnaround_us = 10000;
 /* The part of a run's share of the processors that may stay idle before another run is added. */
 static const double idle_max = 0.15;
+/* A node is waited for only if it takes less than this share of the time on the free node. */
+static const double sooner_max = 0.9;
 
 void route_batch_count_run(struct route_candidate *c, uint64_t age_us)
 {
@@ -57,12 +61,14 @@ void route_batch_mark_full(const struct route_request *req, const struct route_c
 {
     const struct route_candidate *previous = NULL;
     uint64_t fastest_us = UINT64_MAX / 2;
+    unsigned preferred_min = UINT_MAX;
     bool has_choice = false;
     bool classes_differ = false;
 
     for (size_t i = 0; i < n && req->batch_waiting != 0; i++) {
         if (route_is_scored(&v[i]) && c[i].learned.mean_us != 0) {
             fastest_us = c[i].learned.mean_us < fastest_us ? c[i].learned.mean_us : fastest_us;
+            preferred_min = v[i].preferred < preferred_min ? v[i].preferred : preferred_min;
             has_choice = previous != NULL;
             classes_differ =
                 classes_differ || (has_choice && !str_eq(previous->class_id, c[i].class_id));
@@ -75,49 +81,69 @@ void route_batch_mark_full(const struct route_request *req, const struct route_c
     for (size_t i = 0; i < n; i++) {
         const bool is_limited = c[i].learned.runs > 0 ||
                                 (classes_differ && c[i].batch_oldest_us < ROUTE_BATCH_UNKNOWN_US);
-        v[i].batch_full = route_is_scored(&v[i]) && is_limited && c[i].learned.mean_us != 0 &&
+        /* A preference outranks the limit, as it does everything that was learned. */
+        v[i].batch_full = route_is_scored(&v[i]) && v[i].preferred == preferred_min && is_limited &&
+                          c[i].learned.mean_us != 0 &&
                           c[i].batch_runs >= count_runs_to_fill(req, &c[i], &v[i]);
     }
     admit_last_runs(req, c, n, v, fastest_us);
 }
 
-/* Returns how many more runs of the batch the candidate would end within `span_us`, with as many at
- * a time as it has now. */
-static double count_runs_within(const struct route_request *req, const struct route_candidate *c,
-                                const struct route_verdict *v, double span_us)
+/* Returns the transfer and the start, as the score weighs them. */
+static double estimate_setup_us(const struct route_verdict *v)
+{
+    const struct route_times *t = &v->expected;
+
+    return (double)v->mean_score_us - (double)t->wait_us - (double)t->run_us - (double)t->harm_us;
+}
+
+/* Returns what a run takes on the candidate, in place of one of the batch's runs there. */
+static double estimate_next_run_us(const struct route_request *req, const struct route_candidate *c,
+                                   const struct route_verdict *v)
 {
     struct route_candidate after_an_end = *c;
     const uint32_t cores = route_cores_of(req);
+    const double worker_us = route_is_warm(v) ? (double)v->warmth.wait_us : 0; /* free by then */
 
     after_an_end.cpu_held_milli -= c->cpu_held_milli > cores ? cores : c->cpu_held_milli;
-    const double each_us = (double)v->expected.transfer_us +
-                           (double)c->learned.mean_us * route_crowding(req, &after_an_end);
-    /* A run that is overdue is expected to take as much longer again. So a run that hangs does not
-     * hold up the batch. */
-    const double left_us = fabs(each_us - (double)c->batch_mean_age_us);
-    return span_us > each_us ? fmax(0, floor(c->batch_runs * (span_us - left_us) / each_us)) : 0;
+    return fmax(0, estimate_setup_us(v) - worker_us) +
+           (double)c->learned.mean_us * route_crowding(req, &after_an_end);
 }
 
-bool route_batch_is_delayed(const struct route_request *req, const struct route_candidate *c,
-                            size_t n, const struct route_verdict *v, size_t chosen)
+/* After few runs on a slower class, the model's prior still hides much of a large difference. A
+ * single late run delays the whole batch, so its time is multiplied by this factor. */
+static double estimate_hidden_factor(const struct route_learned *slow,
+                                     const struct route_learned *fast)
 {
-    const struct route_learned *there = &c[chosen].learned;
-    const struct route_times *t = &v[chosen].expected;
+    const double ratio = fmax(1, (double)slow->mean_us / (double)fast->mean_us);
+
+    return slow->runs > 0 ? route_exp(route_ln(ratio) / fmax(1, slow->class_runs)) : 1;
+}
+
+ptrdiff_t route_batch_find_sooner(const struct route_request *req, const struct route_candidate *c,
+                                  size_t n, const struct route_verdict *v, size_t chosen)
+{
+    const double setup_us = estimate_setup_us(&v[chosen]);
+    const double run_us = (double)v[chosen].expected.run_us;
+    ptrdiff_t best = -1;
     double runs = 0;
 
-    for (size_t i = 0; i < n && req->batch_waiting != 0 && there->runs > 0; i++) {
-        const uint64_t mean_us = c[i].learned.mean_us;
-        if (c[i].batch_runs == 0 || !route_is_scored(&v[i]) || c[i].fails > c[chosen].fails ||
-            v[i].preferred < v[chosen].preferred || mean_us == 0 ||
-            mean_us >= there->mean_us - there->mean_us / 10) {
+    for (size_t i = 0; i < n && req->batch_waiting != 0; i++) {
+        if (i == chosen || c[i].batch_runs == 0 || !route_is_scored(&v[i]) ||
+            !(c[i].learned.runs > 0 || v[i].batch_full) || c[i].fails > c[chosen].fails ||
+            v[i].preferred < v[chosen].preferred) {
             continue;
         }
-        /* After few runs on a class, the model's prior still hides much of a large difference. A
-         * single late run delays the whole batch, so allow for that. */
-        const double hidden = route_exp(route_ln((double)there->mean_us / (double)mean_us) /
-                                        fmax(1, there->class_runs));
-        runs += count_runs_within(req, &c[i], &v[i],
-                                  (double)t->transfer_us + hidden * (double)t->run_us);
+        const double each_us = estimate_next_run_us(req, &c[i], &v[i]);
+        const double span_us =
+            setup_us + run_us * estimate_hidden_factor(&c[chosen].learned, &c[i].learned);
+        /* A run that is overdue is expected to take as much longer again. So a run that hangs does
+         * not hold up the batch. */
+        const double left_us = fabs(each_us - (double)c[i].batch_mean_age_us);
+        if (each_us < sooner_max * (setup_us + run_us) && left_us < span_us) {
+            runs += floor(c[i].batch_runs * (span_us - left_us) / each_us);
+            best = best < 0 || v[i].mean_score_us < v[best].mean_score_us ? (ptrdiff_t)i : best;
+        }
     }
-    return runs > 0 && runs >= req->batch_waiting;
+    return runs >= req->batch_waiting ? best : -1;
 }

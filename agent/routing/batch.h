@@ -20,9 +20,9 @@ void route_batch_count_run(struct route_candidate *c, uint64_t age_us);
 /* Sets batch_full in the scored verdicts. Does nothing unless the run belongs to a batch. */
 void route_batch_mark_full(const struct route_request *req, const struct route_candidate *c,
                            size_t n, struct route_verdict *v);
-/* Would the nodes that have runs of the batch end all its waiting runs, before the candidate
- * `chosen` has ended this run? */
-bool route_batch_is_delayed(const struct route_request *req, const struct route_candidate *c,
-                            size_t n, const struct route_verdict *v, size_t chosen);
+/* If other nodes would end all waiting runs of the batch before the candidate `chosen` has ended
+ * this run, returns the one of those nodes with the least score. Otherwise returns -1. */
+ptrdiff_t route_batch_find_sooner(const struct route_request *req, const struct route_candidate *c,
+                                  size_t n, const struct route_verdict *v, size_t chosen);
 
 #endif

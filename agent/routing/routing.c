@@ -214,22 +214,17 @@ static ptrdiff_t worth_waiting(const struct route_request *req, const struct rou
 static ptrdiff_t find_batch_node(const struct route_request *req, const struct route_candidate *c,
                                  size_t n, const struct route_verdict *v, ptrdiff_t chosen)
 {
-    const bool is_late = chosen >= 0 && route_batch_is_delayed(req, c, n, v, (size_t)chosen);
     ptrdiff_t best = -1;
 
+    /* The limit for batches must not send a run to a node where its job fails. */
     for (size_t i = 0; i < n && req->batch_waiting != 0; i++) {
-        /* The limit for batches must not send a run to a node that it would otherwise avoid. */
-        const bool is_better =
-            chosen < 0 || c[i].fails < c[chosen].fails ||
-            (c[i].fails == c[chosen].fails && v[i].preferred > v[chosen].preferred);
-        const bool holds = is_late ? route_is_scored(&v[i]) && c[i].batch_runs != 0 &&
-                                         c[i].learned.mean_us < c[chosen].learned.mean_us
-                                   : v[i].kind == ROUTE_FIT && v[i].batch_full && is_better;
-        if (holds && (best < 0 || before(c, v, i, (size_t)best, true))) {
+        if (v[i].kind == ROUTE_FIT && v[i].batch_full &&
+            (chosen < 0 || c[i].fails < c[chosen].fails) &&
+            (best < 0 || before(c, v, i, (size_t)best, true))) {
             best = (ptrdiff_t)i;
         }
     }
-    return best;
+    return best < 0 && chosen >= 0 ? route_batch_find_sooner(req, c, n, v, (size_t)chosen) : best;
 }
 
 /* Is there a reason to send the run from the local node to `peer`, which has the better score? */

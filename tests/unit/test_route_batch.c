@@ -113,3 +113,33 @@ TEST(a_job_without_measurements_is_limited_only_briefly_and_only_between_classes
     alike.c[SLOW].class_id = alike.c[FAST].class_id;
     assert_int_equal(choose_node(&alike), FAST);
 }
+
+TEST(a_short_batch_does_not_wait_for_a_cold_start_on_an_equal_node)
+{
+    struct scene s = make_scene(10);
+
+    s.c[SLOW].run_us = s.c[SLOW].learned.mean_us = SECOND_US;
+    add_run(&s, FAST, 0);
+    assert_int_equal(choose_node(&s), SLOW);
+    s.c[SLOW].image_warm = false;
+    s.c[SLOW].cold_us = 120 * SECOND_US;
+    assert_int_equal(choose_node(&s), -1);
+    s.req.batch_waiting = 1000;
+    assert_int_equal(choose_node(&s), SLOW);
+}
+
+TEST(a_preferred_node_takes_runs_until_it_has_no_room)
+{
+    static const struct route_fact fact = { { "zone", 4 }, { "a", 1 } };
+    const struct str prefer = STR("zone=a");
+    struct scene s = make_scene(100);
+
+    s.req.prefer = &prefer;
+    s.req.prefer_len = s.c[FAST].facts_len = 1;
+    s.c[FAST].facts = &fact;
+    for (int i = 0; i < 8; i++) {
+        assert_int_equal(choose_node(&s), FAST);
+        add_run(&s, FAST, 0);
+    }
+    assert_int_equal(choose_node(&s), SLOW);
+}
