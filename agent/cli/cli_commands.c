@@ -197,16 +197,11 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_EXPLAIN] = { .name = "explain",
                       .usage = "RUN | --job JOB",
                       .summary = "explain why a run was placed on its node",
-                      .text = "Lists each candidate node with its expected wait, its cold start "
-                              "time (~: not measured there yet), the run time used for the "
-                              "decision, the learned run time and its spread, the number of runs "
-                              "on such nodes, its health, and the age of this data. It also says "
-                              "which nodes were ruled out and why. The basis of the decision is "
-                              "one of: learned, explore (the node may be better than known so "
-                              "far), require, prefer, local (as good as any other), wait.\n"
-                              "For a job with a worker, VERDICT also says whether a worker is idle "
-                              "on the node, or how long a run would wait for one (~: not measured "
-                              "by that node).",
+                      .text =
+                          "Shows when the run was expected to end on each node: the wait for room, the transfer of payload and output, the start (image, caches, worker) and the run itself. ~ marks a guess, and - a time that is not known. VERDICT says what else counted, or why a node was ruled out. With --job the times are for a run of the job's usual size.\n"
+                          "For a job with a worker, VERDICT also says whether a worker is idle "
+                          "on the node, or how long a run would wait for one (~: not measured "
+                          "by that node).",
                       OPTIONS(explain_options),
                       .groups = TABLE,
                       .args_max = 1,
@@ -215,9 +210,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_PROFILE] = { .name = "profile",
                       .usage = "[JOB]",
                       .summary = "show what was learned about a job from its runs",
-                      .text = "Shows the job's expected run time and its spread for each node "
-                              "class, its use of CPU, memory and I/O, and the limits that the next "
-                              "run gets. For one-off runs, give the image's name.",
+                      .text =
+                          "Shows the job's run time at its usual size on each class of nodes, its use of CPU, memory and I/O, and the limits that the next run gets. For one-off runs, give the image's name.",
                       .groups = LISTING,
                       .args_max = 1,
                       .words = CLI_WORD_JOB,

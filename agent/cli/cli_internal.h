@@ -254,6 +254,8 @@ void cli_text_seconds(struct buf *out, double seconds);
 void cli_text_bytes(struct buf *out, double bytes);
 /* Appends text, word-wrapped to the width and with each line indented. '\n' begins a new line. */
 void cli_text_wrap(struct buf *out, const char *text, unsigned indent, unsigned width);
+/* Appends text that is already escaped, and a newline. Wraps at the width, unless that is 0. */
+void cli_text_paragraph(struct buf *out, const char *text, size_t width);
 
 /* ---- tables (cli_table.c) ---- */
 
@@ -283,6 +285,9 @@ int cli_table_render(const struct cli_table *t, const struct cli_view *v);
 /* Iterates over a JSON array in the order of the elements' "name". Returns the element after `last`
  * (the first if last is NULL), or NULL at the end. */
 const struct json *cli_next_by_name(const struct json *array, const struct json *last);
+/* The same in the ascending order of rank(element). */
+const struct json *cli_next_by_rank(const struct json *array, const struct json *last,
+                                    double (*rank)(const struct json *));
 /* Return the escape sequences that begin and end a colour, or "" if `on` is false. */
 const char *cli_colour_on(enum cli_colour c, bool on);
 const char *cli_colour_off(bool on);
@@ -309,6 +314,7 @@ struct str cli_json_str(const struct json *o, const char *key); /* default: "" *
 double cli_json_num(const struct json *o, const char *key);     /* default: 0 */
 int64_t cli_json_time(const struct json *o, const char *key);   /* microseconds; default: 0 */
 bool cli_json_null(const struct json *o, const char *key);      /* absent or null */
+const struct json *cli_json_list(const struct json *o, const char *key); /* default: [] */
 /* Prints the document as indented JSON, with a final newline. */
 void cli_view_json(struct cli_view *v, const struct json *root);
 /* Each view prints one response of the API. List views take the whole response ({"runs": […]}). */

@@ -1,5 +1,6 @@
 /* Renders tables: collects cells and prints them in aligned columns. */
 #include <errno.h>
+#include <math.h>
 
 #include "agent/cli/cli_internal.h"
 #include "common/insist.h"
@@ -170,6 +171,33 @@ int cli_table_render(const struct cli_table *t, const struct cli_view *v)
         return buf_error(&t->text) != 0 ? buf_error(&t->text) : buf_error(&t->cells);
     }
     return buf_error(v->out);
+}
+
+const struct json *cli_json_list(const struct json *o, const char *key)
+{
+    static const struct json none = { .type = JSON_ARRAY };
+    const struct json *list = json_get(o, key);
+
+    return list != NULL && list->type == JSON_ARRAY ? list : &none;
+}
+
+const struct json *cli_next_by_rank(const struct json *array, const struct json *last,
+                                    double (*rank)(const struct json *))
+{
+    const double least = last != NULL ? rank(last) : -INFINITY;
+    const struct json *best = NULL;
+    double best_rank = 0;
+    bool behind_last = false; /* `last` was passed: an equal rank now counts as after it */
+
+    JSON_EACH (v, array) {
+        const double r = rank(v);
+        if ((behind_last ? r >= least : r > least) && (best == NULL || r < best_rank)) {
+            best = v;
+            best_rank = r;
+        }
+        behind_last = behind_last || v == last;
+    }
+    return best;
 }
 
 const struct json *cli_next_by_name(const struct json *array, const struct json *last)

@@ -237,3 +237,8 @@ void cli_text_wrap(struct buf *out, const char *text, unsigned indent, unsigned 
         (void)buf_addc(out, '\n');
     }
 }
+
+void cli_text_paragraph(struct buf *out, const char *text, size_t width)
+{
+    cli_text_wrap(out, text, 0, width != 0 ? (unsigned)width : UINT32_MAX);
+}

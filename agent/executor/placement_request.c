@@ -2,6 +2,7 @@
 #include <stdio.h>
 
 #include "agent/executor/capacity.h"
+#include "agent/executor/learn.h"
 #include "agent/image/image.h"
 #include "common/insist.h"
 
@@ -12,6 +13,8 @@ void capacity_request_of(const struct run *run, const struct job *job,
                                    .memory_limit_bytes = run->limits.memory_bytes,
                                    .cpu_milli = (uint32_t)run->limits.cpus_milli,
                                    .cores_milli = run->limits.cores_milli,
+                                   .size_bytes = learn_size_bytes(run),
+                                   .payload_bytes = run->payload_bytes,
                                    .require = texts,
                                    .prefer = texts + CAPACITY_REQUIRE_MAX,
                                    .pollutes = run->limits.cache == RUN_CACHE_POLLUTER,

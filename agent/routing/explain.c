@@ -213,6 +213,9 @@ static void candidate_to_json(struct json_w *w, const struct route_request *req,
     if (c->fails != ROUTE_FAILS_NONE) {
         json_kv_bool(w, "fails_there", true);
     }
+    if (c->failed_last) {
+        json_kv_bool(w, "failed_last", true);
+    }
     if (c->illegal_there) {
         json_kv_bool(w, "illegal_instruction_there", true);
     }
@@ -284,6 +287,11 @@ void route_to_json(struct json_w *w, const struct route_request *req,
         json_kv_bool(w, "waits_for_batch", true);
     }
     json_kv_bool(w, "possible", decision->possible);
+    json_kv_u64(w, "size_bytes", req->size_bytes);
+    json_kv_u64(w, "payload_bytes", req->payload_bytes);
+    if (req->size_is_usual) {
+        json_kv_bool(w, "size_is_usual", true);
+    }
     if (req->profile_key.n != 0) {
         json_kv_str(w, "profile_key", req->profile_key);
     }

@@ -67,6 +67,27 @@ static void nodes_to_json(struct json_w *w, const struct route_profile *p, const
     json_kv_u64(w, "illegal_instructions", illegal);
 }
 
+/* Writes the job's attempts on a class without decay, as route_learn_newest() counts them. */
+static void write_run_counts(struct json_w *w, const struct route_known *job, const char *class_id)
+{
+    const uint32_t revision = job->profiles[job->len - 1]->revision;
+    uint64_t newest = 0;
+    uint64_t all = 0;
+
+    for (size_t i = 0; i < job->len; i++) {
+        const struct route_profile *p = job->profiles[i];
+        for (size_t k = 0; k < p->len; k++) {
+            const struct route_row *r = &p->rows[k]->row;
+            if (strcmp(r->class_id, class_id) == 0) {
+                all += r->runs;
+                newest += p->revision == revision ? r->runs : 0;
+            }
+        }
+    }
+    json_kv_u64(w, "revision_runs", newest);
+    json_kv_u64(w, "earlier_runs", all - newest);
+}
+
 /* Writes the entry of "classes" for one node class, from its measurements c. p is the profile that
  * c was summed from. */
 static void class_to_json(struct json_w *w, const struct route_posterior *m,
@@ -84,6 +105,7 @@ static void class_to_json(struct json_w *w, const struct route_posterior *m,
     }
     features_to_json(w, &c->features);
     json_kv_real(w, "runs", seen != NULL ? seen->runs : c->sums.n, 1);
+    write_run_counts(w, p->job, c->class_id);
     /* "seen_seconds" is the measured mean over all sizes; "seconds" is the expected time at the
      * job's usual size. */
     if (c->sums.n > 0) {

@@ -158,6 +158,9 @@ struct route_request {
     size_t require_len;
     const struct str *prefer; /* as require; a node that holds more of them goes first */
     size_t prefer_len;
+    /* For the record: the size that times are predicted for, and that of the payload. */
+    uint64_t size_bytes, payload_bytes;
+    bool size_is_usual;   /* the run is imagined, with its job's usual size */
     uint64_t image_bytes; /* of the image, for the record (cold_us was made of it); 0: not known */
     struct str arch;      /* of the image; empty: any */
     uint8_t isa;          /* x86-64 level that the image's programs need; 0: any */

@@ -6,14 +6,14 @@ import {nextOf, runBars} from './jobs.js';
 import {queueButton} from './overview.js';
 import {pauseButton, triggersTable} from './triggers.js';
 import {workersTable} from './workers.js';
-import {reason} from './why.js';
+import {reason, runTime} from './why.js';
 
 async function runNow(name) {
 	let p;
 	payloadDialog(`Run ${name}`, 'Run', payload => send(`jobs/${enc(name)}/runs`, payload).then(openRun), () => {
-		const c = p?.candidates?.find(x => x.node === p.node)?.learned;
+		const c = p?.candidates?.find(x => x.node === p.node);
 		return p?.basis && h('p.command', h('span', p.node && [h('b', `Goes to ${p.node}`),
-			c?.runs > 0 && `, where it takes about ${span(c.seconds)}`, '. '], reason(p)));
+			c && runTime(c) > 0 && `, where a run of the usual size takes about ${span(runTime(c))}`, '. '], reason(p)));
 	});
 	p = await maybe(`jobs/${enc(name)}/placement`);
 	app.draw();
@@ -63,7 +63,8 @@ export default async function (name, q) {
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
 	h('section', h('h2.finding', finding(l, kinds)), h('.two.aside', times(l), facts('pairs', {
 		'Runs in 7 days': number(sum(Object.values(counts ?? {}))), Failed: number(among(counts, FAILED)),
-		'Usually takes': span(l.usual), Next: time(nextOf(triggers, name)),
+		'Usually takes': span(l.usual), 'Usual size': profile.usual_size_bytes ? bytes(profile.usual_size_bytes) : '',
+		Next: time(nextOf(triggers, name)),
 		Mounts: list((job.mounts ?? []).map(m => m.volume ?? m.cache)),
 		Devices: job.devices && JSON.stringify(job.devices).replace(/["{}[\]]/g, '')}))),
 	runs[0] && section(`Last ${count(runs.length, 'run')}`, 'and the time that they took',

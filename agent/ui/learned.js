@@ -37,7 +37,7 @@ export function learn(profile, kinds) {
 		c.best = gains && !slower(c);
 	}
 	return {job: profile?.job, runs, on, young, gain, gains, cpu: runs * profile?.cpu_seconds,
-		usual: weight ? sum(on, c => c.share * (c.seen_seconds ?? c.seconds)) : null};
+		usual: weight ? sum(on, c => c.share * c.seconds) : null};
 }
 
 export const learnAll = ({profiles = []}, kinds) =>

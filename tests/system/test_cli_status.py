@@ -20,5 +20,5 @@ def test_nodes_are_sorted_images_count_once_and_processors_have_names(make_node,
     last.cli("submit", "--wait", "j")
     own = last.http("GET", "/v1/nodes/n2").json()
     profile = wait_until("the run is learned", lambda: re.search(
-        r"^NODE CLASS.*\n(.*)", last.cli("profile", "j", check=False).stdout.decode(), re.M))[1]
-    assert profile.startswith(own["brand"] or own["class"]), profile
+        r"^NODES.*\n(.*)", last.cli("profile", "j", check=False).stdout.decode(), re.M))[1]
+    assert re.match(r"n\d ", profile) and profile.endswith(own["brand"]), profile

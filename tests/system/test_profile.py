@@ -54,7 +54,7 @@ def test_profile_and_limits_follow_the_runs(ready):
     assert run["limits"]["memory_basis"] == "learned"
     assert run["limits"]["memory_bytes"] == p["limits"]["memory_bytes"]
     out = node.cli("profile", "quick").stdout.decode()
-    assert "NODE CLASS" in out and "nothing asked, uses p50" in out
+    assert "quick, revision 1: " in out and "nothing asked, uses p50" in out
     assert "quick" in node.cli("profile").stdout.decode()
 
 
@@ -232,8 +232,7 @@ def test_explain_agrees_with_the_decision(ready):
     assert me["learned"]["seconds"] > 0 and me["score"] > 0
     out = node.cli("explain", run["id"]).stdout.decode()
     assert f"node    {run['node']}" in out and "basis   " + placement["basis"] in out
-    assert re.match(run["node"] + r" is .* to end it (sooner|first): [\d.]+ [mu]?s; no wait\n\n",
-                    out)
+    assert re.match(run["node"] + r", the entry node, .* to end in [\d.]+ [mu]?s\.\n\n", out)
     now = json.loads(node.cli("explain", "--job", "quick", "-o", "json").stdout)
     assert now["node"] == run["node"]
     assert node.cli("explain", check=False).returncode == 2

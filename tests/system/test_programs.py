@@ -224,7 +224,7 @@ def test_cold_starts_are_measured(make_node):
         time.sleep(0.5)  # the next load row says it
     record = a.http("GET", f"/v1/runs/{run}").json()
     assert starts > 0 and seconds != guess, (guess, seconds, starts)
-    assert "~" not in a.cli("explain", run).stdout.decode().split("n1")[1].splitlines()[0], record
+    assert "~" not in a.cli("explain", run).stdout.decode().split("*  n1")[1].split("\n")[0], record
 
 
 def test_nobody_has_it(make_node, tmp_path):

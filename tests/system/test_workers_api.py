@@ -99,8 +99,8 @@ def test_an_entry_node_without_a_worker_sends_runs_to_the_warm_one(nodes):
         assert cold["worker"]["source"] == "class" and not cold["worker"]["idle"]
         assert cold["score"] >= cold["worker"]["wait_seconds"] >= 0.25
     explained = text(node, "explain", runs[0]["id"])
-    assert re.search(rf"\* +{first['node']} +fit, worker idle", explained), explained
-    assert re.search(rf"{entry} +fit, worker starts in ~", explained), explained
+    assert re.search(rf"\* +{first['node']} .* fit, worker idle", explained), explained
+    assert re.search(rf"{entry} .* fit, worker starts in ~", explained), explained
 
 
 def test_any_node_answers_for_a_worker(nodes):

@@ -4,6 +4,8 @@
 #include <string.h>
 
 #include "agent/cluster/rows.h"
+#include "agent/executor/learn.h"
+#include "agent/routing/data.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -17,6 +19,8 @@ enum {
 struct decision {
     struct ulid id;
     uint32_t attempt;
+    uint32_t job_hash; /* route_kind_hash() of the job's name */
+    uint64_t size_bytes, payload_bytes;
     char *text;
 };
 
@@ -40,7 +44,8 @@ static void image_find(struct node *n, struct run *run)
     }
 }
 
-static void what_if(struct node *n, const struct run *run, const struct job *job, struct buf *out)
+static void what_if(struct node *n, const struct run *run, const struct job *job,
+                    bool size_is_usual, struct buf *out)
 {
     struct str texts[CAPACITY_TEXTS_MAX];
     struct runs_effects fx = { .decided = false };
@@ -50,6 +55,7 @@ static void what_if(struct node *n, const struct run *run, const struct job *job
     capacity_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
     runs_workers_request(n, job, &request);
+    request.size_is_usual = size_is_usual;
     /* Pretend that this node has the image, because the explanation is about run times. A peer is
      * charged a cold start only if it has not published that it has the image. */
     const struct runs_image image = { .hash = row_image_hash(&run->image_digest),
@@ -94,7 +100,12 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
     }
     n->runs->decisions->next = (n->runs->decisions->next + 1) % DECISIONS_MAX;
     mem_free(p->text);
-    *p = (struct decision){ .id = ev->job.id, .attempt = ev->job.attempt, .text = text };
+    *p = (struct decision){ .id = ev->job.id,
+                            .attempt = ev->job.attempt,
+                            .job_hash = route_kind_hash(request.job),
+                            .size_bytes = request.size_bytes,
+                            .payload_bytes = request.payload_bytes,
+                            .text = text };
 }
 
 static const char *placement_of(const struct node *n, struct ulid id, uint32_t attempt)
@@ -176,7 +187,7 @@ static void waiting_write(struct node *n, const struct run *run, const struct jo
     } else if (spec != NULL && absent_why(n, run, spec, why)) {
         waits_write(out, "absent", why);
     } else if (spec != NULL) {
-        what_if(n, run, spec, out); /* shows which capacity the run lacks */
+        what_if(n, run, spec, false, out); /* shows which capacity the run lacks */
     } else {
         waits_write(out, "none", "is not placed yet");
     }
@@ -229,6 +240,37 @@ void runs_placement(struct node *n, struct ulid id, uint32_t attempt, answer_tex
 
 /* ---- placement of a job ---- */
 
+static const struct decision *find_last_decision(const struct runs_decisions *all, struct str job)
+{
+    const uint32_t hash = route_kind_hash(job);
+
+    for (size_t i = 1; i <= DECISIONS_MAX; i++) {
+        const struct decision *d = &all->v[(all->next + DECISIONS_MAX - i) % DECISIONS_MAX];
+        if (d->text != NULL && d->job_hash == hash) {
+            return d;
+        }
+    }
+    return NULL;
+}
+
+/* Gives the run the usual size of its job's runs. Returns false if that is not known. */
+static bool set_usual_size(struct node *n, struct run *run)
+{
+    const struct str job = str_of(run->job);
+    const struct route_posterior *model =
+        route_learn_model(learn_model(n), job, learn_variant(run));
+    const struct decision *last = find_last_decision(n->runs->decisions, job);
+
+    if (model == NULL || model->mean_x < 0) {
+        return false;
+    }
+    run->size = route_size_of_x(model->mean_x);
+    /* A profile does not say whether its sizes were those of payloads, or declared by callers. */
+    const bool declared = last != NULL && last->size_bytes != last->payload_bytes;
+    run->payload_bytes = declared ? last->payload_bytes : run->size;
+    return true;
+}
+
 /* Explains where a run of the job's newest document would go. */
 static void what_if_job(struct query *q, const struct job *job)
 {
@@ -238,8 +280,9 @@ static void what_if_job(struct query *q, const struct job *job)
 
     job_make_run(job, id, sys_wall_us(), run);
     image_find(n, run);
+    const bool size_is_usual = set_usual_size(n, run);
     learn_size(n, run);
-    what_if(n, run, job, &q->text);
+    what_if(n, run, job, size_is_usual, &q->text);
     mem_free(run);
 }
 

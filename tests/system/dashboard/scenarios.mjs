@@ -262,6 +262,8 @@ export async function every_page({ api, ask, audit, expected, open, page, sees, 
     await audit(address, address === "/" || address === `/runs/${failed}`
       ? [1440, 390].flatMap((width) => [[width, "light"], [width, "dark"]]) : undefined);
   }
+  await open(`/runs/${id}`, "waits is running");
+  await page.locator("#why").getByText("not known").first().waitFor(); // no run of this job was timed
   await open("/events?type=run", "Events");
   await until("an event comes", async () => await ask("ran", "odd") && page.locator("#events").count());
   await page.getByRole("button", { name: "Hold" }).click();
