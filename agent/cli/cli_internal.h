@@ -353,6 +353,7 @@ void cli_view_node(struct cli_view *v, const struct json *node);
 void cli_view_profiles(struct cli_view *v, const struct json *root);
 void cli_view_profile(struct cli_view *v, const struct json *root);
 void cli_view_advice(struct cli_view *v, const struct json *root);
+void cli_view_savings(struct cli_view *v, const struct json *savings);
 void cli_view_explain(struct cli_view *v, const struct json *root);
 /* Adds a run's line of `agent top` to a table with cli_top_heads. samples is the API's response
  * with the run's samples, or NULL. Rates are computed from the last two samples. */

@@ -76,6 +76,9 @@ int route_advice_new(const struct route_learn *l, const struct route_advice_node
             c->price += (double)n->price_milli / 1000;
         }
     }
+    for (size_t k = 0; k < a->classes; k++) {
+        route_fleet_add(&a->cost.fleet, str_of(a->class[k].id), 1); /* no spread is asked for */
+    }
     *ret = a;
     return 0;
 }
@@ -83,85 +86,6 @@ int route_advice_new(const struct route_learn *l, const struct route_advice_node
 struct route_advice *route_advice_free(struct route_advice *a)
 {
     return mem_free(a);
-}
-
-/* ---- processor time ---- */
-
-/* Returns the expected processor seconds of a run of the usual size on the row's class. */
-static double expected_s(const struct route_posterior *m, const struct route_row *r)
-{
-    struct route_point at = { .unseen = 0 };
-
-    route_point_add(&at, m, r->class_id, &r->features, m->mean_x, 1);
-    return route_exp(route_posterior_at(m, &at).mean);
-}
-
-/* The runs of one job. */
-struct work {
-    /* for each node class, any of the job's profile rows there; NULL: too few runs */
-    const struct route_row *row[ROUTE_ADVICE_CLASSES];
-    double class_cpu_s[ROUTE_ADVICE_CLASSES];
-    uint64_t runs;
-    double cpu_s;
-    double expected_s; /* expected time of the same runs on the same classes, at the usual size */
-};
-
-static void work_of(const struct route_advice *a, const struct route_known *known,
-                    const struct route_posterior *m, struct work *ret)
-{
-    for (size_t v = 0; v < known->len; v++) {
-        for (size_t i = 0; i < known->profiles[v]->len; i++) {
-            const struct route_row *r = &known->profiles[v]->rows[i]->row;
-            if (r->cpu.n <= 0 || r->weight <= 0) {
-                continue;
-            }
-            const struct route_model_class *seen = route_posterior_class(m, r->class_id);
-            const size_t k = class_find(a, str_of(r->class_id));
-            const double cpu_s = (double)r->runs * (double)(r->cpu_s / r->weight);
-            ret->runs += r->runs;
-            ret->cpu_s += cpu_s;
-            ret->expected_s += (double)r->runs * expected_s(m, r);
-            if (k < a->classes && seen != NULL && seen->runs >= decayed * ROUTE_ADVICE_CLASS_RUNS) {
-                ret->row[k] = r;
-                ret->class_cpu_s[k] += cpu_s;
-            }
-        }
-    }
-}
-
-static void add_work(struct route_advice *a, const struct route_known *known)
-{
-    const uint32_t newest = known->profiles[known->len - 1]->variant;
-    struct work work = { .runs = 0 };
-    struct route_posterior m;
-
-    if (!route_learn_cpu_model(a->learn, str_of(known->name), newest, &m)) {
-        return;
-    }
-    work_of(a, known, &m, &work);
-    if (work.runs < ROUTE_ADVICE_RUNS || !(work.cpu_s > 0 && work.expected_s > 0)) {
-        return;
-    }
-    a->jobs++;
-    a->runs += work.runs;
-    a->cpu_s += work.cpu_s;
-    for (size_t k = 0; k < a->classes; k++) {
-        if (work.row[k] == NULL) {
-            continue;
-        }
-        const double here_s =
-            work.cpu_s * (double)work.runs * expected_s(&m, work.row[k]) / work.expected_s;
-        a->class[k].cpu_s += work.class_cpu_s[k];
-        for (size_t other = 0; other < a->classes; other++) {
-            struct route_advice_pair *p = &a->pair[k][other];
-            if (work.row[other] != NULL) {
-                p->runs += (double)work.runs;
-                p->cpu_s += work.cpu_s;
-                p->on_a_s += here_s;
-                p->error_s += here_s * route_posterior_between(&m, work.row[other], work.row[k]).sd;
-            }
-        }
-    }
 }
 
 /* ---- which classes a job can use ---- */
@@ -293,7 +217,7 @@ void route_advice_add(struct route_advice *a, const struct route_advice_job *job
     uint64_t need_bytes = 0;
 
     if (known != NULL) {
-        add_work(a, known);
+        route_cost_add(&a->cost, a->learn, job->name);
         need_bytes = add_sizes(a, job, known->profiles[known->len - 1]);
     }
     add_stranded(a, job, known, job->memory_bytes != 0 ? job->memory_bytes : need_bytes);

@@ -11,8 +11,7 @@
 #include "common/json.h"
 
 enum {
-    ROUTE_ADVICE_RUNS = 20,      /* runs that a job needs before it is counted */
-    ROUTE_ADVICE_CLASS_RUNS = 5, /* runs that a job needs on a class to count for that class */
+    ROUTE_ADVICE_RUNS = 20,      /* runs that a job needs before it is called oversized */
     ROUTE_ADVICE_CLASSES = 32,   /* the most classes; nodes of further classes count as left out */
     ROUTE_ADVICE_OVERSIZED = 50, /* the most entries in the list of oversized jobs */
 };

@@ -3,6 +3,7 @@
 #define AGENT_ROUTING_ADVISE_INTERNAL_H
 
 #include "agent/routing/advise.h"
+#include "agent/routing/cost.h"
 
 struct route_advice_class {
     char id[ROUTE_CLASS_CAP];
@@ -10,17 +11,10 @@ struct route_advice_class {
     uint64_t nodes, priced_nodes;
     double processors, priced_processors;
     double price; /* the hourly prices of all priced nodes, summed */
-    double cpu_s; /* processor seconds that the jobs used on this class */
 };
 
-/* Compares the node classes A and B, for route_advice.pair[A][B]. The sums are over the jobs that
- * have enough runs on both. */
+/* Compares the node classes A and B, for route_advice.pair[A][B]. */
 struct route_advice_pair {
-    double runs, cpu_s; /* totals of these jobs, on whichever class they ran */
-    double on_a_s;      /* the jobs' processor time if all their runs had been on A */
-    /* The uncertainty of on_a_s: the sum of each job's part of it times the standard deviation of
-     * ln(time on A / time on B). */
-    double error_s;
     uint64_t stranded; /* jobs that can use A and cannot use B */
     char first_stranded[ROUTE_JOB_CAP];
 };
@@ -40,8 +34,7 @@ struct route_advice {
     size_t classes;
     struct route_advice_class class[ROUTE_ADVICE_CLASSES]; /* ascending by id */
     struct route_advice_pair pair[ROUTE_ADVICE_CLASSES][ROUTE_ADVICE_CLASSES];
-    uint64_t jobs, runs; /* totals over the jobs with enough runs */
-    double cpu_s;
+    struct route_cost cost; /* its classes are in the order of `class` */
     /* jobs that ask for far more than they use, the largest ratio of asked to used first */
     struct route_oversized oversized[ROUTE_ADVICE_OVERSIZED];
     size_t oversized_len;

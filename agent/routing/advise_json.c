@@ -3,21 +3,15 @@
 
 #include "agent/routing/advise_internal.h"
 
-static const double errors = 2; /* standard deviations to each side, for a 95 % interval */
-/* Two classes are compared only if the jobs that ran on both make up this share of all processor
- * time. */
+/* A class gets figures only if the jobs that ran there make this share of all processor time. */
 static const double coverage_min = 0.5;
 /* advise a change only if the cost ratio's low end reaches this */
 static const double dearer_min = 1.1;
 enum { TEXT_MAX = 2048 };
 
-struct ratio {
-    double value, low, high;
-};
-
-static double coverage(const struct route_advice *a, size_t k, size_t other)
+static double coverage(const struct route_advice *a, size_t k)
 {
-    return a->cpu_s > 0 ? a->pair[k][other].cpu_s / a->cpu_s : 0;
+    return a->cost.runs >= ROUTE_COST_RUNS ? 1 - a->cost.class[k].untried.sum / a->cost.cpu_s : 0;
 }
 
 /* Returns the price of one processor for one hour, or 0 if no node of the class has a price. */
@@ -26,26 +20,33 @@ static double price_of(const struct route_advice_class *c)
     return c->priced_nodes != 0 ? c->price / c->priced_processors : 0;
 }
 
-/* Computes the processor time on class k divided by that on `other`, times `factor`, with its 95 %
- * interval. Returns false if too little ran on both. The jobs' errors are added linearly, because
- * they do not cancel: all jobs share the model's priors, and placement avoids a class whose first
- * runs were slow by chance. */
-static bool cpu_ratio(const struct route_advice *a, size_t k, size_t other, double factor,
-                      struct ratio *ret)
+/* Returns the factor by which a quotient may be wrong, given those of its two terms. */
+static double combine_factors(double a, double b)
 {
-    const struct route_advice_pair *here = &a->pair[k][other];
-    const struct route_advice_pair *there = &a->pair[other][k];
+    return route_exp(sqrt(route_ln(a) * route_ln(a) + route_ln(b) * route_ln(b)));
+}
 
-    if (coverage(a, k, other) < coverage_min || !(here->on_a_s > 0 && there->on_a_s > 0)) {
+/* Computes the processor time on class k divided by that on `other`, times `factor`, with its 95 %
+ * interval. Returns false if too little ran on either. */
+static bool cpu_ratio(const struct route_advice *a, size_t k, size_t other, double factor,
+                      struct route_range *ret)
+{
+    if (coverage(a, k) < coverage_min || coverage(a, other) < coverage_min) {
         return false;
     }
-    const double sd = fmax(here->error_s / here->on_a_s, there->error_s / there->on_a_s);
-    const double value = factor * here->on_a_s / there->on_a_s;
-    *ret = (struct ratio){ value, value / route_exp(errors * sd), value * route_exp(errors * sd) };
+    const struct route_range here = route_cost_on(&a->cost, k);
+    const struct route_range there = route_cost_on(&a->cost, other);
+    const double value = factor * here.value / there.value;
+    *ret = (struct route_range){ value, value, value };
+    if (k != other) {
+        ret->low /= combine_factors(here.value / here.low, there.high / there.value);
+        ret->high *= combine_factors(here.high / here.value, there.value / there.low);
+    }
     return true;
 }
 
-static bool cost_ratio(const struct route_advice *a, size_t k, size_t other, struct ratio *ret)
+static bool cost_ratio(const struct route_advice *a, size_t k, size_t other,
+                       struct route_range *ret)
 {
     const double here = price_of(&a->class[k]);
     const double there = price_of(&a->class[other]);
@@ -57,12 +58,12 @@ static bool cost_ratio(const struct route_advice *a, size_t k, size_t other, str
  * expensive. */
 static double dearer(const struct route_advice *a, size_t k, size_t other)
 {
-    struct ratio r;
+    struct route_range r;
 
     return cost_ratio(a, k, other, &r) && r.low >= dearer_min ? r.value : 0;
 }
 
-static void ratio_to_json(struct json_w *w, const char *key, const struct ratio *r)
+static void ratio_to_json(struct json_w *w, const char *key, const struct route_range *r)
 {
     json_kv_obj(w, key);
     json_kv_real(w, "value", r->value, 3);
@@ -73,22 +74,15 @@ static void ratio_to_json(struct json_w *w, const char *key, const struct ratio 
 
 /* ---- classes ---- */
 
-/* Chooses the reference class: the one that can be compared with the most others, and among those
- * the busiest. Returns a->classes if there is none. */
+/* Chooses the busiest class that has figures. Returns a->classes if there is none. */
 static size_t reference_of(const struct route_advice *a)
 {
     size_t best = a->classes;
-    size_t most = 0;
 
     for (size_t k = 0; k < a->classes; k++) {
-        size_t others = 0;
-        for (size_t other = 0; other < a->classes; other++) {
-            others += coverage(a, k, other) >= coverage_min;
-        }
-        if (others > most ||
-            (others == most && most != 0 && a->class[k].cpu_s > a->class[best].cpu_s)) {
+        if (coverage(a, k) >= coverage_min &&
+            (best == a->classes || a->cost.class[k].cpu_s > a->cost.class[best].cpu_s)) {
             best = k;
-            most = others;
         }
     }
     return best;
@@ -99,7 +93,7 @@ static bool class_to_json(const struct route_advice *a, size_t k, size_t referen
                           struct json_w *w)
 {
     const struct route_advice_class *c = &a->class[k];
-    struct ratio r;
+    struct route_range r;
     const bool known = reference < a->classes && cpu_ratio(a, k, reference, 1, &r);
 
     json_w_obj(w);
@@ -112,9 +106,8 @@ static bool class_to_json(const struct route_advice *a, size_t k, size_t referen
         json_kv_real(w, "processor_price", price_of(c), 6);
     }
     if (known) {
-        const struct route_advice_pair *all = &a->pair[reference][reference];
-        const double run_s = r.value * all->on_a_s / all->runs;
-        json_kv_real(w, "coverage", coverage(a, k, reference), 3);
+        const double run_s = route_cost_on(&a->cost, k).value / (double)a->cost.runs;
+        json_kv_real(w, "coverage", coverage(a, k), 3);
         json_kv_real(w, "cpu_seconds", run_s, 6);
         ratio_to_json(w, "cpu_ratio", &r);
         if (price_of(c) > 0) {
@@ -142,7 +135,7 @@ static void change_to_json(const struct route_advice *a, enum action action, siz
                     [KEEP] = { "keep", "Keep" } };
     const struct route_advice_pair *p = &a->pair[k][other];
     AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
-    struct ratio r = { .value = 0 };
+    struct route_range r = { .value = 0 };
 
     (void)cost_ratio(a, k, other, &r);
     (void)buf_addf(&text,
@@ -244,8 +237,8 @@ static void notes_to_json(const struct route_advice *a, uint64_t unknown, struct
         unpriced += a->class[k].nodes - a->class[k].priced_nodes;
     }
     json_kv_arr(w, "notes");
-    if (a->jobs == 0) {
-        json_w_str(w, STR("No job has enough runs yet to compare node classes."));
+    if (a->cost.runs < ROUTE_COST_RUNS) {
+        json_w_str(w, STR("There are too few runs yet to compare node classes."));
     } else {
         note_count(w, "Classes on which the jobs ran too seldom to tell", unknown, "");
     }
@@ -262,8 +255,8 @@ void route_advice_to_json(const struct route_advice *a, struct json_w *w)
     uint64_t unknown = 0;
 
     json_w_obj(w);
-    json_kv_u64(w, "jobs", a->jobs);
-    json_kv_u64(w, "runs", a->runs);
+    json_kv_u64(w, "jobs", a->cost.jobs);
+    json_kv_u64(w, "runs", a->cost.runs);
     if (reference < a->classes) {
         json_kv_cstr(w, "reference", a->class[reference].id);
     }

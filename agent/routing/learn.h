@@ -140,10 +140,6 @@ bool route_learn_newest(const struct route_learn *l, struct str job, struct rout
  * the next call with l. */
 const struct route_posterior *route_learn_model(struct route_learn *l, struct str job,
                                                 uint32_t variant);
-/* Fits the model of the variant's processor time, anew on each call. Returns false if no model can
- * be fitted. */
-bool route_learn_cpu_model(const struct route_learn *l, struct str job, uint32_t variant,
-                           struct route_posterior *ret);
 
 /* Iterates over the names of jobs that have rows, in ascending order: gives the first name after
  * `after`, or returns false at the end. */

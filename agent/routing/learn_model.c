@@ -95,7 +95,7 @@ size_t route_profile_cells(const struct route_profile *p, enum route_response re
 }
 
 static bool fit(const struct route_learn *l, struct str job, uint32_t variant, unsigned absent,
-                enum route_response response, struct route_posterior *ret)
+                struct route_posterior *ret)
 {
     struct route_cell cells[ROUTE_CELLS_MAX];
     struct route_relatives all;
@@ -106,7 +106,7 @@ static bool fit(const struct route_learn *l, struct str job, uint32_t variant, u
         if (all.v[i].profile == NULL) {
             continue;
         }
-        const size_t end = len + route_profile_cells(all.v[i].profile, response, &cells[len],
+        const size_t end = len + route_profile_cells(all.v[i].profile, ROUTE_TIME, &cells[len],
                                                      ROUTE_CELLS_MAX - len);
         for (; len < end; len++) {
             struct route_sums aged = { .n = 0 };
@@ -125,10 +125,10 @@ static const struct route_posterior *model_without(struct route_learn *l, struct
     struct route_known *j = map_get(&l->by_name, job);
 
     if (j == NULL) {
-        return fit(l, job, variant, absent, ROUTE_TIME, &l->stranger) ? &l->stranger : NULL;
+        return fit(l, job, variant, absent, &l->stranger) ? &l->stranger : NULL;
     }
     if (!j->fresh || j->model_variant != variant || j->absent != absent) {
-        j->fresh = fit(l, job, variant, absent, ROUTE_TIME, &j->model);
+        j->fresh = fit(l, job, variant, absent, &j->model);
         j->model_variant = variant;
         j->absent = (uint8_t)absent;
     }
@@ -141,12 +141,6 @@ const struct route_posterior *route_learn_model(struct route_learn *l, struct st
     const struct route_known *j = map_get(&l->by_name, job);
 
     return model_without(l, job, variant, j != NULL ? j->absent : 0);
-}
-
-bool route_learn_cpu_model(const struct route_learn *l, struct str job, uint32_t variant,
-                           struct route_posterior *ret)
-{
-    return fit(l, job, variant, 0, ROUTE_CPU, ret);
 }
 
 /* Caches the prediction for each class during one call. There are few classes, so each is computed

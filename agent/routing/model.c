@@ -259,17 +259,6 @@ struct route_estimate route_posterior_at(const struct route_posterior *p,
     return (struct route_estimate){ mean, sqrt(route_point_dot(&solved, &solved)) };
 }
 
-struct route_estimate route_posterior_between(const struct route_posterior *p,
-                                              const struct route_row *from,
-                                              const struct route_row *to)
-{
-    struct route_point difference = { .unseen = 0 };
-
-    route_point_add(&difference, p, to->class_id, &to->features, 0, 1);
-    route_point_add(&difference, p, from->class_id, &from->features, 0, -1);
-    return route_posterior_at(p, &difference);
-}
-
 void route_posterior_draw(const struct route_posterior *p, struct rng *rng, struct route_point *ret)
 {
     *ret = (struct route_point){ .unseen = thompson * class_sd * route_normal(rng) };

@@ -2,7 +2,7 @@
  * model - a Bayesian linear regression that predicts what a job costs on a node class, for a given
  * payload size.
  *
- * Pure. y = w . v, where y is ln(seconds) or ln(processor seconds) and
+ * Pure. y = w . v, where y is ln(seconds) and
  *
  *   v = [1, aes, sha, avx512, avx2, log2(LLC MiB / 16), ln(GHz / 3), size, variant, one-hot class]
  *
@@ -87,11 +87,6 @@ struct route_estimate {
 };
 struct route_estimate route_posterior_at(const struct route_posterior *p,
                                          const struct route_point *at);
-/* Estimates ln(seconds) on the node class of the row `to` minus that on the class of the row
- * `from`, at equal input size. */
-struct route_estimate route_posterior_between(const struct route_posterior *p,
-                                              const struct route_row *from,
-                                              const struct route_row *to);
 
 /* Draws the weights once for Thompson sampling, and returns their difference from the mean. */
 void route_posterior_draw(const struct route_posterior *p, struct rng *rng,

@@ -69,7 +69,8 @@ export default function ({cluster: {savings: s}}, allKinds, learned, documents) 
 	if (!kinds[1]) return memory(jobs, documents);
 	return () => jobs[0] && figure('best', s?.share, s?.about,
 		'less processor time, because work goes where it runs best.',
-		[s ? `${span(s.spread_cpu_seconds - s.cpu_seconds)} saved in ${count(s.runs, 'run')}, against the same runs spread evenly.`
-			: `No saving of 5 % is measured yet; a job counts from ${ENOUGH_RUNS} runs on.`,
+		[s ? `${span(s.spread_cpu_seconds - s.cpu_seconds)} saved in ${count(s.runs, 'run')}, against the same runs spread evenly` +
+			` (likely ${number(s.low * 100)} to ${number(s.high * 100)} %).`
+			: 'No clear saving of 5 % is measured yet.',
 		' Nobody declared anything: every run is measured.'], flow(jobs, kinds));
 }

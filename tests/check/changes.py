@@ -24,7 +24,7 @@ TESTS = {
     "agent/lease": "lease* job_core_permit rate* quota* silence_sim",
     "agent/node": "node_sim parts api find history metrics",
     "agent/otlp": "otlp",
-    "agent/routing": "routing route_sim model size profile advise savings slower learning",
+    "agent/routing": "routing route_sim model size profile advise cost savings slower learning",
     "agent/runs": "runs* replica* batches* rate quota* again pause hangups ends_stand",
     "agent/sandbox": "sandbox* cgroup egress netlink privileges volumes nat",
     "agent/supply": "images pull tags clean",

@@ -130,7 +130,7 @@ static void savings(const struct options *o)
         const struct rsim_saved s = rsim_saved(c, o->seeds);
         (void)printf("  %-48s%7.0f%7.0f%9.0f%5u of %3u", c->title, 100 * s.truth, 100 * s.said,
                      100 * s.said_most, s.shown, o->seeds);
-        verdict(c->alike ? s.shown == 0 : s.said <= s.truth && s.said >= s.truth / 2);
+        verdict(c->alike ? s.shown == 0 : s.said < 1.15 * s.truth && s.said > 0.85 * s.truth);
     }
 }
 

@@ -364,8 +364,10 @@ def test_status_and_metrics_say_what_placement_saved(make_node, image_tar):
     said = wait_until("both count all runs", lambda: (savings(slow) or {}).get("runs") == 28 and
                       savings(slow) == savings(fast) and savings(fast))
     # Half of the runs on n0 instead of a seventh would have cost 3.5 times as much, at most.
-    assert said["about"] and said["jobs"] == 1 and 0.05 <= said["share"] < 1 - 1 / 3.5, said
-    assert re.search(r"^saved +about \d+ % of processor time \(.*s\) .* in 28 runs of 1 job$",
+    assert said["low"] <= said["share"] <= said["high"], said
+    assert said["jobs"] == 1 and 0.05 <= said["share"] < 1 - 1 / 3.5, said
+    assert re.search(rf"^saved +{'about ' * said['about']}\d+ % of processor time "
+                     r"\(\d+ to \d+ %; .*s\) .* in 28 runs of 1 job$",
                      fast.cli("status").stdout.decode(), re.M)
     ratio = re.search(rb"^agent_routing_saved_ratio (.*)$", slow.http("GET", "/metrics").body, re.M)
     assert float(ratio[1]) == pytest.approx(said["share"], abs=0.001)

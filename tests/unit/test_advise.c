@@ -146,13 +146,28 @@ TEST(equal_nodes_at_equal_prices_get_no_advice_whatever_sizes_they_ran)
     }
 }
 
-TEST(a_class_on_which_the_jobs_hardly_ran_gets_no_figure)
+TEST(a_job_that_suffered_once_on_a_class_counts_against_it)
+{
+    const struct route_advice_job jobs[] = { { JOB("any") }, { JOB("picky") } };
+    struct lab lab = lab_of(10, 7, 1);
+
+    ran(&lab, 0, "any", 15, 2, 1);
+    ran(&lab, 1, "any", 15, 2, 1);
+    ran(&lab, 0, "picky", 29, 1, 1);
+    ran(&lab, 1, "picky", 1, 8, 1);
+    const struct json *change = item(advise(&lab, jobs, 2), "changes", 1);
+    const struct json *ratio = json_get(change, "cost_ratio");
+    assert_true(says(change, "action", "retire") && says(change, "class", B));
+    assert_true(number(ratio, "low") < 7 / 3.0 && number(ratio, "high") > 7 / 3.0);
+    lab_release(&lab);
+}
+
+TEST(a_class_on_which_most_of_the_work_never_ran_gets_no_figure)
 {
     const struct route_advice_job jobs[] = { { JOB("large") }, { JOB("small") } };
     struct lab lab = lab_of(1, 100, 1);
 
     ran(&lab, 0, "large", 100, 10, 1);
-    ran(&lab, 1, "large", 2, 50, 1);
     ran(&lab, 0, "small", 30, 0.1, 1);
     ran(&lab, 1, "small", 30, 0.5, 1);
     const struct json *root = advise(&lab, jobs, 2);

@@ -30,12 +30,12 @@ TEST(under_load_learned_is_never_behind_least_loaded)
     }
 }
 
-TEST(the_saving_is_most_of_the_truth_and_none_on_equal_nodes)
+TEST(the_saving_is_near_the_truth_and_none_on_equal_nodes)
 {
     for (const struct rsim_saving *c = rsim_savings; c < rsim_savings + rsim_savings_len; c++) {
         const struct rsim_saved s = rsim_saved(c, 4);
         assert_int_equal(s.shown, c->alike ? 0 : 4);
-        assert_true(c->alike || (s.said < s.truth && s.said > 0.6 * s.truth));
+        assert_true(c->alike || (s.said < 1.15 * s.truth && s.said > 0.85 * s.truth));
     }
 }
 

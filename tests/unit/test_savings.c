@@ -56,10 +56,11 @@ TEST(the_runs_stand_against_the_same_runs_spread_by_slots)
     ran(l, FAST, "a", 1, 20, 1);
     ran(l, SLOW, "a", 1, 20, 3);
     struct route_savings s = with_slots(l, 2, 6);
-    assert_true(s.jobs == 1 && s.runs == 40 && !s.about);
+    assert_true(s.jobs == 1 && s.runs == 40 && s.share.high - s.share.low < 0.1);
     assert_true(fabs(s.cpu_s - (20 * 1 + 20 * 3)) < 0.01);
-    /* 10 runs of 1 s and 30 of 3 s, less the doubt about the slow class. */
-    assert_true(s.spread_cpu_s > 94 && s.spread_cpu_s < 100);
+    /* 10 runs of 1 s and 30 of 3 s. */
+    assert_true(s.share.low < 0.2 && s.share.high > 0.2);
+    assert_true(s.spread_cpu_s > 99 && s.spread_cpu_s < 100);
     assert_true(route_savings_share(&s) > 0.15 && route_savings_share(&s) < 0.2);
     s = with_slots(l, 4, 4); /* as they were spread */
     assert_true(route_savings_share(&s) <= 0);
@@ -68,18 +69,18 @@ TEST(the_runs_stand_against_the_same_runs_spread_by_slots)
     route_learn_free(l);
 }
 
-TEST(few_runs_on_a_class_make_it_about)
+TEST(few_runs_on_a_class_widen_the_interval)
 {
     struct route_learn *l = learner();
 
     ran(l, FAST, "a", 1, 30, 1);
     ran(l, SLOW, "a", 1, 2, 3);
     struct route_savings s = with_slots(l, 4, 4);
-    assert_true(s.about && route_savings_share(&s) > 0.25);
+    assert_true(s.share.high - s.share.low > 0.05 && route_savings_share(&s) > 0.25);
     route_learn_free(l);
 }
 
-TEST(young_jobs_parts_and_one_offs_do_not_count)
+TEST(parts_and_one_offs_do_not_count_towards_the_first_20_runs)
 {
     static const char *const names[] = { "young#large", "team/image:1" };
     struct route_learn *l = learner();
@@ -104,5 +105,28 @@ TEST(a_job_saves_nothing_against_a_class_on_which_it_never_ran)
     ran(l, FAST, "a", 1, 30, 1);
     struct route_savings s = with_slots(l, 4, 4);
     assert_true(s.jobs == 1 && fabs(s.spread_cpu_s - 30) < 0.01);
+    route_learn_free(l);
+}
+
+TEST(an_edit_is_not_taken_for_a_difference_between_classes)
+{
+    struct route_learn *l = learner();
+
+    ran(l, SLOW, "a", 1, 10, 9);
+    ran(l, FAST, "a", 2, 90, 1);
+    struct route_savings s = with_slots(l, 4, 4);
+    assert_true(route_savings_share(&s) <= 0);
+    route_learn_free(l);
+}
+
+TEST(a_job_that_is_edited_before_each_run_counts)
+{
+    struct route_learn *l = learner();
+
+    for (uint32_t i = 1; i <= 24; i++) {
+        ran(l, i % 6 == 0 ? SLOW : FAST, "a", i, 1, i % 6 == 0 ? 4 : 1);
+    }
+    struct route_savings s = with_slots(l, 4, 4);
+    assert_true(fabs(route_savings_share(&s) - (1 - 36.0 / 60)) < 0.05);
     route_learn_free(l);
 }

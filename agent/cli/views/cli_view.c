@@ -943,25 +943,6 @@ static void status_line(struct cli_view *v, const struct json *status)
     (void)buf_addc(v->out, '\n');
 }
 
-static void savings_line(struct cli_view *v, const struct json *savings)
-{
-    const double jobs = cli_json_num(savings, "jobs");
-    bool about = false;
-
-    if (cli_json_null(savings, "share")) {
-        return;
-    }
-    (void)json_bool(json_get(savings, "about"), &about);
-    (void)buf_addf(v->out, "%ssaved%s    %s%.0f %% of processor time (",
-                   cli_colour_on(CLI_GREEN, v->colour), cli_colour_off(v->colour),
-                   about ? "about " : "", cli_json_num(savings, "share") * 100);
-    cli_text_seconds(
-        v->out, cli_json_num(savings, "spread_cpu_seconds") - cli_json_num(savings, "cpu_seconds"));
-    (void)buf_adds(v->out, ") by the choice of processors, in ");
-    cli_data_count(v->out, cli_json_num(savings, "runs"));
-    (void)buf_addf(v->out, " runs of %.0f job%s\n", jobs, jobs == 1 ? "" : "s");
-}
-
 void cli_view_status(struct cli_view *v, const struct json *status)
 {
     if (v->format == CLI_FORMAT_JSON) {
@@ -970,7 +951,7 @@ void cli_view_status(struct cli_view *v, const struct json *status)
     }
     cli_view_attention(v, status);
     status_line(v, status);
-    savings_line(v, json_get(json_get(status, "cluster"), "savings"));
+    cli_view_savings(v, json_get(json_get(status, "cluster"), "savings"));
     headline(v, "Nodes");
     nodes_table(v, members_of(status, "nodes"));
     if (json_first(json_get(status, "cluster"), "quotas") != NULL) {

@@ -1,4 +1,4 @@
-/* The view of `agent advise`: what the jobs cost on each node class, and what to change. */
+/* What the jobs cost: the view of `agent advise`, and the saving in `agent status`. */
 #include "agent/cli/cli_internal.h"
 
 static const struct json *list_of(const struct json *root, const char *key)
@@ -87,4 +87,27 @@ void cli_view_advice(struct cli_view *v, const struct json *root)
     sentences(v, list_of(root, "changes"));
     sentences(v, list_of(root, "oversized"));
     sentences(v, list_of(root, "notes"));
+}
+
+void cli_view_savings(struct cli_view *v, const struct json *savings)
+{
+    const double jobs = cli_json_num(savings, "jobs");
+    bool about = false;
+
+    if (cli_json_null(savings, "share")) {
+        return;
+    }
+    (void)json_bool(json_get(savings, "about"), &about);
+    (void)buf_addf(v->out, "%ssaved%s    %s%.0f %% of processor time (",
+                   cli_colour_on(CLI_GREEN, v->colour), cli_colour_off(v->colour),
+                   about ? "about " : "", cli_json_num(savings, "share") * 100);
+    if (!cli_json_null(savings, "low")) {
+        (void)buf_addf(v->out, "%.0f to %.0f %%; ", cli_json_num(savings, "low") * 100,
+                       cli_json_num(savings, "high") * 100);
+    }
+    cli_text_seconds(
+        v->out, cli_json_num(savings, "spread_cpu_seconds") - cli_json_num(savings, "cpu_seconds"));
+    (void)buf_adds(v->out, ") by the choice of processors, in ");
+    cli_data_count(v->out, cli_json_num(savings, "runs"));
+    (void)buf_addf(v->out, " runs of %.0f job%s\n", jobs, jobs == 1 ? "" : "s");
 }
