@@ -29,6 +29,8 @@ static struct fleet fleet_of(const struct node *n)
         const bool lives = m != NULL ? m->alive : str_eqs(row.owner, n->settings.node.name);
         struct row_capability *c = &f.rows[f.len];
         if (lives && row_capability_parse(row.value, c, NULL) == 0) {
+            struct facts_class class;
+            facts_class_of(c->facts, c->facts_len, &class);
             f.nodes[f.len++] = (struct route_advice_node){ .name = row.owner,
                                                            .class_id = c->class_id,
                                                            .brand = c->brand,
@@ -36,7 +38,10 @@ static struct fleet fleet_of(const struct node *n)
                                                            .memory_bytes = c->size.memory_bytes,
                                                            .price_milli = c->price_milli,
                                                            .facts = c->facts,
-                                                           .facts_len = c->facts_len };
+                                                           .facts_len = c->facts_len,
+                                                           .slots = c->size.slots,
+                                                           .arch = class.arch,
+                                                           .isa = class.isa };
         }
     }
     return f;
@@ -72,13 +77,13 @@ static void add_job(const struct node *n, struct route_advice *advice, struct st
     route_advice_add(advice, &asks);
 }
 
-int learn_advice_json(struct node *n, struct json_w *w)
+int learn_advice_json(struct node *n, double peak_runs, struct json_w *w)
 {
     struct table_walk walk = { .type = TABLE_JOB };
     struct fleet fleet = fleet_of(n);
     struct route_advice *advice = NULL;
     struct table_row_view row;
-    const int rc = route_advice_new(learn_model(n), fleet.nodes, fleet.len, &advice);
+    const int rc = route_advice_new(learn_model(n), fleet.nodes, fleet.len, peak_runs, &advice);
 
     while (rc == 0 && table_next(table_core(n->table), &walk, &row)) {
         struct job *job = NULL;

@@ -50,7 +50,7 @@ static struct route_advice_class *class_of(struct route_advice *a,
 }
 
 int route_advice_new(const struct route_learn *l, const struct route_advice_node *nodes,
-                     size_t nodes_len, struct route_advice **ret)
+                     size_t nodes_len, double peak_runs, struct route_advice **ret)
 {
     struct route_advice *a = mem_zalloc(sizeof *a);
 
@@ -58,6 +58,7 @@ int route_advice_new(const struct route_learn *l, const struct route_advice_node
         return -ENOMEM;
     }
     a->learn = l;
+    a->peak_runs = peak_runs;
     a->nodes = nodes;
     a->nodes_len = nodes_len;
     for (size_t i = 0; i < nodes_len; i++) {
@@ -86,6 +87,39 @@ int route_advice_new(const struct route_learn *l, const struct route_advice_node
 struct route_advice *route_advice_free(struct route_advice *a)
 {
     return mem_free(a);
+}
+
+/* ---- the load ---- */
+
+static void add_load(struct route_advice *a, const struct route_known *known,
+                     const struct route_totals *t, const struct route_size *size)
+{
+    const double processors = t->cores.total > 0 ? (double)route_cores_mean(&t->cores) / 1000 : 1;
+    /* The reservation is that for an empty payload. */
+    const double bytes = fmax((double)size->reserve_bytes, (double)size->p50_bytes);
+
+    for (size_t v = 0; t->weight > 0 && processors > 0 && v < known->len; v++) {
+        const double cpu_s = (double)known->profiles[v]->tick * t->cpu_s / t->weight;
+        a->busy_cpu_s += cpu_s;
+        a->busy_s += cpu_s / processors;
+        a->busy_byte_s += cpu_s / processors * bytes;
+    }
+}
+
+double route_advice_capacity(const struct route_advice *a, size_t k)
+{
+    const double speed = a->cost.cpu_s / route_cost_on(&a->cost, k).value;
+    double runs = 0;
+
+    for (const struct route_advice_node *n = a->nodes; n < a->nodes + a->nodes_len; n++) {
+        if (a->busy_s > 0 && str_eqs(n->class_id, a->class[k].id)) {
+            const double by_cpu = n->cpu_milli / 1000.0 * a->busy_s / a->busy_cpu_s;
+            const double by_memory = (double)n->memory_bytes * a->busy_s / fmax(1, a->busy_byte_s);
+            /* A run that mostly waits frees its slot and memory no sooner on a faster node. */
+            runs += fmin(speed * by_cpu, fmin(1, speed) * fmin(n->slots, by_memory));
+        }
+    }
+    return runs;
 }
 
 /* ---- which classes a job can use ---- */
@@ -125,6 +159,20 @@ static bool node_suits(const struct route_advice_node *n, const struct route_adv
     return suits;
 }
 
+/* Has the job worked on a class all of whose programs class k can execute? */
+static bool can_execute(const struct route_advice *a, const enum record *record, size_t k)
+{
+    const struct route_advice_node *n = a->class[k].first;
+
+    for (size_t other = 0; other < a->classes; other++) {
+        const struct route_advice_node *proven = a->class[other].first;
+        if (record[other] == WORKS && str_eq(proven->arch, n->arch) && proven->isa <= n->isa) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void add_stranded(struct route_advice *a, const struct route_advice_job *job,
                          const struct route_known *known, uint64_t memory_bytes)
 {
@@ -140,8 +188,8 @@ static void add_stranded(struct route_advice *a, const struct route_advice_job *
                         node_suits(&a->nodes[i], job, memory_bytes);
         }
     }
-    for (size_t k = 0; job->needs_more && works && k < a->classes; k++) {
-        usable[k] = usable[k] && record[k] == WORKS;
+    for (size_t k = 0; works && k < a->classes; k++) {
+        usable[k] = usable[k] && (job->needs_more ? record[k] == WORKS : can_execute(a, record, k));
     }
     for (size_t k = 0; k < a->classes; k++) {
         for (size_t other = 0; usable[k] && other < a->classes; other++) {
@@ -181,8 +229,8 @@ static void add_oversized(struct route_advice *a, struct str job, struct route_o
     }
 }
 
-/* Adds the job to the oversized list if it asks for too much. Returns the memory that its runs
- * need, or 0 if that is unknown. */
+/* Adds the job to the load, and to the oversized list if it asks for too much. Returns the memory
+ * that its runs need, or 0 if that is unknown. */
 static uint64_t add_sizes(struct route_advice *a, const struct route_advice_job *job,
                           const struct route_profile *newest)
 {
@@ -194,6 +242,7 @@ static uint64_t add_sizes(struct route_advice *a, const struct route_advice_job 
         return 0;
     }
     route_size_decide(&t, &ask, &size);
+    add_load(a, newest->job, &t, &size);
     /* Do not judge a job with few runs, or one whose document was changed since its latest run:
      * that may describe another program. */
     if (newest->revision != job->revision || t.runs < ROUTE_ADVICE_RUNS) {

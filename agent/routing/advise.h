@@ -23,6 +23,9 @@ struct route_advice_node {
     uint64_t price_milli; /* price of one hour, in thousandths; 0: not set */
     const struct route_fact *facts;
     size_t facts_len;
+    unsigned slots; /* the most runs at a time */
+    struct str arch;
+    uint8_t isa; /* x86-64 level; 0: not known */
 };
 
 /* What a job's document asks for. */
@@ -41,9 +44,10 @@ struct route_advice_job {
 struct route_advice;
 
 /* Creates empty advice. The learned profiles l and the nodes, including their texts, must outlive
- * it and stay unchanged. -ENOMEM. */
+ * it and stay unchanged. peak_runs: the mean number of running attempts in the cluster's busiest
+ * hour. -ENOMEM. */
 int route_advice_new(const struct route_learn *l, const struct route_advice_node *nodes,
-                     size_t nodes_len, struct route_advice **ret);
+                     size_t nodes_len, double peak_runs, struct route_advice **ret);
 struct route_advice *route_advice_free(struct route_advice *a); /* NULL is fine; returns NULL */
 /* Adds a job to the advice. Call it even for a job that never ran, because its requirements may be
  * a reason to keep a class of nodes. */

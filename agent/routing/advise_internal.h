@@ -35,10 +35,18 @@ struct route_advice {
     struct route_advice_class class[ROUTE_ADVICE_CLASSES]; /* ascending by id */
     struct route_advice_pair pair[ROUTE_ADVICE_CLASSES][ROUTE_ADVICE_CLASSES];
     struct route_cost cost; /* its classes are in the order of `class` */
+    double peak_runs;
+    /* The seconds for which the jobs' runs held a slot, and the same times the processors and the
+     * bytes of memory that they held. */
+    double busy_s, busy_cpu_s, busy_byte_s;
     /* jobs that ask for far more than they use, the largest ratio of asked to used first */
     struct route_oversized oversized[ROUTE_ADVICE_OVERSIZED];
     size_t oversized_len;
     uint64_t oversized_left_out;
 };
+
+/* Returns how many of the cluster's present runs the nodes of class k can stand in for at a time.
+ */
+double route_advice_capacity(const struct route_advice *a, size_t k);
 
 #endif

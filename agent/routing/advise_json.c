@@ -7,6 +7,8 @@
 static const double coverage_min = 0.5;
 /* advise a change only if the cost ratio's low end reaches this */
 static const double dearer_min = 1.1;
+/* A class is retired only if the busiest hour fills no more than this share of the other nodes. */
+static const double load_max = 0.8;
 enum { TEXT_MAX = 2048 };
 
 static double coverage(const struct route_advice *a, size_t k)
@@ -123,11 +125,21 @@ static bool class_to_json(const struct route_advice *a, size_t k, size_t referen
 
 /* ---- changes ---- */
 
-enum action { ADD, RETIRE, KEEP };
+enum action { ADD, KEEP, RETIRE }; /* of several that apply to a class, the last is advised */
 
-static void change_to_json(const struct route_advice *a, enum action action, size_t k, size_t other,
+struct change {
+    enum action action;
+    size_t other;  /* the class to compare with */
+    double factor; /* between the two costs; 0: nothing is advised */
+    bool checked;  /* `load` is set */
+    double load;   /* on the nodes that remain without this class and the retired dearer classes */
+};
+
+static void change_to_json(const struct route_advice *a, size_t k, const struct change *c,
                            struct json_w *w)
 {
+    const enum action action = c->action;
+    const size_t other = c->other;
     static const struct {
         const char *name, *words;
     } actions[] = { [ADD] = { "add", "To grow, add" },
@@ -148,7 +160,11 @@ static void change_to_json(const struct route_advice *a, enum action action, siz
     json_kv_cstr(w, "class", a->class[k].id);
     json_kv_cstr(w, "against", a->class[other].id);
     ratio_to_json(w, "cost_ratio", &r);
-    if (action == KEEP) {
+    if (c->checked) {
+        json_kv_real(w, "remaining_load", c->load, 3);
+        (void)buf_addf(&text, ", %s the remaining nodes would be %.0f %% full in the busiest hour",
+                       action == KEEP ? "but" : "and", 100 * c->load);
+    } else if (action == KEEP) {
         json_kv_cstr(w, "needed_by", p->first_stranded);
         (void)buf_addf(&text, ", but the job %s", p->first_stranded);
         if (p->stranded > 1) {
@@ -161,31 +177,67 @@ static void change_to_json(const struct route_advice *a, enum action action, siz
     json_w_end(w);
 }
 
-/* Writes the recommended change for class k, if there is one. */
-static void conclude(const struct route_advice *a, size_t k, struct json_w *w)
+static struct change choose_change(const struct route_advice *a, size_t k)
 {
-    struct {
-        size_t other;
-        double factor;
-    } best[] = { [ADD] = { 0, 0 }, [RETIRE] = { 0, 0 }, [KEEP] = { 0, 0 } };
+    struct change best = { .action = ADD };
 
     for (size_t other = 0; other < a->classes; other++) {
-        const double more = dearer(a, k, other);
-        const double factor = more > 0 ? more : dearer(a, other, k);
-        const enum action action = more <= 0                         ? ADD
-                                   : a->pair[k][other].stranded != 0 ? KEEP
-                                                                     : RETIRE;
-        if (factor > best[action].factor) {
-            best[action].other = other;
-            best[action].factor = factor;
+        struct change c = { .action = a->pair[k][other].stranded != 0 ? KEEP : RETIRE,
+                            .other = other,
+                            .factor = dearer(a, k, other) };
+        if (c.factor <= 0) {
+            c.action = ADD;
+            c.factor = dearer(a, other, k);
+        }
+        if (c.action > best.action || (c.action == best.action && c.factor > best.factor)) {
+            best = c;
         }
     }
-    const enum action action = best[RETIRE].factor > 0 ? RETIRE
-                               : best[KEEP].factor > 0 ? KEEP
-                                                       : ADD;
-    if (best[action].factor > 0) {
-        change_to_json(a, action, k, best[action].other, w);
+    return best;
+}
+
+static struct change *find_dearest_unchecked(struct change *changes, size_t len)
+{
+    struct change *dearest = NULL;
+
+    for (struct change *c = changes; c < changes + len; c++) {
+        if (c->action == RETIRE && !c->checked &&
+            (dearest == NULL || c->factor > dearest->factor)) {
+            dearest = c;
+        }
     }
+    return dearest;
+}
+
+/* Retires the dearest classes first, and keeps those that the load needs. So all of the advice can
+ * be followed at once. */
+static void changes_to_json(const struct route_advice *a, struct json_w *w)
+{
+    struct change changes[ROUTE_ADVICE_CLASSES] = { { .action = ADD } };
+    struct change *c;
+    double capacity = 0;
+
+    for (size_t k = 0; a->cost.jobs != 0 && k < a->classes; k++) {
+        changes[k] = choose_change(a, k);
+        capacity += route_advice_capacity(a, k);
+    }
+    while ((c = find_dearest_unchecked(changes, a->classes)) != NULL) {
+        const double remaining = capacity - route_advice_capacity(a, (size_t)(c - changes));
+        c->checked = true;
+        c->load = a->peak_runs / fmax(remaining, 0.001);
+        if (c->load > load_max) {
+            c->action = KEEP;
+        } else {
+            capacity = remaining;
+        }
+    }
+    json_kv_arr(w, "changes");
+    for (size_t k = 0; k < a->classes; k++) {
+        if (changes[k].factor > 0) {
+            change_to_json(a, k, &changes[k], w);
+        }
+    }
+    json_w_end(w);
 }
 
 /* ---- oversized jobs, and notes ---- */
@@ -266,11 +318,7 @@ void route_advice_to_json(const struct route_advice *a, struct json_w *w)
     }
     json_w_end(w);
     json_kv_u64(w, "nodes_left_out", a->nodes_left_out);
-    json_kv_arr(w, "changes");
-    for (size_t k = 0; k < a->classes; k++) {
-        conclude(a, k, w);
-    }
-    json_w_end(w);
+    changes_to_json(a, w);
     json_kv_arr(w, "oversized");
     for (size_t i = 0; i < a->oversized_len; i++) {
         oversized_to_json(&a->oversized[i], w);

@@ -187,6 +187,28 @@ int history_sum_add(struct history_sum *s, int64_t day, const struct history_day
     return 0;
 }
 
+double history_sum_peak(const struct history_sum *s, int64_t started_us, int64_t now_us)
+{
+    enum { HOUR = 3600 / HISTORY_QUARTER_S };
+    size_t first = 0;
+    uint64_t hour_ms = 0;
+    uint64_t most_ms = 0;
+
+    while (first < s->len && s->quarters[first].v[HISTORY_SLOTS] == 0) {
+        first++;
+    }
+    for (size_t i = 0; i < s->len; i++) {
+        hour_ms += s->quarters[i].v[HISTORY_BUSY_MS];
+        hour_ms -= i >= HOUR ? s->quarters[i - HOUR].v[HISTORY_BUSY_MS] : 0;
+        most_ms = larger(most_ms, hour_ms);
+    }
+    const int64_t quarter = s->first + (int64_t)first;
+    const int64_t span_us =
+        now_us - (started_us / QUARTER_US == quarter ? started_us : quarter * QUARTER_US);
+    const bool is_short = span_us > 0 && span_us < HOUR * QUARTER_US;
+    return (double)most_ms * 1000 / (double)(is_short ? span_us : HOUR * QUARTER_US);
+}
+
 static void bucket_write(const struct history_sum *s, size_t at, struct json_w *w)
 {
     struct history_quarter all = { { 0 } };

@@ -59,5 +59,9 @@ struct history_sum *history_sum_free(struct history_sum *s);
 bool history_sum_covers(const struct history_sum *s, int64_t day);
 int history_sum_add(struct history_sum *s, int64_t day, const struct history_day *d); /* -ENOMEM */
 void history_sum_write(const struct history_sum *s, struct json_w *w);
+/* Returns the mean number of busy slots in the busiest hour, or in the whole history if that is
+ * shorter. If this node's start, started_us, is in the first recorded quarter, the history begins
+ * then. */
+double history_sum_peak(const struct history_sum *s, int64_t started_us, int64_t now_us);
 
 #endif

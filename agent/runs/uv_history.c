@@ -186,18 +186,50 @@ static void on_ended(struct node *n, const struct run *run)
 
 /* ---- for the API ---- */
 
+static int add_days(struct node *n, struct history_sum *sum)
+{
+    struct table_walk walk = { .type = TABLE_HISTORY };
+    struct table_row_view row;
+    struct history_day d;
+    char own[HISTORY_KEY_CAP];
+    int64_t day;
+
+    count(n);
+    (void)own_day(n, own, &d);
+    int rc = history_sum_add(sum, n->history->quarter / HISTORY_QUARTERS, &d);
+    while (rc == 0 && table_next(table_core(n->table), &walk, &row)) {
+        if (!str_eqs(row.key, own) && history_key_day(row.key, &day) == 0 &&
+            history_sum_covers(sum, day) && history_day_read(row.value, &d) == 0) {
+            rc = history_sum_add(sum, day, &d);
+        }
+    }
+    return rc;
+}
+
+int runs_history_peak(struct node *n, double *ret)
+{
+    enum { WEEK = HISTORY_FINE_DAYS * HISTORY_QUARTERS };
+    const int64_t now_us = sys_wall_us();
+    const int64_t up_us = (int64_t)(loop_now_ms(n->loop) - n->started_ms) * 1000;
+    const int64_t last = quarter_of(now_us);
+    struct history_sum *sum = NULL;
+
+    int rc = history_sum_new(last > WEEK ? last - WEEK : 0, last, 1, &sum);
+    rc = rc == 0 ? add_days(n, sum) : rc;
+    if (rc == 0) {
+        *ret = history_sum_peak(sum, now_us - up_us, now_us);
+    }
+    history_sum_free(sum);
+    return rc;
+}
+
 int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
                  struct err *e)
 {
     enum { QUARTER_MS = HISTORY_QUARTER_S * 1000, KEPT = HISTORY_DAYS * HISTORY_QUARTERS };
     const int64_t last = quarter_of(sys_wall_us());
     const int64_t first = quarter_of(since_us);
-    struct table_walk walk = { .type = TABLE_HISTORY };
-    struct table_row_view row;
     struct history_sum *sum = NULL;
-    struct history_day d;
-    char own[HISTORY_KEY_CAP];
-    int64_t day;
 
     if (first > last || last - first > KEPT + 1) {
         return err_say(e, -EINVAL, "since: the history has the last %d days", HISTORY_DAYS);
@@ -214,15 +246,7 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
         return err_say(e, -EINVAL, "step: an answer has %d steps at most; take longer ones",
                        HISTORY_BUCKETS_MAX);
     }
-    count(n);
-    (void)own_day(n, own, &d);
-    rc = rc == 0 ? history_sum_add(sum, n->history->quarter / HISTORY_QUARTERS, &d) : rc;
-    while (rc == 0 && table_next(table_core(n->table), &walk, &row)) {
-        if (!str_eqs(row.key, own) && history_key_day(row.key, &day) == 0 &&
-            history_sum_covers(sum, day) && history_day_read(row.value, &d) == 0) {
-            rc = history_sum_add(sum, day, &d);
-        }
-    }
+    rc = rc == 0 ? add_days(n, sum) : rc;
     if (rc == 0) {
         history_sum_write(sum, w);
     }

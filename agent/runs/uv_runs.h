@@ -198,6 +198,9 @@ extern const struct node_part history_part;
  * hundred steps. Returns 0, -EINVAL (e names `since` or `step`) or -ENOMEM. */
 int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json_w *w,
                  struct err *e);
+/* Gets the mean number of running attempts in the cluster's busiest hour of the last seven days.
+ * -ENOMEM. */
+int runs_history_peak(struct node *n, double *ret);
 
 /* ---- uv_overlap.c: for schedules with `overlap` ---- */
 

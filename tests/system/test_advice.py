@@ -45,3 +45,15 @@ def test_a_job_that_placement_keeps_off_a_class_counts_against_it(make_pair):
     wait_until("new knows all runs", lambda: get_advice(c)["runs"] == 60, 60)
     changes = get_changes(c)
     assert changes["new"]["action"] == "add" and changes["old"]["action"] != "add", changes
+
+
+def test_a_class_that_the_load_needs_is_kept(make_pair):
+    c = make_pair(1000, node__slots=1)
+    put_job(c["new"], "nap", shell("read seconds; sleep $seconds"))
+    c.knows("nap")
+    for run in [trigger(c["new"], "nap", b"0.1\n") for _ in range(24)]:
+        c["new"].wait_run(run)
+    held = [trigger(c["new"], "nap", b"600\n") for _ in range(6)]
+    wait_until("old is kept", lambda: get_changes(c).get("old", {}).get("action") == "keep", 60)
+    assert b"but the remaining nodes would be" in c["new"].cli("advise").stdout
+    c["new"].cli("cancel", *held)

@@ -435,7 +435,13 @@ void learn_profiles_json(struct node *node, struct str wanted, bool classes, str
     json_w_end(w);
 }
 
-int learn_advice_json(struct node *node, struct json_w *w)
+int runs_history_peak(struct node *node, double *ret)
+{
+    *ret = 0;
+    return 0;
+}
+
+int learn_advice_json(struct node *node, double peak_runs, struct json_w *w)
 {
     json_w_obj(w);
     json_w_end(w);

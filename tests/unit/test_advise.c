@@ -15,7 +15,9 @@ static const struct route_fact zone[] = { { { "zone", 4 }, { "b", 1 } } };
 /* Node a of class A and node b of class B, which alone is in a zone. */
 struct lab {
     struct route_learn *learn[2];
-    struct route_advice_node nodes[2];
+    struct route_advice_node nodes[3];
+    size_t nodes_len;
+    double peak_runs;
     struct rng rng;
     struct json_doc *doc;
 };
@@ -24,8 +26,11 @@ static struct lab lab_of(uint64_t price_a, uint64_t price_b, uint64_t seed)
 {
     struct lab lab = {
         .learn = { learners_new("a", A, ROUTE_HAS_AES), learners_new("b", B, 0) },
-        .nodes = { { STR("a"), STR(A), STR(""), 4000, MIB(8192), price_a * 1000, NULL, 0 },
-                   { STR("b"), STR(B), STR(""), 4000, MIB(16384), price_b * 1000, zone, 1 } },
+        .nodes = { { STR("a"), STR(A), STR(""), 4000, MIB(8192), price_a * 1000, NULL, 0, 128,
+                     STR("amd64"), 3 },
+                   { STR("b"), STR(B), STR(""), 4000, MIB(16384), price_b * 1000, zone, 1, 128,
+                     STR("amd64"), 3 } },
+        .nodes_len = 2,
     };
 
     rng_init(&lab.rng, seed);
@@ -63,7 +68,8 @@ static const struct json *advise(struct lab *lab, const struct route_advice_job 
     struct route_advice *a = NULL;
     struct json_w w;
 
-    assert_int_equal(route_advice_new(lab->learn[0], lab->nodes, 2, &a), 0);
+    assert_int_equal(
+        route_advice_new(lab->learn[0], lab->nodes, lab->nodes_len, lab->peak_runs, &a), 0);
     for (size_t i = 0; i < len; i++) {
         route_advice_add(a, &jobs[i]);
     }
@@ -204,6 +210,72 @@ TEST(a_class_that_a_job_needs_is_not_retired)
         const struct json *change = item(advise(&lab, jobs, 2), "changes", 1);
         assert_true(says(change, "action", "keep") && says(change, "needed_by", bound[i].name.p));
     }
+    lab_release(&lab);
+}
+
+TEST(a_class_is_kept_for_a_program_that_the_others_may_not_execute)
+{
+    const struct route_advice_job jobs[] = { { JOB("j") }, { JOB("rare") } };
+    struct lab lab = lab_of(1, 4, 1);
+
+    ran(&lab, 0, "j", 30, 1, 1);
+    ran(&lab, 1, "j", 30, 1, 1);
+    ran(&lab, 1, "rare", 1, 1, 1);
+    assert_true(says(item(advise(&lab, jobs, 2), "changes", 1), "action", "retire"));
+    lab.nodes[1].isa = 4;
+    assert_true(says(item(advise(&lab, jobs, 2), "changes", 1), "needed_by", "rare"));
+    lab.nodes[1].isa = 0;
+    lab.nodes[1].arch = STR("arm64");
+    assert_true(says(item(advise(&lab, jobs, 2), "changes", 1), "needed_by", "rare"));
+    lab_release(&lab);
+}
+
+TEST(a_class_that_the_load_needs_is_not_retired)
+{
+    static const struct {
+        double peak_runs, seconds_on_a;
+        unsigned slots, memory_mib;
+        const char *action;
+    } cases[] = {
+        { 2.5, 1, 128, 8192, "retire" }, { 4, 1, 128, 8192, "keep" },
+        { 2.5, 1, 2, 8192, "keep" },     { 2.5, 1, 128, 100, "keep" },
+        { 2.5, 3, 128, 8192, "keep" },   { 4, 0.3, 128, 8192, "retire" },
+    };
+    const struct route_advice_job job = { JOB("j") };
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        struct lab lab = lab_of(1, 10, 1);
+        ran(&lab, 0, "j", 30, cases[i].seconds_on_a, 1);
+        ran(&lab, 1, "j", 60, 1, 1);
+        lab.peak_runs = cases[i].peak_runs;
+        lab.nodes[0].slots = cases[i].slots;
+        lab.nodes[0].memory_bytes = MIB(cases[i].memory_mib);
+        const struct json *change = item(advise(&lab, &job, 1), "changes", 1);
+        assert_true(says(change, "action", cases[i].action));
+        assert_true((number(change, "remaining_load") > 0.8) == says(change, "action", "keep"));
+        lab_release(&lab);
+    }
+}
+
+TEST(of_two_classes_that_cannot_both_go_the_dearer_is_retired)
+{
+    const struct route_advice_job job = { JOB("j") };
+    const struct route_observation second = learners_took(1000000);
+    struct route_learn *third = learners_new("c", "cc", 0);
+    struct lab lab = lab_of(1, 4, 1);
+
+    lab.nodes[lab.nodes_len++] = lab.nodes[1];
+    lab.nodes[2].class_id = STR("cc");
+    lab.nodes[2].price_milli *= 2;
+    for (unsigned i = 0; i < 20; i++) {
+        ended(&lab, i % 2, "j", &second);
+        learners_pass_on(lab.learn[0], learners_observe(third, "j", 1, &second));
+    }
+    lab.peak_runs = 5;
+    const struct json *root = advise(&lab, &job, 1);
+    assert_true(says(item(root, "changes", 1), "action", "keep"));
+    assert_true(says(item(root, "changes", 2), "action", "retire"));
+    route_learn_free(third);
     lab_release(&lab);
 }
 

@@ -75,3 +75,24 @@ TEST(a_bucket_over_midnight)
     assert_non_null(strstr(text.data, "\"slots\":{\"c1\":16},\"queued_max\":95}]"));
     history_sum_free(s);
 }
+
+TEST(the_peak_is_of_the_busiest_hour_or_of_a_shorter_history)
+{
+    const int64_t minute_us = 60000000;
+    const int64_t began_us = minute_us * 15 * (FIRST + 8);
+    struct history_day d = { .class_id = "c1" };
+    struct history_sum *s = NULL;
+
+    d.quarters[8].v[HISTORY_SLOTS] = 100;
+    d.quarters[8].v[HISTORY_BUSY_MS] = 3600000;
+    assert_int_equal(history_sum_new(FIRST, FIRST + HISTORY_QUARTERS, 1, &s), 0);
+    assert_int_equal(history_sum_add(s, DAY, &d), 0);
+    assert_int_equal((int)history_sum_peak(s, began_us + minute_us, began_us + 3 * minute_us), 30);
+    /* A later restart does not shorten the history. */
+    const int64_t restart_us = began_us + 29 * minute_us;
+    assert_int_equal((int)history_sum_peak(s, restart_us, restart_us + minute_us), 2);
+    d.quarters[11] = d.quarters[12] = d.quarters[8];
+    assert_int_equal(history_sum_add(s, DAY, &d), 0);
+    assert_int_equal((int)history_sum_peak(s, restart_us, began_us + 600 * minute_us), 3);
+    history_sum_free(s);
+}

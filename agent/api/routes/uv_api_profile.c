@@ -36,9 +36,11 @@ void api_advice(struct api_call *c)
 {
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
+    double peak_runs;
 
     json_w_init(&w, &b, false);
-    if (learn_advice_json(c->api->node, &w) != 0) {
+    if (runs_history_peak(c->api->node, &peak_runs) != 0 ||
+        learn_advice_json(c->api->node, peak_runs, &w) != 0) {
         buf_release(&b);
         api_fail(c, 503, "queue_full", "out of memory");
         return;
