@@ -27,7 +27,6 @@ enum {
     HTTP_LINK_INTERIM_MAX = 16,              /* most 1xx heads before the final response */
     HTTP_CALL_QUEUE_MAX = 256 * 1024,        /* above this, http_call_write() returns false */
     HTTP_CALL_UNSENT_MAX = 64 * 1024 * 1024, /* above this, the call fails */
-    HTTP_CALL_FILE_BUF = 256 * 1024,
     HTTP_CALL_HEAD_MAX = 64 * 1024,
     HTTP_CALL_WHY_CAP = 320,
     HTTP_LINK_NAME_CAP = 300,
@@ -139,10 +138,8 @@ struct http_call {
     uint64_t body_seen;
     /* bytes of a streamed body that the caller has yet to write; UINT64_MAX: chunked */
     uint64_t stream_left;
-    struct http_call_file *file; /* the reader of a file body, with its buffer */
-    int fd;                      /* -1: none */
-    uint64_t file_offset, file_len;
-    uint64_t file_sent;
+    struct file_sender *file; /* HTTP_CALL_FILE: the body */
+    uint64_t file_len;
     enum http_call_body body;
     unsigned wait_limit; /* multiplier for the response timeout; 0 means 1 */
     int rc;
@@ -242,7 +239,7 @@ void http_link_timeout(struct http_due *due);
 /* -- uv_http_call.c -- */
 /* Writes the request's head and body, once the connection is ready. */
 void http_call_begin(struct http_call *call);
-/* If the write queue is empty, reads more of a file body or schedules on_drain. */
+/* If the write queue is empty, sends more of a file body or schedules on_drain. */
 void http_call_flow(struct http_call *call);
 /* Detaches the call from its connection or queue, and schedules on_done. Only the first failure is
  * reported. */

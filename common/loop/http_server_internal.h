@@ -12,14 +12,14 @@
 #define COMMON_LOOP_HTTP_SERVER_INTERNAL_H
 
 #include "common/list.h"
+#include "common/loop/file_sender.h"
 #include "common/loop/http_server.h"
 #include "common/loop/loop.h"
 #include "common/loop/tls.h"
 
 enum {
     HTTP_READ_BUF = 64 * 1024,
-    HTTP_READ_AHEAD = 16 * 1024, /* read size while no body is wanted; unused bytes are kept */
-    HTTP_FILE_BUF = 256 * 1024,
+    HTTP_READ_AHEAD = 16 * 1024,      /* read size while no body is wanted; unused bytes are kept */
     HTTP_QUEUE_MAX = 256 * 1024,      /* above this, http_res_write() returns false */
     HTTP_RES_HEADERS_MAX = 16 * 1024, /* bytes of headers that a handler may add */
     HTTP_POOL_MAX = 64,               /* most parsers, and requests, cached for reuse */
@@ -120,7 +120,7 @@ struct http_req {
     struct buf headers;
     void (*on_drain)(void *arg, struct http_req *req);
     void *drain_arg;
-    struct http_file *file; /* the file being sent as the body */
+    struct file_sender *file; /* the file being sent as the body */
     int status;
     bool started;
     bool ended;     /* the handler has supplied the whole response */
@@ -143,7 +143,6 @@ struct http_server {
     bool is_pipe;
     bool closing;
     unsigned handles; /* number of open handles: listener, timers, idle */
-    unsigned files;   /* number of file reads running in the thread pool */
     uint64_t partial; /* bytes buffered for incomplete request bodies, over all requests */
     /* bytes of responses queued for sending, over all connections, as of each one's last
      * http_conn_pump() */
@@ -192,9 +191,6 @@ void http_conn_pump(struct http_conn *c);
 /* Schedules http_conn_pump(), which parses input and fires callbacks, unless it is running for this
  * connection now. */
 void http_conn_kick(struct http_conn *c);
-/* Encrypts the bytes and appends them to out. On failure, closes the connection and returns false.
- */
-bool http_conn_encipher(struct http_conn *c, const uv_buf_t *iov, unsigned n, struct buf *out);
 /* Closes the connection at once. An open request ends with on_done(aborted). */
 void http_conn_break(struct http_conn *c);
 /* Ends the connection gracefully: sends what is queued, then FIN, and discards input for a while.
@@ -229,9 +225,8 @@ bool http_res_done(const struct http_req *req);
 /* Called when the connection's write queue has become empty. Marks on_drain as due if the handler
  * is waiting for it. */
 void http_res_drained(struct http_req *req);
-/* Detaches a file body from a request that is ending. If a read is running, its callback frees the
- * file. */
-void http_res_detach(struct http_req *req);
+/* Sends more of req->file, and frees it after its last byte. */
+void http_res_flow_file(struct http_req *req);
 /* Sends an application/problem+json response and ends the connection, for errors that no handler
  * sees. */
 void http_res_problem(struct http_conn *c, int status, const char *detail);

@@ -9,33 +9,15 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "common/loop/file_sender.h"
 #include "common/loop/http_client_internal.h"
 #include "common/loop/tls.h"
 #include "common/mem.h"
-
-/* Reads a file body in the thread pool: the struct outlives the call while a read is running. */
-struct http_call_file {
-    struct http_client *client;
-    struct http_call *call; /* NULL after the call has been freed */
-    uv_fs_t fs;
-    int fd;
-    bool reading;
-    uint64_t at; /* offset in the body of the current read */
-    char data[HTTP_CALL_FILE_BUF];
-};
 
 /* -- creating and freeing -- */
 
 static void call_ended(struct loop_defer *d);
 static void call_overdue(struct http_due *due);
-
-static void file_free(struct http_call_file *f)
-{
-    struct http_client *c = f->client;
-    loop_close_fd(c->loop->uv, f->fd);
-    mem_free(f);
-    loop_drop(&c->owner);
-}
 
 static struct http_call *call_free(struct http_call *call)
 {
@@ -48,14 +30,7 @@ static struct http_call *call_free(struct http_call *call)
     }
     loop_defer_cancel(&call->end);
     http_client_due_clear(c, &call->due);
-    if (call->file != NULL) {
-        call->file->call = NULL;
-        if (!call->file->reading) {
-            file_free(call->file);
-        }
-    } else {
-        loop_close_fd(c->loop->uv, call->fd);
-    }
+    (void)file_sender_free(call->file);
     if (call->place != NULL) {
         http_place_drop(call->place);
     }
@@ -137,7 +112,6 @@ struct http_call *http_call_new(struct http_client *c, const struct http_target 
     call->tls = tls_context_ref(to->tls);
     call->ev = *ev;
     call->body_max = body_max;
-    call->fd = -1;
     call->is_head = strcmp(method, "HEAD") == 0;
     call->repeatable = method_repeats(method);
     list_init(&call->wait_link);
@@ -186,14 +160,6 @@ void http_call_body(struct http_call *call, const void *p, size_t n)
 {
     body_is(call, HTTP_CALL_BYTES);
     (void)buf_add(&call->out, p, n);
-}
-
-void http_call_body_file(struct http_call *call, int fd, uint64_t offset, uint64_t n)
-{
-    body_is(call, HTTP_CALL_FILE);
-    call->fd = fd;
-    call->file_offset = offset;
-    call->file_len = n;
 }
 
 void http_call_body_stream(struct http_call *call, uint64_t length)
@@ -343,7 +309,9 @@ bool http_call_rewind(struct http_call *call)
     call->fresh = true;
     call->started = false;
     call->body_ended = false;
-    call->file_sent = 0;
+    if (call->file != NULL) {
+        file_sender_rewind(call->file);
+    }
     call->want_drain = false;
     call->drain_due = false;
     return true;
@@ -404,67 +372,52 @@ void http_call_flow(struct http_call *call)
 
 /* -- a file as the body -- */
 
-static void file_came(uv_fs_t *fs)
+static bool write_file_piece(void *arg, const uv_buf_t *iov, unsigned n)
 {
-    struct http_call_file *f = fs->data;
-    struct http_call *call = f->call;
-    ssize_t n = fs->result;
-    uv_fs_req_cleanup(fs);
-    f->reading = false;
-    if (call == NULL) {
-        file_free(f);
-        return;
+    const struct http_call *call = arg;
+    http_link_write(call->link, iov, n);
+    return call->link->write_rc == 0;
+}
+
+static void count_file_bytes(void *arg, uint64_t bytes)
+{
+    const struct http_call *call = arg;
+    call->link->out_total += bytes;
+    call->client->stats.bytes_out += bytes;
+}
+
+static void on_file_ready(void *arg)
+{
+    const struct http_call *call = arg;
+    if (call->link != NULL && call->started) { /* else it has failed, or waits for its retry */
+        http_link_pump(call->link);
     }
-    if (n <= 0) {
-        http_call_fail(call, n < 0 ? (int)n : -EIO, "%s:%u: the file that was to be sent %s",
-                       call->host, call->port, n < 0 ? uv_strerror((int)n) : "is shorter");
-        return;
+}
+
+void http_call_body_file(struct http_call *call, int fd, uint64_t offset, uint64_t n)
+{
+    static const struct file_sender_ops ops = { write_file_piece, count_file_bytes, on_file_ready };
+    body_is(call, HTTP_CALL_FILE);
+    call->file_len = n;
+    call->file = file_sender_new(&(struct file_sender_args){
+        .fd = fd, .offset = offset, .length = n, .ops = &ops, .arg = call });
+    if (call->file == NULL) {
+        http_call_fail(call, -ENOMEM, "%s:%u: out of memory", call->host, call->port);
     }
-    if (call->link == NULL || !call->started) {
-        return; /* the call has failed, or waits for its retry */
-    }
-    if (f->at != call->file_sent) {
-        file_next(call); /* the call was restarted: read from the new offset */
-        return;
-    }
-    struct http_link *l = call->link;
-    uv_buf_t iov = { .base = f->data, .len = (size_t)n };
-    call->file_sent += (uint64_t)n;
-    call->body_ended = call->file_sent == call->file_len;
-    http_link_write(l, &iov, 1);
-    http_link_pump(l); /* starts the next read once the write queue is empty */
 }
 
 static void file_next(struct http_call *call)
 {
-    struct http_client *c = call->client;
-    uint64_t left = call->file_len - call->file_sent;
-    if (left == 0 || (call->file != NULL && call->file->reading) || call->link->write_rc != 0) {
+    const struct http_link *l = call->link;
+    if (l->write_rc != 0) {
         return;
     }
-    if (call->file == NULL) {
-        struct http_call_file *f = mem_alloc(sizeof(*f));
-        if (f == NULL) {
-            http_call_fail(call, -ENOMEM, "%s:%u: out of memory", call->host, call->port);
-            return;
-        }
-        f->client = c;
-        f->call = call;
-        f->fd = call->fd;
-        f->fs.data = f;
-        call->fd = -1;
-        call->file = f;
-        loop_hold(&c->owner);
-    }
-    struct http_call_file *f = call->file;
-    uv_buf_t iov = { .base = f->data,
-                     .len = left < sizeof(f->data) ? (size_t)left : sizeof(f->data) };
-    f->reading = true;
-    f->at = call->file_sent;
-    int rc = uv_fs_read(c->loop->uv, &f->fs, f->fd, &iov, 1,
-                        (int64_t)(call->file_offset + call->file_sent), file_came);
-    if (rc != 0) {
-        f->reading = false;
+    const int rc = file_sender_flow(call->file, (uv_stream_t *)l->tcp, l->tls == NULL);
+    call->body_ended = rc == 0;
+    if (rc == -ENODATA) {
+        http_call_fail(call, -EIO, "%s:%u: the file that was to be sent is shorter", call->host,
+                       call->port);
+    } else if (rc != 0 && rc != -EAGAIN) {
         http_call_fail(call, rc, "%s:%u: read the file that was to be sent: %s", call->host,
                        call->port, uv_strerror(rc));
     }

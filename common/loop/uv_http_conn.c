@@ -62,7 +62,9 @@ static void conn_flush_cipher(struct http_conn *c)
     buf_reset(b);
 }
 
-bool http_conn_encipher(struct http_conn *c, const uv_buf_t *iov, unsigned n, struct buf *out)
+/* Encrypts the bytes and appends them to out. On failure, closes the connection and returns false.
+ */
+static bool conn_encipher(struct http_conn *c, const uv_buf_t *iov, unsigned n, struct buf *out)
 {
     char stage[HTTP_TLS_STAGE];
     size_t total = 0;
@@ -95,7 +97,7 @@ static void conn_write_tls(struct http_conn *c, const uv_buf_t *iov, unsigned n)
         total += iov[i].len;
     }
     if (total <= HTTP_TLS_STAGE) {
-        if (http_conn_encipher(c, iov, n, &c->server->cipher)) {
+        if (conn_encipher(c, iov, n, &c->server->cipher)) {
             conn_flush_cipher(c);
         }
         buf_reset(&c->server->cipher);
@@ -106,7 +108,7 @@ static void conn_write_tls(struct http_conn *c, const uv_buf_t *iov, unsigned n)
             size_t left = iov[i].len - at;
             uv_buf_t slice = { .base = iov[i].base + at,
                                .len = left < HTTP_TLS_SLICE ? left : HTTP_TLS_SLICE };
-            if (http_conn_encipher(c, &slice, 1, &c->server->cipher)) {
+            if (conn_encipher(c, &slice, 1, &c->server->cipher)) {
                 conn_flush_cipher(c);
             }
             buf_reset(&c->server->cipher);
@@ -415,7 +417,7 @@ static void conn_wait_update(struct http_conn *c, size_t used)
         http_conn_wait(c, w);
     }
     /* Charge the queued bytes to the server's memory limit. With TLS they count double: a file's
-     * plaintext stays in memory beside its ciphertext. */
+     * plaintext may stay in memory beside its ciphertext. */
     http_conn_hold(c, http_conn_queued(c) << (c->tls != NULL));
 }
 
@@ -451,7 +453,9 @@ static void conn_run(struct http_conn *c, const char *p, size_t n)
     size_t used = 0;
     bool more = true;
     c->in_pump = true;
-    if (c->req != NULL && http_conn_queued(c) == 0) {
+    if (c->req != NULL && c->req->file != NULL) {
+        http_res_flow_file(c->req);
+    } else if (c->req != NULL && http_conn_queued(c) == 0) {
         http_res_drained(c->req);
     }
     while (more && !c->closing && !c->linger) {

@@ -50,7 +50,7 @@ void http_req_finish(struct http_req *req, bool aborted)
     struct http_conn *c = req->conn;
     struct http_server *s = c->server;
     c->req = NULL;
-    http_res_detach(req);
+    req->file = file_sender_free(req->file);
     s->partial -= req->partial;
     buf_release(&req->whole);
     if (req->on_done != NULL) {

@@ -5,30 +5,6 @@
 
 #include "common/json.h"
 #include "common/loop/http_server_internal.h"
-#include "common/mem.h"
-
-/* A file being sent with two buffers: while one is written, the other is filled in the thread pool.
- * The struct outlives the request while a read is running. */
-struct http_file {
-    struct http_req *req; /* NULL: the request is gone */
-    struct http_server *server;
-    int fd;
-    bool reading;
-    unsigned writing; /* number of buffers that libuv is writing */
-    unsigned fill;    /* index in bufs of the buffer to fill next */
-    size_t buf_size;
-    uint64_t offset;
-    uint64_t left; /* bytes still to be read */
-    struct str head;
-    uv_fs_t fs;
-    struct http_file_buf {
-        uv_write_t write;
-        struct http_file *file;
-        char *data;
-        struct buf cipher; /* with TLS: the encrypted form of data */
-        size_t len;        /* 0: the buffer is free */
-    } bufs[2];
-};
 
 /* -- heads -- */
 
@@ -290,145 +266,40 @@ void http_res_abort(struct http_req *req)
 
 /* -- files -- */
 
-static void file_free(struct http_file *f)
+static bool write_file_piece(void *arg, const uv_buf_t *iov, unsigned n)
 {
-    loop_close_fd(f->server->loop, f->fd);
-    for (int i = 0; i < 2; i++) {
-        mem_free(f->bufs[i].data);
-        buf_release(&f->bufs[i].cipher);
-    }
-    mem_free(f);
+    struct http_conn *c = arg;
+    http_conn_write(c, iov, n);
+    return !c->closing;
 }
 
-void http_res_detach(struct http_req *req)
+static void count_file_bytes(void *arg, uint64_t bytes)
 {
-    struct http_file *f = req->file;
-    if (f == NULL) {
-        return;
-    }
-    /* The connection is closed, so libuv has returned all write buffers. */
-    INSIST(f->writing == 0);
-    req->file = NULL;
-    f->req = NULL;
-    if (!f->reading) {
-        file_free(f);
-    }
+    struct http_conn *c = arg;
+    c->out_total += bytes;
+    c->server->stats.bytes_out += bytes;
 }
 
-static void file_read(struct http_file *f);
-
-static void file_written(uv_write_t *w, int status)
+static void on_file_ready(void *conn)
 {
-    struct http_file_buf *b = CONTAINER_OF(w, struct http_file_buf, write);
-    struct http_file *f = b->file;
-    struct http_req *req = f->req;
+    http_conn_pump(conn);
+}
+
+void http_res_flow_file(struct http_req *req)
+{
     struct http_conn *c = req->conn;
-    f->writing--;
-    b->len = 0;
-    if (status != 0) {
-        http_conn_break(c);
-        return;
+    const int rc = file_sender_flow(req->file, &c->uv.stream, c->tls == NULL);
+    if (rc == 0) {
+        req->file = file_sender_free(req->file);
+    } else if (rc != -EAGAIN) {
+        http_conn_break(c); /* so that the client sees a truncated response */
     }
-    if (c->closing) {
-        return;
-    }
-    if (f->left == 0 && f->writing == 0 && !f->reading) {
-        req->file = NULL;
-        file_free(f);
-    } else {
-        file_read(f);
-    }
-    http_conn_pump(c);
-}
-
-static void file_write(struct http_file *f, struct http_file_buf *b)
-{
-    struct http_conn *c = f->req->conn;
-    uv_buf_t iov[2] = { loop_buf(f->head.p, f->head.n), loop_buf(b->data, b->len) };
-    uv_buf_t *from = f->head.p != NULL ? iov : iov + 1;
-    unsigned n = f->head.p != NULL ? 2 : 1;
-    size_t total = f->head.n + b->len;
-    b->file = f;
-    if (c->tls != NULL) {
-        buf_reset(&b->cipher);
-        if (!http_conn_encipher(c, from, n, &b->cipher)) {
-            return;
-        }
-        iov[0] = loop_buf(b->cipher.data, b->cipher.len);
-        from = iov;
-        n = 1;
-        total = b->cipher.len;
-    }
-    if (uv_write(&b->write, &c->uv.stream, from, n, file_written) != 0) {
-        http_conn_break(c);
-        return;
-    }
-    f->head = (struct str){ NULL, 0 };
-    f->writing++;
-    c->out_total += total;
-    c->server->stats.bytes_out += total;
-    http_conn_kick(c);
-}
-
-static void file_came(uv_fs_t *fs)
-{
-    struct http_file *f = fs->data;
-    struct http_file_buf *b = &f->bufs[f->fill];
-    ssize_t n = fs->result;
-    uv_fs_req_cleanup(fs);
-    f->reading = false;
-    f->server->files--;
-    if (f->req == NULL) {
-        struct http_server *s = f->server;
-        file_free(f);
-        http_server_maybe_gone(s);
-        return;
-    }
-    struct http_conn *c = f->req->conn;
-    if (c->closing) {
-        return;
-    }
-    if (n <= 0) {
-        /* After an I/O error, or if the file is shorter than announced, close so that the client
-         * sees a truncated response. */
-        http_conn_break(c);
-        return;
-    }
-    b->len = (size_t)n;
-    f->offset += (uint64_t)n;
-    f->left -= (uint64_t)n;
-    f->fill ^= 1U;
-    file_write(f, b);
-    if (!c->closing) {
-        file_read(f);
-    }
-}
-
-/* Starts reading the next piece of the file into the next buffer, if that buffer is free. */
-static void file_read(struct http_file *f)
-{
-    struct http_file_buf *b = &f->bufs[f->fill];
-    size_t want = f->left < f->buf_size ? (size_t)f->left : f->buf_size;
-    if (f->reading || f->left == 0 || b->len > 0) {
-        return;
-    }
-    if (b->data == NULL) {
-        b->data = mem_alloc(want); /* later reads into this buffer are never larger */
-    }
-    uv_buf_t iov = { .base = b->data, .len = want };
-    f->fs.data = f;
-    if (b->data == NULL ||
-        uv_fs_read(f->server->loop, &f->fs, f->fd, &iov, 1, (int64_t)f->offset, file_came) != 0) {
-        http_conn_break(f->req->conn);
-        return;
-    }
-    f->reading = true;
-    f->server->files++;
 }
 
 void http_res_send_file(struct http_req *req, int status, const char *type, int fd, uint64_t offset,
                         uint64_t length)
 {
+    static const struct file_sender_ops ops = { write_file_piece, count_file_bytes, on_file_ready };
     struct http_conn *c = req->conn;
     struct http_server *s = c->server;
     if (c->closing || length == 0 || req->bodyless || status_bodyless(status)) {
@@ -436,25 +307,21 @@ void http_res_send_file(struct http_req *req, int status, const char *type, int 
         res_send(req, status, type, NULL, 0, length);
         return;
     }
-    struct http_file *f = NULL;
-    if (!res_head(req, status, type, length) || (f = mem_zalloc(sizeof(*f) + s->out.len)) == NULL) {
+    if (!res_head(req, status, type, length)) {
         loop_close_fd(s->loop, fd);
+        return;
+    }
+    req->file = file_sender_new(&(struct file_sender_args){ .head = buf_str(&s->out),
+                                                            .fd = fd,
+                                                            .offset = offset,
+                                                            .length = length,
+                                                            .ops = &ops,
+                                                            .arg = c });
+    if (req->file == NULL) {
         http_conn_break(c);
         return;
     }
-    /* Keep the head until the first bytes of the file are read, so that both go in one packet. */
-    char *head = (char *)(f + 1);
-    memcpy(head, s->out.data, s->out.len);
-    f->head = (struct str){ head, s->out.len };
-    f->req = req;
-    f->server = s;
-    f->fd = fd;
-    f->buf_size = http_server_share(s, HTTP_FILE_BUF);
-    buf_init(&f->bufs[0].cipher, (size_t)2 * HTTP_FILE_BUF);
-    buf_init(&f->bufs[1].cipher, (size_t)2 * HTTP_FILE_BUF);
-    f->offset = offset;
-    f->left = length;
-    req->file = f;
     req->ended = true;
-    file_read(f);
+    http_res_flow_file(req);
+    http_conn_kick(c);
 }

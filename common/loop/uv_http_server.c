@@ -333,8 +333,7 @@ static void server_handle_closed(uv_handle_t *h)
 
 void http_server_maybe_gone(struct http_server *s)
 {
-    if (!s->closing || s->stats.connections > 0 || s->files > 0 ||
-        uv_is_closing((uv_handle_t *)&s->timer)) {
+    if (!s->closing || s->stats.connections > 0 || uv_is_closing((uv_handle_t *)&s->timer)) {
         return;
     }
     uv_close((uv_handle_t *)&s->timer, server_handle_closed);

@@ -656,7 +656,7 @@ TEST(slow_reader)
 /* Answers that nobody reads: over the limit the slowest reader goes, and who reads is served. */
 TEST(held_answers)
 {
-    enum { IDLE = 16, PIECE = 64 * 1024, LIMIT = 600 * 1024 };
+    enum { IDLE = 16, PIECE = 64 * 1024, LIMIT = 40 * 1024 };
     const struct http_server_options opt = { .answers_max = LIMIT };
     struct world w;
     int fds[IDLE];
