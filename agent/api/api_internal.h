@@ -59,7 +59,7 @@ struct api {
     struct share_pool requests, event_clients, followers;
     uint64_t event_drops_total; /* event readers that were dropped for being too slow */
     uint64_t spool_next;
-    unsigned spools; /* uploads in progress */
+    struct receiver_pool *receivers; /* NULL before the first upload */
     char spool_salt[17];
     char server_name[64];
     void (*on_closed)(void *arg);
@@ -417,7 +417,7 @@ struct api_payload {
     const char *name;  /* the file in spool/; "": the body is empty or in memory */
     struct str memory; /* valid during the callback */
     uint64_t bytes;
-    uint8_t hash[32]; /* of method, target and body */
+    uint8_t hash[32]; /* of method, target and body; all zero unless `hashes` was set */
 };
 /* Called when api_spool() has read the body. If rc is 0, ownership of the file passes to the
  * callback. Otherwise p is NULL. */
@@ -429,7 +429,8 @@ enum api_spool_as {
     API_SPOOL_FILE,    /* always a file, not synced */
     API_SPOOL_DURABLE,
 };
-void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, api_spooled_fn *fn);
+void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, bool hashes,
+               api_spooled_fn *fn);
 
 /* -- uv_api_keys.c -- */
 /* For a node's request to join the cluster, before its token is checked: applies the rate limit,

@@ -232,7 +232,7 @@ static void file_take(struct api_call *c, struct str from, bool copy)
         api_fail_node(c, &error);
         return;
     }
-    api_spool(c, c->head->length, API_SPOOL_DURABLE, put_done);
+    api_spool(c, c->head->length, API_SPOOL_DURABLE, false, put_done);
 }
 
 /* ---- dispatch ---- */

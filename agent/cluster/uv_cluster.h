@@ -129,13 +129,13 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
                                 uint64_t bytes, const struct http_call_events *events);
 
 /* A download from a member into a file. fn is called once, from the loop; rc 0 means that the whole
- * body is durable in the file. If the download is cancelled or the scope ends first, fn is not
- * called and the file is removed. */
+ * body is durable in the file. Otherwise there is no file. If the download is cancelled or the
+ * scope ends first, fn is not called. */
 struct peer_fetch;
 typedef void peer_fetch_fn(void *arg, int rc, const char *why);
 /* Downloads `target` from a member into the new file `name` (mode 0444) in dirfd. `bytes` is the
- * exact length that the body must have. fn gets -ENOENT for a 404, and -EPROTO for another wrong
- * response. */
+ * exact length that the body must have, and not 0. fn gets -ENOENT for a 404, and -EPROTO for
+ * another wrong response. */
 struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const char *peer,
                                     const char *target, int dirfd, const char *name, uint64_t bytes,
                                     peer_fetch_fn *fn, void *arg);

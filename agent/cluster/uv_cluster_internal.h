@@ -11,8 +11,10 @@ struct cluster {
     struct map names;            /* struct member by its name */
     const struct gossip *gossip; /* NULL: gossip is not running */
     struct roster *roster;
-    struct http_client *http;    /* for short requests */
-    struct http_client *streams; /* for requests that may take long */
+    struct http_client *http;        /* for short requests */
+    struct http_client *streams;     /* for requests that may take long */
+    struct receiver_pool *receivers; /* NULL before the first download */
+    uint64_t fetches;                /* downloads so far */
     void (*on_tokens)(void *arg);
     void *tokens_arg;
     struct cluster_keyring *keyring; /* NULL: the setting cluster.managed is off */

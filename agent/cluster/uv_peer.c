@@ -2,9 +2,9 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_receiver.h"
 #include "agent/cluster/uv_cluster_internal.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -13,7 +13,6 @@
 enum {
     STREAMS_PER_HOST = 256,
     ANSWER_MAX = 256 * 1024,
-    FETCH_CHUNK = 256 * 1024,
 };
 
 bool peer_target(const struct node *n, struct str name, struct http_target *ret)
@@ -148,107 +147,53 @@ struct peer_call *peer_cancel(struct peer_call *c)
 
 /* ---- downloading into a file ---- */
 
-struct write_job {
-    int fd;
-    struct buf bytes;
-    bool last; /* the file is synced after these bytes */
-    int rc;
-};
-
 struct peer_fetch {
-    struct http_call *http; /* NULL once the whole body has arrived */
-    struct write_job *job;
-    struct scope_defer failed;
-    struct scope_hook remove;
+    struct http_call *http;
+    struct receiver *receiver;
+    struct scope_defer unreachable;
     int dirfd; /* the directory of the file */
     char name[64];
-    int rc; /* the error, if the download could not be started */
-    bool paused;
     uint64_t left;
-    struct buf fill;
     peer_fetch_fn *fn;
     void *arg;
 };
 
-static void fetch_release(void *p)
-{
-    buf_release(&((struct peer_fetch *)p)->fill);
-}
-
-static void write_release(void *p)
-{
-    struct write_job *job = p;
-
-    buf_release(&job->bytes);
-    fd_close(job->fd);
-}
-
-static void write_work(void *p)
-{
-    struct write_job *job = p;
-
-    job->rc = sys_write_full(job->fd, job->bytes.data, job->bytes.len);
-    if (job->rc == 0 && job->last && fdatasync(job->fd) != 0) {
-        job->rc = -errno;
-    }
-}
-
 static void fetch_over(struct peer_fetch *f, int rc, const char *why)
 {
-    scope_hook_remove(&f->remove); /* from here on the caller owns the file */
     (void)scope_end(scope_of(f));
     f->fn(f->arg, rc, why);
 }
 
-static void fetch_flushed(void *arg);
-
-static void fetch_flush(struct peer_fetch *f)
-{
-    struct buf spare = f->job->bytes;
-
-    f->job->bytes = f->fill;
-    f->job->last = f->http == NULL;
-    f->fill = spare;
-    buf_reset(&f->fill);
-    SCOPE_WORK(&f->job, write_work, fetch_flushed, f);
-}
-
-static void fetch_flushed(void *arg)
+static void fetch_written(void *arg, const struct receiver_result *result)
 {
     struct peer_fetch *f = arg;
-    char why[256];
+    char why[256] = "";
+    int rc = result->rc;
 
-    if (f->job->rc != 0) {
-        (void)snprintf(why, sizeof(why), "writing the payload: %s", err_name(f->job->rc));
-        fetch_over(f, f->job->rc, why);
-    } else if (f->job->last) {
-        fetch_over(f, 0, "");
-    } else if (f->http == NULL || f->fill.len >= FETCH_CHUNK) {
-        fetch_flush(f);
-    } else if (f->paused) {
-        f->paused = false;
-        http_call_resume(f->http);
+    if (rc == 0 && renameat(f->dirfd, result->name, f->dirfd, f->name) != 0) {
+        rc = -errno;
+        files_remove(f->dirfd, result->name);
     }
+    if (rc != 0) {
+        (void)snprintf(why, sizeof(why), "writing the payload: %s", err_name(rc));
+    }
+    fetch_over(f, rc, why);
+}
+
+static void fetch_resume(void *arg)
+{
+    const struct peer_fetch *f = arg;
+
+    http_call_resume(f->http);
 }
 
 static void fetch_data(void *arg, struct http_call *call, struct str data)
 {
     struct peer_fetch *f = arg;
 
-    if (data.n > f->left || buf_addstr(&f->fill, data) != 0) {
-        /* the body is too long, or could not be buffered: this value makes fetch_done() fail */
-        f->left = UINT64_MAX;
-        return;
-    }
-    f->left -= data.n;
-    if (f->fill.len < FETCH_CHUNK) {
-        return;
-    }
-    if (f->job == NULL) {
-        f->paused = true;
+    f->left -= data.n; /* the call refuses a longer body */
+    if (!receiver_add(f->receiver, data)) {
         http_call_pause(call);
-    } else {
-        fetch_flush(f);
     }
 }
 
@@ -263,47 +208,54 @@ static void fetch_done(void *arg, struct http_call *call, int rc, int status, co
                        status);
         rc = status == 404 ? -ENOENT : rc;
         fetch_over(f, rc != 0 ? rc : -EPROTO, text);
-    } else if (f->job != NULL) {
-        fetch_flush(f);
+    } else {
+        receiver_finish(f->receiver);
     }
 }
 
-static void fetch_failed(void *arg)
+static void fetch_unreachable(void *f)
 {
-    struct peer_fetch *f = arg;
-
-    fetch_over(f, f->rc, err_name(f->rc));
+    fetch_over(f, -ENOTCONN, err_name(-ENOTCONN));
 }
 
-static void fetch_remove(void *arg)
+/* Each download has a temporary name of its own: a pool thread may still be removing the file of a
+ * failed download when the next one begins. */
+static void start_receiver(struct node *n, struct peer_fetch *f)
 {
-    const struct peer_fetch *f = arg;
+    struct cluster *c = n->cluster;
+    char temporary[32];
+    const struct receiver_args args = { .dirfd = f->dirfd,
+                                        .name = temporary,
+                                        .syncs = true,
+                                        .on_drain = fetch_resume,
+                                        .on_done = fetch_written,
+                                        .arg = f };
 
-    files_remove(f->dirfd, f->name);
+    (void)snprintf(temporary, sizeof(temporary), "fetch-%llu", (unsigned long long)c->fetches++);
+    c->receivers = c->receivers != NULL ? c->receivers : receiver_pool_new(&n->scope);
+    f->receiver = c->receivers != NULL ? receiver_start(c->receivers, scope_of(f), &args) : NULL;
+    if (f->receiver == NULL) {
+        base_out_of_memory("a payload");
+    }
 }
 
 struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const char *peer,
                                     const char *target, int dirfd, const char *name, uint64_t bytes,
                                     peer_fetch_fn *fn, void *arg)
 {
-    struct peer_fetch *f = base_open(scope, sizeof(*f), fetch_release);
+    struct peer_fetch *f = base_open(scope, sizeof(*f), NULL);
     const struct http_call_events events = {
         .on_data = fetch_data, .on_done = fetch_done, .arg = f, .scope = scope_of(f)
     };
     struct http_target to;
 
     *f = (struct peer_fetch){ .left = bytes, .dirfd = dirfd, .fn = fn, .arg = arg };
-    REQUIRE(str_copy(f->name, sizeof(f->name), str_of(name)) == 0);
-    f->job = base_alloc(scope_of(f), sizeof(*f->job), write_release);
-    buf_init(&f->fill, 64 * 1024 * 1024);
-    buf_init(&f->job->bytes, 64 * 1024 * 1024);
-    f->job->fd = files_new(dirfd, name);
-    scope_hook_add(scope_of(f), &f->remove, fetch_remove, f);
-    if (f->job->fd < 0 || scope_ended(scope) || !peer_target(n, str_of(peer), &to)) {
-        f->rc = f->job->fd < 0 ? f->job->fd : -ENOTCONN;
-        scope_defer_post(scope_of(f), &f->failed, fetch_failed, f);
+    REQUIRE(bytes != 0 && str_copy(f->name, sizeof(f->name), str_of(name)) == 0);
+    if (scope_ended(scope) || !peer_target(n, str_of(peer), &to)) {
+        scope_defer_post(scope_of(f), &f->unreachable, fetch_unreachable, f);
         return f;
     }
+    start_receiver(n, f);
     f->http = http_call_new(n->cluster->streams, &to, "GET", target, bytes, &events);
     if (f->http == NULL) {
         base_out_of_memory("a payload");

@@ -276,20 +276,16 @@ static void prepare(struct attempt *a)
 static void on_payload(void *arg, int rc, const char *why)
 {
     struct attempt *a = arg;
-    int spool = a->node->dirs.spool;
     char id[ULID_TEXT_CAP];
-    char temporary[ULID_TEXT_CAP + 8];
 
     a->fetch = NULL;
-    (void)snprintf(temporary, sizeof temporary, "fetch-%s", base_id_text(a->run.id, id));
-    if (rc == 0 && renameat(spool, temporary, spool, id) == 0) {
+    if (rc == 0) {
         a->tries = 0;
         prepare(a);
         return;
     }
-    files_remove(spool, temporary);
-    log_warn("the payload of run %s did not come from '%s': %s", id, a->owner,
-             rc != 0 ? why : err_name(-errno));
+    log_warn("the payload of run %s did not come from '%s': %s", base_id_text(a->run.id, id),
+             a->owner, why);
     if (++a->tries >= FETCH_TRIES) {
         end_as(a, RUN_REASON_NODE_LOST, true,
                "the payload could not be fetched from its owner node");
@@ -317,7 +313,6 @@ static void go_on(struct attempt *a)
     struct node *n = a->node;
     char id[ULID_TEXT_CAP];
     char target[64];
-    char temporary[ULID_TEXT_CAP + 8];
 
     (void)base_id_text(a->run.id, id);
     if (a->run.payload_bytes == 0 || body_exists(&a->payload) ||
@@ -325,10 +320,9 @@ static void go_on(struct attempt *a)
         prepare(a);
         return;
     }
-    (void)snprintf(temporary, sizeof temporary, "fetch-%s", id);
     (void)snprintf(target, sizeof target, "/v1/peer/payload/%s", id);
     attempt_move(a, ATTEMPT_FETCHING);
-    a->fetch = peer_fetch_start(n, scope_of(a), a->owner, target, n->dirs.spool, temporary,
+    a->fetch = peer_fetch_start(n, scope_of(a), a->owner, target, n->dirs.spool, id,
                                 a->run.payload_bytes, on_payload, a);
 }
 

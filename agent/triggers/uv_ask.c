@@ -129,7 +129,6 @@ void triggers_fire(struct node *n, const struct caller *caller, struct str trigg
                                   .trigger = run,
                                   .cause = { .trigger = str_of(t.common->name) },
                                   .scheduled_us = run == RUN_TRIGGER_SCHEDULE ? sys_wall_us() : 0 };
-    triggers_hash(payload, s.request_hash);
     runs_submit(n, &s, fn, arg);
 }
 

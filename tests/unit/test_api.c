@@ -336,11 +336,15 @@ TEST(submit)
     assert_string_equal(n.spool_name, "");
     memcpy(first, n.hash, 32);
     n.replayed = true;
-    HAS(ask(&n, "POST", "/v1/jobs/encrypt/runs", NULL, "hello"), "Idempotency-Replayed: true\r\n");
+    HAS(ask(&n, "POST", "/v1/jobs/encrypt/runs", "Idempotency-Key: k 1\r\n", "hello"),
+        "Idempotency-Replayed: true\r\n");
     assert_memory_equal(first, n.hash, 32);
     n.replayed = false;
-    STATUS(ask(&n, "POST", "/v1/jobs/encrypt/runs", NULL, "hellO"), "202");
+    STATUS(ask(&n, "POST", "/v1/jobs/encrypt/runs", "Idempotency-Key: k 1\r\n", "hellO"), "202");
     assert_memory_not_equal(first, n.hash, 32);
+    /* Without a key nothing compares the hash, so none is made. */
+    STATUS(ask(&n, "POST", "/v1/jobs/encrypt/runs", NULL, "hello"), "202");
+    assert_memory_equal((uint8_t[32]){ 0 }, n.hash, 32);
     /* One byte more than a row of the store takes: a file. */
     static char large[JOB_BODY_MAX + 2];
     memset(large, 'x', JOB_BODY_MAX + 1);
@@ -362,7 +366,7 @@ TEST(submit)
                             "Connection: close\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n");
     STATUS(got, "202");
     assert_string_equal(n.spool_name, "");
-    assert_int_equal(n.submits, 6);
+    assert_int_equal(n.submits, 7);
     /* One-offs: the document as the body, or in the query with the payload as the body. */
     STATUS(ask(&n, "POST", "/v1/runs", NULL, "{\"image\":\"a\"}"), "202");
     assert_string_equal(n.name, "");
@@ -454,6 +458,7 @@ TEST(submit_large)
     int file = openat(n.node.dirs.spool, n.spool_name, O_RDONLY | O_CLOEXEC);
     assert_int_equal(read(file, back, BYTES + 1), BYTES);
     assert_memory_equal(back, body, BYTES);
+    assert_memory_equal((uint8_t[32]){ 0 }, n.hash, 32);
     (void)close(file);
     free(back);
     free(body);

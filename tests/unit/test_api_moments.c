@@ -164,7 +164,7 @@ TEST(logs_at_the_end)
  * stays until the jobs have run; ASan sees a leak or a late call-back, rmdir() a payload. */
 TEST(gone_while_the_pool_has_their_jobs)
 {
-    enum { THREADS = 4, PAYLOAD = 270000 };
+    enum { THREADS = 4, PAYLOAD = 530000 };
     static const char *const requests[] = {
         "GET /v1/runs/01000000000000000000000000/output HTTP/1.1\r\n",
         "GET /v1/runs/01000000000000000000000000/logs?follow=1&tail=1 HTTP/1.1\r\n",

@@ -13,7 +13,7 @@
 #include "tests/lib/calls.h"
 #include "tests/lib/cases.h"
 
-enum { BYTES = 600000, FIRST = 300000 };
+enum { BYTES = 600000, FIRST = 550000 };
 
 struct world {
     struct calls calls;
@@ -82,7 +82,7 @@ static void world_free(struct world *w)
     }
     map_release(&w->cluster.names);
     calls_stop(&w->calls);
-    assert_int_equal(unlinkat(w->dirfd, "file", 0) == 0, w->came);
+    assert_int_equal(unlinkat(w->dirfd, "file", 0) == 0, w->came && w->rc == 0);
     assert_int_equal(rmdir(w->dir), 0);
     (void)close(w->dirfd);
     (void)close(w->pipe[0]);

@@ -1,6 +1,7 @@
 /*
- * Submits: the payload is read (a large one into spool/) and hashed, and the run is made durable.
- * With "Prefer: wait" the response waits for the run's end.
+ * Submits: the payload is read (a large one into spool/), and the run is made durable. Only a
+ * request with an idempotency key is hashed. With "Prefer: wait" the response waits for the run's
+ * end.
  *
  *   request ─> job known? (large bodies only) ─> body ─> runs_submit ─> 202
  *                                                          └─ Prefer: wait ─> watch ─> 200 or 202
@@ -225,7 +226,7 @@ static void payload_read(struct api_call *c)
 {
     const struct submit *s = c->state;
     api_spool(c, c->api->node->settings.http.max_body_bytes,
-              s->is_batch ? API_SPOOL_FILE : API_SPOOL_PAYLOAD, spooled);
+              s->is_batch ? API_SPOOL_FILE : API_SPOOL_PAYLOAD, s->key.p != NULL, spooled);
 }
 
 /* -- without a payload, and one-off documents -- */
@@ -233,7 +234,11 @@ static void payload_read(struct api_call *c)
 static int hash_whole(struct api_call *c, struct str body, uint8_t ret[32])
 {
     AUTO_DIGEST_CTX struct digest_ctx *ctx = NULL;
+    const struct submit *s = c->state;
     struct digest d;
+    if (s->key.p == NULL) {
+        return 0;
+    }
     int rc = digest_ctx_new(DIGEST_SHA256, &ctx);
     if (rc != 0) {
         api_fail(c, 503, "queue_full", "out of memory");

@@ -139,7 +139,6 @@ static void going_submit(struct going *g)
 
     submit.cause.wildcards_len = trigger_topic_wildcards(
         g->filter, g->topic, submit.cause.wildcards, ARRAY_LEN(submit.cause.wildcards));
-    triggers_hash(submit.payload, submit.request_hash);
     runs_submit(g->s->node, &submit, on_submitted, g);
 }
 
