@@ -33,6 +33,7 @@ struct bytes {
  * not NULL, else renames the existing file `name` there; syncs file and directory. Returns 0 or
  * -Exxx. */
 int files_keep(int spool_fd, const char *name, const void *data, size_t n, const char *run_id);
+int files_sync(int dirfd, const char *name); /* makes the content durable; 0 or -Exxx */
 void files_remove(int spool_fd, const char *name);
 /* Cleans the payload directory of incomplete uploads from before a restart: removes every file
  * whose name is not a run id. */
@@ -81,5 +82,10 @@ int files_output_gather(const struct sandbox_output *o, struct bytes files[OUTPU
 /* Opens a file of an attempt's directory for reading. Returns the descriptor and sets *ret_bytes to
  * the file's size, or returns -Exxx. */
 int files_output_open(int dirfd, const char *dir_name, const char *file, uint64_t *ret_bytes);
+/* Makes an ended attempt's stdout, or with `results` its tar file, a payload: the hard link `name`
+ * in spool_fd, of mode 0444. Returns 0, -ENOENT, -ERANGE unless the file has exactly `bytes` bytes,
+ * -EPERM if the file is not the agent's, or another -Exxx. */
+int files_output_link(int dirfd, const char *dir_name, bool results, uint64_t bytes, int spool_fd,
+                      const char *name);
 
 #endif

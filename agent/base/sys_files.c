@@ -52,9 +52,9 @@ int files_write(int dirfd, const char *name, const void *data, size_t n)
     return fd < 0 ? fd : sys_write_full(fd, data, n);
 }
 
-static int sync_file(int spool_fd, const char *name)
+int files_sync(int dirfd, const char *name)
 {
-    AUTO_FD int fd = openat(spool_fd, name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
+    AUTO_FD int fd = openat(dirfd, name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
 
     if (fd < 0) {
         return -errno;
@@ -72,7 +72,7 @@ int files_keep(int spool_fd, const char *name, const void *data, size_t n, const
         name = temporary;
         rc = write_new(spool_fd, name, data, n);
     } else {
-        rc = sync_file(spool_fd, name);
+        rc = files_sync(spool_fd, name);
     }
     if (rc == 0 && renameat(spool_fd, name, spool_fd, run_id) != 0) {
         rc = -errno;
@@ -192,7 +192,7 @@ int files_output_write(int outputs_fd, const char *dir_name, const struct bytes 
             continue;
         }
         int rc = files_write(dir, files_output_names[i], files[i].p, files[i].n);
-        rc = rc == 0 ? sync_file(dir, files_output_names[i]) : rc;
+        rc = rc == 0 ? files_sync(dir, files_output_names[i]) : rc;
         if (rc != 0) {
             return rc;
         }
@@ -265,6 +265,21 @@ int files_output_open(int dirfd, const char *dir_name, const char *file, uint64_
     }
     *ret_bytes = (uint64_t)st.st_size;
     return fd_take(&fd);
+}
+
+int files_output_link(int dirfd, const char *dir_name, bool results, uint64_t bytes, int spool_fd,
+                      const char *name)
+{
+    const char *file = files_output_names[results ? OUTPUT_RESULTS : 0];
+    char path[128];
+    uint64_t has = 0;
+    AUTO_FD int fd = files_output_open(dirfd, dir_name, file, &has);
+
+    if (fd < 0 || has != bytes) {
+        return fd < 0 ? fd : -ERANGE;
+    }
+    (void)snprintf(path, sizeof(path), "%s/%s", dir_name, file);
+    return fchmod(fd, 0444) == 0 && linkat(dirfd, path, spool_fd, name, 0) == 0 ? 0 : -errno;
 }
 
 static int gather_one(const struct body *part, uint64_t *left, struct bytes *ret, bool *ret_sent)

@@ -87,6 +87,21 @@ static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usag
     return changed;
 }
 
+/* Gives a large output to the agent's user, so that the agent can link it as another run's payload.
+ * The launcher never reads these files. If this fails, the agent copies the output. */
+static void hand_over_output(const struct launcher *l, int run_dir, const struct sandbox_result *r)
+{
+    enum { COPIED_MAX = 32 * 1024 };
+    if (r->stdout_kept > COPIED_MAX &&
+        fchownat(run_dir, "stdout", l->agent_uid, (gid_t)-1, AT_SYMLINK_NOFOLLOW) < 0) {
+        log_debug("cannot give a run's output to the agent: %s", err_name(-errno));
+    }
+    if (r->files_bytes > COPIED_MAX &&
+        fchownat(run_dir, "files", l->agent_uid, (gid_t)-1, AT_SYMLINK_NOFOLLOW) < 0) {
+        log_debug("cannot give a run's files to the agent: %s", err_name(-errno));
+    }
+}
+
 static void report_ended(struct launcher *l, struct ulid run, uint32_t attempt,
                          const struct sandbox_result *r, const struct sandbox_usage *usage,
                          bool adopted)
@@ -149,6 +164,7 @@ void sandbox_adopt_end(struct launcher *l, int run_dir, struct ulid run, uint32_
     if (complete(&r, rc, &kept, &state, shutdown)) {
         (void)sandbox_rundir_record_write(run_dir, &r);
     }
+    hand_over_output(l, run_dir, &r);
     report_ended(l, run, attempt, &r, &kept, adopted);
 }
 
@@ -160,6 +176,7 @@ void sandbox_adopt_end_reported(struct launcher *l, const struct slot *s, struct
     if (complete(r, 0, &kept, &s->file, s->l->stopping)) {
         (void)sandbox_rundir_record_write(s->run_dir, r);
     }
+    hand_over_output(l, s->run_dir, r);
     report_ended(l, s->run, s->attempt, r, &kept, false);
     (void)sandbox_rundir_usage_write(s->run_dir, &kept); /* for a restarted agent */
 }

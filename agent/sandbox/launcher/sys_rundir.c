@@ -198,7 +198,10 @@ static int file_reuse(int dir, const char *name, bool record)
     if (fd < 0 || fstat(fd, &st) < 0) {
         return fd < 0 ? -errno : -EIO;
     }
-    if (!S_ISREG(st.st_mode) || st.st_nlink != 1 || fcntl(fd, F_SETLEASE, F_WRLCK) < 0) {
+    /* The agent makes an output read-only before it links the output as a payload. */
+    const bool is_shared =
+        st.st_nlink != 1 || st.st_uid != geteuid() || (st.st_mode & S_IWUSR) == 0;
+    if (!S_ISREG(st.st_mode) || is_shared || fcntl(fd, F_SETLEASE, F_WRLCK) < 0) {
         return -EBUSY;
     }
     (void)fcntl(fd, F_SETLEASE, F_UNLCK);

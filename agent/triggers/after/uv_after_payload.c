@@ -2,6 +2,8 @@
  *   records ─> list of parts ─> copy (pool) ─┬─ all are copied
  *                                 ^          └─ a part is not here ─┬─ no node has it, or its node
  *                                 └──────── fetch it from a peer <──┘  is missing
+ *
+ * A large payload of a single part is not copied, but linked.
  */
 #include "agent/triggers/after/uv_after_payload.h"
 
@@ -19,10 +21,7 @@
 #include "common/sys/sys.h"
 #include "common/ustar.h"
 
-enum {
-    OUTPUT_MAX = 64 * 1024 * 1024, /* largest output that can become a payload */
-    CHUNK = 64 * 1024,
-};
+enum { CHUNK = 64 * 1024 };
 
 /* The output or the result files of one attempt. */
 struct part {
@@ -100,10 +99,34 @@ static void remove_fetched(struct copying *job)
     }
 }
 
+static bool link_only_part(const struct copying *job)
+{
+    const int dirs[] = { job->dirs.runs, job->dirs.answers, job->dirs.outputs };
+    const struct part *part = &job->parts[0];
+    char dir[SANDBOX_DIR_CAP];
+    int rc = -ENOENT;
+
+    if (job->len != 1 || part->bytes <= JOB_BODY_MAX) {
+        return false;
+    }
+    if (job->fetched[0] != '\0') {
+        return renameat(job->dirs.spool, job->fetched, job->dirs.spool, job->spool) == 0;
+    }
+    sandbox_dir_name(part->run, part->attempt, dir);
+    for (size_t i = 0; rc == -ENOENT && i < ARRAY_LEN(dirs); i++) {
+        rc = files_output_link(dirs[i], dir, job->files, part->bytes, job->dirs.spool, job->spool);
+    }
+    return rc == 0;
+}
+
 static void copy_parts(void *p)
 {
     struct copying *job = p;
 
+    if (link_only_part(job)) {
+        job->rc = 0;
+        return;
+    }
     job->fd = job->fd >= 0 ? job->fd : files_new(job->dirs.spool, job->spool);
     job->rc = job->fd < 0 ? job->fd : 0;
     while (job->rc == 0 && job->next < job->len) {
@@ -213,10 +236,10 @@ static void begin_copying(struct making *m)
         bytes += m->job->parts[i].bytes;
     }
     m->result.bytes = m->files && bytes == 0 ? USTAR_END : bytes;
-    if (bytes > (m->files ? m->node->settings.http.max_body_bytes : OUTPUT_MAX)) {
+    if (bytes > m->node->settings.http.max_body_bytes) {
         report_lack(m, -ENODATA, m->run,
                     m->files ? "its files are more than a payload may be (http.max_body_bytes)"
-                             : "its output is over 64 MiB");
+                             : "its output is more than a payload may be (http.max_body_bytes)");
     } else if (m->result.bytes == 0) {
         m->result.spool[0] = '\0';
         m->fn(m->arg);

@@ -1,7 +1,7 @@
 /*
  * uv_after_payload - turns a run's output or result files into the payload of the job that follows
- * it. The payload has every byte that the records name, or is an error. The data is copied from
- * file to file, never into memory as a whole. Used by uv_after.c.
+ * it. The payload has every byte that the records name, or is an error. The data is linked, or
+ * copied from file to file, never into memory as a whole. Used by uv_after.c.
  */
 #ifndef AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
 #define AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
