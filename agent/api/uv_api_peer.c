@@ -11,6 +11,7 @@
  *   POST /v1/peer/job-lock                     writer to coordinator (agent/node/README.md)
  *   POST /v1/peer/replicate                    owner to replica nodes: records, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to replica nodes: a file, before its record
+ *   POST /v1/peer/link                         instead of that, if the node wrote the payload
  *   POST /v1/peer/copies                       what has become of these replicated runs?
  *   POST /v1/peer/where                        which node has this run?
  *   POST /v1/peer/claim                        which run has this idempotency key?
@@ -42,6 +43,7 @@ static const struct {
     { "end", NODE_ASK_END },
     { "probe", NODE_ASK_PROBE },
     { "replicate", NODE_ASK_REPLICATE },
+    { "link", NODE_ASK_LINK },
     { "copies", NODE_ASK_COPIES },
     { "where", NODE_ASK_WHERE },
     { "claim", NODE_ASK_CLAIM },

@@ -433,3 +433,32 @@ int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *
     *ret_n = n;
     return 0;
 }
+
+static const struct fields_row link_fields[] = {
+    NEEDED(peer_link, run, ULID),
+    NEEDED(peer_link, source, ULID),
+    NEEDED(peer_link, attempt, UINT, .max = RUN_ATTEMPT_MAX),
+    NEEDED(peer_link, files, BOOL),
+    FIELDS_END,
+};
+
+void peer_link_write(struct buf *out, const struct peer_link *link)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    fields_write_object(&w, link_fields, link, FIELDS_INTERNAL);
+}
+
+int peer_link_parse(struct str text, struct peer_link *ret, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct peer_link link = { .files = false };
+    int rc = open_object(text, &doc, e);
+
+    rc = rc == 0 ? fields_read(json_root(doc), link_fields, &link, true, "", e) : rc;
+    if (rc == 0) {
+        *ret = link;
+    }
+    return rc;
+}

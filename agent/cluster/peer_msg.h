@@ -9,6 +9,7 @@
  *   end      executor to owner: the run's final record, its samples, and its files if small
  *   room     owner to executor: a run claims capacity; the response is "taken" once that is free
  *   about    owner to executor: names the attempts to cancel or check
+ *   link     owner to replica node: a run's payload is an output that the replica node wrote
  *
  * The epoch, the attempt number and the sender's name act as a fencing token: a node that gets
  * PEER_SAYS_STALE or PEER_SAYS_UNKNOWN as the response abandons the attempt.
@@ -127,5 +128,15 @@ void peer_about_write(struct buf *out, const struct peer_about *v, size_t n);
 /* Parses up to `max` attempts into v. Returns 0, -E2BIG if there are more, or -EINVAL. */
 int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *ret_n,
                      struct err *e);
+
+/* The payload of `run` is the output, or the result files, of an attempt of `source`. Since
+ * PROTOCOL_0_5. */
+struct peer_link {
+    struct ulid run, source;
+    uint32_t attempt;
+    bool files;
+};
+void peer_link_write(struct buf *out, const struct peer_link *link);
+int peer_link_parse(struct str text, struct peer_link *ret, struct err *e);
 
 #endif

@@ -45,6 +45,8 @@ struct executor_owner {
     bool (*permits)(struct node *n, const struct run *run, uint64_t taken_ms);
     /* An attempt of another node's run has begun here. */
     void (*remote_attempt_began)(struct node *n, const struct run *run);
+    /* Such an attempt has ended, and its files are still here. */
+    void (*remote_attempt_ended)(struct node *n, const struct run *run, const char *owner);
     /* Returns the total quota that applies to a job; UINT64_MAX in each member without a limit. */
     struct job_amount (*quota)(const struct node *n, const char *job);
 };

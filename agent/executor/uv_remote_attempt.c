@@ -228,6 +228,7 @@ void remote_attempt_ended(struct attempt *a, const struct job_result *res)
     if (a->unwanted) {
         remote_attempt_over(a);
     } else {
+        a->node->executor->owner->remote_attempt_ended(a->node, r, a->owner);
         report_end(a);
     }
 }

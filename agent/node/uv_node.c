@@ -142,6 +142,7 @@ static const struct {
     [NODE_ASK_STARTED] = { runs_said_started, false },
     [NODE_ASK_END] = { runs_said_ended, false },
     [NODE_ASK_REPLICATE] = { runs_asked_to_keep, true },
+    [NODE_ASK_LINK] = { runs_asked_to_link, false },
     [NODE_ASK_COPIES] = { runs_asked_what_became, true },
     [NODE_ASK_WHERE] = { runs_asked_where, true },
     [NODE_ASK_ADOPT] = { runs_asked_to_adopt, false },

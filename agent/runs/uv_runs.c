@@ -190,6 +190,7 @@ static const struct executor_owner as_owner = {
     .has = exec_has,
     .permits = runs_lease_permits,
     .remote_attempt_began = runs_lease_started,
+    .remote_attempt_ended = runs_linked_keep,
     .quota = runs_quota_most,
 };
 

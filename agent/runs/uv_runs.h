@@ -27,6 +27,8 @@ struct runs_above {
      * -EINVAL (with an entry in `problems` and a message in e) or -ENOMEM. */
     int (*add_callback)(struct node *n, struct job *job, const char *url, const char *secret,
                         struct job_problems *problems, struct err *e);
+    /* Does a job after `job` take the output, or with `files` the result files, as its payload? */
+    bool (*is_output_taken)(const struct node *n, const char *job, bool files);
 };
 void runs_set_above(struct node *n, const struct runs_above *above);
 /* Sends the record that job_store_change_outbox() has just written to the run's replica nodes. Set
@@ -49,7 +51,8 @@ struct runs_submit_args {
      * Ownership of the file passes to the submit, which always renames or removes it. */
     struct str spool_name;
     uint64_t payload_bytes;
-    struct str payload; /* instead of a file: the bytes themselves; copied */
+    struct str payload;       /* instead of a file: the bytes themselves; copied */
+    bool is_output, is_files; /* the payload is the output, or the result files, of cause.end */
     enum run_trigger trigger;
     struct run_cause cause;     /* the trigger and the event that started the run */
     int64_t scheduled_us;       /* RUN_TRIGGER_SCHEDULE: the planned time */
@@ -257,6 +260,7 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
 void runs_asked_for_capacity(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct str body);
+void runs_asked_to_link(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_where(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_to_adopt(struct node *n, struct query *q, struct str from, struct str body);

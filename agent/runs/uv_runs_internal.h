@@ -84,6 +84,7 @@ struct runs {
     struct { /* uv_ahead.c: payloads that arrived before their records */
         struct list list;
         size_t len;
+        size_t kept_outputs; /* uv_linked.c */
     } ahead;
     struct { /* uv_send.c */
         struct list list;

@@ -77,6 +77,7 @@ static void let_go(struct node *n, struct ulid run)
 static const struct runs_above above = {
     .store_end = store_end,
     .add_callback = callbacks_add,
+    .is_output_taken = triggers_after_takes_output,
 };
 
 static int start(struct node *n, struct err *e)

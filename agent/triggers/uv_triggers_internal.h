@@ -201,6 +201,8 @@ size_t triggers_after_entries(struct node *n, const struct run *run,
 /* Starts the jobs that the run's outbox names. The run's record must be in this node's store.
  * earlier: an earlier agent process or another node may have done part of this work. */
 void triggers_after_take(struct node *n, const struct run *run, bool earlier);
+/* See runs_above.is_output_taken. */
+bool triggers_after_takes_output(const struct node *n, const char *job, bool files);
 /* Writes a row of a fan-in (an `after` trigger that waits for several jobs). Fan-in jobs queued
  * from now on start only when the row is durable: otherwise, after a power cut, the runs that
  * started such a job could be counted again for its next start. */

@@ -76,6 +76,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     report(s);
     copies(s);
     (void)peer_answer_parse(s, &answer, NULL);
+    (void)peer_link_parse(s, &(struct peer_link){ .files = false }, NULL);
     (void)peer_about_parse(s, about, 4, &n, NULL);
     INSIST(n <= 4);
     if (row_load_parse(s, &load, NULL) == 0) {

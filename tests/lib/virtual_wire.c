@@ -229,6 +229,7 @@ static void ask(struct exchange *x, struct str what)
         [NODE_ASK_CLAIM] = "claim",
         [NODE_ASK_LEASE] = "lease",
         [NODE_ASK_ROOM] = "room",
+        [NODE_ASK_LINK] = "link",
     };
 
     list_push_back(&x->to->asked, &x->link);

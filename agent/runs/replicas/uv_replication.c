@@ -124,6 +124,7 @@ void runs_replication_free(struct runs_replication *c)
     buf_release(&c->record);
     mem_free(c->run);
     mem_free(c->to);
+    mem_free(c->linked);
     mem_free(c);
 }
 
@@ -310,7 +311,8 @@ static void accept_settle(struct runs_replication *c)
     }
 }
 
-void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq)
+void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq,
+                             const struct runs_linked *linked)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
 
@@ -326,6 +328,7 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
         base_out_of_memory("a run's copies");
     }
     c->seq = seq;
+    c->linked = linked->node != 0 ? mem_dup(linked, sizeof(*linked)) : NULL;
     if (c->n != 0) {
         render(c, run);
         mark_all(c, true);

@@ -4,6 +4,7 @@
  *   uv_replication.c   the owner's side: which replica node has what, and what is still to be sent
  *   uv_send.c          one sender per replica node: batched records, large files ahead of them
  *   uv_ahead.c         large payloads that arrived ahead of their records
+ *   uv_linked.c        payloads that a replica node already has as outputs
  *   uv_replica_node.c  the replica node's side: stores replicas, and responds to queries about them
  *   uv_outbox_check.c  a replica node asks the owner about overdue outbox entries
  *   uv_failover.c      takes over the runs of a dead owner; gives up runs that another node took
@@ -24,6 +25,12 @@ enum {
     /* interval for asking an owner about its unfinished runs that have replicas here */
     RUNS_ASK_MS = 60 * 1000,
     RUNS_ASK_AGAIN_MS = 2000, /* that interval if the owner does not respond: it may be starting */
+};
+
+/* A node that may have a new run's payload already, and the request with which it links that. */
+struct runs_linked {
+    uint32_t node; /* 0: none */
+    struct peer_link link;
 };
 
 /* The state of one run's replica at one replica node. */
@@ -56,6 +63,7 @@ struct runs_replication {
     bool asking; /* the run's document is being read from the store */
     /* set only while the run is being accepted, until store and replica nodes have it */
     struct run *run;
+    struct runs_linked *linked; /* NULL: none, or the node has been asked */
     bool stored;
     int status;
     uint64_t seq;
@@ -75,7 +83,8 @@ void runs_replication_choose(const struct node *n, struct run *run);
 bool runs_replication_enough(const struct node *n);
 /* Sends a new run to its replica nodes while the store writes it. JOB_EV_STORED follows when both
  * are done. */
-void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq);
+void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq,
+                             const struct runs_linked *linked);
 /* Reports the result of the store's write of a run that
  * runs_replication_accept() has sent. */
 void runs_replication_accepted(struct node *n, struct ulid id, int status);
@@ -147,6 +156,14 @@ void runs_send_took(struct node *n, uint32_t replica_node, uint64_t since_ms);
  * the remaining, quick nodes. */
 size_t runs_send_quick(const struct node *n, uint32_t *ids, size_t len, uint64_t most_ms);
 void runs_send_unmark(struct runs_replication_at *h);
+
+/* -- uv_linked.c -- */
+/* Keeps the large output of a remote attempt for a while, if a job takes it as its payload. */
+void runs_linked_keep(struct node *n, const struct run *run, const char *owner);
+/* Finds the peer that wrote a submit's payload as its output. */
+struct runs_linked runs_linked_find(const struct node *n, const struct runs_submit_args *s);
+/* Changes a new run's id and replica nodes so that, if possible, linked->node is among them. */
+void runs_linked_choose(struct node *n, struct runs_linked *linked, struct run *run);
 
 /* -- uv_ahead.c -- */
 void runs_ahead_init(struct node *n);

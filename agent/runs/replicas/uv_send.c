@@ -22,6 +22,7 @@ enum {
     AGAIN_MS = 250, /* pause after a failure */
     SWEEP_MS = 10 * 1000,    /* interval between two searches for senders that can be freed */
     SLOW_FOR_MS = 60 * 1000, /* a slow node is tried again after this time */
+    SLOW_DISK_BYTES_PER_MS = 20 * 1000,
 };
 
 struct sender {
@@ -30,7 +31,7 @@ struct sender {
     uint32_t id;
     struct list queue; /* struct runs_replication_at */
     struct peer_call *call;
-    struct http_call *put;
+    bool is_putting;     /* a file is being uploaded or linked */
     struct ulid putting; /* the run whose file is being uploaded */
     unsigned put_bit;
     uint64_t not_before_ms;
@@ -188,7 +189,7 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
     struct sender *s = arg;
     struct node *n = s->node;
 
-    s->put = NULL;
+    s->is_putting = false;
     struct runs_replication_at *h = held_of(s, s->putting);
     bool done = rc == 0 && status == 200;
     if (!done) {
@@ -206,6 +207,36 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
         }
     }
     send_soon(n);
+}
+
+static void on_linked(void *arg, const struct peer_call_end *end)
+{
+    struct sender *s = arg;
+    struct runs_replication_at *h = held_of(s, s->putting);
+
+    s->is_putting = false;
+    if (h != NULL && h->sending) {
+        h->sending = false;
+        h->files |= end->rc == 0 ? 1 : 0;
+        runs_send_mark(h, true);
+    }
+    send_soon(s->node);
+}
+
+/* Asks the replica node, once, to link the payload from an output of its own. */
+static void ask_to_link(struct sender *s, struct runs_replication_at *h, const char *name)
+{
+    AUTO_BUF struct buf body = BUF_INIT(4096);
+    struct runs_replication *c = h->copy;
+    const uint64_t sync_ms = c->payload_bytes / SLOW_DISK_BYTES_PER_MS;
+
+    peer_link_write(&body, &c->linked->link);
+    c->linked = mem_free(c->linked);
+    s->putting = c->id;
+    s->is_putting = true;
+    h->sending = true;
+    (void)peer_post(s->node, &s->node->scope, name, "/v1/peer/link", &body,
+                    RUNS_REPLICATION_ANSWER_MS + sync_ms, on_linked, s);
 }
 
 static void put(struct sender *s, struct runs_replication_at *h, unsigned bits)
@@ -233,7 +264,7 @@ static void put(struct sender *s, struct runs_replication_at *h, unsigned bits)
     s->putting = h->copy->id;
     s->put_bit = bit;
     h->sending = true;
-    s->put = peer_put_file(n, name, target, fd_take(&fd), bytes, &events);
+    s->is_putting = peer_put_file(n, name, target, fd_take(&fd), bytes, &events) != NULL;
 }
 
 /* ---- what goes into a message ---- */
@@ -475,8 +506,10 @@ static void go(struct sender *s)
         struct runs_replication_at *h = LIST_ITEM(s->queue.next, struct runs_replication_at, link);
         unsigned ahead = ahead_of(h);
         list_remove(&h->link);
-        if (ahead != 0 && s->put != NULL) {
+        if (ahead != 0 && s->is_putting) {
             list_push_back(&later, &h->link);
+        } else if ((ahead & 1) != 0 && h->copy->linked != NULL && h->copy->linked->node == s->id) {
+            ask_to_link(s, h, p->name);
         } else if (ahead != 0) {
             put(s, h, ahead);
         } else if (add(h, &body)) {
@@ -532,7 +565,7 @@ void runs_senders_tick(struct node *n)
     n->runs->senders.sweep_ms = loop_now_ms(n->loop) + SWEEP_MS;
     LIST_EACH_SAFE (pos, &n->runs->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
-        if (list_empty(&s->queue) && s->call == NULL && s->put == NULL &&
+        if (list_empty(&s->queue) && s->call == NULL && !s->is_putting &&
             member_name(n, s->id) == NULL) {
             list_remove(&s->link);
             mem_free(s);

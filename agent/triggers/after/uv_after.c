@@ -389,6 +389,8 @@ static void submit(struct following *f, const struct run *prior)
     }
     if (job != NULL) {
         s.cause.payload = job->said;
+        s.is_files = job->is_files;
+        s.is_output = !job->is_files;
     } else if (lacks_input) {
         s.cause.input_error = str_of(err_text(&f->payload->error));
     }
@@ -636,6 +638,23 @@ static bool has_own_entry(const struct run *run, uint32_t attempt, const struct 
         const struct run_outbox_entry *e = &run->outbox.entries[i];
         if (e->kind == RUN_OUTBOX_FOLLOWER && e->attempt == attempt &&
             (r == NULL || e->place == follower_of(r))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool triggers_after_takes_output(const struct node *n, const char *job, bool files)
+{
+    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, job);
+
+    if (g == NULL) {
+        return false;
+    }
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        const struct trigger_after *after = &r->entry->set->after[r->i];
+        if (after->payload && after->files == files) {
             return true;
         }
     }

@@ -49,7 +49,6 @@ struct making {
     int spool_dir;
     struct ulid run;
     uint32_t attempt;
-    bool files;
     bool only_succeeded; /* of a batch's runs */
     uint64_t expected;   /* the least number of a batch's runs that the payload consists of */
     unsigned asked;      /* nodes that were considered for the part that is not here */
@@ -209,7 +208,7 @@ static void fetch_part(struct making *m)
         if (peer != NULL) {
             (void)snprintf(job->fetched, sizeof job->fetched, "%s-part", m->result.spool);
             (void)snprintf(target, sizeof target, "/v1/peer/%s/%s?attempt=%u&bytes=%" PRIu64,
-                           m->files ? "files" : "stdout", base_id_text(part->run, id),
+                           m->result.is_files ? "files" : "stdout", base_id_text(part->run, id),
                            part->attempt, part->bytes);
             (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, m->spool_dir,
                                    job->fetched, part->bytes, on_fetched, m);
@@ -223,8 +222,8 @@ static void fetch_part(struct making *m)
         report_lack(m, -EAGAIN, part->run, "its result is on a node that is missing");
     } else {
         report_lack(m, -ENODATA, part->run,
-                    m->files ? "its files are lost or incomplete"
-                             : "its output is lost or incomplete");
+                    m->result.is_files ? "its files are lost or incomplete"
+                                       : "its output is lost or incomplete");
     }
 }
 
@@ -235,11 +234,12 @@ static void begin_copying(struct making *m)
     for (uint32_t i = 0; i < m->job->len; i++) {
         bytes += m->job->parts[i].bytes;
     }
-    m->result.bytes = m->files && bytes == 0 ? USTAR_END : bytes;
+    m->result.bytes = m->result.is_files && bytes == 0 ? USTAR_END : bytes;
     if (bytes > m->node->settings.http.max_body_bytes) {
         report_lack(m, -ENODATA, m->run,
-                    m->files ? "its files are more than a payload may be (http.max_body_bytes)"
-                             : "its output is more than a payload may be (http.max_body_bytes)");
+                    m->result.is_files
+                        ? "its files are more than a payload may be (http.max_body_bytes)"
+                        : "its output is more than a payload may be (http.max_body_bytes)");
     } else if (m->result.bytes == 0) {
         m->result.spool[0] = '\0';
         m->fn(m->arg);
@@ -254,7 +254,7 @@ static void allocate_parts(struct making *m, uint32_t len)
 {
     m->job = base_alloc(scope_of(m), sizeof *m->job + len * sizeof(struct part), copying_release);
     m->job->dirs = m->node->dirs;
-    m->job->files = m->files;
+    m->job->files = m->result.is_files;
     m->job->fd = -1;
     m->job->len = len;
     memcpy(m->job->spool, m->result.spool, sizeof m->job->spool);
@@ -300,7 +300,7 @@ static void on_attempts(void *arg, int status, const struct run *runs, size_t le
             allocate_parts(m, 1);
             m->job->parts[0] =
                 (struct part){ m->run, m->attempt, runs[i].owner,
-                               m->files ? runs[i].files_bytes : runs[i].output_bytes };
+                               m->result.is_files ? runs[i].files_bytes : runs[i].output_bytes };
             begin_copying(m);
             return;
         }
@@ -310,7 +310,7 @@ static void on_attempts(void *arg, int status, const struct run *runs, size_t le
 
 static void list_batch(struct making *m, const struct run *batch)
 {
-    if (m->files) {
+    if (m->result.is_files) {
         report_lack(m, -ENODATA, m->run,
                     "a batch has no files to hand on; \"payload\": \"output\" works for one");
     } else if (batch->attempt != m->attempt) {
@@ -337,7 +337,7 @@ static void on_source(void *arg, int status, const struct run *run, const struct
         list_batch(m, run);
         return;
     }
-    if (m->files) {
+    if (m->result.is_files) {
         m->result.said = (struct run_payload){ "application/x-tar", "files.tar" };
     } else if (spec != NULL) {
         run_payload_read(str_of(spec->output_type), STR(""), &m->result.said);
@@ -368,7 +368,7 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
                           .spool_dir = n->dirs.spool,
                           .run = args->run,
                           .attempt = args->attempt,
-                          .files = args->files,
+                          .result.is_files = args->files,
                           .fn = fn,
                           .arg = arg };
     (void)snprintf(m->result.spool, sizeof m->result.spool, "after-%" PRIu64, args->number);

@@ -12,6 +12,7 @@ struct triggers_payload {
     /* The file's name in spool/; "": no file. Clear the name to take ownership of the file. */
     char spool[32];
     uint64_t bytes;
+    bool is_files;           /* the result files, not the output */
     struct run_payload said; /* the payload's type and name, for the new run's record */
     /* The code is 0, -ENODATA (the payload can never be made), -EAGAIN (a part may still come), or
      * an error of the store, the disk or a peer. */
