@@ -244,6 +244,21 @@ static void helpers_next(struct launcher *l)
     }
 }
 
+/* Removes the layer with a large payload if the file has another link, so that no data is freed. */
+static void remove_payload_layer(int dir)
+{
+    static const char payload[] = "in/run/agent/payload";
+    static const char *const parents[] = { "in/run/agent", "in/run", "in" };
+    struct stat st;
+    if (fstatat(dir, payload, &st, AT_SYMLINK_NOFOLLOW) < 0 || st.st_nlink < 2 ||
+        unlinkat(dir, payload, 0) < 0) {
+        return;
+    }
+    for (size_t i = 0; i < ARRAY_LEN(parents); i++) {
+        (void)unlinkat(dir, parents[i], AT_REMOVEDIR);
+    }
+}
+
 /* Removes or recycles a run's directory directly if it has only the usual small files, because a
  * process would cost more. Returns false if a helper process has to do it. */
 static bool remove_small_run(struct launcher *l, const struct removal *r)
@@ -268,6 +283,7 @@ static bool remove_small_run(struct launcher *l, const struct removal *r)
             return false;
         }
     }
+    remove_payload_layer(dir);
     if (!sandbox_rundir_recycle(l, name, dir)) {
         for (size_t i = 0; i < ARRAY_LEN(names); i++) {
             (void)unlinkat(dir, names[i], 0);
