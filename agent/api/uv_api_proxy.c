@@ -209,7 +209,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     }
     http_call_send(p->up);
     if (body) {
-        const struct http_body_sink sink = { body_data, body_end, p };
+        const struct http_body_sink sink = { .on_data = body_data, .on_end = body_end, .arg = p };
         p->body_left = true;
         http_req_read(c->req, c->api->node->settings.http.max_body_bytes, &sink);
     }

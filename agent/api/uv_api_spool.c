@@ -47,6 +47,12 @@ static void body_data(void *arg, struct http_req *req, struct str data)
     }
 }
 
+static size_t get_body_room(void *arg, size_t least, char **ret)
+{
+    struct spool *s = arg;
+    return s->receiver != NULL ? receiver_get_room(s->receiver, least, ret) : 0;
+}
+
 static void body_end(void *arg, struct http_req *req, int status)
 {
     struct spool *s = arg;
@@ -87,5 +93,5 @@ void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, bool hash
         api_fail(c, 503, "queue_full", "out of memory");
         return;
     }
-    http_req_read(c->req, max, &(struct http_body_sink){ body_data, body_end, s });
+    http_req_read(c->req, max, &(struct http_body_sink){ body_data, body_end, s, get_body_room });
 }

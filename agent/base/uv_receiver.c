@@ -18,7 +18,7 @@
 enum {
     /* Writes end at multiples of this size, so that the page cache can use large folios. */
     CHUNK = 512 * 1024,
-    LARGE_CAP = CHUNK + 320 * 1024, /* a chunk, and the socket read that completes it */
+    LARGE_CAP = CHUNK + 128 * 1024, /* a chunk, and the socket read that completes it */
     /* More than MANY receivers write small chunks, so stalled clients cannot fill the memory. */
     MANY = 32,
     SMALL_CHUNK = 32 * 1024,
@@ -118,10 +118,12 @@ static void buffer_bytes(struct receiver *r, struct str data)
 
     if (p->len + data.n > p->cap && !grow_piece(r->pool, p, p->len + data.n)) {
         r->lacks_memory = true;
-    } else if (data.n != 0) {
-        memcpy(p->data + p->len, data.p, data.n);
-        p->len += data.n;
+        return;
     }
+    if (data.n != 0 && data.p != p->data + p->len) {
+        memcpy(p->data + p->len, data.p, data.n);
+    }
+    p->len += data.n;
 }
 
 /* ---- on a pool thread ---- */
@@ -215,7 +217,8 @@ static size_t get_chunk_size(const struct receiver *r)
 
 static bool is_write_due(const struct receiver *r)
 {
-    return r->has_ended || r->lacks_memory || r->fill.len > get_chunk_size(r);
+    return r->has_ended || r->lacks_memory ||
+           (r->fill.len >= get_chunk_size(r) && r->bytes > r->memory_max);
 }
 
 static void on_written(void *arg);
@@ -267,6 +270,17 @@ bool receiver_add(struct receiver *r, struct str data)
     }
     r->is_paused = is_write_due(r);
     return !r->is_paused;
+}
+
+size_t receiver_get_room(struct receiver *r, size_t least, char **ret)
+{
+    const struct piece *p = &r->fill;
+
+    if (p->cap != LARGE_CAP || p->len >= CHUNK || least > p->cap - p->len) {
+        return 0;
+    }
+    *ret = p->data + p->len;
+    return least > CHUNK - p->len ? least : CHUNK - p->len;
 }
 
 void receiver_finish(struct receiver *r)

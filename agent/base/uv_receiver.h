@@ -42,6 +42,9 @@ struct receiver *receiver_start(struct receiver_pool *pool, struct scope *scope,
                                 const struct receiver_args *args);
 /* Takes all of `data`. Returns false if the source has to pause until on_drain. */
 bool receiver_add(struct receiver *r, struct str data);
+/* Offers at least `least` bytes of memory, and returns their number, or 0. The next receiver_add()
+ * does not copy data that begins there. */
+size_t receiver_get_room(struct receiver *r, size_t least, char **ret);
 /* Ends the body. For a body that gets no file, on_done is called before this returns. */
 void receiver_finish(struct receiver *r);
 

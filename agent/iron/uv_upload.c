@@ -231,7 +231,7 @@ static void json_came(void *arg, struct http_req *req, int status, struct str bo
 
 void iron_code_upload(struct iron_call *c)
 {
-    const struct http_body_sink sink = { form_data, form_end, c };
+    const struct http_body_sink sink = { .on_data = form_data, .on_end = form_end, .arg = c };
     struct upload *u = scope_alloc(scope_of(c), sizeof *u, upload_release);
     struct err e = { 0 };
 

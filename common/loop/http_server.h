@@ -166,6 +166,9 @@ struct http_body_sink {
     void (*on_data)(void *arg, struct http_req *req, struct str data);
     void (*on_end)(void *arg, struct http_req *req, int status);
     void *arg;
+    /* May be NULL. Offers at least `least` bytes of memory for the next read, and returns their
+     * number, or 0. If the server uses the memory, the slice of the next on_data begins there. */
+    size_t (*get_room)(void *arg, size_t least, char **ret);
 };
 void http_req_read(struct http_req *req, uint64_t max, const struct http_body_sink *sink);
 void http_req_pause(struct http_req *req);

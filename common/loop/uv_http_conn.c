@@ -191,11 +191,33 @@ void http_conn_break(struct http_conn *c)
 
 /* -- reading -- */
 
+/* Returns memory of the handler for `least` bytes or more, all of which are sure to be body.
+ * Reading into that memory saves a copy. The length is 0 if there is no such memory. */
+static uv_buf_t get_body_room(const struct http_conn *c, size_t least)
+{
+    const struct http_req *req = c->req;
+    uv_buf_t room = { .base = NULL, .len = 0 };
+    if (req == NULL || req->body != HTTP_BODY_WANTED || req->paused || req->ended ||
+        req->sink.get_room == NULL || !req->head->has_length) {
+        return room;
+    }
+    const uint64_t left = req->head->length - req->body_seen;
+    room.len = left >= least ? req->sink.get_room(req->sink.arg, least, &room.base) : 0;
+    room.len = left < room.len ? (size_t)left : room.len;
+    return room;
+}
+
 static void conn_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
 {
     struct http_conn *c = h->data;
     bool wanted = c->req != NULL && c->req->body == HTTP_BODY_WANTED && !c->req->paused;
     bool small = c->server->rbuf == NULL;
+    if (!small && c->tls == NULL) {
+        *buf = get_body_room(c, 1);
+        if (buf->len != 0) {
+            return;
+        }
+    }
     /* A server with few connections (HTTP_SERVER_SMALL) allocates a buffer for each read, and
      * avoids HTTP_READ_BUF because malloc() would map and unmap that size each time. If base is
      * NULL, libuv reports UV_ENOBUFS and the connection is closed. */
@@ -544,8 +566,11 @@ static void conn_read_tls(struct http_conn *c, const char *p, size_t n)
     struct http_server *s = c->server;
     struct err e = { .code = 0 };
     size_t plain = 0;
-    int rc = tls_session_feed(c->tls, p, n, s->plain, HTTP_READ_BUF + TLS_RECORD_MAX, &plain,
-                              &s->cipher, &e);
+    uv_buf_t to = get_body_room(c, n + TLS_RECORD_MAX);
+    if (to.len == 0) {
+        to = loop_buf(s->plain, HTTP_READ_BUF + TLS_RECORD_MAX);
+    }
+    int rc = tls_session_feed(c->tls, p, n, to.base, to.len, &plain, &s->cipher, &e);
     conn_flush_cipher(c);
     if (c->closing) {
         return;
@@ -554,7 +579,7 @@ static void conn_read_tls(struct http_conn *c, const char *p, size_t n)
         c->peer_eof = true;
     }
     if (plain > 0 || c->peer_eof) {
-        conn_run(c, s->plain, plain);
+        conn_run(c, to.base, plain);
     } else if (tls_session_ready(c->tls) && c->req == NULL && c->parser == NULL) {
         http_conn_wait(c, HTTP_WAIT_IDLE);
     }

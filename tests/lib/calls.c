@@ -51,7 +51,7 @@ static void on_request(void *arg, struct http_req *req)
 {
     struct calls *w = arg;
     struct str path = http_req_head(req)->path;
-    const struct http_body_sink sink = { count_data, count_end, w };
+    const struct http_body_sink sink = { .on_data = count_data, .on_end = count_end, .arg = w };
     w->requests++;
     if (str_eqs(path, "/hello")) {
         struct str host = http1_header(http_req_head(req), "Host");

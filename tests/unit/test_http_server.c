@@ -91,7 +91,7 @@ static void on_request(void *arg, struct http_req *req)
 {
     struct world *w = arg;
     struct str path = http_req_head(req)->path;
-    const struct http_body_sink sink = { count_data, count_end, w };
+    const struct http_body_sink sink = { .on_data = count_data, .on_end = count_end, .arg = w };
     assert_false(w->in_call);
     (void)snprintf(w->id[w->requests % 2], 17, "%s", http_req_id(req));
     w->requests++;

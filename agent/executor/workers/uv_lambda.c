@@ -262,7 +262,9 @@ static void on_answer(struct executor_worker *w, struct http_req *req, struct st
                       bool is_error)
 {
     const struct str said = http1_header(http_req_head(req), "Lambda-Runtime-Invocation-Id");
-    const struct http_body_sink sink = { on_answer_data, on_answer_end, w };
+    const struct http_body_sink sink = { .on_data = on_answer_data,
+                                         .on_end = on_answer_end,
+                                         .arg = w };
     struct invocation *v = invocation_of(w);
     char fence[FENCE_CAP];
     struct ulid id = { { 0 } };
