@@ -8,6 +8,7 @@
 
 #include "common/insist.h"
 #include "common/sys/sys_file.h"
+#include "common/sys/sys_sqlite_wal.h"
 
 enum { WAIT_MS = 5000 }; /* how long to wait for another connection's lock */
 
@@ -36,6 +37,8 @@ int sqlite3RtreeInit(sqlite3 *c)
 void sys_sqlite_init(void)
 {
     INSIST(sqlite3_config(SQLITE_CONFIG_PAGECACHE, NULL, 0, 0) == SQLITE_OK);
+    /* Statistics would take a global mutex for each allocation. */
+    INSIST(sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0) == SQLITE_OK);
 }
 
 int sys_sqlite_error(sqlite3 *c, const char *name, int rc, struct err *e)
@@ -233,7 +236,7 @@ int sys_sqlite_open(const char *dir, const struct sys_sqlite_file *f, bool write
     bool missing = writer && (stat(path, &st) != 0 ? errno == ENOENT : st.st_size == 0);
     int r = missing ? make(&named, e) : 0;
     if (r == 0) {
-        int rc = sqlite3_open_v2(path, &c, flags, NULL);
+        int rc = sqlite3_open_v2(path, &c, flags, sys_sqlite_wal_get_vfs());
         r = sys_sqlite_error(c, path, rc, e);
     }
     r = r != 0 ? r : set_up(c, &named, writer, e);

@@ -168,3 +168,85 @@ TEST_IN_DIR(extensions_are_left_out)
     }
     (void)sqlite3_close(c);
 }
+
+/* ---- sys_sqlite_wal ---- */
+
+#define ADD_PAGES(n) \
+    "WITH RECURSIVE i(k) AS (SELECT 1 UNION ALL SELECT k + 1 FROM i WHERE k < " #n ")" \
+    " INSERT INTO a SELECT randomblob(3000) FROM i;"
+
+static unsigned writes, failing_write;
+
+static ssize_t count_pwrite(int fd, const void *p, size_t n, off_t at)
+{
+    errno = ENOSPC;
+    return ++writes == failing_write ? -1 : pwrite(fd, p, n, at);
+}
+
+static sqlite3 *open_counted(void)
+{
+    const struct sys_sqlite_file f = file_of(steps, 1);
+    sqlite3_vfs *vfs = sqlite3_vfs_find(NULL);
+    sqlite3 *c = NULL;
+    assert_int_equal(vfs->xSetSystemCall(vfs, "pwrite64", (sqlite3_syscall_ptr)count_pwrite), 0);
+    assert_int_equal(sys_sqlite_open(dir, &f, true, &c, NULL), 0);
+    return c;
+}
+
+static void run_sql(sqlite3 *c, const char *sql)
+{
+    assert_int_equal(sqlite3_exec(c, sql, NULL, NULL, NULL), SQLITE_OK);
+}
+
+static void assert_rows(int64_t rows)
+{
+    sqlite3 *c = open_counted();
+    assert_int_equal(value(c, "SELECT count(*) FROM a"), rows);
+    assert_int_equal(value(c, "SELECT integrity_check = 'ok' FROM pragma_integrity_check"), 1);
+    (void)sqlite3_close(c);
+}
+
+TEST_IN_DIR(a_commit_takes_two_writes_and_needs_no_sync)
+{
+    sqlite3 *c = open_counted();
+    run_sql(c, "PRAGMA synchronous=NORMAL;" ADD_PAGES(1));
+    writes = 0;
+    run_sql(c, ADD_PAGES(10));
+    assert_int_equal(writes, 2);
+    assert_rows(11);
+    (void)sqlite3_close(c);
+}
+
+/* With a small cache, pages go to the log before the commit. */
+TEST_IN_DIR(frames_that_were_rolled_back_are_never_written)
+{
+    static const char sum_sql[] = "SELECT sum(instr(x, x'00')) FROM a WHERE rowid <= 60";
+    sqlite3 *c = open_counted();
+    sqlite3 *other = open_counted();
+    run_sql(c, "PRAGMA cache_size=5; BEGIN;" ADD_PAGES(40) "ROLLBACK");
+    run_sql(other, ADD_PAGES(60));
+    const int64_t sum = value(other, sum_sql);
+    run_sql(c, "BEGIN;" ADD_PAGES(30) "SAVEPOINT s;" ADD_PAGES(30) "ROLLBACK TO s; COMMIT");
+    assert_int_equal(value(c, sum_sql), sum);
+    assert_rows(90);
+    (void)sqlite3_close(other);
+    (void)sqlite3_close(c);
+    assert_rows(90);
+}
+
+TEST_IN_DIR(a_failed_write_fails_its_transaction)
+{
+    sqlite3 *c = open_counted();
+    int rc = SQLITE_FULL;
+    run_sql(c, "PRAGMA cache_size=5;" ADD_PAGES(1));
+    for (unsigned n = 1; rc != SQLITE_OK; n++) {
+        failing_write = writes + n;
+        rc = sqlite3_exec(c, "BEGIN;" ADD_PAGES(20) "UPDATE a SET x = zeroblob(3000); COMMIT", NULL,
+                          NULL, NULL);
+        assert_int_equal(rc, writes < failing_write ? SQLITE_OK : SQLITE_FULL);
+        failing_write = 0;
+        (void)sqlite3_exec(c, "ROLLBACK", NULL, NULL, NULL);
+        assert_rows(rc == SQLITE_OK ? 21 : 1);
+    }
+    (void)sqlite3_close(c);
+}
