@@ -22,7 +22,7 @@
 
 enum {
     HTTP_LINK_READ_BUF = 64 * 1024,
-    HTTP_LINK_TLS_SLICE = 64 * 1024,         /* plaintext bytes encrypted at a time */
+    HTTP_LINK_TLS_SLICE = 128 * 1024,        /* plaintext bytes encrypted at a time */
     HTTP_LINK_ADDRS_MAX = 8,                 /* most addresses tried for one name */
     HTTP_LINK_INTERIM_MAX = 16,              /* most 1xx heads before the final response */
     HTTP_CALL_QUEUE_MAX = 256 * 1024,        /* above this, http_call_write() returns false */

@@ -27,10 +27,10 @@ enum {
     HTTP_LINGER_MS = 2000,
     HTTP_LINGER_BYTES = 8 * 1024 * 1024,
     HTTP_HALF_CLOSED_MS = 5000,
-    HTTP_SLOWEST_OF = 64,       /* clients compared to find the slowest reader */
-    HTTP_REFUSED_MAX = 64,      /* most connections over the limit that are sent a 503 at a time */
-    HTTP_TLS_SLICE = 64 * 1024, /* plaintext bytes encrypted at a time */
-    HTTP_TLS_STAGE = 16 * 1024, /* writes up to this size are combined into one TLS record */
+    HTTP_SLOWEST_OF = 64,        /* clients compared to find the slowest reader */
+    HTTP_REFUSED_MAX = 64,       /* most connections over the limit that are sent a 503 at a time */
+    HTTP_TLS_SLICE = 128 * 1024, /* plaintext bytes encrypted at a time */
+    HTTP_TLS_STAGE = 16 * 1024,  /* writes up to this size are combined into one TLS record */
 };
 
 /* What a connection is waiting for. Each connection is in the queue of exactly one kind. All waits
