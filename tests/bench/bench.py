@@ -492,6 +492,8 @@ def main():
     result["workers"] = workers.bench_workers(args.agent, args.quick)
     import floor
     result["floor"] = floor.bench_floor(args)
+    import payloads
+    result["payloads"] = payloads.bench_payloads(args.agent, args.quick)
     import peers
     result["peers"] = peers.bench_peers(args.agent, args.quick)
     import bullmq
