@@ -615,12 +615,18 @@ def test_all_slots(box):
     assert {box.wait_ended(r)["reason"] for r in runs} == {"stopped"}
 
 
-def test_many_runs(box):
-    """Slots are used again, and nothing adds up."""
+@pytest.mark.parametrize("settings", [{}, {"sandbox__prepared": "none"}], ids=["prepared", "built"])
+def test_many_runs(fresh, settings):
+    """Slots are used again, and nothing adds up. The shared launcher would not do: it has the extra
+    slots of test_all_slots, and builds sandboxes ahead in as many of them as the pace asks for."""
+    box = fresh(**settings)
     n = 200
     slots = box.hello["numbers"][0]
-    for r in [box.run(box.image, ["sleep", "0.3"]) for _ in range(slots)]:
-        box.wait_ended(r)  # all slots are made
+    first = [box.run(box.image, ["sleep", "60"]) for _ in range(slots)]
+    assert len({box.wait_started(r)["slot"] for r in first}) == slots  # all slots are made
+    for r in first:
+        box.send(sc.encode(sc.STOP, r, 1))
+        box.wait_ended(r)
     before = len(os.listdir(f"/proc/{box.process.pid}/fd"))
     waiting = []
     for i in range(n):
