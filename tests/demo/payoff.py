@@ -67,11 +67,8 @@ class Cluster(routing.Cluster):
     def run_job(self, job: str, entry: int) -> tuple[str, float]:
         """Returns the run's node and processor seconds."""
         port = self.nodes[entry][1]
-        status, run = routing.call(port, "POST", f"/v1/jobs/{job}/runs", PAYLOAD)
-        assert status == 202, run
-        while run["state"] not in routing.ENDED:
-            _, run = routing.call(port, "GET", f"/v1/runs/{run['id']}", wait=20)
-        if run["state"] != "succeeded":
+        _, run = routing.call(port, "POST", f"/v1/jobs/{job}/runs", PAYLOAD, timeout=90, wait=60)
+        if run.get("state") != "succeeded":
             raise SystemExit(f"demo: a run of {job} did not succeed: {run}")
         if job.startswith("sha"):
             _, output = routing.call(port, "GET", f"/v1/runs/{run['id']}/output")
