@@ -15,6 +15,11 @@ enum { LOCAL_SLACK_PERCENT = 2 };
  * difference of this share of the run's time. */
 static const double explored_error = 0.24;
 
+/* Differences in health (ln of a node's slowness) up to this size are mostly noise. */
+static const double health_error = 0.1;
+/* Forwarding also takes the two agents processor time that does not delay the run. */
+static const double forward_cpu_us = 8000;
+
 /* The one of an index that the candidate would run, or the lowest of its architecture when all are
  * above it; NULL: none is for its architecture. */
 static const struct route_platform *platform_for(const struct route_request *req,
@@ -239,8 +244,12 @@ static bool is_worth_leaving(const struct route_candidate *c, const struct route
     const bool explores = v[peer].trial || error > explored_error * (double)c[peer].learned.mean_us;
     const double here = (double)(explores ? v[local].score_us : v[local].mean_score_us);
     const double there = (double)(explores ? v[peer].score_us : v[peer].mean_score_us);
+    const double noise = fmin(c[local].learned.health - c[peer].learned.health, health_error) *
+                         (double)c[peer].learned.mean_us;
+    const double slack = there * LOCAL_SLACK_PERCENT / 100 + (explores ? 0 : fmax(0, noise));
+    const double cost = c[peer].forward_us != 0 ? forward_cpu_us : 0;
 
-    return here - there > fmax(explores ? 0 : error, there * LOCAL_SLACK_PERCENT / 100);
+    return here - there > fmax(cost, fmax(explores ? 0 : error, slack));
 }
 
 /* Returns the local node in place of the peer `best`, unless the run has a reason to leave. */

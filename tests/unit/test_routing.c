@@ -358,6 +358,30 @@ TEST(a_run_leaves_only_for_a_gain_beyond_the_error)
     assert_int_equal(d.chosen, 0);
 }
 
+TEST(neither_a_few_milliseconds_nor_noise_in_a_nodes_health_is_a_gain)
+{
+    static const struct {
+        uint64_t here_us, there_us;
+        double health;
+        ptrdiff_t chosen;
+    } cases[] = { { 14000, 8000, 0, 0 },
+                  { 24000, 8000, 0, 1 },
+                  { 1080000, 1000000, 0.077, 0 },
+                  { 1300000, 1000000, 0.26, 1 } };
+    struct route_candidate c[] = { node("a", true, 0), node("b", false, 0) };
+    struct route_verdict v[2];
+    struct route_decision d;
+
+    c[1].forward_us = route_forward_us(0);
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        c[0].run_us = c[0].learned.mean_us = cases[i].here_us;
+        c[1].run_us = c[1].learned.mean_us = cases[i].there_us;
+        c[0].learned.health = cases[i].health;
+        route_decide(&(struct route_request){ .memory_bytes = 1 }, c, 2, v, &d);
+        assert_int_equal(d.chosen, cases[i].chosen);
+    }
+}
+
 TEST(a_much_better_busy_node_is_waited_for)
 {
     struct route_candidate c[] = { node("busy", false, 10000), node("slow", true, 0) };
