@@ -181,7 +181,7 @@ void executor_workers_metrics(struct node *n); /* sets the workers' gauges */
 /* Fills *ret with each job's worker start and wait times, for placement. */
 void executor_workers_publish(struct node *n, struct route_workers *ret);
 /* Starts a worker that could take runs like this one, unless there is such a worker already or it
- * would displace another. No run depends on it, so nothing is reported. */
+ * would displace another. A failed start counts as a failure of the job on this node. */
 void executor_start_worker_ahead(struct node *n, const struct run *run, struct doc *doc);
 
 /* ---- startup, shutdown and cleanup ---- */

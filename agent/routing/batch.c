@@ -14,8 +14,22 @@ static const double idle_max = 0.15;
 /* A node is waited for only if it takes less than this share of the time on the free node. */
 static const double sooner_max = 0.9;
 
+/* On a class with few runs, a run that takes long more likely shows that the class is slow. */
+static bool seems_to_hang(const struct route_candidate *c, uint64_t age_us)
+{
+    const struct route_learned *l = &c->learned;
+    const double factor = l->class_runs >= fmin(3, l->runs / 4) ? 4 : 40;
+    const double crowding = fmax(1, c->cpu_held_milli / fmax(1, c->cpu_milli));
+    const double start_us = 1e6 + (c->image_warm ? 0 : (double)c->cold_us);
+
+    return l->runs > 0 && (double)age_us > start_us + factor * crowding * (double)l->mean_us;
+}
+
 void route_batch_count_run(struct route_candidate *c, uint64_t age_us)
 {
+    if (seems_to_hang(c, age_us)) {
+        return;
+    }
     c->batch_mean_age_us = (c->batch_mean_age_us * c->batch_runs + age_us) / (c->batch_runs + 1);
     c->batch_oldest_us = age_us > c->batch_oldest_us ? age_us : c->batch_oldest_us;
     c->batch_runs++;
@@ -137,8 +151,7 @@ ptrdiff_t route_batch_find_sooner(const struct route_request *req, const struct 
         const double each_us = estimate_next_run_us(req, &c[i], &v[i]);
         const double span_us =
             setup_us + run_us * estimate_hidden_factor(&c[chosen].learned, &c[i].learned);
-        /* A run that is overdue is expected to take as much longer again. So a run that hangs does
-         * not hold up the batch. */
+        /* A run that is overdue is expected to take as much longer again. */
         const double left_us = fabs(each_us - (double)c[i].batch_mean_age_us);
         if (each_us < sooner_max * (setup_us + run_us) && left_us < span_us) {
             runs += floor(c[i].batch_runs * (span_us - left_us) / each_us);

@@ -15,7 +15,8 @@
  * count as one processor each for this long. Then the batch takes whatever room there is. */
 enum { ROUTE_BATCH_UNKNOWN_US = 10 * 1000 * 1000 };
 
-/* Adds to the candidate a run of the batch that was placed there age_us ago. */
+/* Adds to the candidate a run of the batch that was placed there age_us ago. A run that seems to
+ * hang is left out, so that it does not hold up the batch. c->learned and the load must be set. */
 void route_batch_count_run(struct route_candidate *c, uint64_t age_us);
 /* Sets batch_full in the scored verdicts. Does nothing unless the run belongs to a batch. */
 void route_batch_mark_full(const struct route_request *req, const struct route_candidate *c,

@@ -165,10 +165,10 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     if (run != NULL) {
         runs_core_claim_show(c, run->id, *ret_len);
     }
+    runs_core_learned(c, run, &req, *ret_len);
     if (run != NULL && req.batch_waiting != 0) {
         runs_core_batched_count(c, run, *ret_len);
     }
-    runs_core_learned(c, run, &req, *ret_len);
     route_decide(&req, c->candidates, *ret_len, c->verdicts, ret);
 }
 

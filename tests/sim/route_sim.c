@@ -209,15 +209,18 @@ static ptrdiff_t place(struct rsim *s, const struct run *r)
     for (const struct run *other = w->live; other < w->live + w->live_len; other++) {
         c[other->node].slots_free--;
         c[other->node].cpu_held_milli += other->cores_milli != 0 ? other->cores_milli : 1000;
-        if (r->is_of_batch && other->is_of_batch) {
-            route_batch_count_run(&c[other->node], (uint64_t)((w->now - other->began) * 1e6));
-        }
     }
     if (s->is_told) {
         return place_as_told(s, r, c);
     }
     if (w->policy == ROUTE_LEARNED) {
         route_learn_predict(learn, &q, c, RSIM_NODES);
+    }
+    for (size_t i = 0; i < w->live_len && r->is_of_batch; i++) {
+        const struct run *other = &w->live[i];
+        if (other->is_of_batch) {
+            route_batch_count_run(&c[other->node], (uint64_t)((w->now - other->began) * 1e6));
+        }
     }
     route_decide(&req, c, RSIM_NODES, v, &d);
     if (d.chosen >= 0 && v[d.chosen].trial) {

@@ -68,6 +68,19 @@ def test_a_worker_moves_to_the_faster_class_and_no_call_waits_for_it(two_classes
 
 
 @pytest.mark.speed
+def test_a_worker_that_cannot_start_ahead_marks_its_node_and_fails_no_call(two_classes):
+    node = two_classes["old"]
+    apply_job(two_classes, "[ $AGENT_NODE = old ] || exit 3; " + WORKER, worker="lambda")
+    node.cli("submit", "--wait", "--require", "node.name=old", "j")
+
+    def is_marked():
+        run_job(node, b"old")
+        seen = node.http("GET", "/v1/jobs/j/placement").json()["candidates"]
+        return [c["node"] for c in seen if c.get("fails_there")] == ["new"]
+    wait_until("placement avoids the node", is_marked, 60)
+
+
+@pytest.mark.speed
 def test_a_large_output_is_not_made_on_an_equally_fast_peer(two_classes):
     apply_job(two_classes, "sleep 0.2; dd if=/dev/zero bs=1M count=20")
     assert sum(run_job(two_classes["old"])["node"] != "old" for _ in range(16)) <= 4

@@ -71,6 +71,16 @@ TEST(the_last_runs_wait_for_the_fast_node_unless_its_run_hangs)
     assert_int_equal(choose_node(&s), SLOW);
 }
 
+TEST(runs_that_hang_on_all_processors_do_not_stop_the_batch)
+{
+    struct scene s = make_scene(100);
+
+    add_run(&s, FAST, 6 * SECOND_US);
+    add_run(&s, SLOW, 6 * SECOND_US);
+    assert_int_equal(choose_node(&s), FAST);
+    assert_true(s.v[SLOW].batch_full);
+}
+
 TEST(runs_that_mostly_wait_share_a_processor)
 {
     struct scene s = make_scene(100);

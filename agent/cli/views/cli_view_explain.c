@@ -131,6 +131,9 @@ static const char *find_objection(struct str basis, const struct json *chosen,
     if (cli_json_num(chosen, "cold_seconds") - cli_json_num(rival, "cold_seconds") >= loss) {
         return ", but fetching the image also serves later runs";
     }
+    if (!read_times(chosen).run_known && !str_eqs(basis, "local")) {
+        return ", but its processor is guessed to be slower";
+    }
     return str_eqs(basis, "local") ? ", but that gain is too small or uncertain to move the run"
                                    : "";
 }

@@ -116,6 +116,9 @@ void executor_pool_free(struct executor_pool *p)
 
 void executor_pool_fail(struct executor_pool *p)
 {
+    if (p->on_trial) { /* no run fails, but placement has to learn that the job does here */
+        learn_not_started(p->node, &p->run, RUN_REASON_SANDBOX);
+    }
     for (struct invocation *v; !worker_pool_serves(&p->rules) && (v = first_waiting(p)) != NULL;) {
         worker_wait_end(&v->wait);
         invocation_fail(v, &p->failure);
@@ -213,6 +216,7 @@ void attempt_join_pool(struct attempt *a)
          * more. */
         p->rules.paused_until_us = 0;
     }
+    p->on_trial = false;
     retire_smaller(p, &a->run);
     a->run.usage.devices[0] = '\0';
     run_add_devices(&a->run.usage, str_of(p->devices));
@@ -234,7 +238,10 @@ void executor_start_worker_ahead(struct node *n, const struct run *run, struct d
     like.trigger = RUN_TRIGGER_API; /* the pool follows a schedule only after a run of it here */
     struct executor_pool *p =
         executor_pool_of(n, &like, doc, cluster_secrets_stamp(n, job), STR(""));
-    p->rules.spare = p->rules.spare || !worker_pool_serves(&p->rules);
+    if (!worker_pool_serves(&p->rules) && p->rules.waiting == 0 &&
+        p->rules.paused_until_us <= sys_mono_us()) {
+        p->rules.spare = p->on_trial = true;
+    }
     executor_workers_poke(n);
 }
 

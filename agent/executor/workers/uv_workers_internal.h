@@ -30,6 +30,7 @@ struct executor_pool {
     char *devices;     /* the devices that its runs reserve; NULL: none */
     struct doc *doc;
     struct run run; /* the last run that joined this pool; new workers get its limits */
+    bool on_trial;  /* placement has asked for a worker, and no run has come for it yet */
     bool scheduled; /* a scheduled run has used this pool */
     struct executor_failure failure;
 };

@@ -55,6 +55,7 @@ static void what_if(struct node *n, const struct run *run, const struct job *job
     capacity_request_of(run, job, texts, &request);
     supply_programs_request(n, run, job, &request);
     runs_workers_request(n, job, &request);
+    request.batch_waiting = runs_batch_count_waiting(n, run);
     request.size_is_usual = size_is_usual;
     /* Pretend that this node has the image, because the explanation is about run times. A peer is
      * charged a cold start only if it has not published that it has the image. */
