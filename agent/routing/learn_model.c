@@ -199,6 +199,23 @@ static void compare_classes(struct prediction *p, const struct memo *fastest)
     }
 }
 
+/* Returns the attempts on a class that make another trial less worth while. Successes of earlier
+ * variants stop counting once this variant has lasted: an edit may have changed which class is
+ * best. */
+static double count_tries(const struct route_posterior *p, const struct route_model_class *seen)
+{
+    static const double lasting_runs = 100;
+    double own_runs = 0;
+
+    if (seen == NULL || seen->own_runs > 0 || seen->tries > seen->runs + 0.5) {
+        return seen != NULL ? seen->tries : 0;
+    }
+    for (size_t i = 0; i < p->classes; i++) {
+        own_runs += p->class[i].own_runs;
+    }
+    return own_runs < lasting_runs ? seen->tries : 0;
+}
+
 /* An output is taken to grow with the input, but by no more than the input grows. */
 static uint64_t predict_output_bytes(const struct route_known *j, uint64_t size_bytes)
 {
@@ -259,7 +276,7 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
             .noise = sqrt(p.model->noise_var),
             .runs = p.model->n,
             .class_runs = m->seen != NULL ? m->seen->runs : 0,
-            .class_tries = m->seen != NULL ? m->seen->tries : 0,
+            .class_tries = count_tries(p.model, m->seen),
             .health = h,
             .may_try = q->rng != NULL && j != NULL && j->trial_left == 0 &&
                        (m->seen != NULL || p.model->classes < ROUTE_MODEL_CLASSES),

@@ -13,7 +13,7 @@ enum { LOCAL_SLACK_PERCENT = 2 };
 
 /* A draw takes a run from its entry node only while the error of the estimates could hide a
  * difference of this share of the run's time. */
-static const double explored_error = 0.24;
+static const double explored_error = 0.2;
 
 /* Differences in health (ln of a node's slowness) up to this size are mostly noise. */
 static const double health_error = 0.1;

@@ -68,6 +68,26 @@ TEST(between_equally_fast_classes_most_runs_stay_at_their_entry_node)
     assert_true(rsim_count_needless_moves(20 << 20, 8) < 0.15);
 }
 
+TEST(a_class_that_was_far_slower_before_an_edit_is_tried_again)
+{
+    struct rsim *s = rsim_new(ROUTE_LEARNED, 1, 2);
+    unsigned late_on_best = 0;
+
+    s->job[0].factor[1] = 8;
+    for (size_t i = 0; i < 230; i++) {
+        if (i == 30) {
+            s->job[0].variant++;
+            s->job[0].factor[0] = 8;
+            s->job[0].factor[1] = 1;
+        }
+        rsim_submit(s, 0, 1, 1e6);
+        rsim_finish(s);
+        late_on_best += i >= 180 && s->outcome[i].slowdown < 1.5;
+    }
+    rsim_free(s);
+    assert_in_range(late_on_best, 45, 50);
+}
+
 TEST(the_same_seed_is_the_same_trace)
 {
     const struct rsim_crowd *last = &rsim_crowds[rsim_crowds_len - 1];
