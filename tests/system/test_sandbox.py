@@ -617,8 +617,7 @@ def test_all_slots(box):
 
 @pytest.mark.parametrize("settings", [{}, {"sandbox__prepared": "none"}], ids=["prepared", "built"])
 def test_many_runs(fresh, settings):
-    """Slots are used again, and nothing adds up. The shared launcher would not do: it has the extra
-    slots of test_all_slots, and builds sandboxes ahead in as many of them as the pace asks for."""
+    """Slots are used again, and nothing adds up. The shared launcher has extra slots by now."""
     box = fresh(**settings)
     n = 200
     slots = box.hello["numbers"][0]
