@@ -19,7 +19,8 @@ static const double noise_runs = 2; /* how many runs that guess is worth */
 static const double slope_mean = 0.5;
 static const double slope_sd = 0.7;
 static const double slope_sd_min = 0.05;
-static const double ln_ratio_max = 3.5; /* a factor of 33; bounds the influence of one run */
+/* One run proves a ratio of 33 at most, and several runs its square. */
+static const double ln_ratio_max = 3.5;
 /* On a class where a job never ran, it may be this many times as fast or as slow. */
 static const double untried_faster = 2;
 static const double untried_slower = 10;
@@ -157,7 +158,8 @@ static struct route_range compare_class(const struct job *j, const struct job_cl
     const double mean = (d.y - slope * d.x) / d.n;
     const double variance = noise / d.n + slope_var * (d.x / d.n) * (d.x / d.n);
     const double shrunk = mean * mean * mean / (mean * mean + shrinkage * variance);
-    const double value = route_exp(fmax(-ln_ratio_max, fmin(ln_ratio_max, shrunk)));
+    const double bound = ln_ratio_max * fmax(1, fmin(2, d.n));
+    const double value = route_exp(fmax(-bound, fmin(bound, shrunk)));
     const double factor = route_exp(fmin(ln_ratio_max, errors * sqrt(variance)));
     return (struct route_range){ value, value / factor, value * factor };
 }

@@ -363,9 +363,9 @@ def test_status_and_metrics_say_what_placement_saved(make_node, image_tar):
     run_on(fast, slow, 24, 1)
     said = wait_until("both count all runs", lambda: (savings(slow) or {}).get("runs") == 28 and
                       savings(slow) == savings(fast) and savings(fast))
-    # Half of the runs on n0 instead of a seventh would have cost 3.5 times as much, at most.
-    assert said["low"] <= said["share"] <= said["high"], said
-    assert said["jobs"] == 1 and 0.05 <= said["share"] < 1 - 1 / 3.5, said
+    # Half of the runs on n0 instead of a seventh would have cost nearly 3.5 times as much.
+    assert said["low"] <= said["share"] <= said["high"] and said["low"] < 1 - 1 / 3.5, said
+    assert said["jobs"] == 1 and said["share"] == pytest.approx(0.68, abs=0.1), said
     assert re.search(rf"^saved +{'about ' * said['about']}\d+ % of processor time "
                      r"\(\d+ to \d+ %; .*s\) .* in 28 runs of 1 job$",
                      fast.cli("status").stdout.decode(), re.M)

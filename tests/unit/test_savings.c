@@ -80,6 +80,17 @@ TEST(few_runs_on_a_class_widen_the_interval)
     route_learn_free(l);
 }
 
+TEST(several_runs_prove_a_very_large_ratio)
+{
+    struct route_learn *l = learner();
+
+    ran(l, FAST, "a", 1, 24, 1);
+    ran(l, SLOW, "a", 1, 4, 200);
+    const struct route_savings s = with_slots(l, 4, 4);
+    assert_true(fabs(route_savings_share(&s) - (1 - (24 + 4 * 200.0) / (14 + 14 * 200))) < 0.03);
+    route_learn_free(l);
+}
+
 TEST(parts_and_one_offs_do_not_count_towards_the_first_20_runs)
 {
     static const char *const names[] = { "young#large", "team/image:1" };
