@@ -70,6 +70,21 @@ static void admit_last_runs(const struct route_request *req, const struct route_
     }
 }
 
+/* One failure does not yet keep a job off a node, but a batch must not lose many runs at once. */
+static void limit_failing_nodes(const struct route_candidate *c, size_t n, struct route_verdict *v)
+{
+    bool has_other = false;
+
+    for (size_t i = 0; i < n; i++) {
+        has_other = has_other || (route_is_scored(&v[i]) && !c[i].only_failed);
+    }
+    for (size_t i = 0; i < n && has_other; i++) {
+        if (route_is_scored(&v[i]) && c[i].only_failed && c[i].batch_runs != 0) {
+            v[i].batch_full = true;
+        }
+    }
+}
+
 void route_batch_mark_full(const struct route_request *req, const struct route_candidate *c,
                            size_t n, struct route_verdict *v)
 {
@@ -101,6 +116,7 @@ void route_batch_mark_full(const struct route_request *req, const struct route_c
                           c[i].batch_runs >= count_runs_to_fill(req, &c[i], &v[i]);
     }
     admit_last_runs(req, c, n, v, fastest_us);
+    limit_failing_nodes(c, n, v);
 }
 
 /* Returns the transfer and the start, as the score weighs them. */
@@ -145,7 +161,7 @@ ptrdiff_t route_batch_find_sooner(const struct route_request *req, const struct 
     for (size_t i = 0; i < n && req->batch_waiting != 0; i++) {
         if (i == chosen || c[i].batch_runs == 0 || !route_is_scored(&v[i]) ||
             !(c[i].learned.runs > 0 || v[i].batch_full) || c[i].fails > c[chosen].fails ||
-            v[i].preferred < v[chosen].preferred) {
+            c[i].only_failed || v[i].preferred < v[chosen].preferred) {
             continue;
         }
         const double each_us = estimate_next_run_us(req, &c[i], &v[i]);

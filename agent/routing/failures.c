@@ -178,13 +178,17 @@ static void mark_node(const struct evidence *e, const struct route_row *r,
                       size_t len)
 {
     enum route_fails fails = lapsed(judge_node(e, r), e, r, (double)r->fails, q->now_us);
+    const struct tally here = { (double)r->tries, (double)r->fails, 0 };
+    const bool only_failed = r->streak != 0 && !has_success(&here) && has_success(&e->all);
 
     if (fails == ROUTE_FAILS_NONE && q->is_retry && r->streak != 0) {
         fails = ROUTE_FAILS_SOME;
     }
-    for (size_t i = 0; fails != ROUTE_FAILS_NONE && i < len; i++) {
+    for (size_t i = 0; (only_failed || fails != ROUTE_FAILS_NONE) && i < len; i++) {
         if (str_eqs(candidates[i].node, r->origin)) {
             mark(&candidates[i], fails);
+            candidates[i].only_failed |=
+                only_failed && str_eqs(candidates[i].class_id, r->class_id);
         }
     }
 }
@@ -216,6 +220,7 @@ void route_failures_mark(const struct route_learn *l, const struct route_failure
         candidates[i].fails = ROUTE_FAILS_NONE;
         candidates[i].illegal_there = false;
         candidates[i].failed_last = false;
+        candidates[i].only_failed = false;
     }
     if (p == NULL || !p->failed) {
         return;

@@ -103,6 +103,7 @@ struct route_candidate {
     enum route_fails fails;
     bool illegal_there;  /* the job has died of SIGILL on its class */
     bool failed_last;    /* for a retry: the job's newest failure was there */
+    bool only_failed;    /* the job has failed there, and has succeeded only on other nodes */
     bool refused;        /* it has refused this run, or did not answer: not chosen again */
     bool probed;         /* wait_us and slots_free are its own word of just now */
     struct str arch;     /* "x86_64", "arm64"; empty: not known, never filtered */

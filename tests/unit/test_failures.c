@@ -215,3 +215,20 @@ TEST(a_retry_leaves_the_node_that_failed_last_when_all_have_failed)
     }
     cluster_free(&k);
 }
+
+TEST(a_node_has_only_failed_until_its_first_success)
+{
+    struct cluster k = cluster_new();
+
+    ends(&k, 1, ROUTE_OUTCOME_FAILED, 1);
+    (void)marks(&k);
+    assert_false(k.c[1].only_failed); /* the job has succeeded nowhere */
+    ends(&k, 0, ROUTE_OUTCOME_OK, 5);
+    assert_string_equal(marks(&k), "....");
+    assert_true(k.c[1].only_failed && !k.c[0].only_failed && !k.c[2].only_failed);
+    ends(&k, 1, ROUTE_OUTCOME_OK, 1);
+    ends(&k, 1, ROUTE_OUTCOME_FAILED, 1);
+    (void)marks(&k);
+    assert_false(k.c[1].only_failed);
+    cluster_free(&k);
+}

@@ -99,6 +99,20 @@ TEST(the_limit_sends_no_run_to_a_node_where_the_job_fails)
     assert_int_equal(choose_node(&s), -1);
 }
 
+TEST(a_node_where_the_job_has_only_failed_gets_one_run_at_a_time)
+{
+    struct scene s = make_scene(100);
+
+    s.req.batch_cores_milli = 2;
+    s.c[SLOW].slots_free = 0;
+    s.c[FAST].only_failed = true;
+    assert_int_equal(choose_node(&s), FAST);
+    add_run(&s, FAST, 0);
+    assert_int_equal(choose_node(&s), -1);
+    s.c[SLOW].only_failed = true; /* then no node is a better choice */
+    assert_int_equal(choose_node(&s), FAST);
+}
+
 TEST(without_a_choice_there_is_no_limit)
 {
     struct scene s = make_scene(100);
