@@ -75,10 +75,10 @@ struct following {
     struct triggers_follower what;
     struct open_entry *entry; /* NULL: the ended run is known only from a fan-in's rows */
     bool fan_in;
-    uint64_t rows; /* do not submit before rows_durable reaches this value */
-    unsigned tries;
-    unsigned lacks;   /* tries that failed for lack of the image, a suitable node or the payload */
-    uint32_t awaited; /* the missing node that may have a part of the payload; 0: none */
+    uint64_t rows;     /* do not submit before rows_durable reaches this value */
+    uint64_t why_hash; /* of the last reason for waiting that was logged */
+    unsigned lacks;    /* tries that failed for lack of the image, a suitable node or the payload */
+    uint32_t awaited;  /* the missing node that may have a part of the payload; 0: none */
     struct triggers_payload *payload; /* for the current try; NULL: the job gets no payload */
 };
 
@@ -311,16 +311,17 @@ static bool may_pass(struct following *f, enum answer_code code)
            code != ANSWER_KEY_REUSED;
 }
 
+/* Logs each new reason. why is NULL if the last reason still holds. */
 static void try_again(struct following *f, const char *why)
 {
     struct triggers_after *a = own(f->node);
+    const uint64_t why_hash = why != NULL ? map_hash(0, 0, why, strlen(why)) : f->why_hash;
+    unsigned hidden = 0;
 
-    if (f->tries++ == 0) {
-        unsigned hidden = 0;
-        if (log_limit_ok(&a->limit, loop_now_ms(f->node->loop), &hidden)) {
-            log_warn("job '%s' waits to be started after a run of '%s': %s", f->what.job,
-                     f->what.prior, why);
-        }
+    if (why_hash != f->why_hash && log_limit_ok(&a->limit, loop_now_ms(f->node->loop), &hidden)) {
+        f->why_hash = why_hash;
+        log_warn("job '%s' waits to be started after a run of '%s': %s", f->what.job, f->what.prior,
+                 why);
     }
     if (f->fan_in) {
         note_completed(f->entry);
@@ -454,7 +455,7 @@ static void fly(struct following *f, bool wants_output, bool files)
     }
     if (wants_output && f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
         roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
-        try_again(f, "a node is missing");
+        try_again(f, NULL);
         return;
     }
     a->flying_len++;
