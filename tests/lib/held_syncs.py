@@ -9,7 +9,6 @@ import concurrent.futures
 import ctypes
 import fcntl
 import os
-import select
 import struct
 
 import patience
@@ -48,7 +47,7 @@ class HeldSyncs:
     def next(self, seconds=20):
         """(the call's number, the caller's pid)"""
         end = patience.clock() + seconds
-        while not select.select([self.listener], [], [], 0.1)[0]:
+        while not patience.is_readable(self.listener, 0.1):
             assert patience.clock() < end, "no process calls syncfs"
         request = bytearray(80)
         fcntl.ioctl(self.listener, RECEIVE, request)
@@ -60,5 +59,5 @@ class HeldSyncs:
 
     def answer_waiting(self):
         """Lets calls go on until none has come for a moment."""
-        while select.select([self.listener], [], [], 0.1)[0]:
+        while patience.is_readable(self.listener, 0.1):
             self.answer(self.next())

@@ -83,6 +83,10 @@ class Lab:
         self.node.sysctl("net.ipv4.ip_forward", int(forward))
         self.node.sysctl("net.ipv6.conf.all.forwarding", int(forward))
         self.world.sysctl("net.ipv4.ip_forward", 1)  # a router: it says what cannot be reached
+        # The kernel takes up to a second to activate the link, and drops its packets until then.
+        for ns, link in ((self.node, "up0"), (self.world, "w0")):
+            while "state UP" not in ns.run("ip", "-o", "link", "show", link).stdout:
+                time.sleep(0.02)
 
     def address(self, *addrs):
         """More addresses of the world, reached through its link."""

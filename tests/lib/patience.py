@@ -2,6 +2,7 @@
 other things, too: seconds in which somebody there waits for a processor count a tenth. So a bound
 is strict where there is calm, and no test fails for want of a processor. A least time is the
 business of time.monotonic()."""
+import select
 import subprocess
 import time
 
@@ -15,6 +16,13 @@ def clock():
     except OSError:  # a kernel that does not tell
         waited = 0
     return now - 0.9 * waited
+
+
+def is_readable(file, seconds=0):
+    """Unlike select(), this takes descriptors above 1,023."""
+    poll = select.poll()
+    poll.register(file, select.POLLIN)
+    return bool(poll.poll(seconds * 1000))
 
 
 class Process(subprocess.Popen):

@@ -4,7 +4,6 @@ import fcntl
 import json
 import os
 import pty
-import select
 import signal
 import struct
 import subprocess
@@ -13,6 +12,7 @@ import termios
 import pytest
 
 import guards
+import patience
 from conftest import AGENT, ENDED, free_port, wait_until
 from test_cluster import own_cluster  # noqa: F401 (a fixture)
 from test_triggers import ended_runs, put, runs_of
@@ -52,7 +52,7 @@ class Terminal:
 
     def expect(self, text):
         def shown():
-            while select.select([self.master], [], [], 0)[0]:
+            while patience.is_readable(self.master):
                 self.seen += os.read(self.master, 65536)
             return text in self.seen
         try:

@@ -208,8 +208,9 @@ def test_an_idempotency_key_holds_across_restarts(busy):
         r = busy.http("POST", "/v1/jobs/echo/runs", b"other",
                       {"Idempotency-Key": "k1", "Content-Type": "application/octet-stream"})
         assert r.status == 422 and r.json()["code"] == "idempotency_key_reused"
-    busy.wait_run(first)
-    assert faults.attempts_kept(busy) == {first: [1]}
+    record = busy.wait_run(first)  # a kill may hit an attempt that has not yet begun
+    assert record["state"] == "succeeded" and attempts_begun(record) == 1, record
+    assert faults.attempts_kept(busy) == {first: list(range(1, record["attempt"] + 1))}
 
 
 def test_a_record_whose_payload_was_never_kept_is_forgotten(node_with_image):

@@ -238,7 +238,7 @@ def test_half_open_bodies_leave_nothing(shared_node, image):
     for _ in range(50):
         s = connect(shared_node)
         s.sendall(b"POST /v1/jobs/half/runs HTTP/1.1\r\n" + HOST +
-                  b"Content-Length: 500000\r\n\r\n" + b"x" * 300000)
+                  b"Content-Length: 900000\r\n\r\n" + b"x" * 600000)
         open_bodies.append(s)
     wait_for(lambda: len(set(os.listdir(spool)) - before) == 50)
     assert shared_node.http("GET", "/healthz").status == 200

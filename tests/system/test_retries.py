@@ -1,10 +1,10 @@
 """Retries: what an exit code means, what the job asks for, the budget, and what failed for good."""
 import os
-import select
 import subprocess
 import time
 
 import faults
+import patience
 from conftest import AGENT, IMAGE, wait_for
 from test_triggers import busy, put, runs_of  # noqa: F401 (a fixture)
 
@@ -105,7 +105,7 @@ def test_followers_see_every_attempt(busy):  # noqa: F811
     followers = [subprocess.Popen([AGENT, *words, run], stdout=subprocess.PIPE, env=env,
                                   stderr=subprocess.DEVNULL)
                  for words in (("output", "-f"), ("logs", "-f"), ("logs", "-f", "--stdout"))]
-    wait_for(lambda: all(select.select([p.stdout], [], [], 0)[0] for p in followers))
+    wait_for(lambda: all(patience.is_readable(p.stdout) for p in followers))
     faults.go_on([busy])
     wait_for(lambda: busy.run(run)["attempt"] == 2 and busy.run(run)["state"] == "running", 20)
     wait_for(lambda: faults.pausing([busy]))
