@@ -68,6 +68,31 @@ SCENARIO(an_attempt_on_the_successor_goes_on)
     virtual_cluster_stop();
 }
 
+static void on_adopt_answered(void *arg, const struct peer_call_end *end)
+{
+    *(bool *)arg = end->rc == 0;
+}
+
+SCENARIO(a_hand_over_that_overtakes_the_news_of_the_leave_skips_no_attempt)
+{
+    bool answered = false;
+
+    begin_cluster(2, 2, ONLY_ON("n0") ",\"concurrency\":1");
+    (void)start_run();
+    const struct run run = script_accept(0, "");
+    const struct peer_about about = { run.id, run.epoch, run.attempt, false };
+    struct node *owner = virtual_hosts[0].node;
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+    runs_adopt_ask(owner, &owner->scope, run.replica_nodes[0], &about, 1, on_adopt_answered,
+                   &answered);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(answered && !script_owns_run(0, run.id));
+    script_finish(0);
+    SCRIPT_AWAIT(script_record(1, run.id).state == RUN_RUNNING);
+    assert_int_equal(script_record(1, run.id).attempt, 1);
+    virtual_cluster_stop();
+}
+
 SCENARIO(an_attempt_on_a_third_node_goes_on)
 {
     begin_cluster(3, 2, ONLY_ON("n2"));

@@ -19,7 +19,8 @@ struct adopting {
     runs_adopted_fn *fn;
     void *arg;
     size_t pending, adopted;
-    bool unanswered; /* some member has not responded */
+    bool owner_asked; /* the runs' owner has requested the adoption */
+    bool unanswered;  /* some member has not responded */
     size_t len;
     struct peer_about v[PEER_MSG_CHECK_MAX];
     uint32_t owners[PEER_MSG_CHECK_MAX];
@@ -61,8 +62,9 @@ static void adopt_unknown(struct adopting *a)
 {
     a->pending = 1;
     for (size_t i = 0; i < a->len; i++) {
+        const uint32_t released = a->owner_asked ? a->v[i].attempt : 0;
         if (!a->v[i].known && !(a->unanswered && a->ended[i]) &&
-            runs_failover_adopt(a->node, a->v[i].id, a->owners[i], one_adopted, a)) {
+            runs_failover_adopt(a->node, a->v[i].id, a->owners[i], released, one_adopted, a)) {
             a->pending++;
         }
     }
@@ -203,8 +205,10 @@ void runs_asked_to_adopt(struct node *n, struct query *q, struct str from, struc
         return;
     }
     struct adopting *a = adopting_new(n, answer_adopted, q);
+    a->owner_asked = true;
     for (a->len = 0; a->len < len; a->len++) {
         a->v[a->len].id = asked[a->len].id;
+        a->v[a->len].attempt = asked[a->len].attempt;
         a->owners[a->len] = cluster_id_of(from);
     }
     adopt_unknown(a);

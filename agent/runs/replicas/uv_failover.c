@@ -57,7 +57,8 @@ struct successor {
     struct node *node;
     struct run run; /* the record as it will be after the failover */
     struct run before;
-    uint32_t owner; /* only a run of this owner is adopted; 0: any unfinished run */
+    uint32_t owner;    /* only a run of this owner is adopted; 0: any unfinished run */
+    uint32_t released; /* the attempt that the owner itself has handed over; 0: none */
     bool adopted;
     runs_failover_fn *fn;
     void *arg;
@@ -153,8 +154,7 @@ static void on_adopted(void *arg, int status)
         return;
     }
     telemetry_count(n->metrics, TELEMETRY_RUNS_TAKEN_OVER_TOTAL, TELEMETRY_NO_LABELS, 1);
-    ev.handed_over =
-        member_by_id(n, x->owner) != NULL && roster_state_of(n, x->owner) == ROSTER_LEAVING;
+    ev.handed_over = x->released == x->before.attempt;
     log_info("run %s is this node's now (epoch %u): its owner is %s", base_id_text(x->run.id, id),
              x->run.epoch, ev.handed_over ? "leaving" : "gone");
     if (x->doc != NULL) {
@@ -285,8 +285,8 @@ bool runs_failover_takes(const struct node *n, struct ulid id)
     return false;
 }
 
-bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, runs_failover_fn *fn,
-                         void *arg)
+bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
+                         runs_failover_fn *fn, void *arg)
 {
     if (runs_failover_takes(n, id)) {
         return false;
@@ -295,6 +295,7 @@ bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, runs_fa
     x->node = n;
     x->run.id = id;
     x->owner = owner;
+    x->released = released;
     x->fn = fn;
     x->arg = arg;
     list_push_back(&n->runs->failovers->list, &x->link);
@@ -305,7 +306,7 @@ bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, runs_fa
 
 void runs_failover_take_id(struct node *n, struct ulid id)
 {
-    (void)runs_failover_adopt(n, id, 0, NULL, NULL);
+    (void)runs_failover_adopt(n, id, 0, 0, NULL, NULL);
 }
 
 /* ---- finding the runs to take over ---- */

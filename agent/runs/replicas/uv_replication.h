@@ -220,9 +220,10 @@ bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id);
 void runs_failover_take_id(struct node *n, struct ulid id);
 typedef void runs_failover_fn(void *arg, bool adopted);
 /* Takes over a run of that owner, which may also be an ended run. Returns true if fn will be called
- * with the result, and false if the run is already being taken over. */
-bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, runs_failover_fn *fn,
-                         void *arg);
+ * with the result, and false if the run is already being taken over. `released` is the attempt that
+ * the owner has asked this node to take, and so will not start; or 0. */
+bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
+                         runs_failover_fn *fn, void *arg);
 bool runs_failover_is_alive(const struct node *n, uint32_t owner);
 /* Might the owner only be restarting? True if it has just announced its stop, or has sent records
  * since gossip declared it dead. */
