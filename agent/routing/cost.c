@@ -19,7 +19,7 @@ static const double noise_runs = 2; /* how many runs that guess is worth */
 static const double slope_mean = 0.5;
 static const double slope_sd = 0.7;
 static const double slope_sd_min = 0.05;
-/* One run proves a ratio of 33 at most, and several runs its square. */
+/* Caps the ratio of a job's times on two classes: e^3.5 = 33 after one run, e^7 after several. */
 static const double ln_ratio_max = 3.5;
 /* On a class where a job never ran, it may be this many times as fast or as slow. */
 static const double untried_faster = 2;

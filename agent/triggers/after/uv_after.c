@@ -76,7 +76,7 @@ struct following {
     struct open_entry *entry; /* NULL: the ended run is known only from a fan-in's rows */
     bool fan_in;
     uint64_t rows;     /* do not submit before rows_durable reaches this value */
-    uint64_t why_hash; /* of the last reason for waiting that was logged */
+    uint64_t why_hash; /* hash of the last logged reason why this job waits */
     unsigned lacks;    /* tries that failed for lack of the image, a suitable node or the payload */
     uint32_t awaited;  /* the missing node that may have a part of the payload; 0: none */
     struct triggers_payload *payload; /* for the current try; NULL: the job gets no payload */
@@ -311,7 +311,7 @@ static bool may_pass(struct following *f, enum answer_code code)
            code != ANSWER_KEY_REUSED;
 }
 
-/* Logs each new reason. why is NULL if the last reason still holds. */
+/* Schedules another try to start the job, and logs `why` if it is new. NULL: the same reason. */
 static void try_again(struct following *f, const char *why)
 {
     struct triggers_after *a = own(f->node);
