@@ -364,7 +364,7 @@ int http_link_new(struct http_place *p, struct http_call *call)
     c->stats.connections++;
     /* Refresh the loop's clock, so that earlier work in this iteration does not count against the
      * connect timeout. */
-    uv_update_time(c->loop->uv);
+    loop_update_time(c->loop);
     if (!http_client_due(c, &l->due, c->opt.connect_timeout_ms)) {
         l->broken_rc = UV_ENOMEM; /* http_link_pump() reports the error */
         http_link_kick(l);

@@ -57,6 +57,11 @@ uint64_t loop_now_ms(const struct loop *l)
     return uv_now(l->uv);
 }
 
+void loop_update_time(struct loop *l)
+{
+    uv_update_time(l->uv);
+}
+
 void loop_defer_init(struct loop_defer *d, loop_defer_fn *fn)
 {
     list_init(&d->link);

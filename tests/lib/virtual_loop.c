@@ -221,7 +221,12 @@ void loop_close(struct loop *l)
 
 uint64_t loop_now_ms(const struct loop *l)
 {
-    return world.now_us / 1000;
+    return (world.now_us - (world.on != NULL ? world.on->loop_lag_us : 0)) / 1000;
+}
+
+void loop_update_time(struct loop *l)
+{
+    CONTAINER_OF(l, struct virtual_host, loop)->loop_lag_us = 0;
 }
 
 static void run_deferred(struct virtual_event *ev)

@@ -61,14 +61,14 @@ static void submit(struct virtual_host *h)
     (void)virtual_be(was);
 }
 
-static void begin(uint64_t seed)
+static void begin(uint64_t seed, uint32_t nodes)
 {
     static struct virtual_cluster cluster;
 
     settings_defaults(&cluster.settings);
     cluster.settings.store.min_free_bytes = 0;
     cluster.seed = seed;
-    cluster.nodes = NODES;
+    cluster.nodes = nodes;
     cluster.on_start = on_start;
     virtual_network = (struct virtual_network){ .delay_max_us = 1000 };
     virtual_jobs = (struct virtual_jobs){ .run_min_us = 5000, .run_max_us = 500000, .slots = 3 };
@@ -76,7 +76,7 @@ static void begin(uint64_t seed)
     virtual_sent = NULL;
     virtual_box_began = on_began;
     memset(&seen, 0, sizeof seen);
-    for (uint32_t i = 0; i < NODES; i++) {
+    for (uint32_t i = 0; i < nodes; i++) {
         virtual_node_start(&virtual_hosts[i]);
     }
     virtual_run(virtual_now_us() + 20 * (uint64_t)SECOND_US);
@@ -108,7 +108,7 @@ static void live(uint64_t seed, uint64_t seconds, uint64_t kill_s)
 {
     struct virtual_host *down = NULL;
 
-    begin(seed);
+    begin(seed, NODES);
     for (uint64_t s = 0; s < seconds; s++) {
         for (int i = 0; i < 2 * RATE / PERIOD_S; i++) {
             struct virtual_host *h = &virtual_hosts[virtual_between(0, NODES - 1)];
@@ -169,4 +169,47 @@ TEST(nor_when_nodes_are_killed)
         assert_true(seen.starts > 100 / PERIOD_S * RATE / 4);
     }
     assert_in_range(more, 0, 1);
+}
+
+/* Submits runs to the first node until it has started `total`. Each submission makes the node check
+ * the rate. */
+static void submit_until_started(size_t total)
+{
+    for (int i = 0; seen.starts < total; i++) {
+        assert_true(i < 1000);
+        submit(&virtual_hosts[0]);
+        virtual_run(virtual_now_us() + SECOND_US / 20);
+    }
+}
+
+/* A restarted node counts `stored` starts from its store and the rest as they happen, all while its
+ * loop's cached time is behind the clock, as at the end of a long iteration. */
+static void count_starts_with_lag(size_t stored)
+{
+    begin(test_seed("rate_sim"), 1);
+    struct virtual_host *h = &virtual_hosts[0];
+
+    virtual_jobs.run_max_us = virtual_jobs.run_min_us;
+    submit_until_started(stored);
+    virtual_run(virtual_now_us() + SECOND_US);
+    virtual_node_kill(h, false);
+    virtual_run(virtual_now_us() + SECOND_US / 2);
+    h->loop_lag_us = 5 * SECOND_US / 2; /* more than the unpacking of the image delays a start */
+    virtual_node_start(h);
+    virtual_run(virtual_now_us() + SECOND_US);
+    submit_until_started(RATE);
+    h->loop_lag_us = 0;
+    submit_until_started(2 * (size_t)RATE);
+    virtual_cluster_stop();
+    assert_int_equal(most(), RATE);
+}
+
+TEST(a_busy_loop_counts_stored_starts_for_the_whole_period)
+{
+    count_starts_with_lag(RATE);
+}
+
+TEST(a_busy_loop_counts_new_starts_for_the_whole_period)
+{
+    count_starts_with_lag(0);
 }

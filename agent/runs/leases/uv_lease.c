@@ -28,6 +28,12 @@ struct lease *runs_lease(struct node *n)
     return x->core;
 }
 
+struct lease *runs_refresh_lease(struct node *n)
+{
+    loop_update_time(n->loop);
+    return runs_lease(n);
+}
+
 /* ---- the queue and the executor ---- */
 
 unsigned runs_lease_use(const struct node *n, const struct run *run, struct lease_job *job,
@@ -54,7 +60,7 @@ void runs_lease_started(struct node *n, const struct run *run)
 
     if (runs_lease_use(n, run, &job, &use) != 0) {
         runs_lease_asked((is_here ? lease_started_here : lease_started)(
-            runs_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
+            runs_refresh_lease(n), &use, ago_ms >= RECENT_MS ? (uint64_t)ago_ms : 0));
     }
 }
 
@@ -90,12 +96,13 @@ void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lo
         return;
     }
     if (is_lost && replica->state == RUN_PREPARING) {
-        runs_lease_asked(lease_started(runs_lease(n), &use, 0));
+        runs_lease_asked(lease_started(runs_refresh_lease(n), &use, 0));
     }
     /* A replica has no record of earlier attempts. The previous attempt started before the current
      * one was queued, so count its start at that time. */
     if (--use.id.attempt != 0) {
-        runs_lease_asked(lease_started(runs_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
+        runs_lease_asked(
+            lease_started(runs_refresh_lease(n), &use, ago_ms > 0 ? (uint64_t)ago_ms : 0));
     }
 }
 
@@ -235,7 +242,7 @@ static void send_report(struct runs_leases *x, uint32_t to, const struct buf *re
 
 void runs_asked_for_permits(struct node *n, struct query *q, struct str from, struct str body)
 {
-    const int rc = lease_receive(runs_lease(n), cluster_id_of(from), body, &q->text);
+    const int rc = lease_receive(runs_refresh_lease(n), cluster_id_of(from), body, &q->text);
 
     if (rc != 0) {
         query_refuse(q, rc == -EINVAL ? ANSWER_BAD_JSON : ANSWER_INTERNAL,

@@ -119,7 +119,7 @@ static void on_starts(void *arg, int status, const struct job_start *v, size_t l
                                        .key = v[i].profile };
         const uint64_t ago_ms = now_us > v[i].at_us ? (uint64_t)(now_us - v[i].at_us) / 1000 : 0;
         if (member_by_id(n, v[i].owner) == NULL && runs_limits_of(n, v[i].job, NULL, &job) != 0) {
-            runs_lease_asked(lease_started(runs_lease(n), &use, ago_ms));
+            runs_lease_asked(lease_started(runs_refresh_lease(n), &use, ago_ms));
         }
     }
     all->reading = false;
