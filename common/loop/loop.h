@@ -39,7 +39,7 @@ int loop_init(struct loop *l, uv_loop_t *uv);
 void loop_close(struct loop *l);
 /* The loop's cached time. */
 uint64_t loop_now_ms(const struct loop *l);
-/* Sets the cached time from the clock. Otherwise that happens only between iterations. */
+/* Updates loop_now_ms() from the clock. That time does not otherwise advance during a callback. */
 void loop_update_time(struct loop *l);
 
 /* --- owners --- */

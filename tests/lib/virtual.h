@@ -41,7 +41,7 @@ struct virtual_host {
     bool dying;
     unsigned writes_left;
     uint64_t hung_until_us; /* nothing of it happens before that */
-    uint64_t loop_lag_us;   /* the loop's cached time is so old, until loop_update_time() */
+    uint64_t loop_lag_us;   /* how far loop_now_ms() is behind, until loop_update_time() */
     /* The network: hosts of different groups do not reach each other; what is sent to the host
      * number cut_to - 1 does not arrive. */
     uint32_t group;

@@ -69,8 +69,8 @@ void runs_lease_tick(struct node *n); /* also call it when a member has changed 
 /* Returns the lease core with its clock updated. The caller's changes to it are reported to the
  * coordinators soon. */
 struct lease *runs_lease(struct node *n);
-/* Like runs_lease(), for a caller that gives the core the age of a start. Reads the clock first:
- * from the loop's cached time the start would be dated too early, and leave its rate too soon. */
+/* Like runs_lease(), but updates the loop's cached time first. Use it to tell the core how long ago
+ * an attempt started: with a stale time, a rate limit would stop counting that start too soon. */
 struct lease *runs_refresh_lease(struct node *n);
 /* Describes in *ret what an attempt counts against its limits. *job is filled in too, and has to
  * outlive *ret. Returns the same flags as runs_limits_of(). */

@@ -311,7 +311,8 @@ static bool may_pass(struct following *f, enum answer_code code)
            code != ANSWER_KEY_REUSED;
 }
 
-/* Schedules another try to start the job, and logs `why` if it is new. NULL: the same reason. */
+/* Schedules another try to start the job. `why` is the reason for the delay, and is logged if it
+ * differs from the last reason; pass NULL if the reason is unchanged. */
 static void try_again(struct following *f, const char *why)
 {
     struct triggers_after *a = own(f->node);
