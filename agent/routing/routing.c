@@ -4,6 +4,7 @@
 
 #include "agent/routing/batch.h"
 #include "agent/routing/data.h"
+#include "agent/routing/real.h"
 #include "agent/routing/score.h"
 #include "agent/routing/warm.h"
 #include "common/insist.h"
@@ -14,9 +15,15 @@ enum { LOCAL_SLACK_PERCENT = 2 };
 /* A draw takes a run from its entry node only while the error of the estimates could hide a
  * difference of this share of the run's time. */
 static const double explored_error = 0.2;
+/* If forwarding costs more than this share of the run's processor time, draws lead only to classes
+ * with fewer runs than explored_runs. */
+static const double cheap_forward = 0.2;
+static const double explored_runs = 2.5;
 
-/* Differences in health (ln of a node's slowness) up to this size are mostly noise. */
+/* Differences in health up to this share of a run's time are mostly noise. Health is
+ * measured over all jobs, and says less about the time in which a run does not compute. */
 static const double health_error = 0.1;
+static const double health_error_waiting = 0.4;
 /* Forwarding also takes the two agents processor time that does not delay the run. */
 static const double forward_cpu_us = 8000;
 
@@ -232,24 +239,52 @@ static ptrdiff_t find_batch_node(const struct route_request *req, const struct r
     return best < 0 && chosen >= 0 ? route_batch_find_sooner(req, c, n, v, (size_t)chosen) : best;
 }
 
+static double get_computing_share(const struct route_request *req)
+{
+    return fmin(route_cores_of(req) / 1000.0, 1);
+}
+
+/* Would a run on `peer` teach enough to pay for its forwarding? */
+static bool is_worth_drawing(const struct route_request *req, const struct route_candidate *local,
+                             const struct route_candidate *peer, double forward_us)
+{
+    const double run_us = (double)peer->learned.mean_us;
+
+    return route_estimate_error_us(local, peer) > explored_error * run_us &&
+           (forward_us <= cheap_forward * get_computing_share(req) * run_us ||
+            peer->learned.class_runs < explored_runs);
+}
+
+/* Returns the part of the gain on `peer` that may be noise in the two nodes' health. */
+static double estimate_health_noise_us(const struct route_request *req,
+                                       const struct route_candidate *local,
+                                       const struct route_candidate *peer)
+{
+    const double computing = get_computing_share(req);
+    const double error = computing * health_error + (1 - computing) * health_error_waiting;
+    const double noise = fmin(route_exp(local->learned.health - peer->learned.health) - 1, error);
+
+    return fmax(0, noise) * (double)peer->learned.mean_us;
+}
+
 /* Is there a reason to send the run from the local node to `peer`, which has the better score? */
-static bool is_worth_leaving(const struct route_candidate *c, const struct route_verdict *v,
-                             size_t local, size_t peer)
+static bool is_worth_leaving(const struct route_request *req, const struct route_candidate *c,
+                             const struct route_verdict *v, size_t local, size_t peer)
 {
     /* A second worker would hold its memory for minutes. */
     if (route_is_warm(&v[peer]) && v[local].warmth.wait_us > v[peer].warmth.wait_us) {
         return v[peer].score_us < v[local].score_us;
     }
     const double error = route_estimate_error_us(&c[local], &c[peer]);
-    const bool explores = v[peer].trial || error > explored_error * (double)c[peer].learned.mean_us;
+    const double cost = c[peer].forward_us != 0 ? forward_cpu_us : 0;
+    const double forward_us = cost + (double)v[peer].expected.transfer_us;
+    const bool explores = v[peer].trial || is_worth_drawing(req, &c[local], &c[peer], forward_us);
     const double here = (double)(explores ? v[local].score_us : v[local].mean_score_us);
     const double there = (double)(explores ? v[peer].score_us : v[peer].mean_score_us);
-    const double noise = fmin(c[local].learned.health - c[peer].learned.health, health_error) *
-                         (double)c[peer].learned.mean_us;
-    const double slack = there * LOCAL_SLACK_PERCENT / 100 + (explores ? 0 : fmax(0, noise));
-    const double cost = c[peer].forward_us != 0 ? forward_cpu_us : 0;
+    const double slack = there * LOCAL_SLACK_PERCENT / 100;
+    const double noise = estimate_health_noise_us(req, &c[local], &c[peer]);
 
-    return here - there > fmax(cost, fmax(explores ? 0 : error, slack));
+    return here - there > fmax(cost, explores ? slack : fmax(error, slack + noise));
 }
 
 /* Returns the local node in place of the peer `best`, unless the run has a reason to leave. */
@@ -259,9 +294,9 @@ static ptrdiff_t prefer_local(const struct route_request *req, const struct rout
     for (size_t i = 0; i < n && best >= 0 && !c[best].local; i++) {
         if (c[i].local && eligible(req, &c[i], &v[i]) && c[i].fails <= c[best].fails &&
             (!c[i].failed_last || c[best].failed_last) && v[i].preferred == v[best].preferred &&
-            !is_worth_leaving(c, v, i, (size_t)best)) {
+            !is_worth_leaving(req, c, v, i, (size_t)best)) {
             const ptrdiff_t by_mean = best_of(req, c, n, v, true);
-            return is_worth_leaving(c, v, i, (size_t)by_mean) ? by_mean : (ptrdiff_t)i;
+            return is_worth_leaving(req, c, v, i, (size_t)by_mean) ? by_mean : (ptrdiff_t)i;
         }
     }
     return best;

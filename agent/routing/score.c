@@ -12,6 +12,8 @@ static const double trial_loss_min = 0.1;
 static const double trial_health_min = 0.2;
 /* Runs of a job that share the cost of one cold start. */
 static const double cold_shared_by = 16;
+/* The longest cold start that a run waits for only to save the forwarding of later runs. */
+static const uint64_t cold_short_us = 1000000;
 /* A difference between two classes is clear if it exceeds this many standard deviations. */
 static const double clear_sds = 2;
 /* Scores are compared as whole microseconds; this is far more than any wait. */
@@ -71,6 +73,19 @@ double route_estimate_error_us(const struct route_candidate *a, const struct rou
                      fmin((double)a->learned.mean_us, (double)b->learned.mean_us);
 }
 
+/* Returns the number of runs that share the cost of a cold start. The image stays warm, and a job
+ * that ran n times will likely run n times more. A warm peer serves few of these runs, whereas a
+ * cold entry node would have to forward each run that it gets. */
+static double count_cold_sharers(const struct route_request *req, const struct route_candidate *c)
+{
+    const double runs = fmax(c->learned.runs, 0);
+
+    if (c->local && runs > 0 && req->image_bytes != 0 && c->cold_us <= cold_short_us) {
+        return cold_shared_by + runs;
+    }
+    return 1 + runs / cold_shared_by;
+}
+
 /* Fills in v's times and scores. mean_us is the expected time alone there, drawn_us a draw of it.
  */
 static void score_times(const struct route_request *req, const struct route_candidate *c,
@@ -87,10 +102,8 @@ static void score_times(const struct route_request *req, const struct route_cand
     t->start_us = round_us(cold_us + ready_us);
     t->run_us = round_us((double)mean_us * crowding);
     t->harm_us = round_us((double)mean_us * harm);
-    /* A cold start weighs less the more often the job has run: the image stays warm, and a job that
-     * ran n times will likely run n times more. */
     const double before_us = (double)t->wait_us + (double)t->transfer_us + ready_us +
-                             cold_us / (1 + fmax(c->learned.runs, 0) / cold_shared_by);
+                             cold_us / count_cold_sharers(req, c);
     v->mean_score_us = round_us(before_us + (double)mean_us * (crowding + harm));
     v->score_us = round_us(before_us + (double)drawn_us * (crowding + harm));
 }

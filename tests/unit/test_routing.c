@@ -1,6 +1,7 @@
 #include <errno.h>
 #include <string.h>
 
+#include "agent/routing/real.h"
 #include "agent/routing/routing.h"
 #include "common/insist.h"
 #include "common/rng.h"
@@ -378,6 +379,81 @@ TEST(neither_a_few_milliseconds_nor_noise_in_a_nodes_health_is_a_gain)
         c[1].run_us = c[1].learned.mean_us = cases[i].there_us;
         c[0].learned.health = cases[i].health;
         route_decide(&(struct route_request){ .memory_bytes = 1 }, c, 2, v, &d);
+        assert_int_equal(d.chosen, cases[i].chosen);
+    }
+}
+
+TEST(a_run_that_mostly_waits_leaves_only_a_much_slower_node)
+{
+    static const struct {
+        uint32_t cores_milli;
+        double health;
+        ptrdiff_t chosen;
+    } cases[] = { { 1000, 0.26, 1 }, { 20, 0.26, 0 }, { 20, 0.7, 1 } };
+    struct route_candidate c[] = { node("a", true, 0), node("b", false, 0) };
+    struct route_verdict v[2];
+    struct route_decision d;
+
+    c[1].forward_us = route_forward_us(0);
+    c[1].run_us = c[1].learned.mean_us = 1000000;
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        c[0].run_us = c[0].learned.mean_us = (uint64_t)(1e6 * route_exp(cases[i].health));
+        c[0].learned.health = cases[i].health;
+        route_decide(&(struct route_request){ .cores_milli = cases[i].cores_milli }, c, 2, v, &d);
+        assert_int_equal(d.chosen, cases[i].chosen);
+    }
+}
+
+TEST(an_entry_node_fetches_a_small_image_rather_than_forward_every_run)
+{
+    static const struct {
+        double runs;
+        uint64_t cold_us;
+        ptrdiff_t chosen;
+    } cases[] = { { 0, 170000, 1 }, { 2, 170000, 0 }, { 40, 330000, 0 }, { 200, 1100000, 1 } };
+    struct route_candidate c[] = { node("a", true, 0), node("b", false, 0) };
+    struct route_verdict v[2];
+    struct route_decision d;
+
+    c[0].image_warm = false;
+    c[1].forward_us = route_forward_us(0);
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        c[0].cold_us = cases[i].cold_us;
+        c[0].run_us = c[1].run_us = 10000;
+        c[0].learned = (struct route_learned){ .mean_us = 10000, .runs = cases[i].runs };
+        c[1].learned = c[0].learned;
+        route_decide(&(struct route_request){ .image_bytes = 8 << 20 }, c, 2, v, &d);
+        assert_int_equal(d.chosen, cases[i].chosen);
+        /* An image of unknown size may be large. */
+        route_decide(&(struct route_request){ .image_bytes = 0 }, c, 2, v, &d);
+        assert_int_equal(d.chosen, 1);
+    }
+}
+
+TEST(a_draw_forwards_a_short_run_only_to_a_class_with_few_runs)
+{
+    static const struct {
+        uint64_t mean_us;
+        uint32_t cores_milli;
+        double class_runs;
+        ptrdiff_t chosen;
+    } cases[] = { { 40000, 1000, 1, 1 },
+                  { 40000, 1000, 10, 0 },
+                  { 1000000, 20, 10, 0 },
+                  { 1000000, 1000, 10, 1 } };
+    struct route_candidate c[] = { node("a", true, 0), node("b", false, 0) };
+    struct route_verdict v[2];
+    struct route_decision d;
+
+    c[0].class_id = STR("old");
+    c[1].class_id = STR("new");
+    c[0].learned.ratio_spread = 0.3;
+    c[1].forward_us = route_forward_us(0);
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        c[0].learned.mean_us = c[1].learned.mean_us = c[1].run_us = cases[i].mean_us;
+        c[0].run_us = cases[i].mean_us * 3 / 2;
+        c[1].learned.class_runs = cases[i].class_runs;
+        route_decide(&(struct route_request){ .cores_milli = cases[i].cores_milli }, c, 2, v, &d);
         assert_int_equal(d.chosen, cases[i].chosen);
     }
 }
