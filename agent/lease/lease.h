@@ -139,7 +139,7 @@ uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job);
 enum {
     LEASE_YIELDS = 1, /* the job found no capacity: other jobs of its quota go first, once */
     /* For a schedule's run (attempt 0): grant at once, and give the schedule's other runs
-     * LEASE_REPLACED. */
+     * LEASE_REPLACED. Each firing and each new session repeats that verdict. */
     LEASE_REPLACES = 2,
 };
 /* Requests a permit, and gives up any permit that the attempt had. The lowest rank is served first.

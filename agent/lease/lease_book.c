@@ -316,6 +316,8 @@ static void entry_fill(struct lease *l, struct lease_entry *e, const struct leas
     if (wants || e->why.verdict != LEASE_REPLACED) {
         list_remove(&e->untold);
         e->why = (struct lease_why){ .verdict = LEASE_PENDING };
+    } else {
+        lease_judge_queue_verdict(e); /* the verdict may have been lost with the last session */
     }
     if (wants) {
         e->permit->ended = false;

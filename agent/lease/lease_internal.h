@@ -211,6 +211,8 @@ void lease_counter_unref(struct lease *l, struct lease_counter *c); /* NULL is f
 /* -- lease_judge.c -- */
 void lease_judge_enter(struct lease *l, struct lease_entry *e, uint64_t rank);
 void lease_judge_leave(struct lease *l, struct lease_entry *e); /* does nothing unless e waits */
+/* Sends e->why with the next response to the entry's member. */
+void lease_judge_queue_verdict(struct lease_entry *e);
 /* Schedules the first request that waits at this counter to be judged again. Call it when the
  * counter may be below its limit. */
 void lease_judge_wake(struct lease *l, struct lease_counter *c);

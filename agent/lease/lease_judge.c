@@ -50,17 +50,20 @@ void lease_judge_leave(struct lease *l, struct lease_entry *e)
     }
 }
 
-static void report(struct lease_entry *e, struct lease_why why)
+void lease_judge_queue_verdict(struct lease_entry *e)
 {
-    const bool is_news = why.verdict != e->why.verdict || why.node != e->why.node ||
-                         why.until_ms > e->why.until_ms + SAME_TIME_MS;
-
-    if (is_news) {
-        e->why = why;
-    }
-    if (is_news && list_empty(&e->untold)) {
+    if (list_empty(&e->untold)) {
         e->link->in.poll_ms = list_empty(&e->link->in.untold) ? 0 : e->link->in.poll_ms;
         list_push_back(&e->link->in.untold, &e->untold);
+    }
+}
+
+static void report(struct lease_entry *e, struct lease_why why)
+{
+    if (why.verdict != e->why.verdict || why.verdict == LEASE_REPLACED || why.node != e->why.node ||
+        why.until_ms > e->why.until_ms + SAME_TIME_MS) {
+        e->why = why;
+        lease_judge_queue_verdict(e);
     }
 }
 

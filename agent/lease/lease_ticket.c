@@ -471,7 +471,7 @@ void lease_ticket_judged(struct lease *l, const struct lease_link *from,
         l->shards[t->job->shard].coordinator != from) {
         return;
     }
-    if (t->why.verdict != v->verdict && list_empty(&t->news)) {
+    if ((t->why.verdict != v->verdict || v->verdict == LEASE_REPLACED) && list_empty(&t->news)) {
         list_push_back(&l->news, &t->news);
     }
     t->why =

@@ -40,6 +40,7 @@ static struct {
     const char *schedule; /* of all runs */
     struct attempt runs[RUNS];
     size_t len;
+    size_t cancels; /* how often a node got LEASE_REPLACED */
 } w;
 
 static struct lease_use use_of(size_t run)
@@ -174,7 +175,8 @@ static void step_node(size_t node)
         carry(node, other);
     }
     while (lease_next_news(l, &id, &verdict)) {
-        if (verdict == LEASE_GRANTED) {
+        w.cancels += verdict == LEASE_REPLACED;
+        if (verdict == LEASE_GRANTED && id.attempt != 0) {
             start((size_t)ulid_behind((struct ulid){ { 0 } }, id.run));
         }
     }
@@ -402,6 +404,73 @@ SCENARIO(an_attempt_that_began_on_two_nodes_counts_twice_in_a_rate)
     assert_int_equal(w.runs[fourth].state, WAITING);
     pass(2000);
     assert_int_equal(w.runs[fourth].state, ENDED);
+    end();
+}
+
+/* Returns the ticket of a schedule's run, or of a firing. */
+static struct lease_use make_overlap_use(size_t run)
+{
+    return (struct lease_use){
+        .id = { use_of(run).id.run, 0 }, .job = &w.jobs[0], .key = "nightly", .amount.runs = 1
+    };
+}
+
+/* Makes a node other than the coordinator own an unfinished run, and returns that node. */
+static size_t hold_scheduled_run(void)
+{
+    const size_t owner = lease_coordinator(w.nodes[0], &w.jobs[0]) % NODES;
+    const struct lease_use use = make_overlap_use(0);
+
+    assert_int_equal(lease_hold(w.nodes[owner], &use), 0);
+    pass(2000);
+    return owner;
+}
+
+static void fire_to_replace(size_t firing)
+{
+    const struct lease_use use = make_overlap_use(firing);
+
+    assert_int_equal(lease_ask(w.nodes[0], &use, 0, LEASE_REPLACES), 0);
+}
+
+TEST(a_run_is_replaced_although_messages_are_lost)
+{
+    for (uint64_t seed = 0; seed < 100; seed++) {
+        begin(seed, (struct lease_limit){ 0 });
+        (void)hold_scheduled_run();
+        w.loss = 20;
+        fire_to_replace(1);
+        pass(10000);
+        w.loss = 0;
+        pass(10000);
+        const size_t cancels = w.cancels;
+        end();
+        assert_true(cancels >= 1);
+    }
+}
+
+TEST(a_run_is_replaced_although_its_owner_restarts_before_the_cancel_is_stored)
+{
+    begin(1, (struct lease_limit){ 0 });
+    const size_t owner = hold_scheduled_run();
+    fire_to_replace(1);
+    pass(2000);
+    assert_int_equal(w.cancels, 1);
+    boot(owner);
+    (void)hold_scheduled_run();
+    assert_int_equal(w.cancels, 2);
+    end();
+}
+
+TEST(each_firing_repeats_a_cancel_that_had_no_effect)
+{
+    begin(1, (struct lease_limit){ 0 });
+    (void)hold_scheduled_run();
+    for (size_t firing = 1; firing <= 3; firing++) {
+        fire_to_replace(firing);
+        pass(2000);
+        assert_int_equal(w.cancels, firing);
+    }
     end();
 }
 
