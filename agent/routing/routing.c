@@ -19,6 +19,9 @@ static const double explored_error = 0.2;
  * with fewer runs than explored_runs. */
 static const double cheap_forward = 0.2;
 static const double explored_runs = 2.5;
+/* If a job's times scatter more than this (standard deviation of ln), so few runs can hide a large
+ * difference between classes. The run's whole time then counts in place of its processor time. */
+static const double steady_noise = 0.4;
 
 /* Differences in health up to this share of a run's time are mostly noise. Health is
  * measured over all jobs, and says less about the time in which a run does not compute. */
@@ -249,9 +252,10 @@ static bool is_worth_drawing(const struct route_request *req, const struct route
                              const struct route_candidate *peer, double forward_us)
 {
     const double run_us = (double)peer->learned.mean_us;
+    const double share = peer->learned.noise > steady_noise ? 1 : get_computing_share(req);
 
     return route_estimate_error_us(local, peer) > explored_error * run_us &&
-           (forward_us <= cheap_forward * get_computing_share(req) * run_us ||
+           (forward_us <= cheap_forward * share * run_us ||
             peer->learned.class_runs < explored_runs);
 }
 

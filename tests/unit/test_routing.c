@@ -435,12 +435,13 @@ TEST(a_draw_forwards_a_short_run_only_to_a_class_with_few_runs)
     static const struct {
         uint64_t mean_us;
         uint32_t cores_milli;
-        double class_runs;
+        double class_runs, noise;
         ptrdiff_t chosen;
-    } cases[] = { { 40000, 1000, 1, 1 },
-                  { 40000, 1000, 10, 0 },
-                  { 1000000, 20, 10, 0 },
-                  { 1000000, 1000, 10, 1 } };
+    } cases[] = { { 40000, 1000, 1, 0.1, 1 },
+                  { 40000, 1000, 10, 0.8, 0 },
+                  { 1000000, 20, 10, 0.1, 0 },
+                  { 150000, 20, 3, 0.8, 1 },
+                  { 1000000, 1000, 10, 0.1, 1 } };
     struct route_candidate c[] = { node("a", true, 0), node("b", false, 0) };
     struct route_verdict v[2];
     struct route_decision d;
@@ -453,6 +454,7 @@ TEST(a_draw_forwards_a_short_run_only_to_a_class_with_few_runs)
         c[0].learned.mean_us = c[1].learned.mean_us = c[1].run_us = cases[i].mean_us;
         c[0].run_us = cases[i].mean_us * 3 / 2;
         c[1].learned.class_runs = cases[i].class_runs;
+        c[1].learned.noise = cases[i].noise;
         route_decide(&(struct route_request){ .cores_milli = cases[i].cores_milli }, c, 2, v, &d);
         assert_int_equal(d.chosen, cases[i].chosen);
     }
