@@ -47,12 +47,20 @@ void table_garbage(struct table *t, void *p)
         return;
     }
     if (t->garbage_len == t->garbage_cap && !table_fx_room(t, 1)) {
-        /* Out of memory: free p now, and drop this step's effects, which may point into it. */
-        t->fx_len = 0;
+        t->fx_are_lost = true;
         mem_free(p);
         return;
     }
     t->garbage[t->garbage_len++] = p;
+}
+
+static void add_effect(struct table *t, const struct table_effect *fx)
+{
+    if (t->fx_len == t->fx_cap && !table_fx_room(t, 1)) {
+        t->fx_are_lost = true;
+        return;
+    }
+    t->fx[t->fx_len++] = *fx;
 }
 
 void table_fx_changed(struct table *t, const struct table_row *r, const struct table_row *old)
@@ -67,16 +75,16 @@ void table_fx_changed(struct table *t, const struct table_row *r, const struct t
         fx.has_old = true;
         table_row_view(old, &fx.old);
     }
-    if ((fx.has_row || fx.has_old) && t->fx_len < t->fx_cap) {
-        t->fx[t->fx_len++] = fx;
+    if (fx.has_row || fx.has_old) {
+        add_effect(t, &fx);
     }
 }
 
 static void persist(struct table *t, const struct table_record *record)
 {
-    if (t->cfg.persist && t->fx_len < t->fx_cap) {
+    if (t->cfg.persist) {
         t->persist_seq++;
-        t->fx[t->fx_len++] = (struct table_effect){ .type = TABLE_FX_PERSIST, .record = *record };
+        add_effect(t, &(struct table_effect){ .type = TABLE_FX_PERSIST, .record = *record });
     }
 }
 
@@ -135,7 +143,10 @@ void table_begin(struct table *t, uint64_t now_ms, int64_t wall_ms)
 void table_end(struct table *t, struct table_effects *fx)
 {
     table_look_busy(t);
-    *fx = (struct table_effects){ .v = t->fx, .n = t->fx_len, .persist_seq = t->persist_seq };
+    *fx = (struct table_effects){ .v = t->fx,
+                                  .n = t->fx_are_lost ? 0 : t->fx_len,
+                                  .persist_seq = t->persist_seq,
+                                  .are_lost = t->fx_are_lost };
 }
 
 /* --- creation --- */

@@ -230,6 +230,9 @@ struct table_effects {
     size_t n;
     /* number of the latest PERSIST effect; TABLE_EV_PERSISTED reports it back */
     uint64_t persist_seq;
+    /* Memory ran out for the effect of a change that was already made. The table now differs from
+     * its disk or its watchers, and n is 0. The caller must not go on with this table. */
+    bool are_lost;
 };
 
 /* --- writing --- */

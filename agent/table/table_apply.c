@@ -303,9 +303,7 @@ static void settle(struct table *t, struct table_stream *s, const struct table_s
     if (to > s->version) {
         s->version = to;
         table_stream_changed(t, s);
-        if (table_fx_room(t, 4)) {
-            table_fx_stream(t, s, false);
-        }
+        table_fx_stream(t, s, false);
     }
     s->report = s->version;
     t->progress += s->version > known || k->news != 0;

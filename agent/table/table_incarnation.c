@@ -50,9 +50,7 @@ static void move_row(struct table *t, struct table_row *r, struct table_stream *
     to->rows_len++;
     to->bytes += size;
     to->content += table_row_hash(r);
-    if (table_fx_room(t, 4)) {
-        table_fx_row(t, r, false);
-    }
+    table_fx_row(t, r, false);
 }
 
 static void disown(struct table *t, struct table_stream *s)
@@ -85,10 +83,8 @@ static void restream(struct table *t, unsigned kind, bool restamp)
     old->report = old->version;
     disown(t, old);
     table_stream_rehash(t, old);
-    if (table_fx_room(t, 4)) {
-        table_fx_stream(t, old, false);
-        table_fx_stream(t, s, false);
-    }
+    table_fx_stream(t, old, false);
+    table_fx_stream(t, s, false);
     table_await_disk(t, s, &(struct table_durable){ .seq = 0 });
 }
 
@@ -446,15 +442,13 @@ static void merge_doubtful(struct table *t, struct table_stream *s)
             table_republish(t, r) == 0) {
             continue;
         }
-        if (table_fx_room(t, 4)) {
-            table_fx_row(t, r, true);
-            table_fx_changed(t, NULL, r);
-        }
+        table_fx_row(t, r, true);
+        table_fx_changed(t, NULL, r);
         CODE_PROBE(table_doubtful_row_dropped);
         table_row_remove(t, r);
     }
     /* These versions count as seen now, or the next returning node would publish them again. */
-    if (theirs != NULL && theirs->version < s->version && table_fx_room(t, 4)) {
+    if (theirs != NULL && theirs->version < s->version) {
         theirs->version = s->version;
         table_fx_stream(t, theirs, false);
         table_notify_up_to(t, theirs, s->version);
@@ -497,7 +491,7 @@ static void unstale(struct table *t, bool confirmed)
             record_seen(t, s->id, s->version);
         }
         if (s->doubtful) {
-            if (table_stream_find(t, s->id) == NULL && table_fx_room(t, 4)) {
+            if (table_stream_find(t, s->id) == NULL) {
                 table_fx_stream(t, s, true);
             }
             table_stream_drop(t, s);

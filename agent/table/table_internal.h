@@ -252,7 +252,8 @@ struct table {
 
     struct table_effect *fx;
     size_t fx_len, fx_cap;
-    void **garbage; /* memory that this step's effects may point into; freed at the next step */
+    bool fx_are_lost; /* table_effects.are_lost; never cleared */
+    void **garbage;   /* memory that this step's effects may point into; freed at the next step */
     size_t garbage_len, garbage_cap;
     struct table_counters counters;
 };
@@ -505,9 +506,10 @@ bool table_knows_deletes(const struct table *t);
  * and discards the previous effects, and table_end() last, which fills *fx. */
 void table_begin(struct table *t, uint64_t now_ms, int64_t wall_ms);
 void table_end(struct table *t, struct table_effects *fx);
-bool table_fx_room(struct table *t, size_t n); /* reserves n effects; false: out of memory */
-/* Frees p at the next step. The caller should have called table_fx_room(). */
-void table_garbage(struct table *t, void *p);
+/* Reserves n effects, before a change that can still be refused. Returns false if out of memory.
+ * Without a reservation the functions below allocate, and set fx_are_lost if that fails. */
+bool table_fx_room(struct table *t, size_t n);
+void table_garbage(struct table *t, void *p); /* frees p at the next step */
 void table_fx_changed(struct table *t, const struct table_row *r, const struct table_row *old);
 void table_fx_row(struct table *t, const struct table_row *r, bool drop);
 void table_fx_stream(struct table *t, const struct table_stream *s, bool drop);

@@ -90,9 +90,7 @@ void table_stream_drop(struct table *t, struct table_stream *s)
 {
     while (!list_empty(&s->rows)) {
         struct table_row *r = LIST_ITEM(s->rows.next, struct table_row, link);
-        if (table_fx_room(t, 2)) {
-            table_fx_changed(t, NULL, r);
-        }
+        table_fx_changed(t, NULL, r);
         table_row_remove(t, r);
     }
     table_stream_rehash(t, s);

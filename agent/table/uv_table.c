@@ -215,15 +215,21 @@ static void on_incarnation(struct loop_timer *t)
     begin_batch(s);
 }
 
+/* Skipping a record would let the disk claim rows that it does not have. After a restart the node
+ * loads the last transaction, and gets newer rows from the members. */
+static _Noreturn void abort_out_of_memory(void)
+{
+    log_error("out of memory while storing the shared table: aborting");
+    insist_failed("INSIST", "memory", __FILE__, __LINE__);
+}
+
 static void keep(struct table_shell *s, const struct table_record *r, uint64_t seq)
 {
     struct table_kept *k =
         mem_alloc(sizeof *k + 2 + r->owner.n + r->key.n + r->writer.n + r->value.n);
 
     if (k == NULL) {
-        /* Abort: skipping the record would let the disk claim rows that it does not have. */
-        log_error("out of memory while storing the shared table: aborting");
-        insist_failed("INSIST", "memory", __FILE__, __LINE__);
+        abort_out_of_memory();
     }
     k->r = *r;
     k->seq = seq;
@@ -288,6 +294,9 @@ static void carry_out(struct table_shell *s, const struct table_effects *fx)
     uint64_t now = loop_now_ms(s->loop);
     uint64_t seq = s->persist_seq;
 
+    if (fx->are_lost) {
+        abort_out_of_memory();
+    }
     s->telling = true;
     for (size_t i = 0; i < fx->n; i++) {
         switch (fx->v[i].type) {

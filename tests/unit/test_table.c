@@ -808,6 +808,66 @@ TEST(no_memory)
     }
 }
 
+/* Returns a table with `rows` rows of node x. They arrived one at a time, so no step has needed
+ * room for that many effects. */
+static struct table *receive_node_rows(size_t rows)
+{
+    struct table *x = plain("x");
+    struct table *r = plain("r");
+    struct table_event ev = { .type = TABLE_EV_MEMBER, .peer = STR("r"), .speaks = true };
+    struct table_effects fx;
+
+    event(x, ev, NULL);
+    ev.peer = STR("x");
+    event(r, ev, NULL);
+    ev.type = TABLE_EV_MESSAGE;
+    for (size_t i = 0; i < rows; i++) {
+        struct captured c = { .n = 0 };
+        char key[24];
+        (void)snprintf(key, sizeof key, "%zu", i);
+        ev.now_ms += 2000;
+        assert_int_equal(table_put_node(x, ev.now_ms, 1790000000000 + (int64_t)ev.now_ms,
+                                        TABLE_IMAGE, str_of(key), STR("1"), &fx, NULL),
+                         0);
+        event(x, (struct table_event){ .now_ms = ev.now_ms }, &c);
+        for (size_t k = 0; k < c.n; k++) {
+            ev.bytes = (struct str){ c.bytes[k], c.len[k] };
+            event(r, ev, NULL);
+            test_free(c.bytes[k]);
+        }
+    }
+    table_free(x);
+    assert_int_equal(table_count(r, TABLE_IMAGE), rows);
+    return r;
+}
+
+TEST(a_step_without_memory_has_all_its_effects_or_reports_their_loss)
+{
+    enum { ROWS = 100, TRIES = 20 };
+    const struct table_event reap = { .type = TABLE_EV_MEMBER,
+                                      .member = TABLE_MEMBER_REAPED,
+                                      .peer = STR("x"),
+                                      .now_ms = 2000 * ROWS,
+                                      .wall_ms = 1790000000000 + 2000 * ROWS };
+    size_t losses = 0;
+
+    for (int n = 0; n < TRIES; n++) {
+        struct table *t = receive_node_rows(ROWS);
+        struct table_effects fx;
+        size_t removed = 0;
+        mem_fail_after(n / 2, n % 2);
+        table_step(t, &reap, &fx);
+        mem_fail_after(-1, 0);
+        for (size_t i = 0; i < fx.n; i++) {
+            removed += fx.v[i].type == TABLE_FX_CHANGED && str_eqs(fx.v[i].old.value, "1");
+        }
+        assert_int_equal(removed, fx.are_lost ? 0 : ROWS);
+        losses += fx.are_lost;
+        table_free(t);
+    }
+    assert_in_range(losses, 1, TRIES - 1);
+}
+
 /* Equal seeds, equal traces. */
 TEST(deterministic)
 {
