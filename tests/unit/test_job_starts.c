@@ -77,3 +77,38 @@ TEST(every_attempt_that_started_counts)
     assert_int_equal(since(f, "none", 0).n, 0);
     unmake(f);
 }
+
+static void store_replica(struct fixture *f, const struct run *run)
+{
+    AUTO_BUF struct buf record = BUF_INIT(65536);
+    struct job_replica replica = { .run = *run, .full = true };
+    struct json_w w;
+
+    json_w_init(&w, &record, false);
+    run_to_record(&w, run);
+    replica.record = buf_str(&record);
+    assert_int_equal(job_store_replicate(f->s, NULL, &replica, 1, on_done, f), 0);
+    await(f, 1);
+    assert_int_equal(f->status, 0);
+    assert_int_equal(replica.said, JOB_REPLICA_KEPT);
+}
+
+TEST(the_start_of_a_replica_counts_before_and_after_its_end)
+{
+    struct fixture *f = make();
+    struct run run = new_run(f, "j", T0);
+
+    store_replica(f, &run);
+    assert_int_equal(since(f, "j", 0).n, 0);
+    run_move(&run, RUN_PLACED, T0 + 1000);
+    run_move(&run, RUN_PREPARING, T0 + 1000);
+    run_move(&run, RUN_RUNNING, T0 + 1000);
+    store_replica(f, &run);
+    assert_int_equal(since(f, "j", 0).sum_us, 1000);
+    assert_int_equal(since(f, "j", 1001).n, 0);
+    assert_int_equal(since(f, "k", 0).n, 0);
+    run_move(&run, RUN_SUCCEEDED, T0 + 2000);
+    store_replica(f, &run);
+    assert_int_equal(since(f, "j", 0).sum_us, 1000);
+    unmake(f);
+}

@@ -270,11 +270,14 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " WHERE r.ended = 0 AND r.attempt > 1 AND" AMONG(
             "r.job") " UNION ALL SELECT a.record FROM run r JOIN run_attempt a ON a.id = r.id"
                      " WHERE r.ended > 0 AND r.ended >= ?2 AND r.attempt > 1 AND" AMONG("r.job"),
-    [JOB_ST_STARTS_REPLICAS] =
+    /* An unfinished replica has no index row. CASE keeps a damaged record from json_extract(). */
+    [JOB_ST_STARTS_REPLICAS_LIVE] =
+        "SELECT record FROM copy WHERE ended = 0 AND ended < ?2"
+        " AND CASE WHEN json_valid(record) THEN json_extract(record, '$.state') = 'running'"
+        " AND" AMONG("json_extract(record, '$.job')") " END",
+    [JOB_ST_STARTS_REPLICAS_ENDED] =
         "SELECT y.record FROM copy y CROSS JOIN card c ON c.owner = y.owner AND c.id = y.id"
-        " WHERE y.ended = 0 AND c.state = 'running' AND" AMONG(
-            "c.job") " UNION ALL SELECT y.record FROM copy y CROSS JOIN card c ON c.owner = y.owner AND c.id = y.id"
-                     " WHERE y.ended > 0 AND y.ended >= ?2 AND" AMONG("c.job"),
+        " WHERE y.ended > 0 AND y.ended >= ?2 AND" AMONG("c.job"),
 };
 
 int job_db_begin_write(struct job_db *db)

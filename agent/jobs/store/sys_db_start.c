@@ -48,7 +48,8 @@ static int add_from(struct job_db *db, enum job_db_statement which, struct str j
 int job_db_starts(struct job_db *db, struct str jobs, int64_t since_us, struct job_starts *ret)
 {
     static const enum job_db_statement from[] = { JOB_ST_STARTS_LIVE, JOB_ST_STARTS_ENDED,
-                                                  JOB_ST_STARTS_BEFORE, JOB_ST_STARTS_REPLICAS };
+                                                  JOB_ST_STARTS_BEFORE, JOB_ST_STARTS_REPLICAS_LIVE,
+                                                  JOB_ST_STARTS_REPLICAS_ENDED };
     struct run *r = mem_zalloc(sizeof *r);
     int rc = r != NULL ? 0 : -ENOMEM;
 
