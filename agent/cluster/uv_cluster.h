@@ -156,6 +156,8 @@ int cluster_token_put(struct node *n, struct str name, struct str line, cluster_
                       void *arg, struct err *e);
 int cluster_token_delete(struct node *n, struct str name, cluster_written_fn *fn, void *arg,
                          struct err *e);
+/* Removes the scope `join` from all tokens, and deletes the tokens that had no other scope. */
+int cluster_tokens_revoke_join(struct node *n, struct err *e);
 /* Calls changed(arg) after every change of a token, on any node. There is only one watcher; NULL
  * removes it. */
 void cluster_token_watch(struct node *n, void (*changed)(void *arg), void *arg);

@@ -296,7 +296,7 @@ static size_t awaited(const struct cluster_keyring *k, struct json_w *w)
     }
     for (size_t pos = 0;
          k->file.ring.authorities_len == 2 && roster_next_absent(n, &pos, &absent);) {
-        if (absent.counts && ++len != 0 && w != NULL) {
+        if (absent.is_missing && ++len != 0 && w != NULL) {
             json_w_cstr(w, absent.name);
         }
     }
@@ -312,13 +312,31 @@ int cluster_keyring_rotate(struct node *n, bool with_authority, struct err *e)
     if (next.ring.step != KEYRING_STEADY) {
         return err_say(e, -EBUSY, "a rotation is under way: see 'agent key show'");
     }
-    const int rc = sys_keyring_new(&fresh.ring, e);
+    int rc = sys_keyring_new(&fresh.ring, e);
+    rc = rc == 0 && with_authority ? cluster_tokens_revoke_join(n, e) : rc;
     if (rc != 0) {
         return rc;
     }
     keyring_rotate(&next.ring, fresh.ring.gossip.v[0], fresh.ring.secrets.v[0],
                    with_authority ? &fresh.ring.authorities[0] : NULL);
     return store(k, &next, e);
+}
+
+/* Join tokens that were made while the new authority was staged name the old authority, so they
+ * are revoked too. */
+static void advance_rotation(struct cluster_keyring *k)
+{
+    AUTO_FILE struct keyring_file next = k->file;
+    struct err e = { .code = 0 };
+
+    if (next.ring.step == KEYRING_STAGED && next.ring.authorities_len == 2 &&
+        cluster_tokens_revoke_join(k->node, &e) != 0) {
+        log_warn("the rotation waits until join tokens can be revoked: %s", err_text(&e));
+        k->changed_ms = loop_now_ms(k->node->loop);
+        return;
+    }
+    keyring_advance(&next.ring);
+    store_or_warn(k, &next);
 }
 
 void cluster_keyring_status_write(const struct node *n, struct json_w *w)
@@ -439,9 +457,7 @@ static void tick(struct node *n)
     }
     if (k->file.ring.step != KEYRING_STEADY && now >= k->changed_ms + STEP_MS &&
         !roster_may_be_behind(n) && awaited(k, NULL) == 0) {
-        AUTO_FILE struct keyring_file next = k->file;
-        keyring_advance(&next.ring);
-        store_or_warn(k, &next);
+        advance_rotation(k);
     }
 }
 

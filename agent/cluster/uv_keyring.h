@@ -15,8 +15,8 @@ const struct keyring_file *cluster_keyring(const struct node *n);
 void cluster_keyring_watch(struct node *n, void (*on_change)(void *arg), void *arg);
 /* Appends what a node needs to become a member: all keys, and the addresses of members. */
 int cluster_keyring_hand_out(const struct node *n, struct buf *out);
-/* Begins a key rotation, which the members finish by themselves. Returns 0, -EBUSY if a rotation is
- * under way, or another -Exxx. */
+/* Begins a key rotation, which the members finish by themselves. A new authority revokes the
+ * cluster's join tokens. Returns 0, -EBUSY if a rotation is under way, or another -Exxx. */
 int cluster_keyring_rotate(struct node *n, bool with_authority, struct err *e);
 /* Writes the fields of GET /v1/keys into an open JSON object. They contain no secret key. */
 void cluster_keyring_status_write(const struct node *n, struct json_w *w);

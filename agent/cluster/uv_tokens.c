@@ -1,6 +1,9 @@
 /* The cluster's tokens. Each is a row of the shared table, in the line format of common/token.h. */
+#include <string.h>
+
 #include "agent/cluster/uv_cluster_internal.h"
 #include "common/log.h"
+#include "common/token.h"
 
 static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
 {
@@ -35,6 +38,46 @@ int cluster_token_delete(struct node *n, struct str name, cluster_written_fn *fn
                          struct err *e)
 {
     return table_remove(n->table, TABLE_TOKEN, name, fn, arg, e);
+}
+
+/* Appends the struct token of a join token to the buffer `found`. */
+static void collect_join_token(void *found, struct str name, struct str line)
+{
+    struct token t;
+
+    if (token_line_parse(str_trim(line), &t, NULL) == 0 && str_eqs(name, t.name) &&
+        (t.scopes & TOKEN_JOIN) != 0) {
+        (void)buf_add(found, &t, sizeof t);
+    }
+}
+
+static int remove_join_scope(struct node *n, struct token *t, struct err *e)
+{
+    AUTO_BUF struct buf line = BUF_INIT(2048);
+
+    t->scopes &= ~(unsigned)TOKEN_JOIN;
+    if (t->scopes == 0) {
+        return cluster_token_delete(n, str_of(t->name), NULL, NULL, e);
+    }
+    token_line_write(&line, t);
+    if (buf_error(&line) != 0) {
+        return err_set(e, buf_error(&line), "write the token '%s'", t->name);
+    }
+    return cluster_token_put(n, str_of(t->name), str_trim(buf_str(&line)), NULL, NULL, e);
+}
+
+int cluster_tokens_revoke_join(struct node *n, struct err *e)
+{
+    AUTO_BUF struct buf found = BUF_INIT(SIZE_MAX / 2); /* the table limits the tokens */
+    struct token t;
+
+    cluster_token_each(n, collect_join_token, &found); /* a write would end this walk */
+    int rc = buf_error(&found) == 0 ? 0 : err_set(e, buf_error(&found), "list the join tokens");
+    for (size_t at = 0; rc == 0 && at < found.len; at += sizeof t) {
+        memcpy(&t, found.data + at, sizeof t);
+        rc = remove_join_scope(n, &t, e);
+    }
+    return rc;
 }
 
 void cluster_token_watch(struct node *n, void (*changed)(void *arg), void *arg)

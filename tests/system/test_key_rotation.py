@@ -3,6 +3,7 @@ import json
 import re
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from conftest import IMAGE, wait_until
 from test_join import site  # noqa: F401
@@ -124,6 +125,55 @@ def test_a_new_authority_shuts_out_a_removed_node(site, image_tar):  # noqa: F81
     c.start()
     site.await_members(machines)
     assert a.cli("submit", "--wait", "on-n3").stdout == b"hush"
+
+
+def test_a_new_authority_waits_for_a_node_that_is_long_missing(site, image_tar):  # noqa: F811
+    a, b = machines = [site.found(cluster__repair_after="1s"), site.join()]
+    prepare(site, machines, image_tar)
+    b.stop()
+    wait_until("writes no longer count on the node",
+               lambda: b"n2" not in a.cli("secret", "set", "word", stdin=b"hush").stderr)
+    with ThreadPoolExecutor() as pool:
+        rotation = pool.submit(a.cli, "key", "rotate", "--authority")
+        wait_until("the rotation has begun", lambda: a.keys()["step"] != "steady")
+        awaited = a.json("key", "show")["waits_for"]
+        b.start(wait=False)
+        rotation.result()
+    assert awaited == ["n2"]
+    site.await_members(machines)
+    assert b.opens("word") == b"hush"
+
+
+def test_a_new_authority_revokes_join_tokens(site):  # noqa: F811
+    a, b = machines = [site.found(), site.join()]
+    site.await_members(machines)
+
+    def create_token(name, *flags):
+        return a.cli("token", "create", "--name", name, "--scope", *flags)
+
+    def list_scopes():
+        return {t["name"]: t["scopes"] for t in a.json("token", "ls")["tokens"]}
+    assert b"never expires" in create_token("lasting", "join").stderr
+    assert create_token("both", "read,join", "--expires", "1h").stderr == b""
+    before = list_scopes()
+    a.cli("key", "rotate")
+    assert list_scopes() == before
+    after = {name: scopes for name, scopes in before.items() if "join" not in scopes}
+    after["both"] = ["read"]
+    b.stop()
+    with ThreadPoolExecutor() as pool:
+        rotation = pool.submit(a.cli, "key", "rotate", "--authority")
+        wait_until("the rotation has begun", lambda: a.keys()["step"] != "steady")
+        at_start = list_scopes()
+        meanwhile = create_token("meanwhile", "join").stdout.decode()
+        wait_until("the node is removed",
+                   lambda: a.cli("nodes", "rm", "n2", check=False).returncode == 0)
+        rotation.result()
+    assert at_start == list_scopes() == after
+    for token in site.made["join_token"], meanwhile:
+        with_new_pin = token.split(".")[0] + "." + a.json("key", "show")["pin"]
+        p = b.setup("join", a.ip, "--token", with_new_pin, check=False)
+        assert p.returncode == 1 and b"token" in p.stderr, p.stderr
 
 
 def test_rotations_on_both_sides_of_a_split_lose_no_secret(site, image_tar):  # noqa: F811

@@ -102,7 +102,7 @@ static int rotate(struct cli_ctx *ctx)
     } else if (with_authority) {
         (void)buf_addf(
             &ctx->out,
-            "The authority, the gossip key and the key of secrets are new. Join tokens have to be made anew, and other clients log in again:\n\n    agent login %s --tls-pin ",
+            "The authority, the gossip key and the key of secrets are new. All join tokens are revoked, and other clients log in again:\n\n    agent login %s --tls-pin ",
             ctx->addr);
         cli_text_safe(&ctx->out, json_slice(json_root(keys), "pin"));
         (void)buf_addc(&ctx->out, '\n');

@@ -217,6 +217,10 @@ static int token_create(struct cli_ctx *ctx)
         mem_wipe(text, sizeof(text));
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
+    if ((t.scopes & TOKEN_JOIN) != 0 && t.expires_us == 0) {
+        (void)cli_fail(0, "warning: this join token gives all keys of the cluster and never "
+                          "expires; --expires sets a limit");
+    }
     if (ctx->view.format == CLI_FORMAT_JSON) {
         struct json_w w;
         json_w_init(&w, &ctx->out, true);
