@@ -1,9 +1,11 @@
 """agent backup, agent restore: taken while the node works, refused when anything is amiss."""
+import contextlib
 import hashlib
 import json
 import os
 import shutil
 import signal
+import sqlite3
 import stat
 import subprocess
 import tarfile
@@ -113,6 +115,21 @@ def test_an_output_that_a_peer_handed_over_as_well(full, tmp_path):
     assert p.returncode == 0, p.stderr
     full.start()
     assert full.cli("output", run).stdout == large
+
+
+@pytest.mark.parametrize("name", ["agent.db", "table.db"])
+def test_a_damaged_database_is_no_backup(full, tmp_path, name):
+    full.stop()
+    path = full.data / "db" / name
+    with contextlib.closing(sqlite3.connect(path)) as db:
+        ((size,),) = db.execute("PRAGMA page_size")
+        ((page,),) = db.execute("SELECT max(rootpage) FROM sqlite_schema WHERE type = 'table'")
+    with path.open("r+b") as file:
+        file.seek((page - 1) * size)
+        file.write(b"\xff" * size)
+    p = agent("backup", tmp_path / "backup", *places(full))
+    assert p.returncode == 1 and f"db/{name} is damaged".encode() in p.stderr, p.stderr
+    assert os.listdir(tmp_path) == []
 
 
 def test_a_data_directory_that_is_a_disk(full, tmp_path):

@@ -146,6 +146,21 @@ static int copy_pages(sqlite3 *from, sqlite3 *to)
     return rc == SQLITE_DONE ? end : rc;
 }
 
+/* Returns SQLITE_CORRUPT if the database is damaged. copy_pages() does not look into the pages. */
+static int check_pages(sqlite3 *db)
+{
+    sqlite3_stmt *check = NULL;
+    int rc = sqlite3_prepare_v2(db, "PRAGMA quick_check(1)", -1, &check, NULL);
+
+    rc = rc == SQLITE_OK ? sqlite3_step(check) : rc;
+    if (rc == SQLITE_ROW) {
+        const char *verdict = (const char *)sqlite3_column_text(check, 0);
+        rc = verdict != NULL && strcmp(verdict, "ok") == 0 ? SQLITE_OK : SQLITE_CORRUPT;
+    }
+    (void)sqlite3_finalize(check);
+    return rc;
+}
+
 static int put_database(struct backup *b, const char *path, const char *name, struct err *e)
 {
     sqlite3 *from = NULL;
@@ -160,7 +175,14 @@ static int put_database(struct backup *b, const char *path, const char *name, st
              : rc;
     rc = rc == SQLITE_OK ? sqlite3_busy_timeout(from, 5000) : rc;
     rc = rc == SQLITE_OK ? copy_pages(from, to) : rc;
+    rc = rc == SQLITE_OK ? check_pages(to) : rc;
     int r = rc == SQLITE_OK ? 0 : sys_sqlite_error(to != NULL ? to : from, name, rc, e);
+    if (r == -EBADMSG) {
+        (void)err_say(e, r,
+                      "%s is damaged, so no backup was written: keep this node's earlier backups, "
+                      "and save jobs, images and secrets with 'agent backup --cluster FILE'",
+                      name);
+    }
     (void)sqlite3_close(to);
     (void)sqlite3_close(from);
     r = r == 0 ? put_file(b, name, fd, e) : r;
