@@ -48,7 +48,7 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
 /* Writes one record anew; not a token or an image. A job's schedules are paused, and the answer
  * lists them as "paused". check_only: answers the same, and changes nothing. */
 void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
-                         const struct json *value, bool check_only, answer_text_fn *fn, void *arg);
+                         const struct json *record, bool check_only, answer_text_fn *fn, void *arg);
 
 /* -- other nodes -- */
 

@@ -21,6 +21,7 @@ struct restoring {
     struct query *query;
     struct str name;
     const struct json *value;
+    const struct json *fired; /* of a job: numbers of firings by schedule; may be NULL */
     bool check_only;
 };
 
@@ -108,8 +109,45 @@ static int job_write(struct json_w *w, const struct table_row_view *row)
     return rc;
 }
 
-/* Pauses the schedules that the document itself does not pause, and lists them in the response. */
-static int pause_schedules(const struct restoring *x, const struct job *job, struct err *e)
+/* Adds the member "fired" to a job's record, if a schedule of the job has run_times. */
+static void write_firings(struct query *q, const char *job)
+{
+    const struct trigger_set *set = triggers_find(q->node, str_of(job));
+    size_t written = 0;
+
+    for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
+        const char *schedule = set->schedules[i].common.name;
+        if (set->schedules[i].times == 0) {
+            continue;
+        }
+        if (written++ == 0) {
+            json_kv_obj(&q->json, "fired");
+        }
+        json_kv_u64(&q->json, schedule, triggers_count_firings(q->node, job, schedule));
+    }
+    if (written != 0) {
+        json_w_end(&q->json);
+    }
+}
+
+static int check_firings(const struct json *fired, struct err *e)
+{
+    int64_t count = 0;
+
+    if (fired->type != JSON_OBJECT) {
+        return err_say(e, -EINVAL, "fired: must be an object");
+    }
+    JSON_EACH (member, fired) {
+        if (!json_int(member, &count) || count < 0) {
+            return err_say(e, -EINVAL, "fired: each member must be a whole number, 0 or more");
+        }
+    }
+    return 0;
+}
+
+/* Restores how often each schedule has fired. Pauses the schedules that the document itself does
+ * not pause, and lists them in the response. */
+static int restore_schedules(const struct restoring *x, const struct job *job, struct err *e)
 {
     struct query *q = x->query;
     struct trigger_set *set = NULL;
@@ -121,7 +159,11 @@ static int pause_schedules(const struct restoring *x, const struct job *job, str
     json_kv_arr(&q->json, "paused");
     for (size_t i = 0; rc == 0 && set != NULL && i < set->schedules_len; i++) {
         const struct trigger *t = &set->schedules[i].common;
-        if (t->paused_by_document) {
+        if (!x->check_only) {
+            rc = triggers_restore_firings(q->node, job->name, t->name,
+                                          json_count(x->fired, t->name), e);
+        }
+        if (rc != 0 || t->paused_by_document) {
             continue;
         }
         (void)snprintf(key, sizeof key, "%s/schedule/%s", job->name, t->name);
@@ -156,13 +198,14 @@ static int job_restore(const struct restoring *x, struct err *e)
     struct query *q = x->query;
     int rc = text_of(x->value, &text, e);
 
+    rc = rc == 0 && x->fired != NULL ? check_firings(x->fired, e) : rc;
     if (rc != 0) {
         return rc;
     }
     q->problems = base_new(sizeof *q->problems, "a job document");
     struct job *job = runs_job_parse(q->node, buf_str(&text), JOB_REGISTERED, x->name, NULL,
                                      q->problems, &q->error);
-    rc = job != NULL ? pause_schedules(x, job, e) : 0;
+    rc = job != NULL ? restore_schedules(x, job, e) : 0;
     if (rc == 0 && (job == NULL || x->check_only)) {
         query_text(q);
     } else if (rc == 0) {
@@ -350,6 +393,9 @@ static int record_write(struct query *q, const struct node_backup_kind *kind, co
         json_w_key(&q->json, "value");
         rc = kind->write(&q->json, &row);
     }
+    if (rc == 0 && kind->table == TABLE_JOB) {
+        write_firings(q, name);
+    }
     if (rc == 0) {
         json_w_end(&q->json);
     }
@@ -413,9 +459,10 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
 }
 
 void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
-                         const struct json *value, bool check_only, answer_text_fn *fn, void *arg)
+                         const struct json *record, bool check_only, answer_text_fn *fn, void *arg)
 {
-    const struct restoring x = { query_new(n, fn, arg), name, value, check_only };
+    const struct restoring x = { query_new(n, fn, arg), name, json_get(record, "value"),
+                                 json_given(record, "fired"), check_only };
     struct err e = { 0 };
 
     if (!n->ready) {

@@ -60,6 +60,11 @@ const struct trigger_set *triggers_find(const struct node *n, struct str job);
 /* Writes the metrics of each schedule: last firing, next firing and missed count. They describe the
  * whole cluster, so every node writes the same values. */
 void triggers_schedules_metrics(struct node *n, struct buf *out);
+/* Returns how often the schedule has fired, which counts against its run_times. */
+uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule);
+/* Raises that number to `count`; a higher number stays. The job need not exist yet. */
+int triggers_restore_firings(struct node *n, const char *job, const char *schedule, uint64_t count,
+                             struct err *e);
 /* triggers_refused_next() iterates over the active schedules whose last run was refused; start with
  * *pos = 0. The texts are valid until the next event of the loop. */
 struct triggers_refused {

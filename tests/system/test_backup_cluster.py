@@ -171,6 +171,46 @@ def test_pages_indexes_digests_and_an_image_that_is_gone(make_node, tmp_path):
     assert names(new, "images") == [n for n in names(old, "images") if not n.startswith("gone")]
 
 
+def test_a_schedule_keeps_what_it_has_used_of_run_times(make_node, tmp_path):
+    old, new = make_node(), make_node()
+    push(old, "app:1", "first")
+
+    def count_next_times(node):
+        return {t["name"]: len(t["next"])
+                for t in node.http("GET", "/v1/triggers").json()["triggers"]}
+
+    def apply_schedules(**schedules):
+        faults.put_job(old, "j", {**faults.shell("true", "app:1"), "triggers": {"schedules": [
+            {"name": name, "run_every": every, "run_times": times}
+            for name, (every, times) in schedules.items()]}})
+
+    def restore_and_resume(node, file):
+        for schedule in node.cli("restore", "-q", tmp_path / file).stdout.decode().split():
+            node.cli("trigger", "resume", schedule)
+    apply_schedules(all=("1s", 1), some=("1s", 1))
+    wait_until("both have fired", lambda: count_next_times(old) == {"all": 0, "some": 0})
+    apply_schedules(all=("1h", 1), some=("1h", 4), none=("1h", 2))
+    left = count_next_times(old)
+    assert left == {"all": 0, "some": 3, "none": 2}
+    old.cli("backup", "--cluster", tmp_path / "backup")
+    for _ in range(2):
+        restore_and_resume(new, "backup")
+        assert count_next_times(new) == left
+
+    apply_schedules(some=("1s", 2))
+    wait_until("the schedule has fired again", lambda: count_next_times(old) == {"some": 0})
+    restore_and_resume(old, "backup")
+    old.stop()
+    old.start()
+    assert count_next_times(old) == {**left, "some": 2}
+
+    (record,) = old.http("GET", "/v1/backup/jobs").json()["records"]
+    for bad in [1], {"some": -1}, {"some": "2"}:
+        r = new.http("POST", "/v1/restore/jobs", {**record, "fired": bad})
+        assert r.status == 422 and r.json()["detail"].startswith("fired"), r.body
+    assert count_next_times(new) == left
+
+
 def test_a_node_that_has_not_joined_makes_no_empty_backup(make_node, tmp_path):
     node = make_node(gossip__join=f"127.0.0.1:{free_port()}")
     p = node.cli("backup", "--cluster", tmp_path / "backup", check=False)

@@ -17,7 +17,7 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
 }
 
 void node_backup_restore(struct node *n, const struct node_backup_kind *kind, struct str name,
-                         const struct json *value, bool check_only, answer_text_fn *fn, void *arg)
+                         const struct json *record, bool check_only, answer_text_fn *fn, void *arg)
 {
     fail();
 }

@@ -58,7 +58,7 @@ static void restore_body(void *arg, struct http_req *req, int status, struct str
     } else if (strcmp(c->param, "tokens") == 0) {
         api_token_restore(c, name, value, check_only);
     } else {
-        node_backup_restore(c->api->node, node_backup_kind(str_of(c->param)), name, value,
+        node_backup_restore(c->api->node, node_backup_kind(str_of(c->param)), name, json_root(doc),
                             check_only, api_answer_text, c);
     }
 }

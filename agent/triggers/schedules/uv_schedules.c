@@ -137,16 +137,12 @@ static void row_key(char dst[ROW_KEY_CAP], struct str job, struct str schedule)
     (void)snprintf(dst, ROW_KEY_CAP, "%.*s/%.*s", STR_ARG(job), STR_ARG(schedule));
 }
 
-static void record(struct triggers_schedules *t, const struct trigger_plan_effect *fx)
+static int write_row(struct node *n, const struct trigger_plan_effect *fx, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(512);
     char key[ROW_KEY_CAP];
     struct json_w w;
-    struct err e = { 0 };
 
-    if (t->node->closing) {
-        return;
-    }
     json_w_init(&w, &text, false);
     json_w_obj(&w);
     json_kv_int(&w, "planned_us", fx->planned_us);
@@ -154,9 +150,18 @@ static void record(struct triggers_schedules *t, const struct trigger_plan_effec
     json_kv_u64(&w, "missed", fx->missed);
     json_w_end(&w);
     row_key(key, str_of(fx->job), str_of(fx->schedule));
+    return table_write(n->table, TABLE_SCHEDULE, str_of(key), buf_str(&text), NULL, NULL, e);
+}
+
+static void record(struct triggers_schedules *t, const struct trigger_plan_effect *fx)
+{
+    struct err e = { 0 };
+
+    if (t->node->closing) {
+        return;
+    }
     t->node->triggers->recording = true;
-    int rc =
-        table_write(t->node->table, TABLE_SCHEDULE, str_of(key), buf_str(&text), NULL, NULL, &e);
+    const int rc = write_row(t->node, fx, &e);
     t->node->triggers->recording = false;
     if (rc != 0) {
         log_warn("the last firing of schedule '%s' of job '%s' is not kept: %s", fx->schedule,
@@ -180,6 +185,41 @@ static bool row_read(struct str value, struct trigger_plan_event *ev)
     ev->count = (uint64_t)count;
     ev->missed = (uint64_t)missed;
     return true;
+}
+
+/* Returns planned_us, count and missed from the schedule's row; all 0 if it has none. */
+static struct trigger_plan_event read_last_firing(const struct node *n, struct str job,
+                                                  struct str schedule)
+{
+    const struct trigger_plan_event none = { .type = TRIGGER_PLAN_LAST };
+    struct trigger_plan_event last = none;
+    struct table_row_view row;
+    char key[ROW_KEY_CAP];
+
+    row_key(key, job, schedule);
+    if (!table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), str_of(key), &row) ||
+        !row_read(row.value, &last)) {
+        return none;
+    }
+    return last;
+}
+
+uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule)
+{
+    return read_last_firing(n, str_of(job), str_of(schedule)).count;
+}
+
+int triggers_restore_firings(struct node *n, const char *job, const char *schedule, uint64_t count,
+                             struct err *e)
+{
+    const struct trigger_plan_event last = read_last_firing(n, str_of(job), str_of(schedule));
+    const struct trigger_plan_effect row = { .job = job,
+                                             .schedule = schedule,
+                                             .planned_us = last.planned_us,
+                                             .count = count,
+                                             .missed = last.missed };
+
+    return count > last.count ? write_row(n, &row, e) : 0;
 }
 
 static void last_heard(struct triggers_schedules *t, struct str job, struct str schedule,
@@ -619,19 +659,13 @@ struct figures {
 
 static void figures_read(struct node *n, struct str job, struct str schedule, struct figures *ret)
 {
-    struct trigger_plan_event last = { .type = TRIGGER_PLAN_LAST };
-    struct table_row_view row;
-    char key[ROW_KEY_CAP];
+    const struct trigger_plan_event last = read_last_firing(n, job, schedule);
 
     telemetry_job_labels(ret->labels, job);
     ret->labels[TELEMETRY_JOB_LABELS] = (struct telemetry_label){ "schedule", schedule };
     ret->next_us = trigger_plan_next_us(own(n)->plan, job, schedule);
-    row_key(key, job, schedule);
-    if (table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), str_of(key), &row) &&
-        row_read(row.value, &last)) {
-        ret->last_us = last.planned_us;
-        ret->missed = last.missed;
-    }
+    ret->last_us = last.planned_us;
+    ret->missed = last.missed;
 }
 
 static void time_write(struct buf *out, const char *name, const struct figures *f, int64_t at_us)
