@@ -23,6 +23,18 @@ __attribute__((unused)) static void paper_writes(struct paper *n, const char *te
     (void)pthread_mutex_unlock(&paper_lock);
 }
 
+/* With PAPER_ARMED, the next pool job that finds nothing to read is held until PAPER_FREE. */
+static _Atomic enum { PAPER_FREE, PAPER_ARMED, PAPER_HELD } paper_reader;
+
+static void paper_hold_reader(void)
+{
+    if (paper_reader == PAPER_ARMED) {
+        for (paper_reader = PAPER_HELD; paper_reader == PAPER_HELD;) {
+            uv_sleep(1);
+        }
+    }
+}
+
 struct doc *runs_doc(struct node *n, struct ulid id)
 {
     return NULL;
@@ -53,6 +65,7 @@ int bodies_open_output(const struct node_dirs *from, struct ulid id, uint32_t at
     const int file = paper->output_file;
     (void)pthread_mutex_unlock(&paper_lock);
     if (missing) {
+        paper_hold_reader();
         return -ENOENT;
     }
     *ret = calloc(1, sizeof(**ret));
@@ -87,6 +100,9 @@ int sandbox_output_read(struct sandbox_output *o, enum sandbox_stream s, uint64_
     left = left < 5 ? left : 5; /* in small pieces */
     memcpy(dst, paper->text + *pos, left);
     (void)pthread_mutex_unlock(&paper_lock);
+    if (left == 0) {
+        paper_hold_reader();
+    }
     *pos += left;
     *ret_n = left;
     return 0;

@@ -213,3 +213,64 @@ TEST(gone_while_the_pool_has_their_jobs)
         uv_sem_destroy(&gate);
     }
 }
+
+static int follow_output(struct paper *n)
+{
+    const int fd = peer_dial(&n->peer);
+
+    n->runs[0].state = RUN_RUNNING;
+    peer_say(&n->peer, fd,
+             "GET /v1/runs/01000000000000000000000000/output?follow=1&attempt=1 HTTP/1.1\r\n"
+             "Host: localhost\r\nConnection: close\r\n\r\n");
+    HAS(peer_hear(&n->peer, fd, "\r\n\r\n"), "200 OK");
+    return fd;
+}
+
+static void end_run(struct paper *n, uint64_t output_bytes)
+{
+    n->runs[0].state = RUN_SUCCEEDED;
+    n->runs[0].output_bytes = output_bytes;
+    tell(n, &n->runs[0]);
+}
+
+/* A pool job finds nothing. The run writes and ends before the loop gets that result. */
+static void end_run_during_pool_job(bool output_missing)
+{
+    struct paper n;
+    start(&n);
+    n.output_missing = output_missing;
+    const int fd = follow_output(&n);
+    for (paper_reader = PAPER_ARMED; paper_reader != PAPER_HELD;) {
+        peer_turn(&n.peer, 1);
+    }
+    paper_writes(&n, "hush", true);
+    end_run(&n, 4);
+    paper_reader = PAPER_FREE;
+    HAS(peer_hear(&n.peer, fd, NULL), "hush\r\n0\r\n\r\n");
+    (void)close(fd);
+    stop(&n);
+}
+
+TEST(a_run_ends_while_its_follower_opens_the_output)
+{
+    end_run_during_pool_job(true);
+}
+
+TEST(a_run_ends_while_its_follower_reads)
+{
+    end_run_during_pool_job(false);
+}
+
+TEST(a_followed_output_that_is_not_here_does_not_look_complete)
+{
+    for (uint64_t output_bytes = 0; output_bytes < 2; output_bytes++) {
+        struct paper n;
+        start(&n);
+        n.output_missing = true;
+        const int fd = follow_output(&n);
+        end_run(&n, output_bytes);
+        assert_string_equal(peer_hear(&n.peer, fd, NULL), output_bytes == 0 ? "0\r\n\r\n" : "");
+        (void)close(fd);
+        stop(&n);
+    }
+}

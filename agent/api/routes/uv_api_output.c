@@ -62,7 +62,9 @@ struct follow {
     bool raw;     /* /output (bytes, with ranges) and not /logs (text) */
     bool in_line; /* the last line sent has no newline yet */
     bool run_ended;
-    bool wrote; /* the record says that this attempt wrote to the selected stream */
+    bool wrote; /* the run has ended, and its last attempt wrote to the selected stream */
+    /* An attempt has ended since the pool job was queued, so the job may have missed its bytes. */
+    bool job_is_stale;
     /* the watch has set `latest` and `run_ended`, so runs_get()'s older data is ignored */
     bool changed;
     struct http_call *up; /* the request to the peer, while it is in flight */
@@ -240,11 +242,13 @@ static void was_read(void *arg);
 static void open_now(struct follow *f)
 {
     f->source->sel = f->sel;
+    f->job_is_stale = false;
     SCOPE_WORK(&f->source, work_open, opened, f);
 }
 
 static void read_now(struct follow *f)
 {
+    f->job_is_stale = false;
     SCOPE_WORK(&f->source, work_read, was_read, f);
 }
 
@@ -491,6 +495,11 @@ static void opened(void *arg)
     struct follow *f = arg;
     const int rc = f->source->rc;
     bool more = f->follow && !f->run_ended && !f->attempt_given;
+    const bool wrote = f->wrote && f->sel.attempt == f->latest;
+    if (rc == -ENOENT && f->job_is_stale) {
+        open_now(f);
+        return;
+    }
     if (rc == -ENOENT && !str_eqs(f->call->head->method, "HEAD") && peer_ask(f)) {
         return;
     }
@@ -500,9 +509,10 @@ static void opened(void *arg)
     } else if (rc == -ENOENT && f->follow && !f->run_ended) {
         follow_begin(f); /* send the headers now, so that the client knows that the run exists */
         open_later(f);
-    } else if (rc == -ENOENT && (f->remote_attempt || f->skip > 0)) {
+    } else if (rc == -ENOENT &&
+               (f->remote_attempt || f->skip > 0 || (wrote && http_res_started(f->call->req)))) {
         follow_fail(f, rc); /* the files have moved to the owner, or the rest is lost */
-    } else if (rc == -ENOENT && f->wrote && !http_res_started(f->call->req)) {
+    } else if (rc == -ENOENT && wrote) {
         f->call->on_stop = NULL;
         api_fail_output_lost(f->call);
     } else if (rc == -ENOENT) {
@@ -548,7 +558,9 @@ static void was_read(void *arg)
         return;
     }
     if (f->source->n == 0) {
-        if (f->source->stat.ended || f->run_ended || !f->follow) {
+        if (f->job_is_stale) {
+            read_now(f);
+        } else if (f->source->stat.ended || f->run_ended || !f->follow) {
             follow_next(f);
         } else {
             read_later(f, API_POLL_MS);
@@ -577,11 +589,20 @@ static void was_read(void *arg)
     }
 }
 
+static bool has_final_bytes(const struct run *run, const struct selection *sel)
+{
+    return run_is_ended(run) &&
+           (((sel->both || sel->stream == SANDBOX_STDOUT) && run->output_bytes != 0) ||
+            ((sel->both || sel->stream == SANDBOX_STDERR) && run->log_bytes != 0));
+}
+
 static void run_changed(void *arg, const struct run *run)
 {
     struct api_call *c = arg;
     struct follow *f = c->state;
     f->changed = true;
+    f->job_is_stale = f->job_is_stale || run_is_ended(run) || run->attempt != f->latest;
+    f->wrote = has_final_bytes(run, &f->sel);
     f->latest = run->attempt;
     f->run_ended = run_is_ended(run);
     if (f->waits || f->opens) {
@@ -611,14 +632,12 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     if (!f->changed) {
         struct run here; /* this node may know of the attempt's end before the owner does */
         f->latest = run->attempt;
+        f->wrote = has_final_bytes(run, &f->sel);
         f->run_ended = run_is_ended(
             f->remote_attempt && executor_remote_attempt(c->api->node, f->sel.id, &here) ? &here
                                                                                          : run);
     }
     f->sel.attempt = f->attempt_given ? f->sel.attempt : run->attempt;
-    f->wrote = run_is_ended(run) && f->sel.attempt == run->attempt &&
-               (((f->sel.both || f->sel.stream == SANDBOX_STDOUT) && run->output_bytes != 0) ||
-                ((f->sel.both || f->sel.stream == SANDBOX_STDERR) && run->log_bytes != 0));
     c->on_stop = follow_stop;
     open_now(f);
 }
