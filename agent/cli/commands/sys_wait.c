@@ -53,6 +53,7 @@ struct wait {
     int interrupted; /* the signal that cancelled the run; 0: none */
     int broken;      /* stdout or stderr could not be written: -Exxx */
     int64_t attempt;
+    bool has_asked_for_rest; /* stdout was too short at the end, and was requested once more */
     /* The offset at which our stdout began, to truncate a failed attempt's output. -1 unless stdout
      * is a regular file without O_APPEND. */
     off_t stdout_start;
@@ -184,7 +185,7 @@ static void follow_ended(struct follow *f, int rc)
         return;
     }
     if (rc == 1 && f->after_end) {
-        return; /* an error response for an ended run: it never wrote anything */
+        return; /* an error response for an ended run; is_over() notices missing bytes */
     }
     if (rc < 0 && cli_http_status(f->h) != 0) {
         f->w->contact_ms = sys_mono_ms(); /* the node was connected until now */
@@ -298,6 +299,15 @@ static void turn(struct wait *w)
     }
 }
 
+/* Has the run succeeded with more output than was copied? */
+static bool lacks_output(const struct wait *w)
+{
+    const struct json *run = json_root(w->run);
+
+    return str_eqs(cli_json_str(run, "state"), "succeeded") &&
+           w->streams[0].seen < json_count(run, "output_bytes");
+}
+
 /* Returns true if the run's stdout and stderr are complete and the run has ended. Complete streams
  * are not enough: the run may be retried, or its final state may not be recorded yet. In that case
  * this sleeps a little. */
@@ -309,6 +319,11 @@ static bool is_over(struct wait *w)
     look(w);
     if (check_attempt(w)) {
         /* even if the run has ended, the newer attempt's output must still be copied */
+        return false;
+    }
+    if (w->run != NULL && lacks_output(w) && !w->has_asked_for_rest) {
+        w->has_asked_for_rest = true;
+        follow_later(&w->streams[0]);
         return false;
     }
     if (w->run != NULL && cli_run_ended(json_root(w->run))) {
@@ -365,6 +380,13 @@ static int follow_to_end(struct wait *w)
         show_progress(w);
     }
     cli_progress_clear(w->progress);
+    if (lacks_output(w)) {
+        return cli_fail(CLI_EXIT_AGENT,
+                        "the run succeeded, but the node sent only %llu of its %llu bytes of "
+                        "output: try 'agent output %s'",
+                        (unsigned long long)w->streams[0].seen,
+                        (unsigned long long)json_count(json_root(w->run), "output_bytes"), w->id);
+    }
     AUTO_BUF struct buf why = BUF_INIT(16 * 1024);
     int code = cli_run_exit(json_root(w->run), &why);
     if (why.len > 0) {
