@@ -56,6 +56,7 @@ static void nodes_to_json(struct json_w *w, const struct route_profile *p, const
         json_kv_cstr(w, "node", r->origin);
         json_kv_u64(w, "runs", r->runs);
         json_kv_real(w, "seen_seconds", r->time.n > 0 ? route_exp(r->time.y / r->time.n) : 0, 6);
+        json_kv_real(w, "failures", f * (double)r->fails, 2);
         json_kv_u64(w, "failures_in_a_row", r->streak);
         json_w_end(w);
     }

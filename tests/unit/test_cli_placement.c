@@ -41,6 +41,14 @@ TEST(a_profile_names_nodes_and_its_counts_agree)
         "old           4.70 s  14 x as long; lacks aes         1  Core 2\n");
 }
 
+TEST(a_profile_blames_only_the_nodes_with_failures)
+{
+    assert_prints(cli_view_profile,
+                  "{'job':'j','runs':9,'classes':[{'seconds':1,'runs':9,'failures':3,'nodes':["
+                  "{'node':'good','failures':0},{'node':'bad','failures':3}]}]}",
+                  "failed  on bad: 3 of");
+}
+
 TEST(an_untidy_profile_of_release_0_4)
 {
     const char *json = "{'job':'j','revision':2,'runs':16,'classes':["

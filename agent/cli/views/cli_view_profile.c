@@ -67,13 +67,18 @@ void cli_view_profiles(struct cli_view *v, const struct json *root)
     }
 }
 
-/* Appends the nodes of a class that ran the job, "a, b and 7 more"; the caller escapes the text. */
-static void add_node_names(struct buf *out, const struct json *class_)
+/* Appends the nodes of a class that ran the job, "a, b and 7 more"; the caller escapes the text.
+ * only_failed leaves out the nodes that are known to have no failures. */
+static void add_node_names(struct buf *out, const struct json *class_, bool only_failed)
 {
     size_t more = 0;
 
     JSON_EACH (node, cli_json_list(class_, "nodes")) {
         const struct str name = cli_json_str(node, "node");
+        if (only_failed && !cli_json_null(node, "failures") &&
+            cli_json_num(node, "failures") <= 0) {
+            continue;
+        }
         if (more != 0 || (out->len != 0 && out->len + name.n > NAMES_WIDTH)) {
             more++;
         } else {
@@ -95,7 +100,7 @@ static void failures(struct cli_view *v, const struct json *root)
             continue;
         }
         AUTO_BUF struct buf name = BUF_INIT(512);
-        add_node_names(&name, c);
+        add_node_names(&name, c, failed >= 0.5);
         (void)buf_adds(v->out, "failed  on ");
         cli_text_safe(v->out, buf_str(&name));
         (void)buf_addf(v->out, ": %.0f of the recent attempts", failed);
@@ -207,7 +212,7 @@ static void add_class_row(struct cli_table *t, const struct json *class_, struct
     AUTO_BUF struct buf names = BUF_INIT(512);
     const double earlier = cli_json_num(class_, "earlier_runs");
 
-    add_node_names(&names, class_);
+    add_node_names(&names, class_, false);
     cli_table_cell(t, CLI_BOLD, buf_str(&names));
     seconds_cell(t, class_, "seconds");
     cli_table_cell(t, CLI_PLAIN, comparison);
