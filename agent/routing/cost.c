@@ -221,9 +221,9 @@ static void add_to_sums(struct route_cost *c, const struct job *j)
     }
 }
 
-void route_cost_add(struct route_cost *c, const struct route_learn *l, struct str job)
+/* Adds the runs of a job, or of one of its profile_key values. known may be NULL. */
+static void add_runs(struct route_cost *c, const struct route_known *known)
 {
-    const struct route_known *known = map_get(&l->by_name, job);
     const size_t variants = known != NULL ? known->len : 0;
     struct job j = { .runs = 0 };
 
@@ -244,13 +244,53 @@ void route_cost_add(struct route_cost *c, const struct route_learn *l, struct st
         j.class[k].ratio =
             compared ? compare_class(&j, &j.class[k]) : (struct route_range){ 1, 1, 1 };
     }
-    c->jobs++;
     c->runs += j.runs;
     c->cpu_s += j.cpu_s;
-    c->free_jobs += j.free_runs != 0;
     c->free_runs += j.free_runs;
     c->free_cpu_s += j.free_cpu_s;
     add_to_sums(c, &j);
+}
+
+static uint64_t count_attempts(const struct route_known *known)
+{
+    uint64_t attempts = 0;
+
+    for (size_t v = 0; known != NULL && v < known->len; v++) {
+        attempts += known->profiles[v]->tick;
+    }
+    return attempts;
+}
+
+/* Advances *name, which begins as the job's name, to the job's next "JOB#VALUE". */
+static bool find_next_value(const struct route_learn *l, struct str job, struct str *name)
+{
+    return route_learn_next(l, *name, name) && name->n > job.n && name->p[job.n] == '#' &&
+           str_eq(str_slice(*name, 0, job.n), job);
+}
+
+/* Placement gives each class another mix of a job's profile_key values, so the classes are compared
+ * within each value. The whole job stands in if most of its runs have no value with a profile,
+ * or if the values have far more runs: those are left from variants that the job has dropped. */
+void route_cost_add(struct route_cost *c, const struct route_learn *l, struct str job)
+{
+    const struct route_known *whole = map_get(&l->by_name, job);
+    const uint64_t attempts = count_attempts(whole);
+    const uint64_t runs = c->runs;
+    const uint64_t free_runs = c->free_runs;
+    uint64_t with_value = 0;
+
+    for (struct str name = job; find_next_value(l, job, &name);) {
+        with_value += count_attempts(map_get(&l->by_name, name));
+    }
+    if (with_value <= attempts / 2 || with_value > attempts + attempts / 2) {
+        add_runs(c, whole);
+    } else {
+        for (struct str name = job; find_next_value(l, job, &name);) {
+            add_runs(c, map_get(&l->by_name, name));
+        }
+    }
+    c->jobs += c->runs != runs;
+    c->free_jobs += c->free_runs != free_runs;
 }
 
 /* Adds jobs that never ran on class k. They are expected to fare there as the other jobs do. */

@@ -11,6 +11,8 @@
 static const double origin_slack = 1.0;
 static const double slope_max = 2;
 enum { ORIGINS_MIN = 3, ORIGINS_MAX = 256 };
+/* A profile_key value with more measured runs than this is predicted from its own runs alone. */
+static const double first_guess_runs = 1.5;
 
 static const struct route_sums *sums_of(const struct route_row *r, enum route_response response)
 {
@@ -100,11 +102,17 @@ static bool fit(const struct route_learn *l, struct str job, uint32_t variant, u
     struct route_cell cells[ROUTE_CELLS_MAX];
     struct route_relatives all;
     size_t len = 0;
+    double runs = 0;
 
     route_learn_relatives(l, job, variant, &all);
     for (size_t i = 0; i < all.len; i++) {
         if (all.v[i].profile == NULL) {
             continue;
+        }
+        /* The whole job only serves as a first guess for one profile_key value. Its classes got
+         * different mixes of the values, so their times do not compare. */
+        if (runs > first_guess_runs && !str_eqs(job, all.v[i].profile->job->name)) {
+            break;
         }
         const size_t end = len + route_profile_cells(all.v[i].profile, ROUTE_TIME, &cells[len],
                                                      ROUTE_CELLS_MAX - len);
@@ -112,6 +120,7 @@ static bool fit(const struct route_learn *l, struct str job, uint32_t variant, u
             struct route_sums aged = { .n = 0 };
             route_sums_add(&aged, &cells[len].sums, all.v[i].factor);
             cells[len].sums = aged;
+            runs += aged.n;
             cells[len].tries *= all.v[i].factor;
             cells[len].level = (unsigned)i;
         }

@@ -437,6 +437,32 @@ TEST(a_row_fades_though_the_clock_went_back)
     route_learn_free(other);
 }
 
+/* Short runs stay on the slow class, which therefore looks fast in the whole job's profile. */
+TEST(other_values_of_a_profile_key_do_not_decide_the_best_class)
+{
+    struct route_learn *slow = learners_new("a", "x", 0);
+    struct route_learn *fast = learners_new("b", "y", 0);
+    struct route_candidate c[] = { learners_at("a", "x", 0), learners_at("b", "y", 0) };
+    const struct route_observation wee = learners_took(3000);
+    const struct route_observation big_on_slow = learners_took(900000);
+    const struct route_observation big_on_fast = learners_took(200000);
+
+    for (int i = 0; i < 10; i++) {
+        learners_observe(slow, "j#big", 1, &big_on_slow);
+        learners_observe(slow, "j", 1, &big_on_slow);
+        for (int k = 0; k < 6; k++) {
+            learners_observe(slow, "j", 1, &wee);
+        }
+        learners_pass_on(slow, learners_observe(fast, "j#big", 1, &big_on_fast));
+        learners_pass_on(slow, learners_observe(fast, "j", 1, &big_on_fast));
+    }
+    learners_predict(slow, "j#big", 1, 0, c, 2);
+    assert_in_range(c[0].run_us, 750000, 1000000);
+    assert_in_range(c[1].run_us, 180000, 240000);
+    route_learn_free(slow);
+    route_learn_free(fast);
+}
+
 /* A part begins with what is known of the whole, goes its own way, and there are only so many. */
 TEST(parts_of_a_profile_are_bounded)
 {

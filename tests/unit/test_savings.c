@@ -69,6 +69,26 @@ TEST(the_runs_stand_against_the_same_runs_spread_by_slots)
     route_learn_free(l);
 }
 
+TEST(classes_are_compared_within_each_value_of_a_profile_key)
+{
+    struct route_learn *l = learner();
+
+    ran(l, FAST, "a#big", 1, 40, 20);
+    ran(l, SLOW, "a#big", 1, 5, 60);
+    ran(l, SLOW, "a#wee", 1, 290, 1);
+    ran(l, FAST, "a", 1, 40, 20);
+    ran(l, SLOW, "a", 1, 295, 2); /* the mean of both values */
+    const struct route_savings s = with_slots(l, 4, 4);
+    assert_true(s.jobs == 1 && s.runs == 335);
+    assert_true(fabs(s.cpu_s - (800 + 300 + 290)) < 0.1);
+    /* Spread, the big runs take 45 x 40 s, and the others between 190 and 290 s. */
+    assert_in_range(s.spread_cpu_s, 1900, 2100);
+    /* Most runs now have no value with a profile, so the values no longer describe the job. */
+    ran(l, FAST, "a", 2, 1000, 20);
+    assert_int_equal(with_slots(l, 4, 4).runs, 1335);
+    route_learn_free(l);
+}
+
 TEST(few_runs_on_a_class_widen_the_interval)
 {
     struct route_learn *l = learner();
