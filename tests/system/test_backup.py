@@ -127,8 +127,17 @@ def test_a_damaged_database_is_no_backup(full, tmp_path, name):
     with path.open("r+b") as file:
         file.seek((page - 1) * size)
         file.write(b"\xff" * size)
-    p = agent("backup", tmp_path / "backup", *places(full))
-    assert p.returncode == 1 and f"db/{name} is damaged".encode() in p.stderr, p.stderr
+    for length in path.stat().st_size, 0:
+        os.truncate(path, length)
+        p = agent("backup", tmp_path / "backup", *places(full))
+        assert p.returncode == 1 and f"db/{name} is damaged".encode() in p.stderr, p.stderr
+        assert os.listdir(tmp_path) == []
+
+
+def test_a_damaged_keyring_is_no_backup(node, tmp_path):
+    (node.data / "db/keyring").write_text('{"version":')
+    p = agent("backup", tmp_path / "backup", *places(node))
+    assert p.returncode == 1 and b"keyring" in p.stderr, p.stderr
     assert os.listdir(tmp_path) == []
 
 

@@ -17,6 +17,7 @@
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_keyring.h"
 #include "common/sys/sys_settings.h"
 #include "common/sys/sys_sqlite.h"
 #include "common/version.h"
@@ -161,6 +162,23 @@ static int check_pages(sqlite3 *db)
     return rc;
 }
 
+static int report_damage(const char *name, struct err *e)
+{
+    return err_say(e, -EBADMSG,
+                   "%s is damaged, so no backup was written: keep this node's earlier backups, "
+                   "and save jobs, images and secrets with 'agent backup --cluster FILE'",
+                   name);
+}
+
+static int check_keyring(const char *data_dir, struct err *e)
+{
+    struct keyring_file file;
+    const int rc = sys_keyring_read(data_dir, &file, e);
+
+    mem_wipe(&file, sizeof file);
+    return rc == 0 || rc == -ENOENT ? 0 : err_prefix(e, "no backup was written");
+}
+
 static int put_database(struct backup *b, const char *path, const char *name, struct err *e)
 {
     sqlite3 *from = NULL;
@@ -177,12 +195,7 @@ static int put_database(struct backup *b, const char *path, const char *name, st
     rc = rc == SQLITE_OK ? copy_pages(from, to) : rc;
     rc = rc == SQLITE_OK ? check_pages(to) : rc;
     int r = rc == SQLITE_OK ? 0 : sys_sqlite_error(to != NULL ? to : from, name, rc, e);
-    if (r == -EBADMSG) {
-        (void)err_say(e, r,
-                      "%s is damaged, so no backup was written: keep this node's earlier backups, "
-                      "and save jobs, images and secrets with 'agent backup --cluster FILE'",
-                      name);
-    }
+    r = r == -EBADMSG ? report_damage(name, e) : r;
     (void)sqlite3_close(to);
     (void)sqlite3_close(from);
     r = r == 0 ? put_file(b, name, fd, e) : r;
@@ -215,7 +228,8 @@ static int put_one(struct backup *b, int dirfd, const char *dir, const char *bas
     }
     if (str_ends(s, ".db")) {
         (void)snprintf(path, sizeof(path), "%s/%s", b->settings.node.data_dir, name);
-        return put_database(b, path, name, e);
+        /* SQLite takes an emptied file for a new database. */
+        return st.st_size != 0 ? put_database(b, path, name, e) : report_damage(name, e);
     }
     AUTO_FD int fd = openat(dirfd, base, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
     if (fd < 0) {
@@ -338,6 +352,7 @@ static int put_node(struct backup *b, const struct cli_args *a, struct err *e)
     (void)snprintf(text, sizeof(text), "node %s\nagent %s\n", b->settings.node.name,
                    version_number);
     int rc = cli_backup_put_entry(b, BACKUP_FIRST, str_of(text), e);
+    rc = rc == 0 ? check_keyring(data, e) : rc;
     rc = rc == 0 ? put_tree(b, dir, "db", 0, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "runs", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "db/answers", put_output, e) : rc;
