@@ -13,6 +13,9 @@
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e)
 {
     text = str_trim(text);
+    if (text.n > TOKEN_TEXT_LEN && text.p[TOKEN_TEXT_LEN] == '.') {
+        text.n = TOKEN_TEXT_LEN; /* a join token, which may have other scopes, ends with a pin */
+    }
     int rc = token_text_check(text); /* error messages must never contain the token */
     if (rc == -EILSEQ) {
         return err_say(e, -EINVAL, "%s: the token is mistyped: its check does not fit", from);

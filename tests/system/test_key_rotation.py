@@ -144,7 +144,7 @@ def test_a_new_authority_waits_for_a_node_that_is_long_missing(site, image_tar):
     assert b.opens("word") == b"hush"
 
 
-def test_a_new_authority_revokes_join_tokens(site):  # noqa: F811
+def test_a_new_authority_revokes_join_tokens(site, tmp_path):  # noqa: F811
     a, b = machines = [site.found(), site.join()]
     site.await_members(machines)
 
@@ -154,7 +154,8 @@ def test_a_new_authority_revokes_join_tokens(site):  # noqa: F811
     def list_scopes():
         return {t["name"]: t["scopes"] for t in a.json("token", "ls")["tokens"]}
     assert b"never expires" in create_token("lasting", "join").stderr
-    assert create_token("both", "read,join", "--expires", "1h").stderr == b""
+    both = create_token("both", "read,join", "--expires", "1h")
+    assert both.stderr == b""
     before = list_scopes()
     a.cli("key", "rotate")
     assert list_scopes() == before
@@ -170,6 +171,8 @@ def test_a_new_authority_revokes_join_tokens(site):  # noqa: F811
                    lambda: a.cli("nodes", "rm", "n2", check=False).returncode == 0)
         rotation.result()
     assert at_start == list_scopes() == after
+    (tmp_path / "both").write_bytes(both.stdout)
+    a.cli("jobs", "--token-file", tmp_path / "both")
     for token in site.made["join_token"], meanwhile:
         with_new_pin = token.split(".")[0] + "." + a.json("key", "show")["pin"]
         p = b.setup("join", a.ip, "--token", with_new_pin, check=False)
