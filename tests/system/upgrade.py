@@ -329,6 +329,7 @@ def test_a_rolling_upgrade_under_load(old_cluster, image_tar):
         # The last old one does not leave, it dies: the new ones go on with its runs, and take
         # nothing away from what runs there.
         assert_went_on(c, runs, seconds)
+        ended(c, stored.held, seconds=60)  # on gamma, they would rightly get a second attempt
         owned = take_over(c, "gamma", ("alpha", "beta"))
         c["gamma"].binary = AGENT
         c["gamma"].start()
