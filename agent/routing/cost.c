@@ -261,13 +261,6 @@ static uint64_t count_attempts(const struct route_known *known)
     return attempts;
 }
 
-/* Advances *name, which begins as the job's name, to the job's next "JOB#VALUE". */
-static bool find_next_value(const struct route_learn *l, struct str job, struct str *name)
-{
-    return route_learn_next(l, *name, name) && name->n > job.n && name->p[job.n] == '#' &&
-           str_eq(str_slice(*name, 0, job.n), job);
-}
-
 /* Placement gives each class another mix of a job's profile_key values, so the classes are compared
  * within each value. The whole job stands in if most of its runs have no value with a profile,
  * or if the values have far more runs: those are left from variants that the job has dropped. */
@@ -279,13 +272,13 @@ void route_cost_add(struct route_cost *c, const struct route_learn *l, struct st
     const uint64_t free_runs = c->free_runs;
     uint64_t with_value = 0;
 
-    for (struct str name = job; find_next_value(l, job, &name);) {
+    for (struct str name = job; route_learn_next_part(l, job, &name);) {
         with_value += count_attempts(map_get(&l->by_name, name));
     }
     if (with_value <= attempts / 2 || with_value > attempts + attempts / 2) {
         add_runs(c, whole);
     } else {
-        for (struct str name = job; find_next_value(l, job, &name);) {
+        for (struct str name = job; route_learn_next_part(l, job, &name);) {
             add_runs(c, map_get(&l->by_name, name));
         }
     }

@@ -461,6 +461,11 @@ void route_learn_relatives(const struct route_learn *l, struct str job, uint32_t
     }
 }
 
+bool route_learn_next_part(const struct route_learn *l, struct str job, struct str *name)
+{
+    return route_learn_next(l, *name, name) && name->n > job.n + 1 && is_part(name->p, job);
+}
+
 bool route_learn_newest(const struct route_learn *l, struct str job, struct route_newest *ret)
 {
     const struct route_known *j = map_get(&l->by_name, job);

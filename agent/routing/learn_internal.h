@@ -101,6 +101,9 @@ struct route_relatives {
 };
 void route_learn_relatives(const struct route_learn *l, struct str job, uint32_t variant,
                            struct route_relatives *ret);
+/* Iterates over the names "JOB#VALUE" of a job's profiles, one for each profile_key value. Start
+ * with *name = job. Returns false at the end. */
+bool route_learn_next_part(const struct route_learn *l, struct str job, struct str *name);
 
 /* -- learn_model.c -- */
 enum route_response { ROUTE_TIME, ROUTE_CPU };

@@ -204,8 +204,7 @@ static void parts_to_json(struct route_learn *l, struct str job, const struct ro
     struct str name = job;
     bool open = false;
 
-    while (route_learn_next(l, name, &name) && name.n > job.n + 1 &&
-           str_eq(str_slice(name, 0, job.n), job) && name.p[job.n] == '#') {
+    while (route_learn_next_part(l, job, &name)) {
         if (!route_learn_summary(l, name, ask, &part)) {
             continue;
         }
