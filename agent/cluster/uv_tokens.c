@@ -68,10 +68,12 @@ static int remove_join_scope(struct node *n, struct token *t, struct err *e)
 
 int cluster_tokens_revoke_join(struct node *n, struct err *e)
 {
-    AUTO_BUF struct buf found = BUF_INIT(SIZE_MAX / 2); /* the table limits the tokens */
+    AUTO_BUF struct buf found = BUF_INIT(SIZE_MAX / 2);
     struct token t;
 
-    cluster_token_each(n, collect_join_token, &found); /* a write would end this walk */
+    /* Copy the join tokens first, because the table must not change during an iteration. The
+     * table's budget for tokens bounds the size of the copy. */
+    cluster_token_each(n, collect_join_token, &found);
     int rc = buf_error(&found) == 0 ? 0 : err_set(e, buf_error(&found), "list the join tokens");
     for (size_t at = 0; rc == 0 && at < found.len; at += sizeof t) {
         memcpy(&t, found.data + at, sizeof t);

@@ -62,7 +62,8 @@ const struct trigger_set *triggers_find(const struct node *n, struct str job);
 void triggers_schedules_metrics(struct node *n, struct buf *out);
 /* Returns how often the schedule has fired, which counts against its run_times. */
 uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule);
-/* Raises that number to `count`; a higher number stays. The job need not exist yet. */
+/* Records that the schedule has fired `count` times, unless more firings are recorded already. The
+ * job need not exist yet. */
 int triggers_restore_firings(struct node *n, const char *job, const char *schedule, uint64_t count,
                              struct err *e);
 /* triggers_refused_next() iterates over the active schedules whose last run was refused; start with

@@ -63,7 +63,8 @@ struct follow {
     bool in_line; /* the last line sent has no newline yet */
     bool run_ended;
     bool wrote; /* the run has ended, and its last attempt wrote to the selected stream */
-    /* An attempt has ended since the pool job was queued, so the job may have missed its bytes. */
+    /* An attempt ended while a pool thread was opening or reading the output. If that thread found
+     * nothing, the attempt may still have written more, so the open or read is repeated. */
     bool job_is_stale;
     /* the watch has set `latest` and `run_ended`, so runs_get()'s older data is ignored */
     bool changed;

@@ -185,7 +185,9 @@ static void follow_ended(struct follow *f, int rc)
         return;
     }
     if (rc == 1 && f->after_end) {
-        return; /* an error response for an ended run; is_over() notices missing bytes */
+        /* The node refused the stream of an ended run. is_over() requests stdout once more if the
+         * run succeeded with more output than was copied. */
+        return;
     }
     if (rc < 0 && cli_http_status(f->h) != 0) {
         f->w->contact_ms = sys_mono_ms(); /* the node was connected until now */

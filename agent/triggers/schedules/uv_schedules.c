@@ -153,7 +153,7 @@ static int write_row(struct node *n, const struct trigger_plan_effect *fx, struc
     return table_write(n->table, TABLE_SCHEDULE, str_of(key), buf_str(&text), NULL, NULL, e);
 }
 
-static void record(struct triggers_schedules *t, const struct trigger_plan_effect *fx)
+static void record_firing(struct triggers_schedules *t, const struct trigger_plan_effect *fx)
 {
     struct err e = { 0 };
 
@@ -187,7 +187,8 @@ static bool row_read(struct str value, struct trigger_plan_event *ev)
     return true;
 }
 
-/* Returns planned_us, count and missed from the schedule's row; all 0 if it has none. */
+/* Returns the schedule's last planned time and its numbers of firings and of missed times, from the
+ * shared table. All are 0 if nothing is recorded. */
 static struct trigger_plan_event read_last_firing(const struct node *n, struct str job,
                                                   struct str schedule)
 {
@@ -415,7 +416,7 @@ static void carry_out(struct triggers_schedules *t, const struct trigger_plan_ef
                      one->job, (unsigned long long)one->missed, reasons[one->reason]);
             break;
         case TRIGGER_PLAN_FX_RECORD:
-            record(t, one);
+            record_firing(t, one);
             break;
         }
     }
