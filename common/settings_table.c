@@ -356,7 +356,7 @@ static const struct conf_key keys[] = {
     { AT(sandbox, nat_pool4), .key = "nat_pool4", .type = CONF_TEXT, .def = "10.203.0.0/16",
       .help =
           "Private IPv4 network for the slots, two addresses each: a prefix of 8 to 31, used by nothing\n"
-          "but agents. This node takes a part of it that follows from node.data_dir." },
+          "but agents. Agents on one machine may share it: a slot takes addresses that are free." },
     { AT(sandbox, nat_pool6), .key = "nat_pool6", .type = CONF_TEXT, .def = "auto",
       .help =
           "Private IPv6 network for the slots: a prefix of 16 to 112. auto: a unique local /48 made from\n"

@@ -244,6 +244,43 @@ def test_what_the_operator_closes_and_opens(lab, fresh):
     assert answers(box, ask(NODE4), ask(OPEN4), egress=ONLY) == ["no", f"{OPEN4} 80 from {NODE4}"]
 
 
+# ---- addresses
+
+BOTH_ANSWERS = [f"{OPEN4} 80 from {NODE4}", f"{OPEN6} 80 from {NODE6}"]
+
+
+def test_agents_on_one_machine_share_a_pool(fresh):
+    """The pool is so small that all agents prefer the same addresses."""
+    first, second, third = (fresh(node__slots=2, sandbox__nat_pool4="10.204.0.0/30",
+                                  sandbox__nat_pool6="fd00:204::/112") for _ in range(3))
+    live = first.run(first.image, ["sh", "-c", f"{PAUSE}; {ask(OPEN4)}; {ask(OPEN6)}"], network=NAT)
+    first.wait_started(live)
+    assert answers(second, ask(OPEN4), ask(OPEN6)) == BOTH_ANSWERS
+    refused = third.run(third.image, ["true"], network=NAT)
+    assert "sandbox.nat_pool4 has no addresses left" in third.wait("failed", refused)["text"]
+    go_on([first])
+    first.wait_ended(live)
+    assert first.output(live).decode().splitlines() == BOTH_ANSWERS
+    first.kill(signal.SIGTERM)
+    assert answers(third, ask(OPEN4), ask(OPEN6)) == BOTH_ANSWERS
+
+
+@pytest.mark.parametrize("key, value", [("node.slots", 1), ("sandbox.nat_pool4", "10.205.0.0/16"),
+                                        ("sandbox.nat_pool6", "fd00:205::/48")])
+def test_an_adopted_slot_has_a_network_after_a_change_of_settings(fresh, key, value):
+    box = fresh(node__slots=2 if key == "node.slots" else 1)
+    live = box.run(box.image, ["sh", "-c", PAUSE], network=NAT)
+    box.wait_started(live)
+    box.kill()
+    box.settings[key] = value
+    box.start()
+    box.adopt()
+    box.wait("adopted")
+    go_on([box])
+    box.wait_ended(live)
+    assert answers(box, ask(OPEN4), ask(OPEN6)) == BOTH_ANSWERS
+
+
 # ---- counts
 
 def test_bytes_and_packets_are_counted(box):
@@ -316,8 +353,8 @@ def test_beside_a_docker_engine_that_starts_later(lab, fresh):
         until {ask(OTHER4, 99)} | grep from; do sleep 0.1; done; {ask(OPEN6)}; {ask(OPEN4, 81)}"""],
                    network=NAT)
     box.wait_started(live)
-    while not box.output(live):
-        time.sleep(0.02)
+    wait_until("the job has its first answer", lambda: box.output(live))
+    assert b"from" in box.output(live), lab.node.sh("ip addr; ip route; ip neigh").stdout
     try:
         for family in ("ip", "ip6"):
             lab.node.run("nft", f"""table {family} filter {{

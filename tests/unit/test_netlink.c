@@ -45,6 +45,28 @@ TEST(names_and_addresses)
     assert_memory_equal(a.slot4, ((uint8_t[]){ 10, 203, 0x3f, 255 }), 4);
 }
 
+TEST(the_search_for_a_free_subnet_covers_the_pool_and_stays_inside)
+{
+    enum { SUBNETS = 128 };
+    assert_int_equal(sandbox_nat_count_slots("10.9.8.0/24"), SUBNETS);
+    for (uint32_t tag = UINT32_MAX - 40; tag != 40; tag++) {
+        bool seen[SUBNETS] = { false };
+        struct nat_plan p;
+        struct nat_addrs a;
+        assert_int_equal(sandbox_nat_plan(tag, STR("m"), "10.9.8.0/24", "fd00::/112", 5, &p, NULL),
+                         0);
+        for (uint32_t i = 0; i < SUBNETS; i++) {
+            sandbox_nat_set_subnet4(&p, 3 + i, &a);
+            assert_memory_equal(a.slot4, ((uint8_t[]){ 10, 9, 8 }), 3);
+            assert_int_equal(a.slot4[3], a.host4[3] + 1);
+            assert_false(seen[a.slot4[3] / 2]);
+            seen[a.slot4[3] / 2] = true;
+        }
+        sandbox_nat_set_subnet6(&p, NAT_SUBNETS6 + 1, &a);
+        assert_memory_equal(a.slot6, ((uint8_t[16]){ 0xfd, [15] = 6 }), 16);
+    }
+}
+
 TEST(pools)
 {
     struct nat_plan p;
@@ -155,7 +177,9 @@ static struct shape slot_batch(bool make, const struct sandbox_egress *g)
     struct netlink n;
     netlink_init(&n, &b, 41);
     sandbox_nft_begin(&n);
-    sandbox_nft_slot(&n, &p, 3, make, 77, g);
+    struct nat_addrs a;
+    sandbox_nat_addrs(&p, 3, &a);
+    sandbox_nft_slot(&n, &p, &a, make, 77, g);
     sandbox_nft_commit(&n, &p);
     return batch_ok(&b, 41);
 }

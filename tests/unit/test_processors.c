@@ -4,7 +4,6 @@
 #include "agent/cluster/peer_msg.h"
 #include "agent/cluster/rows.h"
 #include "agent/runs/core.h"
-#include "agent/sandbox/network/sandbox_nft.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/runs_case.h"
 
@@ -168,34 +167,4 @@ TEST_WITH_FIXTURE(least_loaded_compares_processors_with_slots)
          (struct facts_cpu){ .held_milli = 4000 });
     (void)place(f, 0);
     assert_string_equal(f->fx.offer, "n2");
-}
-
-TEST(extra_slots_have_addresses_of_their_own_and_move_no_others)
-{
-    static const char *const pools[] = { "10.9.0.0/16", "10.9.0.0/24", "10.9.0.0/25",
-                                         "10.9.0.0/28" };
-    static const uint32_t fit[] = { 112, 0, 0, 0 };
-    enum { RUNS = 8, WORKERS = 40 };
-
-    assert_int_equal(sandbox_nat_extra_fit("10.9.0.0/23", RUNS, WORKERS, 500), 128);
-    for (uint32_t tag = 0; tag < 2000; tag += 7) {
-        const size_t k = tag % ARRAY_LEN(pools);
-        const uint32_t extra = sandbox_nat_extra_fit(pools[k], RUNS, WORKERS, 112);
-        static bool seen[65536];
-        struct nat_plan plan;
-        assert_int_equal(extra, fit[k]);
-        assert_int_equal(sandbox_nat_plan(tag, STR("m"), pools[k], "none", RUNS, &plan, NULL), 0);
-        const bool workers = sandbox_nat_plan_workers(&plan, tag, WORKERS);
-        const struct nat_plan before = plan;
-        sandbox_nat_plan_extra(&plan, tag, WORKERS, extra);
-        memset(seen, 0, sizeof seen);
-        for (uint32_t slot = 0; slot < RUNS + (workers ? WORKERS + extra : 0); slot++) {
-            struct nat_addrs a, b;
-            sandbox_nat_addrs(&plan, slot, &a);
-            sandbox_nat_addrs(&before, slot, &b);
-            assert_true(slot >= RUNS + WORKERS || memcmp(a.slot4, b.slot4, 4) == 0);
-            assert_true(a.slot4[0] == 10 && a.slot4[1] == 9 && !seen[a.slot4[2] << 8 | a.slot4[3]]);
-            seen[a.slot4[2] << 8 | a.slot4[3]] = true;
-        }
-    }
 }

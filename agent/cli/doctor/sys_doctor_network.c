@@ -162,6 +162,11 @@ static void firewall(struct cli_doctor *d, const struct settings *s)
         cli_doctor_note(d, CLI_CHECK_FIREWALL, CLI_OK, "lets a job's packets out");
         return;
     }
+    if (code == EADDRNOTAVAIL) {
+        cli_doctor_note(d, CLI_CHECK_FIREWALL, CLI_SKIPPED,
+                        "sandbox.nat_pool4 has no addresses left to try with");
+        return;
+    }
     if (code == ENETUNREACH) {
         cli_doctor_note(d, CLI_CHECK_FIREWALL, CLI_WARN, "this machine has no route out");
         cli_doctor_fix(d, CLI_CHECK_FIREWALL, "ip route add default via GATEWAY");

@@ -107,7 +107,7 @@ uint64_t sandbox_launcher_memory(const struct launcher *l)
 
 /* Returns the number of extra slots. With node.slots = auto, runs that mostly wait may use up to
  * eight times the normal number of slots, and each extra run slot comes with an extra worker slot.
- * Extra slots come last, so that they do not shift the numbers, ids and addresses that live
+ * Extra slots come last, so that they do not shift the numbers and ids that live
  * sandboxes keep across an upgrade. */
 static uint32_t extra_slots(const struct launcher *l)
 {
@@ -120,12 +120,11 @@ static uint32_t extra_slots(const struct launcher *l)
     if (s->node.slots != 0 || runs <= l->run_slots) {
         return 0;
     }
-    const uint64_t all = slots_within_bounds(l, l->extra_at + 2 * (runs - l->run_slots));
-    uint32_t extra = all > l->extra_at ? (uint32_t)(all - l->extra_at) : 0;
-    if (s->sandbox.allow_nat) {
-        extra = sandbox_nat_extra_fit(s->sandbox.nat_pool4, l->run_slots,
-                                      l->extra_at - l->run_slots, extra);
-    }
+    const uint64_t by_addresses =
+        s->sandbox.allow_nat ? sandbox_nat_count_slots(s->sandbox.nat_pool4) : UINT64_MAX;
+    uint64_t all = slots_within_bounds(l, l->extra_at + 2 * (runs - l->run_slots));
+    all = by_addresses < all ? by_addresses : all;
+    const uint32_t extra = all > l->extra_at ? (uint32_t)(all - l->extra_at) : 0;
     return extra - extra % 2;
 }
 

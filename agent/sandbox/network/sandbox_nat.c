@@ -1,5 +1,5 @@
-/* Derives the names and addresses of the slots' interfaces from the slot's number and the tag, a
- * number that identifies data_dir. */
+/* Derives the names and preferred addresses of the slots' interfaces from the slot's number and the
+ * tag, a number that identifies data_dir. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -10,6 +10,7 @@
 #include "common/insist.h"
 
 enum { PER_SLOT4 = 2, PER_SLOT6 = 4, POOL6_BITS_MAX = 112 };
+_Static_assert(NAT_SUBNETS6 == (1 << (128 - POOL6_BITS_MAX)) / PER_SLOT6, "the smallest pool");
 
 static int pool_parse(const char *text, uint8_t kind, const char *key, struct egress_net *ret,
                       struct err *e)
@@ -60,14 +61,17 @@ static unsigned bits_for(uint32_t slots)
     return bits;
 }
 
-/* Divides the IPv4 address pool into parts that are each large enough for all run slots, and picks
- * ours by the tag, which identifies this agent. Sets p->base4 and p->base6. */
+static uint32_t count_subnets4(unsigned prefix)
+{
+    return (uint32_t)((UINT64_C(1) << (32 - prefix)) / PER_SLOT4);
+}
+
+/* Chooses by the tag where in the pools this agent looks for free subnets first, so that agents
+ * on one machine seldom try the same. */
 static void bases(uint32_t tag, uint32_t slots, struct nat_plan *p)
 {
-    const unsigned bits = bits_for(slots);
-    p->slots = slots;
-    uint64_t parts = (uint64_t)1 << (32 - p->pool4_bits - bits);
-    add(p->base4, p->pool4, 4, (uint32_t)((tag % parts) << bits));
+    p->subnets4 = count_subnets4(p->pool4_bits);
+    p->first4 = (uint32_t)(((uint64_t)tag << bits_for(slots)) / PER_SLOT4 % p->subnets4);
     memcpy(p->base6, p->pool6, 16);
     if (p->has6 && p->pool6_bits <= 64) {
         add(p->base6, p->pool6, 12, tag);
@@ -83,7 +87,7 @@ int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text
     if (rc < 0) {
         return rc;
     }
-    if (pool.prefix < 8 || ((uint64_t)1 << (32 - pool.prefix)) < (uint64_t)slots * PER_SLOT4) {
+    if (pool.prefix < 8 || count_subnets4(pool.prefix) < slots) {
         return err_say(e, -EINVAL,
                        "sandbox.nat_pool4 = %s: %u slots need a prefix of 8 or more with %u "
                        "addresses",
@@ -115,69 +119,36 @@ int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text
     return 0;
 }
 
-bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots)
-{
-    const unsigned own_bits = bits_for(p->slots);
-    const unsigned bits = bits_for(slots > p->slots ? slots : p->slots);
-    const unsigned pool_bits = 32 - p->pool4_bits;
-    if (bits >= pool_bits) {
-        return false;
-    }
-    /* Divide the address pool into aligned blocks of 2^bits addresses. The workers get the
-     * neighbour of the block that holds the run slots' addresses, which begin at offset `own`. */
-    const uint32_t own = (tag % (UINT32_C(1) << (pool_bits - own_bits))) << own_bits;
-    add(p->workers4, p->pool4, 4, ((own >> bits) ^ 1) << bits);
-    return true;
-}
-
-/* Returns log2 of the number of IPv4 addresses for the extra slots. They get at least as many as
- * the block that holds the addresses of both run and worker slots. */
-static unsigned extra_bits(uint32_t runs, uint32_t workers, uint32_t extra)
-{
-    const unsigned block = bits_for(workers > runs ? workers : runs) + 1;
-    return bits_for(extra) > block ? bits_for(extra) : block;
-}
-
-uint32_t sandbox_nat_extra_fit(const char *pool4_text, uint32_t runs, uint32_t workers,
-                               uint32_t wanted)
+uint32_t sandbox_nat_count_slots(const char *pool4_text)
 {
     struct egress_net pool;
     if (pool_parse(pool4_text, EGRESS_IP4, "sandbox.nat_pool4", &pool, NULL) < 0) {
-        return wanted;
+        return UINT32_MAX;
     }
-    const unsigned pool_bits = 32U - pool.prefix;
-    if (extra_bits(runs, workers, 0) >= pool_bits) {
-        return 0;
-    }
-    const uint64_t fit = (UINT64_C(1) << (pool_bits - 1)) / PER_SLOT4;
-    return wanted < fit ? wanted : (uint32_t)fit;
+    return count_subnets4(pool.prefix);
 }
 
-void sandbox_nat_plan_extra(struct nat_plan *p, uint32_t tag, uint32_t workers, uint32_t extra)
+void sandbox_nat_set_subnet4(const struct nat_plan *p, uint32_t number, struct nat_addrs *a)
 {
-    const unsigned own_bits = bits_for(p->slots);
-    const unsigned bits = extra_bits(p->slots, workers, extra);
-    const unsigned pool_bits = 32 - p->pool4_bits;
-    if (extra == 0 || bits >= pool_bits) {
-        return;
-    }
-    const uint32_t own = (tag % (UINT32_C(1) << (pool_bits - own_bits))) << own_bits;
-    add(p->extra4, p->pool4, 4, ((own >> bits) ^ 1) << bits);
-    p->extra_at = p->slots + workers;
+    const uint32_t at = (p->first4 + number) % p->subnets4 * PER_SLOT4;
+    add(a->host4, p->pool4, 4, at);
+    add(a->slot4, p->pool4, 4, at + 1);
+}
+
+void sandbox_nat_set_subnet6(const struct nat_plan *p, uint32_t number, struct nat_addrs *a)
+{
+    const uint32_t at = number % NAT_SUBNETS6 * PER_SLOT6;
+    add(a->host6, p->base6, 16, at + 1);
+    add(a->slot6, p->base6, 16, at + 2);
 }
 
 void sandbox_nat_addrs(const struct nat_plan *p, uint32_t slot, struct nat_addrs *ret)
 {
-    *ret = (struct nat_addrs){ .link = "" };
+    *ret = (struct nat_addrs){ .slot = slot };
     snprintf(ret->link, sizeof(ret->link), "%s%u", p->prefix, slot % SANDBOX_SLOTS_MAX);
-    const bool extra = p->extra_at != 0 && slot >= p->extra_at;
-    const uint8_t *base4 = extra ? p->extra4 : slot < p->slots ? p->base4 : p->workers4;
-    const uint32_t at = (slot - (extra ? p->extra_at : slot < p->slots ? 0 : p->slots)) * PER_SLOT4;
-    add(ret->host4, base4, 4, at);
-    add(ret->slot4, base4, 4, at + 1);
+    sandbox_nat_set_subnet4(p, slot, ret);
     if (p->has6) {
-        add(ret->host6, p->base6, 16, slot * PER_SLOT6 + 1);
-        add(ret->slot6, p->base6, 16, slot * PER_SLOT6 + 2);
+        sandbox_nat_set_subnet6(p, slot, ret);
     }
 }
 

@@ -871,13 +871,11 @@ static void slot_elements(struct netlink *n, const struct nat_plan *p, const str
     slot_element(n, p, SET_INBOUND, NFT_MSG_NEWSETELEM, s, NFT_GOTO, s->inbound);
 }
 
-void sandbox_nft_slot(struct netlink *n, const struct nat_plan *p, uint32_t slot, bool make,
-                      uint16_t zone, const struct sandbox_egress *e)
+void sandbox_nft_slot(struct netlink *n, const struct nat_plan *p, const struct nat_addrs *a,
+                      bool make, uint16_t zone, const struct sandbox_egress *e)
 {
     struct slot_names s;
-    struct nat_addrs a;
-    names_of(p, slot, &s);
-    sandbox_nat_addrs(p, slot, &a);
+    names_of(p, a->slot, &s);
     const char *const chains[] = { s.zone, s.egress, s.inbound };
     for (size_t i = 0; i < ARRAY_LEN(chains); i++) {
         if (make) {
@@ -885,7 +883,7 @@ void sandbox_nft_slot(struct netlink *n, const struct nat_plan *p, uint32_t slot
         }
         flush_chain(n, p, chains[i]);
     }
-    slot_zone(n, p, &s, &a, zone);
+    slot_zone(n, p, &s, a, zone);
     slot_egress(n, p, &s, e);
     slot_inbound(n, p, &s, zone);
     if (make) {

@@ -17,7 +17,9 @@ enum { NFT_BATCH_MAX = 2 << 20 }; /* most bytes in one netlink batch */
 
 /* ---- one slot's addresses ---- */
 
-/* The names and address ranges for network nat. They depend only on the tag (a number that
+enum { NAT_SUBNETS6 = 16384 }; /* the /126 subnets that an agent may use, from base6 on */
+
+/* The names and address ranges for network nat. Names depend only on the tag (a number that
  * identifies data_dir) and the slot's number, so that a restarted launcher finds them again. */
 struct nat_plan {
     char table[16];  /* "agent_<tag>" */
@@ -25,17 +27,15 @@ struct nat_plan {
     char prefix[10]; /* name prefix of our interfaces: "ag<6 hex digits of tag>-" */
     uint8_t pool4[4];
     unsigned pool4_bits;
-    uint8_t base4[4]; /* start of the run slots' part of the address pool: differs by agent */
-    uint32_t slots;   /* number of run slots; worker slots use a second part, at workers4 */
-    uint8_t workers4[4];
-    uint32_t extra_at; /* first extra slot (they use a third part, at extra4); 0: none */
-    uint8_t extra4[4];
+    uint32_t subnets4; /* the number of /31 subnets in pool4 */
+    uint32_t first4;   /* the subnet that slot 0 prefers: differs by agent */
     uint8_t pool6[16];
     unsigned pool6_bits;
     uint8_t base6[16];
     bool has6;
 };
 struct nat_addrs {
+    uint32_t slot;
     char link[16];    /* name of the veth pair's host end, such as "ag123abc-17" */
     uint8_t host4[4]; /* host4 and slot4 form a /31 */
     uint8_t slot4[4];
@@ -48,18 +48,16 @@ struct nat_addrs {
  * pool is not a network, or is too small for the slots. */
 int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text,
                      const char *pool6_text, uint32_t slots, struct nat_plan *ret, struct err *e);
-/* Assigns a part of the IPv4 address pool to `slots` worker slots. Returns false if the pool is too
- * small. */
-bool sandbox_nat_plan_workers(struct nat_plan *p, uint32_t tag, uint32_t slots);
-/* Returns how many of `wanted` extra slots fit into a third part of the IPv4 address pool, beside
- * the parts for run and worker slots. An unparsable pool sets no limit, since no run gets an
- * address from it anyway. */
-uint32_t sandbox_nat_extra_fit(const char *pool4_text, uint32_t runs, uint32_t workers,
-                               uint32_t wanted);
-/* Assigns the third part of the IPv4 address pool to `extra` extra slots. Does nothing if the pool
- * is too small. */
-void sandbox_nat_plan_extra(struct nat_plan *p, uint32_t tag, uint32_t workers, uint32_t extra);
+/* Returns the number of slots for which the IPv4 pool has addresses. An unparsable pool sets no
+ * limit, since no run gets an address from it anyway. */
+uint32_t sandbox_nat_count_slots(const char *pool4_text);
+/* Stores the name of the slot's interface and the addresses that the slot prefers.
+ * sandbox_nat_assign_addresses() chooses others if these are in use. */
 void sandbox_nat_addrs(const struct nat_plan *p, uint32_t slot, struct nat_addrs *ret);
+/* These set both ends' addresses of one family. `number` counts subnets from the subnet that slot 0
+ * prefers, and wraps around at the end of the pool. */
+void sandbox_nat_set_subnet4(const struct nat_plan *p, uint32_t number, struct nat_addrs *a);
+void sandbox_nat_set_subnet6(const struct nat_plan *p, uint32_t number, struct nat_addrs *a);
 
 /* ---- the rule set ---- */
 
@@ -120,8 +118,8 @@ void sandbox_nft_table(struct netlink *n, const struct nat_plan *p, const struct
 void sandbox_nft_anchor(struct netlink *n, const struct nat_plan *p);
 /* Appends the rules for one run in a slot. `make`: the slot's chains do not exist yet. `zone` (1 to
  * 65535) is the run's own conntrack zone, which separates it from earlier runs' connections. */
-void sandbox_nft_slot(struct netlink *n, const struct nat_plan *p, uint32_t slot, bool make,
-                      uint16_t zone, const struct sandbox_egress *e);
+void sandbox_nft_slot(struct netlink *n, const struct nat_plan *p, const struct nat_addrs *a,
+                      bool make, uint16_t zone, const struct sandbox_egress *e);
 /* Appends rules that let the slot's run reach these additional destinations. */
 void sandbox_nft_egress(struct netlink *n, const struct nat_plan *p, uint32_t slot,
                         const struct egress_net *nets, size_t nets_len);

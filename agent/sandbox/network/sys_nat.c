@@ -4,7 +4,6 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <linux/if_addr.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
 #include <linux/rtnetlink.h>
@@ -18,6 +17,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "agent/sandbox/network/sys_nat_address.h"
 #include "agent/sandbox/network/sys_nat_internal.h"
 #include "common/insist.h"
 #include "common/log.h"
@@ -38,11 +38,9 @@ int sandbox_nat_call(struct nat *n, struct netlink *m, int fd, struct err *e)
     return sys_netlink_call(fd, &n->out, e);
 }
 
-static void link_head(struct netlink *m, uint16_t type, uint16_t flags, int index, unsigned up)
+static void link_head(struct netlink *m, uint16_t type, uint16_t flags)
 {
-    const struct ifinfomsg i = {
-        .ifi_family = AF_UNSPEC, .ifi_index = index, .ifi_flags = up, .ifi_change = up
-    };
+    const struct ifinfomsg i = { .ifi_family = AF_UNSPEC };
     netlink_begin(m, type, (uint16_t)(flags | NLM_F_ACK), &i, sizeof(i));
 }
 
@@ -50,7 +48,7 @@ static int link_drop(struct nat *n, const char *name)
 {
     struct netlink m;
     sandbox_nat_message(n, &m);
-    link_head(&m, RTM_DELLINK, 0, 0, 0);
+    link_head(&m, RTM_DELLINK, 0);
     netlink_text(&m, IFLA_IFNAME, name);
     netlink_end(&m);
     return sandbox_nat_call(n, &m, n->route, NULL);
@@ -62,7 +60,7 @@ static int link_make(struct nat *n, const char *name, int netns, struct err *e)
     const struct ifinfomsg peer = { .ifi_family = AF_UNSPEC };
     struct netlink m;
     sandbox_nat_message(n, &m);
-    link_head(&m, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL, 0, 0);
+    link_head(&m, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL);
     netlink_text(&m, IFLA_IFNAME, name);
     netlink_nest(&m, IFLA_LINKINFO);
     netlink_text(&m, IFLA_INFO_KIND, "veth");
@@ -79,21 +77,6 @@ static int link_make(struct nat *n, const char *name, int netns, struct err *e)
     return rc < 0 ? err_prefix(e, "make the interface '%s' (veth)", name) : 0;
 }
 
-static void add_addr(struct netlink *m, unsigned index, const uint8_t *addr, size_t len,
-                     uint8_t prefix)
-{
-    const struct ifaddrmsg a = { .ifa_family = len == 4 ? AF_INET : AF_INET6,
-                                 .ifa_prefixlen = prefix,
-                                 .ifa_index = index };
-    netlink_begin(m, RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE | NLM_F_ACK, &a, sizeof(a));
-    netlink_put(m, IFA_LOCAL, addr, len);
-    netlink_put(m, IFA_ADDRESS, addr, len);
-    if (len == 16) {
-        netlink_u32(m, IFA_FLAGS, IFA_F_NODAD); /* no other host is on this link */
-    }
-    netlink_end(m);
-}
-
 static void add_default(struct netlink *m, unsigned index, const uint8_t *via, size_t len)
 {
     const struct rtmsg r = { .rtm_family = len == 4 ? AF_INET : AF_INET6,
@@ -104,12 +87,6 @@ static void add_default(struct netlink *m, unsigned index, const uint8_t *via, s
     netlink_begin(m, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE | NLM_F_ACK, &r, sizeof(r));
     netlink_put(m, RTA_GATEWAY, via, len);
     netlink_u32(m, RTA_OIF, index);
-    netlink_end(m);
-}
-
-static void add_up(struct netlink *m, unsigned index)
-{
-    link_head(m, RTM_NEWLINK, 0, (int)index, IFF_UP);
     netlink_end(m);
 }
 
@@ -144,11 +121,11 @@ static int inside_setup(struct nat *n, const struct slot_nat *sn, const struct n
         return err_set(e, rc < 0 ? rc : -ENODEV, "find the sandbox's interface");
     }
     sandbox_nat_message(n, &m);
-    add_addr(&m, index, a->slot4, 4, 31);
+    sandbox_nat_add_address(&m, index, AF_INET, a->slot4);
     if (n->plan.has6 && n->forward6) {
-        add_addr(&m, index, a->slot6, 16, 126);
+        sandbox_nat_add_address(&m, index, AF_INET6, a->slot6);
     }
-    add_up(&m, index);
+    sandbox_nat_add_link_up(&m, index);
     add_default(&m, index, a->host4, 4);
     if (n->plan.has6 && n->forward6) {
         add_default(&m, index, a->host6, 16);
@@ -157,10 +134,9 @@ static int inside_setup(struct nat *n, const struct slot_nat *sn, const struct n
     return rc < 0 ? err_prefix(e, "set up the sandbox's interface") : 0;
 }
 
-static int outside_setup(struct nat *n, const struct nat_addrs *a, struct err *e)
+static int outside_setup(struct nat *n, struct nat_addrs *a, struct err *e)
 {
     char path[80];
-    struct netlink m;
     unsigned index = if_nametoindex(a->link);
     if (index == 0) {
         return err_set(e, -errno, "find the interface '%s'", a->link);
@@ -174,13 +150,8 @@ static int outside_setup(struct nat *n, const struct nat_addrs *a, struct err *e
     snprintf(path, sizeof(path), "/proc/sys/net/ipv6/conf/%s/accept_dad", a->link);
     (void)sys_write_text(AT_FDCWD, path, "0");
     sandbox_nat_filter(n, index);
-    sandbox_nat_message(n, &m);
-    add_addr(&m, index, a->host4, 4, 31);
-    if (n->plan.has6 && n->forward6) {
-        add_addr(&m, index, a->host6, 16, 126);
-    }
-    add_up(&m, index);
-    int rc = sandbox_nat_call(n, &m, n->route, e);
+    int rc =
+        sandbox_nat_assign_addresses(n->route, &n->plan, index, n->plan.has6 && n->forward6, a, e);
     return rc < 0 ? err_prefix(e, "set up the interface '%s'", a->link) : 0;
 }
 
@@ -224,9 +195,6 @@ static int nat_fill(struct launcher *l, struct nat *n, struct err *e)
     if (rc < 0) {
         return rc;
     }
-    n->has_workers = sandbox_nat_plan_workers(&n->plan, l->tag, l->extra_at - l->run_slots);
-    sandbox_nat_plan_extra(&n->plan, l->tag, l->extra_at - l->run_slots,
-                           l->slots_max - l->extra_at);
     n->own = open("/proc/self/ns/net", O_RDONLY | O_CLOEXEC);
     n->route = sys_netlink_open(NETLINK_ROUTE);
     n->nft = sys_netlink_open(NETLINK_NETFILTER);
@@ -377,6 +345,7 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
         slot_nat_free(s);
         return rc;
     }
+    sn->addrs = a;
     slot_files(n, sn, a.link);
     sandbox_nat_forward(n->nft, &n->plan, true);
     return 0;
@@ -410,7 +379,7 @@ static int slot_rules(struct nat *n, struct slot *s, const struct sandbox_egress
     }
     sandbox_nat_message(n, &m);
     sandbox_nft_begin(&m);
-    sandbox_nft_slot(&m, &n->plan, s->box.slot, !sn->rules, sn->zone, g);
+    sandbox_nft_slot(&m, &n->plan, &sn->addrs, !sn->rules, sn->zone, g);
     sandbox_nft_commit(&m, &n->plan);
     return sandbox_nat_call(n, &m, n->nft, e);
 }
@@ -424,9 +393,13 @@ static struct nat *slot_place(struct slot *s, struct err *e)
         return NULL;
     }
     struct nat *n = nat_get(l, e);
-    if (n != NULL && sandbox_launcher_is_worker_slot(l, s->box.slot) && !n->has_workers) {
+    /* Run slots come first and always fit, so workers never take the addresses that runs need. */
+    if (n != NULL && s->box.slot >= n->plan.subnets4) {
         err_say(e, -EINVAL, "sandbox.nat_pool4 has no addresses left for workers: widen it");
         return NULL;
+    }
+    if (s->nat != NULL && s->nat->is_inherited) {
+        sandbox_nat_slot_drop(s);
     }
     if (n == NULL || sandbox_nat_table_up(l, n, e) < 0 ||
         (s->nat == NULL && slot_make(n, s, e) < 0)) {
@@ -565,9 +538,6 @@ void sandbox_nat_run_over(struct slot *s)
         int *fd = &s->fds.fd[TELEMETRY_NET_RX_BYTES + i];
         *fd = fd_close(*fd);
     }
-    if (s->nat->netns < 0) {
-        sandbox_nat_slot_drop(s); /* the next run gets a new namespace */
-    }
 }
 
 void sandbox_nat_slot_drop(struct slot *s)
@@ -576,10 +546,8 @@ void sandbox_nat_slot_drop(struct slot *s)
     if (s->nat == NULL || n == NULL) {
         return;
     }
-    struct nat_addrs a;
     struct netlink m;
-    sandbox_nat_addrs(&n->plan, s->box.slot, &a);
-    (void)link_drop(n, a.link);
+    (void)link_drop(n, s->nat->addrs.link);
     if (s->nat->rules) {
         sandbox_nat_message(n, &m);
         sandbox_nft_begin(&m);
@@ -595,7 +563,6 @@ void sandbox_nat_slot_drop(struct slot *s)
 void sandbox_nat_adopt(struct slot *s)
 {
     struct err e = { 0 };
-    struct nat_addrs a;
     char path[64];
     struct nat *n = nat_get(s->l, &e);
     struct slot_nat *sn = n != NULL ? slot_nat_new() : NULL;
@@ -604,14 +571,14 @@ void sandbox_nat_adopt(struct slot *s)
         return;
     }
     s->nat = sn;
-    sandbox_nat_addrs(&n->plan, s->box.slot, &a);
-    sn->live = sn->rules = true;
+    sandbox_nat_addrs(&n->plan, s->box.slot, &sn->addrs);
+    sn->live = sn->rules = sn->is_inherited = true;
     snprintf(path, sizeof(path), "/proc/%lld/ns/net", (long long)s->file.pid);
     sn->netns = open(path, O_RDONLY | O_CLOEXEC);
     if (sn->netns >= 0) {
         (void)slot_sockets(n, sn);
     }
-    slot_files(n, sn, a.link);
+    slot_files(n, sn, sn->addrs.link);
     attach_files(s);
 }
 

@@ -12,14 +12,13 @@
 struct nat {
     struct nat_plan plan;
     struct nft_common common;
-    bool table;    /* our table exists */
-    bool anchored; /* the second table, which drops jobs' packets while ours is missing, exists */
-    bool forward6; /* IPv6 is forwarded */
-    bool has_workers; /* the pool has addresses for workers' slots */
-    int route, nft;   /* netlink sockets in the launcher's network namespace */
-    int own;          /* the launcher's network namespace */
-    int sysfs;        /* a sysfs mount that shows that namespace's interfaces, or -1 */
-    int gate;         /* the BPF interface filter (sys_nat_filter.c); negative: not loaded */
+    bool table;     /* our table exists */
+    bool anchored;  /* the second table, which drops jobs' packets while ours is missing, exists */
+    bool forward6;  /* IPv6 is forwarded */
+    int route, nft; /* netlink sockets in the launcher's network namespace */
+    int own;        /* the launcher's network namespace */
+    int sysfs;      /* a sysfs mount that shows that namespace's interfaces, or -1 */
+    int gate;       /* the BPF interface filter (sys_nat_filter.c); negative: not loaded */
     /* Notifies us of removed tables. Used only if our table is not protected by an owning socket.
      */
     struct watch news;
@@ -32,6 +31,10 @@ enum { NET_FILES = TELEMETRY_NET_TX_PACKETS - TELEMETRY_NET_RX_BYTES + 1 };
 struct slot_nat {
     int netns; /* the nat namespace; -1 if an adopted run's could not be opened */
     int route; /* a netlink socket in that namespace */
+    struct nat_addrs addrs;
+    /* An earlier launcher made the interface, perhaps from another pool. Of `addrs` only the name
+     * is valid, so the next run gets a new interface. */
+    bool is_inherited;
     struct slot_tcp tcp;
     bool rules; /* the slot's chains exist */
     bool live;  /* a run is using the namespace */

@@ -237,7 +237,7 @@ void sandbox_nat_table_keep(struct launcher *l, struct nat *n)
 {
     for (uint32_t i = 0; i < l->slots_len && !n->common.owned; i++) {
         struct slot *s = &l->slots[i];
-        if (s->nat != NULL && s->nat->live && s->state == SLOT_ADOPTED) {
+        if (s->nat != NULL && s->nat->live && s->nat->is_inherited) {
             keep_adopted(n, s);
         }
     }
@@ -292,11 +292,11 @@ static void slot_again(struct nat *n, struct netlink *m, struct slot *s)
     const struct sandbox_egress g = { .limited = sn->limited,
                                       .nets = sn->nets,
                                       .nets_len = sn->nets_len };
-    sn->rules = sn->live && (s->state != SLOT_ADOPTED || sn->adopted.len != 0);
-    if (sn->rules && s->state == SLOT_ADOPTED) {
+    sn->rules = sn->live && (!sn->is_inherited || sn->adopted.len != 0);
+    if (sn->rules && sn->is_inherited) {
         sandbox_nft_slot_again(m, &n->plan, s->box.slot, &sn->adopted);
     } else if (sn->rules) {
-        sandbox_nft_slot(m, &n->plan, s->box.slot, true, sn->zone, &g);
+        sandbox_nft_slot(m, &n->plan, &sn->addrs, true, sn->zone, &g);
     }
 }
 

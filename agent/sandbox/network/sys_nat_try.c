@@ -10,7 +10,6 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <linux/if_addr.h>
 #include <linux/netfilter.h>
 #include <linux/netfilter/nf_tables.h>
 #include <linux/netfilter/nfnetlink.h>
@@ -26,11 +25,12 @@
 
 #include "agent/sandbox/network/sandbox_nft.h"
 #include "agent/sandbox/network/sys_nat.h"
+#include "agent/sandbox/network/sys_nat_address.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_netlink.h"
 
 /* The tag, which names an agent's interfaces and table, for the test. It belongs to no data
- * directory, and selects the last part of the address pool, which agents use last. */
+ * directory. */
 static const uint32_t try_tag = 0xd0ffffff;
 enum { WAIT_MS = 1500, STEP_MS = 50 };
 
@@ -51,20 +51,6 @@ static struct netlink *fresh(struct trial *t)
 }
 
 /* ---- building the packet's path ---- */
-
-static void add_link(struct netlink *m, unsigned index, const uint8_t *addr)
-{
-    const struct ifaddrmsg a = { .ifa_family = AF_INET, .ifa_prefixlen = 31, .ifa_index = index };
-    const struct ifinfomsg up = { .ifi_index = (int)index,
-                                  .ifi_flags = IFF_UP,
-                                  .ifi_change = IFF_UP };
-    netlink_begin(m, RTM_NEWADDR, NLM_F_CREATE | NLM_F_ACK, &a, sizeof(a));
-    netlink_put(m, IFA_LOCAL, addr, 4);
-    netlink_put(m, IFA_ADDRESS, addr, 4);
-    netlink_end(m);
-    netlink_begin(m, RTM_NEWLINK, NLM_F_ACK, &up, sizeof(up));
-    netlink_end(m);
-}
 
 static int pair_make(struct trial *t)
 {
@@ -105,8 +91,8 @@ static int outside_setup(struct trial *t)
     }
     snprintf(path, sizeof(path), "/proc/sys/net/ipv4/conf/%s/forwarding", t->addrs.link);
     (void)sys_write_text(AT_FDCWD, path, "1");
-    add_link(fresh(t), if_nametoindex(t->addrs.link), t->addrs.host4);
-    return sys_netlink_call(t->route, &t->out, NULL);
+    return sandbox_nat_assign_addresses(t->route, &t->plan, if_nametoindex(t->addrs.link), false,
+                                        &t->addrs, NULL);
 }
 
 static int inside_setup(struct trial *t)
@@ -121,7 +107,8 @@ static int inside_setup(struct trial *t)
     AUTO_FD int route = sys_netlink_open(NETLINK_ROUTE);
     unsigned index = if_nametoindex("eth0");
     struct netlink *m = fresh(t);
-    add_link(m, index, t->addrs.slot4);
+    sandbox_nat_add_address(m, index, AF_INET, t->addrs.slot4);
+    sandbox_nat_add_link_up(m, index);
     netlink_begin(m, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_ACK, &r, sizeof(r));
     netlink_put(m, RTA_GATEWAY, t->addrs.host4, 4);
     netlink_u32(m, RTA_OIF, index);
