@@ -13,6 +13,8 @@ import subprocess
 import sys
 import time
 
+import patience
+
 NODE4, WORLD4 = "198.51.100.2", "198.51.100.1"
 NODE6, WORLD6 = "2001:db8:1::2", "2001:db8:1::1"
 SERVER = pathlib.Path(__file__).with_name("netlab_server.py")
@@ -84,8 +86,10 @@ class Lab:
         self.node.sysctl("net.ipv6.conf.all.forwarding", int(forward))
         self.world.sysctl("net.ipv4.ip_forward", 1)  # a router: it says what cannot be reached
         # The kernel takes up to a second to activate the link, and drops its packets until then.
+        deadline = patience.clock() + 30
         for ns, link in ((self.node, "up0"), (self.world, "w0")):
             while "state UP" not in ns.run("ip", "-o", "link", "show", link).stdout:
+                assert patience.clock() < deadline, f"{link} does not come up"
                 time.sleep(0.02)
 
     def address(self, *addrs):

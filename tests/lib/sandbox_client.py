@@ -13,6 +13,7 @@ import ipaddress
 import os
 import pathlib
 import secrets
+import re
 import shutil
 import signal
 import socket
@@ -212,6 +213,9 @@ class Launcher:
             self.process.kill()
             self.process.wait()
         self.close_sock()
+        while self.events:
+            for fd in self.events.pop()["fds"]:
+                os.close(fd)
         for pid in self.survivors():
             try:
                 os.kill(pid, signal.SIGKILL)
@@ -229,12 +233,14 @@ class Launcher:
 
     def groups(self):
         """Our groups in every hierarchy; other launchers' come and go meanwhile."""
-        found = []
+        found, own = [], self.group_name()
         for line in open("/proc/self/mountinfo"):
             if " - cgroup" in line:
                 for path, names, _ in os.walk(line.split()[4], onerror=lambda e: None):
-                    if self.group_name() in names:
-                        found.append(pathlib.Path(path) / self.group_name())
+                    if own in names:
+                        found.append(pathlib.Path(path) / own)
+                    # No launcher is started inside another launcher's group.
+                    names[:] = [n for n in names if not re.fullmatch("agent-[0-9a-f]{8}", n)]
         return found
 
     def survivors(self):

@@ -636,9 +636,6 @@ def test_many_runs(fresh, settings):
             assert box.output(r) == f"{j}\n".encode()
     for j, r in waiting:
         assert box.wait_ended(r)["exit_code"] == 0 and box.output(r) == f"{j}\n".encode()
-    for e in [e for e in box.events if e["type"] == "started"]:
-        for fd in e["fds"]:
-            os.close(fd)
     spare = 16 * 6  # directories made ahead, with their files
     ready = 4 * slots  # a sandbox's pidfd, socket, directory, host name
     assert len(os.listdir(f"/proc/{box.process.pid}/fd")) <= before + spare + ready + 2
