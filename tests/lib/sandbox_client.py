@@ -12,8 +12,8 @@ import hashlib
 import ipaddress
 import os
 import pathlib
-import secrets
 import re
+import secrets
 import shutil
 import signal
 import socket

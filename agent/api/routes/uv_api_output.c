@@ -62,7 +62,9 @@ struct follow {
     bool raw;     /* /output (bytes, with ranges) and not /logs (text) */
     bool in_line; /* the last line sent has no newline yet */
     bool run_ended;
-    bool wrote; /* the run has ended, and its last attempt wrote to the selected stream */
+    /* The ended run's record counts bytes of the requested stdout or stderr, so a missing file
+     * means lost output and not empty output. */
+    bool wrote;
     /* An attempt ended while a pool thread was opening or reading the output. If that thread found
      * nothing, the attempt may still have written more, so the open or read is repeated. */
     bool job_is_stale;

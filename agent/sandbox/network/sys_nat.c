@@ -77,19 +77,6 @@ static int link_make(struct nat *n, const char *name, int netns, struct err *e)
     return rc < 0 ? err_prefix(e, "make the interface '%s' (veth)", name) : 0;
 }
 
-static void add_default(struct netlink *m, unsigned index, const uint8_t *via, size_t len)
-{
-    const struct rtmsg r = { .rtm_family = len == 4 ? AF_INET : AF_INET6,
-                             .rtm_table = RT_TABLE_MAIN,
-                             .rtm_protocol = RTPROT_STATIC,
-                             .rtm_scope = RT_SCOPE_UNIVERSE,
-                             .rtm_type = RTN_UNICAST };
-    netlink_begin(m, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE | NLM_F_ACK, &r, sizeof(r));
-    netlink_put(m, RTA_GATEWAY, via, len);
-    netlink_u32(m, RTA_OIF, index);
-    netlink_end(m);
-}
-
 static void take_index(void *arg, const struct nlmsghdr *h)
 {
     if (h->nlmsg_type == RTM_NEWLINK && h->nlmsg_len >= NLMSG_LENGTH(sizeof(struct ifinfomsg))) {
@@ -121,15 +108,7 @@ static int inside_setup(struct nat *n, const struct slot_nat *sn, const struct n
         return err_set(e, rc < 0 ? rc : -ENODEV, "find the sandbox's interface");
     }
     sandbox_nat_message(n, &m);
-    sandbox_nat_add_address(&m, index, AF_INET, a->slot4);
-    if (n->plan.has6 && n->forward6) {
-        sandbox_nat_add_address(&m, index, AF_INET6, a->slot6);
-    }
-    sandbox_nat_add_link_up(&m, index);
-    add_default(&m, index, a->host4, 4);
-    if (n->plan.has6 && n->forward6) {
-        add_default(&m, index, a->host6, 16);
-    }
+    sandbox_nat_add_sandbox_setup(&m, index, n->forward6, a);
     rc = sandbox_nat_call(n, &m, sn->route, e);
     return rc < 0 ? err_prefix(e, "set up the sandbox's interface") : 0;
 }
@@ -150,8 +129,7 @@ static int outside_setup(struct nat *n, struct nat_addrs *a, struct err *e)
     snprintf(path, sizeof(path), "/proc/sys/net/ipv6/conf/%s/accept_dad", a->link);
     (void)sys_write_text(AT_FDCWD, path, "0");
     sandbox_nat_filter(n, index);
-    int rc =
-        sandbox_nat_assign_addresses(n->route, &n->plan, index, n->plan.has6 && n->forward6, a, e);
+    int rc = sandbox_nat_assign_addresses(n->route, &n->plan, index, n->forward6, a, e);
     return rc < 0 ? err_prefix(e, "set up the interface '%s'", a->link) : 0;
 }
 
@@ -373,7 +351,6 @@ static int slot_rules(struct nat *n, struct slot *s, const struct sandbox_egress
     struct netlink m;
     sn->limited = g->limited;
     sn->nets_len = 0;
-    buf_reset(&sn->adopted);
     if (slot_remember(sn, g->nets, g->nets_len) < 0) {
         return err_set(e, -ENOMEM, "keep the run's destinations");
     }
@@ -393,7 +370,8 @@ static struct nat *slot_place(struct slot *s, struct err *e)
         return NULL;
     }
     struct nat *n = nat_get(l, e);
-    /* Run slots come first and always fit, so workers never take the addresses that runs need. */
+    /* With N subnets in the IPv4 pool, only slots 0 to N-1 get a network. That includes every run
+     * slot (sandbox_nat_plan() checks this), so only workers are refused. */
     if (n != NULL && s->box.slot >= n->plan.subnets4) {
         err_say(e, -EINVAL, "sandbox.nat_pool4 has no addresses left for workers: widen it");
         return NULL;

@@ -31,7 +31,7 @@ static uint8_t prefix_len(uint8_t family)
     return family == AF_INET ? 31 : 126;
 }
 
-void sandbox_nat_add_address(struct netlink *m, unsigned index, uint8_t family, const uint8_t *addr)
+static void add_address(struct netlink *m, unsigned index, uint8_t family, const uint8_t *addr)
 {
     const struct ifaddrmsg a = { .ifa_family = family,
                                  .ifa_prefixlen = prefix_len(family),
@@ -40,12 +40,14 @@ void sandbox_nat_add_address(struct netlink *m, unsigned index, uint8_t family, 
     netlink_put(m, IFA_LOCAL, addr, address_len(family));
     netlink_put(m, IFA_ADDRESS, addr, address_len(family));
     if (family == AF_INET6) {
-        netlink_u32(m, IFA_FLAGS, IFA_F_NODAD); /* no other host is on this link */
+        /* Skip duplicate address detection: it delays the start, and a veth pair has two ends only.
+         */
+        netlink_u32(m, IFA_FLAGS, IFA_F_NODAD);
     }
     netlink_end(m);
 }
 
-void sandbox_nat_add_link_up(struct netlink *m, unsigned index)
+static void add_link_up(struct netlink *m, unsigned index)
 {
     const struct ifinfomsg up = { .ifi_index = (int)index,
                                   .ifi_flags = IFF_UP,
@@ -54,7 +56,35 @@ void sandbox_nat_add_link_up(struct netlink *m, unsigned index)
     netlink_end(m);
 }
 
-/* Appends the creation (RTM_NEWROUTE) or deletion of the route that reserves addr's subnet. */
+static void add_default_route(struct netlink *m, unsigned index, uint8_t family, const uint8_t *via)
+{
+    const struct rtmsg r = { .rtm_family = family,
+                             .rtm_table = RT_TABLE_MAIN,
+                             .rtm_protocol = RTPROT_STATIC,
+                             .rtm_scope = RT_SCOPE_UNIVERSE,
+                             .rtm_type = RTN_UNICAST };
+    netlink_begin(m, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE | NLM_F_ACK, &r, sizeof(r));
+    netlink_put(m, RTA_GATEWAY, via, address_len(family));
+    netlink_u32(m, RTA_OIF, index);
+    netlink_end(m);
+}
+
+void sandbox_nat_add_sandbox_setup(struct netlink *m, unsigned index, bool with_ip6,
+                                   const struct nat_addrs *a)
+{
+    add_address(m, index, AF_INET, a->slot4);
+    if (with_ip6) {
+        add_address(m, index, AF_INET6, a->slot6);
+    }
+    add_link_up(m, index);
+    add_default_route(m, index, AF_INET, a->host4);
+    if (with_ip6) {
+        add_default_route(m, index, AF_INET6, a->host6);
+    }
+}
+
+/* Appends a netlink request that creates (RTM_NEWROUTE) or deletes (RTM_DELROUTE) a route to addr's
+ * subnet. Creating fails with EEXIST if any interface already has that subnet. */
 static void add_reservation(struct netlink *m, uint16_t type, unsigned index, uint8_t family,
                             const uint8_t *addr)
 {
@@ -107,7 +137,7 @@ int sandbox_nat_assign_addresses(int route, const struct nat_plan *p, unsigned i
     struct netlink m;
 
     netlink_init(&m, &out, 0);
-    sandbox_nat_add_link_up(&m, index); /* a route needs an interface that is up */
+    add_link_up(&m, index); /* a route needs an interface that is up */
     int rc = sys_netlink_call(route, &out, e);
     rc = rc == 0 ? reserve_subnet(route, p, index, AF_INET, a, e) : rc;
     rc = rc == 0 && with_ip6 ? reserve_subnet(route, p, index, AF_INET6, a, e) : rc;
@@ -117,10 +147,10 @@ int sandbox_nat_assign_addresses(int route, const struct nat_plan *p, unsigned i
     buf_reset(&out);
     netlink_init(&m, &out, 0);
     /* For an IPv4 address the kernel adds a second route, which takes over the reservation. */
-    sandbox_nat_add_address(&m, index, AF_INET, a->host4);
+    add_address(&m, index, AF_INET, a->host4);
     add_reservation(&m, RTM_DELROUTE, index, AF_INET, a->host4);
     if (with_ip6) {
-        sandbox_nat_add_address(&m, index, AF_INET6, a->host6);
+        add_address(&m, index, AF_INET6, a->host6);
     }
     return sys_netlink_call(route, &out, e);
 }

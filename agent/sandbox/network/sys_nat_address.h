@@ -13,10 +13,10 @@
 int sandbox_nat_assign_addresses(int route, const struct nat_plan *p, unsigned index, bool with_ip6,
                                  struct nat_addrs *a, struct err *e);
 
-/* Appends a message that gives an end of a pair its address. `family` is AF_INET or AF_INET6. */
-void sandbox_nat_add_address(struct netlink *m, unsigned index, uint8_t family,
-                             const uint8_t *addr);
-/* Appends a message that brings an interface up. */
-void sandbox_nat_add_link_up(struct netlink *m, unsigned index);
+/* Appends to m the netlink requests that configure the sandbox's end of the pair, the interface
+ * `index`: its addresses, its state "up", and default routes via the host's end. Send them on a
+ * socket in the sandbox's network namespace. */
+void sandbox_nat_add_sandbox_setup(struct netlink *m, unsigned index, bool with_ip6,
+                                   const struct nat_addrs *a);
 
 #endif

@@ -14,9 +14,9 @@ struct nat {
     struct nft_common common;
     bool table;     /* our table exists */
     bool anchored;  /* the second table, which drops jobs' packets while ours is missing, exists */
-    bool forward6;  /* IPv6 is forwarded */
+    bool forward6;  /* slots get IPv6: there is a pool, and the machine forwards IPv6 */
     int route, nft; /* netlink sockets in the launcher's network namespace */
-    int own;        /* the launcher's network namespace */
+    int own;        /* descriptor of that namespace, to return to after entering a slot's */
     int sysfs;      /* a sysfs mount that shows that namespace's interfaces, or -1 */
     int gate;       /* the BPF interface filter (sys_nat_filter.c); negative: not loaded */
     /* Notifies us of removed tables. Used only if our table is not protected by an owning socket.

@@ -97,22 +97,11 @@ static int outside_setup(struct trial *t)
 
 static int inside_setup(struct trial *t)
 {
-    const struct rtmsg r = { .rtm_family = AF_INET,
-                             .rtm_table = RT_TABLE_MAIN,
-                             .rtm_protocol = RTPROT_STATIC,
-                             .rtm_type = RTN_UNICAST };
     if (setns(t->inside, CLONE_NEWNET) < 0) {
         return -errno;
     }
     AUTO_FD int route = sys_netlink_open(NETLINK_ROUTE);
-    unsigned index = if_nametoindex("eth0");
-    struct netlink *m = fresh(t);
-    sandbox_nat_add_address(m, index, AF_INET, t->addrs.slot4);
-    sandbox_nat_add_link_up(m, index);
-    netlink_begin(m, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_ACK, &r, sizeof(r));
-    netlink_put(m, RTA_GATEWAY, t->addrs.host4, 4);
-    netlink_u32(m, RTA_OIF, index);
-    netlink_end(m);
+    sandbox_nat_add_sandbox_setup(fresh(t), if_nametoindex("eth0"), false, &t->addrs);
     return sys_netlink_call(route, &t->out, NULL);
 }
 
