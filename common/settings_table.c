@@ -71,7 +71,7 @@ static const struct conf_key keys[] = {
       .help =
           "The most runs at a time. auto: four per CPU (at least 8) for runs that keep a CPU busy\n"
           "or whose job is new, and up to eight times as many for jobs that mostly wait. Memory\n"
-          "also limits the number." },
+          "also limits the number. A restart with fewer slots kills the attempts in the slots that go." },
     { AT(node, memory), .key = "memory", .type = CONF_SIZE, .def = "auto", .min = MIB(16),
       .max = TIB(64), .zero = "auto", .reloadable = true,
       .help =
@@ -356,7 +356,8 @@ static const struct conf_key keys[] = {
     { AT(sandbox, nat_pool4), .key = "nat_pool4", .type = CONF_TEXT, .def = "10.203.0.0/16",
       .help =
           "Private IPv4 network for the slots, two addresses each: a prefix of 8 to 31, used by nothing\n"
-          "but agents. Agents on one machine may share it: a slot takes addresses that are free." },
+          "but agents. Agents on one machine may share it: a slot takes addresses that are free, and\n"
+          "keeps them for a while after a run. A run that finds no free address fails." },
     { AT(sandbox, nat_pool6), .key = "nat_pool6", .type = CONF_TEXT, .def = "auto",
       .help =
           "Private IPv6 network for the slots: a prefix of 16 to 112. auto: a unique local /48 made from\n"

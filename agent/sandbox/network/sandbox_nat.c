@@ -88,10 +88,10 @@ int sandbox_nat_plan(uint32_t tag, struct str machine_id, const char *pool4_text
         return rc;
     }
     if (pool.prefix < 8 || count_subnets4(pool.prefix) < slots) {
-        return err_say(e, -EINVAL,
-                       "sandbox.nat_pool4 = %s: %u slots need a prefix of 8 or more with %u "
-                       "addresses",
-                       pool4_text, slots, slots * PER_SLOT4);
+        return err_say(
+            e, -EINVAL,
+            "sandbox.nat_pool4 = %s: %u slots need %u addresses, so a prefix of /8 to /%u",
+            pool4_text, slots, slots * PER_SLOT4, 32 - bits_for(slots));
     }
     memcpy(p.pool4, pool.addr, sizeof(p.pool4));
     p.pool4_bits = pool.prefix;
