@@ -14,9 +14,10 @@
 #include "common/mem.h"
 #include "common/seal.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_keyring.h"
 #include "common/text.h"
 
-enum { KEY_TEXT_MAX = 4096, RESEAL_MAX = 64 };
+enum { RESEAL_MAX = 64 };
 
 void cluster_secrets_set_keys(struct node *n, const struct seal_keys *keys,
                               const struct seal_keys *derive)
@@ -40,7 +41,6 @@ static int key_make(const char *path, struct seal_keys *ret, struct err *e)
 
 int cluster_secrets_start(struct node *n, struct err *e)
 {
-    AUTO_BUF struct buf text = BUF_INIT(KEY_TEXT_MAX);
     char own[SETTINGS_PATH_MAX + 24];
     const char *path = n->settings.secrets.key_file;
     struct seal_keys keys = { .len = 0 };
@@ -53,19 +53,16 @@ int cluster_secrets_start(struct node *n, struct err *e)
     if (path[0] == '\0') {
         path = own;
     }
-    int rc = sys_read_file(AT_FDCWD, path, KEY_TEXT_MAX, &text, &why);
+    int rc = sys_keyring_read_seal_keys(path, &keys, &why);
     if (rc == -ENOENT && path == own) {
         rc = key_make(path, &keys, e);
+    } else if (rc == -EBADMSG) {
+        rc = err_say(e, rc, "%s", err_text(&why));
     } else if (rc != 0) {
         return err_say(e, rc, "secrets.key_file: %s", err_text(&why));
-    } else if (seal_keys_parse(buf_str(&text), &keys) != 0) {
-        rc = err_say(e, -EBADMSG,
-                     "'%s' is not a key: 32 bytes in base64 (agent keygen), or up to %d such lines",
-                     path, SEAL_KEYS_MAX);
     }
     cluster_secrets_set_keys(n, &keys, &keys);
     mem_wipe(&keys, sizeof keys);
-    buf_wipe(&text);
     return rc;
 }
 

@@ -11,7 +11,7 @@
 #include "common/sys/sys_file.h"
 #include "common/sys/sys_random.h"
 
-enum { AUTHORITY_DAYS = 20 * 365 };
+enum { AUTHORITY_DAYS = 20 * 365, KEY_TEXT_MAX = 4096 };
 
 int sys_keyring_authority(struct keyring_authority *ret, struct err *e)
 {
@@ -71,6 +71,20 @@ int sys_keyring_write(const char *data_dir, const struct keyring_file *f, struct
         (void)seal_keys_format(&f->ring.secrets, secrets);
         rc = sys_write_file_atomic(AT_FDCWD, path, secrets, strlen(secrets), 0600, e);
         mem_wipe(secrets, sizeof secrets);
+    }
+    return rc;
+}
+
+int sys_keyring_read_seal_keys(const char *path, struct seal_keys *ret, struct err *e)
+{
+    AUTO_WIPED struct buf text = BUF_INIT(KEY_TEXT_MAX);
+    const int rc = sys_read_file(AT_FDCWD, path, KEY_TEXT_MAX, &text, e);
+
+    if (rc == 0 && seal_keys_parse(buf_str(&text), ret) != 0) {
+        return err_say(
+            e, -EBADMSG,
+            "'%s' is not a key: 32 bytes in base64 (agent keygen), or up to %d such lines", path,
+            SEAL_KEYS_MAX);
     }
     return rc;
 }

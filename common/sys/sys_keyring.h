@@ -13,6 +13,9 @@ int sys_keyring_new(struct keyring *ret, struct err *e);
 int sys_keyring_read(const char *data_dir, struct keyring_file *ret, struct err *e);
 /* Writes db/keyring durably, and then db/secrets.key, which `agent restore --secrets-key` reads. */
 int sys_keyring_write(const char *data_dir, const struct keyring_file *f, struct err *e);
+/* Reads the keys that encrypt secrets from a file such as db/secrets.key. Returns -EBADMSG if the
+ * file holds anything else. */
+int sys_keyring_read_seal_keys(const char *path, struct seal_keys *ret, struct err *e);
 
 struct sys_cert_request;
 /* Issues a certificate signed by the ring's current authority. Appends the new private key to `key`

@@ -134,10 +134,11 @@ def test_a_damaged_database_is_no_backup(full, tmp_path, name):
         assert os.listdir(tmp_path) == []
 
 
-def test_a_damaged_keyring_is_no_backup(node, tmp_path):
-    (node.data / "db/keyring").write_text('{"version":')
+@pytest.mark.parametrize("name", ["keyring", "secrets.key"])
+def test_a_damaged_key_file_is_no_backup(node, tmp_path, name):
+    (node.data / "db" / name).write_text('{"version":')
     p = agent("backup", tmp_path / "backup", *places(node))
-    assert p.returncode == 1 and b"keyring" in p.stderr, p.stderr
+    assert p.returncode == 1 and name.encode() in p.stderr, p.stderr
     assert os.listdir(tmp_path) == []
 
 

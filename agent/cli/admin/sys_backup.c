@@ -170,11 +170,19 @@ static int report_damage(const char *name, struct err *e)
                    name);
 }
 
-static int check_keyring(const char *data_dir, struct err *e)
+/* Fails if db/keyring is damaged, or db/secrets.key on a node that starts from that file. */
+static int check_key_files(const struct settings *s, struct err *e)
 {
+    char path[SETTINGS_PATH_MAX + 24];
     struct keyring_file file;
-    const int rc = sys_keyring_read(data_dir, &file, e);
+    struct seal_keys keys;
+    int rc = sys_keyring_read(s->node.data_dir, &file, e);
 
+    if (rc == -ENOENT && s->secrets.key_file[0] == '\0') {
+        (void)snprintf(path, sizeof path, "%s/db/secrets.key", s->node.data_dir);
+        rc = sys_keyring_read_seal_keys(path, &keys, e);
+        mem_wipe(&keys, sizeof keys);
+    }
     mem_wipe(&file, sizeof file);
     return rc == 0 || rc == -ENOENT ? 0 : err_prefix(e, "no backup was written");
 }
@@ -352,7 +360,7 @@ static int put_node(struct backup *b, const struct cli_args *a, struct err *e)
     (void)snprintf(text, sizeof(text), "node %s\nagent %s\n", b->settings.node.name,
                    version_number);
     int rc = cli_backup_put_entry(b, BACKUP_FIRST, str_of(text), e);
-    rc = rc == 0 ? check_keyring(data, e) : rc;
+    rc = rc == 0 ? check_key_files(&b->settings, e) : rc;
     rc = rc == 0 ? put_tree(b, dir, "db", 0, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "runs", put_output, e) : rc;
     rc = rc == 0 ? put_runs(b, dir, "db/answers", put_output, e) : rc;

@@ -12,8 +12,7 @@
 #include "common/mem.h"
 #include "common/seal.h"
 #include "common/sys/sys.h"
-
-enum { KEY_TEXT_MAX = 4096 };
+#include "common/sys/sys_keyring.h"
 
 struct restoring {
     struct cli_ctx *ctx;
@@ -28,13 +27,8 @@ struct restoring {
 
 static int old_key_read(struct restoring *r, const char *path, struct err *e)
 {
-    AUTO_BUF struct buf text = BUF_INIT(KEY_TEXT_MAX);
-    int rc = sys_read_file(AT_FDCWD, path, KEY_TEXT_MAX, &text, e);
+    const int rc = sys_keyring_read_seal_keys(path, &r->old_keys, e);
 
-    if (rc == 0 && seal_keys_parse(buf_str(&text), &r->old_keys) != 0) {
-        rc = err_say(e, -EBADMSG, "'%s' is not a key: 32 bytes in base64", path);
-    }
-    buf_wipe(&text);
     r->has_old_key = rc == 0;
     return rc == 0 ? 0 : err_prefix(e, "--secrets-key");
 }
