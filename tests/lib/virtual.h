@@ -6,11 +6,12 @@
  * archive's own members for them stay out of the program:
  *
  *   virtual_loop.c     common/loop/loop.h, clocks, entropy: everything happens at its virtual time
- *   virtual_store.c    agent/jobs/store/uv_store.c, with steps of the loop in place of its two
- * threads virtual_wire.c     common/loop/http_client.h: calls arrive at the other node's
- * node_peer_…(), or at the receiver of call-backs virtual_sandbox.c  the launcher's client: runs
- * take a time, and outlive the agent process virtual_images.c   images (one, which every node has),
- * hardware, MQTT
+ *   virtual_store.c    agent/jobs/store/uv_store.c, with steps of the loop in place of its threads
+ *   virtual_wire.c     common/loop/http_client.h: calls arrive at the other node's node_peer_…(),
+ *                      or at the receiver of call-backs
+ *   virtual_gossip.c   gossip's datagrams and streams
+ *   virtual_sandbox.c  the launcher's client: runs take a time, and outlive the agent process
+ *   virtual_images.c   images (one, which every node has), hardware, MQTT
  *
  * virtual_cluster.h makes nodes of these machines. One world at a time. Nothing asks the machine
  * below for time or chance, and whatever happens on the network goes into a hash: the trace.
@@ -27,11 +28,14 @@
 #include "common/loop/loop.h"
 #include "common/rng.h"
 
+enum virtual_port { VIRTUAL_API = 1, VIRTUAL_GOSSIP_UDP = 2, VIRTUAL_GOSSIP_TCP = 4 };
+
 /* One machine. Its process is there while node is not NULL. */
 struct virtual_host {
     uint32_t i;
     char name[16]; /* "n7" */
     struct node *node;
+    struct gossip_shell *gossip; /* NULL once the process is ending */
     struct loop loop;
     struct rng rng;      /* its entropy */
     int64_t wall_off_us; /* its clock's error */
@@ -46,6 +50,11 @@ struct virtual_host {
      * number cut_to - 1 does not arrive. */
     uint32_t group;
     uint32_t cut_to;
+    /* Its firewall drops what comes in for these ports, or goes out to them (enum virtual_port). */
+    struct virtual_firewall {
+        unsigned in, out;
+        const struct virtual_host *peer; /* the rules apply only to this host; NULL: to all */
+    } firewall;
     struct list asked;             /* requests of others that it has not answered */
     struct list boxes;             /* the launcher's sandboxes */
     struct sandbox_client *client; /* the agent's end of the launcher's socket */
@@ -110,6 +119,9 @@ extern struct virtual_network virtual_network;
 extern struct virtual_host *virtual_hosts;
 extern uint32_t virtual_hosts_len;
 bool virtual_reaches(const struct virtual_host *from, const struct virtual_host *to);
+/* Does a firewall drop such a datagram or request? Responses over TCP always pass. */
+bool virtual_blocks(const struct virtual_host *from, const struct virtual_host *to,
+                    enum virtual_port port);
 uint64_t virtual_delay_us(void);
 /* The process is gone: those who wait for its answers hear of it, unless the machine is off. */
 void virtual_wire_hang_up(struct virtual_host *h);

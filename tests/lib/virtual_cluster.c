@@ -9,7 +9,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "agent/gossip/gossip.h"
+#include "agent/gossip/uv_gossip.h"
 #include "agent/node/uv_node.h"
 #include "common/insist.h"
 #include "common/log.h"
@@ -17,35 +17,22 @@
 #include "common/sys/sys.h"
 
 enum {
-    LOOK_US = 100000,
-    HEARD_MAX_US = 1000000,   /* of one that is there */
-    SUSPECT_MIN_US = 1500000, /* of one that is not */
-    SUSPECT_MAX_US = 4000000,
-    DEAD_MAX_US = 4000000,
     START_MAX_US = 1000000, /* a start blocks the loop: what the launcher says meanwhile waits */
     DRAIN_MS = 2000,
     AFTER_US = 30 * 1000000, /* what is on its way at the end has arrived, or was given up */
 };
 
-/* One node's view of another. */
-struct view {
-    bool known, there;
-    enum gossip_state state;
-    uint64_t life;
-    uint64_t next_us; /* it changes its mind then */
-};
-
 /* What only the cluster knows of a host. */
 struct seat {
-    uint64_t life;
-    bool ready, left, closing;
-    struct view *sees;
+    uint64_t life;                /* 0: it has never started */
+    char join[SETTINGS_TEXT_MAX]; /* its gossip.join */
+    bool ready, closing;
+    unsigned open; /* of gossip and the node, while they close */
 };
 
 static struct {
     struct virtual_cluster opt;
     struct seat *seats;
-    struct virtual_event look;
     char dir[64];
 } all;
 
@@ -67,135 +54,78 @@ void virtual_check(bool good, const char *fmt, ...)
     exit(1);
 }
 
-/* ---- members ---- */
+/* ---- gossip, connected to the node as agent/daemon/uv_daemon.c does it ---- */
 
 bool virtual_node_sees(const struct virtual_host *h, const struct virtual_host *other)
 {
-    const struct view *v = &all.seats[h->i].sees[other->i];
+    struct gossip_view v;
 
-    return h == other || (v->known && (v->state == GOSSIP_ALIVE || v->state == GOSSIP_SUSPECT));
+    return h == other || (h->gossip != NULL &&
+                          gossip_find(gossip_shell_core(h->gossip), str_of(other->name), &v) &&
+                          (v.state == GOSSIP_ALIVE || v.state == GOSSIP_SUSPECT));
 }
 
-static void tell(struct virtual_host *h, const struct virtual_host *other, enum gossip_state state,
-                 enum gossip_change change)
-{
-    struct view *v = &all.seats[h->i].sees[other->i];
-    const struct gossip_meta meta = {
-        .level = PROTOCOL_CURRENT,
-        .http_port = 8080,
-        .boot = v->life,
-    };
-    struct gossip_view m = {
-        .name = str_of(other->name),
-        .addr = { .ip = { 10, 0, (uint8_t)(other->i >> 8), (uint8_t)other->i }, .len = 4 },
-        .state = state,
-        .ours = true,
-    };
-    uint8_t text[GOSSIP_META_OWN_MAX];
-
-    v->known = true;
-    v->state = state;
-    v->next_us = 0;
-    gossip_meta_write(&meta, text, &m.meta.n);
-    m.meta.p = (const char *)text;
-    struct virtual_host *was = virtual_be(h);
-    cluster_on_member(h->node, change, &m);
-    virtual_recount(h);
-    (void)virtual_be(was);
-}
-
-static bool is_due(struct view *v, uint64_t least_us, uint64_t most_us)
-{
-    uint64_t now = virtual_now_us();
-
-    if (v->next_us == 0) {
-        v->next_us = now + virtual_between(least_us, most_us);
-    }
-    return now >= v->next_us;
-}
-
-static void look_at(struct virtual_host *h, const struct virtual_host *other)
-{
-    struct view *v = &all.seats[h->i].sees[other->i];
-    const struct seat *m = &all.seats[other->i];
-    bool there = other->node != NULL && !other->dying && !m->left &&
-                 other->hung_until_us <= virtual_now_us() && other->group == h->group;
-    bool alive = v->known && (v->state == GOSSIP_ALIVE || v->state == GOSSIP_SUSPECT);
-
-    if (there != v->there) {
-        v->there = there;
-        v->next_us = 0;
-    }
-    if (there && !alive && is_due(v, 0, HEARD_MAX_US)) {
-        v->life = m->life;
-        tell(h, other, GOSSIP_ALIVE, GOSSIP_JOINED);
-    } else if (there && alive && v->life != m->life && is_due(v, 0, HEARD_MAX_US)) {
-        v->life = m->life;
-        tell(h, other, GOSSIP_ALIVE, GOSSIP_UPDATED);
-    } else if (there && alive && v->state == GOSSIP_SUSPECT) {
-        tell(h, other, GOSSIP_ALIVE, GOSSIP_CLEARED);
-    } else if (alive && m->left && other->group == h->group && is_due(v, 0, HEARD_MAX_US)) {
-        tell(h, other, GOSSIP_LEFT, GOSSIP_WENT);
-    } else if (!there && alive && v->state == GOSSIP_ALIVE &&
-               is_due(v, SUSPECT_MIN_US, SUSPECT_MAX_US)) {
-        tell(h, other, GOSSIP_SUSPECT, GOSSIP_SUSPECTED);
-    } else if (!there && alive && v->state == GOSSIP_SUSPECT && is_due(v, 0, DEAD_MAX_US)) {
-        tell(h, other, GOSSIP_DEAD, GOSSIP_DIED);
-    }
-}
-
-static void look(struct virtual_event *ev)
-{
-    for (uint32_t i = 0; i < all.opt.nodes; i++) {
-        struct virtual_host *h = &virtual_hosts[i];
-        bool awake = h->node != NULL && !h->dying && !all.seats[i].closing &&
-                     h->hung_until_us <= virtual_now_us();
-        for (uint32_t j = 0; awake && j < all.opt.nodes; j++) {
-            if (i != j) {
-                look_at(h, &virtual_hosts[j]);
-            }
-        }
-    }
-    virtual_in(ev, NULL, LOOK_US, look);
-}
-
-/* ---- the table's messages ---- */
-
-struct letter {
-    struct virtual_event ev;
-    const struct virtual_host *from;
-    size_t n;
-    char bytes[];
-};
-
-static void letter_comes(struct virtual_event *ev)
-{
-    struct letter *l = CONTAINER_OF(ev, struct letter, ev);
-    struct virtual_host *h = ev->host;
-
-    if (h->node != NULL && !h->dying && virtual_reaches(l->from, h)) {
-        cluster_on_message(h->node, str_of(l->from->name), (struct str){ l->bytes, l->n });
-    }
-    mem_free(l);
-}
-
-static void send_letter(void *arg, struct str peer, struct str bytes, bool reliable)
+static void on_member(void *arg, enum gossip_change change, const struct gossip_view *m)
 {
     const struct virtual_host *h = arg;
-    uint64_t to = 0;
 
-    INSIST(str_u64(str_slice(peer, 1, SIZE_MAX), &to) == 0 && to < all.opt.nodes);
-    struct virtual_host *other = &virtual_hosts[to];
-    if (!virtual_reaches(h, other) ||
-        (!reliable && virtual_chance(virtual_network.loss_permille))) {
-        return;
+    cluster_on_member(h->node, change, m);
+}
+
+static void on_message(void *arg, struct str from, uint8_t channel, struct str bytes)
+{
+    const struct virtual_host *h = arg;
+
+    if (channel == GOSSIP_CHANNEL_TABLE) {
+        cluster_on_message(h->node, from, bytes);
     }
-    struct letter *l = mem_zalloc(sizeof *l + bytes.n);
-    INSIST(l != NULL);
-    l->from = h;
-    l->n = bytes.n;
-    memcpy(l->bytes, bytes.p, bytes.n);
-    virtual_in(&l->ev, other, virtual_delay_us(), letter_comes);
+}
+
+static void send_to_member(void *arg, struct str peer, struct str bytes, bool reliable)
+{
+    const struct virtual_host *h = arg;
+
+    if (h->gossip != NULL) {
+        (void)gossip_shell_send(h->gossip, peer, GOSSIP_CHANNEL_TABLE, bytes.p, bytes.n, reliable);
+    }
+}
+
+/* A node joins the other hosts that have ever started, the newest first. */
+static void list_join_addresses(const struct virtual_host *h, char dst[SETTINGS_TEXT_MAX])
+{
+    size_t len = 0;
+
+    for (uint32_t i = all.opt.nodes; i-- > 0 && len + sizeof ",10.0.255.255" < SETTINGS_TEXT_MAX;) {
+        if (i != h->i && all.seats[i].life != 0) {
+            len += (size_t)snprintf(dst + len, SETTINGS_TEXT_MAX - len, "%s10.0.%u.%u",
+                                    len != 0 ? "," : "", i >> 8, i & 0xff);
+        }
+    }
+}
+
+static void start_gossip(struct virtual_host *h)
+{
+    char dir[128];
+    struct err e = { .code = 0 };
+    const struct gossip_options opt = { .loop = &h->loop,
+                                        .name = h->name,
+                                        .settings = &h->node->settings.gossip,
+                                        .data_dir = dir,
+                                        .udp_fd = -1,
+                                        .tcp_fd = -1,
+                                        .meta = { .level = PROTOCOL_CURRENT,
+                                                  .http_port = 8080,
+                                                  .cluster = roster_cluster_hash(h->node),
+                                                  .boot = all.seats[h->i].life },
+                                        .on_member = on_member,
+                                        .on_message = on_message,
+                                        .arg = h };
+
+    (void)snprintf(dir, sizeof dir, "%s/%s/db", all.dir, h->name);
+    table_set_send(h->node->table, send_to_member, h);
+    const int rc = gossip_shell_start(&opt, &h->gossip, &e);
+    virtual_check(rc == 0, "%s does not gossip: %s", h->name, err_text(&e));
+    cluster_set_gossip(h->node, gossip_shell_core(h->gossip));
 }
 
 /* ---- lives ---- */
@@ -239,6 +169,9 @@ static const struct settings *settings_of(const struct virtual_host *h, bool ful
     s.store.min_free_bytes = full ? UINT64_MAX : 0;
     (void)str_copy(s.node.name, sizeof s.node.name, str_of(h->name));
     (void)snprintf(s.node.data_dir, sizeof s.node.data_dir, "%s/%s", all.dir, h->name);
+    (void)str_copy(s.gossip.join, sizeof s.gossip.join, str_of(all.seats[h->i].join));
+    (void)snprintf(s.gossip.advertise, sizeof s.gossip.advertise, "10.0.%u.%u:7946", h->i >> 8,
+                   h->i & 0xff);
     if (all.opt.zones != 0) {
         (void)snprintf(s.node.labels, sizeof s.node.labels, "zone=z%u", h->i % all.opt.zones);
     }
@@ -271,8 +204,8 @@ void virtual_node_start(struct virtual_host *h)
     REQUIRE(virtual_node_is_down(h));
     h->off = false;
     memset(&h->recounted, 0, sizeof h->recounted);
-    *m = (struct seat){ .sees = m->sees };
-    memset(m->sees, 0, all.opt.nodes * sizeof *m->sees);
+    *m = (struct seat){ .ready = false };
+    list_join_addresses(h, m->join);
     struct virtual_host *was = virtual_be(h);
     m->life = (uint64_t)(sys_wall_us() / 1000) << 20 | (sys_random_u64() & 0xfffff);
     (void)loop_init(&h->loop, NULL);
@@ -284,7 +217,7 @@ void virtual_node_start(struct virtual_host *h)
                                       .arg = h };
     int rc = node_start(&opt, &h->node, &e);
     virtual_check(rc == 0, "%s does not start: %s", h->name, err_text(&e));
-    table_set_send(h->node->table, send_letter, h);
+    start_gossip(h);
     all.opt.on_start(h);
     h->hung_until_us = virtual_now_us() + virtual_between(1000, START_MAX_US);
     (void)virtual_be(was);
@@ -294,10 +227,19 @@ static void closed(void *arg)
 {
     struct virtual_host *h = arg;
 
-    loop_close(&h->loop);
+    if (--all.seats[h->i].open == 0) {
+        loop_close(&h->loop);
+        h->dying = false;
+        all.seats[h->i].closing = false;
+    }
+}
+
+static void on_node_closed(void *arg)
+{
+    struct virtual_host *h = arg;
+
     h->node = NULL;
-    h->dying = false;
-    all.seats[h->i].closing = false;
+    closed(h);
 }
 
 static void end(struct virtual_host *h)
@@ -306,8 +248,12 @@ static void end(struct virtual_host *h)
 
     all.seats[h->i].closing = true;
     all.seats[h->i].ready = false;
+    all.seats[h->i].open = 2;
     virtual_wire_hang_up(h);
-    node_close(h->node, closed, h);
+    cluster_set_gossip(h->node, NULL);
+    gossip_shell_close(h->gossip, closed, h);
+    h->gossip = NULL;
+    node_close(h->node, on_node_closed, h);
     (void)virtual_be(was);
 }
 
@@ -324,13 +270,17 @@ void virtual_node_kill(struct virtual_host *h, bool power)
     end(h);
 }
 
+static void on_left(void *arg)
+{
+    end(arg);
+}
+
 static void drained(void *arg)
 {
     struct virtual_host *h = arg;
 
     if (!all.seats[h->i].closing) {
-        all.seats[h->i].left = true;
-        end(h);
+        gossip_shell_leave(h->gossip, on_left, h);
     }
 }
 
@@ -372,7 +322,7 @@ bool virtual_node_is_ready(const struct virtual_host *h)
 
 bool virtual_node_is_down(const struct virtual_host *h)
 {
-    return h->node == NULL;
+    return h->node == NULL && !all.seats[h->i].closing;
 }
 
 uint64_t virtual_node_life(const struct virtual_host *h)
@@ -414,10 +364,7 @@ void virtual_cluster_start(const struct virtual_cluster *opt)
     INSIST(virtual_hosts != NULL && all.seats != NULL);
     for (uint32_t i = 0; i < opt->nodes; i++) {
         host_make(i);
-        all.seats[i].sees = mem_calloc(opt->nodes, sizeof *all.seats[i].sees);
-        INSIST(all.seats[i].sees != NULL);
     }
-    virtual_in(&all.look, NULL, LOOK_US, look);
 }
 
 void virtual_cluster_stop(void)
@@ -435,10 +382,8 @@ void virtual_cluster_stop(void)
         virtual_check(virtual_hosts[i].node == NULL, "n%u does not end", i);
         virtual_boxes_forget(&virtual_hosts[i]);
         (void)fd_close(virtual_hosts[i].dir);
-        mem_free(all.seats[i].sees);
     }
     virtual_end();
-    memset(&all.look, 0, sizeof all.look);
     all.seats = mem_free(all.seats);
     virtual_hosts = mem_free(virtual_hosts);
     INSIST(sys_remove_tree(AT_FDCWD, all.dir, NULL) == 0);

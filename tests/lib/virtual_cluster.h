@@ -1,10 +1,6 @@
 /*
  * virtual_cluster - nodes on virtual machines: they start, are killed, hang, leave and lose their
- * disks; they hear of each other as gossip would tell them, and share the table.
- *
- * Who is alive is no gossip core's word here (sim_gossip has those): whoever cannot be reached is
- * suspected after some seconds and dead after some more, each for itself; whoever can is heard of
- * within a second. A one-way cut is between two nodes only, which others see through.
+ * disks; they find each other by gossip, and share the table.
  */
 #ifndef TESTS_LIB_VIRTUAL_CLUSTER_H
 #define TESTS_LIB_VIRTUAL_CLUSTER_H

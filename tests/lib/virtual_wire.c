@@ -79,6 +79,16 @@ bool virtual_reaches(const struct virtual_host *from, const struct virtual_host 
     return from->group == to->group && from->cut_to != to->i + 1 && !from->off && !to->off;
 }
 
+bool virtual_blocks(const struct virtual_host *from, const struct virtual_host *to,
+                    enum virtual_port port)
+{
+    const struct virtual_firewall *near = &from->firewall;
+    const struct virtual_firewall *far = &to->firewall;
+
+    return ((near->out & port) != 0 && (near->peer == NULL || near->peer == to)) ||
+           ((far->in & port) != 0 && (far->peer == NULL || far->peer == from));
+}
+
 uint64_t virtual_delay_us(void)
 {
     uint64_t us = virtual_between(50, virtual_network.delay_max_us);
@@ -318,6 +328,15 @@ static void arrives(struct virtual_event *ev)
     }
 }
 
+static enum virtual_fate find_fate(const struct exchange *x)
+{
+    if (x->to != &receiver && virtual_blocks(x->from, x->to, VIRTUAL_API)) {
+        return VIRTUAL_HELD;
+    }
+    return virtual_network.fate != NULL ? virtual_network.fate(x->from, x->to, x->target)
+                                        : VIRTUAL_DELIVERED;
+}
+
 static void travels(struct virtual_event *ev)
 {
     struct exchange *x = CONTAINER_OF(ev, struct exchange, ev);
@@ -325,9 +344,7 @@ static void travels(struct virtual_event *ev)
     if (!gets_through(x, x->from, x->to, travels)) {
         return;
     }
-    const enum virtual_fate fate = virtual_network.fate != NULL
-                                       ? virtual_network.fate(x->from, x->to, x->target)
-                                       : VIRTUAL_DELIVERED;
+    const enum virtual_fate fate = find_fate(x);
     if (fate == VIRTUAL_HELD && x->call == NULL) {
         exchange_free(x);
     } else if (fate == VIRTUAL_HELD) {
