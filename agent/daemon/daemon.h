@@ -19,10 +19,14 @@ enum {
     DAEMON_FD_HTTP,
     DAEMON_FD_SETTINGS,
     DAEMON_FD_SECRETS,
+    DAEMON_FD_STATUS, /* an eventfd: the exit status of `agent serve`, unless that is 0 */
     DAEMON_FD_GOSSIP_UDP,
     DAEMON_FD_GOSSIP_TCP,
     DAEMON_FDS
 };
+
+/* The exit status for a fault that no restart mends. The systemd unit knows it. */
+enum { DAEMON_NEEDS_OPERATOR = 2 };
 
 struct daemon_options {
     const char *config; /* path of agent.conf; NULL: use the built-in defaults */

@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/eventfd.h>
 #include <sys/fsuid.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
@@ -280,6 +281,36 @@ static int enrol(const struct settings *s, struct err *e)
     return rc;
 }
 
+static int open_agent_fds(const struct settings *s, struct sandbox_launcher_config *config,
+                          struct err *e)
+{
+    int *fds = config->listen_fds;
+    int rc;
+
+    if ((rc = secrets_hand(s, config, e)) != 0 ||
+        (rc = listen_on(s->http.listen, &fds[DAEMON_FD_HTTP], e)) != 0) {
+        return rc;
+    }
+    fds[DAEMON_FD_SETTINGS] = settings_hand(s, e);
+    if (fds[DAEMON_FD_SETTINGS] < 0) {
+        return fds[DAEMON_FD_SETTINGS];
+    }
+    fds[DAEMON_FD_STATUS] = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    if (fds[DAEMON_FD_STATUS] < 0) {
+        return err_set(e, -errno, "make an eventfd");
+    }
+    config->listen_fds_len = DAEMON_FD_GOSSIP_UDP;
+    if (s->gossip.listen[0] != '\0') {
+        rc = gossip_sock_listen(s->gossip.listen, &fds[DAEMON_FD_GOSSIP_UDP],
+                                &fds[DAEMON_FD_GOSSIP_TCP], e);
+        if (rc != 0) {
+            return rc;
+        }
+        config->listen_fds_len = DAEMON_FDS;
+    }
+    return 0;
+}
+
 static int start(const struct daemon_options *opt, struct settings *s,
                  struct sandbox_launcher_config *config, struct err *e)
 {
@@ -320,23 +351,8 @@ static int start(const struct daemon_options *opt, struct settings *s,
     /* Remove the proxy variables from the environment only now: the program that finds members,
      * whose process daemon_finder_start() has just forked, may need them. */
     sys_outbound_hide();
-    int *fds = config->listen_fds;
-    if ((rc = secrets_hand(s, config, e)) != 0 ||
-        (rc = listen_on(s->http.listen, &fds[DAEMON_FD_HTTP], e)) != 0) {
+    if ((rc = open_agent_fds(s, config, e)) != 0) {
         return rc;
-    }
-    fds[DAEMON_FD_SETTINGS] = settings_hand(s, e);
-    if (fds[DAEMON_FD_SETTINGS] < 0) {
-        return fds[DAEMON_FD_SETTINGS];
-    }
-    config->listen_fds_len = DAEMON_FD_GOSSIP_UDP;
-    if (s->gossip.listen[0] != '\0') {
-        rc = gossip_sock_listen(s->gossip.listen, &fds[DAEMON_FD_GOSSIP_UDP],
-                                &fds[DAEMON_FD_GOSSIP_TCP], e);
-        if (rc != 0) {
-            return rc;
-        }
-        config->listen_fds_len = DAEMON_FDS;
     }
     if (opt->config != NULL && sys_settings_path(opt->config, config_path) == 0) {
         config->reload = reload;
@@ -354,7 +370,9 @@ int daemon_serve(const struct daemon_options *opt)
 
     if (daemon_leave_pid1(&e) != 0 || start(opt, &settings, &config, &e) != 0) {
         (void)fprintf(stderr, "agent serve: %s\n", err_text(&e));
-        return e.code == -EINVAL ? 2 : 1;
+        return e.code == -EINVAL ? DAEMON_NEEDS_OPERATOR : 1;
     }
-    return sandbox_launcher_main(&config);
+    const int status = sandbox_launcher_main(&config);
+    eventfd_t wanted = 0;
+    return eventfd_read(config.listen_fds[DAEMON_FD_STATUS], &wanted) == 0 ? (int)wanted : status;
 }

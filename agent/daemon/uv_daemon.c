@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/eventfd.h>
 #include <sys/stat.h>
 
 #include "agent/api/api.h"
@@ -33,6 +34,7 @@ enum {
     HTTP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_HTTP,
     SETTINGS_FD = SANDBOX_LISTEN_FD + DAEMON_FD_SETTINGS,
     SECRETS_FD = SANDBOX_LISTEN_FD + DAEMON_FD_SECRETS,
+    STATUS_FD = SANDBOX_LISTEN_FD + DAEMON_FD_STATUS,
     GOSSIP_UDP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_UDP,
     GOSSIP_TCP_FD = SANDBOX_LISTEN_FD + DAEMON_FD_GOSSIP_TCP,
     CERT_SOON_S = 30 * 86400,
@@ -54,6 +56,8 @@ struct daemon {
     const char *config;
     const char *const *overrides;
     size_t overrides_len;
+    char db_dir[SETTINGS_PATH_MAX + 8];
+    struct sys_sqlite_watch databases;
     struct node *node;
     struct image_registry *registry;
     struct api *api;
@@ -414,12 +418,31 @@ static void on_ready(void *arg)
              d->settings.http.listen, d->settings.node.name);
 }
 
+/* Logs why the process cannot go on, and returns its exit status. The launcher starts another agent
+ * process, unless that one would meet the same damaged database. */
+static int report_failure(struct daemon *d, const char *why)
+{
+    struct err damage;
+
+    log_error("leaving: %s", why);
+    if ((d->node != NULL && d->node->ready) ||
+        sys_sqlite_watch_take_error(&d->databases, &damage) != -EBADMSG) {
+        return 1;
+    }
+    if (strstr(why, damage.text) == NULL) {
+        log_error("%s", damage.text);
+    }
+    (void)eventfd_write(STATUS_FD, DAEMON_NEEDS_OPERATOR);
+    return SANDBOX_AGENT_DONE;
+}
+
 static void on_broken(void *arg, const char *why)
 {
     struct daemon *d = arg;
 
-    log_error("leaving: %s", why);
-    close_all(d, 1, 0);
+    if (!d->closing) {
+        close_all(d, report_failure(d, why), 0);
+    }
 }
 
 static void signal_on(struct daemon *d, uv_signal_t *h, int signum, uv_signal_cb fn)
@@ -703,14 +726,15 @@ int daemon_agent(int argc, char **argv)
                  err_text(&e));
     }
     sys_sqlite_init();
+    (void)snprintf(d.db_dir, sizeof d.db_dir, "%s/db/", d.settings.node.data_dir);
+    sys_sqlite_watch_init(&d.databases, d.db_dir);
     /* More threads do not make one disk faster, and each costs stack memory. */
     (void)setenv("UV_THREADPOOL_SIZE", "4", 0);
     INSIST(uv_loop_init(&d.uv) == 0 && loop_init(&d.loop, &d.uv) == 0);
     loop_owner_init(&d.owner, &d.loop, signals_closed);
     (void)signal(SIGPIPE, SIG_IGN);
     if (secrets_take(&d, &e) != 0 || start(&d, &e) != 0) {
-        log_error("%s", err_text(&e));
-        return 1;
+        return report_failure(&d, err_text(&e));
     }
     signal_on(&d, &d.term, SIGTERM, on_term);
     signal_on(&d, &d.intr, SIGINT, on_term);

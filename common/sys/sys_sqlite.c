@@ -2,7 +2,9 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <pthread.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -41,23 +43,77 @@ void sys_sqlite_init(void)
     INSIST(sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0) == SQLITE_OK);
 }
 
-int sys_sqlite_error(sqlite3 *c, const char *name, int rc, struct err *e)
+/* ---- errors ---- */
+
+static pthread_mutex_t watches_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct list watches = { &watches, &watches };
+
+static struct str get_dir(const char *path)
+{
+    const char *slash = strrchr(path, '/');
+
+    return (struct str){ path, slash != NULL ? (size_t)(slash - path) : 0 };
+}
+
+void sys_sqlite_watch_init(struct sys_sqlite_watch *w, const char *path)
+{
+    *w = (struct sys_sqlite_watch){ .dir = get_dir(path) };
+    list_init(&w->link);
+    pthread_mutex_lock(&watches_lock);
+    list_push_back(&watches, &w->link);
+    pthread_mutex_unlock(&watches_lock);
+}
+
+void sys_sqlite_watch_release(struct sys_sqlite_watch *w)
+{
+    pthread_mutex_lock(&watches_lock);
+    list_remove(&w->link);
+    pthread_mutex_unlock(&watches_lock);
+}
+
+int sys_sqlite_watch_take_error(struct sys_sqlite_watch *w, struct err *e)
+{
+    pthread_mutex_lock(&watches_lock);
+    const int rc = w->error.code != 0 ? err_say(e, w->error.code, "%s", w->error.text) : 0;
+    w->error.code = rc == -EBADMSG ? rc : 0;
+    pthread_mutex_unlock(&watches_lock);
+    return rc;
+}
+
+static void notify_watches(const char *path, const struct err *error)
+{
+    pthread_mutex_lock(&watches_lock);
+    LIST_EACH (i, &watches) {
+        struct sys_sqlite_watch *w = LIST_ITEM(i, struct sys_sqlite_watch, link);
+        if (w->error.code != -EBADMSG && str_eq(w->dir, get_dir(path))) {
+            w->error = *error;
+        }
+    }
+    pthread_mutex_unlock(&watches_lock);
+}
+
+static int report_damage(const char *path, const char *how, struct err *e)
+{
+    struct err error;
+
+    (void)err_say(&error, -EBADMSG,
+                  "%s is damaged (%s): stop the agent, move the file away and start again. A "
+                  "cluster has replicas; a single node needs 'agent restore'",
+                  path, how);
+    notify_watches(path, &error);
+    return err_say(e, error.code, "%s", error.text);
+}
+
+static int translate_error(sqlite3 *c, const char *name, int rc, struct err *e)
 {
     int sys = c != NULL ? sqlite3_system_errno(c) : 0;
     const char *text = c != NULL ? sqlite3_errmsg(c) : sqlite3_errstr(rc);
 
     switch (rc & 0xff) {
-    case SQLITE_OK:
-    case SQLITE_ROW:
-    case SQLITE_DONE:
-        return 0;
     case SQLITE_FULL:
         return err_say(e, -ENOSPC, "%s: %s", name, text);
     case SQLITE_NOMEM:
         return err_say(e, -ENOMEM, "%s: %s", name, text);
-    case SQLITE_CORRUPT:
-    case SQLITE_NOTADB:
-        return err_say(e, -EBADMSG, "%s: %s", name, text);
     case SQLITE_READONLY:
         return err_say(e, -EROFS, "%s: %s", name, text);
     case SQLITE_BUSY:
@@ -75,6 +131,28 @@ int sys_sqlite_error(sqlite3 *c, const char *name, int rc, struct err *e)
     }
     return err_say(e, -EIO, "%s: %s", name, text);
 }
+
+int sys_sqlite_error(sqlite3 *c, const char *name, int rc, struct err *e)
+{
+    const int kind = rc & 0xff;
+
+    if (kind == SQLITE_OK || kind == SQLITE_ROW || kind == SQLITE_DONE) {
+        return 0;
+    }
+    const char *path = c != NULL ? sqlite3_db_filename(c, "main") : NULL;
+    path = path != NULL && path[0] != '\0' ? path : name;
+    if (kind == SQLITE_CORRUPT || kind == SQLITE_NOTADB) {
+        return report_damage(path, sqlite3_errstr(rc), e);
+    }
+    if (kind == SQLITE_FULL || kind == SQLITE_IOERR || kind == SQLITE_READONLY) {
+        struct err error;
+        (void)translate_error(c, path, rc, &error);
+        notify_watches(path, &error);
+    }
+    return translate_error(c, name, rc, e);
+}
+
+/* ---- opening ---- */
 
 int sys_sqlite_i64(sqlite3 *c, const char *sql, int64_t *ret)
 {
@@ -233,8 +311,12 @@ int sys_sqlite_open(const char *dir, const struct sys_sqlite_file *f, bool write
     int flags = SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_EXRESCODE |
                 SQLITE_OPEN_NOFOLLOW | SQLITE_OPEN_PRIVATECACHE;
     named.name = path;
-    bool missing = writer && (stat(path, &st) != 0 ? errno == ENOENT : st.st_size == 0);
-    int r = missing ? make(&named, e) : 0;
+    int r = 0;
+    if (writer && stat(path, &st) != 0) {
+        r = errno == ENOENT ? make(&named, e) : 0;
+    } else if (writer && st.st_size == 0) { /* make() never leaves an empty file */
+        r = report_damage(path, "it is empty", e);
+    }
     if (r == 0) {
         int rc = sqlite3_open_v2(path, &c, flags, sys_sqlite_wal_get_vfs());
         r = sys_sqlite_error(c, path, rc, e);

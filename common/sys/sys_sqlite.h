@@ -13,6 +13,7 @@
 #include <stdint.h>
 
 #include "common/err.h"
+#include "common/list.h"
 #include "common/str.h"
 
 struct sys_sqlite_file {
@@ -37,14 +38,29 @@ void sys_sqlite_init(void);
 
 /* Maps the SQLite result code rc to an errno: 0 for OK, ROW and DONE; -ENOSPC (also over quota),
  * -ENOMEM, -EBADMSG (damaged, or not a database), -EROFS, -EBUSY or -EIO. Sets e to a message that
- * begins with name. c may be NULL. */
+ * begins with name; for a damaged file, the message has its path and the remedy. c may be NULL. */
 int sys_sqlite_error(sqlite3 *c, const char *name, int rc, struct err *e);
 
-/* Opens dir/name. A writer creates the file atomically and durably if it is missing or empty, and
+/* Collects the storage errors that sys_sqlite_error() sees, on any thread, for the databases of one
+ * directory. It is embedded in its owner, and its members are private. */
+struct sys_sqlite_watch {
+    struct list link;
+    struct str dir;
+    struct err error;
+};
+/* Watches the directory of the file `path`, a real path that must stay valid until
+ * sys_sqlite_watch_release(). */
+void sys_sqlite_watch_init(struct sys_sqlite_watch *w, const char *path);
+void sys_sqlite_watch_release(struct sys_sqlite_watch *w);
+/* Returns 0, or the latest error since the last call: -ENOSPC, -EROFS or -EIO. Once a file was
+ * found damaged, every call returns -EBADMSG. The message names the file. */
+int sys_sqlite_watch_take_error(struct sys_sqlite_watch *w, struct err *e);
+
+/* Opens dir/name. A writer creates the file atomically and durably if it is missing, and
  * runs the missing migrations; a failed migration is rolled back. Other connections are query-only.
  * Use *ret from one thread at a time and close it with sqlite3_close(). Returns the errors of
- * sys_sqlite_error(), -ENAMETOOLONG, -EBADMSG (another program's file) or -EPROTONOSUPPORT (a newer
- * version; the file is not touched). */
+ * sys_sqlite_error(), -ENAMETOOLONG, -EBADMSG (an empty file, or another program's) or
+ * -EPROTONOSUPPORT (a newer version; the file is not touched). */
 int sys_sqlite_open(const char *dir, const struct sys_sqlite_file *f, bool writer, sqlite3 **ret,
                     struct err *e);
 

@@ -41,9 +41,11 @@ static const char *const migrations[SCHEMA_VERSION] = {
 static int db_error(struct image_db *db, struct err *e, const char *what)
 {
     int rc = db->handle != NULL ? sqlite3_errcode(db->handle) : SQLITE_NOMEM;
-    int code = rc == SQLITE_FULL ? -ENOSPC : rc == SQLITE_NOMEM ? -ENOMEM : -EIO;
-    return err_say(e, code, "%s: %s", what,
-                   db->handle != NULL ? sqlite3_errmsg(db->handle) : "out of memory");
+    struct err why = { .code = 0 };
+    int code = sys_sqlite_error(db->handle, what, rc, &why);
+
+    /* To the store's callers, -EBADMSG would mean a wrong digest. */
+    return err_say(e, code == -ENOSPC || code == -ENOMEM ? code : -EIO, "%s", err_text(&why));
 }
 
 static int execute(struct image_db *db, const char *sql, struct err *e)

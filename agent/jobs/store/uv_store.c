@@ -342,6 +342,7 @@ static void hand_over(struct store_lane *l, struct list *requests)
         }
         list_remove(i);
         list_push_back(&l->in, i);
+        l->store->health.writes += l->writes;
     }
     uv_mutex_unlock(&l->mutex);
     if (wake) { /* after the unlock, or the thread would wake only to wait for the mutex */
@@ -493,9 +494,12 @@ static void lane_wakes(uv_async_t *a)
     l->store->lane_counters[l->writes] = l->counters;
     uv_mutex_unlock(&l->mutex);
     while (!list_empty(&out)) {
-        struct list *i = out.next;
-        list_remove(i);
-        answer(l->store, LIST_ITEM(i, struct store_request, link));
+        struct store_request *q = LIST_ITEM(out.next, struct store_request, link);
+        list_remove(&q->link);
+        if (l->writes) {
+            job_store_note_write(l->store, q->status);
+        }
+        answer(l->store, q);
     }
     if (ended && !l->joined) {
         lane_closed(l);
@@ -515,6 +519,7 @@ static void store_closed(struct loop_owner *o)
     }
     loop_defer_cancel(&s->fail_defer);
     map_release(&s->lazy_of);
+    sys_sqlite_watch_release(&s->health.watch);
     job_store_bodies_close(s->bodies);
     for (size_t i = 0; i < ARRAY_LEN(s->lanes); i++) {
         job_db_close(s->lanes[i].db);
@@ -617,6 +622,8 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
         return r;
     }
     s->cfg.dir = NULL; /* the string belongs to the caller */
+    s->health.path = sqlite3_db_filename(s->lanes[STORE_WRITER].db->sql.c, "main");
+    sys_sqlite_watch_init(&s->health.watch, s->health.path);
     check_space(&s->lanes[STORE_WRITER]);
     loop_owner_init(&s->owner, loop, store_closed);
     loop_timer_init(&s->lazy_timer, &s->owner, lazy_due);

@@ -149,6 +149,20 @@ struct store_lane {
 
 enum { STORE_READER, STORE_WRITER };
 
+/* The state of uv_store_health.c. */
+struct store_health {
+    struct sys_sqlite_watch watch;
+    const char *path;   /* of agent.db; the writer's connection owns it */
+    size_t writes;      /* requests that the writer has been given and has not answered */
+    uint64_t waited_ms; /* how long they have waited since the writer's last answer */
+    uint64_t checked_ms;
+    uint64_t probed_ms; /* the last probe or failure */
+    bool is_suspect;    /* a write has failed since the last probe */
+    bool is_probing;
+    struct err failure; /* the last storage error, until a probe succeeds */
+    struct err fault;   /* the result of the last check */
+};
+
 struct job_store {
     struct loop_owner owner;
     struct job_store_config cfg;
@@ -170,6 +184,7 @@ struct job_store {
     bool bodies_timer_runs;
     struct job_store_counters counters;
     struct job_store_counters lane_counters[2];
+    struct store_health health;
     void (*on_closed)(void *arg);
     void *closed_arg;
 };
@@ -190,6 +205,9 @@ void job_store_lazy_first(struct job_store *s, const struct ulid *id);
  * first if it has data that the new one lacks. Otherwise it is dropped, or, if `lazily` is set,
  * updated in place. Returns true in that last case, in which the caller has nothing more to do. */
 bool job_store_lazy_replace(struct job_store *s, const struct run *run, bool lazily);
+
+/* Tells uv_store_health.c that the writer has answered a request. */
+void job_store_note_write(struct job_store *s, int status);
 
 /* --- uv_store_bodies.c --- */
 

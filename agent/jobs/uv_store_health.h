@@ -1,0 +1,24 @@
+/* uv_store_health - whether the store, and the other databases in its directory, can be written. */
+#ifndef AGENT_JOBS_UV_STORE_HEALTH_H
+#define AGENT_JOBS_UV_STORE_HEALTH_H
+
+#include <stdint.h>
+
+#include "common/err.h"
+
+enum {
+    JOB_STORE_HUNG_MS = 30000,   /* writes have waited this long, and none has ended */
+    JOB_STORE_RETRY_MS = 2000,   /* from a failure to the probe that may end it */
+    JOB_STORE_PROBE_MS = 300000, /* between the probes of a healthy store */
+};
+
+struct job_store;
+
+/* Updates the store's health, and starts a probe (a commit of one page) if one is due. Call it at
+ * least once a second. Returns 0, -EBADMSG (damaged; lasts until the store is closed), -ETIMEDOUT
+ * (hung), -ENOSPC, or the error of a failed write. */
+int job_store_check_health(struct job_store *s, uint64_t now_ms);
+/* The result of the last check, with a message that names the file. */
+const struct err *job_store_get_fault(const struct job_store *s);
+
+#endif
