@@ -152,6 +152,27 @@ const struct route_posterior *route_learn_model(struct route_learn *l, struct st
     return model_without(l, job, variant, j != NULL ? j->absent : 0);
 }
 
+/* Returns the attempts on a class that make another trial less worth while. Successes of earlier
+ * variants stop counting once this variant has lasted: an edit may have changed which class is
+ * best. All entry nodes reach that point together and do not know of each other's trials, so it
+ * holds only for a random share of the decisions. */
+static double count_tries(const struct route_posterior *p, const struct route_model_class *seen,
+                          struct rng *rng)
+{
+    static const double lasting_runs = 100;
+    static const double retrial_share = 0.1;
+    double own_runs = 0;
+
+    if (seen == NULL || seen->own_runs > 0 || seen->tries > seen->runs + 0.5) {
+        return seen != NULL ? seen->tries : 0;
+    }
+    for (size_t i = 0; i < p->classes; i++) {
+        own_runs += p->class[i].own_runs;
+    }
+    return own_runs >= lasting_runs && rng != NULL && rng_unit(rng) < retrial_share ? 0
+                                                                                    : seen->tries;
+}
+
 /* Caches the prediction for each class during one call. There are few classes, so each is computed
  * only once. */
 enum { MEMO_MAX = 32 };
@@ -164,9 +185,11 @@ struct memo {
     double seconds;
     double drawn; /* the time by Thompson sampling's random draw, divided by the mean time */
     const struct route_model_class *seen;
+    double tries;
 };
 struct prediction {
     const struct route_posterior *model;
+    struct rng *rng;
     double x;
     struct route_point draw;
     size_t len;
@@ -194,6 +217,7 @@ static const struct memo *class_predict(struct prediction *p, const struct route
                         .drawn = route_exp(route_point_dot(&p->draw, &at)),
                         .seen = route_posterior_class(p->model, id) };
     m->seconds = route_exp(m->y.mean);
+    m->tries = count_tries(p->model, m->seen, p->rng);
     return m;
 }
 
@@ -206,23 +230,6 @@ static void compare_classes(struct prediction *p, const struct memo *fastest)
         }
         m->ratio_sd = route_posterior_at(p->model, &difference).sd;
     }
-}
-
-/* Returns the attempts on a class that make another trial less worth while. Successes of earlier
- * variants stop counting once this variant has lasted: an edit may have changed which class is
- * best. */
-static double count_tries(const struct route_posterior *p, const struct route_model_class *seen)
-{
-    static const double lasting_runs = 100;
-    double own_runs = 0;
-
-    if (seen == NULL || seen->own_runs > 0 || seen->tries > seen->runs + 0.5) {
-        return seen != NULL ? seen->tries : 0;
-    }
-    for (size_t i = 0; i < p->classes; i++) {
-        own_runs += p->class[i].own_runs;
-    }
-    return own_runs < lasting_runs ? seen->tries : 0;
 }
 
 /* An output is taken to grow with the input, but by no more than the input grows. */
@@ -247,6 +254,7 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
 {
     const struct route_known *j = map_get(&l->by_name, q->job);
     struct prediction p = { .model = model_without(l, q->job, q->variant, q->absent),
+                            .rng = q->rng,
                             .x = route_size_x(q->size_bytes) };
     struct memo fastest = { .y = { .mean = INFINITY }, .drawn = 1 };
 
@@ -285,7 +293,7 @@ void route_learn_predict(struct route_learn *l, const struct route_query *q,
             .noise = sqrt(p.model->noise_var),
             .runs = p.model->n,
             .class_runs = m->seen != NULL ? m->seen->runs : 0,
-            .class_tries = count_tries(p.model, m->seen),
+            .class_tries = m->tries,
             .health = h,
             .may_try = q->rng != NULL && j != NULL && j->trial_left == 0 &&
                        (m->seen != NULL || p.model->classes < ROUTE_MODEL_CLASSES),

@@ -88,6 +88,28 @@ TEST(a_class_that_was_far_slower_before_an_edit_is_tried_again)
     assert_in_range(late_on_best, 45, 50);
 }
 
+TEST(the_entry_nodes_do_not_all_repeat_the_trial_after_an_edit)
+{
+    enum { SEEDS = 8, RUNS = 400, EDIT_AT = 200 };
+    unsigned trials = 0;
+
+    for (unsigned seed = 1; seed <= SEEDS; seed++) {
+        struct rsim *s = rsim_new(ROUTE_LEARNED, seed, 2);
+        s->job[0].factor[1] = 6;
+        for (size_t i = 0; i < RUNS; i++) {
+            s->job[0].variant += i == EDIT_AT;
+            rsim_submit(s, 0, rsim_any_node(s), 1e6);
+            rsim_pass(s, 0.5);
+        }
+        rsim_finish(s);
+        for (size_t i = EDIT_AT; i < RUNS; i++) {
+            trials += s->outcome[i].slowdown > 3;
+        }
+        rsim_free(s);
+    }
+    assert_in_range(trials, SEEDS, 3 * SEEDS);
+}
+
 TEST(the_same_seed_is_the_same_trace)
 {
     const struct rsim_crowd *last = &rsim_crowds[rsim_crowds_len - 1];
