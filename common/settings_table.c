@@ -194,6 +194,10 @@ static const struct conf_key keys[] = {
           "How long attempts on an unreachable node still count against their jobs' limits. After\n"
           "a crash such jobs wait this long; after a longer stall their runs can overlap. Use the\n"
           "same value on all nodes." },
+    { AT(cluster, start_alone_after_ms), .key = "start_alone_after", .type = CONF_DURATION,
+      .def = "5m", .min = SECONDS(1), .max = DAYS(365), .most = "never", .reloadable = true,
+      .help = "How long a starting node waits for nodes that may have newer data. It then goes on\n"
+              "alone, and may repeat runs that those nodes have ended." },
     { AT(cluster, repair_after_ms), .key = "repair_after", .type = CONF_DURATION, .def = "5m",
       .min = SECONDS(1), .max = DAYS(365), .reloadable = true,
       .help =

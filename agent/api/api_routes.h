@@ -99,6 +99,7 @@
     ROUTE("GET", "/v1/nodes/{node}", api_node_get, TOKEN_READ, ANY, FILTERED) \
     ROUTE("DELETE", "/v1/nodes/{node}", api_node_delete, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/nodes/{node}/drain", api_node_drain, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("POST", "/v1/nodes/{node}/activate", api_node_activate, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("POST", "/v1/nodes/{node}/leave", api_node_leave, TOKEN_ADMIN, ALL, REFUSED) \
     ROUTE("GET", "/v1/nodes/{node}/leave", api_node_leave_get, TOKEN_READ, ALL, REFUSED) \
     ROUTE("GET", "/v1/members", api_member_list, TOKEN_READ, ANY, COMMON) \

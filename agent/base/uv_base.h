@@ -54,6 +54,10 @@ struct node_part {
     /* Called four times a second, once the node is ready. */
     void (*tick)(struct node *n);
     void (*reload)(struct node *n); /* n->settings have been reloaded */
+    /* The node's state (agent/cluster/uv_fitness.h) has changed, or it catches up anew. */
+    void (*fitness)(struct node *n);
+    /* Has the part compared its data with the live members, since the node began to catch up? */
+    bool (*is_compared)(struct node *n);
     void (*member)(struct node *n, const struct member_news *news);
     void (*job)(struct node *n, const struct job_news *news);
     void (*job_gone)(struct node *n, const char *name);

@@ -384,7 +384,7 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                     .then = "cache ls -q",
                     EXAMPLES(cache_examples) },
     [CLI_NODES] = { .name = "nodes",
-                    .usage = "[NODE | rm NODE ...]",
+                    .usage = "[NODE | activate NODE | rm NODE ...]",
                     .summary = "list nodes, show one, or remove missing ones",
                     .text = "DISK is the disk space that runs and caches may use on a node; HAS "
                             "lists its volumes and devices. Unusable ones are listed below the "
@@ -393,7 +393,10 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                             "A node that does not respond stays in the list, and KNOWN shows for "
                             "how long. 'rm' removes it, so that its runs and images get new "
                             "replicas at once and no run waits for it. Otherwise it is removed a "
-                            "day after they got new replicas.",
+                            "day after they got new replicas.\n"
+                            "A node that starts waits for the nodes that may have newer data. "
+                            "'activate' ends that wait. If those nodes have gone on working, runs "
+                            "and firings may then be repeated.",
                     .groups = LISTING,
                     .args_max = CLI_POS_MAX,
                     .words = CLI_WORD_NODE,

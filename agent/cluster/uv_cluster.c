@@ -73,17 +73,33 @@ uint32_t cluster_id_of(struct str name)
     return (uint32_t)d.b[0] << 24 | (uint32_t)d.b[1] << 16 | (uint32_t)d.b[2] << 8 | d.b[3];
 }
 
+bool member_is_alive(const struct member *m)
+{
+    return m != NULL && m->alive &&
+           (!m->hidden || m->refused_ms != 0 || m->outdated || m->is_cut_off);
+}
+
+bool member_takes_duties(const struct node *n, const struct member *m)
+{
+    const unsigned state = m != NULL ? m->announced.state : n->cluster->announced.state;
+
+    if (m != NULL ? m->draining : n->draining) {
+        return false;
+    }
+    return state == FITNESS_ACTIVE || n->cluster->older_members != 0;
+}
+
 size_t member_ids(const struct node *n, uint32_t *ids, size_t cap)
 {
     size_t len = 0;
 
     REQUIRE(cap > 0);
-    if (!n->draining) {
+    if (member_takes_duties(n, NULL)) {
         ids[len++] = n->id32;
     }
     LIST_EACH (pos, &n->cluster->members) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (len < cap && m->alive && !m->hidden && !m->draining) {
+        if (len < cap && m->alive && !m->hidden && member_takes_duties(n, m)) {
             ids[len++] = m->id;
         }
     }
@@ -97,6 +113,11 @@ static bool is_there(const struct member *m)
     return m->alive && !m->hidden;
 }
 
+static bool is_older(const struct member *m)
+{
+    return m != NULL && is_there(m) && m->level < PROTOCOL_0_5;
+}
+
 static void report(struct node *n, const struct member *m, const struct member *was)
 {
     bool before = was != NULL && is_there(was);
@@ -108,6 +129,8 @@ static void report(struct node *n, const struct member *m, const struct member *
         .died = was != NULL && was->alive && !m->alive && m->state != GOSSIP_LEFT,
     };
 
+    n->cluster->older_members += is_older(m);
+    n->cluster->older_members -= is_older(was);
     if (m->alive != (was != NULL && was->alive)) {
         feed_member(n, m->alive ? "joined" : m->state == GOSSIP_LEFT ? "left" : "failed", m->name);
     }
@@ -179,6 +202,9 @@ void member_set(struct node *n, const struct member *from)
     m->gone_ms = from->alive                     ? 0
                  : was.alive || was.gone_ms == 0 ? loop_now_ms(n->loop)
                                                  : was.gone_ms;
+    if (fitness_is_unfit(m->fitness)) {
+        m->unfit_ms = was.unfit_ms != 0 ? was.unfit_ms : loop_now_ms(n->loop);
+    }
     report(n, m, is_new ? NULL : &was);
 }
 
@@ -218,6 +244,12 @@ static void tick(struct node *n)
 
 /* ---- events from gossip ---- */
 
+/* A reason that only a newer release knows is shown as "unreachable". */
+static enum fitness read_fitness(uint8_t announced)
+{
+    return announced <= FITNESS_REFUSED ? (enum fitness)announced : FITNESS_UNREACHABLE;
+}
+
 static void read_view(const struct node *n, struct member *m, const struct gossip_view *v)
 {
     struct gossip_meta meta;
@@ -246,6 +278,11 @@ static void read_view(const struct node *n, struct member *m, const struct gossi
     /* A node with TLS sends nothing unencrypted, so a member without TLS gets no runs or replicas.
      */
     m->hidden = m->outdated || m->foreign || (n->tls != NULL && !m->tls);
+    m->announced = meta.fitness;
+    m->fitness = read_fitness(meta.fitness.state);
+    m->fault = read_fitness(meta.fitness.fault);
+    m->is_cut_off = !m->hidden && m->alive && meta.fitness.is_cut_off;
+    m->hidden |= m->is_cut_off;
 }
 
 void cluster_on_member(struct node *n, enum gossip_change change, const struct gossip_view *v)
@@ -282,10 +319,31 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
     }
 }
 
-void cluster_on_message(struct node *n, struct str from, struct str bytes)
+struct gossip_fitness cluster_set_announcer(struct node *n, cluster_announce_fn *fn, void *arg)
 {
-    if (!n->closing) {
-        table_on_message(n->table, from, bytes);
+    n->cluster->announce = fn;
+    n->cluster->announce_arg = arg;
+    return n->cluster->announced;
+}
+
+static bool is_same_fitness(const struct gossip_fitness *a, const struct gossip_fitness *b)
+{
+    return a->state == b->state && a->fault == b->fault && a->is_cut_off == b->is_cut_off &&
+           a->is_clock_synchronised == b->is_clock_synchronised &&
+           a->clock_set_ms == b->clock_set_ms &&
+           memcmp(a->unreached, b->unreached, sizeof a->unreached) == 0;
+}
+
+void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state)
+{
+    struct cluster *c = n->cluster;
+
+    if (is_same_fitness(&c->announced, state)) {
+        return;
+    }
+    c->announced = *state;
+    if (c->gossip != NULL && c->announce != NULL) {
+        c->announce(c->announce_arg, state);
     }
 }
 

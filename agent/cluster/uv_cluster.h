@@ -9,6 +9,7 @@
 #define AGENT_CLUSTER_UV_CLUSTER_H
 
 #include "agent/base/uv_base.h"
+#include "agent/cluster/uv_fitness.h"
 #include "agent/gossip/gossip.h"
 #include "agent/table/uv_table.h"
 #include "common/json.h"
@@ -42,7 +43,18 @@ struct member {
     bool foreign;        /* hidden, because its cluster.id differs from this node's */
     uint64_t refused_ms; /* hidden until this time, because a certificate was refused; else 0 */
     uint64_t gone_ms;    /* when the member stopped being alive; 0 while it is alive */
+    struct gossip_fitness announced;
+    enum fitness fitness, fault; /* from `announced`; see fitness_fault_of_node() */
+    bool is_cut_off;             /* hidden, because it has announced that */
+    uint64_t unfit_ms;           /* since when it is unfit; else 0 */
 };
+
+/* Is the member a running node of this cluster? That includes a member that is hidden only for its
+ * certificate, its release or its state. m may be NULL. */
+bool member_is_alive(const struct member *m);
+/* May schedules, coordination and runs be given to that member, or for NULL to this node? All nodes
+ * must choose alike, so the announced state counts only when every member can read it. */
+bool member_takes_duties(const struct node *n, const struct member *m);
 
 /* Returns the other members in no particular order, as a list of struct member (by `link`). */
 const struct list *member_list(const struct node *n);
@@ -54,7 +66,7 @@ const struct member *member_by_id(const struct node *n, uint32_t id);
 const char *member_name(const struct node *n, uint32_t id);
 /* Adds or updates a member, and notifies the node's parts. m->host must be a literal address. */
 void member_set(struct node *n, const struct member *m);
-/* Fills `ids` with the nodes that may be given work: the live members that are not draining,
+/* Fills `ids` with the nodes that may be given work: the live members that take duties,
  * including this node. Members that see each other get the same set, so rendezvous hashing picks
  * the same node on all of them. Returns how many ids there are. `cap` must be above 0. */
 size_t member_ids(const struct node *n, uint32_t *ids, size_t cap);
@@ -68,6 +80,10 @@ void cluster_on_message(struct node *n, struct str from, struct str bytes);
 /* Sets the gossip state that is read for the node's warnings. Pass NULL before that state is freed.
  */
 void cluster_set_gossip(struct node *n, const struct gossip *core);
+/* Sets the function that puts this node's state into gossip's metadata. Returns the current state,
+ * with which gossip has to start. */
+typedef void cluster_announce_fn(void *arg, const struct gossip_fitness *state);
+struct gossip_fitness cluster_set_announcer(struct node *n, cluster_announce_fn *fn, void *arg);
 /* Returns HOST:PORT of this node's API. If the node listens on all addresses, HOST is the address
  * that gossip advertises. */
 const char *cluster_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX]);

@@ -11,6 +11,11 @@ struct cluster {
     struct map names;            /* struct member by its name */
     const struct gossip *gossip; /* NULL: gossip is not running */
     struct roster *roster;
+    struct fitness_shell *fitness;
+    struct gossip_fitness announced;
+    cluster_announce_fn *announce;
+    void *announce_arg;
+    size_t older_members;            /* live members that cannot read `announced` */
     struct http_client *http;        /* for short requests */
     struct http_client *streams;     /* for requests that may take long */
     struct receiver_pool *receivers; /* NULL before the first download */
@@ -32,6 +37,12 @@ struct cluster {
 
 /* Hides a member for a while, after TLS with it has failed because of its certificate or ours. */
 void member_refused(struct node *n, struct str name, const char *why);
+
+void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state);
+/* uv_reach.c: a request to the member may fail; a request as large as a probe has succeeded. */
+enum { CLUSTER_PROBE_BYTES = 2048 };
+void cluster_doubt_reach(struct node *n, const char *name);
+void cluster_confirm_reach(struct node *n, const char *name);
 
 int peer_calls_start(struct node *n, struct err *e);
 int cluster_mismatch_start(struct node *n);

@@ -55,10 +55,6 @@ int roster_identity_start(struct node *n, struct roster_identity *ret, struct er
 
 /* ---- finding the cluster ---- */
 
-/* A node with a new address or name may be a clone: it may run on a copy of another node's data
- * directory. It waits this long to see whether the original node is alive. */
-enum { SEARCH_MS = 5000 };
-
 uint32_t roster_cluster_hash(const struct node *n)
 {
     const char *id = n->cluster->roster->identity.cluster;
@@ -108,6 +104,8 @@ static bool has_twin(const struct node *n)
     return cluster_has_twin(n) || (is_renamed(r) && former != NULL && former->alive);
 }
 
+/* A node with a new address or name may be a clone: it may run on a copy of another node's data
+ * directory. So it first looks for the original node. */
 static bool is_found(const struct node *n, const char *address)
 {
     const struct roster *r = n->cluster->roster;
@@ -127,8 +125,7 @@ static bool is_found(const struct node *n, const char *address)
         return true;
     }
     const bool is_alone = r->len <= (is_renamed(r) ? 2U : 1U) && n->settings.gossip.join[0] == '\0';
-    return !has_twin(n) &&
-           (is_alone || sizes.has_matched || loop_now_ms(n->loop) - n->started_ms > SEARCH_MS);
+    return !has_twin(n) && (is_alone || sizes.has_matched || fitness_has_searched(n));
 }
 
 void roster_identity_tick(struct node *n)

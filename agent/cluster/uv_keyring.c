@@ -418,7 +418,7 @@ static void reseal_in_turn(struct node *n)
 {
     const struct cluster_keyring *k = n->cluster->keyring;
 
-    if (!n->cluster->has_old_secret || roster_may_be_behind(n) ||
+    if (!n->cluster->has_old_secret || !fitness_is_active(n) ||
         (k != NULL && (k->file.ring.step != KEYRING_STEADY || awaited(k, NULL) != 0))) {
         return;
     }
@@ -456,7 +456,7 @@ static void tick(struct node *n)
         peers_remember(k);
     }
     if (k->file.ring.step != KEYRING_STEADY && now >= k->changed_ms + STEP_MS &&
-        !roster_may_be_behind(n) && awaited(k, NULL) == 0) {
+        fitness_is_active(n) && awaited(k, NULL) == 0) {
         advance_rotation(k);
     }
 }

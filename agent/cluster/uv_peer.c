@@ -46,6 +46,7 @@ struct peer_call {
     char peer[RUN_NODE_CAP];
     struct scope_defer unreachable;
     struct buf answer;
+    bool is_large;
     peer_call_fn *fn;
     void *arg;
 };
@@ -93,6 +94,11 @@ static void call_done(void *arg, struct http_call *call, int rc, int status, con
     } else if (rc != 0) {
         end.never = never_came(rc);
     }
+    if (rc != 0) {
+        cluster_doubt_reach(c->node, c->peer);
+    } else if (c->is_large) {
+        cluster_confirm_reach(c->node, c->peer);
+    }
     if (rc == -EACCES) {
         member_refused(c->node, str_of(c->peer), end.why);
     }
@@ -119,7 +125,9 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
     if (buf_error(body) != 0) {
         base_out_of_memory("a message to a peer");
     }
-    *c = (struct peer_call){ .node = n, .fn = fn, .arg = arg };
+    *c = (struct peer_call){
+        .node = n, .fn = fn, .arg = arg, .is_large = body->len >= CLUSTER_PROBE_BYTES
+    };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
     buf_init(&c->answer, ANSWER_MAX);
     if (scope_ended(scope) || !peer_target(n, str_of(peer), &to)) {

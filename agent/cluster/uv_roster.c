@@ -230,8 +230,10 @@ void roster_update(struct node *n, struct roster_node *node)
 {
     const bool has_left = node->row.state == ROSTER_LEAVING && node->said_goodbye;
     const enum roster_state state = has_left ? ROSTER_REMOVED : node->row.state;
-    const bool dropped = !node->alive && (node->row.dropped_us != 0 ||
-                                          node->missing_ms > n->settings.cluster.repair_after_ms);
+    /* A node that is not active may itself be cut off, and gives up no other node. */
+    const bool is_overdue = node->missing_ms > n->settings.cluster.repair_after_ms &&
+                            (!node->counts || n->cluster->announced.state == FITNESS_ACTIVE);
+    const bool dropped = !node->alive && (node->row.dropped_us != 0 || is_overdue);
     const bool counts = state < ROSTER_LEAVING && !dropped;
 
     if (node->counts && dropped && node->missing_ms != 0) {
@@ -319,12 +321,9 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
 static void on_member(struct node *n, const struct member_news *news)
 {
     const struct member *m = news->member;
-
-    if (m->alive && !m->hidden) {
-        roster_catch_up_member(n);
-    }
-    struct roster_node *node =
-        m->alive && !m->hidden ? find_or_add(n, str_of(m->name)) : roster_find(n, m->id);
+    struct roster_node *node = m->alive && (!m->hidden || m->is_cut_off)
+                                   ? find_or_add(n, str_of(m->name))
+                                   : roster_find(n, m->id);
 
     if (node == NULL || node == roster_of(n)->self) {
         return;
@@ -338,8 +337,10 @@ static void on_member(struct node *n, const struct member_news *news)
 static void tick(struct node *n)
 {
     struct roster *r = roster_of(n);
-    const uint64_t passed = roster_catch_up_tick(n);
+    const uint64_t now = loop_now_ms(n->loop);
+    const uint64_t passed = now - r->looked_ms < FITNESS_STALL_MS ? now - r->looked_ms : 0;
 
+    r->looked_ms = now;
     for (size_t i = r->len; i-- > 0;) {
         struct roster_node *node = r->nodes[i];
         if (node->alive) {

@@ -30,18 +30,6 @@ bool roster_counts(const struct node *n, uint32_t id);
  * already used. */
 size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint32_t *ret,
                        size_t want);
-/* May this node's shared table still lack rows that other nodes have written? True for some seconds
- * after this process has started or stalled. */
-bool roster_may_be_behind(const struct node *n);
-/* True after a start, a stall or a first join, until members confirm that this node has their job
- * documents, quotas and pauses. That lasts 5 s at most. */
-bool roster_is_catching_up(const struct node *n);
-/* True after the start of a node that belongs to a cluster, until its shared table has equalled a
- * member's. That lasts 4 s at most. Schedules and sensors wait meanwhile, because this node does
- * not know yet which of them it owns, or what other nodes have fired while it was down. */
-bool roster_awaits_table(const struct node *n);
-/* True for a moment after a stall, which is a gap of seconds in which this process did not run. */
-bool roster_has_stalled(const struct node *n);
 /* Returns the number of nodes whose replicas count (roster_counts()). */
 size_t roster_size(const struct node *n);
 const char *roster_zone(const struct node *n, uint32_t id); /* "" for none */

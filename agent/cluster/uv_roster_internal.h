@@ -35,24 +35,11 @@ struct roster {
         uint64_t version, lacking;
     } reports[ROSTER_ITEMS];
     uint64_t looked_ms, written_ms;
-    uint64_t resumed_ms; /* time of the first tick after this process started or stalled */
-    uint64_t stalled_ms; /* time of the first tick after the last stall; 0: no stall so far */
-    /* this node may have missed writes to the table until this time: resumed_ms, or when a new node
-     * met its first member */
-    uint64_t away_until_ms;
-    struct scope_timer ask;
 };
 
 struct roster_node *roster_find(const struct node *n, uint32_t id);
 /* Recomputes the node's `state` and `counts`. Call it after changing the node's other fields. */
 void roster_update(struct node *n, struct roster_node *node);
-
-/* uv_catch_up.c */
-/* Returns the milliseconds since the last tick; 0 after a start or a stall. */
-uint64_t roster_catch_up_tick(struct node *n);
-/* Starts a check for writes to the shared table that this node has missed. Call it when gossip
- * reports a live member, before adding that member to the roster. */
-void roster_catch_up_member(struct node *n);
 
 /* uv_roster_write.c */
 void roster_write_tick(struct node *n);

@@ -114,11 +114,11 @@ static bool writes_for_others(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && m->id < n->id32) {
+        if (m->alive && !m->hidden && m->fitness == FITNESS_ACTIVE && m->id < n->id32) {
             return false;
         }
     }
-    return true;
+    return n->cluster->announced.state == FITNESS_ACTIVE;
 }
 
 int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, void *arg,

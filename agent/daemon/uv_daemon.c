@@ -549,6 +549,13 @@ static void http_place(const struct settings *s, struct gossip_meta *m)
     m->level = PROTOCOL_CURRENT;
 }
 
+static void announce_fitness(void *arg, const struct gossip_fitness *state)
+{
+    const struct daemon *d = arg;
+
+    gossip_shell_set_fitness(d->gossip, state);
+}
+
 static void on_member(void *arg, enum gossip_change change, const struct gossip_view *m)
 {
     const struct daemon *d = arg;
@@ -623,6 +630,7 @@ static int gossip_start(struct daemon *d, struct err *e)
     gossip_settings(d, &settings);
     http_place(&d->settings, &opt.meta);
     opt.meta.cluster = roster_cluster_hash(d->node);
+    opt.meta.fitness = cluster_set_announcer(d->node, announce_fitness, d);
     table_set_send(d->node->table, to_member, d);
     int rc = gossip_shell_start(&opt, &d->gossip, e);
     if (rc == 0) {

@@ -457,8 +457,9 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
     }
     /* Refuse if this process has just been stalled for seconds: the owner may have given up on this
      * offer already. */
-    if (roster_has_stalled(n) || n->executor->remote_attempts >= REMOTE_ATTEMPTS_MAX ||
-        job_store_is_full(n->store) || is_own(n, &o->run)) {
+    if (fitness_has_stalled(n) || !fitness_is_active(n) ||
+        n->executor->remote_attempts >= REMOTE_ATTEMPTS_MAX || job_store_is_full(n->store) ||
+        is_own(n, &o->run)) {
         return PEER_SAYS_BUSY;
     }
     capacity_request_of(&o->run, o->job, texts, &request);

@@ -33,7 +33,7 @@
 enum {
     GOSSIP_NAME_MAX = 128,                /* bytes of a name; longer ones are refused */
     GOSSIP_META_MAX = 512,                /* bytes of metadata accepted from other members */
-    GOSSIP_META_OWN_MAX = 72,             /* bytes of this node's metadata */
+    GOSSIP_META_OWN_MAX = 96,             /* bytes of this node's metadata */
     GOSSIP_PACKET_MAX = 1400,             /* bytes of a datagram with all its layers */
     GOSSIP_USER_PACKET_MAX = 1100,        /* a payload of this size always fits into a datagram */
     GOSSIP_USER_MAX = 4 * 1024 * 1024,    /* bytes of a payload that is sent over a stream */
@@ -67,6 +67,17 @@ int gossip_addr_parse(struct str s, struct gossip_addr *ret);
 
 /* --- metadata of the members that run this program --- */
 
+enum { GOSSIP_UNREACHED_MAX = 3 };
+
+/* Whether a node may act (agent/cluster/fitness.h). All zero for a node of release 0.4.0. */
+struct gossip_fitness {
+    uint8_t state, fault; /* enum fitness */
+    bool is_cut_off;      /* the node is unfit in a way that makes requests to it useless */
+    bool is_clock_synchronised;
+    uint64_t clock_set_ms; /* the node's Unix time at its start, or after its clock last jumped */
+    uint32_t unreached[GOSSIP_UNREACHED_MAX]; /* ids of members that its requests do not reach */
+};
+
 /* On the wire, metadata is two magic bytes and then fields of tag, length and value. Unknown tags
  * are skipped. */
 struct gossip_meta {
@@ -80,6 +91,7 @@ struct gossip_meta {
     uint64_t caps_hash;  /* hash of the node's list of hardware capabilities; 0: not known */
     uint32_t cluster;    /* a hash of cluster.id; 0: not set */
     uint64_t boot;       /* identifies this process lifetime: Unix ms << 20 | 20 random bits */
+    struct gossip_fitness fitness;
 };
 
 /* Encodes the metadata, and sets *ret_len (at most GOSSIP_META_OWN_MAX). */

@@ -247,10 +247,14 @@ enum meta_tag {
     META_BOOT = 6,
     META_LEVEL = 7,
     META_CLUSTER = 8,
+    META_FITNESS = 9, /* flags, fault, state: a byte each */
+    META_CLOCK_SET = 10,
+    META_UNREACHED = 11,
 };
 
 /* Bits of the field META_FEATURES. Do not reuse bits 1 to 9: releases 0.3 and 0.4 set them. */
 enum { FEATURE_TLS = 1 };
+enum { FLAG_CUT_OFF = 1 << 16, FLAG_SYNCHRONISED = 1 << 17 }; /* of META_FITNESS */
 
 static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned bytes)
 {
@@ -261,6 +265,22 @@ static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned by
     (void)buf_add_u8(b, (uint8_t)bytes);
     for (unsigned i = bytes; i > 0; i--) {
         (void)buf_add_u8(b, (uint8_t)(v >> (8 * (i - 1))));
+    }
+}
+
+static void put_fitness(struct buf *b, const struct gossip_fitness *f)
+{
+    const unsigned flags =
+        (f->is_cut_off ? FLAG_CUT_OFF : 0U) | (f->is_clock_synchronised ? FLAG_SYNCHRONISED : 0U);
+
+    put_number(b, META_FITNESS, flags | (unsigned)f->fault << 8 | f->state, 3);
+    put_number(b, META_CLOCK_SET, f->clock_set_ms, 6);
+    if (f->unreached[0] != 0) {
+        (void)buf_add_u8(b, META_UNREACHED);
+        (void)buf_add_u8(b, sizeof f->unreached);
+        for (size_t i = 0; i < GOSSIP_UNREACHED_MAX; i++) {
+            (void)buf_add_be32(b, f->unreached[i]);
+        }
     }
 }
 
@@ -285,6 +305,7 @@ void gossip_meta_write(const struct gossip_meta *m, uint8_t dst[GOSSIP_META_OWN_
     put_number(&b, META_BOOT, m->boot, 8);
     put_number(&b, META_LEVEL, m->level, 1);
     put_number(&b, META_CLUSTER, m->cluster, 4);
+    put_fitness(&b, &m->fitness);
     INSIST(buf_error(&b) == 0 && b.data == (char *)dst);
     *ret_len = b.len;
 }
@@ -324,6 +345,20 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
         break;
     case META_CLUSTER:
         m->cluster = (uint32_t)number_of(value);
+        break;
+    case META_FITNESS:
+        m->fitness.state = (uint8_t)number_of(value);
+        m->fitness.fault = (uint8_t)(number_of(value) >> 8);
+        m->fitness.is_cut_off = (number_of(value) & FLAG_CUT_OFF) != 0;
+        m->fitness.is_clock_synchronised = (number_of(value) & FLAG_SYNCHRONISED) != 0;
+        break;
+    case META_CLOCK_SET:
+        m->fitness.clock_set_ms = number_of(str_slice(value, 0, 6));
+        break;
+    case META_UNREACHED:
+        for (size_t i = 0; i < GOSSIP_UNREACHED_MAX; i++) {
+            m->fitness.unreached[i] = (uint32_t)number_of(str_slice(value, 4 * i, 4 * i + 4));
+        }
         break;
     case META_BOOT:
         m->boot = number_of(value);

@@ -559,6 +559,14 @@ void gossip_shell_set_meta(struct gossip_shell *s, const struct gossip_meta *m)
     (void)gossip_shell_step(s, &ev);
 }
 
+void gossip_shell_set_fitness(struct gossip_shell *s, const struct gossip_fitness *state)
+{
+    struct gossip_meta meta = s->meta;
+
+    meta.fitness = *state;
+    gossip_shell_set_meta(s, &meta);
+}
+
 int gossip_shell_set_keys(struct gossip_shell *s, struct str text, struct err *e)
 {
     struct gossip_keys *keys = NULL;

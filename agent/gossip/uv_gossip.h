@@ -56,6 +56,7 @@ int gossip_shell_send(struct gossip_shell *s, struct str name, uint8_t channel, 
                       size_t n, bool reliable);
 /* Replaces this node's metadata. m->boot is ignored. */
 void gossip_shell_set_meta(struct gossip_shell *s, const struct gossip_meta *m);
+void gossip_shell_set_fitness(struct gossip_shell *s, const struct gossip_fitness *state);
 /* Replaces the encryption keys with those in text, the key file's new content. If it is invalid,
  * the old keys stay and an error is returned. */
 int gossip_shell_set_keys(struct gossip_shell *s, struct str text, struct err *e);

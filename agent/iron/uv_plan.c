@@ -233,7 +233,7 @@ static void on_time(void *arg)
     struct trigger_plan_event members = { .type = TRIGGER_PLAN_MEMBERS, .members = ids };
     struct trigger_plan_event tick = { .type = TRIGGER_PLAN_TICK };
 
-    if (!x->node->ready || roster_awaits_table(x->node)) {
+    if (!fitness_is_active(x->node)) {
         tick_after(x, TRIGGER_PLAN_RETRY_MS);
         return;
     }

@@ -110,7 +110,9 @@ enum job_event_type {
     JOB_EV_DRAIN,
     JOB_EV_RESUME,   /* ends a drain */
     JOB_EV_CAPACITY, /* capacity became free: try to place again */
-    JOB_EV_PAUSE,    /* job, paused: a paused job starts no run; its running runs continue */
+    /* paused: the node may not act. No run is placed, asks for a permit, or times out. */
+    JOB_EV_SUSPEND,
+    JOB_EV_PAUSE, /* job, paused: a paused job starts no run; its running runs continue */
     /* job, limits: the job's limits changed, so unused permits are requested again */
     JOB_EV_LIMITS,
     /* id, attempt, waits_for: the response to JOB_PERMIT_ASK. RUN_WAITS_NOTHING grants the permit.

@@ -38,7 +38,6 @@ enum {
     /* The request must also have searched for that run this long, because the claim's age is
      * computed from two nodes' clocks. */
     STRANDED_WAITS_MS = 1000,
-    STARTING_MS = 3000, /* after its start a node waits this long to learn its members */
     ROUNDS_MAX = 3,
     /* Limit for the nodes that get a "look", a read-only request for an earlier claim of the key.
      * The first in the key's rendezvous order are chosen. */
@@ -235,9 +234,8 @@ static bool awaits_members(struct node *n, struct str key)
     size_t live = 0;
     bool agrees = false;
 
-    if (loop_now_ms(n->loop) - n->started_ms >= STARTING_MS ||
-        (is_alone(n) && !roster_next_absent(n, &pos, &absent) &&
-         roster_doubt(n) == ROSTER_NO_DOUBT)) {
+    if (fitness_has_searched(n) || (is_alone(n) && !roster_next_absent(n, &pos, &absent) &&
+                                    roster_doubt(n) == ROSTER_NO_DOUBT)) {
         return false;
     }
     LIST_EACH (l, member_list(n)) {

@@ -665,7 +665,7 @@ void runs_remote_tick(struct node *n)
         if (r->state != REMOTE_TAKEN || r->ending) {
             continue;
         }
-        if (p != NULL && p->alive) {
+        if (p != NULL && p->alive && !p->is_cut_off) {
             r->missing_ms = 0;
             if (r->stop) {
                 recall(n, r->peer, r->id, r->epoch, r->attempt);

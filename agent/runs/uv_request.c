@@ -230,6 +230,12 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is starting");
+    } else if (fitness_is_unfit(fitness_of_node(n)) && !job_store_is_full(n->store)) {
+        char why[FITNESS_TEXT_CAP];
+        e.code = ANSWER_DRAINING;
+        e.retry_after_s = RETRY_AFTER_DRAIN_S;
+        (void)snprintf(e.detail, sizeof e.detail, "this node is unfit: %.200s",
+                       fitness_explain(n, why));
     } else if (n->draining) {
         e.code = ANSWER_DRAINING;
         e.retry_after_s = RETRY_AFTER_DRAIN_S;

@@ -127,11 +127,15 @@ static void on_gone(void *arg, int status, const struct job_store_gone *gone, si
 static void retain_ask(struct node *n)
 {
     AUTO_BUF struct buf tenants = BUF_INIT((size_t)TOKEN_ENTRIES_MAX * TOKEN_PREFIX_CAP);
+    const bool trusts_clock = fitness_of_node(n) != FITNESS_CATCHING_UP &&
+                              fitness_of_node(n) != FITNESS_CLOCK &&
+                              fitness_fault_of_node(n) != FITNESS_CLOCK;
+    const int64_t now_us = trusts_clock ? sys_wall_us() : 0; /* at time 0 nothing is old */
 
     base_tenants_write(n, &tenants);
     n->runs->retention->asking = true;
     n->runs->retention->more = false;
-    base_asked(job_store_retain(n->store, &n->scope, sys_wall_us(), buf_str(&tenants), on_gone, n));
+    base_asked(job_store_retain(n->store, &n->scope, now_us, buf_str(&tenants), on_gone, n));
 }
 
 /* Asks the store to delete the next ended runs, if it has more, but only after the files of the

@@ -13,7 +13,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { SETTLE_MS = 15000 }; /* time after the start in which the peers become known */
+enum { SETTLE_MS = 15000 }; /* time in which an absent peer may be just starting */
 
 struct job_core *runs_queue(const struct node *n)
 {
@@ -81,6 +81,7 @@ static void on_loaded(void *arg, int status)
         log_error("the unfinished runs could not be read: %s", err_name(status));
         n->on_broken(n->arg, "the store could not be read");
     } else {
+        runs_compare_begin(n);
         runs_failover_return(n);
     }
 }
@@ -101,11 +102,19 @@ static void resume(void *arg)
     }
 }
 
+static void suspend_queue(struct node *n)
+{
+    struct job_event ev = { .type = JOB_EV_SUSPEND, .paused = !fitness_may_work(n) };
+
+    runs_step_job(n, &ev);
+}
+
 static void exec_hello(struct node *n)
 {
     struct runs_event ev = { .type = RUNS_EV_CAPACITY };
 
     (void)runs_step(n, &ev);
+    suspend_queue(n);
     learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
     if (roster_keeps_drain(n) && !n->draining) {
         log_info("this node is still drained: 'agent drain %s --resume' ends that",
@@ -314,10 +323,7 @@ static void on_member(struct node *n, const struct member_news *news)
 {
     const struct member *m = news->member;
     struct runs_event ev = { .type = RUNS_EV_PEER,
-                             .peer = { .name = m->name,
-                                       .state = !m->alive || m->hidden ? RUNS_PEER_GONE
-                                                : m->draining          ? RUNS_PEER_DRAINING
-                                                                       : RUNS_PEER_ALIVE } };
+                             .peer = { .name = m->name, .state = runs_find_peer_state(m) } };
 
     (void)runs_step(n, &ev);
     if (!m->alive) {
@@ -326,7 +332,8 @@ static void on_member(struct node *n, const struct member_news *news)
     if (news->went) {
         runs_replication_member(n, m->id, false);
     }
-    n->runs->copies.changed = n->runs->copies.changed || news->came || news->went;
+    n->runs->copies.changed =
+        n->runs->copies.changed || news->came || news->went || m->unfit_ms != 0;
     if (news->died) {
         runs_failover_gone(n, m->id);
     }
@@ -340,6 +347,22 @@ static void on_member(struct node *n, const struct member_news *news)
         runs_replaced_tick(n);
         runs_lease_tick(n);
     }
+}
+
+static void on_fitness(struct node *n)
+{
+    if ((int64_t)n->runs->ids.last_ms > sys_wall_us() / 1000 + FITNESS_SKEW_MS) {
+        n->runs->ids.last_ms = 0; /* new ids do not follow those of a wrong clock */
+    }
+    if (!n->ready) {
+        return;
+    }
+    suspend_queue(n);
+    if (fitness_of_node(n) == FITNESS_CATCHING_UP) {
+        runs_compare_begin(n);
+    }
+    n->runs->copies.changed = true;
+    runs_lease_tick(n);
 }
 
 static void on_job(struct node *n, const struct job_news *news)
@@ -380,6 +403,8 @@ const struct node_part runs_part = {
     .start = start,
     .tick = tick,
     .reload = reload,
+    .fitness = on_fitness,
+    .is_compared = runs_compare_is_done,
     .member = on_member,
     .job = on_job,
     .job_gone = on_job_gone,

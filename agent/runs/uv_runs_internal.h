@@ -69,8 +69,9 @@ struct runs {
     struct { /* uv_replication.c: the replication state of this node's runs */
         struct list list;
         struct map by_run;
-        size_t pending; /* entries of ended runs that are still to be sent */
-        bool changed;   /* uv_repair.c has to check the replicas of the stored runs again */
+        size_t pending;        /* entries of ended runs that are still to be sent */
+        unsigned outbox_scans; /* that runs_compare_begin() has under way */
+        bool changed;          /* uv_repair.c has to check the replicas of the stored runs again */
         /* Replication does not call the queue or the failover directly. It uses these hooks.
          * on_event passes JOB_EV_STORED and JOB_EV_REPLICA_NODES to the queue. */
         void (*on_event)(struct node *n, struct job_event *ev);
@@ -303,6 +304,7 @@ void runs_retention_drop_replica(struct node *n, const struct run *run);
 /* -- uv_rows.c: reads the peers' rows, and publishes this node's load -- */
 int runs_rows_start(struct node *n);
 void runs_rows_replay(struct node *n, struct str name);
+enum runs_peer_state runs_find_peer_state(const struct member *m);
 void runs_rows_tick(struct node *n);
 
 /* -- uv_probe.c -- */

@@ -95,15 +95,38 @@ static void say_quota(const struct node *n, const struct run *run, struct buf *o
     }
 }
 
+/* Returns true, with a sentence, if the run waits because its owner's data may be outdated. */
+static bool say_fitness(const struct node *n, const struct run *run, struct buf *out)
+{
+    const uint32_t awaited = runs_find_awaited_replica(n, run->id);
+    char text[FITNESS_TEXT_CAP];
+
+    if (!fitness_may_work(n)) {
+        (void)buf_addf(out, "waits for node '%s', which is %s: %s", n->settings.node.name,
+                       fitness_is_unfit(fitness_of_node(n)) ? "unfit" : "catching up",
+                       fitness_explain(n, text));
+    } else if (awaited != 0) {
+        (void)buf_addf(out,
+                       "waits for node '%s', which may have taken it over: 'agent nodes "
+                       "activate %s' ends the wait",
+                       node_name(n, awaited), n->settings.node.name);
+    }
+    return out->len != 0;
+}
+
 enum run_waits runs_waits_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP])
 {
-    const enum run_waits waits = job_core_waits_for(queue_of(n), run->id);
+    enum run_waits waits = job_core_waits_for(queue_of(n), run->id);
     const struct lease_why why =
         lease_why(n->runs->leases->core, (struct lease_id){ run->id, run->attempt }, run->job);
     AUTO_BUF struct buf out = BUF_INIT(4 * RUN_DETAIL_CAP);
     struct lease_job job;
 
     (void)runs_limits_of(n, run->job, run, &job);
+    if (waits != RUN_WAITS_NOTHING && waits != RUN_WAITS_DELAY && !runs_paused(n, run->job) &&
+        say_fitness(n, run, &out)) {
+        waits = RUN_WAITS_NODE;
+    }
     switch (waits) {
     case RUN_WAITS_COORDINATOR:
         say_coordinator(n, &why, &out);

@@ -254,6 +254,7 @@ struct table *table_free(struct table *t)
     }
     free_streams(t);
     for (size_t i = 0; (p = map_next(&t->peers, &i)) != NULL;) {
+        mem_free(p->goal);
         mem_free(p);
     }
     map_release(&t->peers);
@@ -271,7 +272,7 @@ struct table *table_free(struct table *t)
 
 /* --- steps --- */
 
-static void on_message(struct table *t, struct str name, struct str bytes)
+static void on_message(struct table *t, struct str name, struct str bytes, bool is_current)
 {
     struct table_peer *from = table_peer_find(t, name);
     struct cur c;
@@ -329,16 +330,17 @@ static void on_message(struct table *t, struct str name, struct str bytes)
         case TABLE_PART_ACK:
             table_on_ack(t, from, &body);
             break;
+        case TABLE_PART_QUERY:
+            table_on_query(t, from, &body, is_current);
+            return; /* the check that follows is for older releases */
+        case TABLE_PART_VERSIONS:
         case TABLE_PART_CHECK:
-            table_on_check(t, from, &body);
-            break;
         case TABLE_PART_AGREE:
-            table_on_agree(t, from, &body);
-            break;
-        default:
+            table_on_catch_up_part(t, from, part, &body);
             break;
         }
     }
+    table_check_goal(t, from);
     table_acknowledge(t, from);
 }
 
@@ -368,7 +370,7 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
         on_member(t, ev);
         break;
     case TABLE_EV_MESSAGE:
-        on_message(t, ev->peer, ev->bytes);
+        on_message(t, ev->peer, ev->bytes, ev->is_current);
         break;
     case TABLE_EV_PERSISTED:
         table_on_persisted(t, ev->persist_seq);
@@ -377,7 +379,7 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
         table_confirm_begin(t);
         break;
     case TABLE_EV_CATCH_UP:
-        table_catch_up_ask(t, ev->away_until_ms);
+        table_catch_up_ask(t, ev->peer);
         break;
     case TABLE_EV_TICK:
     default:

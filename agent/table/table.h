@@ -277,7 +277,7 @@ enum table_event_type {
     TABLE_EV_MESSAGE,   /* `bytes` arrived from `peer` */
     TABLE_EV_PERSISTED, /* all effects up to persist_seq are durable */
     TABLE_EV_CONFIRM,   /* start a round in which members acknowledge this node's durable writes */
-    /* ask a few members whether this node missed a write while it was down or stalled */
+    /* ask `peer` whether this node missed a write while it was down or stalled */
     TABLE_EV_CATCH_UP,
 };
 
@@ -294,8 +294,7 @@ struct table_event {
     bool speaks;
     struct str bytes;
     uint64_t persist_seq;
-    /* CATCH_UP: when this node's downtime or stall ended, on now_ms's clock; above 0 */
-    uint64_t away_until_ms;
+    bool is_current; /* MESSAGE: this node is active, so the sender may rely on its rows */
 };
 
 void table_step(struct table *t, const struct table_event *ev, struct table_effects *fx);
@@ -305,10 +304,16 @@ bool table_is_confirming(const struct table *t);
 /* Returns true if this live member failed to acknowledge a write of this node in time, and has
  * acknowledged none since. */
 bool table_is_late(const struct table *t, struct str member);
-/* Reports the outcome of TABLE_EV_CATCH_UP: returns the latest away_until_ms after which enough
- * members had the same job documents, quotas and pauses as this node, or 0. Repeat the event until
- * this returns the event's away_until_ms. */
-uint64_t table_caught_up_ms(const struct table *t);
+/* The outcome of TABLE_EV_CATCH_UP. Repeat that event until covered_ms is late enough. */
+struct table_comparison {
+    /* This node has the cluster-owned rows that the member had at this time, on now_ms's clock. */
+    uint64_t covered_ms;
+    bool was_current; /* the member was active then */
+    bool is_clock_measured;
+    int64_t ahead_ms;       /* how far the member's clock is ahead, if is_clock_measured */
+    int64_t heard_ahead_ms; /* the same by its last message, which may have been delayed */
+};
+struct table_comparison table_read_comparison(const struct table *t, struct str member);
 /* Returns how far this machine's clock is behind the majority of the members (negative: ahead), or
  * 0 if the difference is within skew_max_ms. The table uses the majority's time. */
 int64_t table_clock_off_ms(const struct table *t);

@@ -1,16 +1,27 @@
 /*
- * Catching up with the writes that were confirmed while this node was down or stalled.
+ * Catching up with the writes that were made while this node was away.
  *
- *   the node that was away                  a few members
- *   check: its time, its hash   -------->   equal: agree, with that time
- *                               <--------   else: buckets, which begin a comparison
+ *   the node that was away              a member
+ *   query: its time           ------>
+ *                             <------   versions: that time, its wall clock, and the version of
+ * each stable cluster-owned stream; buckets, which begin a comparison
  *
- * The hash covers the rows that decide whether a run may start. Several members are asked, because
- * a member that was away at the same time has the same old rows.
+ * The node has caught up when it has those versions, however much is written meanwhile. A member of
+ * release 0.4.0 skips the query. It responds to the check that follows, with "agree" if it has the
+ * same documents, quotas and pauses.
  */
 #include "agent/table/table_internal.h"
+#include "common/mem.h"
 
-enum { WITNESSES = 3 };
+enum {
+    /* A goal is replaced after this time, because a stream vanishes with its last row. */
+    GOAL_MS = 2000,
+    ROUND_TRIP_MAX_MS = 5000, /* a later response says nothing about the member's clock */
+    MEASURED_MS = 10000,      /* how long a measurement of that clock is used */
+    /* An "agree" covers no last firings. It counts once the whole tables have been equal, or after
+     * so many, for a table that is never at rest. */
+    AGREES_MAX = 40,
+};
 
 static uint64_t hash_of_rules(const struct table *t)
 {
@@ -27,43 +38,122 @@ static uint64_t hash_of_rules(const struct table *t)
     return sum;
 }
 
-/* Returns how many more members have to confirm that they have the same jobs, quotas and pauses as
- * this node. If enough have, records that in caught_up_ms. */
-static size_t count_agreed(struct table *t)
+void table_catch_up_ask(struct table *t, struct str member)
 {
-    size_t needed = t->up_len < WITNESSES ? t->up_len : WITNESSES;
+    const struct table_peer *p = table_peer_find(t, member);
+    AUTO_BUF struct buf body = BUF_INIT(16);
+    struct buf message;
 
-    for (size_t i = 0; i < t->up_len && needed != 0; i++) {
-        needed -= t->up[i]->agreed_ms >= t->away_until_ms ? 1 : 0;
+    if (p == NULL || p->up_at == SIZE_MAX) {
+        return;
     }
-    if (needed == 0 && t->up_len != 0) {
-        t->caught_up_ms = t->away_until_ms;
-    }
-    return needed;
+    table_message_begin(&message);
+    (void)buf_add_le64(&body, t->now_ms);
+    table_part_add(&message, TABLE_PART_QUERY, &body);
+    (void)buf_add_le64(&body, hash_of_rules(t));
+    table_part_add(&message, TABLE_PART_CHECK, &body);
+    table_send(t, table_peer_name(p), &message, true);
 }
 
-void table_catch_up_ask(struct table *t, uint64_t away_until_ms)
-{
-    AUTO_BUF struct buf body = BUF_INIT(16);
+/* ---- versions ---- */
 
-    t->away_until_ms = away_until_ms;
-    size_t needed = count_agreed(t);
-    const size_t first = needed != 0 ? (size_t)rng_below(&t->rng, t->up_len) : 0;
-    (void)buf_add_le64(&body, t->now_ms);
-    (void)buf_add_le64(&body, hash_of_rules(t));
-    for (size_t i = 0; i < t->up_len && needed != 0; i++) {
-        const struct table_peer *p = t->up[(first + i) % t->up_len];
-        struct buf message;
-        if (p->agreed_ms < away_until_ms) {
-            table_message_begin(&message);
-            table_part_add(&message, TABLE_PART_CHECK, &body);
-            table_send(t, table_peer_name(p), &message, true);
-            needed--;
+void table_on_query(struct table *t, struct table_peer *from, struct cur *c, bool is_current)
+{
+    AUTO_BUF struct buf body = BUF_INIT(TABLE_MESSAGE_MAX / 2);
+    const struct table_stream *s;
+    struct buf message;
+
+    (void)buf_add_le64(&body, cur_le64(c));
+    (void)buf_add_u8(&body, is_current);
+    (void)buf_add_le64(&body, (uint64_t)(t->wall_ms - t->off_ms));
+    for (size_t pos = 0; (s = map_next(&t->streams, &pos)) != NULL;) {
+        if (s->kind == TABLE_KIND_CLUSTER && table_stream_listed(s)) {
+            (void)buf_add_le64(&body, s->id);
+            table_put_varint(&body, s->report);
         }
     }
+    if (buf_error(&body) != 0) {
+        return;
+    }
+    table_message_begin(&message);
+    table_part_add(&message, TABLE_PART_VERSIONS, &body);
+    table_put_buckets(t, &message, 0);
+    table_send(t, table_peer_name(from), &message, true);
 }
 
-void table_on_check(struct table *t, struct table_peer *from, struct cur *c)
+/* Returns true, and records it, if this node has all that the body of a versions part lists. */
+static bool cover_versions(const struct table *t, struct table_peer *p, struct str body)
+{
+    struct cur c;
+
+    cur_init(&c, body.p, body.n);
+    const uint64_t asked_ms = cur_le64(&c);
+    const bool was_current = cur_u8(&c) != 0;
+    cur_skip(&c, 8);
+    while (cur_ok(&c) && cur_left(&c) != 0) {
+        const struct table_stream *s = table_stream_find(t, cur_le64(&c));
+        if (s == NULL || s->version < table_cur_varint(&c)) {
+            return false;
+        }
+    }
+    if (asked_ms >= p->covered_ms) {
+        p->covered_ms = asked_ms;
+        p->was_current = was_current;
+    }
+    return true;
+}
+
+void table_check_goal(const struct table *t, struct table_peer *p)
+{
+    if (p->goal != NULL && cover_versions(t, p, (struct str){ p->goal, p->goal_len })) {
+        p->goal = mem_free(p->goal);
+    }
+}
+
+static void on_versions(struct table *t, struct table_peer *from, struct cur *c)
+{
+    const struct str body = cur_bytes(c, cur_left(c));
+
+    cur_init(c, body.p, body.n);
+    const uint64_t asked_ms = cur_le64(c);
+    cur_skip(c, 1);
+    if (asked_ms > t->now_ms) {
+        return;
+    }
+    if (t->now_ms - asked_ms <= ROUND_TRIP_MAX_MS) {
+        table_hear_time(t, from, cur_le64(c));
+        from->measured_off_ms = from->off_ms;
+        from->measured_ms = t->now_ms;
+    }
+    table_check_goal(t, from);
+    if (!cover_versions(t, from, body) &&
+        (from->goal == NULL || t->now_ms - from->goal_ms >= GOAL_MS)) {
+        mem_free(from->goal);
+        from->goal = mem_dup(body.p, body.n);
+        from->goal_len = body.n;
+        from->goal_ms = t->now_ms;
+    }
+}
+
+struct table_comparison table_read_comparison(const struct table *t, struct str member)
+{
+    const struct table_peer *p = table_peer_find(t, member);
+
+    if (p == NULL) {
+        return (struct table_comparison){ .covered_ms = 0 };
+    }
+    return (struct table_comparison){
+        .covered_ms = p->covered_ms,
+        .was_current = p->was_current,
+        .is_clock_measured = p->measured_ms != 0 && t->now_ms - p->measured_ms < MEASURED_MS,
+        .ahead_ms = p->measured_off_ms,
+        .heard_ahead_ms = p->said ? p->off_ms : 0,
+    };
+}
+
+/* ---- members of release 0.4.0 ---- */
+
+static void on_check(struct table *t, struct table_peer *from, struct cur *c)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);
     struct buf message;
@@ -78,17 +168,25 @@ void table_on_check(struct table *t, struct table_peer *from, struct cur *c)
     table_send(t, table_peer_name(from), &message, true);
 }
 
-void table_on_agree(struct table *t, struct table_peer *from, struct cur *c)
+static void on_agree(struct table *t, struct table_peer *from, struct cur *c)
 {
     const uint64_t asked_ms = cur_le64(c);
 
-    if (asked_ms > from->agreed_ms && asked_ms <= t->now_ms) {
-        from->agreed_ms = asked_ms;
-        (void)count_agreed(t);
+    if (asked_ms > from->covered_ms && asked_ms <= t->now_ms &&
+        (t->has_matched || ++t->agrees >= AGREES_MAX)) {
+        from->covered_ms = asked_ms;
+        from->was_current = true;
     }
 }
 
-uint64_t table_caught_up_ms(const struct table *t)
+void table_on_catch_up_part(struct table *t, struct table_peer *from, enum table_part part,
+                            struct cur *c)
 {
-    return t->caught_up_ms;
+    if (part == TABLE_PART_VERSIONS) {
+        on_versions(t, from, c);
+    } else if (part == TABLE_PART_CHECK) {
+        on_check(t, from, c);
+    } else if (part == TABLE_PART_AGREE) {
+        on_agree(t, from, c);
+    }
 }

@@ -143,9 +143,13 @@ struct table_peer {
     int64_t off_ms;                  /* how far the peer's clock is ahead of ours */
     bool said;                       /* the peer has reported its time, so off_ms is valid */
     struct table_entry ack_due; /* what this peer asked us to acknowledge; version 0: nothing */
-    /* When we sent the last TABLE_PART_CHECK to which this peer answered that it has the same rows.
-     */
-    uint64_t agreed_ms;
+    uint64_t covered_ms;        /* with was_current: see struct table_comparison */
+    char *goal;                 /* a versions part of this peer that is not covered yet, or NULL */
+    size_t goal_len;
+    uint64_t goal_ms;
+    uint64_t measured_ms; /* when a round trip last measured off_ms; 0: never */
+    int64_t measured_off_ms;
+    bool was_current;
     bool awaited; /* our confirmation round waits for this peer's ack */
     bool unasked; /* awaited, but not asked yet because table_round.window was full */
     bool late; /* this peer did not acknowledge in time: confirmation rounds do not wait for it */
@@ -239,7 +243,7 @@ struct table {
     uint64_t sync_ms;   /* the current interval between comparisons */
     uint64_t in_step_ms;
     uint64_t equal_ms; /* when a comparison last found no difference */
-    uint64_t away_until_ms, caught_up_ms;
+    unsigned agrees;   /* received TABLE_PART_AGREE */
     bool is_rewriting; /* true while table_put_again() runs */
     bool has_matched;
     bool begun;        /* loading from disk is over */
@@ -357,6 +361,8 @@ enum table_part {
     TABLE_PART_CHECK = 9,
     TABLE_PART_AGREE = 10,
     TABLE_PART_DOWN = 11, /* precedes a stale sender's sync part: its table_down_ms() */
+    TABLE_PART_QUERY = 12,
+    TABLE_PART_VERSIONS = 13,
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
@@ -396,6 +402,7 @@ bool table_next_part(struct cur *c, enum table_part *ret_part, struct cur *ret_b
 /* --- table_sync.c --- */
 void table_put_buckets(struct table *t, struct buf *message, unsigned plane);
 void table_sync_tick(struct table *t);
+void table_hear_time(struct table *t, struct table_peer *from, uint64_t wall);
 void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint64_t created_ms);
 /* Compares a member's bucket hashes with ours, and answers with the stream versions of the buckets
  * that differ. direct: the message was one datagram. */
@@ -449,9 +456,11 @@ void table_on_ack(struct table *t, struct table_peer *from, struct cur *c);
 void table_acknowledge(struct table *t, struct table_peer *to);
 
 /* --- table_catch_up.c --- */
-void table_catch_up_ask(struct table *t, uint64_t away_until_ms);
-void table_on_check(struct table *t, struct table_peer *from, struct cur *c);
-void table_on_agree(struct table *t, struct table_peer *from, struct cur *c);
+void table_catch_up_ask(struct table *t, struct str member);
+void table_on_query(struct table *t, struct table_peer *from, struct cur *c, bool is_current);
+void table_on_catch_up_part(struct table *t, struct table_peer *from, enum table_part part,
+                            struct cur *c);
+void table_check_goal(const struct table *t, struct table_peer *p);
 
 /* --- table_apply.c --- */
 void table_on_delta(struct table *t, struct table_peer *from, struct cur *c, bool direct);

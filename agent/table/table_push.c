@@ -153,6 +153,7 @@ void table_peer_reap(struct table *t, struct table_peer *p)
         }
     }
     (void)map_remove(&t->peers, table_peer_name(p));
+    mem_free(p->goal);
     table_garbage(t, p); /* this step's effects may point to its name */
 }
 

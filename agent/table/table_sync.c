@@ -146,6 +146,7 @@ void table_take_time(struct table *t, int64_t wall_ms, int64_t passed_ms)
         t->off_ms = is_near(t, t->off_ms, set) ? 0 : t->off_ms - set;
         for (size_t i = 0; i < t->up_len; i++) {
             t->up[i]->off_ms -= set;
+            t->up[i]->measured_ms = 0;
         }
     }
     t->wall_ms = wall_ms + t->off_ms;
@@ -158,7 +159,7 @@ int64_t table_clock_off_ms(const struct table *t)
 
 /* Records the time that a member reports. The table uses the majority's time: otherwise a node with
  * a wrong clock would have its writes refused by the others, or would refuse theirs. */
-static void hear_time(struct table *t, struct table_peer *from, uint64_t wall)
+void table_hear_time(struct table *t, struct table_peer *from, uint64_t wall)
 {
     int64_t said = wall < INT64_MAX / 4 ? (int64_t)wall : INT64_MAX / 4;
     int64_t off = said - (t->wall_ms - t->off_ms);
@@ -185,7 +186,7 @@ void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint
     bool is_stale = (cur_u8(c) & TABLE_FLAG_STALE) != 0;
     bool differs = false;
 
-    hear_time(t, from, cur_le64(c));
+    table_hear_time(t, from, cur_le64(c));
     table_heard(t, is_stale);
     t->counters.compares++;
     table_message_begin(&message);

@@ -221,6 +221,14 @@ static bool part_check(enum table_part part, struct cur *c)
     case TABLE_PART_CHECK:
         cur_skip(c, 8 + 8);
         break;
+    case TABLE_PART_VERSIONS:
+        cur_skip(c, 8 + 1 + 8);
+        while (cur_ok(c) && cur_left(c) != 0) {
+            cur_skip(c, 8);
+            (void)table_cur_varint(c);
+        }
+        break;
+    case TABLE_PART_QUERY:
     case TABLE_PART_CREATED:
     case TABLE_PART_DOWN:
     case TABLE_PART_AGREE:

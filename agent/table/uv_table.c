@@ -378,9 +378,11 @@ void table_on_member(struct table_shell *s, struct str name, enum table_member s
     }
 }
 
-void table_on_message(struct table_shell *s, struct str from, struct str bytes)
+void table_on_message(struct table_shell *s, struct str from, struct str bytes, bool is_current)
 {
-    struct table_event ev = { .type = TABLE_EV_MESSAGE, .peer = from, .bytes = bytes };
+    struct table_event ev = {
+        .type = TABLE_EV_MESSAGE, .peer = from, .bytes = bytes, .is_current = is_current
+    };
 
     if (!s->closing) {
         table_shell_step(s, &ev);

@@ -95,14 +95,13 @@ int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table
 void table_apply_begin(struct table_shell *s);
 void table_apply_end(struct table_shell *s);
 
-/* Asks a few members whether this node missed a write while it was down or stalled, up to
- * away_until_ms; table_caught_up_ms() gives the outcome. Must not be called from a watch callback.
- */
-void table_catch_up(struct table_shell *s, uint64_t away_until_ms);
+/* Asks a member what its table has; table_read_comparison() gives the outcome. Must not be called
+ * from a watch callback. */
+void table_catch_up(struct table_shell *s, struct str member);
 
 /* The gossip calls these for membership changes and received messages. */
 void table_on_member(struct table_shell *s, struct str name, enum table_member state, bool speaks);
-void table_on_message(struct table_shell *s, struct str from, struct str bytes);
+void table_on_message(struct table_shell *s, struct str from, struct str bytes, bool is_current);
 
 /* Writes the body of GET /v1/table: {"rows": […], "next": …, "counts": {…}, "sizes": {…}}, with
  * rows sorted by type, owner and key. type 0 means all; `after` is "" or the previous page's

@@ -42,9 +42,9 @@ void table_rounds_run(struct table_shell *s)
 
 /* --- a node that was away --- */
 
-void table_catch_up(struct table_shell *s, uint64_t away_until_ms)
+void table_catch_up(struct table_shell *s, struct str member)
 {
-    struct table_event ev = { .type = TABLE_EV_CATCH_UP, .away_until_ms = away_until_ms };
+    struct table_event ev = { .type = TABLE_EV_CATCH_UP, .peer = member };
 
     if (!s->closing) {
         table_shell_step(s, &ev);

@@ -55,6 +55,8 @@ struct trigger_kind {
     void (*release)(void *own);
     /* Called once all job documents are loaded; firing may begin. May be NULL. */
     void (*loaded)(struct node *n);
+    /* Called after loaded(), whenever the node's state has changed. May be NULL. */
+    void (*fitness)(struct node *n);
     /* Called when a job's triggers were applied, paused or resumed. before: the replaced triggers,
      * or NULL. now: NULL when the job was deleted. resumed_us: when each trigger of this kind was
      * last resumed. May be NULL for a kind that looks its triggers up only when something happens.

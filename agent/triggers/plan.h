@@ -34,10 +34,11 @@ enum {
     /* default for start_deadline: a firing that is later than this counts as missed */
     TRIGGER_PLAN_LATE_MS = 60 * 1000,
     TRIGGER_PLAN_RECHECK_MS = 2000,
-    TRIGGER_PLAN_RETRY_MS = 1000,     /* retry interval after a failed submit */
-    TRIGGER_PLAN_SLOW_TRIES = 60,     /* failed tries before the slow interval applies */
-    TRIGGER_PLAN_SLOW_MS = 30 * 1000, /* the slow retry interval */
-    TRIGGER_PLAN_AHEAD_MS = 3 * 3600 * 1000,
+    TRIGGER_PLAN_RETRY_MS = 1000,          /* retry interval after a failed submit */
+    TRIGGER_PLAN_SLOW_TRIES = 60,          /* failed tries before the slow interval applies */
+    TRIGGER_PLAN_SLOW_MS = 30 * 1000,      /* the slow retry interval */
+    TRIGGER_PLAN_AHEAD_MS = 2 * 60 * 1000, /* the most that two active nodes' clocks differ */
+    TRIGGER_PLAN_WAITED_MAX_MS = 3600 * 1000,
     TRIGGER_PLAN_EFFECTS_MAX = 64,
     TRIGGER_PLAN_MISSED_COUNT_MAX = 10000, /* most missed times counted in one step */
 };
@@ -62,6 +63,9 @@ enum trigger_plan_event_type {
 struct trigger_plan_event {
     enum trigger_plan_event_type type;
     int64_t now_us; /* wall clock */
+    /* For so long this node was not allowed to fire. That does not count towards the default
+     * deadline, up to TRIGGER_PLAN_WAITED_MAX_MS. */
+    uint64_t waited_ms;
     struct str job;
     struct str schedule;
     /* NULL: the job has no schedules. The plan keeps a reference to the set, and reads the `paused`

@@ -50,6 +50,7 @@ int callbacks_add(struct node *n, struct job *job, const char *url, const char *
                   struct job_problems *problems, struct err *e);
 /* Loads the call-backs from the store. Nothing is sent until all of them are loaded. */
 void callbacks_load(struct node *n);
+void callbacks_resume(struct node *n); /* sends what has waited for the node to become active */
 /* Fills in the call-back entries for the outbox of a run that has just ended. Returns their number.
  */
 size_t callbacks_entries(struct node *n, const struct run *run,

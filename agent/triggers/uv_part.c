@@ -88,6 +88,15 @@ static int start(struct node *n, struct err *e)
     return rc;
 }
 
+static void on_fitness(struct node *n)
+{
+    for (size_t k = 0; n->triggers->loaded && k < TRIGGER_KINDS_LEN; k++) {
+        if (triggers_kinds[k]->fitness != NULL) {
+            triggers_kinds[k]->fitness(n);
+        }
+    }
+}
+
 static void on_job(struct node *n, const struct job_news *news)
 {
     if (news->changed) {
@@ -116,6 +125,7 @@ const struct node_part triggers_part = {
     .start = start,
     .ready = triggers_load,
     .reload = triggers_zones_tick,
+    .fitness = on_fitness,
     .job = on_job,
     .job_gone = on_job_gone,
     .check = triggers_check,
@@ -145,6 +155,7 @@ static void job_applied(struct node *n, const struct job_news *news)
 const struct node_part callbacks_part = {
     .start = callbacks_begin,
     .ready = callbacks_load,
+    .fitness = callbacks_resume,
     .job = job_applied,
     .check = callbacks_check,
     .run_let_go = let_go,

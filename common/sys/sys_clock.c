@@ -1,6 +1,7 @@
 #include "common/sys/sys_clock.h"
 
 #include <errno.h>
+#include <sys/timex.h>
 #include <time.h>
 
 #include "common/insist.h"
@@ -26,6 +27,13 @@ uint64_t sys_mono_us(void)
 uint64_t sys_mono_ms(void)
 {
     return sys_mono_ns() / 1000000;
+}
+
+bool sys_clock_is_synchronised(void)
+{
+    struct timex t = { .modes = 0 };
+
+    return adjtimex(&t) >= 0 && (t.status & STA_UNSYNC) == 0;
 }
 
 int64_t sys_wall_us(void)

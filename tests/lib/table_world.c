@@ -631,9 +631,9 @@ void world_confirm(struct world *w, size_t node)
     step(w, node, &ev);
 }
 
-void world_catch_up(struct world *w, size_t node, uint64_t away_until_ms)
+void world_catch_up(struct world *w, size_t node, size_t member)
 {
-    struct table_event ev = { .type = TABLE_EV_CATCH_UP, .away_until_ms = away_until_ms };
+    struct table_event ev = { .type = TABLE_EV_CATCH_UP, .peer = str_of(w->nodes[member].name) };
 
     step(w, node, &ev);
 }

@@ -91,7 +91,7 @@ void world_feed(struct world *w, size_t node, const char *from, struct str bytes
 /* Begins a round of confirmation. */
 void world_confirm(struct world *w, size_t node);
 /* One TABLE_EV_CATCH_UP. */
-void world_catch_up(struct world *w, size_t node, uint64_t away_until_ms);
+void world_catch_up(struct world *w, size_t node, size_t member);
 uint64_t world_root(const struct world *w, size_t node);
 /* All that are up know the same rows. */
 bool world_converged(struct world *w, void *arg);

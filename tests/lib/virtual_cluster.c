@@ -81,6 +81,13 @@ static void on_message(void *arg, struct str from, uint8_t channel, struct str b
     }
 }
 
+static void announce_fitness(void *arg, const struct gossip_fitness *state)
+{
+    const struct virtual_host *h = arg;
+
+    gossip_shell_set_fitness(h->gossip, state);
+}
+
 static void send_to_member(void *arg, struct str peer, struct str bytes, bool reliable)
 {
     const struct virtual_host *h = arg;
@@ -116,6 +123,8 @@ static void start_gossip(struct virtual_host *h)
                                         .meta = { .level = PROTOCOL_CURRENT,
                                                   .http_port = 8080,
                                                   .cluster = roster_cluster_hash(h->node),
+                                                  .fitness = cluster_set_announcer(
+                                                      h->node, announce_fitness, h),
                                                   .boot = all.seats[h->i].life },
                                         .on_member = on_member,
                                         .on_message = on_message,

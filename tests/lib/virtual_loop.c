@@ -145,6 +145,11 @@ uint64_t sys_mono_ms(void)
     return world.now_us / 1000;
 }
 
+bool sys_clock_is_synchronised(void)
+{
+    return false;
+}
+
 int64_t sys_wall_us(void)
 {
     return WALL_US + (int64_t)world.now_us + (world.on != NULL ? world.on->wall_off_us : 0);

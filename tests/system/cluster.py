@@ -12,6 +12,8 @@ QUICK = {"gossip__profile": "local", "node__slots": 2, "sandbox__grace": "1s"}
 
 def find_gap(names, get):
     """What a node still lacks to work with all the named nodes, or None. get(path) asks it."""
+    if (ready := get("/readyz")).status != 200:
+        return ready.json()["detail"]
     listed = get("/v1/nodes").json()
     alive = {n["name"] for n in listed["nodes"] if n["state"] == "alive"}
     if alive != names or listed.get("partial"):

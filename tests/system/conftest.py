@@ -137,6 +137,10 @@ class Node:
     def inside(self, *command):
         return self.namespace.enter(*command) if self.namespace else command
 
+    def has_members(self):
+        r = self.http("GET", "/v1/members")
+        return r.status == 200 and sum(m["state"] == "alive" for m in r.json()["members"]) > 1
+
     def wait_ready(self, seconds=20):
         def ready():
             """the node is ready"""
@@ -148,7 +152,8 @@ class Node:
             try:
                 r = self.http("GET", "/readyz", timeout=2)
                 # It serves already; a test that needs its cluster waits for that by itself.
-                return r.status == 200 or b'"not_joined"' in r.body
+                return r.status == 200 or r.json()["code"] in ("not_joined", "unfit") or \
+                    (b"it waits for" in r.body and not self.has_members())
             except OSError:
                 return False
         try:

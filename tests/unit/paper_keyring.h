@@ -1,4 +1,4 @@
-/* paper_keyring - a paper node (paper_node.h) does not manage its cluster's keys. */
+/* paper_keyring - a paper node (paper_node.h) is active, and does not manage its cluster's keys. */
 #ifndef TESTS_UNIT_PAPER_KEYRING_H
 #define TESTS_UNIT_PAPER_KEYRING_H
 
@@ -26,9 +26,23 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
     fail();
 }
 
-bool roster_is_catching_up(const struct node *n)
+enum fitness fitness_of_node(const struct node *n)
 {
-    return false;
+    return FITNESS_ACTIVE;
+}
+
+enum fitness fitness_fault_of_node(const struct node *n)
+{
+    return FITNESS_ACTIVE;
+}
+
+const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP])
+{
+    return "";
+}
+
+void fitness_end_waits(struct node *n)
+{
 }
 
 #endif

@@ -69,6 +69,9 @@ TEST(a_missing_node_keeps_its_place_while_the_observer_is_off)
     pass_seconds(101);
     assert_true(roster_counts(n, id_of(1)));
     assert_int_equal(roster_version(n), version);
+    fitness_end_waits(virtual_hosts[0].node);
+    pass_seconds(1);
+    assert_true(roster_counts(n, id_of(1)));
     pass_seconds(REPAIR_S);
     assert_false(roster_counts(n, id_of(1)));
     assert_int_not_equal(roster_version(n), version);

@@ -140,7 +140,7 @@ TEST(a_large_cluster_waits_for_every_member)
     world_free(w);
 }
 
-TEST(nodes_that_were_away_together_have_caught_up_only_with_the_write)
+TEST(a_node_catches_up_with_a_member_that_keeps_writing)
 {
     for (uint64_t seed = 1; seed <= 20; seed++) {
         struct world *w = started((struct world_config){
@@ -150,9 +150,14 @@ TEST(nodes_that_were_away_together_have_caught_up_only_with_the_write)
         assert_int_equal(world_put(w, 0, TABLE_QUOTA, "team-", "{}"), 0);
         world_run(w, 40000);
         world_heal(w);
-        for (unsigned ms = 0; table_caught_up_ms(w->nodes[4].table) == 0; ms++) {
+        for (unsigned ms = 0;
+             table_read_comparison(w->nodes[4].table, str_of(w->nodes[1].name)).covered_ms == 0;
+             ms++) {
             assert_true(ms < 5000);
             if (ms % 100 == 0) {
+                char value[16];
+                (void)snprintf(value, sizeof value, "%u", ms);
+                assert_int_equal(world_put(w, 1, TABLE_SCHEDULE, "tick", value), 0);
                 world_catch_up(w, 4, 1);
             }
             world_run(w, 1);

@@ -63,7 +63,8 @@ static void deliver(struct loop_defer *d)
         struct parcel *p = LIST_ITEM(f->parcels.next, struct parcel, link);
         list_remove(&p->link);
         if (f->s[p->to] != NULL) {
-            table_on_message(f->s[p->to], str_of(names[p->from]), (struct str){ p->bytes, p->n });
+            table_on_message(f->s[p->to], str_of(names[p->from]), (struct str){ p->bytes, p->n },
+                             true);
         }
         test_free(p);
     }

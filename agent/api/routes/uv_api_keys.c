@@ -84,7 +84,7 @@ bool api_join_may(struct api_call *c)
     }
     /* A node that is not in sync with its cluster may not have received the join token yet. Send a
      * 503, because a 401 would stop the joining node's retries. */
-    if (roster_doubt(n) != ROSTER_NO_DOUBT || roster_is_catching_up(n) ||
+    if (roster_doubt(n) != ROSTER_NO_DOUBT || fitness_of_node(n) == FITNESS_CATCHING_UP ||
         (cluster_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");
         api_fail(c, 503, "starting", "this node is not in step with its cluster yet");

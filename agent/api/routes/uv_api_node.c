@@ -66,6 +66,8 @@ void api_health(struct api_call *c)
 void api_ready(struct api_call *c)
 {
     const enum roster_doubt doubt = roster_doubt(c->api->node);
+    const enum fitness state = fitness_of_node(c->api->node);
+    char why[FITNESS_TEXT_CAP];
 
     if (doubt > ROSTER_NOT_JOINED) {
         api_fail(c, 503, doubt == ROSTER_TWIN ? "twin" : "other_cluster", "%s",
@@ -76,6 +78,11 @@ void api_ready(struct api_call *c)
         api_fail(c, 503, "not_joined", "%s", roster_doubt_text(doubt));
     } else if (c->api->node->draining) {
         api_fail(c, 503, "draining", "this node takes no new runs");
+    } else if (fitness_is_unfit(state) || fitness_fault_of_node(c->api->node) == FITNESS_DISK) {
+        api_fail(c, 503, "unfit", "this node is unfit: %s", fitness_explain(c->api->node, why));
+    } else if (state == FITNESS_CATCHING_UP) {
+        api_fail(c, 503, "catching_up", "this node is catching up: %s",
+                 fitness_explain(c->api->node, why));
     } else {
         api_send_text(c, 200, "text/plain; charset=utf-8", STR("ready\n"));
     }
@@ -283,6 +290,23 @@ void api_node_drain(struct api_call *c)
     if (!api_proxy_node(c) && param_is_self(c)) {
         api_read_json(c, drain_body);
     }
+}
+
+void api_node_activate(struct api_call *c)
+{
+    struct node *n = c->api->node;
+    char why[FITNESS_TEXT_CAP];
+
+    if (api_proxy_node(c) || !param_is_self(c)) {
+        return;
+    }
+    if (fitness_is_unfit(fitness_of_node(n)) && fitness_of_node(n) != FITNESS_REFUSED) {
+        api_fail(c, 409, "conflict", "node '%s' waits for no other node, but is unfit: %s",
+                 n->settings.node.name, fitness_explain(n, why));
+        return;
+    }
+    fitness_end_waits(n);
+    self_send(c);
 }
 
 void api_node_leave(struct api_call *c)

@@ -64,15 +64,33 @@ static int nodes_remove(struct cli_ctx *ctx)
     return cli_print(ctx, code);
 }
 
+static int activate_node(struct cli_ctx *ctx)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct err e;
+
+    cli_target(&target, "/v1/nodes/", str_of(ctx->args.pos[1]), "/activate");
+    if (cli_call(ctx, "POST", buf_cstr(&target), STR(""), &doc, NULL, &e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    (void)buf_addf(&ctx->out, "%s waits for no other node any more\n", ctx->args.pos[1]);
+    return cli_print(ctx, CLI_EXIT_OK);
+}
+
 int cli_cmd_nodes(struct cli_ctx *ctx)
 {
     if (ctx->args.pos_len == 0) {
         return cli_show(ctx, "/v1/nodes", cli_view_nodes);
     }
+    if (ctx->args.pos_len == 2 && strcmp(ctx->args.pos[0], "activate") == 0) {
+        return activate_node(ctx);
+    }
     if (ctx->args.pos_len > 1) {
         return strcmp(ctx->args.pos[0], "rm") == 0
                    ? nodes_remove(ctx)
-                   : cli_fail(CLI_EXIT_USAGE, "agent nodes takes one NODE, or rm NODE ...");
+                   : cli_fail(CLI_EXIT_USAGE,
+                              "agent nodes takes one NODE, activate NODE, or rm NODE ...");
     }
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     cli_target(&target, "/v1/nodes/", str_of(ctx->args.pos[0]), "");

@@ -746,6 +746,19 @@ static void set_paused(struct job_core *c, const char *job, bool paused)
     }
 }
 
+static void set_suspended(struct job_core *c, bool suspended)
+{
+    if (c->suspended == suspended) {
+        return;
+    }
+    c->suspended = suspended;
+    LIST_EACH (pos, &c->queues) {
+        struct job_queue *q = LIST_ITEM(pos, struct job_queue, link);
+        job_core_permit_reset(c, q, q->limits);
+    }
+    job_core_wake(c);
+}
+
 static void on_event(struct job_core *c, const struct job_event *ev)
 {
     switch (ev->type) {
@@ -794,6 +807,9 @@ static void on_event(struct job_core *c, const struct job_event *ev)
     case JOB_EV_CAPACITY:
         job_core_wake(c);
         break;
+    case JOB_EV_SUSPEND:
+        set_suspended(c, ev->paused);
+        break;
     case JOB_EV_PAUSE:
         set_paused(c, ev->job, ev->paused);
         break;
@@ -827,6 +843,8 @@ static void on_timer(struct job_core *c, struct job_entry *e)
         e->overtime = true;
         stop(c, e, job_core_unpack(c, e));
         job_core_set_timer(c, e, c->now_ms + JOB_OVERTIME_MS);
+    } else if (e->queue_deadline_ms <= c->now_ms && c->suspended) {
+        job_core_set_timer(c, e, c->now_ms + JOB_NO_ROOM_MS); /* another node may have started it */
     } else if (e->queue_deadline_ms <= c->now_ms) {
         end_waiting(c, e, RUN_REASON_DEADLINE, "it waited longer than its queue_timeout");
     } else {

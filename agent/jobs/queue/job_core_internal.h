@@ -173,6 +173,7 @@ struct job_core {
     struct map names;   /* queues by name */
     struct map keys;    /* struct job_key */
     struct list queues;
+    bool suspended; /* by JOB_EV_SUSPEND */
     struct list limbo;
     struct list in_quota;  /* queues of jobs that have a quota */
     struct list asking;    /* queues that may have a permit to request */

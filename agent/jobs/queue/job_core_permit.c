@@ -166,7 +166,7 @@ void job_core_permit_wait(struct job_core *c, struct job_entry *e)
         pq_add(heap_of(c, e), &e->wait);
         return;
     }
-    if (e->permit == JOB_GRANTED && (e->queue->paused || e->queue->limits == 0)) {
+    if (e->permit == JOB_GRANTED && (c->suspended || e->queue->paused || e->queue->limits == 0)) {
         job_core_permit_notify(c, e, JOB_PERMIT_RETURN);
     }
     put_in(c, e, NULL);
@@ -186,9 +186,11 @@ void job_core_permit_unwait(struct job_core *c, struct job_entry *e, bool keeps)
 /* May the entry request a permit now? A job may have WINDOW requests and unused permits, or one
  * while it yields to other jobs. A run that ranks before an earlier requester may exceed that, so
  * that the order holds. */
-static bool is_in_window(const struct job_queue *q, const struct job_entry *e)
+static bool is_in_window(const struct job_core *c, const struct job_queue *q,
+                         const struct job_entry *e)
 {
-    return !q->paused && (q->window < (q->yielded ? 1U : WINDOW) || e->wait.key < q->last_rank);
+    return !c->suspended && !q->paused &&
+           (q->window < (q->yielded ? 1U : WINDOW) || e->wait.key < q->last_rank);
 }
 
 static void ask(struct job_core *c, struct job_entry *e, struct job_key *k)
@@ -220,7 +222,7 @@ void job_core_permit_early(struct job_core *c, struct job_entry *e)
 {
     const struct job_queue *q = e->queue;
 
-    if (q->limits != 0 && c->recovered && q->line.root == NULL && is_in_window(q, e) &&
+    if (q->limits != 0 && c->recovered && q->line.root == NULL && is_in_window(c, q, e) &&
         !is_key_full(key_find(c, e), e)) {
         ask(c, e, key_get(c, e));
     }
@@ -228,7 +230,7 @@ void job_core_permit_early(struct job_core *c, struct job_entry *e)
 
 void job_core_permit_tick(struct job_core *c, struct job_queue *q)
 {
-    if (q->line.root != NULL && list_empty(&q->asking) && is_in_window(q, first_of(&q->line))) {
+    if (q->line.root != NULL && list_empty(&q->asking) && is_in_window(c, q, first_of(&q->line))) {
         list_push_back(&c->asking, &q->asking);
     }
 }
@@ -262,7 +264,7 @@ void job_core_permit_ask(struct job_core *c)
             continue;
         }
         struct job_queue *q = LIST_ITEM(c->asking.next, struct job_queue, asking);
-        if (q->line.root != NULL && is_in_window(q, first_of(&q->line))) {
+        if (q->line.root != NULL && is_in_window(c, q, first_of(&q->line))) {
             ask_first(c, q);
         } else {
             list_remove(&q->asking);

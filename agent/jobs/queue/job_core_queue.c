@@ -52,7 +52,7 @@ enum job_waits job_core_waits(const struct job_core *c, struct ulid id)
     /* Only the first waiting run of a job waits for capacity. One-offs (the queue without a name)
      * are independent, so this order does not apply to them. */
     const struct job_queue *q = e->queue;
-    if (e->phase != JOB_PH_WAITING || q->paused) {
+    if (e->phase != JOB_PH_WAITING || q->paused || c->suspended) {
         return JOB_WAITS_NOT;
     }
     if (q->limits != 0 && e->permit != JOB_GRANTED) {
@@ -340,8 +340,8 @@ static void place(struct job_core *c, struct job_queue *q)
 
 static bool may_place(const struct job_core *c)
 {
-    return c->recovered && (!c->draining || c->drain_forward) && c->misses < JOB_MISSES_MAX &&
-           c->ready.root != NULL && c->n_placing < JOB_PLACING_MAX;
+    return c->recovered && !c->suspended && (!c->draining || c->drain_forward) &&
+           c->misses < JOB_MISSES_MAX && c->ready.root != NULL && c->n_placing < JOB_PLACING_MAX;
 }
 
 /* May another placement begin now? Yes if fewer than placing_max are pending, or the last one is

@@ -11,8 +11,6 @@
 
 enum {
     ANSWER_MS = 3000,
-    /* after a start, wait this long for nodes of the roster that gossip has not found yet */
-    MEET_MS = 5000,
     STOP_MS = 1000,   /* a stopping process waits this long for its last reports to be delivered */
     RECENT_MS = 5000, /* a start that is more recent than this counts as happening now */
 };
@@ -257,10 +255,13 @@ void runs_asked_for_permits(struct node *n, struct query *q, struct str from, st
 static bool is_ready(struct node *n)
 {
     const uint64_t age_ms = loop_now_ms(n->loop) - n->started_ms;
+    /* The limits may be outdated. But all coordinators wait for this node's report. */
+    const bool is_catching_up = fitness_of_node(n) == FITNESS_CATCHING_UP &&
+                                (fitness_has_stalled(n) ||
+                                 loop_now_ms(n->loop) - fitness_since_ms(n) < FITNESS_FAILOVER_MS);
 
     return n->ready && !n->loading && n->runs->leases->knows_members &&
-           runs_limits_are_settled(n) && !roster_is_catching_up(n) &&
-           (age_ms >= MEET_MS || roster_doubt(n) != ROSTER_NOT_JOINED) &&
+           runs_limits_are_settled(n) && !is_catching_up &&
            (age_ms >= n->settings.cluster.lease_ms || !executor_has_strays(n));
 }
 
@@ -310,10 +311,12 @@ bool runs_lease_may_stop(struct node *n)
 
 static struct lease_member member_of(struct node *n, const struct member *m)
 {
+    const bool is_silent = m->is_cut_off || (!m->alive && !m->hidden);
+
     return (struct lease_member){
         .id = m->id,
-        .present = !m->hidden && (m->alive || !n->runs->leases->has_failed_over(n, m)),
-        .draining = m->draining,
+        .present = is_silent ? !n->runs->leases->has_failed_over(n, m) : !m->hidden,
+        .draining = !member_takes_duties(n, m),
         .said_goodbye = m->state == GOSSIP_LEFT || m->level < PROTOCOL_OLDEST ||
                         roster_state_of(n, m->id) == ROSTER_REMOVED,
     };
@@ -326,13 +329,15 @@ static void notify_members(struct runs_leases *x)
     struct roster_absent absent;
     size_t len = 0;
 
-    v[len++] = (struct lease_member){ .id = n->id32, .present = true, .draining = n->draining };
+    v[len++] = (struct lease_member){ .id = n->id32,
+                                      .present = true,
+                                      .draining = !member_takes_duties(n, NULL) };
     LIST_EACH (pos, member_list(n)) {
         v[len++] = member_of(n, LIST_ITEM(pos, struct member, link));
     }
     for (size_t pos = 0; len < ARRAY_LEN(v) && roster_next_absent(n, &pos, &absent);) {
         if (member_find(n, str_of(absent.name)) == NULL) {
-            const bool is_unmet = loop_now_ms(n->loop) - n->started_ms < MEET_MS;
+            const bool is_unmet = !fitness_has_searched(n);
             v[len++] = (struct lease_member){ .id = cluster_id_of(str_of(absent.name)),
                                               .present = is_unmet && absent.counts,
                                               .said_goodbye = is_unmet || !absent.is_missing };
@@ -346,6 +351,20 @@ static void notify_members(struct runs_leases *x)
     x->knows_members = true;
 }
 
+/* The members count a node that is cut off as silent, and reuse its permits after the lease. */
+static void stop_limited_attempts(struct node *n)
+{
+    struct executor_attempt here;
+    struct lease_job job;
+
+    for (const void *pos = NULL; executor_each_attempt(n, &pos, &here);) {
+        if (here.running && runs_limits_of(n, here.run->job, here.run, &job) != 0 &&
+            job.exclusive) {
+            executor_stop(n, here.run->id, here.run->attempt);
+        }
+    }
+}
+
 void runs_lease_tick(struct node *n)
 {
     struct runs_leases *x = n->runs->leases;
@@ -357,6 +376,9 @@ void runs_lease_tick(struct node *n)
     }
     if (dropped != 0 && base_may_warn(n)) {
         log_warn("rates can be exceeded: this node remembers %d starts already", LEASE_STARTS_MAX);
+    }
+    if (fitness_is_cut_off(n)) {
+        stop_limited_attempts(n);
     }
     lease_set_length(x->core, n->settings.cluster.lease_ms);
     notify_members(x);

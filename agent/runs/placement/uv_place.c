@@ -24,7 +24,6 @@
 enum {
     /* longest wait for the inspection that finds what the programs in a run's image need */
     PROGRAMS_MS = 30 * 1000,
-    CATCH_UP_TICK_MS = 10,
     PROBE_WAIT_MS = 5,
     PROBE_ANSWER_MS = 500,
 };
@@ -40,7 +39,6 @@ struct runs_placing {
     uint64_t number;     /* distinguishes this placement from other placements of the run */
     unsigned tries;      /* offers so far */
     struct scope_defer later;
-    struct scope_timer catch_up;
     /* programs.fn is set while the run waits for the image's inspection */
     struct supply_wait programs;
     uint64_t programs_until_ms; /* deadline of that wait; 0: the run has not waited */
@@ -343,28 +341,17 @@ static void place(struct runs_placing *p)
     }
 }
 
-/* Waits until this node's shared table has caught up with the cluster, then returns the run to the
- * queue to decide again. The queue had released the run under limits and pauses that may be out of
- * date. */
-static void await_catch_up(void *arg)
-{
-    struct runs_placing *p = arg;
-
-    if (roster_is_catching_up(p->node)) {
-        scope_timer_start(scope_of(p), &p->catch_up, CATCH_UP_TICK_MS, 0, await_catch_up, p);
-    } else {
-        give_back(p, (struct job_event){ .lapsed = true });
-    }
-}
-
 static void place_now(void *arg)
 {
     struct runs_placing *p = arg;
     struct node *n = p->node;
     char why[RUN_DETAIL_CAP];
 
-    if (p->run.job[0] != '\0' && roster_is_catching_up(n)) {
-        await_catch_up(p);
+    if (!fitness_may_work(n)) {
+        fitness_update(n); /* suspends the queue, which would else release the run again */
+        give_back(p, (struct job_event){ .lapsed = true });
+    } else if (runs_find_awaited_replica(n, p->run.id) != 0) {
+        give_back(p, (struct job_event){ .paused = true });
     } else if (run_lacks_input(&p->run, why)) {
         give_up(p, JOB_EV_REFUSED, why);
     } else if (runs_quota_exceeded(n, &p->run, why)) {

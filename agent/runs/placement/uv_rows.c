@@ -14,20 +14,27 @@ static uint64_t age_of(const struct table_row_view *row)
     return age < 0 ? 0 : age > AGE_MAX_MS ? AGE_MAX_MS : (uint64_t)age;
 }
 
+enum runs_peer_state runs_find_peer_state(const struct member *m)
+{
+    if (!m->alive || (m->hidden && !m->is_cut_off)) {
+        return RUNS_PEER_GONE;
+    }
+    return m->draining || m->fitness != FITNESS_ACTIVE ? RUNS_PEER_DRAINING : RUNS_PEER_ALIVE;
+}
+
 /* Prepares a RUNS_EV_PEER event for a row's owner. Returns false if that is not a live, visible
  * member. */
 static bool peer_of(const struct node *n, struct str owner, struct runs_event *ev)
 {
     const struct member *p = member_find(n, owner);
 
-    if (p == NULL || !p->alive || p->hidden) {
+    if (p == NULL || runs_find_peer_state(p) == RUNS_PEER_GONE) {
         return false;
     }
-    *ev = (struct runs_event){ .type = RUNS_EV_PEER,
-                               .peer = { .name = p->name,
-                                         .id = p->id,
-                                         .state =
-                                             p->draining ? RUNS_PEER_DRAINING : RUNS_PEER_ALIVE } };
+    *ev = (struct runs_event){
+        .type = RUNS_EV_PEER,
+        .peer = { .name = p->name, .id = p->id, .state = runs_find_peer_state(p) }
+    };
     return true;
 }
 

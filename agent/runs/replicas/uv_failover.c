@@ -34,9 +34,6 @@ enum {
     HEARD_MS = 5000,
     /* interval between two scans of all replicas, which find owners that gossip does not know */
     STRANGERS_MS = 60 * 1000,
-    /* wait for a first member after a start; other nodes look for a lone node every 30 s */
-    ALONE_MS = 45 * 1000,
-    RETURN_MS = 3000, /* after a start, wait this long for the replica nodes' responses */
     /* the granting of permits waits at most this long for the failover of a dead member's runs */
     FAILOVER_MS = 5000,
     RETURN_TICK_MS = 250,
@@ -74,7 +71,7 @@ struct runs_owner {
      * responded about all of them */
     uint64_t asked_ms, reported_ms;
     uint64_t scanned_ms;     /* when the replicas of its runs were last scanned */
-    uint64_t failed_over_ms; /* the member's gone_ms, once its runs have failed over */
+    uint64_t failed_over_ms; /* get_lost_ms() of the member, once its runs have failed over */
     uint64_t heard_ms;       /* when the owner last sent records to this node */
 };
 
@@ -98,8 +95,6 @@ struct runs_failovers {
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
     unsigned pending_writes; /* writes in flight of winning records that replace this node's own */
-    /* after a start, recovered runs wait for their replica nodes until this time */
-    uint64_t return_ms;
     struct scope_timer back;
 };
 
@@ -168,7 +163,7 @@ static void on_adopted(void *arg, int status)
         ev.elsewhere = true;
     } else if (x->run.state == RUN_PREPARING || x->run.state == RUN_RUNNING) {
         ev.here = executor_take_over(n, &x->run);
-        ev.elsewhere = !ev.here && there != NULL && there->alive;
+        ev.elsewhere = !ev.here && there != NULL && there->alive && !there->is_cut_off;
         if (!ev.here && !ev.elsewhere && !base_is_self(n, str_of(x->run.node))) {
             CODE_PROBE(failover_attempt_given_up);
             runs_replaced_add(n, &x->run, x->run.node);
@@ -361,16 +356,38 @@ static const struct member *member_of(const struct node *n, uint32_t id)
     return name != NULL ? member_find(n, str_of(name)) : NULL;
 }
 
-/* Is the member alive? That includes a member that is hidden only for its certificate or its
- * release. */
-static bool is_alive(const struct member *p)
+/* Returns when a member that is dead or unfit became so. */
+static uint64_t get_lost_ms(const struct member *m)
 {
-    return p != NULL && p->alive && (!p->hidden || p->refused_ms != 0 || p->outdated);
+    return m->alive ? m->unfit_ms : m->gone_ms;
+}
+
+/* Returns the time at which the failover of such a member may begin. */
+static uint64_t failover_ms(const struct member *m)
+{
+    if (m->alive) {
+        return m->unfit_ms + FITNESS_FAILOVER_MS;
+    }
+    return m->gone_ms + (m->state == GOSSIP_LEFT ? LEFT_MS : 0);
+}
+
+static bool keeps_runs(const struct node *n, const struct member *m)
+{
+    return member_is_alive(m) && (m->unfit_ms == 0 || loop_now_ms(n->loop) < failover_ms(m));
+}
+
+/* An owner with a wrong clock or a full disk still records the ends of its running attempts. */
+static bool stays_with_owner(const struct node *n, const struct run *run)
+{
+    const struct member *m = member_of(n, run_owner(run));
+
+    return keeps_runs(n, m) ||
+           (m != NULL && m->alive && !m->hidden && run->state != RUN_QUEUED && !run_is_batch(run));
 }
 
 bool runs_failover_is_alive(const struct node *n, uint32_t owner)
 {
-    return is_alive(member_of(n, owner));
+    return keeps_runs(n, member_of(n, owner));
 }
 
 /* Has an owner that gossip calls dead sent records lately? A restarted node accepts runs before
@@ -394,10 +411,7 @@ bool runs_failover_may_restart(const struct node *n, uint32_t owner)
 
 bool runs_failover_knows_members(const struct node *n)
 {
-    const uint64_t now = loop_now_ms(n->loop);
-    const bool alone = list_empty(member_list(n)) && now - n->started_ms < ALONE_MS;
-
-    return !alone && runs_core_settled(n->runs->core, now);
+    return fitness_is_active(n) && runs_core_settled(n->runs->core, loop_now_ms(n->loop));
 }
 
 bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id)
@@ -427,7 +441,7 @@ static uint32_t successor_of(struct node *n, const struct run *run)
 {
     uint32_t live[MEMBER_IDS_MAX];
 
-    if (is_alive(member_of(n, run_owner(run))) || run_owner(run) == n->id32 ||
+    if (stays_with_owner(n, run) || run_owner(run) == n->id32 ||
         (n->runs->stopping && !runs_is_leaving(n)) || is_late(n, run)) {
         return 0;
     }
@@ -451,7 +465,7 @@ static bool is_given_up(struct node *n, const struct run *run)
     uint64_t since = p != NULL && p->gone_ms != 0 ? p->gone_ms : n->started_ms;
     uint64_t keep = n->settings.store.retention_ms;
 
-    return !is_alive(p) && run_owner(run) != n->id32 && is_late(n, run) &&
+    return !member_is_alive(p) && run_owner(run) != n->id32 && is_late(n, run) &&
            loop_now_ms(n->loop) - since > (keep < GIVE_UP_MS ? keep : GIVE_UP_MS);
 }
 
@@ -484,10 +498,10 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
     uint32_t failovers[FAILOVERS_MAX];
 
     h->scanning = false;
-    h->more = status == 0 && more;
-    if (status != 0) {
+    if (status != 0 || (!fitness_is_active(n) && !runs_is_leaving(n))) {
         return;
     }
+    h->more = more;
     for (size_t i = 0; i < len; i++) {
         h->after = runs[i].id;
         h->after_owner = run_owner(&runs[i]);
@@ -571,16 +585,10 @@ static bool is_scanning(const struct node *n)
 void runs_failover_gone(struct node *n, uint32_t owner)
 {
     n->runs->failovers->clear = n->runs->failovers->scan_version = 0;
-    if (n->ready && !is_scanning(n)) {
+    if (fitness_is_active(n) && !is_scanning(n)) {
         owner_of(n, owner)->scanned_ms = loop_now_ms(n->loop);
         scan(n, owner);
     }
-}
-
-/* Returns the time at which the failover of a member that is not alive may begin. */
-static uint64_t failover_ms(const struct member *m)
-{
-    return m->gone_ms + (m->state == GOSSIP_LEFT ? LEFT_MS : 0);
 }
 
 bool runs_failover_has_failed_over(struct node *n, const struct member *m)
@@ -591,9 +599,9 @@ bool runs_failover_has_failed_over(struct node *n, const struct member *m)
 
     if (is_done || roster_state_of(n, m->id) == ROSTER_REMOVED ||
         loop_now_ms(n->loop) >= failover_ms(m) + FAILOVER_MS) {
-        o->failed_over_ms = m->gone_ms; /* later scans do not undo it */
+        o->failed_over_ms = get_lost_ms(m); /* later scans do not undo it */
     }
-    return o->failed_over_ms == m->gone_ms;
+    return o->failed_over_ms == get_lost_ms(m);
 }
 
 /* Asks one owner, the one that was asked longest ago, what became of its runs that have replicas
@@ -627,6 +635,9 @@ void runs_failover_tick(struct node *n)
         return;
     }
     n->runs->failovers->tick_ms = now + TICK_MS;
+    if (!fitness_is_active(n) && !runs_is_leaving(n)) {
+        return;
+    }
     ask_owners(n, now);
     if ((now >= n->runs->failovers->strangers_ms && runs_failover_knows_members(n)) ||
         (runs_is_leaving(n) && !list_empty(member_list(n)))) {
@@ -638,7 +649,7 @@ void runs_failover_tick(struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct runs_owner *o = owner_of(n, m->id);
-        if (!m->alive && !m->hidden && now >= failover_ms(m) &&
+        if ((m->alive ? m->unfit_ms != 0 : !m->hidden) && now >= failover_ms(m) &&
             (next == NULL || o->scanned_ms < next->scanned_ms)) {
             next = o;
         }
@@ -781,6 +792,11 @@ void runs_failover_refused(struct node *n, const struct run *stands)
     base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yielded, y));
 }
 
+bool runs_failover_is_yielding(const struct node *n)
+{
+    return n->runs->failovers->pending_writes != 0;
+}
+
 void runs_failover_forget(struct node *n, struct ulid id)
 {
     struct yielding *y = base_open(&n->scope, sizeof(*y), yielding_release);
@@ -803,10 +819,8 @@ static void on_back(void *n)
 void runs_failover_return(struct node *n)
 {
     struct runs_failovers *h = n->runs->failovers;
-    uint64_t now = loop_now_ms(n->loop);
 
-    h->return_ms = h->return_ms == 0 ? now + RETURN_MS : h->return_ms;
-    if ((runs_replication_is_settled(n) && h->pending_writes == 0) || now >= h->return_ms) {
+    if ((runs_replication_is_settled(n) && h->pending_writes == 0) || fitness_has_searched(n)) {
         executor_adopt(n);
     } else {
         scope_timer_start(&n->scope, &h->back, RETURN_TICK_MS, 0, on_back, n);

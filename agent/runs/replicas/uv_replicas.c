@@ -8,7 +8,7 @@
 
 static bool is_usable(const struct node *n, const struct member *m)
 {
-    return m->alive && !m->hidden && roster_counts(n, m->id);
+    return m->alive && !m->hidden && !fitness_is_unfit(m->fitness) && roster_counts(n, m->id);
 }
 
 size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])

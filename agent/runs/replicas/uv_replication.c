@@ -382,6 +382,9 @@ void runs_replication_failed(struct runs_replication_at *h)
 {
     struct runs_replication *c = h->copy;
 
+    if (h->comparison == RUNS_COMPARISON_ASKED) {
+        h->comparison = RUNS_COMPARISON_FAILED;
+    }
     if (c->run == NULL) {
         runs_send_mark(h, false); /* resend when the node is reachable again */
         return;
@@ -539,12 +542,25 @@ bool runs_replication_lacks_end(const struct node *n, const struct run *end)
 
 void runs_replication_recovered(struct node *n, const struct run *run)
 {
-    struct runs_replication *c =
-        runs_replication_find(n, run->id) == NULL ? runs_replication_new(n, run, true) : NULL;
+    if (runs_replication_find(n, run->id) == NULL) {
+        (void)runs_replication_new(n, run, true);
+    }
+}
 
-    if (c != NULL && c->n != 0) {
-        render(c, run);
-        mark_all(c, true); /* their responses show whether this node still owns the run */
+void runs_replication_compare(struct runs_replication *c)
+{
+    struct run now;
+
+    if (c == NULL || c->n == 0 || c->run != NULL) {
+        return;
+    }
+    if (c->record.len == 0 && run_now(c->node, c->id, &now)) {
+        render(c, &now);
+    }
+    for (unsigned i = 0; i < c->n && c->record.len != 0; i++) {
+        c->is_doubted = true;
+        c->to[i].comparison = RUNS_COMPARISON_ASKED;
+        runs_send_mark(&c->to[i], true);
     }
 }
 

@@ -7,6 +7,7 @@
  *   uv_linked.c        payloads that a replica node already has as outputs
  *   uv_replica_node.c  the replica node's side: stores replicas, and responds to queries about them
  *   uv_outbox_check.c  a replica node asks the owner about overdue outbox entries
+ *   uv_compare.c       a node that was away finds out which runs it still owns
  *   uv_failover.c      takes over the runs of a dead owner; gives up runs that another node took
  */
 #ifndef AGENT_RUNS_REPLICAS_UV_REPLICATION_H
@@ -33,6 +34,13 @@ struct runs_linked {
     struct peer_link link;
 };
 
+/* Has a replica node confirmed that this node, which was away, still owns the run? */
+enum runs_comparison {
+    RUNS_COMPARISON_NONE, /* it has, or it is not asked */
+    RUNS_COMPARISON_ASKED,
+    RUNS_COMPARISON_FAILED, /* it has refused the record, or the request has failed */
+};
+
 /* The state of one run's replica at one replica node. */
 struct runs_replication_at {
     struct list link; /* in the sender's queue, while the replica waits to be sent */
@@ -43,8 +51,9 @@ struct runs_replication_at {
     bool has;   /* the node has the run's document and payload */
     bool dirty; /* the newest record is to be sent */
     bool sending;
-    bool drop;  /* the node is no longer a replica node, and is told to drop its replica */
-    bool whole; /* the node is or becomes the owner, and gets outputs of any size */
+    uint8_t comparison; /* enum runs_comparison */
+    bool drop;          /* the node is no longer a replica node, and is told to drop its replica */
+    bool whole;         /* the node is or becomes the owner, and gets outputs of any size */
 };
 
 /* The replication state of one of this node's runs. It exists from the run's acceptance until every
@@ -70,7 +79,8 @@ struct runs_replication {
     bool moving; /* uv_move.c waits for the replica nodes to confirm this ended run */
     /* the run came from another owner, and its former nodes are still to be notified */
     bool adopted;
-    bool moved; /* the replica nodes differ from those in the stored record */
+    bool is_doubted; /* this node was away, and no replica node has confirmed the record since */
+    bool moved;      /* the replica nodes differ from those in the stored record */
     unsigned n;
     /* array of RUN_REPLICA_NODES_MAX entries, n of them used; NULL until the first is added */
     struct runs_replication_at *to;
@@ -97,9 +107,11 @@ void runs_replication_stored(struct node *n, const struct run *run);
 /* Sends an ended run's record to its replica nodes again after its
  * outbox has changed, without the output files. */
 void runs_replication_marked(struct node *n, const struct run *run);
-/* Starts replication for an unfinished run that was loaded from the store after a restart. Sends
- * its record to the replica nodes, whose responses show whether this node still owns the run. */
+/* Starts replication for an unfinished run that was loaded from the store after a restart. */
 void runs_replication_recovered(struct node *n, const struct run *run);
+/* Sends the record to the replica nodes, whose responses show whether this node still owns the run.
+ * c may be NULL. */
+void runs_replication_compare(struct runs_replication *c);
 /* Starts replication for a run that this node has taken over: sends its
  * record, document and payload to its replica nodes. */
 void runs_replication_own(struct node *n, const struct run *run);
@@ -193,7 +205,12 @@ void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
 /* Asks an owner about the replicas here whose outbox has an overdue entry. */
 void runs_outbox_check(struct node *n, uint32_t owner);
 
+/* -- uv_compare.c -- */
+void runs_compare_begin(struct node *n);
+bool runs_compare_is_done(struct node *n);
+
 /* -- uv_failover.c -- */
+bool runs_failover_is_yielding(const struct node *n); /* is a winning record being stored? */
 void runs_failover_init(struct node *n);
 void runs_failover_free(struct node *n);
 void runs_failover_tick(struct node *n);
@@ -224,11 +241,12 @@ typedef void runs_failover_fn(void *arg, bool adopted);
  * the owner has asked this node to take, and so will not start; or 0. */
 bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
                          runs_failover_fn *fn, void *arg);
+/* Does that owner keep its runs? Not if it is dead, or has been unfit for FITNESS_FAILOVER_MS. */
 bool runs_failover_is_alive(const struct node *n, uint32_t owner);
 /* Might the owner only be restarting? True if it has just announced its stop, or has sent records
  * since gossip declared it dead. */
 bool runs_failover_may_restart(const struct node *n, uint32_t owner);
-/* Has gossip had enough time since this node's start to find the members? */
+/* Is this node active, and have absent nodes had the time to restart? */
 bool runs_failover_knows_members(const struct node *n);
 /* May a leaving node stop, as far as failovers go? True if it has no replica of an unfinished run
  * whose owner is absent, and is not taking any run over. */

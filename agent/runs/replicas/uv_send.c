@@ -402,12 +402,30 @@ static bool add(struct runs_replication_at *h, struct buf *out)
 
 static void go(struct sender *s);
 
+/* A response to an earlier record may date from before this node was away. */
+static void note_comparison(struct runs_replication_at *h, bool is_ours)
+{
+    if (h->comparison == RUNS_COMPARISON_NONE) {
+        return;
+    }
+    if (!is_ours) {
+        h->comparison = RUNS_COMPARISON_FAILED;
+    } else if (!h->dirty) {
+        h->comparison = RUNS_COMPARISON_NONE;
+        h->copy->is_doubted = false;
+    }
+}
+
 static void answered(struct sender *s, struct runs_replication_at *h,
                      const struct peer_replica_answer *a)
 {
     struct node *n = s->node;
+    const bool has_lost =
+        a != NULL && a->said == JOB_REPLICA_REFUSED &&
+        (run_owner(&a->stands) != n->id32 || runs_replication_lacks_end(n, &a->stands));
 
     h->sending = false;
+    note_comparison(h, !has_lost);
     if (a != NULL && a->said == JOB_REPLICA_WANTED && !h->copy->gone) {
         /* The node already got the full entry and still wants it: the payload is missing there, and
          * perhaps here too. Pause before sending it again. */
@@ -420,15 +438,11 @@ static void answered(struct sender *s, struct runs_replication_at *h,
         runs_send_mark(h, true);
         return;
     }
-    if (a != NULL && a->said == JOB_REPLICA_REFUSED) {
-        struct run stands = a->stands;
-        bool ours = run_owner(&stands) == n->id32;
+    if (has_lost) {
+        CODE_PROBE(replica_refused_for_later_record);
         h->has = true;
-        if (!ours || runs_replication_lacks_end(n, &stands)) {
-            CODE_PROBE(replica_refused_for_later_record);
-            n->runs->copies.on_refused(n, &stands);
-            h = held_of(s, stands.id); /* the entry may have been freed */
-        }
+        n->runs->copies.on_refused(n, &a->stands);
+        h = held_of(s, a->id); /* the entry may have been freed */
         if (h == NULL) {
             return;
         }

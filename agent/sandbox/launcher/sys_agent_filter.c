@@ -123,6 +123,8 @@ static const char *const allowed[] = {
     /* threads, time, signals and process information */
     "clock_getres",
     "clock_gettime",
+    "clock_adjtime", /* only reads: the agent lacks CAP_SYS_TIME */
+    "adjtimex",
     "clock_nanosleep",
     "exit",
     "exit_group",

@@ -20,13 +20,11 @@
 #include "common/sys/sys.h"
 
 enum {
-    FLYING_MAX = 64,       /* submits in flight at a time */
-    WAITING_MAX = 100000,  /* open entries; further ones stay in the store until a restart */
-    AGAIN_MS = 2000,       /* retry delay after a refused submit */
-    AGAIN_AT_ONCE = 1000,  /* refused submits that are retried at a time */
-    RETURN_MS = 20 * 1000, /* by this time after startup, a node knows which runs were adopted */
-    HELD_MS = 250,         /* how often to check whether the shared table has caught up */
-    WAIT_LIMIT = 15,       /* retries for lack of the image or a node, or after read errors */
+    FLYING_MAX = 64,      /* submits in flight at a time */
+    WAITING_MAX = 100000, /* open entries; further ones stay in the store until a restart */
+    AGAIN_MS = 2000,      /* retry delay after a refused submit */
+    AGAIN_AT_ONCE = 1000, /* refused submits that are retried at a time */
+    WAIT_LIMIT = 15,      /* retries for lack of the image or a node, or after read errors */
 };
 
 /* The per-node state of `after` triggers. */
@@ -41,9 +39,6 @@ struct triggers_after {
     uint64_t files;      /* payload files made so far; numbers their names */
     uint64_t rows_written, rows_durable; /* counts of fan-in row writes */
     struct scope_timer timer;
-    struct scope_timer caught_up; /* polls the shared table's state while `held` has entries */
-    struct scope_timer returned; /* fires to rescan the old entries that the startup scan skipped */
-    bool has_returned;
     /* a store read is checking whether this node still owns the run of the first entry of `held` */
     bool is_checking;
     struct log_limit limit;
@@ -450,6 +445,10 @@ static void fly(struct following *f, bool wants_output, bool files)
     struct answer_error error;
 
     list_remove(&f->link);
+    if (runs_find_awaited_replica(n, f->what.run) != 0) {
+        try_again(f, "a missing node may have started it");
+        return;
+    }
     if (wants_output && runs_admits(n, 0, &error) != ANSWER_OK) {
         try_again(f, error.detail); /* do not copy the output until the queue admits the run */
         return;
@@ -473,7 +472,7 @@ static void pump(struct node *n)
 {
     struct triggers_after *a = own(n);
 
-    while (a->flying_len < FLYING_MAX && !list_empty(&a->waiting)) {
+    while (a->flying_len < FLYING_MAX && !list_empty(&a->waiting) && fitness_may_work(n)) {
         struct following *f = LIST_ITEM(a->waiting.next, struct following, link);
         if (f->rows > a->rows_durable) {
             return;
@@ -577,7 +576,7 @@ static void on_held_record(void *arg, int status, const struct run *run, const s
     const struct trigger_after *after = after_of(f->node, &f->what);
 
     a->is_checking = false;
-    if (roster_may_be_behind(a->node)) {
+    if (!fitness_may_work(a->node)) {
         return;
     }
     list_remove(&f->link);
@@ -596,9 +595,7 @@ static void count_held(void *arg)
 {
     struct triggers_after *a = arg;
 
-    if (list_empty(&a->held)) {
-        scope_timer_stop(&a->caught_up);
-    } else if (!a->is_checking && !roster_may_be_behind(a->node)) {
+    if (!list_empty(&a->held) && !a->is_checking && fitness_may_work(a->node)) {
         struct following *f = LIST_ITEM(a->held.next, struct following, link);
         a->is_checking = true;
         base_asked(
@@ -622,11 +619,8 @@ static void came(struct open_entry *x, const char *prior, const struct trigger_r
     f->fan_in = r->entry->set->after[r->i].jobs_len > 1;
     if (!f->fan_in) {
         follow(f);
-    } else if (!list_empty(&a->held)) {
+    } else if (!list_empty(&a->held) || !fitness_may_work(n)) {
         list_push_back(&a->held, &f->link);
-    } else if (roster_may_be_behind(n)) {
-        list_push_back(&a->held, &f->link);
-        scope_timer_start(&n->scope, &a->caught_up, HELD_MS, HELD_MS, count_held, a);
     } else {
         fan_count(f, r->entry);
     }
@@ -840,28 +834,15 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
 
 /* ---- startup and shutdown ---- */
 
-static void take_up(struct node *n);
-
-static void on_returned(void *arg)
+static void on_fitness(struct node *n)
 {
-    own(arg)->has_returned = true;
-    take_up(arg);
+    count_held(own(n));
+    pump(n);
 }
 
-/* Starts the jobs that follow a run found at startup. While this node was down, a replica node may
- * have adopted the run and started them. Idempotency keys prevent a second start, but expire. So a
- * run that ended long ago is put off for RETURN_MS, by when this node has learned of adoptions. */
 static bool on_open(struct node *n, const struct run *run)
 {
-    struct triggers_after *a = own(n);
-    const int64_t half_us = INT64_C(1800) * JOB_STORE_KEY_HOURS * 1000000;
-
-    if (a->has_returned || run->replica_nodes_len == 0 ||
-        run->outbox.entries[0].ended_us > sys_wall_us() - half_us) {
-        triggers_after_take(n, run, true);
-    } else if (!scope_timer_active(&a->returned)) {
-        scope_timer_start(&n->scope, &a->returned, RETURN_MS, 0, on_returned, n);
-    }
+    triggers_after_take(n, run, true);
     return true;
 }
 
@@ -901,6 +882,7 @@ const struct trigger_kind triggers_kind_after = {
     .own_size = sizeof(struct triggers_after),
     .start = start,
     .loaded = take_up,
+    .fitness = on_fitness,
     .changed = changed,
     .text = text,
     .list = list,

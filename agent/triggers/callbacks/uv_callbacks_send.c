@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "agent/base/event.h"
+#include "agent/cluster/uv_fitness.h"
 #include "agent/triggers/callbacks/uv_callbacks_internal.h"
 #include "agent/triggers/cloudevent.h"
 #include "common/mem.h"
@@ -386,6 +387,9 @@ static void pump(struct callbacks *c)
     if (!c->loaded) {
         return; /* it is not known yet which receivers are switched off */
     }
+    if (!fitness_may_work(c->node)) {
+        return;
+    }
     while (c->flying < CALLBACKS_FLYING) {
         struct heap_node *first = heap_min(&c->due);
         if (first == NULL || !is_due((int64_t)first->key, now_us)) {
@@ -418,4 +422,9 @@ bool callbacks_may_connect(void *arg, const struct sockaddr *to)
     return to->sa_family == AF_INET6
                ? trigger_callback_public(EGRESS_IP6, six->sin6_addr.s6_addr)
                : trigger_callback_public(EGRESS_IP4, (const uint8_t *)&four->sin_addr.s_addr);
+}
+
+void callbacks_resume(struct node *n)
+{
+    pump(n->callbacks);
 }

@@ -42,7 +42,8 @@ struct trigger_plan {
     size_t len;
     uint32_t *members;
     size_t members_len;
-    int64_t tick_us; /* when the last TICK came */
+    int64_t tick_us;    /* when the last TICK came */
+    uint64_t waited_ms; /* of the current event */
 };
 
 /* Maps a time to a heap key of the same order. Times can be negative, but heap keys are unsigned.
@@ -158,6 +159,12 @@ static bool too_late(const struct entry *e, int64_t planned_us, int64_t now_us)
     return now_us > add_us(due_us(e, planned_us), late_ms);
 }
 
+/* Returns the time by which the entry's lateness is judged. */
+static int64_t subtract_wait(const struct trigger_plan *p, const struct entry *e, int64_t now_us)
+{
+    return e->s->deadline_ms != 0 ? now_us : now_us - (int64_t)p->waited_ms * 1000;
+}
+
 /* Sets the time at which the entry is checked next; INT64_MAX: never. */
 static void look_at(struct trigger_plan *p, struct entry *e, int64_t at_us)
 {
@@ -191,7 +198,7 @@ static int64_t sane_last(int64_t last_us, int64_t now_us)
     return last_us > add_us(now_us, TRIGGER_PLAN_AHEAD_MS) ? now_us : last_us;
 }
 
-/* Replans after the clock was set back by more than daylight saving ever does. */
+/* Replans after the clock was set back by more than TRIGGER_PLAN_AHEAD_MS. */
 static void clock_back(struct trigger_plan *p, int64_t now_us)
 {
     LIST_EACH (l, &p->all) {
@@ -325,7 +332,8 @@ static void consider(struct trigger_plan *p, struct entry *e, int64_t now,
         look_at(p, e, add_us(now, TRIGGER_PLAN_RECHECK_MS));
         return;
     }
-    if (too_late(e, e->planned_us, now) && !catch_up(p, e, now, fx)) {
+    const int64_t judged_us = subtract_wait(p, e, now);
+    if (too_late(e, e->planned_us, judged_us) && !catch_up(p, e, judged_us, fx)) {
         return;
     }
     (void)effect(fx, e, TRIGGER_PLAN_FX_FIRE);
@@ -375,7 +383,7 @@ static void fired(struct trigger_plan *p, struct entry *e, const struct trigger_
         plan_next(p, e);
     } else if (ev->status == -EBUSY) {
         give_up(p, e, e->planned_us, 1, TRIGGER_PLAN_OVERLAP, fx);
-    } else if (too_late(e, e->planned_us, ev->now_us)) {
+    } else if (too_late(e, e->planned_us, subtract_wait(p, e, ev->now_us))) {
         give_up(p, e, e->planned_us, 1, TRIGGER_PLAN_FAILED, fx);
     } else {
         e->tries = e->tries < UINT16_MAX ? (uint16_t)(e->tries + 1) : UINT16_MAX;
@@ -514,6 +522,8 @@ int trigger_plan_step(struct trigger_plan *p, const struct trigger_plan_event *e
     struct entry *e = NULL;
 
     fx->n = 0;
+    p->waited_ms =
+        ev->waited_ms < TRIGGER_PLAN_WAITED_MAX_MS ? ev->waited_ms : TRIGGER_PLAN_WAITED_MAX_MS;
     if (ev->type == TRIGGER_PLAN_LAST || ev->type == TRIGGER_PLAN_FIRED) {
         e = find(p, ev->job, ev->schedule);
         if (e == NULL) {

@@ -20,7 +20,6 @@ enum {
     ZONES_MS = 3600 * 1000,  /* interval for checking the host's time zone files */
     TICK_MAX_MS = 10 * 1000, /* longest timer wait, because the wall clock may jump */
     TICK_US = 10 * 1000,     /* time spent firing before yielding to the loop */
-    AWAIT_MS = 100,          /* poll interval while a starting node waits for the shared table */
     NEXT_SHOWN = 5,
     METRICS_MAX = 1000, /* most schedules that get metric series */
 };
@@ -85,6 +84,7 @@ static int step(struct triggers_schedules *t, struct trigger_plan_event *ev)
     struct trigger_plan_effects *fx = base_new(sizeof *fx, "the plan of schedules");
 
     ev->now_us = wall_us(t);
+    ev->waited_ms = fitness_waited_ms(t->node);
     int rc = trigger_plan_step(t->plan, ev, fx);
     carry_out(t, fx);
     mem_free(fx);
@@ -119,8 +119,7 @@ static void on_time(void *arg)
     struct trigger_plan_event ev = { .type = TRIGGER_PLAN_TICK };
     uint64_t until_us = sys_mono_us() + TICK_US;
 
-    if (roster_awaits_table(t->node)) {
-        scope_timer_start(&t->node->scope, &t->timer, AWAIT_MS, 0, on_time, t);
+    if (!fitness_is_active(t->node)) {
         return;
     }
     members_notify(t);
@@ -128,6 +127,11 @@ static void on_time(void *arg)
     do {
         (void)step(t, &ev);
     } while (trigger_plan_deadline_us(t->plan) <= ev.now_us && sys_mono_us() < until_us);
+}
+
+static void on_fitness(struct node *n)
+{
+    look_later(own(n));
 }
 
 /* ---- last firings, published in the shared table ---- */
@@ -770,6 +774,7 @@ const struct trigger_kind triggers_kind_schedules = {
     .start = start,
     .release = release,
     .loaded = loaded,
+    .fitness = on_fitness,
     .changed = changed,
     .list = list,
     .test = test,

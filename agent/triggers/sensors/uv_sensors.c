@@ -573,7 +573,7 @@ static void subscriptions(struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
 
-    if (roster_awaits_table(s->node)) {
+    if (fitness_of_node(s->node) == FITNESS_CATCHING_UP) {
         return;
     }
     const size_t len = with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX));
@@ -629,7 +629,7 @@ static void changed(struct node *n, const struct trigger_entry *before,
         triggers_unparsable_forget(&s->unparsable, n, before);
     }
     if (now == NULL || now->set->sensors_len == 0 || n->closing || !n->triggers->loaded ||
-        roster_awaits_table(n) || n->settings.mqtt.url[0] == '\0') {
+        !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
         return;
     }
     size_t len = with_broker(n, ids, member_ids(n, ids, MEMBERS_MAX));
@@ -675,7 +675,7 @@ static void own_look(struct triggers_sensors *s, const struct trigger_group *g)
     struct json_w w;
     double value = 0;
 
-    if (!own_reading(s->node, name, &value)) {
+    if (!fitness_is_active(s->node) || !own_reading(s->node, name, &value)) {
         return;
     }
     struct json number = { .type = JSON_REAL, .u.d = value };
@@ -702,8 +702,10 @@ static void on_look(void *arg)
     LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][false].all) {
         own_look(s, LIST_ITEM(l, struct trigger_group, link));
     }
-    check_streams(s);
-    late_again(s);
+    if (fitness_is_active(s->node)) {
+        check_streams(s);
+        late_again(s);
+    }
     if (s->node->settings.mqtt.url[0] != '\0') {
         subscriptions(s);
     }

@@ -1,0 +1,497 @@
+/* Gathers the facts from which fitness.h decides this node's state, and announces that state. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "agent/base/uv_disk.h"
+#include "agent/cluster/uv_fitness_internal.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
+
+enum {
+    BACKLOG_MS = 250,
+    STEP_MS = 100,
+    /* The members do not hear of a shorter catching up, and so move no duties back and forth. */
+    ANNOUNCE_MS = 1000,
+    ASKED_MAX = 3,  /* members that are asked for their table's versions at a time */
+    CLOCKS_MAX = 9, /* clocks that are compared, including this node's */
+    CLOCKS_MS = 1000,
+    NAMED_MAX = 3,
+    MINUTE_MS = 60000,
+};
+
+static struct fitness_shell *get_shell(const struct node *n)
+{
+    return n->cluster->fitness;
+}
+
+/* ---- stalls and steps of the clock ---- */
+
+static int64_t read_clock_base(void)
+{
+    return sys_wall_us() / 1000 - (int64_t)sys_mono_ms();
+}
+
+static bool is_step_overdue(const struct node *n)
+{
+    return loop_now_ms(n->loop) - get_shell(n)->stepped_ms >= FITNESS_STALL_MS;
+}
+
+/* A machine that was suspended sees only a jump of its wall clock. */
+static bool has_clock_jumped(const struct node *n)
+{
+    return llabs(read_clock_base() - get_shell(n)->clock_base_ms) >= FITNESS_STALL_MS;
+}
+
+static bool was_away(const struct node *n)
+{
+    const struct fitness_shell *f = get_shell(n);
+
+    return f->has_joined || (f->has_members && (is_step_overdue(n) || has_clock_jumped(n)));
+}
+
+bool fitness_has_stalled(const struct node *n)
+{
+    const uint64_t stalled_ms = get_shell(n)->stalled_ms;
+
+    return is_step_overdue(n) ||
+           (stalled_ms != 0 && loop_now_ms(n->loop) - stalled_ms < BACKLOG_MS);
+}
+
+static void note_time(struct node *n)
+{
+    struct fitness_shell *f = get_shell(n);
+
+    if (is_step_overdue(n)) {
+        f->stalled_ms = loop_now_ms(n->loop);
+    }
+    if (fitness_is_skewed(read_clock_base() - f->clock_base_ms)) {
+        f->clock_set_ms = (uint64_t)sys_wall_us() / 1000;
+    }
+    f->clock_base_ms = read_clock_base();
+    f->stepped_ms = loop_now_ms(n->loop);
+}
+
+/* ---- queries ---- */
+
+enum fitness fitness_of_node(const struct node *n)
+{
+    const enum fitness state = get_shell(n)->core.state;
+
+    return state == FITNESS_ACTIVE && was_away(n) ? FITNESS_CATCHING_UP : state;
+}
+
+enum fitness fitness_fault_of_node(const struct node *n)
+{
+    return get_shell(n)->core.fault;
+}
+
+bool fitness_may_work(const struct node *n)
+{
+    const enum fitness state = fitness_of_node(n);
+
+    return state == FITNESS_ACTIVE ||
+           (state == FITNESS_DISK && get_shell(n)->is_disk_full && n->settings.store.replicas == 1);
+}
+
+uint64_t fitness_since_ms(const struct node *n)
+{
+    return get_shell(n)->core.state_ms;
+}
+
+bool fitness_is_cut_off(const struct node *n)
+{
+    return n->cluster->announced.is_cut_off &&
+           loop_now_ms(n->loop) - fitness_since_ms(n) >= FITNESS_FAILOVER_MS;
+}
+
+static uint64_t get_longest_wait_ms(const struct node *n)
+{
+    const struct fitness_shell *f = get_shell(n);
+
+    if (f->are_waits_ended) {
+        return 0;
+    }
+    return f->is_returning ? n->settings.cluster.lease_ms
+                           : n->settings.cluster.start_alone_after_ms;
+}
+
+bool fitness_awaits_node(const struct node *n, uint32_t id)
+{
+    return loop_now_ms(n->loop) - get_shell(n)->began_ms < get_longest_wait_ms(n) &&
+           fitness_awaited_has(n, id);
+}
+
+uint64_t fitness_waited_ms(const struct node *n)
+{
+    const uint64_t now = loop_now_ms(n->loop);
+
+    return now - fitness_since_ms(n) < MINUTE_MS ? now - get_shell(n)->began_ms : 0;
+}
+
+static struct table_comparison read_comparison(const struct node *n, const char *name)
+{
+    return table_read_comparison(table_core(n->table), str_of(name));
+}
+
+static bool is_compared(const struct node *n, const char *name)
+{
+    return read_comparison(n, name).covered_ms >= get_shell(n)->core.away_ms;
+}
+
+/* ---- in words ---- */
+
+static void explain_wait(const struct node *n, struct buf *out)
+{
+    const uint64_t waited_ms = loop_now_ms(n->loop) - fitness_since_ms(n);
+    const uint64_t longest_ms = get_longest_wait_ms(n);
+    const char *name;
+    char time[32];
+    size_t len = 0;
+
+    for (size_t pos = 0; (name = fitness_awaited_next(n, &pos)) != NULL;) {
+        if (!is_compared(n, name) && len++ < NAMED_MAX) {
+            (void)buf_addf(out, "%s'%s'", len == 1 ? "it waits for " : ", ", name);
+        }
+    }
+    if (len == 0) {
+        (void)buf_adds(out, "it is comparing its data with the cluster's");
+        return;
+    }
+    if (len > NAMED_MAX) {
+        (void)buf_addf(out, " and %zu more", len - NAMED_MAX);
+    }
+    (void)buf_adds(out, ", which may have newer data");
+    if (longest_ms != UINT64_MAX && longest_ms > waited_ms) {
+        const uint64_t left_s = (longest_ms - waited_ms + 999) / 1000;
+        (void)buf_addf(out, ", for at most %s", str_put_duration(time, sizeof time, left_s * 1000));
+    }
+}
+
+static void explain_fault(const struct node *n, struct buf *out)
+{
+    const struct fitness_shell *f = get_shell(n);
+    char text[FITNESS_TEXT_CAP];
+
+    switch (f->core.fault) {
+    case FITNESS_DISK:
+        (void)buf_adds(out, disk_explain_fault(n, text, sizeof text));
+        return;
+    case FITNESS_CLOCK:
+        (void)buf_addf(
+            out, "its clock is %s %s the cluster's",
+            str_fmt_duration(text, sizeof text, (uint64_t)llabs(f->clock_ahead_ms) * 1000),
+            f->clock_ahead_ms > 0 ? "ahead of" : "behind");
+        return;
+    case FITNESS_UNREACHABLE:
+        (void)buf_addf(out, "other members cannot exchange requests with it at %s",
+                       cluster_own_address(n, text));
+        return;
+    case FITNESS_REFUSED:
+        (void)buf_adds(out, "its cluster has a new authority, and has not admitted it");
+        return;
+    case FITNESS_ACTIVE:
+    case FITNESS_CATCHING_UP:
+        (void)buf_adds(out, "the fault is over, and it returns in a few seconds");
+        return;
+    }
+}
+
+const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP])
+{
+    AUTO_BUF struct buf out = BUF_INIT(4 * FITNESS_TEXT_CAP);
+    const enum fitness state = fitness_of_node(n);
+
+    if (fitness_is_unfit(state) || fitness_fault_of_node(n) != FITNESS_ACTIVE) {
+        explain_fault(n, &out);
+    } else if (state == FITNESS_CATCHING_UP) {
+        explain_wait(n, &out);
+    }
+    (void)snprintf(dst, FITNESS_TEXT_CAP, "%s", buf_cstr(&out));
+    return dst;
+}
+
+/* ---- the facts ---- */
+
+static bool is_any_clock_skewed(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && fitness_is_skewed(read_comparison(n, m->name).heard_ahead_ms)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Any message of the table shows that clocks may differ, but it may have been delayed. So they are
+ * then measured by round trips, for as long as they differ. */
+static bool is_clock_wrong(struct node *n)
+{
+    struct fitness_shell *f = get_shell(n);
+    struct fitness_clock v[CLOCKS_MAX];
+    size_t len = 1;
+    size_t asked = 1;
+
+    if (!is_any_clock_skewed(n)) {
+        return false;
+    }
+    const bool is_due = loop_now_ms(n->loop) - f->clocks_asked_ms >= CLOCKS_MS;
+    if (is_due) {
+        f->clocks_asked_ms = loop_now_ms(n->loop);
+        f->is_clock_synchronised = sys_clock_is_synchronised();
+    }
+    v[0] = (struct fitness_clock){ n->id32, 0, (int64_t)f->clock_set_ms, f->is_clock_synchronised };
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        const struct table_comparison c = read_comparison(n, m->name);
+        if (m->alive && m->level >= PROTOCOL_0_5 && is_due && asked++ < CLOCKS_MAX) {
+            table_catch_up(n->table, str_of(m->name));
+        }
+        if (m->alive && c.is_clock_measured && len < CLOCKS_MAX) {
+            v[len++] = (struct fitness_clock){ m->id, c.ahead_ms,
+                                               (int64_t)m->announced.clock_set_ms - c.ahead_ms,
+                                               m->announced.is_clock_synchronised };
+        }
+    }
+    f->clock_ahead_ms = -fitness_pick_clock(v, len)->ahead_ms;
+    return fitness_is_skewed(f->clock_ahead_ms);
+}
+
+static enum fitness find_fault(struct node *n)
+{
+    struct fitness_shell *f = get_shell(n);
+    const enum disk_fault disk = disk_find_fault(n);
+
+    if (disk != DISK_OK) {
+        f->is_disk_full = disk == DISK_FULL;
+    }
+    if (disk != DISK_OK && disk != DISK_FULL) {
+        return FITNESS_DISK;
+    }
+    if (is_clock_wrong(n)) {
+        return FITNESS_CLOCK;
+    }
+    if (fitness_reach_blames_node(n)) {
+        return FITNESS_UNREACHABLE;
+    }
+    return disk == DISK_FULL ? FITNESS_DISK : FITNESS_ACTIVE;
+}
+
+static void look_at_members(struct node *n, struct fitness_input *in)
+{
+    struct fitness_shell *f = get_shell(n);
+
+    f->has_members = f->has_joined = false;
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (!member_is_alive(m)) {
+            continue;
+        }
+        f->has_members = true;
+        in->has_stand_in |= n->cluster->older_members == 0 && !m->draining &&
+                            m->fitness == FITNESS_ACTIVE && m->fault == FITNESS_ACTIVE;
+    }
+}
+
+static bool are_parts_compared(struct node *n)
+{
+    for (const struct node_part *const *part = n->parts; *part != NULL; part++) {
+        if ((*part)->is_compared != NULL && !(*part)->is_compared(n)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void count_comparisons(struct node *n, struct fitness_input *in)
+{
+    const char *name;
+
+    in->is_loaded = n->ready;
+    in->alone_after_ms = get_longest_wait_ms(n);
+    if (n->cluster->gossip == NULL) {
+        return;
+    }
+    for (size_t pos = 0; (name = fitness_awaited_next(n, &pos)) != NULL;) {
+        in->awaited++;
+        if (is_compared(n, name)) {
+            in->compared++;
+            in->compared_active |= read_comparison(n, name).was_current;
+        }
+    }
+    in->are_runs_compared = in->compared != 0 && are_parts_compared(n);
+    in->may_find_members =
+        !get_shell(n)->is_returning && (roster_size(n) > 1 || roster_doubt(n) == ROSTER_NOT_JOINED);
+}
+
+/* Asks a few members, from a random position on, for the versions of their tables. A member that
+ * was compared while it was catching up is asked again when it is active. */
+static void ask_members(struct node *n)
+{
+    struct fitness_shell *f = get_shell(n);
+    const struct roster *r = n->cluster->roster;
+    const size_t first = (size_t)(sys_random_u64() % r->len);
+    unsigned asked = 0;
+
+    for (size_t i = 0; i < r->len && asked < ASKED_MAX; i++) {
+        const struct member *m = member_find(n, str_of(r->nodes[(first + i) % r->len]->name));
+        if (m != NULL && m->alive &&
+            (!is_compared(n, m->name) ||
+             (m->fitness == FITNESS_ACTIVE && !read_comparison(n, m->name).was_current))) {
+            table_catch_up(n->table, str_of(m->name));
+            f->asked_ms = loop_now_ms(n->loop);
+            asked++;
+        }
+    }
+}
+
+/* ---- steps ---- */
+
+static void announce_state(struct node *n)
+{
+    const struct fitness_shell *f = get_shell(n);
+    const enum fitness state = f->core.state;
+    const bool is_brief = state == FITNESS_CATCHING_UP &&
+                          n->cluster->announced.state == FITNESS_ACTIVE &&
+                          loop_now_ms(n->loop) - f->core.state_ms < ANNOUNCE_MS;
+    struct gossip_fitness next = {
+        .state = (uint8_t)(is_brief ? FITNESS_ACTIVE : state),
+        .fault = (uint8_t)f->core.fault,
+        .is_cut_off = state >= FITNESS_UNREACHABLE || (state == FITNESS_DISK && !f->is_disk_full),
+        .is_clock_synchronised = f->is_clock_synchronised,
+        .clock_set_ms = f->clock_set_ms,
+    };
+
+    fitness_reach_probe(n, &next);
+    cluster_announce_fitness(n, &next);
+}
+
+static void enter_state(struct node *n, const struct fitness_core *before)
+{
+    struct fitness_shell *f = get_shell(n);
+    const uint64_t now = loop_now_ms(n->loop);
+    char text[FITNESS_TEXT_CAP];
+
+    if (before->state == FITNESS_ACTIVE) {
+        fitness_awaited_limit_to_live(n);
+    }
+    if (f->core.state == FITNESS_CATCHING_UP) {
+        f->began_ms = now;
+        f->is_returning = f->has_been_active;
+        f->are_waits_ended &= before->state == FITNESS_REFUSED;
+    } else if (f->core.state != FITNESS_ACTIVE) {
+        log_warn("this node is unfit, and other nodes take its duties: %s",
+                 fitness_explain(n, text));
+    } else if (f->has_been_active || f->has_members || now - f->began_ms >= FITNESS_SEARCH_MS) {
+        log_info("this node is active, after catching up for %s",
+                 str_fmt_duration(text, sizeof text, (now - f->began_ms) * 1000));
+    }
+    f->has_been_active |= f->core.state == FITNESS_ACTIVE;
+}
+
+static void on_time(void *n)
+{
+    fitness_update(n);
+}
+
+void fitness_update(struct node *n)
+{
+    struct fitness_shell *f = get_shell(n);
+    const struct fitness_core before = f->core;
+    struct fitness_input in = { .now_ms = loop_now_ms(n->loop), .was_away = was_away(n) };
+
+    fitness_awaited_update(n);
+    note_time(n);
+    look_at_members(n, &in);
+    in.fault = find_fault(n);
+    if (before.state == FITNESS_CATCHING_UP) {
+        count_comparisons(n, &in);
+    }
+    const bool has_changed = fitness_step(&f->core, &in);
+    if (f->core.state != before.state) {
+        enter_state(n, &before);
+    }
+    announce_state(n);
+    if (has_changed) {
+        BASE_NOTIFY(n, fitness, n);
+        loop_update_time(n->loop); /* what the parts did for a long queue is no new stall */
+        f->stepped_ms = loop_now_ms(n->loop);
+    }
+    if (f->core.state == FITNESS_CATCHING_UP && loop_now_ms(n->loop) - f->asked_ms >= STEP_MS) {
+        ask_members(n);
+    }
+    if (f->core.state == FITNESS_CATCHING_UP || !n->ready) {
+        scope_timer_start(&n->scope, &f->timer, STEP_MS, 0, on_time, n);
+    }
+}
+
+static void update_soon(struct node *n)
+{
+    scope_defer_post(&n->scope, &get_shell(n)->soon, on_time, n);
+}
+
+void fitness_end_waits(struct node *n)
+{
+    struct fitness_shell *f = get_shell(n);
+
+    f->are_waits_ended = true;
+    f->ignores_refusal |= f->core.state == FITNESS_REFUSED;
+    update_soon(n);
+}
+
+void cluster_on_message(struct node *n, struct str from, struct str bytes)
+{
+    if (n->closing) {
+        return;
+    }
+    const enum fitness state = fitness_of_node(n);
+    table_on_message(n->table, from, bytes, state == FITNESS_ACTIVE);
+    if (state == FITNESS_CATCHING_UP) {
+        update_soon(n);
+    }
+}
+
+static void on_member(struct node *n, const struct member_news *news)
+{
+    struct fitness_shell *f = get_shell(n);
+
+    if (news->came) {
+        /* A node that is new to its cluster has missed every write until now. */
+        f->has_joined |= !f->has_members && table_count(table_core(n->table), TABLE_JOB) == 0;
+        cluster_doubt_reach(n, news->member->name);
+    }
+    update_soon(n);
+}
+
+/* ---- start and end ---- */
+
+static int start_part(struct node *n, struct err *e)
+{
+    struct fitness_shell *f = base_new(sizeof *f, "the node's state");
+
+    n->cluster->fitness = f;
+    f->began_ms = f->stepped_ms = loop_now_ms(n->loop);
+    f->clock_base_ms = read_clock_base();
+    f->clock_set_ms = (uint64_t)sys_wall_us() / 1000;
+    fitness_init(&f->core, f->began_ms);
+    fitness_awaited_load(n);
+    fitness_reach_start(n);
+    n->cluster->announced =
+        (struct gossip_fitness){ .state = FITNESS_CATCHING_UP, .clock_set_ms = f->clock_set_ms };
+    update_soon(n);
+    return 0;
+}
+
+static void release_part(struct node *n)
+{
+    n->cluster->fitness = mem_free(n->cluster->fitness);
+}
+
+const struct node_part fitness_part = {
+    .start = start_part,
+    .ready = fitness_update,
+    .tick = fitness_update,
+    .member = on_member,
+    .release = release_part,
+};

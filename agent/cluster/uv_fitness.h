@@ -1,0 +1,53 @@
+/*
+ * uv_fitness - whether this node may act (fitness.h). The node's parts hear of each change through
+ * node_part.fitness(), and the members through gossip's metadata, which needs no disk.
+ */
+#ifndef AGENT_CLUSTER_UV_FITNESS_H
+#define AGENT_CLUSTER_UV_FITNESS_H
+
+#include "agent/base/uv_base.h"
+#include "agent/cluster/fitness.h"
+
+extern const struct node_part fitness_part;
+
+/* Returns FITNESS_CATCHING_UP from the first instant after a stall or a step of the clock, even
+ * before the parts are notified. */
+enum fitness fitness_of_node(const struct node *n);
+static inline bool fitness_is_active(const struct node *n)
+{
+    return fitness_of_node(n) == FITNESS_ACTIVE;
+}
+/* May this node start its own runs and deliver their outboxes? Besides an active node, a node with
+ * a full disk may if runs have no replicas, from which others could take them over. */
+bool fitness_may_work(const struct node *n);
+/* Notifies the parts now if the state has changed. Call it only directly from the loop. */
+void fitness_update(struct node *n);
+/* What is wrong with this node, even if it keeps its duties because no other node can take them.
+ * FITNESS_ACTIVE: nothing. */
+enum fitness fitness_fault_of_node(const struct node *n);
+/* Has this node been unfit for FITNESS_FAILOVER_MS in a way that makes the members ignore it? */
+bool fitness_is_cut_off(const struct node *n);
+uint64_t fitness_since_ms(const struct node *n); /* the loop's time at the last change of state */
+
+enum { FITNESS_TEXT_CAP = 512 };
+/* Says whom this node awaits, or what has failed, and what helps; "" if neither. Returns dst. */
+const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP]);
+
+/* ---- catching up ---- */
+
+/* Has gossip had FITNESS_SEARCH_MS since this process started? For the steps before the node is
+ * ready, which must not wait for absent nodes. */
+static inline bool fitness_has_searched(const struct node *n)
+{
+    return loop_now_ms(n->loop) - n->started_ms >= FITNESS_SEARCH_MS;
+}
+/* May that node have data from the time when this node was away, and is it still waited for? */
+bool fitness_awaits_node(const struct node *n, uint32_t id);
+/* Ends all waits for other nodes, on an operator's word. A refused node goes on alone. */
+void fitness_end_waits(struct node *n);
+/* During the first minute of being active: the time since the node began to catch up. Else 0. */
+uint64_t fitness_waited_ms(const struct node *n);
+/* True for a moment after a stall, while requests from before it are read. */
+bool fitness_has_stalled(const struct node *n);
+
+#endif

@@ -1,0 +1,189 @@
+/*
+ * Finds members that gossip, but do not respond to requests.
+ *
+ *   a member arrives, or a request to it fails ─> probes ─┬─ any response: done
+ *                                                         └─ none for long: named in the metadata
+ *
+ * A probe needs neither a disk nor a slot, and its failure counts only while gossip does not
+ * suspect the member. So a member that is busy, stalled or dead is not named. All nodes see the
+ * same metadata, from which fitness_is_unreachable() picks the node that steps back.
+ */
+#include <stdio.h>
+#include <string.h>
+
+#include "agent/cluster/uv_fitness_internal.h"
+#include "common/mem.h"
+
+enum {
+    PROBE_MS = 3000, /* a probe's deadline, and the interval between probes */
+    FAILURES_MIN = 3,
+    /* Concurrent probes. A member for which there is no room gets its probe at a later failure. */
+    PROBES_MAX = 16,
+    CONTROLS = 3, /* other members that are probed after a failure, to tell which side has failed */
+    BREAKS_MAX = 1024, /* more say nothing new about a single node */
+};
+
+struct probe {
+    struct node *node; /* NULL: unused */
+    char name[RUN_NODE_CAP];
+    uint64_t boot, sent_ms;
+    unsigned failures;
+    bool is_sent;
+};
+
+struct fitness_reach {
+    struct probe probes[PROBES_MAX];
+};
+
+void fitness_reach_start(struct node *n)
+{
+    n->cluster->fitness->reach = base_alloc(&n->scope, sizeof(struct fitness_reach), NULL);
+}
+
+static struct probe *find_probe(const struct node *n, const char *name)
+{
+    struct probe *v = n->cluster->fitness->reach->probes;
+
+    for (size_t i = 0; i < PROBES_MAX; i++) {
+        if (strcmp(v[i].name, name) == 0) {
+            return &v[i];
+        }
+    }
+    return NULL;
+}
+
+void cluster_doubt_reach(struct node *n, const char *name)
+{
+    const struct member *m = member_find(n, str_of(name));
+
+    if (n->cluster->fitness == NULL || m == NULL || !m->alive || (m->hidden && !m->is_cut_off) ||
+        find_probe(n, name) != NULL) {
+        return;
+    }
+    struct probe *p = find_probe(n, "");
+    if (p != NULL) {
+        *p = (struct probe){ .node = n, .boot = m->boot, .sent_ms = loop_now_ms(n->loop) };
+        p->sent_ms -= PROBE_MS;
+        (void)str_copy(p->name, sizeof p->name, str_of(name));
+    }
+}
+
+void cluster_confirm_reach(struct node *n, const char *name)
+{
+    struct probe *p = n->cluster->fitness != NULL ? find_probe(n, name) : NULL;
+
+    if (p != NULL) {
+        p->failures = 0;
+    }
+}
+
+static void probe_controls(struct node *n)
+{
+    unsigned left = CONTROLS;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (left != 0 && m->alive && !m->hidden && find_probe(n, m->name) == NULL) {
+            cluster_doubt_reach(n, m->name);
+            left--;
+        }
+    }
+}
+
+static void on_probed(void *arg, struct http_call *call, int rc, int status, const char *why)
+{
+    struct probe *p = arg;
+    struct node *n = p->node;
+    const struct member *m = member_find(n, str_of(p->name));
+
+    p->is_sent = false;
+    if (rc == 0 || m == NULL) {
+        *p = (struct probe){ .node = NULL };
+        return;
+    }
+    if (m->state != GOSSIP_ALIVE || fitness_has_stalled(n) || p->failures == FAILURES_MIN) {
+        return;
+    }
+    if (++p->failures == 1) {
+        probe_controls(n);
+    } else if (p->failures == FAILURES_MIN) {
+        log_warn("member '%s' gossips, but does not respond to requests: %s", p->name,
+                 why != NULL ? why : err_name(rc));
+    }
+}
+
+/* The body is larger than a frame, so that a path that drops large frames fails too. */
+static void send_probe(struct probe *p, const struct http_target *to)
+{
+    struct node *n = p->node;
+    const struct http_call_events events = { .on_done = on_probed, .arg = p, .scope = &n->scope };
+    char body[CLUSTER_PROBE_BYTES + 1];
+    struct http_call *call =
+        http_call_new(peer_streams(n), to, "POST", "/v1/peer/probe", UINT16_MAX, &events);
+
+    if (call == NULL) {
+        base_out_of_memory("a probe");
+    }
+    p->is_sent = true;
+    p->sent_ms = loop_now_ms(n->loop);
+    (void)snprintf(body, sizeof body, "%*s", CLUSTER_PROBE_BYTES, "{}");
+    peer_identify(n, call);
+    http_call_header(call, "Content-Type", "application/json");
+    http_call_body(call, body, CLUSTER_PROBE_BYTES);
+    http_call_deadline(call, PROBE_MS);
+    http_call_send(call);
+}
+
+void fitness_reach_probe(struct node *n, struct gossip_fitness *ret)
+{
+    size_t named = 0;
+
+    for (size_t i = 0; i < PROBES_MAX; i++) {
+        struct probe *p = &n->cluster->fitness->reach->probes[i];
+        const struct member *m = p->node != NULL ? member_find(n, str_of(p->name)) : NULL;
+        struct http_target to;
+        if (m == NULL && !p->is_sent) {
+            *p = (struct probe){ .node = NULL };
+        }
+        if (m == NULL) {
+            continue;
+        }
+        if (m->boot != p->boot) {
+            p->boot = m->boot;
+            p->failures = 0;
+        }
+        if (m->alive && !p->is_sent && loop_now_ms(n->loop) - p->sent_ms >= PROBE_MS &&
+            peer_target(n, str_of(p->name), &to)) {
+            send_probe(p, &to);
+        }
+        if (p->failures == FAILURES_MIN && named < GOSSIP_UNREACHED_MAX) {
+            ret->unreached[named++] = m->id;
+        }
+    }
+}
+
+static size_t add_breaks(const struct node *n, uint32_t from, const struct gossip_fitness *said,
+                         struct fitness_break *v, size_t len)
+{
+    for (size_t i = 0; i < GOSSIP_UNREACHED_MAX && said->unreached[i] != 0; i++) {
+        const struct roster_node *to = roster_find(n, said->unreached[i]);
+        if (len < BREAKS_MAX && to != NULL && to->alive) {
+            v[len++] = (struct fitness_break){ from, to->id };
+        }
+    }
+    return len;
+}
+
+bool fitness_reach_blames_node(const struct node *n)
+{
+    struct fitness_break v[BREAKS_MAX];
+    size_t len = add_breaks(n, n->id32, &n->cluster->announced, v, 0);
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive) {
+            len = add_breaks(n, m->id, &m->announced, v, len);
+        }
+    }
+    return len != 0 && fitness_is_unreachable(n->id32, v, len);
+}
