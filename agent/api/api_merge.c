@@ -400,6 +400,9 @@ void api_merge(struct buf *out, enum api_merge how, const char *key, const struc
     case API_MERGE_STATUS:
         status_write(&w, parts, n);
         break;
+    case API_MERGE_PROBLEMS:
+        api_merge_problems(&w, parts, n);
+        break;
     case API_MERGE_NONE:
         break;
     }

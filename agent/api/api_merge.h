@@ -39,10 +39,14 @@ enum api_merge {
     /* The cluster status: nodes, jobs with their counts added up, the last failures, warnings. The
      * time is linear in the members and in their job entries. */
     API_MERGE_STATUS,
+    /* each problem once, the most severe first, with one for each member that did not respond */
+    API_MERGE_PROBLEMS,
 };
 
 /* Appends the merged document. The first part is this node's. */
 void api_merge(struct buf *out, enum api_merge how, const char *key, const struct api_part *parts,
                size_t n, size_t limit);
+/* Writes the members for API_MERGE_PROBLEMS into an open JSON object. */
+void api_merge_problems(struct json_w *w, const struct api_part *parts, size_t n);
 
 #endif

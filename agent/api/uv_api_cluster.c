@@ -22,10 +22,10 @@ struct part {
     char node[RUN_NODE_CAP];
     char address[96];
     const char *state;
-    bool whole;  /* `text` is a complete response */
-    bool less;   /* `text` has only some of the node's data */
-    bool wanted; /* a response from this node is expected */
-    bool older;  /* it answered 400 to a request that this node accepted, so its release is older */
+    bool whole;   /* `text` is a complete response */
+    bool less;    /* `text` has only some of the node's data */
+    bool wanted;  /* a response from this node is expected */
+    bool older;   /* it answered 400 or 404 to a valid request, so its release is older */
     bool missing; /* it is in the roster, but not alive according to gossip */
 };
 
@@ -88,7 +88,7 @@ static void part_done(void *arg, struct http_call *up, int rc, int status, const
     struct part *p = arg;
     struct scatter *s = p->scatter;
     p->whole = rc == 0 && status == 200 && buf_error(&p->text) == 0;
-    p->older = rc == 0 && status == 400;
+    p->older = rc == 0 && (status == 400 || status == 404);
     if (--s->left == 0) {
         scatter_send(s);
     }
@@ -147,6 +147,9 @@ static void fill_asking(struct part *p, const struct member *m)
     if (c->route->merge == API_MERGE_ALL) {
         p->wanted = !m->hidden && !selects_another(c, m->name) &&
                     (m->alive || strcmp(c->route->method, "GET") != 0);
+    }
+    if (c->route->merge == API_MERGE_PROBLEMS) {
+        p->wanted = m->alive && m->port != 0 && !m->foreign; /* an agent of this cluster */
     }
     p->state = m->alive ? "unreachable" : gossip_state_name(m->state);
     if (p->wanted && m->alive && !m->hidden) {
@@ -271,15 +274,16 @@ static void scatter_fill(struct api_call *c, struct str own,
     }
 }
 
-/* Returns true if this node's own document is sent without merging. API_MERGE_ALL and
- * API_MERGE_SUMS are merged even on a single node, so that the response has "partial". */
+/* Returns true if this node's own document is sent without merging. Some kinds
+ * are merged even on a single node, so that the response has "partial". */
 static bool is_alone(const struct api_call *c)
 {
     const enum api_merge how = c->route->merge;
 
     REQUIRE(how != API_MERGE_NONE);
-    return api_is_hop(c) || (how != API_MERGE_ALL && how != API_MERGE_SUMS &&
-                             list_empty(member_list(c->api->node)) && absent_count(c) == 0);
+    return api_is_hop(c) ||
+           (how != API_MERGE_ALL && how != API_MERGE_SUMS && how != API_MERGE_PROBLEMS &&
+            list_empty(member_list(c->api->node)) && absent_count(c) == 0);
 }
 
 void api_send_all(struct api_call *c, struct buf *own)

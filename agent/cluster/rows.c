@@ -201,51 +201,66 @@ unsigned row_warnings_of_settings(const struct settings *s, bool has_members)
     return bits;
 }
 
-void row_warnings_write(struct json_w *w, unsigned bits)
-{
-    static const struct {
-        enum row_warning bit;
-        const char *text;
-    } warnings[] = {
-        { ROW_WARN_NO_CGROUP, "no cgroup controller is usable: limits are rlimits only" },
-        { ROW_WARN_NO_MEMORY,
-          "the memory controller is not usable: memory limits are rlimits only" },
-        { ROW_WARN_INSECURE,
-          "auth.insecure = yes: anybody who reaches this port can run programs here" },
-        { ROW_WARN_FULL, "the disk is full: new runs are refused" },
-        { ROW_WARN_NAME,
-          "another node has the same name: the cluster knows one of them only (node.name)" },
-        { ROW_WARN_SHARED_IDS,
-          "all jobs run under the same user ids: this kernel or file system maps none" },
-        { ROW_WARN_BROKER,
-          "the MQTT broker lets no messages through: 'agent trigger ls' and the log say why" },
-        { ROW_WARN_OUTDATED,
-          "a node of a release before 0.4.0 is refused: upgrade it (the log has its name)" },
-        { ROW_WARN_BROKEN,
-          "several jobs fail on this node and succeed on others: 'agent runs --state failed' lists them" },
-        { ROW_WARN_CERTIFICATE_ENDS,
-          "the certificate ends in less than 14 days: make a new one with 'agent ca issue'" },
-        { ROW_WARN_CERTIFICATE_ENDED,
-          "the certificate has ended, so clients and nodes refuse it: make a new one with 'agent ca issue'" },
-        { ROW_WARN_SECRETS_KEY,
-          "secrets were sealed with another key, so runs that need them fail here: give every node the same secrets.key_file, and set them again" },
-        { ROW_WARN_GOSSIP_KEY,
-          "gossip is dropped because its sender has another gossip.key_file, or only one side has a key: the log has the address" },
-        { ROW_WARN_GOSSIP_LABEL,
-          "gossip is dropped because its sender has another gossip.label: the log has the address" },
-        { ROW_WARN_GOSSIP_VSN,
-          "a node is refused because its gossip.vsn differs from this node's" },
-    };
+/* A warning without a text has that of settings_obstacle_text(). */
+static const struct row_warning_view warnings[] = {
+    { ROW_WARN_TOKENS_WITHOUT_TLS, PROBLEM_SETTINGS_CONFLICT, "http.tls_cert", NULL },
+    { ROW_WARN_TLS_WITHOUT_CA, PROBLEM_SETTINGS_CONFLICT, "http.tls_client_ca", NULL },
+    { ROW_WARN_HTTP_ON_LOOPBACK, PROBLEM_SETTINGS_CONFLICT, "http.listen", NULL },
+    { ROW_WARN_GOSSIP_ON_LOOPBACK, PROBLEM_SETTINGS_CONFLICT, "gossip.listen", NULL },
+    { ROW_WARN_NO_CGROUP, PROBLEM_SANDBOX_LIMITED, "cgroup",
+      "no cgroup controller is usable: limits are rlimits only" },
+    { ROW_WARN_NO_MEMORY, PROBLEM_SANDBOX_LIMITED, "memory",
+      "the memory controller is not usable: memory limits are rlimits only" },
+    { ROW_WARN_INSECURE, PROBLEM_INSECURE, "",
+      "auth.insecure = yes: anybody who reaches this port can run programs here" },
+    { ROW_WARN_FULL, PROBLEM_DISK_FULL, "", "the disk is full: new runs are refused" },
+    { ROW_WARN_NAME, PROBLEM_NODE_TWIN, "name",
+      "another node has the same name: the cluster knows one of them only (node.name)" },
+    { ROW_WARN_SHARED_IDS, PROBLEM_SANDBOX_LIMITED, "user_ids",
+      "all jobs run under the same user ids: this kernel or file system maps none" },
+    { ROW_WARN_BROKER, PROBLEM_BROKER_UNREACHABLE, "",
+      "the MQTT broker lets no messages through: 'agent trigger ls' and the log say why" },
+    { ROW_WARN_OUTDATED, PROBLEM_MEMBER_OUTDATED, "",
+      "a node of a release before 0.4.0 is refused: upgrade it (the log has its name)" },
+    { ROW_WARN_BROKEN, PROBLEM_NODE_FAILS_JOBS, "",
+      "several jobs fail on this node and succeed on others: 'agent runs --state failed' lists them" },
+    { ROW_WARN_CERTIFICATE_ENDS, PROBLEM_CERTIFICATE_ENDS, "",
+      "the certificate ends in less than 14 days: make a new one with 'agent ca issue'" },
+    { ROW_WARN_CERTIFICATE_ENDED, PROBLEM_CERTIFICATE_ENDED, "",
+      "the certificate has ended, so clients and nodes refuse it: make a new one with 'agent ca issue'" },
+    { ROW_WARN_SECRETS_KEY, PROBLEM_SECRETS_KEY, "",
+      "secrets were sealed with another key, so runs that need them fail here: give every node the same secrets.key_file, and set them again" },
+    { ROW_WARN_GOSSIP_KEY, PROBLEM_GOSSIP_MISMATCH, "key",
+      "gossip is dropped because its sender has another gossip.key_file, or only one side has a key: the log has the address" },
+    { ROW_WARN_GOSSIP_LABEL, PROBLEM_GOSSIP_MISMATCH, "label",
+      "gossip is dropped because its sender has another gossip.label: the log has the address" },
+    { ROW_WARN_GOSSIP_VSN, PROBLEM_GOSSIP_MISMATCH, "vsn",
+      "a node is refused because its gossip.vsn differs from this node's" },
+};
 
+bool row_warnings_next(unsigned bits, size_t *pos, struct row_warning_view *ret)
+{
+    while (*pos < ARRAY_LEN(warnings) && (bits & warnings[*pos].bit) == 0) {
+        ++*pos;
+    }
+    if (*pos == ARRAY_LEN(warnings)) {
+        return false;
+    }
+    *ret = warnings[(*pos)++];
     for (unsigned o = 0; o < SETTINGS_OBSTACLES; o++) {
-        if ((bits & obstacle_bits[o]) != 0) {
-            json_w_cstr(w, settings_obstacle_text((enum settings_obstacle)o));
+        if (obstacle_bits[o] == ret->bit) {
+            ret->text = settings_obstacle_text((enum settings_obstacle)o);
         }
     }
-    for (size_t i = 0; i < ARRAY_LEN(warnings); i++) {
-        if ((bits & warnings[i].bit) != 0) {
-            json_w_cstr(w, warnings[i].text);
-        }
+    return true;
+}
+
+void row_warnings_write(struct json_w *w, unsigned bits)
+{
+    struct row_warning_view warning;
+
+    for (size_t pos = 0; row_warnings_next(bits, &pos, &warning);) {
+        json_w_cstr(w, warning.text);
     }
 }
 

@@ -18,6 +18,7 @@
 #ifndef AGENT_CLUSTER_ROWS_H
 #define AGENT_CLUSTER_ROWS_H
 
+#include "agent/base/problem.h"
 #include "agent/cluster/facts.h"
 #include "agent/cluster/roster.h"
 #include "agent/image/programs.h"
@@ -92,6 +93,14 @@ enum row_warning {
 /* Returns the warning bits for those settings that keep a node from working in a cluster. For
  * has_members, see settings_has_obstacle(). */
 unsigned row_warnings_of_settings(const struct settings *s, bool has_members);
+struct row_warning_view {
+    enum row_warning bit;
+    enum problem_code code;
+    const char *part; /* tells the warnings of one code apart */
+    const char *text;
+};
+/* Iterates over the known warnings among `bits`. Start with *pos = 0. */
+bool row_warnings_next(unsigned bits, size_t *pos, struct row_warning_view *ret);
 /* Appends a sentence for each set bit to an open JSON array. */
 void row_warnings_write(struct json_w *w, unsigned bits);
 

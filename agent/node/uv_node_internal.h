@@ -70,6 +70,22 @@ void node_follow_again(struct node *n, int status);
 /* -- uv_node_import.c -- */
 void node_import_start(struct node *n, void (*done)(void *node));
 
+/* -- uv_node_ends.c: the last end of each job, in the whole cluster -- */
+
+struct node_end {
+    int64_t ended_us;
+    char run[ULID_TEXT_CAP]; /* the failed run; "" for a success */
+    char how[36];            /* "failed with exit 3" */
+    bool is_new;             /* it has just happened, so it supersedes an end in the future */
+};
+struct node_end node_end_from_run(const struct run *run);
+bool node_end_supersedes(const struct node_end *end, const struct node_end *other);
+/* Writes the job's row if `end` changes what the row says. Returns whether it tried to write. */
+bool node_end_publish(struct node *n, const char *job, const struct node_end *end);
+/* Returns the job whose end a TABLE_FIRED row holds, or "" for any other row. */
+struct str node_end_parse_key(struct str key);
+void node_ends_report(struct node *n, const struct problem_sink *sink);
+
 /* -- uv_node_success.c -- */
 void node_success_metrics(const struct node *n, struct buf *out);
 
@@ -79,6 +95,8 @@ unsigned node_warnings(const struct node *n); /* enum row_warning bits */
 /* -- uv_node_publish.c: the rows that this node publishes about its runs -- */
 struct status *node_published_new(struct node *n);
 void node_published_tick(struct node *n); /* publishes the rows if they may have changed */
+/* Returns when one of this node's warnings began, or 0 if it is too new to be known. */
+int64_t node_published_since_us(const struct node *n, enum row_warning bit);
 void node_published_set_store(struct row_published *t, const struct job_store_stats *stats);
 void node_published_set_images(struct row_published *t, struct node *n);
 
@@ -87,6 +105,8 @@ void node_published_set_images(struct row_published *t, struct node *n);
 /* Writes the refused schedules and the missing replicas into the open JSON object "cluster" of GET
  * /v1/status. `wanted` selects a tenant's jobs, in the form that run_filter_has_job() takes. */
 void node_risks_json(struct node *n, struct str wanted, struct json_w *w);
+/* Reports the runs and images that have too few replicas. */
+void node_risks_report(struct node *n, const struct problem_sink *sink);
 /* Appends the metrics for missing nodes, missing replicas and refused schedules. Call it before
  * n->metrics are written, because it also sets the gauge agent_members there. */
 void node_risks_metrics(struct node *n, struct buf *out);

@@ -32,6 +32,7 @@ struct status {
     uint64_t commits, images_stamp, failures;
     int64_t started_us;
     struct row_published row;
+    int64_t warning_since_us[32]; /* by the number of a bit in row.warnings */
 };
 
 struct status *node_published_new(struct node *n)
@@ -184,8 +185,11 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     if (status != 0) {
         return;
     }
-    *t =
-        (struct row_published){ .started_us = n->status->started_us, .warnings = node_warnings(n) };
+    const unsigned warnings = node_warnings(n);
+    for (unsigned begun = warnings & ~t->warnings; begun != 0; begun &= begun - 1) {
+        n->status->warning_since_us[__builtin_ctz(begun)] = sys_wall_us();
+    }
+    *t = (struct row_published){ .started_us = n->status->started_us, .warnings = warnings };
     node_published_set_store(t, stats);
     node_published_set_images(t, n);
     roster_lacking_here(n, t->lacking);
@@ -196,6 +200,13 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
         cluster_write(n, TABLE_RUNS, STR(""), buf_str(&out));
     }
     report_failures(n, stats);
+}
+
+int64_t node_published_since_us(const struct node *n, enum row_warning bit)
+{
+    const struct status *s = n->status;
+
+    return (s->row.warnings & bit) != 0 ? s->warning_since_us[__builtin_ctz(bit)] : 0;
 }
 
 void node_published_tick(struct node *n)

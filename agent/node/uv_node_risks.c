@@ -1,7 +1,5 @@
 /* What puts the cluster at risk, for the Status and the metrics: missing nodes, items that are
  * short of replicas, and schedules whose runs are refused. */
-#include <stdio.h>
-
 #include "agent/node/uv_node_internal.h"
 
 enum { REFUSED_MAX = 100 }; /* limit for the listed schedules; the count includes all */
@@ -10,13 +8,32 @@ static const char *const kinds[ROSTER_ITEMS] = {
     [ROSTER_RUNS] = "runs", [ROSTER_IMAGES] = "images"
 };
 
-static void lacking_write(const struct node *n, struct json_w *w)
+void node_risks_report(struct node *n, const struct problem_sink *sink)
 {
     static const char *const one[ROSTER_ITEMS] = {
         [ROSTER_RUNS] = "run", [ROSTER_IMAGES] = "image"
     };
     uint64_t lacking[ROSTER_ITEMS];
-    char text[128];
+
+    roster_lacking_in_cluster(n, lacking);
+    for (size_t i = 0; i < ROSTER_ITEMS; i++) {
+        const struct problem p = { PROBLEM_REPLICAS_LACKING, .part = str_of(kinds[i]) };
+        if (lacking[i] != 0) {
+            problem_report(sink, p, "%llu %s%s too few replicas: take no further node away",
+                           (unsigned long long)lacking[i], one[i],
+                           lacking[i] == 1 ? " has" : "s have");
+        }
+    }
+}
+
+static void write_detail(void *writer, const struct problem *p)
+{
+    json_w_cstr(writer, p->detail);
+}
+
+static void lacking_write(struct node *n, struct json_w *w)
+{
+    uint64_t lacking[ROSTER_ITEMS];
 
     roster_lacking_in_cluster(n, lacking);
     json_kv_obj(w, "lacking_replicas");
@@ -25,14 +42,7 @@ static void lacking_write(const struct node *n, struct json_w *w)
     }
     json_w_end(w);
     json_kv_arr(w, "warnings");
-    for (size_t i = 0; i < ROSTER_ITEMS; i++) {
-        if (lacking[i] != 0) {
-            (void)snprintf(
-                text, sizeof text, "%llu %s%s too few replicas: take no further node away",
-                (unsigned long long)lacking[i], one[i], lacking[i] == 1 ? " has" : "s have");
-            json_w_cstr(w, text);
-        }
-    }
+    node_risks_report(n, &(struct problem_sink){ .fn = write_detail, .arg = w });
     json_w_end(w);
 }
 

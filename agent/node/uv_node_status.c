@@ -6,8 +6,10 @@
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/node/uv_node_problems.h"
 #include "agent/otlp/uv_otlp.h"
 #include "agent/routing/savings.h"
+#include "agent/triggers/uv_problems.h"
 #include "common/insist.h"
 #include "common/loop/tls.h"
 #include "common/mem.h"
@@ -509,6 +511,7 @@ void node_metrics(struct node *n, struct buf *out)
     triggers_sensors_metrics(n, out);
     triggers_schedules_metrics(n, out);
     node_success_metrics(n, out);
+    node_problems_write_metric(n, out);
     otlp_metrics(n, out);
     image_store_stats(n->images, &images);
     gauge(out, "agent_images", "Tags in the image store.", images.images);
@@ -524,7 +527,7 @@ void node_metrics(struct node *n, struct buf *out)
 static int start(struct node *n, struct err *e)
 {
     n->status = node_published_new(n);
-    return 0;
+    return triggers_watch_skips(n);
 }
 
 static void release(struct node *n)

@@ -1,6 +1,6 @@
 // The first page: what needs a look comes first.
-import {action, among, bars, by, bytes, capital, clock, count, enc, FAILED, fate, get, groups, h, hours, icon,
-	jobLink, kindsOf, learnAll, link, list, maybe, meter, nameOf, note, now, number, of, outcome, query, quiet,
+import {action, among, bars, by, bytes, capital, clock, count, enc, FAILED, get, h, hours, icon,
+	jobLink, kindsOf, learnAll, link, list, maybe, meter, nameOf, note, now, number, of, query, quiet,
 	schedule, section, send, since, span, sum, table, time, title, todo, took, up, WAITING} from './kit.js';
 import {failureButtons} from './runs.js';
 import firstSteps from './first.js';
@@ -8,21 +8,19 @@ import savings from './savings.js';
 
 const SHOWN = 5;
 
-// A job's failure counts for an hour, and beyond that until the job has a newer run.
-async function failingJobs(status, runs) {
-	const failing = groups([...runs, ...status.failures.filter(f => !runs.some(r => r.job === f.job))]
-		.filter(r => r.job), r => r.job).filter(([r]) => since(r.ended_at) < 3600 ||
-		status.jobs.some(j => j.name === r.job && j.revision && j.last_run <= r.created_at));
-	return Promise.all(failing.map(async (all, i) => {
-		const [last] = all, {job} = last;
-		const good = i < SHOWN && (await maybe(`runs?job=${enc(job)}&state=succeeded&limit=1`, 6)).runs?.[0];
-		const streak = all.filter(r => !good || r.created_at > good.created_at);
-		return () => [job, last.state, [h('b', job), streak[1]
-			? [' has failed every time since ', time(streak.at(-1).ended_at)]
-			: [` ${fate(last)} at `, time(last.ended_at)]],
-		streak[0] ? capital(last.detail ?? `last on ${last.node}: ${outcome(last)}`) : 'It has succeeded since.',
-		...failureButtons(streak[0] ? streak : all)];
-	}));
+// Makes a row for todo() of one entry of the nodes' list of problems.
+function describeProblem({code, kind, subject, part, id, at, detail, help}, status) {
+	const key = `${code} ${subject} ${part}`;
+	const what = subject && detail.startsWith(subject) ? [h('b', subject), detail.slice(subject.length)]
+		: capital(detail);
+	const below = [h('code', code), since(at) >= 5 && [' at ', time(at)], `: ${help}`];
+	if (code === 'job_failed') return [key, 'failed', what, below, ...failureButtons([{id}])];
+	if (code === 'queue_paused') {
+		const queued = status.jobs.find(j => j.name === subject)?.queued;
+		return [key, 'paused', what, queued ? `Its queue holds ${count(queued, 'run')}.` : below,
+			queueButton({name: subject, queue_paused: true})];
+	}
+	return [key, 'warn', what, below, subject && h('a.button', {href: `#/${kind}s/${enc(subject)}`}, capital(kind))];
 }
 
 export function silence(node, members = []) {
@@ -70,29 +68,20 @@ function next(triggers) {
 }
 
 export default async function (_, q) {
-	const [status, history, profiles, {runs}, bad, {triggers = []}, {jobs = []}] = await Promise.all([
+	const [status, history, profiles, {runs}, {problems}, {triggers = []}, {jobs = []}] = await Promise.all([
 		get('status'), maybe('history', 10), maybe('profiles?classes=true', 10), get('runs?state=running&limit=6'),
-		get(`runs?state=${FAILED}&since=24h&limit=200`, 4), maybe('triggers', 4), maybe('jobs?limit=1000', 20)]);
+		get('problems'), maybe('triggers', 4), maybe('jobs?limit=1000', 20)]);
 	const ended = states => history.buckets && sum(history.buckets, b => among(b, states));
 	const total = sum(Object.values(status.runs));
-	const nodes = status.nodes.filter(n => n.state !== 'left'), silent = nodes.filter(n => !up(n));
-	if (!silent[0] && !status.failures[0] && !triggers.some(t => t.problem)
+	const nodes = status.nodes.filter(n => n.state !== 'left');
+	if (problems.every(p => p.severity === 'info') && !status.failures[0]
 		&& Math.max(total, ended('succeeded') ?? 0) < (jobs[0] ? 1 : 3)) {
 		return firstSteps(status, total, jobs);
 	}
 	const kinds = kindsOf(nodes), learned = learnAll(profiles, kinds);
-	const [failing, {members}, saved] = await Promise.all([failingJobs(status, bad.runs),
-		silent[0] ? maybe('members') : {}, savings(status, kinds, learned, jobs)]);
+	const saved = await savings(status, kinds, learned, jobs);
 	return () => {
-		const waiting = job => status.jobs.find(j => j.name === job.name)?.queued;
-		const things = [...silent.map(n => [`node ${n.name}`, 'warn', [h('b', n.name), ` ${silence(n, members)}`],
-			'Other nodes take over its runs.', h('a.button', {href: `#/nodes/${enc(n.name)}`}, 'Node')]),
-		...failing.map(thing => thing()),
-		...jobs.filter(j => j.queue_paused && waiting(j)).map(j => [`queue ${j.name}`, 'paused',
-			[h('b', j.name), ' is paused'], `Its queue holds ${count(waiting(j), 'run')}.`, queueButton(j)]),
-		...triggers.filter(t => t.problem).map(t => [`${t.job}/${t.name}`, 'warn',
-			[h('b', t.job), ` is not set off by ${t.name}`], t.problem]),
-		...status.warnings.concat(status.cluster.warnings ?? []).map(w => [w, 'warn', capital(w)])];
+		const things = problems.map(p => describeProblem(p, status));
 		const n = things.length, word = ['One', 'Two', 'Three', 'Four', 'Five'][n - 1] ?? n;
 		return [title(n ? `${word} ${n > 1 ? 'things need' : 'thing needs'} a look` : 'All is well', [
 			nodes[0] && `${nodesUp(nodes)}. `, `${count(status.runs.running, 'run')} in progress, `,

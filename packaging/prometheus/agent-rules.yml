@@ -1,6 +1,32 @@
 # Alerts for the scrape in prometheus.yml: `job` is the cluster, `instance` is a node, and
 # `job_name` is one of the cluster's jobs. manual/monitoring.md explains the metrics.
 groups:
+  # The nodes decide what is a problem, and how severe it is. The other groups have only what a
+  # node cannot say of itself, or what needs Prometheus' history.
+  - name: agent-problems
+    rules:
+      - alert: AgentProblem
+        expr: |
+          max by (job, code, severity, subject, part) (
+            agent_problem{severity!="info", code!="replicas_lacking"}
+          )
+        for: 5m
+        annotations:
+          summary: 'Cluster {{ $labels.job }}: {{ $labels.code }} {{ $labels.subject }} {{ $labels.part }}'
+          description: >-
+            `agent status` says what is wrong and which command helps. manual/troubleshooting.md
+            explains {{ $labels.code }}.
+
+      - alert: AgentReplicasLack
+        # The cluster replaces lost replicas by itself, so this problem gets more time.
+        expr: max by (job, code, severity, part) (agent_problem{code="replicas_lacking"})
+        for: 15m
+        annotations:
+          summary: Some {{ $labels.part }} of cluster {{ $labels.job }} have too few replicas.
+          description: >-
+            Losing one more node may lose them. Run `agent status`, start the missing nodes or add
+            new ones, and check that the disks have room.
+
   - name: agent-nodes
     rules:
       - alert: AgentNodeDown
@@ -13,27 +39,6 @@ groups:
             Read the error on Prometheus' page of targets: the token or the certificate may have
             ended. If the node does not answer, run `systemctl status agent` there.
 
-      - alert: AgentMemberDead
-        expr: max by (job) (agent_members{state="dead"}) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: A node of cluster {{ $labels.job }} takes another one for dead.
-          description: >-
-            `agent status` and agent_node_missing_seconds name it. If that node is running, check
-            the network: each side of a split cluster fires the schedules. If it will not come
-            back, run `agent nodes rm NODE`.
-
-      - alert: AgentReplicasLack
-        expr: max by (job, kind) (agent_items_lacking_replicas) > 0
-        for: 15m
-        labels: {severity: critical}
-        annotations:
-          summary: '{{ $value }} {{ $labels.kind }} of cluster {{ $labels.job }} have too few replicas.'
-          description: >-
-            Losing one more node may lose them. Run `agent status`, start the missing nodes or add
-            new ones, and check that the disks have room.
-
       - alert: AgentNodeRestarts
         # The start time moves by milliseconds between two scrapes, but the counter only falls
         # when the process is a new one.
@@ -42,15 +47,6 @@ groups:
         annotations:
           summary: Node {{ $labels.instance }} has started {{ $value }} times in half an hour.
           description: Run `journalctl -u agent` there to see why the process ends.
-
-      - alert: AgentCertificateEnds
-        expr: agent_tls_certificate_not_after_seconds - time() < 14 * 86400
-        labels: {severity: warning}
-        annotations:
-          summary: The certificate of node {{ $labels.instance }} ends in less than 14 days.
-          description: >-
-            Make a new one with `agent ca issue` and replace the node's files. The node takes
-            them up without a restart.
 
       - alert: AgentDiskRefusesRuns
         # A node writes this counter from its first count on, which increase() does not see.
@@ -72,16 +68,6 @@ groups:
           description: >-
             Check that the disk of node.data_dir has room and works. `journalctl -u agent` has
             the error.
-
-      - alert: AgentBrokerUnreachable
-        expr: agent_mqtt_connected == 0
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: Node {{ $labels.instance }} does not hear its MQTT broker.
-          description: >-
-            The sensors of this node start no runs. Check the broker and mqtt.url; the node's log
-            says whether the broker refuses the login or a subscription.
 
       - alert: AgentDropsTraces
         expr: sum by (job, instance) (increase(agent_otlp_dropped_total[15m])) > 0
@@ -132,16 +118,6 @@ groups:
             No node was up, no node could take the run, or the run before had not ended and the
             schedule forbids an overlap. The log of the node that fires it says which. Run
             `agent trigger fire {{ $labels.job_name }}/{{ $labels.schedule }}` to make up for it.
-
-      - alert: AgentScheduleRefused
-        expr: max by (job, job_name, schedule) (agent_schedule_refused) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: Schedule {{ $labels.schedule }} of job {{ $labels.job_name }} cannot start its runs.
-          description: >-
-            `agent status` has the reason, such as an image that is gone. The alert ends when the
-            schedule next starts a run, or is paused.
 
       - alert: AgentRunsFail
         expr: |

@@ -6,29 +6,36 @@ rule_files:
 evaluation_interval: 5m
 
 tests:
+  - name: problems
+    interval: 5m
+    input_series:
+      - {series: 'agent_problem{code="node_missing",severity="warning",instance="a"}', values: 1x4}
+      - {series: 'agent_problem{code="node_missing",severity="warning",instance="b"}', values: 1x4}
+      - {series: 'agent_problem{code="job_failed",severity="warning"}', values: 1 1 stale}
+      - {series: 'agent_problem{code="disk_full",severity="critical"}', values: _ _ _ _ 1}
+      - {series: 'agent_problem{code="queue_paused",severity="info"}', values: 1x4}
+      - {series: 'agent_problem{code="replicas_lacking",part="runs"}', values: _ 1 1 1 1}
+      - {series: 'agent_problem{code="replicas_lacking",part="images"}', values: _ _ _ 1 1}
+    promql_expr_test:
+      - expr: count by (alertname, code, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="AgentProblem",code="node_missing",severity="warning"}', value: 1}
+          - {labels: '{alertname="AgentReplicasLack",code="replicas_lacking"}', value: 1}
+
   - name: nodes
     interval: 5m
     input_series:
       - {series: 'up{job="agent",instance="down"}', values: 1 1 0 0 0}
       - {series: 'up{job="agent",instance="blinks"}', values: 1 0 1 1 0}
       - {series: 'up{job="agentless",instance="foreign"}', values: 0x4}
-      - {series: 'agent_members{job="agent",instance="a",state="dead"}', values: 0 0 1 1 1}
-      - {series: 'agent_members{job="agent-2",instance="b",state="left"}', values: 1x4}
-      - {series: 'agent_items_lacking_replicas{kind="runs"}', values: 0 7 7 7 7}
-      - {series: 'agent_items_lacking_replicas{kind="images"}', values: 0 0 0 2 2}
-      - {series: 'agent_schedule_refused{job_name="stuck",schedule="s"}', values: _ _ 1 1 1}
-      - {series: 'agent_schedule_refused{job_name="mended",schedule="s"}', values: 1 1 stale}
       - {series: 'process_cpu_seconds_total{job="agent",instance="loop"}', values: 9 3 2 1 5}
       - {series: 'process_cpu_seconds_total{job="agent",instance="once"}', values: 9 1 2 3 4}
-      - {series: 'agent_tls_certificate_not_after_seconds{instance="soon"}', values: 86400x4}
-      - {series: 'agent_tls_certificate_not_after_seconds{instance="late"}', values: 9000000x4}
       - {series: 'agent_disk_refused_total{instance="first"}', values: _ _ _ 1 1}
       - {series: 'agent_disk_refused_total{instance="again"}', values: 1 1 1 2 2}
       - {series: 'agent_disk_refused_total{instance="long-ago"}', values: 1x4}
       - {series: 'agent_store_lazy_failed_total{instance="full"}', values: 0 0 0 4 4}
       - {series: 'agent_store_lazy_failed_total{instance="fine"}', values: 0x4}
-      - {series: 'agent_mqtt_connected{instance="deaf"}', values: 1 0 0 0 0}
-      - {series: 'agent_mqtt_connected{instance="back"}', values: 0 0 0 1 1}
       - {series: 'agent_otlp_dropped_total{instance="drops"}', values: 0 0 0 8 8}
       - {series: 'agent_otlp_dropped_total{instance="dropped"}', values: 8x4}
     promql_expr_test:
@@ -36,15 +43,10 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="AgentNodeDown",instance="down"}', value: 1}
-          - {labels: '{alertname="AgentMemberDead"}', value: 1}
-          - {labels: '{alertname="AgentReplicasLack"}', value: 1}
-          - {labels: '{alertname="AgentScheduleRefused"}', value: 1}
           - {labels: '{alertname="AgentNodeRestarts",instance="loop"}', value: 1}
-          - {labels: '{alertname="AgentCertificateEnds",instance="soon"}', value: 1}
           - {labels: '{alertname="AgentDiskRefusesRuns",instance="first"}', value: 1}
           - {labels: '{alertname="AgentDiskRefusesRuns",instance="again"}', value: 1}
           - {labels: '{alertname="AgentStoreFails",instance="full"}', value: 1}
-          - {labels: '{alertname="AgentBrokerUnreachable",instance="deaf"}', value: 1}
           - {labels: '{alertname="AgentDropsTraces",instance="drops"}', value: 1}
 
   - name: last successes

@@ -237,7 +237,7 @@ def test_a_job_goes_out_as_yaml_and_comes_back_as_it_was(node_with_image):
                 "env": {"ON": "on", "MODE": "0755", "AT": "12:30", "EMPTY": "", "WHO": "Zoë #1"},
                 "retries": {"max": 0}, "triggers": {"schedules": [{"cron": "0 3 29 2 *"}]}}
     agent(real, "apply", "-f", "-", input=json.dumps(document).encode(), check=True)
-    assert text(agent(real, "status")).count("job      ") == 0
+    assert text(agent(real, "status")).count("job_failed") == 0
     assert agent(real, "submit", "a", "--wait").returncode == 3
     for command in ("inspect", "a"), ("inspect", "last"), ("runs",), ("jobs",), ("version",):
         assert yaml.safe_load(agent(real, *command, "-o", "yaml").stdout) == \
@@ -248,10 +248,9 @@ def test_a_job_goes_out_as_yaml_and_comes_back_as_it_was(node_with_image):
     assert text(agent(real, "apply", "-f", "-", "--dry-run", input=edited)) == \
         'job/a would change\n  - triggers.schedules[0].cron: "0 3 29 2 *"\n' \
         '  + triggers.schedules[0].cron: "0 4 29 2 *"\n'
-    # The status page keeps an old failure while it is its job's last run: the two times agree.
     status = json.loads(agent(real, "status", "-o", "json").stdout)
     assert status["jobs"][0]["last_run"] <= status["failures"][0]["created_at"]
-    assert re.search(r"needs? a look\njob +a failed with exit 3 \d+s ago: agent inspect "
+    assert re.search(r"needs? a look\njob_failed +a failed with exit 3: agent inspect "
                      + status["failures"][0]["id"], text(agent(real, "status")))
 
 

@@ -137,7 +137,11 @@ def test_a_new_authority_waits_for_a_node_that_is_long_missing(site, image_tar):
         rotation = pool.submit(a.cli, "key", "rotate", "--authority")
         wait_until("the rotation has begun", lambda: a.keys()["step"] != "steady")
         awaited = a.json("key", "show")["waits_for"]
-        b.start(wait=False)
+        try:
+            wait_until("the status names the rotation",
+                       lambda: b"rotation waits for n2" in a.cli("status").stdout, 40, 0.5)
+        finally:
+            b.start(wait=False)
         rotation.result()
     assert awaited == ["n2"]
     site.await_members(machines)

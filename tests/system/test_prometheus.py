@@ -253,6 +253,7 @@ def test_prometheus_scrapes_and_takes_every_expression(closed_node, prometheus):
     for expression in (f'{SUCCESS}{{job_name="good"}} > 0', f"{MISSED} > 0",
                        'rate(agent_runs_total{state="failed"}[1m])',
                        'rate(agent_runs_total{state="succeeded"}[1m])',
+                       'agent_problem{code="job_failed",subject="bad"}',
                        "container_memory_working_set_bytes"):
         wait_for(lambda: query(expression), 60, every=0.1)
     assert wait_for(lambda: query(MISSED), 60, every=0.1)[0]["metric"] == {

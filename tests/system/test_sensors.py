@@ -234,6 +234,7 @@ def test_a_sensor_that_can_make_nothing_of_what_comes(sensing, broker):
     wait_for(problem)
     assert problem() == "its condition makes nothing of 'room/1': value is an object of 1"
     assert b"an object of 1" in sensing.cli("trigger", "ls").stdout
+    assert b"hot is not started by its sensor" in sensing.cli("status").stdout
     again(sensing, sensing.kill)
     assert problem()
     broker.publish("room/1", 20)

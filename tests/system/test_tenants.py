@@ -178,6 +178,9 @@ def test_pages_and_counts_are_of_its_own(world):
     assert status["cluster"]["tenant"] == "red-" and len(status["nodes"]) == 2
     assert status["runs"]["succeeded"] == 2 and not {"store", "images"} & set(status)
     assert red.failed in [r["id"] for r in status["failures"]]
+    problems = red.ok("GET", "/v1/problems", at=1)["problems"]
+    assert ("job_failed", "red-fails") in [(p["code"], p["subject"]) for p in problems]
+    assert all(p["kind"] == "job" and p["subject"].startswith("red-") for p in problems)
     shown = red.cli("status").stdout
     assert b"of the tenant red-" in shown and b"red-job" in shown and b"blue" not in shown
     me = red.ok("GET", "/v1/me")

@@ -508,6 +508,10 @@ def test_a_node_of_the_previous_release_is_missed(make_node):
     old.binary = require_binary(PREVIOUS)
     old.start()
     roster.wait_rows(new, "old")
+    head = roster.head(new)
+    assert "old runs an older release" in head and "does not answer" not in head
+    said = subprocess.run([AGENT, "status", "--node", old.addr], capture_output=True, check=True)
+    assert said.stdout.startswith(b"This node's release lists no problems")
     assert roster.roster(new)["old"].items() >= {"state": "serving", "zone": "west"}.items()
     old.kill()
     roster.restart(new)

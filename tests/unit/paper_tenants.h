@@ -2,6 +2,14 @@
 #ifndef TESTS_UNIT_PAPER_TENANTS_H
 #define TESTS_UNIT_PAPER_TENANTS_H
 
+#include "agent/node/uv_node_problems.h"
+
+void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,
+                         struct buf *out)
+{
+    (void)buf_adds(out, "{\"problems\":[]}");
+}
+
 void node_tenant_status(struct node *node, const char *prefix, answer_text_fn *fn, void *arg)
 {
     node_status(node, fn, arg);

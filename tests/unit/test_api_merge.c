@@ -163,3 +163,61 @@ TEST(nonsense_is_passed_over)
         end(&w);
     }
 }
+
+#define PROBLEM(code, severity, subject, detail) \
+    "{\"code\":\"" code "\",\"severity\":\"" severity "\",\"subject\":\"" subject \
+    "\",\"detail\":\"" detail "\"}"
+
+static const struct json *merge_problems(struct world *w)
+{
+    buf_init(&w->out, 1 << 20);
+    api_merge(&w->out, API_MERGE_PROBLEMS, "problems", w->parts, w->n, 0);
+    return json_get(merged(w), "problems");
+}
+
+TEST(a_problem_is_listed_once_and_a_silent_member_is_one)
+{
+#define MILD PROBLEM("a", "info", "a", "mild")
+#define HEARD PROBLEM("z", "critical", "b", "heard")
+    struct world w = { .n = 0 };
+    add(&w, "a", "{\"problems\":[" MILD "," HEARD "]}");
+    add(&w, "b", "{\"problems\":[" PROBLEM("z", "critical", "b", "own") "]}");
+    add(&w, "silent", NULL);
+    add(&w, "older", NULL);
+    w.parts[3].older = true;
+    const struct json *list = merge_problems(&w);
+    assert_int_equal(list->count, 3);
+    assert_string_equal(json_text(json_at(list, 0), "detail"), "own");
+    assert_string_equal(json_text(json_at(list, 1), "code"), "node_silent");
+    assert_string_equal(json_text(json_at(list, 1), "subject"), "silent");
+    assert_string_equal(json_text(json_at(list, 2), "detail"), "mild");
+    end(&w);
+}
+
+TEST(a_tenant_learns_only_that_its_list_is_incomplete)
+{
+    struct world w = { .n = 0 };
+    add(&w, "a", "{\"tenant\":\"red-\",\"problems\":[]}");
+    add(&w, "b", NULL);
+    add(&w, "c", NULL);
+    const struct json *list = merge_problems(&w);
+    assert_int_equal(list->count, 1);
+    assert_string_equal(json_text(list->child, "code"), "list_incomplete");
+    end(&w);
+}
+
+TEST(a_list_that_is_cut_says_so)
+{
+    AUTO_BUF struct buf text = BUF_INIT(1 << 20);
+    struct world w = { .n = 0 };
+    (void)buf_adds(&text, "{\"problems\":[");
+    for (int i = 0; i < 1500; i++) {
+        (void)buf_addf(&text, PROBLEM("job_failed", "warning", "j%d", "") ",", i);
+    }
+    (void)buf_adds(&text, "7]}");
+    add(&w, "a", buf_cstr(&text));
+    const struct json *list = merge_problems(&w);
+    assert_int_equal(list->count, 1001);
+    assert_string_equal(json_text(json_at(list, 1000), "code"), "list_incomplete");
+    end(&w);
+}

@@ -27,63 +27,31 @@ static void status_says(const char *status, const char *want)
     assert_string_equal(buf_cstr(&out), want);
 }
 
-#define AT(time) "'2027-01-01T" time ":00Z'"
-#define FAILURE(id, job, time, more) \
-    "{'id':'" id "','job':" job ",'created_at':" AT(time) ",'ended_at':" AT(time) "," more "}"
-#define NODE(name, state) "{'name':'" name "','state':'" state "'}"
-
-TEST(what_an_operator_asked_for_needs_no_look)
+TEST(only_an_empty_list_means_that_all_is_well)
 {
-    status_says("{}", "All is well\n\n");
-    status_says(
-        "{'nodes':[" NODE("a", "alive") "," NODE("b", "draining") "," NODE("c", "left") "]}",
-        "All is well\n\n");
+    status_says("{'problems':[],'failures':[{'job':'a'}]}", "All is well\n\n");
+    status_says("{'warnings':['disk\\u001b is full']}",
+                "This node's release lists no problems: see the tables below and "
+                "'agent trigger ls', or ask an upgraded node\nwarning  disk\\x1b is full\n\n");
 }
 
-TEST(what_puts_data_or_schedules_at_risk_needs_a_look)
+TEST(a_problem_is_shown_with_its_code_help_and_age)
 {
-    status_says("{'nodes':[{'name':'a','state':'missing'}],'cluster':{"
-                "'warnings':['2 runs have too few replicas'],'refused_schedules_count':3,"
-                "'refused_schedules':[{'job':'j','schedule':'s','detail':'no image'}]}}",
-                "4 things need a look\n"
-                "node     a is missing: start it, or agent nodes rm a\n"
-                "warning  2 runs have too few replicas\n"
-                "job      j is not started by its schedule s: no image\n"
-                "job      and 2 more: agent trigger ls\n\n");
+    status_says("{'problems':[{'code':'job_failed','detail':'a timed out','help':'agent inspect R',"
+                "'at':'2027-01-01T11:55:00Z'},{'code':'new','detail':'x\\u001b','help':'y'}]}",
+                "2 things need a look\njob_failed  a timed out: agent inspect R  (5m ago)\n"
+                "new         x\\x1b: y\n\n");
 }
 
-TEST(silent_nodes_are_named_up_to_five)
+TEST(many_problems_of_one_code_do_not_hide_the_others)
 {
-    status_says("{'nodes':[" NODE("a", "suspect") "],'warnings':['disk\\u001b is full']}",
-                "2 things need a look\nnode     a does not answer: agent members\n"
-                "warning  disk\\x1b is full\n\n");
-#define DEAD NODE("x", "dead") ","
-#define LINE "node     x is dead: agent members\n"
-    status_says("{'nodes':[" DEAD DEAD DEAD DEAD DEAD DEAD NODE("y", "dead") "]}",
-                "7 things need a look\n" LINE LINE LINE LINE LINE
-                "node     2 more do not answer\n\n");
-}
-
-TEST(a_job_is_named_once_by_its_newest_failure)
-{
-#define NEWEST FAILURE("R4", "'a'", "11:55", "'reason':'oom'")
-#define OLDER FAILURE("R3", "'a'", "11:50", "'reason':'timeout'")
-#define ONE_OFF FAILURE("R2", "null", "11:45", "'reason':'timeout'")
-#define OTHER FAILURE("R1", "'b'", "11:30", "'reason':'node_lost'")
-    status_says("{'failures':[" NEWEST "," OLDER "," ONE_OFF "," OTHER "]}",
-                "2 things need a look\njob      a ran out of memory 5m ago: agent inspect R4\n"
-                "job      b failed (node_lost) 30m ago: agent inspect R1\n\n");
-}
-
-TEST(an_old_failure_counts_until_its_job_runs_again_or_is_removed)
-{
-#define NIGHT "{'failures':[" FAILURE("R", "'a'", "02:00", "'reason':'exit','exit_code':3") "],"
-    status_says(NIGHT "'jobs':[{'name':'a','revision':1,'last_run':" AT("02:00") "}]}",
-                "1 thing needs a look\njob      a failed with exit 3 10h ago: agent inspect R\n\n");
-    status_says(NIGHT "'jobs':[{'name':'a','revision':1,'last_run':" AT("03:00") "}]}",
-                "All is well\n\n");
-    status_says(NIGHT "'jobs':[{'name':'a','revision':null,'last_run':" AT("02:00") "}]}",
-                "All is well\n\n");
+#define FIVE(x) x x x x x
+#define TWENTY(x) FIVE(x x x x)
+#define ENTRY "{'code':'a','detail':'d','help':'h'},"
+#define ENTRIES TWENTY(ENTRY) ENTRY ENTRY
+#define LINES TWENTY("a  d: h\n")
+    status_says("{'problems':[" ENTRIES "{'code':'b','detail':'d','help':'h'}]}",
+                "23 things need a look\n" LINES "a  and 2 more: agent status -o json\nb  d: h\n\n");
 }
 
 static void differs(const char *old, const char *now, const char *want)

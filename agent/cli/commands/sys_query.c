@@ -12,6 +12,40 @@
 
 enum { RUNS_DEFAULT = 20 };
 
+/* Prints the Status with the list of problems as one more member. A node of release 0.4.0 has no
+ * such list, and answers 404. */
+static int show_status(struct cli_ctx *ctx)
+{
+    AUTO_BUF struct buf text = BUF_INIT(CLI_ANSWER_MAX);
+    AUTO_JSON struct json_doc *status = NULL;
+    AUTO_JSON struct json_doc *list = NULL;
+    AUTO_JSON struct json_doc *both = NULL;
+    struct json_w w;
+    struct err e;
+    const struct json_limits limits = { .nodes_max = CLI_ANSWER_MAX };
+    int http = 0;
+
+    if (cli_get(ctx, "/v1/status", &status, &e) != 0 ||
+        (cli_call(ctx, "GET", "/v1/problems", STR(""), &list, &http, &e) != 0 && http != 404)) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    json_w_begin(&w, &text);
+    JSON_EACH (member, json_root(status)) {
+        json_w_keystr(&w, member->key);
+        json_w_value(&w, member);
+    }
+    const struct json *problems = http == 200 ? json_get(json_root(list), "problems") : NULL;
+    if (problems != NULL) {
+        json_kv_value(&w, "problems", problems);
+    }
+    json_w_end(&w);
+    if (json_parse(text.data, text.len, &limits, &both, &e) != 0) {
+        return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
+    }
+    cli_view_status(&ctx->view, json_root(both));
+    return cli_print(ctx, CLI_EXIT_OK);
+}
+
 /* Prints the status page repeatedly, in place on a terminal, until the user presses q or Ctrl-C.
  * After the first page, a failed request is retried. */
 static int watch_status(struct cli_ctx *ctx)
@@ -21,7 +55,7 @@ static int watch_status(struct cli_ctx *ctx)
     for (bool first = true;; first = false) {
         ctx->view.now_us = sys_wall_us();
         (void)buf_adds(&ctx->out, in_place ? "\033[H\033[2J" : first ? "" : "\n");
-        int code = cli_show(ctx, "/v1/status", cli_view_status);
+        int code = show_status(ctx);
         if (code != CLI_EXIT_OK && (first || ctx->closed)) {
             return code;
         }
@@ -33,8 +67,7 @@ static int watch_status(struct cli_ctx *ctx)
 
 int cli_cmd_status(struct cli_ctx *ctx)
 {
-    return cli_args_has(&ctx->args, "watch") ? watch_status(ctx)
-                                             : cli_show(ctx, "/v1/status", cli_view_status);
+    return cli_args_has(&ctx->args, "watch") ? watch_status(ctx) : show_status(ctx);
 }
 
 int cli_cmd_history(struct cli_ctx *ctx)

@@ -1,164 +1,89 @@
-/* The top of `agent status`: the nodes, jobs and warnings that need attention. */
+/* The top of `agent status`: the list of problems, as the nodes have computed it. */
 #include "agent/cli/cli_internal.h"
 
-enum { NODES_SHOWN = 5, TEXT_MAX = 1024 * 1024 };
-#define RECENT_US (INT64_C(3600) * 1000000)
+enum { SHOWN_PER_CODE = 20, AGE_MIN_US = 5 * 1000 * 1000 };
 
-struct attention {
-    const struct cli_view *view;
-    struct buf lines;
-    size_t count;
-};
-
-/* Counts one more problem and begins its line. */
-static struct buf *thing(struct attention *a, enum cli_colour colour, const char *kind)
+static void print_code(struct cli_view *v, const struct json *problem, size_t width)
 {
-    a->count++;
-    (void)buf_addf(&a->lines, "%s%-7s%s  ", cli_colour_on(colour, a->view->colour), kind,
-                   cli_colour_off(a->view->colour));
-    return &a->lines;
+    const struct str code = cli_json_str(problem, "code");
+    const bool is_info = str_eqs(cli_json_str(problem, "severity"), "info");
+
+    (void)buf_adds(v->out, cli_colour_on(is_info ? CLI_YELLOW : CLI_RED, v->colour));
+    cli_text_safe(v->out, code);
+    (void)buf_addf(v->out, "%s%*s  ", cli_colour_off(v->colour), (int)(width - code.n), "");
 }
 
-/* Adds a line for each missing, dead or suspect node, up to NODES_SHOWN. A node that drains or has
- * left is not a problem: its operator asked for that. */
-static void add_nodes(struct attention *a, const struct json *status)
+static void print_problem(struct cli_view *v, const struct json *problem, size_t width)
 {
-    size_t silent = 0;
+    const int64_t at_us = cli_json_time(problem, "at");
 
-    for (const struct json *n = json_first(status, "nodes"); n != NULL; n = n->next) {
-        struct str state = cli_json_str(n, "state");
-        const bool missing = str_eqs(state, "missing");
-        if ((!missing && !str_among(state, "dead suspect")) || ++silent > NODES_SHOWN) {
+    print_code(v, problem, width);
+    cli_text_safe(v->out, cli_json_str(problem, "detail"));
+    (void)buf_adds(v->out, ": ");
+    cli_text_safe(v->out, cli_json_str(problem, "help"));
+    if (at_us != 0 && v->now_us - at_us >= AGE_MIN_US) {
+        (void)buf_adds(v->out, "  (");
+        cli_text_age(v->out, v->now_us, at_us);
+        (void)buf_adds(v->out, " ago)");
+    }
+    (void)buf_addc(v->out, '\n');
+}
+
+/* Entries with the same code follow each other. */
+static void print_problems(struct cli_view *v, const struct json *problems)
+{
+    size_t width = 0;
+    size_t alike = 0;
+
+    JSON_EACH (p, problems) {
+        const size_t len = cli_json_str(p, "code").n;
+        width = len > width ? len : width;
+    }
+    JSON_EACH (p, problems) {
+        if (++alike <= SHOWN_PER_CODE) {
+            print_problem(v, p, width);
+        }
+        if (str_eq(cli_json_str(p, "code"), cli_json_str(p->next, "code"))) {
             continue;
         }
-        bool dead = str_eqs(state, "dead");
-        struct buf *line = thing(a, dead || missing ? CLI_RED : CLI_YELLOW, "node");
-        cli_text_safe(line, cli_json_str(n, "name"));
-        if (missing) {
-            (void)buf_adds(line, " is missing: start it, or agent nodes rm ");
-            cli_text_safe(line, cli_json_str(n, "name"));
-        } else {
-            (void)buf_addf(line, " %s: agent members", dead ? "is dead" : "does not answer");
+        if (alike > SHOWN_PER_CODE) {
+            print_code(v, p, width);
+            (void)buf_addf(v->out, "and %zu more: agent status -o json\n", alike - SHOWN_PER_CODE);
         }
-        (void)buf_addc(line, '\n');
-    }
-    if (silent > NODES_SHOWN) {
-        (void)buf_addf(thing(a, CLI_RED, "node"), "%zu more %s not answer\n", silent - NODES_SHOWN,
-                       silent == NODES_SHOWN + 1 ? "does" : "do");
-        a->count += silent - NODES_SHOWN - 1;
+        alike = 0;
     }
 }
 
-static void add_schedules(struct attention *a, const struct json *cluster)
+static void print_warnings(struct cli_view *v, const struct json *object)
 {
-    double more = cli_json_num(cluster, "refused_schedules_count");
+    struct str text;
 
-    for (const struct json *s = json_first(cluster, "refused_schedules"); s != NULL; s = s->next) {
-        struct buf *line = thing(a, CLI_RED, "job");
-        cli_text_safe(line, cli_json_str(s, "job"));
-        (void)buf_adds(line, " is not started by its schedule ");
-        cli_text_safe(line, cli_json_str(s, "schedule"));
-        (void)buf_adds(line, ": ");
-        cli_text_safe(line, cli_json_str(s, "detail"));
-        (void)buf_addc(line, '\n');
-        more--;
-    }
-    if (more > 0) {
-        (void)buf_addf(thing(a, CLI_RED, "job"), "and %.0f more: agent trigger ls\n", more);
-    }
-}
-
-static const struct json *find(const struct json *first, const char *key, struct str value)
-{
-    while (first != NULL && !str_eq(cli_json_str(first, key), value)) {
-        first = first->next;
-    }
-    return first;
-}
-
-/* Is this failed run still worth reporting? It is for an hour, and beyond that until its job has a
- * newer run. */
-static bool still_counts(const struct json *status, const struct json *run, int64_t now_us)
-{
-    const struct json *job = find(json_first(status, "jobs"), "name", cli_json_str(run, "job"));
-    int64_t last_us = cli_json_time(job, "last_run");
-
-    return now_us - cli_json_time(run, "ended_at") < RECENT_US ||
-           (last_us != 0 && !cli_json_null(job, "revision") &&
-            cli_json_time(run, "created_at") >= last_us);
-}
-
-static void say_end(struct buf *line, const struct json *run)
-{
-    struct str reason = cli_json_str(run, "reason");
-
-    if (str_eqs(reason, "timeout")) {
-        (void)buf_adds(line, " timed out");
-    } else if (str_eqs(reason, "oom")) {
-        (void)buf_adds(line, " ran out of memory");
-    } else if (str_eqs(reason, "exit") && !cli_json_null(run, "exit_code")) {
-        (void)buf_addf(line, " failed with exit %.0f", cli_json_num(run, "exit_code"));
-    } else {
-        (void)buf_adds(line, " failed (");
-        cli_text_safe(line, reason.n != 0 ? reason : cli_json_str(run, "state"));
-        (void)buf_addc(line, ')');
-    }
-}
-
-/* Lists each failed job once, by its newest failure. One-off runs are skipped: their submitter has
- * seen the result. */
-static void add_jobs(struct attention *a, const struct json *status)
-{
-    const struct json *first = json_first(status, "failures");
-
-    for (const struct json *run = first; run != NULL; run = run->next) {
-        struct str job = cli_json_str(run, "job");
-        if (job.n == 0 || find(first, "job", job) != run ||
-            !still_counts(status, run, a->view->now_us)) {
-            continue;
-        }
-        struct buf *line = thing(a, CLI_RED, "job");
-        int64_t ended_us = cli_json_time(run, "ended_at");
-        cli_text_safe(line, job);
-        say_end(line, run);
-        if (ended_us != 0) {
-            (void)buf_addc(line, ' ');
-            cli_text_age(line, a->view->now_us, ended_us);
-            (void)buf_adds(line, " ago");
-        }
-        (void)buf_adds(line, ": agent inspect ");
-        cli_text_safe(line, cli_json_str(run, "id"));
-        (void)buf_addc(line, '\n');
-    }
-}
-
-static void add_warnings(struct attention *a, const struct json *status)
-{
-    struct str s;
-
-    for (const struct json *w = json_first(status, "warnings"); w != NULL; w = w->next) {
-        struct buf *line = thing(a, CLI_YELLOW, "warning");
-        cli_text_safe(line, json_str(w, &s) ? s : cli_json_str(w, "detail"));
-        (void)buf_addc(line, '\n');
+    for (const struct json *w = json_first(object, "warnings"); json_str(w, &text); w = w->next) {
+        (void)buf_adds(v->out, "warning  ");
+        cli_text_safe(v->out, text);
+        (void)buf_addc(v->out, '\n');
     }
 }
 
 void cli_view_attention(struct cli_view *v, const struct json *status)
 {
-    struct attention a = { .view = v, .lines = BUF_INIT(TEXT_MAX) };
+    const struct json *problems = json_get(status, "problems");
+    const char *off = cli_colour_off(v->colour);
 
-    add_nodes(&a, status);
-    add_warnings(&a, json_get(status, "cluster"));
-    add_schedules(&a, json_get(status, "cluster"));
-    add_jobs(&a, status);
-    add_warnings(&a, status);
     (void)buf_adds(v->out, cli_colour_on(CLI_BOLD, v->colour));
-    if (a.count == 0) {
-        (void)buf_adds(v->out, "All is well");
+    if (problems == NULL || problems->type != JSON_ARRAY) {
+        (void)buf_addf(v->out,
+                       "This node's release lists no problems%s: see the tables below and "
+                       "'agent trigger ls', or ask an upgraded node\n",
+                       off);
+        print_warnings(v, json_get(status, "cluster"));
+        print_warnings(v, status);
+    } else if (problems->count == 0) {
+        (void)buf_addf(v->out, "All is well%s\n", off);
     } else {
-        (void)buf_addf(v->out, "%zu %s a look", a.count,
-                       a.count == 1 ? "thing needs" : "things need");
+        (void)buf_addf(v->out, "%zu %s a look%s\n", problems->count,
+                       problems->count == 1 ? "thing needs" : "things need", off);
+        print_problems(v, problems);
     }
-    (void)buf_addf(v->out, "%s\n%s\n", cli_colour_off(v->colour), buf_cstr(&a.lines));
-    buf_release(&a.lines);
+    (void)buf_addc(v->out, '\n');
 }

@@ -303,7 +303,7 @@ export async function nodes_come_and_go({ ask, audit, expected, heading, open, p
   await heading("One thing needs a look");
   await page.reload();
   await heading("One thing needs a look");
-  assert.match(await page.locator("main").innerText(), /0 of 6 failed[^]*n2 does not answer/);
+  assert.match(await page.locator("main").innerText(), /0 of 6 failed[^]*n2 (does not answer|is missing)/);
   await open("/nodes", "2 of 3 nodes are up");
   await page.locator("tr", { hasText: /n2.*Does not answer/ }).waitFor();
 

@@ -1,0 +1,82 @@
+/*
+ * problem - one entry of the list of problems (GET /v1/problems), and the table of their codes.
+ * Pure. agent/node/README.md says how to add a code.
+ */
+#ifndef AGENT_BASE_PROBLEM_H
+#define AGENT_BASE_PROBLEM_H
+
+#include "common/json.h"
+
+/* ROW(constant, code, kind of subject, severity, help). A code never changes. In the help, "{}"
+ * stands for the entry's id or, without one, for its subject (JOB/PART if a job's has a part). */
+/* clang-format off */
+#define PROBLEM_CODES(ROW) \
+    ROW(NODE_MISSING, "node_missing", NODE, WARNING, "start it, or agent nodes rm {}") \
+    ROW(NODE_ALONE, "node_alone", NODE, CRITICAL, \
+        "start the others; if all addresses have changed, agent join ADDRESS on each of them") \
+    ROW(NODE_SILENT, "node_silent", NODE, WARNING, "agent members") \
+    ROW(NODE_OLDER, "node_older", NODE, INFO, "agent failed, until {} is upgraded") \
+    ROW(NODE_NOT_JOINED, "node_not_joined", NODE, CRITICAL, PROBLEM_HELP_LOG) \
+    ROW(NODE_TWIN, "node_twin", NODE, CRITICAL, "agent members") \
+    ROW(NODE_OTHER_CLUSTER, "node_other_cluster", NODE, CRITICAL, PROBLEM_HELP_LOG) \
+    ROW(NODE_FAILS_JOBS, "node_fails_jobs", NODE, WARNING, "agent drain {}") \
+    ROW(MEMBER_MISMATCH, "member_mismatch", NODE, CRITICAL, "agent nodes {}") \
+    ROW(MEMBER_OUTDATED, "member_outdated", NODE, WARNING, PROBLEM_HELP_LOG) \
+    ROW(GOSSIP_MISMATCH, "gossip_mismatch", NODE, WARNING, PROBLEM_HELP_LOG) \
+    ROW(SETTINGS_CONFLICT, "settings_conflict", NODE, CRITICAL, PROBLEM_HELP_DOCTOR) \
+    ROW(SECRETS_KEY, "secrets_key", NODE, CRITICAL, "agent secret ls") \
+    ROW(DISK_FULL, "disk_full", NODE, CRITICAL, "agent images prune on {}") \
+    ROW(CERTIFICATE_ENDS, "certificate_ends", NODE, WARNING, "agent ca issue") \
+    ROW(CERTIFICATE_ENDED, "certificate_ended", NODE, CRITICAL, "agent ca issue") \
+    ROW(BROKER_UNREACHABLE, "broker_unreachable", NODE, WARNING, "agent trigger ls") \
+    ROW(INSECURE, "insecure", NODE, INFO, "agent init") \
+    ROW(SANDBOX_LIMITED, "sandbox_limited", NODE, INFO, PROBLEM_HELP_DOCTOR) \
+    ROW(COUNTS_INCOMPLETE, "counts_incomplete", NODE, INFO, "agent runs -j JOB") \
+    ROW(REPLICAS_LACKING, "replicas_lacking", CLUSTER, CRITICAL, "agent nodes") \
+    ROW(ROTATION_STALLED, "rotation_stalled", CLUSTER, WARNING, "agent key show") \
+    ROW(LIST_INCOMPLETE, "list_incomplete", CLUSTER, WARNING, "agent nodes") \
+    ROW(JOB_FAILED, "job_failed", JOB, WARNING, "agent inspect {}") \
+    ROW(QUEUE_PAUSED, "queue_paused", JOB, INFO, "agent resume {}") \
+    ROW(SCHEDULE_REFUSED, "schedule_refused", JOB, WARNING, "agent trigger ls") \
+    ROW(SCHEDULE_SKIPPED, "schedule_skipped", JOB, WARNING, "agent trigger fire {}") \
+    ROW(SENSOR_BLOCKED, "sensor_blocked", JOB, WARNING, "agent trigger ls") \
+    ROW(CALLBACK_REFUSED, "callback_refused", JOB, WARNING, "agent callback retry {}")
+/* clang-format on */
+#define PROBLEM_HELP_LOG "journalctl -u agent on {}"
+#define PROBLEM_HELP_DOCTOR "agent doctor on {}"
+
+#define ROW(constant, code, kind, severity, help) PROBLEM_##constant,
+enum problem_code { PROBLEM_CODES(ROW) };
+#undef ROW
+
+enum { PROBLEMS_MAX = 1000 }; /* a longer list is cut, and gets PROBLEM_LIST_INCOMPLETE */
+
+/* Code, subject and part identify an entry. All texts are borrowed. */
+struct problem {
+    enum problem_code code;
+    struct str subject; /* a node's or a job's name; empty for the cluster and for one-off runs */
+    struct str part;    /* such as a schedule's name; may be empty */
+    struct str id;      /* of the run or call-back that shows the problem; may be empty */
+    int64_t at_us;      /* when it began or last happened; 0: use the sink's now_us */
+    const char *detail; /* a sentence that names the subject; problem_report() sets it */
+};
+
+typedef void problem_fn(void *arg, const struct problem *p);
+struct problem_sink {
+    problem_fn *fn;
+    void *arg;
+    int64_t now_us;
+};
+/* Formats the entry's sentence, and passes the entry to the sink. */
+void problem_report(const struct problem_sink *sink, struct problem p, const char *fmt, ...)
+    __attribute__((format(printf, 3, 4)));
+/* Reports PROBLEM_LIST_INCOMPLETE without a part, which says that the list was cut. */
+void problem_report_cut(const struct problem_sink *sink);
+
+const char *problem_code_name(enum problem_code code);
+const char *problem_severity_name(enum problem_code code);
+bool problem_is_of_job(enum problem_code code);
+/* Appends the entry to an open JSON array. It is a problem_fn whose argument is a struct json_w. */
+void problem_write(void *writer, const struct problem *p);
+
+#endif

@@ -1,0 +1,130 @@
+/*
+ * Whether each job's last run failed, for the whole cluster: the row "JOB/end" of the shared table.
+ *
+ * A node writes the row when it knows a later end than the row has, unless both are successes. No
+ * row counts as a success, so a job that never fails causes no write. Each node compares again
+ * when the row changes (uv_node_success.c), so the latest end wins even if two nodes write at once.
+ * The rows are TABLE_FIRED rows, so they are deleted with their job.
+ */
+#include <stdio.h>
+
+#include "agent/node/uv_node_internal.h"
+#include "common/sys/sys.h"
+
+enum {
+    ROW_MAX = 256,
+    AHEAD_US = 60 * 1000 * 1000, /* an end that is further in the future had a wrong clock */
+};
+#define SUFFIX "/end"
+
+struct node_end node_end_from_run(const struct run *run)
+{
+    struct node_end end = { .ended_us = run->ended_us };
+
+    if (run->state == RUN_SUCCEEDED) {
+        return end;
+    }
+    ulid_format(run->id, end.run);
+    if (run_is_batch(run)) {
+        (void)snprintf(end.how, sizeof end.how, "failed in a batch");
+    } else if (run->reason == RUN_REASON_EXIT) {
+        (void)snprintf(end.how, sizeof end.how, "failed with exit %d", run->exit_code);
+    } else if (run->reason == RUN_REASON_TIMEOUT) {
+        (void)snprintf(end.how, sizeof end.how, "timed out");
+    } else if (run->reason == RUN_REASON_OOM) {
+        (void)snprintf(end.how, sizeof end.how, "ran out of memory");
+    } else {
+        (void)snprintf(end.how, sizeof end.how, "failed (%s)",
+                       run_reason_name((enum run_reason)run->reason));
+    }
+    return end;
+}
+
+static bool is_failure(const struct node_end *end)
+{
+    return end->run[0] != '\0';
+}
+
+bool node_end_supersedes(const struct node_end *end, const struct node_end *other)
+{
+    const int64_t limit_us = sys_wall_us() + AHEAD_US;
+
+    if (end->ended_us > limit_us || other->ended_us > limit_us) {
+        return end->is_new;
+    }
+    return end->ended_us > other->ended_us ||
+           (end->ended_us == other->ended_us && is_failure(end) && !is_failure(other));
+}
+
+struct str node_end_parse_key(struct str key)
+{
+    const struct str job = str_slice(key, 0, key.n - (sizeof SUFFIX - 1));
+
+    return str_ends(key, SUFFIX) && str_find(job, '/') < 0 ? job : STR("");
+}
+
+static struct node_end parse_row(struct str value)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct node_end end = { .ended_us = 0 };
+
+    if (json_parse(value.p, value.n, NULL, &doc, NULL) == 0) {
+        (void)json_int(json_get(json_root(doc), "ended_us"), &end.ended_us);
+        (void)str_copy(end.run, sizeof end.run, str_of(json_text(json_root(doc), "run")));
+        (void)str_copy(end.how, sizeof end.how, str_of(json_text(json_root(doc), "how")));
+    }
+    return end;
+}
+
+static bool is_registered(const struct node *n, struct str job)
+{
+    return job.n != 0 && table_get(table_core(n->table), TABLE_JOB, STR(""), job, NULL);
+}
+
+bool node_end_publish(struct node *n, const char *job, const struct node_end *end)
+{
+    AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
+    char key[RUN_JOB_CAP + sizeof SUFFIX];
+    struct node_end published = { .ended_us = 0 };
+    struct table_row_view row;
+    struct err e = { .code = 0 };
+    struct json_w w;
+
+    (void)snprintf(key, sizeof key, "%s" SUFFIX, job);
+    if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), &row)) {
+        published = parse_row(row.value);
+    }
+    if ((!is_failure(end) && !is_failure(&published)) || !node_end_supersedes(end, &published) ||
+        !is_registered(n, str_of(job))) {
+        return false;
+    }
+    json_w_begin(&w, &value);
+    json_kv_int(&w, "ended_us", end->ended_us);
+    json_kv_cstr(&w, "run", end->run);
+    json_kv_cstr(&w, "how", end->how);
+    json_w_end(&w);
+    if (table_write(n->table, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
+        base_may_warn(n)) {
+        log_warn("the list of problems lacks the last run of job '%s': %s", job, err_text(&e));
+    }
+    return true;
+}
+
+void node_ends_report(struct node *n, const struct problem_sink *sink)
+{
+    struct table_walk walk = { .type = TABLE_FIRED };
+    struct table_row_view row;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        const struct str job = node_end_parse_key(row.key);
+        if (!is_registered(n, job)) {
+            continue;
+        }
+        const struct node_end end = parse_row(row.value);
+        if (is_failure(&end)) {
+            const struct problem p = { PROBLEM_JOB_FAILED, .subject = job, .id = str_of(end.run),
+                                       .at_us = end.ended_us };
+            problem_report(sink, p, "%.*s %s", STR_ARG(job), end.how);
+        }
+    }
+}

@@ -1,0 +1,303 @@
+/* The list of problems: the table of its sources, and the sources for nodes and for the cluster. */
+#include "agent/node/uv_node_problems.h"
+
+#include "agent/cluster/uv_keyring.h"
+#include "agent/node/uv_node_internal.h"
+#include "agent/triggers/uv_problems.h"
+#include "common/sys/sys.h"
+
+enum {
+    STALLED_MS = 10 * 1000, /* a step of a key rotation normally takes two seconds */
+    TEXT_MAX = 512 * 1024,
+};
+
+static struct problem make_node_problem(enum problem_code code, const char *node, int64_t at_us)
+{
+    return (struct problem){ .code = code, .subject = str_of(node), .at_us = at_us };
+}
+
+static int64_t convert_loop_time(const struct node *n, uint64_t loop_ms)
+{
+    return sys_wall_us() - (int64_t)(loop_now_ms(n->loop) - loop_ms) * 1000;
+}
+
+/* Returns what `write` adds to the object or array that `begin` opens. */
+static struct json_doc *capture_json(const struct node *n, void (*begin)(struct json_w *w),
+                                     void (*write)(const struct node *n, struct json_w *w))
+{
+    AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
+    struct json_doc *doc = NULL;
+    struct json_w w;
+
+    json_w_init(&w, &text, false);
+    begin(&w);
+    write(n, &w);
+    json_w_end(&w);
+    (void)json_parse(text.data, text.len, NULL, &doc, NULL);
+    return doc;
+}
+
+/* ---- this node ---- */
+
+static void report_warnings(const struct node *n, const char *node, unsigned bits,
+                            const struct problem_sink *sink)
+{
+    const bool is_own = strcmp(node, n->settings.node.name) == 0;
+    struct row_warning_view w;
+
+    for (size_t pos = 0; row_warnings_next(bits, &pos, &w);) {
+        struct problem p =
+            make_node_problem(w.code, node, is_own ? node_published_since_us(n, w.bit) : 0);
+        p.part = str_of(w.part);
+        problem_report(sink, p, "%s: %s", node, w.text);
+    }
+}
+
+static void report_own_warnings(struct node *n, const struct problem_sink *sink)
+{
+    report_warnings(n, n->settings.node.name, node_warnings(n), sink);
+}
+
+static void report_doubt(struct node *n, const struct problem_sink *sink)
+{
+    static const enum problem_code codes[] = {
+        [ROSTER_NOT_JOINED] = PROBLEM_NODE_NOT_JOINED,
+        [ROSTER_TWIN] = PROBLEM_NODE_TWIN,
+        [ROSTER_JOINS_OTHER_CLUSTER] = PROBLEM_NODE_OTHER_CLUSTER,
+        [ROSTER_DISK_OF_OTHER_CLUSTER] = PROBLEM_NODE_OTHER_CLUSTER,
+    };
+    const enum roster_doubt doubt = roster_doubt(n);
+    const char *name = n->settings.node.name;
+    const int64_t started_us = convert_loop_time(n, n->started_ms);
+
+    if (doubt != ROSTER_NO_DOUBT) {
+        problem_report(sink, make_node_problem(codes[doubt], name, started_us), "%s: %s", name,
+                       roster_doubt_text(doubt));
+    } else if (!n->ready || n->loading) {
+        const struct problem p = { PROBLEM_LIST_INCOMPLETE, .part = STR("starting"),
+                                   .at_us = started_us };
+        problem_report(sink, p, "this list may be incomplete: a node is still starting");
+    }
+}
+
+static void report_mismatch(struct node *n, const struct problem_sink *sink)
+{
+    AUTO_JSON struct json_doc *doc = capture_json(n, json_w_arr, cluster_mismatch_members_write);
+    const char *name = n->settings.node.name;
+    struct str first;
+
+    if (doc != NULL && json_str(json_at(json_root(doc), 0), &first)) {
+        problem_report(sink, make_node_problem(PROBLEM_MEMBER_MISMATCH, name, 0), "%s: %.*s%s",
+                       name, STR_ARG(first), json_root(doc)->count > 1 ? " (and other nodes)" : "");
+    }
+}
+
+static void report_paused_queues(struct node *n, const struct problem_sink *sink)
+{
+    struct job_job_counts c;
+
+    for (const void *pos = NULL; job_core_each(runs_queue(n), &pos, &c);) {
+        if (c.queued != 0 && runs_paused(n, c.job)) {
+            const struct problem p = { PROBLEM_QUEUE_PAUSED, .subject = str_of(c.job) };
+            problem_report(sink, p, "%s is paused, and runs wait in its queue", c.job);
+        }
+    }
+}
+
+/* ---- other nodes ---- */
+
+static bool is_live(const struct member *m)
+{
+    return m->alive && !m->hidden;
+}
+
+static bool has_live_member(const struct node *n)
+{
+    LIST_EACH (pos, member_list(n)) {
+        if (is_live(LIST_ITEM(pos, struct member, link))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void report_missing(struct node *n, const struct problem_sink *sink)
+{
+    const char *name = n->settings.node.name;
+    struct roster_absent absent;
+    int64_t last_us = INT64_MIN;
+
+    for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
+        const int64_t at_us = sink->now_us - (int64_t)absent.away_ms * 1000;
+        if (absent.is_missing) {
+            problem_report(sink, make_node_problem(PROBLEM_NODE_MISSING, absent.name, at_us),
+                           "%s is missing", absent.name);
+            last_us = at_us > last_us ? at_us : last_us;
+        }
+    }
+    if (last_us != INT64_MIN && !has_live_member(n)) {
+        problem_report(sink, make_node_problem(PROBLEM_NODE_ALONE, name, last_us),
+                       "%s sees none of the other nodes", name);
+    }
+}
+
+static void report_members(struct node *n, const struct problem_sink *sink)
+{
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (!is_live(m)) {
+            continue;
+        }
+        if (m->state == GOSSIP_SUSPECT) {
+            problem_report(sink, make_node_problem(PROBLEM_NODE_SILENT, m->name, 0),
+                           "%s does not answer gossip", m->name);
+        }
+        if (m->level < PROTOCOL_0_5) {
+            problem_report(sink, make_node_problem(PROBLEM_NODE_OLDER, m->name, 0),
+                           "%s runs an older release, so this list lacks its runs and call-backs",
+                           m->name);
+        }
+    }
+}
+
+static void report_published_warnings(struct node *n, const struct problem_sink *sink)
+{
+    struct table_row_view row;
+    struct row_published t;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (!is_live(m) ||
+            !table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) ||
+            row_published_parse(row.value, &t, NULL) != 0) {
+            continue;
+        }
+        report_warnings(n, m->name, t.warnings, sink);
+        if (t.jobs_left_out != 0) {
+            problem_report(sink, make_node_problem(PROBLEM_COUNTS_INCOMPLETE, m->name, 0),
+                           "%s has counts of %u more jobs than it tells others", m->name,
+                           t.jobs_left_out);
+        }
+    }
+}
+
+/* This node's row "keyring" is written at each step of a rotation, and at each start. */
+static void report_rotation(struct node *n, const struct problem_sink *sink)
+{
+    const struct keyring_file *keys = cluster_keyring(n);
+    struct table_row_view row;
+    struct str first = STR("secrets to be sealed again");
+
+    if (keys == NULL || keys->ring.step == KEYRING_STEADY ||
+        !table_get(table_core(n->table), TABLE_RUNS, str_of(n->settings.node.name), STR("keyring"),
+                   &row) ||
+        sink->now_us / 1000 - row.written_ms < STALLED_MS) {
+        return;
+    }
+    AUTO_JSON struct json_doc *doc = capture_json(n, json_w_obj, cluster_keyring_status_write);
+    const struct json *awaited = doc != NULL ? json_first(json_root(doc), "waits_for") : NULL;
+    const struct problem p = { PROBLEM_ROTATION_STALLED, .at_us = row.written_ms * 1000 };
+    (void)json_str(awaited, &first);
+    problem_report(sink, p, "the key rotation waits for %.*s%s", STR_ARG(first),
+                   awaited != NULL && awaited->next != NULL ? " and other nodes" : "");
+}
+
+/* ---- the list ---- */
+
+/* A list that is too long loses its end, so the problems of nodes come before those of jobs. */
+static const struct {
+    void (*report)(struct node *n, const struct problem_sink *sink);
+    enum node_problems_reach reach;
+} sources[] = {
+    { report_doubt, NODE_PROBLEMS_OWN },
+    { report_own_warnings, NODE_PROBLEMS_OWN },
+    { report_mismatch, NODE_PROBLEMS_OWN },
+    { node_risks_report, NODE_PROBLEMS_CLUSTER },
+    { report_rotation, NODE_PROBLEMS_CLUSTER },
+    { report_missing, NODE_PROBLEMS_CLUSTER },
+    { report_members, NODE_PROBLEMS_CLUSTER },
+    { node_ends_report, NODE_PROBLEMS_CLUSTER },
+    { triggers_report_schedules, NODE_PROBLEMS_CLUSTER },
+    { triggers_report_sensors, NODE_PROBLEMS_OWN },
+    { callbacks_report_refused, NODE_PROBLEMS_OWN },
+    { report_paused_queues, NODE_PROBLEMS_OWN },
+    { report_published_warnings, NODE_PROBLEMS_ALL },
+};
+
+struct filter {
+    struct problem_sink to;
+    const char *prefix;
+    size_t count;
+};
+
+static void filter_problem(void *arg, const struct problem *p)
+{
+    struct filter *f = arg;
+    const bool is_visible = f->prefix[0] == '\0' || p->code == PROBLEM_LIST_INCOMPLETE ||
+                            (problem_is_of_job(p->code) && str_starts(p->subject, f->prefix));
+
+    if (is_visible && ++f->count <= PROBLEMS_MAX) {
+        f->to.fn(f->to.arg, p);
+    }
+}
+
+static void list_problems(struct node *n, enum node_problems_reach reach, const char *prefix,
+                          problem_fn *fn, void *arg)
+{
+    struct filter f = { .to = { fn, arg, sys_wall_us() }, .prefix = prefix };
+    const struct problem_sink sink = { filter_problem, &f, f.to.now_us };
+
+    if (n->closing) {
+        const struct problem p = { PROBLEM_LIST_INCOMPLETE, .part = STR("stopping") };
+        problem_report(&sink, p, "this list may be incomplete: a node is stopping");
+        return;
+    }
+    for (size_t i = 0; i < ARRAY_LEN(sources); i++) {
+        if (sources[i].reach <= reach) {
+            sources[i].report(n, &sink);
+        }
+    }
+    if (f.count > PROBLEMS_MAX) {
+        problem_report_cut(&f.to);
+    }
+}
+
+void node_problems_each(struct node *n, problem_fn *fn, void *arg)
+{
+    list_problems(n, NODE_PROBLEMS_ALL, "", fn, arg);
+}
+
+void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,
+                         struct buf *out)
+{
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    json_kv_time(&w, "at", sys_wall_us());
+    if (prefix[0] != '\0') {
+        json_kv_cstr(&w, "tenant", prefix);
+    }
+    json_kv_arr(&w, "problems");
+    list_problems(n, reach, prefix, problem_write, &w);
+    json_w_end(&w);
+    json_w_end(&w);
+}
+
+static void write_sample(void *out, const struct problem *p)
+{
+    const struct telemetry_label labels[] = {
+        { "code", str_of(problem_code_name(p->code)) },
+        { "severity", str_of(problem_severity_name(p->code)) },
+        { "subject", p->subject },
+        { "part", p->part },
+    };
+
+    telemetry_prom_u64(out, "agent_problem", labels, ARRAY_LEN(labels), 1);
+}
+
+void node_problems_write_metric(struct node *n, struct buf *out)
+{
+    telemetry_prom_family(out, "agent_problem", TELEMETRY_GAUGE,
+                          "1 for each problem that this node knows; agent status explains it.");
+    list_problems(n, NODE_PROBLEMS_CLUSTER, "", write_sample, out);
+}

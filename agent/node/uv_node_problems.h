@@ -1,0 +1,24 @@
+/* uv_node_problems - the list of problems as this node knows it. It is computed from memory when
+ * somebody asks: no request is sent, and the disk is not read. */
+#ifndef AGENT_NODE_UV_NODE_PROBLEMS_H
+#define AGENT_NODE_UV_NODE_PROBLEMS_H
+
+#include "agent/base/problem.h"
+#include "agent/base/uv_base.h"
+
+/* Each value includes the ones before it. */
+enum node_problems_reach {
+    NODE_PROBLEMS_OWN,     /* what other nodes can learn only by asking this node */
+    NODE_PROBLEMS_CLUSTER, /* what gossip and the shared table say of members and jobs */
+    NODE_PROBLEMS_ALL,     /* the warnings that other members publish about themselves */
+};
+
+/* Calls fn for each problem that this node knows, before it returns. fn must not change the node.
+ */
+void node_problems_each(struct node *n, problem_fn *fn, void *arg);
+/* Appends {"at", "problems": […]}. With a tenant's prefix it has only that tenant's jobs. */
+void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,
+                         struct buf *out);
+void node_problems_write_metric(struct node *n, struct buf *out);
+
+#endif
