@@ -275,13 +275,16 @@ static int reload(struct daemon *d, size_t *ret_taken, struct buf *kept,
  * contexts. */
 static int tls_take(struct daemon *d, const struct daemon_secrets *s, struct err *e)
 {
-    const struct tls_config server = daemon_secrets_tls(s, true);
-    const struct tls_config client = daemon_secrets_tls(s, false);
+    struct tls_config server = daemon_secrets_tls(s, true);
+    struct tls_config client = daemon_secrets_tls(s, false);
     int rc = daemon_secrets_check(s, &d->settings, e);
 
     if (s->items[DAEMON_TLS_CERT].len == 0 || rc != 0) {
         return rc;
     }
+    /* Managed members sign their own certificates, so dates prove nothing between them. Checking
+     * them would only cut off a node whose clock is wrong. */
+    server.ignores_dates = client.ignores_dates = d->settings.cluster.managed;
     rc = d->tls_server == NULL ? tls_context_new(&server, &d->tls_server, e)
                                : tls_context_reload(d->tls_server, &server, e);
     if (rc == 0) {

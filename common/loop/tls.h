@@ -47,6 +47,9 @@ struct tls_config {
      * authority in the server's chain whose SHA-256 begins with these digits. Only
      * tls_context_new() uses this member. */
     struct str pin;
+    /* Accept certificates outside their validity periods. Only tls_context_new() uses this member.
+     */
+    bool ignores_dates;
 };
 
 /* Creates a context with one reference. Returns 0, -ENOMEM, or -EINVAL with a message that names

@@ -19,6 +19,7 @@ enum {
 struct tls_context {
     unsigned refs;
     bool server;
+    bool ignores_dates;
     uint64_t generation; /* counts reloads */
     SSL_CTX *ssl;
     BIO_METHOD *bio;

@@ -308,6 +308,13 @@ struct str tls_context_pinned(const struct tls_context *c)
     return buf_str(&c->pinned);
 }
 
+static void apply_date_rule(struct tls_context *c)
+{
+    if (c->ignores_dates) {
+        (void)X509_STORE_set_flags(SSL_CTX_get_cert_store(c->ssl), X509_V_FLAG_NO_CHECK_TIME);
+    }
+}
+
 int tls_context_new(const struct tls_config *config, struct tls_context **ret, struct err *e)
 {
     struct tls_context *c = mem_zalloc(sizeof(*c));
@@ -328,6 +335,8 @@ int tls_context_new(const struct tls_config *config, struct tls_context **ret, s
     if (config->pin.n >= 32 && str_copy(c->pin, sizeof(c->pin), config->pin) == 0) {
         SSL_CTX_set_cert_verify_callback(c->ssl, verify_by_pin, c);
     }
+    c->ignores_dates = config->ignores_dates;
+    apply_date_rule(c);
     *ret = c;
     return 0;
 }
@@ -344,6 +353,7 @@ int tls_context_reload(struct tls_context *c, const struct tls_config *config, s
         c->ssl = ssl;
         c->not_after = not_after;
         c->generation++;
+        apply_date_rule(c);
     }
     return rc;
 }

@@ -362,7 +362,7 @@ const char *tls_session_node(struct tls_session *s)
     }
     bool in_time = X509_cmp_current_time(X509_get0_notAfter(cert)) > 0 &&
                    X509_cmp_current_time(X509_get0_notBefore(cert)) < 0;
-    if (s->rejected || !in_time) {
+    if (s->rejected || (!in_time && !s->context->ignores_dates)) {
         return "";
     }
     if (s->peer[0] == '\0' && (!is_node(cert) || !first_name(cert, s->peer))) {

@@ -124,11 +124,15 @@ static bool set_serial(ASN1_INTEGER *serial)
     return done;
 }
 
-static bool set_times(X509 *cert, unsigned days, unsigned seconds, const X509 *ca)
+static bool set_times(X509 *cert, const struct sys_cert_request *r, const X509 *ca)
 {
-    time_t now = time(NULL);
-    bool done = X509_time_adj_ex(X509_getm_notBefore(cert), 0, -CLOCK_SLACK_S, &now) != NULL &&
-                X509_time_adj_ex(X509_getm_notAfter(cert), (int)days, seconds, &now) != NULL;
+    const time_t no_end = 253402300799; /* 99991231235959Z (RFC 5280, 4.1.2.5) */
+    const time_t now = time(NULL);
+    const bool is_always = r->days == SYS_CERT_ALWAYS;
+    const time_t start = is_always || r->starts_early ? 0 : now - CLOCK_SLACK_S;
+    const time_t end = is_always ? no_end : now + (time_t)r->days * DAY_S + r->seconds;
+    bool done = ASN1_TIME_set(X509_getm_notBefore(cert), start) != NULL &&
+                ASN1_TIME_set(X509_getm_notAfter(cert), end) != NULL;
     if (done && ca != NULL &&
         ASN1_TIME_compare(X509_get0_notAfter(cert), X509_get0_notAfter(ca)) > 0) {
         done = X509_set1_notAfter(cert, X509_get0_notAfter(ca)) == 1;
@@ -203,13 +207,14 @@ static bool add_sans(X509 *cert, const struct sys_cert_request *r)
 }
 
 /* Creates a new key and a certificate for it, still without extensions and signature. */
-static bool begin(struct work *w, const char *cn, unsigned days, unsigned seconds)
+static bool begin(struct work *w, const struct sys_cert_request *r)
 {
     w->key = EVP_EC_gen("P-256");
     w->cert = X509_new();
     return w->key != NULL && w->cert != NULL && X509_set_version(w->cert, X509_VERSION_3) == 1 &&
-           set_serial(X509_get_serialNumber(w->cert)) && set_times(w->cert, days, seconds, w->ca) &&
-           X509_set_pubkey(w->cert, w->key) == 1 && set_name(X509_get_subject_name(w->cert), cn);
+           set_serial(X509_get_serialNumber(w->cert)) && set_times(w->cert, r, w->ca) &&
+           X509_set_pubkey(w->cert, w->key) == 1 &&
+           set_name(X509_get_subject_name(w->cert), r->name);
 }
 
 int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *key, struct err *e)
@@ -218,7 +223,7 @@ int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *k
     if (!name_ok(name)) {
         return err_say(e, -EINVAL, "'%s' is not a valid name for a certificate authority", name);
     }
-    if (!begin(&w, name, days, 0) ||
+    if (!begin(&w, &(struct sys_cert_request){ .name = name, .days = days }) ||
         X509_set_issuer_name(w.cert, X509_get_subject_name(w.cert)) != 1 ||
         !add_extension(w.cert, w.cert, NID_basic_constraints, "critical,CA:TRUE,pathlen:0") ||
         !add_extension(w.cert, w.cert, NID_key_usage, "critical,keyCertSign,cRLSign") ||
@@ -267,8 +272,7 @@ int sys_cert_issue(struct str ca_cert, struct str ca_key, const struct sys_cert_
     if (rc != 0) {
         return rc;
     }
-    if (!begin(&w, r->name, r->days, r->seconds) ||
-        X509_set_issuer_name(w.cert, X509_get_subject_name(w.ca)) != 1 ||
+    if (!begin(&w, r) || X509_set_issuer_name(w.cert, X509_get_subject_name(w.ca)) != 1 ||
         !add_extension(w.cert, w.ca, NID_basic_constraints, "critical,CA:FALSE") ||
         !add_extension(w.cert, w.ca, NID_key_usage, "critical,digitalSignature") ||
         !add_extension(w.cert, w.ca, NID_ext_key_usage,

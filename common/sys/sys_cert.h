@@ -18,9 +18,10 @@
 
 enum {
     SYS_CERT_NAME_CAP = 256,
-    SYS_CERT_SERIAL_CAP = 43,   /* hex digits and NUL */
-    SYS_CERT_SANS_MAX = 32,     /* names and addresses in one certificate */
-    SYS_CERT_PEM_MAX = 1 << 20, /* longest PEM text accepted, in bytes */
+    SYS_CERT_SERIAL_CAP = 43,    /* hex digits and NUL */
+    SYS_CERT_SANS_MAX = 32,      /* names and addresses in one certificate */
+    SYS_CERT_PEM_MAX = 1 << 20,  /* longest PEM text accepted, in bytes */
+    SYS_CERT_ALWAYS = INT32_MAX, /* as `days`: valid from 1970 to 9999, whatever the clock says */
 };
 
 /* Creates a self-signed authority that may sign members' certificates and revocation lists, but no
@@ -31,9 +32,10 @@ struct sys_cert_request {
     const char *name;        /* common name and first DNS SAN: the node's or the client's name */
     const char *const *sans; /* further DNS names and IP addresses */
     size_t sans_len;
-    unsigned days;    /* validity, capped at the authority's expiry */
-    unsigned seconds; /* added to days */
-    bool client;      /* client authentication only, so it cannot pass as a node */
+    unsigned days;     /* validity, capped at the authority's expiry */
+    unsigned seconds;  /* added to days */
+    bool client;       /* client authentication only, so it cannot pass as a node */
+    bool starts_early; /* valid from 1970 */
 };
 
 /* Creates a key and its certificate, for both sides of TLS (a node) or for a client only. The first

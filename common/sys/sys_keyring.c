@@ -5,13 +5,17 @@
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
+#include <time.h>
 
 #include "common/digest.h"
 #include "common/sys/sys_cert.h"
 #include "common/sys/sys_file.h"
 #include "common/sys/sys_random.h"
 
-enum { AUTHORITY_DAYS = 20 * 365, KEY_TEXT_MAX = 4096 };
+enum {
+    KEY_TEXT_MAX = 4096,
+    CLOCK_SET_S = 1767225600, /* 2026-01-01: a clock that shows an earlier time has not been set */
+};
 
 int sys_keyring_authority(struct keyring_authority *ret, struct err *e)
 {
@@ -20,7 +24,7 @@ int sys_keyring_authority(struct keyring_authority *ret, struct err *e)
     char name[32];
 
     (void)snprintf(name, sizeof name, "agent-%016llx", (unsigned long long)sys_random_u64());
-    const int rc = sys_cert_ca(name, AUTHORITY_DAYS, &cert, &key, e);
+    const int rc = sys_cert_ca(name, SYS_CERT_ALWAYS, &cert, &key, e);
     if (rc != 0) {
         return rc;
     }
@@ -93,8 +97,11 @@ int sys_keyring_issue(const struct keyring *r, const struct sys_cert_request *re
                       struct buf *cert, struct buf *key, struct err *e)
 {
     const struct keyring_authority *a = &r->authorities[0];
-    const int rc = sys_cert_issue(str_of(a->cert), str_of(a->key), request, cert, key, e);
+    struct sys_cert_request whole = *request;
 
+    whole.starts_early = true;
+    whole.days = time(NULL) < CLOCK_SET_S ? SYS_CERT_ALWAYS : whole.days;
+    const int rc = sys_cert_issue(str_of(a->cert), str_of(a->key), &whole, cert, key, e);
     return rc == 0 && buf_adds(cert, a->cert) != 0 ? err_set(e, -ENOMEM, "make a certificate") : rc;
 }
 

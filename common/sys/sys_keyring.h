@@ -4,7 +4,7 @@
 
 #include "common/keyring.h"
 
-/* Creates a certificate authority that is valid for 20 years. Returns 0, -EINVAL or -ENOMEM. */
+/* Creates a certificate authority that is valid at any time. Returns 0, -EINVAL or -ENOMEM. */
 int sys_keyring_authority(struct keyring_authority *ret, struct err *e);
 /* Creates version 1 of a keyring, with new random keys. */
 int sys_keyring_new(struct keyring *ret, struct err *e);
@@ -20,7 +20,8 @@ int sys_keyring_read_seal_keys(const char *path, struct seal_keys *ret, struct e
 struct sys_cert_request;
 /* Issues a certificate signed by the ring's current authority. Appends the new private key to `key`
  * and the certificate to `cert`, followed by the authority's own certificate, for clients that know
- * only the authority's pin (fingerprint). */
+ * only the authority's pin (fingerprint). So that a node with a wrong clock can be asked, the
+ * certificate is valid from 1970, and has no end if the clock has not been set. */
 int sys_keyring_issue(const struct keyring *r, const struct sys_cert_request *request,
                       struct buf *cert, struct buf *key, struct err *e);
 /* Appends the certificates of all authorities that the ring trusts. */

@@ -3,12 +3,16 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #include <openssl/crypto.h>
 #include <openssl/err.h>
 
+#include "common/insist.h"
 #include "common/mem.h"
 #include "common/rng.h"
+#include "common/sys/sys_cert.h"
+#include "common/sys/sys_keyring.h"
 #include "tests/lib/cases.h"
 #include "tests/lib/certs.h"
 #include "tests/lib/seed.h"
@@ -454,4 +458,66 @@ TEST(garbage)
     buf_release(&out);
     (void)tls_context_unref(client);
     (void)tls_context_unref(server);
+}
+
+/* -- a managed cluster's certificates -- */
+
+static time_t wrong_time; /* 0: the clock is right */
+
+time_t time(time_t *ret)
+{
+    struct timespec t;
+
+    (void)clock_gettime(CLOCK_REALTIME, &t);
+    const time_t now = wrong_time != 0 ? wrong_time : t.tv_sec;
+    return ret != NULL ? *ret = now : now;
+}
+
+static struct tls_context *make_managed(const struct keyring *r, bool server, bool ignores_dates)
+{
+    AUTO_BUF struct buf cert = BUF_INIT(8192);
+    AUTO_BUF struct buf key = BUF_INIT(8192);
+    const struct sys_cert_request request = { .name = "n", .days = 90 };
+    struct tls_context *c = NULL;
+
+    assert_int_equal(sys_keyring_issue(r, &request, &cert, &key, NULL), 0);
+    const struct tls_config config = { .server = server,
+                                       .cert = buf_str(&cert),
+                                       .key = buf_str(&key),
+                                       .ca = str_of(r->authorities[0].cert),
+                                       .ignores_dates = ignores_dates };
+    assert_int_equal(tls_context_new(&config, &c, NULL), 0);
+    assert_int_equal(tls_context_reload(c, &config, NULL), 0);
+    return c;
+}
+
+TEST(a_wrong_clock_cuts_no_member_off)
+{
+    enum { NOW = 1900000000, YEAR = 365 * 86400 };
+    static const struct {
+        time_t made, checked;
+        bool is_member, is_accepted;
+    } cases[] = {
+        { 100, NOW, false, true },         { NOW + YEAR, NOW, false, true },
+        { NOW, 100, false, true },         { NOW, NOW + YEAR, true, true },
+        { NOW, NOW + YEAR, false, false },
+    };
+    struct keyring ring;
+    struct pipe2 p;
+
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        wrong_time = cases[i].made;
+        assert_int_equal(sys_keyring_new(&ring, NULL), 0);
+        struct tls_context *server = make_managed(&ring, true, true);
+        struct tls_context *client = make_managed(&ring, false, cases[i].is_member);
+        wrong_time = cases[i].checked;
+        pipe_open(&p, client, server, "n");
+        settle(&p);
+        assert_int_equal(p.client_rc, cases[i].is_accepted ? 0 : -EACCES);
+        assert_string_equal(tls_session_node(p.server), cases[i].is_accepted ? "n" : "");
+        pipe_close(&p);
+        (void)tls_context_unref(server);
+        (void)tls_context_unref(client);
+    }
+    wrong_time = 0;
 }

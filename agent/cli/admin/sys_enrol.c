@@ -126,7 +126,7 @@ static int judge(const struct cli_ctx *ctx, int rc, int status, struct str answe
 static int ask_address(const struct attempt *a, struct cli_ctx *ctx, struct buf *out, struct err *e)
 {
     AUTO_BUF struct buf body = BUF_INIT(1024);
-    const struct tls_config tls = { .pin = a->pin };
+    const struct tls_config tls = { .pin = a->pin, .ignores_dates = true };
     struct json_w w;
     int status = 0;
 
