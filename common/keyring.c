@@ -18,6 +18,60 @@ const char *keyring_step_name(enum keyring_step step)
     return steps[step];
 }
 
+/* ---- retirement notices ---- */
+
+static bool sign_notice(const struct keyring_authority *a, char dst[KEYRING_PIN_CAP])
+{
+    const struct str statement = STR("this authority is retired");
+    uint8_t mac[HMAC_BYTES_MAX];
+
+    dst[0] = '\0';
+    if (hmac_of(HMAC_SHA256, str_of(a->key), &statement, 1, mac) != 0) {
+        return false;
+    }
+    str_hex(dst, mac, KEYRING_PIN_CAP / 2);
+    return true;
+}
+
+/* Adds to r the notices that `had` has or can sign. A ring from a member of 0.4.0 lacks them. */
+static void restore_notices(struct keyring *r, const struct keyring *had)
+{
+    for (size_t i = 0; i < KEYRING_FORMER_MAX; i++) {
+        for (size_t k = 0; k < KEYRING_FORMER_MAX && r->notices[i][0] == '\0'; k++) {
+            if (strcmp(r->former[i], had->former[k]) == 0) {
+                memcpy(r->notices[i], had->notices[k], KEYRING_PIN_CAP);
+            } else if (k < had->authorities_len &&
+                       strcmp(r->former[i], had->authorities[k].pin) == 0) {
+                (void)sign_notice(&had->authorities[k], r->notices[i]);
+            }
+        }
+    }
+}
+
+void keyring_notices_write(struct buf *out, const struct keyring *r)
+{
+    for (size_t i = 0; i < KEYRING_FORMER_MAX; i++) {
+        if (r->notices[i][0] != '\0') {
+            (void)buf_addf(out, "%s%s", out->len != 0 ? " " : "", r->notices[i]);
+        }
+    }
+}
+
+bool keyring_is_retired(const struct keyring *r, struct str notices)
+{
+    char own[KEYRING_PIN_CAP];
+
+    if (!sign_notice(&r->authorities[0], own)) {
+        return false;
+    }
+    for (struct str one; str_split(&notices, ' ', &one);) {
+        if (one.n == sizeof own - 1 && mem_equal_ct(one.p, own, one.n)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* ---- rotation ---- */
 
 /* Inserts a key at index `at`. If the set is full, the last (oldest) key is dropped. */
@@ -71,6 +125,8 @@ void keyring_advance(struct keyring *r)
     if (r->authorities_len == 2) {
         memmove(r->former + 1, r->former, sizeof r->former - sizeof r->former[0]);
         memcpy(r->former[0], r->authorities[1].pin, KEYRING_PIN_CAP);
+        memmove(r->notices + 1, r->notices, sizeof r->notices - sizeof r->notices[0]);
+        (void)sign_notice(&r->authorities[1], r->notices[0]);
     }
     mem_wipe(&r->authorities[1], sizeof r->authorities[1]);
     mem_wipe(r->gossip.v[1], SEAL_KEY_BYTES);
@@ -108,15 +164,15 @@ void keyring_keep_secrets_key(struct keyring *r, const uint8_t key[SEAL_KEY_BYTE
 bool keyring_merge(struct keyring *r, const struct keyring *other)
 {
     char stamps[2][KEYRING_STAMP_CAP];
-    uint8_t in_use[SEAL_KEY_BYTES];
 
     if (strcmp(keyring_stamp(other, stamps[0]), keyring_stamp(r, stamps[1])) <= 0) {
         return false;
     }
-    memcpy(in_use, r->secrets.v[0], sizeof in_use);
+    struct keyring had = *r;
     *r = *other;
-    keyring_keep_secrets_key(r, in_use);
-    mem_wipe(in_use, sizeof in_use);
+    keyring_keep_secrets_key(r, had.secrets.v[0]);
+    restore_notices(r, &had);
+    mem_wipe(&had, sizeof had);
     return true;
 }
 
@@ -169,6 +225,12 @@ int keyring_file_write(struct buf *out, const struct keyring_file *f)
         json_w_cstr(&w, r->former[i]);
     }
     json_w_end(&w);
+    json_kv_obj(&w, "notices");
+    for (size_t i = 0; i < KEYRING_FORMER_MAX && r->former[i][0] != '\0'; i++) {
+        json_kv_cstr(&w, r->former[i], r->notices[i]);
+    }
+    json_w_end(&w);
+    json_kv_cstr(&w, "refused", f->refused);
     json_kv_arr(&w, "peers");
     for (size_t i = 0; i < f->peers_len; i++) {
         json_w_obj(&w);
@@ -207,7 +269,10 @@ static bool authorities_read(const struct json *root, struct keyring *r)
         if (len == KEYRING_FORMER_MAX || !json_str(v, &pin) || !keyring_is_pin(pin)) {
             return false;
         }
-        (void)str_copy(r->former[len++], KEYRING_PIN_CAP, pin);
+        (void)str_copy(r->former[len], KEYRING_PIN_CAP, pin);
+        const struct str notice = json_slice(json_get(root, "notices"), r->former[len]);
+        (void)str_copy(r->notices[len++], KEYRING_PIN_CAP,
+                       keyring_is_pin(notice) ? notice : STR(""));
     }
     return r->authorities_len != 0;
 }
@@ -252,6 +317,7 @@ int keyring_file_parse(struct str text, struct keyring_file *ret, struct err *e)
         }
     }
     (void)text_read(root, "tokens", ret->tokens, sizeof ret->tokens);
+    (void)text_read(root, "refused", ret->refused, sizeof ret->refused);
     return ring_read(root, &ret->ring) ? 0 : err_say(e, -EINVAL, "the keyring is damaged");
 }
 

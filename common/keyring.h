@@ -56,6 +56,9 @@ struct keyring {
     size_t authorities_len;
     /* the pins (certificate fingerprints) of past certificate authorities, newest first */
     char former[KEYRING_FORMER_MAX][KEYRING_PIN_CAP];
+    /* For each of these, its retirement notice: the statement that it has been replaced, signed
+     * (HMAC) with its private key. "" if a member of 0.4.0 has dropped the notice. */
+    char notices[KEYRING_FORMER_MAX][KEYRING_PIN_CAP];
 };
 
 /* The content of the file db/keyring, and of a member's response to a node that requests the keys.
@@ -68,6 +71,8 @@ struct keyring_file {
     size_t peers_len;
     /* Token lines (see common/token.h) from `agent init`, kept until the shared table has them. */
     char tokens[1024];
+    /* The pin of this node's authority, if the node has seen that authority's retirement notice. */
+    char refused[KEYRING_PIN_CAP];
 };
 
 /* Begins a key rotation: adds the new gossip key, secrets key and certificate authority to a STEADY
@@ -88,6 +93,11 @@ bool keyring_merge(struct keyring *r, const struct keyring *other);
 void keyring_keep_secrets_key(struct keyring *r, const uint8_t key[SEAL_KEY_BYTES]);
 /* Is `pin` the fingerprint of one of the ring's certificate authorities, current or past? */
 bool keyring_has_had(const struct keyring *r, struct str pin);
+/* Appends the ring's retirement notices, which are public, separated by spaces. */
+void keyring_notices_write(struct buf *out, const struct keyring *r);
+/* Is the retirement notice of r's signing authority among `notices`, which may come from anybody?
+ */
+bool keyring_is_retired(const struct keyring *r, struct str notices);
 const char *keyring_step_name(enum keyring_step step);
 
 /* Appends the keyring file as JSON. Returns 0 or the buffer's error. */

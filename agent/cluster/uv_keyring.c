@@ -5,7 +5,8 @@
  *
  * A node that has missed a rotation cannot decrypt gossip any more, but its certificate is still
  * valid. So the keyring file remembers the members' addresses, and the node periodically requests
- * the keyring from those members that gossip cannot reach.
+ * the keyring from those members that gossip cannot reach. If the authority was replaced, that
+ * handshake fails, but the member's certificate carries the old authority's retirement notice.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -14,12 +15,15 @@
 #include "agent/cluster/uv_cluster_internal.h"
 #include "agent/cluster/uv_keyring.h"
 #include "agent/cluster/uv_roster.h"
+#include "common/loop/tls.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_keyring.h"
 #include "common/token.h"
 
 #define ROW_KEY "keyring"
+#define JOIN_ADVICE "run 'agent join' here with a new token"
+#define REFUSED_TEXT "the cluster has replaced its authority without this node: " JOIN_ADVICE
 enum {
     ANSWER_MS = 3000,
     /* minimum length of one step of a key rotation, so that packets encrypted with the previous
@@ -190,6 +194,24 @@ static void on_data(void *arg, struct http_call *call, struct str data)
     f->len += data.n;
 }
 
+static void check_refusal(struct cluster_keyring *k, const char *why)
+{
+    struct node *n = k->node;
+
+    if (cluster_keyring_is_refused(n)) {
+        return;
+    }
+    if (keyring_is_retired(&k->file.ring, tls_context_refusal_comment(n->tls))) {
+        /* Set in memory first: the refusal counts even if the disk fails. */
+        memcpy(k->file.refused, k->file.ring.authorities[0].pin, KEYRING_PIN_CAP);
+        AUTO_FILE struct keyring_file next = k->file;
+        store_or_warn(k, &next);
+        log_error(REFUSED_TEXT);
+    } else if (is_alone(n) && base_may_warn(n)) {
+        log_warn("%s; if the cluster's authority was rotated meanwhile, " JOIN_ADVICE, why);
+    }
+}
+
 static void on_done(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct fetch *f = arg;
@@ -202,10 +224,8 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
         keyring_file_parse((struct str){ f->text, f->len }, &theirs, NULL) == 0 &&
         keyring_merge(&next.ring, &theirs.ring)) {
         store_or_warn(k, &next);
-    } else if (rc == -EACCES && is_alone(k->node) && base_may_warn(k->node)) {
-        log_warn(
-            "%s; if the cluster's authority was rotated meanwhile, run 'agent join' here with a new token",
-            why);
+    } else if (rc == -EACCES) {
+        check_refusal(k, why);
     }
     (void)scope_end(scope_of(f));
 }
@@ -358,6 +378,13 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
 
 /* ---- functions for other parts ---- */
 
+bool cluster_keyring_is_refused(const struct node *n)
+{
+    const struct keyring_file *f = cluster_keyring(n);
+
+    return f != NULL && strcmp(f->refused, f->ring.authorities[0].pin) == 0;
+}
+
 const struct keyring_file *cluster_keyring(const struct node *n)
 {
     return n->cluster->keyring != NULL ? &n->cluster->keyring->file : NULL;
@@ -475,6 +502,9 @@ static int start(struct node *n, struct err *e)
     k->changed_ms = loop_now_ms(n->loop);
     (void)keyring_stamp(&k->file.ring, k->stamp);
     cluster_secrets_set_keys(n, &k->file.ring.secrets, &k->file.ring.tasks);
+    if (cluster_keyring_is_refused(n)) {
+        log_error(REFUSED_TEXT);
+    }
     return tokens_store(k, e);
 }
 

@@ -7,6 +7,9 @@
 
 extern const struct node_part cluster_keyring_part;
 
+/* Was this node thrown out: has a member shown the retirement notice of its authority? That lasts,
+ * also over restarts, until the node has another authority. False if cluster.managed is off. */
+bool cluster_keyring_is_refused(const struct node *n);
 /* Returns the keyring, valid until the next event. Returns NULL if cluster.managed is off; then
  * none of the functions below may be called. */
 const struct keyring_file *cluster_keyring(const struct node *n);

@@ -71,6 +71,10 @@ int64_t tls_context_not_after(const struct tls_context *c);
  * tls_config.pin; empty if there was none yet. */
 struct str tls_context_pinned(const struct tls_context *c);
 
+/* Returns the extension nsComment of the server's certificate, from the latest refused handshake
+ * that had one. Nothing about it is verified. */
+struct str tls_context_refusal_comment(const struct tls_context *c);
+
 struct tls_stats {
     uint64_t handshakes_total; /* completed */
     uint64_t resumed_total;    /* completed handshakes that resumed a session */

@@ -29,6 +29,7 @@ struct tls_context {
     unsigned tickets_len;
     char pin[65];
     struct buf pinned;
+    struct buf refusal_comment;
 };
 
 struct tls_session {

@@ -308,6 +308,11 @@ struct str tls_context_pinned(const struct tls_context *c)
     return buf_str(&c->pinned);
 }
 
+struct str tls_context_refusal_comment(const struct tls_context *c)
+{
+    return buf_str(&c->refusal_comment);
+}
+
 static void apply_date_rule(struct tls_context *c)
 {
     if (c->ignores_dates) {
@@ -325,6 +330,7 @@ int tls_context_new(const struct tls_config *config, struct tls_context **ret, s
     c->server = config->server;
     list_init(&c->tickets);
     buf_init(&c->pinned, 1 << 16);
+    buf_init(&c->refusal_comment, 1024);
     c->bio = tls_bio_method();
     int rc = c->bio != NULL ? make(config, &c->ssl, &c->not_after, e)
                             : err_set(e, -ENOMEM, "make a TLS context");
@@ -373,6 +379,7 @@ struct tls_context *tls_context_unref(struct tls_context *c)
         SSL_CTX_free(c->ssl);
         BIO_meth_free(c->bio);
         buf_release(&c->pinned);
+        buf_release(&c->refusal_comment);
         mem_free(c);
     }
     return NULL;

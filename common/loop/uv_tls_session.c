@@ -71,12 +71,29 @@ static bool is_refusal(unsigned long code)
     }
 }
 
+static void keep_refusal_comment(const struct tls_session *s)
+{
+    const X509 *cert = sk_X509_value(SSL_get_peer_cert_chain(s->ssl), 0);
+    ASN1_STRING *text =
+        cert != NULL ? X509_get_ext_d2i(cert, NID_netscape_comment, NULL, NULL) : NULL;
+
+    if (text != NULL) {
+        buf_reset(&s->context->refusal_comment);
+        (void)buf_add(&s->context->refusal_comment, ASN1_STRING_get0_data(text),
+                      (size_t)ASN1_STRING_length(text));
+    }
+    ASN1_STRING_free(text);
+}
+
 static int session_failed(struct tls_session *s, struct err *e)
 {
     unsigned long code = ERR_peek_error();
     long verify = SSL_get_verify_result(s->ssl);
     const char *reason = ERR_reason_error_string(code);
     bool refusal = is_refusal(code);
+    if (refusal && !s->context->server) {
+        keep_refusal_comment(s);
+    }
     ERR_clear_error();
     s->failed = true;
     s->context->stats.failed_total++;

@@ -279,6 +279,7 @@ int sys_cert_issue(struct str ca_cert, struct str ca_key, const struct sys_cert_
                        r->client ? "clientAuth" : "serverAuth,clientAuth") ||
         !add_extension(w.cert, w.ca, NID_subject_key_identifier, "hash") ||
         !add_extension(w.cert, w.ca, NID_authority_key_identifier, "keyid") ||
+        (r->comment != NULL && !add_extension(w.cert, w.ca, NID_netscape_comment, r->comment)) ||
         !add_sans(w.cert, r) || X509_sign(w.cert, w.ca_key, EVP_sha256()) == 0) {
         return failed(e, "make a certificate");
     }

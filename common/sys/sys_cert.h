@@ -32,10 +32,11 @@ struct sys_cert_request {
     const char *name;        /* common name and first DNS SAN: the node's or the client's name */
     const char *const *sans; /* further DNS names and IP addresses */
     size_t sans_len;
-    unsigned days;     /* validity, capped at the authority's expiry */
-    unsigned seconds;  /* added to days */
-    bool client;       /* client authentication only, so it cannot pass as a node */
-    bool starts_early; /* valid from 1970 */
+    unsigned days;       /* validity, capped at the authority's expiry */
+    unsigned seconds;    /* added to days */
+    bool client;         /* client authentication only, so it cannot pass as a node */
+    bool starts_early;   /* valid from 1970 */
+    const char *comment; /* for the extension nsComment: letters, digits and spaces; or NULL */
 };
 
 /* Creates a key and its certificate, for both sides of TLS (a node) or for a client only. The first

@@ -98,7 +98,11 @@ int sys_keyring_issue(const struct keyring *r, const struct sys_cert_request *re
 {
     const struct keyring_authority *a = &r->authorities[0];
     struct sys_cert_request whole = *request;
+    AUTO_BUF struct buf notices = BUF_INIT(sizeof r->notices);
 
+    /* The certificate is all that a node with a retired authority gets to see. */
+    keyring_notices_write(&notices, r);
+    whole.comment = notices.len != 0 ? buf_cstr(&notices) : NULL;
     whole.starts_early = true;
     whole.days = time(NULL) < CLOCK_SET_S ? SYS_CERT_ALWAYS : whole.days;
     const int rc = sys_cert_issue(str_of(a->cert), str_of(a->key), &whole, cert, key, e);

@@ -17,6 +17,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         while (f.ring.step != KEYRING_STEADY) {
             keyring_advance(&f.ring);
         }
+        (void)keyring_is_retired(&f.ring, text);
         (void)keyring_stamp(&f.ring, stamp);
         INSIST(f.ring.gossip.len == 1 && f.ring.secrets.len != 0 && f.ring.authorities_len == 1);
     }

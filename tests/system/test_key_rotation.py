@@ -9,6 +9,7 @@ from conftest import IMAGE, wait_until
 from test_join import site  # noqa: F401
 
 LIFETIME_S = 10
+REFUSED = "the cluster has replaced its authority without this node"
 
 
 class Load:
@@ -116,7 +117,12 @@ def test_a_new_authority_shuts_out_a_removed_node(site, image_tar):  # noqa: F81
     c.start(wait=False)
     wait_until("the node says what to do",
                lambda: "run 'agent join' here with a new token" in c.log())
-    assert c.keys()["version"] == old["version"]
+    assert REFUSED in c.log() and c.keys()["version"] == old["version"]
+    c.stop()
+    site.switch.run("ip", "link", "set", "n3", "nomaster")
+    c.start(wait=False)
+    wait_until("the node remembers it", lambda: c.log().count(REFUSED) == 2)
+    site.switch.run("ip", "link", "set", "n3", "master", "br0")
     p = c.setup("join", a.ip, "--token", site.made["join_token"], check=False)
     assert b"does not belong to the cluster" in p.stderr
     c.stop()
@@ -125,6 +131,29 @@ def test_a_new_authority_shuts_out_a_removed_node(site, image_tar):  # noqa: F81
     c.start()
     site.await_members(machines)
     assert a.cli("submit", "--wait", "on-n3").stdout == b"hush"
+    assert [m.log().count(REFUSED) for m in machines] == [0, 0, 2]
+
+
+def test_a_node_that_has_left_is_refused_only_by_its_own_cluster(site):  # noqa: F811
+    other = site.found()
+    other.cli("key", "rotate", "--authority")
+    a, b = machines = [site.found(), site.join()]
+    site.await_members(machines)
+    a.cli("leave", b.name)
+    b.process.wait(30)
+    a.cli("key", "rotate", "--authority")
+
+    def swap_addresses():
+        first, second = a.ip, other.ip
+        a.move(second)
+        other.move(first)
+        b.namespace.sh("ip neigh flush all")
+    swap_addresses()
+    b.start(wait=False)
+    wait_until("a handshake has failed", lambda: "its certificate is refused" in b.log())
+    assert REFUSED not in b.log()
+    swap_addresses()
+    wait_until("the node knows that it is refused", lambda: REFUSED in b.log())
 
 
 def test_a_new_authority_waits_for_a_node_that_is_long_missing(site, image_tar):  # noqa: F811

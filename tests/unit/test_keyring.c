@@ -103,3 +103,34 @@ TEST(the_file_is_read_as_written_and_a_cut_one_is_refused)
     assert_int_equal(keyring_file_parse(STR("{\"format\":2}"), &read, NULL), -EPROTONOSUPPORT);
     assert_int_equal(keyring_file_parse(STR("{\"format\":1}"), &read, NULL), -EINVAL);
 }
+
+static bool is_retired_by(const struct keyring *r, const struct keyring *other)
+{
+    AUTO_BUF struct buf notices = BUF_INIT(sizeof other->notices);
+
+    keyring_notices_write(&notices, other);
+    assert_int_equal(buf_error(&notices), 0);
+    return keyring_is_retired(r, buf_str(&notices));
+}
+
+TEST(only_a_finished_rotation_of_its_own_authority_retires_a_ring)
+{
+    struct keyring r;
+    struct keyring foreign;
+
+    assert_int_equal(sys_keyring_new(&r, NULL), 0);
+    assert_int_equal(sys_keyring_new(&foreign, NULL), 0);
+    const struct keyring first = r;
+    struct keyring follower = r;
+    for (unsigned i = 1; i <= 3 * KEYRING_FORMER_MAX; i++) {
+        step(&r, true);
+        assert_int_equal(is_retired_by(&first, &r), i >= 3);
+        assert_false(is_retired_by(&follower, &r));
+        assert_false(is_retired_by(&foreign, &r));
+        struct keyring of_older_release = r;
+        memset(of_older_release.notices, 0, sizeof r.notices);
+        assert_true(keyring_merge(&follower, &of_older_release));
+        assert_memory_equal(follower.notices, r.notices, sizeof r.notices);
+    }
+    assert_false(keyring_is_retired(&first, str_of(first.authorities[0].pin)));
+}
