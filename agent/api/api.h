@@ -54,7 +54,10 @@ struct api_options {
      * grace_ms means sandbox.grace, or an earlier call's value. If this callback is NULL, the node
      * cannot leave. */
     void (*leave)(void *arg, const uint64_t *grace_ms);
-    void *arg; /* passed to iron, members, table, metrics and leave */
+    /* Looks up the hash of a token that `tokens` lacks among root's logins. is_forwarded: the
+     * request comes from a member. May be NULL. */
+    bool (*find_root)(void *arg, const uint8_t *hash, bool is_forwarded, struct token *ret);
+    void *arg; /* passed to iron, members, table, metrics, leave and find_root */
     /* Write the audit trail into the node's data directory. Otherwise audit lines go only to the
      * log. */
     bool keeps_trail;

@@ -130,8 +130,9 @@ static bool token_header(struct api_call *c, struct str *ret, bool *ret_is_sessi
     return true;
 }
 
-/* Returns the request's token, or NULL after sending an error response. */
-static const struct token *token_of(struct api_call *c)
+/* Returns the request's token, or NULL after sending an error response. The token of root's login
+ * is in no table, and is returned in *root. */
+static const struct token *token_of(struct api_call *c, struct token *root)
 {
     char text[TOKEN_TEXT_CAP] = "";
     uint8_t hash[TOKEN_HASH_BYTES];
@@ -158,6 +159,12 @@ static const struct token *token_of(struct api_call *c)
         return NULL;
     }
     const struct token *t = token_table_find(c->api->tokens, hash);
+    const struct api_options *opt = &c->api->opt;
+    struct str peer;
+    if (t == NULL && opt->find_root != NULL &&
+        opt->find_root(opt->arg, hash, api_peer_name(c, &peer), root)) {
+        return root;
+    }
     if (t == NULL) {
         refuse_token(c, true, "the token is not known here (revoked, or of another node)");
     } else if (token_expired(t, sys_wall_us())) {
@@ -301,7 +308,8 @@ bool api_auth_may(struct api_call *c)
     if (c->route != NULL && c->route->scopes == TOKEN_JOIN && !api_join_may(c)) {
         return false;
     }
-    const struct token *t = api_is_inner(c) ? &a->inner : token_of(c);
+    struct token root;
+    const struct token *t = api_is_inner(c) ? &a->inner : token_of(c, &root);
     if (t == NULL) {
         return false;
     }

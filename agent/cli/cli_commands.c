@@ -638,7 +638,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .text = "Commands take address, CA and token together from the first of "
                               "these sources: --context; AGENT_ADDR, AGENT_CA and AGENT_TOKEN if "
                               "any of them is set; AGENT_CONTEXT; the current context; "
-                              "~/.config/agent/env. If --node names another address, the current "
+                              "~/.config/agent/env; for root, the node on this machine. "
+                              "If --node names another address, the current "
                               "context's token is sent only if --context names that context. After "
                               "'unset' no context is current. 'rm' only deletes the saved token; "
                               "'agent token revoke' invalidates it.",

@@ -32,6 +32,8 @@ struct cli_access {
     char token[1024];
 };
 
+#define CLI_CONFIG_DEFAULT "/etc/agent/agent.conf"
+
 struct cli_ctx {
     struct cli_args args;
     struct cli_access access; /* from the environment or a saved login; options override it */
@@ -41,6 +43,7 @@ struct cli_ctx {
     char token[TOKEN_TEXT_CAP]; /* "": no token is sent */
     struct tls_context *tls;    /* NULL: plain HTTP */
     const char *tls_name;       /* the name required in the node's certificate; NULL: host */
+    char root_at[TLS_NAME_CAP]; /* the node whose login for root is in use; "": another login */
     unsigned answer_ms;         /* timeout for a response; 0: none */
     struct cli_http *http;      /* the connection for cli_call(); set if the command uses a node */
     const char *ca;             /* path of the file of trusted CA certificates, or NULL */

@@ -1,13 +1,18 @@
 /* Chooses the node that a command talks to, its token, and the trusted certificate authorities. */
 #include <errno.h>
 #include <fcntl.h>
+#include <unistd.h>
 
+#include "agent/cli/admin/sys_enrol.h"
 #include "agent/cli/sys_cli.h"
 #include "common/digest.h"
 #include "common/keyring.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+#include "common/sys/sys_keyring.h"
 #include "common/sys/sys_outbound.h"
+#include "common/sys/sys_root_login.h"
+#include "common/sys/sys_settings.h"
 #include "common/text.h"
 
 int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct err *e)
@@ -110,13 +115,89 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }
 
+/* ---- root's login at the node on this machine ---- */
+
+static int read_authorities(const struct sys_root_login *login, struct settings *s, struct buf *pem,
+                            struct err *e)
+{
+    struct keyring_file keys;
+
+    if (login->ca[0] != '\0') {
+        return sys_read_file(AT_FDCWD, login->ca, pem->max, pem, e);
+    }
+    (void)str_copy(s->node.user, sizeof s->node.user, str_of(login->user));
+    const int rc = cli_keyring_read(s, &keys, e);
+    if (rc == 0) {
+        sys_keyring_trusted(&keys.ring, pem);
+    }
+    mem_wipe(&keys, sizeof keys);
+    return rc;
+}
+
+/* The node has to prove its name: while it is down, any user could listen on its port. */
+static int connect_as_root(struct cli_ctx *ctx, const struct sys_root_login *login,
+                           struct settings *s, struct err *e)
+{
+    AUTO_BUF struct buf pem = BUF_INIT((size_t)4 * 1024 * 1024);
+    int rc = read_authorities(login, s, &pem, e);
+    const struct tls_config tls = { .ca = buf_str(&pem), .ignores_dates = login->ca[0] == '\0' };
+
+    (void)settings_addr_split(login->listen, ctx->host, sizeof ctx->host, &ctx->port);
+    if (ctx->host[0] == '\0' || str_among(str_of(ctx->host), "0.0.0.0 ::")) {
+        (void)str_copy(ctx->host, sizeof ctx->host,
+                       str_of(ctx->host[0] == ':' ? "::1" : "127.0.0.1"));
+    }
+    cli_addr_format(ctx->host, ctx->port, ctx->addr, sizeof ctx->addr);
+    (void)str_copy(ctx->token, sizeof ctx->token, str_of(login->token));
+    (void)str_copy(ctx->root_at, sizeof ctx->root_at, str_of(login->node));
+    ctx->tls_name = ctx->root_at;
+    rc = rc == 0 ? tls_context_new(&tls, &ctx->tls, e) : rc;
+    return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
+}
+
+/* Sets ctx->http if this machine's node has a login for root. Having none is no error. */
+static int try_root_login(struct cli_ctx *ctx, struct err *e)
+{
+    const char *given = cli_variable("AGENT_CONFIG");
+    struct sys_root_login login;
+    struct settings s;
+    int rc =
+        sys_settings_read(AT_FDCWD, given != NULL ? given : CLI_CONFIG_DEFAULT, NULL, 0, &s, e);
+
+    if (rc != 0 && given != NULL) {
+        return err_prefix(e, "AGENT_CONFIG");
+    }
+    /* A running node outlives a mistake in its settings: try the default data directory. */
+    if (rc != 0 && sys_settings_read(AT_FDCWD, NULL, NULL, 0, &s, NULL) != 0) {
+        return 0;
+    }
+    rc = sys_root_login_read(s.node.data_dir, &login, e);
+    if (rc == 0) {
+        rc = connect_as_root(ctx, &login, &s, e);
+    } else if (rc == -ENOENT || rc == -EACCES) {
+        rc = 0;
+    }
+    mem_wipe(&login, sizeof login);
+    return rc;
+}
+
+static bool has_other_login(const struct cli_ctx *ctx)
+{
+    return ctx->access.addr[0] != '\0' || ctx->access.ca[0] != '\0' ||
+           ctx->access.token[0] != '\0' || cli_args_has(&ctx->args, "node") ||
+           cli_args_has(&ctx->args, "tls-ca") || cli_args_has(&ctx->args, "token-file");
+}
+
 int cli_use_node(struct cli_ctx *ctx, struct err *e)
 {
     const char *given = cli_args_value(&ctx->args, "node");
     const char *saved = ctx->access.addr;
 
     int rc = cli_access_find(&ctx->args, &ctx->access, e);
-    if (rc != 0) {
+    if (rc == 0 && geteuid() == 0 && !has_other_login(ctx)) {
+        rc = try_root_login(ctx, e);
+    }
+    if (rc != 0 || ctx->root_at[0] != '\0') {
         return rc;
     }
     return given != NULL

@@ -29,6 +29,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_outbound.h"
+#include "common/sys/sys_root_login.h"
 #include "common/sys/sys_settings.h"
 #include "common/sys/sys_user.h"
 
@@ -127,12 +128,19 @@ static int listen_on(const char *addr, int *ret_fd, struct err *e)
 }
 
 /* Puts the settings into a sealed memory file for agent processes, which may not be able to read
- * agent.conf. Returns the descriptor or -Exxx. */
+ * agent.conf. The hash of root's token follows them; zeros if there is none. Returns the descriptor
+ * or -Exxx. */
 static int settings_hand(const struct settings *s, struct err *e)
 {
-    int fd = memfd_create("agent-settings", MFD_CLOEXEC | MFD_ALLOW_SEALING);
+    uint8_t root_hash[TOKEN_HASH_BYTES] = { 0 };
+    struct err why;
 
+    if (sys_root_login_update(s, root_hash, &why) != 0) {
+        log_warn("root needs 'agent login' on this machine: %s", why.text);
+    }
+    int fd = memfd_create("agent-settings", MFD_CLOEXEC | MFD_ALLOW_SEALING);
     if (fd < 0 || sys_write_full(fd, s, sizeof(*s)) != 0 ||
+        sys_write_full(fd, root_hash, sizeof root_hash) != 0 ||
         fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE | F_SEAL_SEAL) != 0) {
         int rc = -errno;
         fd_close(fd);

@@ -12,6 +12,7 @@
 #include "agent/cluster/uv_keyring.h"
 #include "agent/daemon/daemon.h"
 #include "agent/daemon/secrets.h"
+#include "agent/daemon/uv_root.h"
 #include "agent/gossip/uv_gossip.h"
 #include "agent/image/uv_registry.h"
 #include "agent/iron/uv_iron.h"
@@ -50,6 +51,7 @@ struct daemon {
     struct loop_owner owner;
     uv_signal_t term, intr, quit, hup, usr1;
     struct settings settings;
+    struct daemon_root root;
     struct buf gossip_keys;         /* kept until gossip starts */
     struct tls_context *tls_server; /* NULL: plain HTTP */
     struct tls_context *tls_client; /* for calls to other nodes; NULL with plain HTTP */
@@ -496,6 +498,13 @@ static int table_rows(void *arg, struct str type, struct str after, size_t limit
     return table_json(d->node->table, number, after, limit, out);
 }
 
+static bool find_root(void *arg, const uint8_t *hash, bool is_forwarded, struct token *ret)
+{
+    const struct daemon *d = arg;
+
+    return daemon_root_find(&d->root, hash, is_forwarded, ret);
+}
+
 static void tls_metrics(const struct daemon *d, struct buf *out)
 {
     if (d->tls_server == NULL) {
@@ -664,6 +673,7 @@ static int start(struct daemon *d, struct err *e)
     }
     image_registry_hook(d->registry, &supply_tag_hooks, d->node);
     proxy(d);
+    daemon_root_start(&d->root, d->node);
     rc = gossip_start(d, e);
     if (rc != 0) {
         return rc;
@@ -690,18 +700,21 @@ static int start(struct daemon *d, struct err *e)
                                      .table = table_rows,
                                      .metrics = more_metrics,
                                      .leave = leave,
+                                     .find_root = find_root,
                                      .arg = d,
                                      .tokens = tokens };
     rc = api_start(&api, &d->api, e);
     return rc == 0 ? iron_start(d->node, d->api, &d->iron, e) : rc;
 }
 
-static int settings_take(struct settings *ret, struct err *e)
+static int settings_take(struct settings *ret, uint8_t ret_root_hash[TOKEN_HASH_BYTES],
+                         struct err *e)
 {
     AUTO_FD int fd = SETTINGS_FD;
     struct stat st;
 
-    if (fstat(fd, &st) != 0 || st.st_size != sizeof(*ret) ||
+    if (fstat(fd, &st) != 0 || st.st_size != sizeof(*ret) + TOKEN_HASH_BYTES ||
+        sys_pread_full(fd, ret_root_hash, TOKEN_HASH_BYTES, sizeof(*ret)) != TOKEN_HASH_BYTES ||
         sys_pread_full(fd, ret, sizeof(*ret), 0) != (ssize_t)sizeof(*ret)) {
         return err_say(e, -EINVAL, "'%s' is started by 'agent serve' only", DAEMON_AGENT_WORD);
     }
@@ -715,7 +728,7 @@ int daemon_agent(int argc, char **argv)
 
     sys_proc_give_back();
     sys_log_init(LOG_INFO, LOG_TEXT, "agent");
-    if (settings_take(&d.settings, &e) != 0) {
+    if (settings_take(&d.settings, d.root.hash, &e) != 0) {
         log_error("%s", err_text(&e));
         return 2;
     }

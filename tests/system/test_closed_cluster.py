@@ -97,6 +97,13 @@ def test_a_member_passes_on_no_more_rights_than_a_task_has(closed, scopes, statu
     assert closed.ask("alpha", "/v1/jobs", headers=rights)[0] == 401
 
 
+def test_root_needs_no_login(closed, tmp_path):
+    (tmp_path / "conf").write_text(f"[node]\ndata_dir = {closed.nodes['beta'].data}\n")
+    closed.nodes["beta"].cli("token", "ls", env={
+        "AGENT_ADDR": "", "AGENT_CA": "", "AGENT_TOKEN": "", "HOME": str(tmp_path),
+        "AGENT_CONFIG": str(tmp_path / "conf")})
+
+
 def test_tokens_are_the_clusters(closed):
     token = closed.cli("alpha", "token", "create", "--name", "ci", "--scope", "read") \
         .stdout.decode().strip()

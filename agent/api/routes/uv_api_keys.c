@@ -93,6 +93,16 @@ bool api_join_may(struct api_call *c)
     return true;
 }
 
+static bool is_node_name(struct str name)
+{
+    for (size_t i = 0; i < name.n; i++) {
+        if (name.p[i] <= ' ' || name.p[i] > '~') {
+            return false;
+        }
+    }
+    return name.n != 0 && name.n < RUN_NODE_CAP;
+}
+
 static void join_body(void *arg, struct http_req *req, int status, struct str body)
 {
     struct api_call *c = arg;
@@ -103,7 +113,7 @@ static void join_body(void *arg, struct http_req *req, int status, struct str bo
     }
     const struct str name = json_slice(json_root(doc), "name");
     const struct member *m = member_find(c->api->node, name);
-    if (name.n == 0 || name.n >= RUN_NODE_CAP) {
+    if (!is_node_name(name)) {
         api_fail(c, 422, "invalid_document", "name: must be the name of the node that joins");
     } else if (!json_flag(json_root(doc), "again") &&
                (base_is_self(c->api->node, name) || (m != NULL && m->alive))) {
@@ -114,6 +124,8 @@ static void join_body(void *arg, struct http_req *req, int status, struct str bo
     } else {
         log_info("audit: '%s' from %s: node '%.*s' gets the cluster's keys", http_req_user(req),
                  http_req_peer(req), STR_ARG(name));
+        /* The audit record takes its member `made` from this header. */
+        http_res_headerf(req, "Location", "/v1/nodes/%.*s", STR_ARG(name));
         api_keyring_send(c);
     }
 }

@@ -435,7 +435,8 @@ void api_token_revoke(struct api_call *c)
     }
     if (token_table_named(c->api->file_tokens, name) != NULL) {
         api_fail(c, 409, "file_token",
-                 "'%.64s' stands in auth.tokens_file of this node: remove its line from that file",
+                 "'%.64s' stands in auth.tokens_file of this node: remove its line from that file. "
+                 "A token of the cluster with that name stays valid until you revoke it afterwards",
                  c->param);
     } else if (token_table_named(c->api->tokens, name) == NULL) {
         api_fail(c, 404, "unknown_token", "no token '%.64s'", c->param);
@@ -447,13 +448,14 @@ void api_token_revoke(struct api_call *c)
 
 void api_me(struct api_call *c)
 {
-    static const struct token anyone = { .scopes = TOKEN_ADMIN };
+    struct token admin = { .scopes = TOKEN_ADMIN }; /* root's login, or anyone at an open node */
     const uint8_t *hash = http_req_credential(c->req);
     const struct token *t = hash != NULL ? token_table_find(c->api->tokens, hash) : NULL;
     struct buf b = BUF_INIT(API_JSON_MAX);
     struct json_w w;
     json_w_begin(&w, &b);
-    api_token_rights_write(&w, t != NULL ? t : &anyone);
+    (void)str_copy(admin.name, sizeof admin.name, str_of(http_req_user(c->req)));
+    api_token_rights_write(&w, t != NULL ? t : &admin);
     json_w_end(&w);
     api_send_json(c, 200, &b);
 }

@@ -17,7 +17,6 @@
 #include "common/sys/sys_keyring.h"
 #include "common/sys/sys_settings.h"
 
-#define CONFIG_DEFAULT "/etc/agent/agent.conf"
 #define OWN_FILE "conf.d/cluster.conf"
 #define OWN_MARK "# Written by 'agent init' or 'agent join'.\n"
 enum { JOIN_S = 5, TOKEN_HOURS = 24, WORD_CAP = SETTINGS_LIST_MAX + 32 };
@@ -50,7 +49,7 @@ static int setup_read(const struct cli_args *a, struct setup *s, struct err *e)
     AUTO_BUF struct buf had = BUF_INIT(1 << 20);
     char path[PATH_MAX + 32];
 
-    s->config = cli_args_has(a, "config") ? cli_args_value(a, "config") : CONFIG_DEFAULT;
+    s->config = cli_args_has(a, "config") ? cli_args_value(a, "config") : CLI_CONFIG_DEFAULT;
     if (!str_ends(str_of(s->config), "/agent/agent.conf") || strlen(s->config) >= sizeof s->dir) {
         return err_say(
             e, -EINVAL,
@@ -151,7 +150,7 @@ static bool has_service(const struct setup *s)
     for (size_t i = 0; i < ARRAY_LEN(units); i++) {
         has = has || access(units[i], F_OK) == 0;
     }
-    return has && strcmp(s->config, CONFIG_DEFAULT) == 0 &&
+    return has && strcmp(s->config, CLI_CONFIG_DEFAULT) == 0 &&
            access("/run/systemd/system", F_OK) == 0;
 }
 

@@ -103,7 +103,7 @@ static int rotate(struct cli_ctx *ctx)
         (void)buf_addf(
             &ctx->out,
             "The authority, the gossip key and the key of secrets are new. All join tokens are revoked, and other clients log in again:\n\n    agent login %s --tls-pin ",
-            ctx->addr);
+            ctx->root_at[0] != '\0' ? "ADDRESS" : ctx->addr);
         cli_text_safe(&ctx->out, json_slice(json_root(keys), "pin"));
         (void)buf_addc(&ctx->out, '\n');
     } else {

@@ -76,6 +76,11 @@ int cli_cmd_iron(struct cli_ctx *ctx)
     if (strlen(project) != PROJECT_LEN || !str_is_name(str_of(project))) {
         return cli_fail(CLI_EXIT_USAGE, "--project takes %d letters and digits", PROJECT_LEN);
     }
+    if (ctx->root_at[0] != '\0') {
+        return cli_fail(
+            CLI_EXIT_FAILED,
+            "root's login is not for other programs: run 'agent token create', and 'agent login' with that token");
+    }
     (void)snprintf(host, sizeof(host), "%s%s%s", six ? "[" : "", ctx->host, six ? "]" : "");
     if (cli_args_has(&ctx->args, "json")) {
         write_file(ctx, host, project);
