@@ -3,6 +3,7 @@
 
 #include <string.h>
 
+#include "agent/cluster/rows.h"
 #include "common/map.h"
 #include "common/mem.h"
 
@@ -154,6 +155,9 @@ static void missing_write(struct json_w *w, const struct api_part *p)
     json_kv_cstr(w, "id", "");
     json_kv_cstr(w, "address", p->address);
     json_kv_cstr(w, "state", p->state);
+    if (p->missed) {
+        row_show_fitness(w, p->fitness);
+    }
     json_kv_cstr(w, "version", "");
     json_w_end(w);
 }

@@ -9,14 +9,16 @@
 
 #include <stddef.h>
 
+#include "agent/cluster/fitness.h"
 #include "common/buf.h"
 #include "common/json.h"
 #include "common/str.h"
 
 struct api_part {
     const char *node;
-    const char *state;   /* of a node without a response: "unreachable", "dead", … */
-    const char *address; /* of such a node, or "" */
+    const char *state;    /* of a node without a response: "unreachable", "dead", … */
+    const char *address;  /* of such a node, or "" */
+    enum fitness fitness; /* of such a node, as gossip has it */
     const struct json *root;
     bool whole;   /* the node's data is complete */
     bool missed;  /* its data was expected but is incomplete: the node is listed in "partial" */

@@ -22,6 +22,7 @@ struct part {
     char node[RUN_NODE_CAP];
     char address[96];
     const char *state;
+    enum fitness fitness;
     bool whole;   /* `text` is a complete response */
     bool less;    /* `text` has only some of the node's data */
     bool wanted;  /* a response from this node is expected */
@@ -57,6 +58,7 @@ static void scatter_send(struct scatter *s)
             parts[i].root = json_root(docs[i]);
         }
         parts[i].whole = parts[i].root != NULL && !p->less;
+        parts[i].fitness = p->fitness;
         parts[i].older = p->older;
         parts[i].missing = p->missing;
         parts[i].missed = !parts[i].whole && p->wanted;
@@ -149,7 +151,8 @@ static void fill_asking(struct part *p, const struct member *m)
                     (m->alive || strcmp(c->route->method, "GET") != 0);
     }
     if (c->route->merge == API_MERGE_PROBLEMS) {
-        p->wanted = m->alive && m->port != 0 && !m->foreign; /* an agent of this cluster */
+        /* This node's own list says why a member is hidden, but a tenant does not see that. */
+        p->wanted = m->alive && m->port != 0 && !m->foreign && (!m->hidden || c->caller.tenant);
     }
     p->state = m->alive ? "unreachable" : gossip_state_name(m->state);
     if (p->wanted && m->alive && !m->hidden) {
@@ -262,6 +265,7 @@ static void scatter_fill(struct api_call *c, struct str own,
         struct part *p = part_add(s, m->name);
         (void)node_member_address(m, p->address);
         p->wanted = m->alive;
+        p->fitness = m->fitness;
         fill(p, m);
     }
     if (lists_nodes(c)) {

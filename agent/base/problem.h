@@ -11,9 +11,17 @@
  * stands for the entry's id or, without one, for its subject (JOB/PART if a job's has a part). */
 /* clang-format off */
 #define PROBLEM_CODES(ROW) \
+    ROW(NODE_CATCHING_UP, "node_catching_up", NODE, WARNING, \
+        "start the nodes that it awaits, or agent nodes activate {}") \
+    ROW(NODE_DISK, "node_disk", NODE, CRITICAL, PROBLEM_HELP_LOG) \
+    ROW(NODE_CLOCK, "node_clock", NODE, CRITICAL, "timedatectl set-ntp true on {}") \
+    ROW(NODE_UNREACHABLE, "node_unreachable", NODE, CRITICAL, \
+        "open its ports, and check its address in agent nodes") \
+    ROW(NODE_REFUSED, "node_refused", NODE, CRITICAL, "agent join ADDRESS --token TOKEN on {}") \
     ROW(NODE_MISSING, "node_missing", NODE, WARNING, "start it, or agent nodes rm {}") \
     ROW(NODE_ALONE, "node_alone", NODE, CRITICAL, \
-        "start the others; if all addresses have changed, agent join ADDRESS on each of them") \
+        "start the others; if all addresses have changed, agent nodes activate {}, and " \
+        "agent join with its address on the others") \
     ROW(NODE_SILENT, "node_silent", NODE, WARNING, "agent members") \
     ROW(NODE_OLDER, "node_older", NODE, INFO, "agent failed, until {} is upgraded") \
     ROW(NODE_NOT_JOINED, "node_not_joined", NODE, CRITICAL, PROBLEM_HELP_LOG) \

@@ -46,10 +46,9 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
     [CLI_STATUS] = { .name = "status",
                      .usage = "[--watch] [-o json]",
                      .summary = "show problems, then nodes and jobs",
-                     .text = "Problems come first: nodes that do not respond, runs and images "
-                             "with too few replicas, schedules whose runs are refused, warnings "
-                             "of nodes, and the jobs of the last ten failures. A failure is "
-                             "listed for an hour, and after that until its job has a newer run.\n"
+                     .text = "Problems come first, each with a code and the command that helps. "
+                             "troubleshooting.md in the manual explains the codes. 'All is well' "
+                             "means that every node has answered and knows of no problem.\n"
                              "Then come the cluster, its nodes, its jobs with their run counts, "
                              "and the latest failed runs. CAN lists notable processor features: "
                              "aes, sha, avx2, avx512, and rdt (a run's cache use and memory "

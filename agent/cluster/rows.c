@@ -161,6 +161,14 @@ static void counts_write(struct json_w *w, const uint64_t by_state[RUN_STATE_COU
     }
 }
 
+void row_show_fitness(struct json_w *w, enum fitness state)
+{
+    json_kv_cstr(w, "fitness", fitness_state_name(state));
+    if (fitness_is_unfit(state)) {
+        json_kv_cstr(w, "unfit_reason", fitness_reason_name(state));
+    }
+}
+
 void row_job_show(struct json_w *w, struct str name, const struct job *job,
                   const uint64_t by_state[RUN_STATE_COUNT], int64_t last_us)
 {

@@ -20,6 +20,7 @@
 
 #include "agent/base/problem.h"
 #include "agent/cluster/facts.h"
+#include "agent/cluster/fitness.h"
 #include "agent/cluster/roster.h"
 #include "agent/image/programs.h"
 #include "agent/jobs/jobs.h"
@@ -135,6 +136,8 @@ void row_failures_show(struct json_w *w, struct str text);
  * writes "runs" and "store", the second "images". */
 void row_published_show_runs(struct json_w *w, const struct row_published *t);
 void row_published_show_images(struct json_w *w, const struct row_published *t);
+/* Writes "fitness" and, for an unfit node, "unfit_reason" into an open Node object. */
+void row_show_fitness(struct json_w *w, enum fitness state);
 /* Appends a job with its counts to an open JSON array. `job` is NULL if the job is not registered,
  * or its document is not known. */
 void row_job_show(struct json_w *w, struct str name, const struct job *job,

@@ -37,7 +37,53 @@ static struct json_doc *capture_json(const struct node *n, void (*begin)(struct 
     return doc;
 }
 
+/* ---- nodes that are not active, or have a fault ---- */
+
+static const struct {
+    enum problem_code code;
+    const char *text; /* for a member: gossip carries only the reason */
+} reasons[] = {
+    [FITNESS_CATCHING_UP] = { PROBLEM_NODE_CATCHING_UP, "it has yet to compare its data" },
+    [FITNESS_DISK] = { PROBLEM_NODE_DISK, "its disk is full or fails, or a database is damaged" },
+    [FITNESS_CLOCK] = { PROBLEM_NODE_CLOCK, "its clock differs from the cluster's" },
+    [FITNESS_UNREACHABLE] = { PROBLEM_NODE_UNREACHABLE,
+                              "other members cannot exchange requests with it" },
+    [FITNESS_REFUSED] = { PROBLEM_NODE_REFUSED, "its cluster has not admitted it" },
+};
+
+/* Reports the state of the member m or, for NULL, of this node. The part is the reason's name. */
+static void report_fitness(const struct node *n, const struct member *m,
+                           const struct problem_sink *sink)
+{
+    const enum fitness state = m != NULL ? m->fitness : fitness_of_node(n);
+    const enum fitness fault = m != NULL ? m->fault : fitness_fault_of_node(n);
+    const enum fitness reason = fault != FITNESS_ACTIVE ? fault : state;
+    const uint64_t since_ms = m != NULL ? m->unfit_ms : fitness_since_ms(n);
+    const char *name = m != NULL ? m->name : n->settings.node.name;
+    const char *verb = "is catching up";
+    char text[FITNESS_TEXT_CAP];
+
+    if (reason == FITNESS_ACTIVE) {
+        return;
+    }
+    struct problem p = make_node_problem(reasons[reason].code, name, 0);
+    if (state == reason && since_ms != 0) {
+        p.at_us = convert_loop_time(n, since_ms);
+    }
+    if (fitness_is_unfit(reason)) {
+        p.part = str_of(fitness_reason_name(reason));
+        verb = fitness_is_unfit(state) ? "is unfit" : "has a fault";
+    }
+    problem_report(sink, p, "%s %s: %s", name, verb,
+                   m != NULL ? reasons[reason].text : fitness_explain(n, text));
+}
+
 /* ---- this node ---- */
+
+static void report_own_fitness(struct node *n, const struct problem_sink *sink)
+{
+    report_fitness(n, NULL, sink);
+}
 
 static void report_warnings(const struct node *n, const char *node, unsigned bits,
                             const struct problem_sink *sink)
@@ -106,15 +152,10 @@ static void report_paused_queues(struct node *n, const struct problem_sink *sink
 
 /* ---- other nodes ---- */
 
-static bool is_live(const struct member *m)
-{
-    return m->alive && !m->hidden;
-}
-
 static bool has_live_member(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
-        if (is_live(LIST_ITEM(pos, struct member, link))) {
+        if (member_is_alive(LIST_ITEM(pos, struct member, link))) {
             return true;
         }
     }
@@ -145,14 +186,15 @@ static void report_members(struct node *n, const struct problem_sink *sink)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (!is_live(m)) {
+        if (!member_is_alive(m)) {
             continue;
         }
+        report_fitness(n, m, sink);
         if (m->state == GOSSIP_SUSPECT) {
             problem_report(sink, make_node_problem(PROBLEM_NODE_SILENT, m->name, 0),
                            "%s does not answer gossip", m->name);
         }
-        if (m->level < PROTOCOL_0_5) {
+        if (m->level < PROTOCOL_0_5 && !m->outdated) {
             problem_report(sink, make_node_problem(PROBLEM_NODE_OLDER, m->name, 0),
                            "%s runs an older release, so this list lacks its runs and call-backs",
                            m->name);
@@ -167,7 +209,7 @@ static void report_published_warnings(struct node *n, const struct problem_sink 
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (!is_live(m) ||
+        if (!member_is_alive(m) ||
             !table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) ||
             row_published_parse(row.value, &t, NULL) != 0) {
             continue;
@@ -209,6 +251,7 @@ static const struct {
     void (*report)(struct node *n, const struct problem_sink *sink);
     enum node_problems_reach reach;
 } sources[] = {
+    { report_own_fitness, NODE_PROBLEMS_OWN },
     { report_doubt, NODE_PROBLEMS_OWN },
     { report_own_warnings, NODE_PROBLEMS_OWN },
     { report_mismatch, NODE_PROBLEMS_OWN },
@@ -272,6 +315,9 @@ void node_problems_write(struct node *n, enum node_problems_reach reach, const c
 {
     struct json_w w;
 
+    if (n->ready && !n->closing && !fitness_is_active(n)) {
+        fitness_update(n); /* so that the effect of `agent nodes rm` shows at once */
+    }
     json_w_begin(&w, out);
     json_kv_time(&w, "at", sys_wall_us());
     if (prefix[0] != '\0') {

@@ -16,7 +16,8 @@ enum node_problems_reach {
 /* Calls fn for each problem that this node knows, before it returns. fn must not change the node.
  */
 void node_problems_each(struct node *n, problem_fn *fn, void *arg);
-/* Appends {"at", "problems": […]}. With a tenant's prefix it has only that tenant's jobs. */
+/* Appends {"at", "problems": […]}. With a tenant's prefix it has only that tenant's jobs. Call it
+ * only directly from the loop. */
 void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,
                          struct buf *out);
 void node_problems_write_metric(struct node *n, struct buf *out);

@@ -72,6 +72,7 @@ static void brief_write(struct node *n, struct json_w *w)
     json_kv_cstr(w, "id", id);
     json_kv_cstr(w, "address", cluster_own_address(n, address));
     json_kv_cstr(w, "state", state_of(n));
+    row_show_fitness(w, fitness_of_node(n));
     if (roster_keeps_drain(n)) {
         json_kv_bool(w, "drain_kept", true);
     }

@@ -16,14 +16,15 @@ function day({buckets, step_seconds: step}) {
 
 function row(n, best, members) {
 	const name = link(`runs?node=${enc(n.name)}`, n.name), drains = n.state === 'draining';
-	if (!up(n)) return [n.name, [name, ' ', icon('warn')], '', '', '', '', capital(silence(n, members)), ''];
+	const inactive = n.unfit_reason ? `Unfit: ${n.unfit_reason}` : n.fitness === 'catching_up' && 'Catching up';
+	if (!up(n)) return [n.name, [name, ' ', icon('warn')], '', '', '', '', inactive || capital(silence(n, members)), ''];
 	const has = [...(n.volumes ?? []).map(v => [`volume ${v.name}`, v.out]),
 		...(n.devices ?? []).map(d => [`${d.kind}: ${of(d.in_use ?? 0, d.names?.length ?? 0)} in use`, d.out])];
 	return [n.name, [name, ' ', drains && icon('paused')],
 		n.slots > 32 ? meter(n.running / n.slots) : h('.slots', Array.from({length: n.slots}, (_, i) =>
 			h('i', {class: i < best ? 'best' : i >= n.running && 'free'}))), of(n.running, n.slots),
 		meter(n.memory_reserved_bytes / n.memory_bytes), `${bytes(n.memory_reserved_bytes)} of ${bytes(n.memory_bytes)}`,
-		[quiet(drains ? `Drains, ${n.running} still running`
+		[inactive ? h('span.bad', inactive) : quiet(drains ? `Drains, ${n.running} still running`
 			: list([n.load && `load ${short(n.load[0])}`, n.queued && `${n.queued} waiting`])),
 			has.map(([what, out]) => h('small', {class: out && 'bad'}, list([what, out])))],
 		action(`drain ${n.name}`, drains ? 'Resume' : 'Drain',

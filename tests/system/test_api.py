@@ -63,7 +63,7 @@ def submit(api, name, body=b"", wait=30, headers=None):
 # -- the door
 
 PLAIN = ["/", "/healthz", "/readyz", "/metrics", "/openapi.json", "/v1/status", "/v1/jobs",
-         "/v1/runs", "/v1/nodes", "/v1/images", "/ui/app.js", "/ui/style.css"]
+         "/v1/runs", "/v1/nodes", "/v1/images", "/ui/app.js", "/ui/style.css", "/v1/problems"]
 
 
 @pytest.mark.parametrize("path", PLAIN)

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta, timezone
 
 from conftest import TOP, free_port, wait_until
 from faults import put_job, shell
-from members import cluster, wait_states
+from members import cluster, wait_not_ready, wait_states
 from test_callbacks import receiver  # noqa: F401
 
 EXITS_WITH_INPUT = shell("read code; exit $code", retries={"max": 0})
@@ -32,7 +32,7 @@ def run_job(node, job, exit_code=0):
 
 
 def follow_help(node, problem):
-    node.cli(*problem["help"].split()[1:])
+    node.cli(*problem["help"].split("agent ")[1].split())
 
 
 def test_the_manual_explains_every_code():
@@ -97,7 +97,34 @@ def test_a_member_that_gossips_and_does_not_answer(make_node):
     make_node(start=False, node__name="b", gossip__join=seed,
               http__advertise=f"127.0.0.1:{free_port()}").start(wait=False)
     wait_states(a, {"b": "alive"})
-    assert b"b does not answer the requests of a" in a.cli("status").stdout
+    assert re.search(rb"b does not answer the requests of a|node_unreachable +b ",
+                     a.cli("status").stdout)
+
+
+def test_a_node_that_waits_says_for_whom(make_node):
+    a, b = cluster(make_node, 2, cluster__start_alone_after="never")
+    a.stop()
+    b.stop()
+    wait_not_ready(a.start(wait=False), "catching_up")
+    problem = list_problems(a, "node_catching_up")["n0"]
+    assert "n1" in problem["detail"] and b"alive,catching_up" in a.cli("nodes").stdout
+    follow_help(a, problem)
+    await_subjects([a], "node_catching_up")
+    assert a.http("GET", "/v1/nodes/n0").json()["fitness"] == "active"
+
+
+def test_an_unfit_member_is_named_with_its_reason(make_node):
+    a, b = cluster(make_node, 2)
+    b.stop()
+    b.settings["store.min_free_bytes"] = "1024GiB"
+    b.start(wait=False)
+    for path in "/v1/status", "/v1/nodes":
+        wait_until(f"{path} has the states", lambda: [
+            (n.get("fitness"), n.get("unfit_reason")) for n in a.http("GET", path).json()["nodes"]
+        ] == [("active", None), ("unfit", "disk")], 30, 0.1)
+    assert "free some space" in await_subjects([a, b], "node_disk", "n1")["n1"]["detail"]
+    assert b'code="node_disk",severity="critical",subject="n1"' in a.http("GET", "/metrics").body
+    assert b"alive,unfit:disk" in a.cli("nodes").stdout
 
 
 def test_a_refused_callback_is_listed_until_delivered(node_with_image, receiver):  # noqa: F811

@@ -423,6 +423,20 @@ static void data_cells(struct cli_table *t, const struct json *node)
     text_cell(t, buf_str(&b));
 }
 
+/* "alive", or for a node that is not active "alive,catching_up" or "alive,unfit:disk". */
+static void add_node_state_cell(struct cli_table *t, const struct json *node)
+{
+    const struct str state = cli_json_str(node, "state");
+    const char *reason = json_text(node, "unfit_reason");
+
+    if (str_among(cli_json_str(node, "fitness"), "catching_up unfit")) {
+        cli_table_cellf(t, reason[0] != '\0' ? CLI_RED : CLI_YELLOW, "%.*s,%s%s%s", STR_ARG(state),
+                        json_text(node, "fitness"), reason[0] != '\0' ? ":" : "", reason);
+    } else {
+        cli_table_cell(t, cli_state_colour(state), state);
+    }
+}
+
 /* Prints the table of nodes. The DISK and HAS columns appear only if some node has the member
  * "volumes", which none has in the response for `agent status`. */
 static void nodes_table(struct cli_view *v, const struct json *nodes)
@@ -440,14 +454,13 @@ static void nodes_table(struct cli_view *v, const struct json *nodes)
     }
     cli_table_init(&t, heads);
     for (const struct json *node = NULL; (node = cli_next_by_name(nodes, node)) != NULL;) {
-        struct str state = cli_json_str(node, "state");
         double load = 0;
         const struct json *loads = json_get(node, "load");
         bool has_load =
             loads != NULL && loads->type == JSON_ARRAY && json_real(loads->child, &load);
         text_cell(&t, cli_json_str(node, "name"));
         text_cell(&t, cli_json_str(node, "address"));
-        cli_table_cell(&t, cli_state_colour(state), state);
+        add_node_state_cell(&t, node);
         text_cell(&t, cli_json_str(node, "class"));
         caps_cell(&t, node);
         number_cell(&t, node, "cpus");
