@@ -35,6 +35,7 @@ def test_root_on_a_joined_node_replaces_a_lost_admin_token(site, image_tar):  # 
         return {(r["node"], r["token"], r.get("made") or r["path"]) for r in records}
     wait_until("the other node answers root",
                lambda: ("n1", "join", "/v1/nodes/n2") in list_acts())
+    wait_until("all is well", lambda: "All is well" in run_as_root(b, "status"))
     run_as_root(b, "drain", a.name)
     assert {("n2", "root@n2", "/v1/tokens/root"),
             ("n1", "root@n2", "/v1/nodes/n1/drain")} <= list_acts()
