@@ -168,6 +168,7 @@ int table_db_incarnation(struct table_db *db, struct table_db_incarnation *ret)
     int rc = get_incarnation(db, "alive_ms", &ret->alive_ms);
 
     rc = rc != 0 ? rc : get_incarnation(db, "created_ms", &ret->created_ms);
+    rc = rc != 0 ? rc : get_incarnation(db, "isolated_ms", &ret->isolated_ms);
     rc = rc != 0 ? rc : get_incarnation(db, "alone", &alone);
     rc = rc != 0 ? rc : get_incarnation(db, "has_documents", &has_documents);
     ret->alone = alone != 0;
@@ -251,6 +252,7 @@ int table_db_apply(struct table_db *db, const struct table_record *const *record
     }
     if (rc == 0 && life != NULL && (life->created_ms != 0 || life->alive_ms != 0)) {
         rc = put_incarnation(db, "created_ms", life->created_ms);
+        rc = rc != 0 ? rc : put_incarnation(db, "isolated_ms", life->isolated_ms);
     }
     if (rc == 0 && life != NULL && life->alive_ms != 0) {
         rc = put_incarnation(db, "alive_ms", life->alive_ms);

@@ -24,9 +24,10 @@ struct table_db_incarnation {
     /* Unix time when table.db was created; if alive_ms is set, when the cluster's table was. 0:
      * unknown, which counts as long ago. */
     int64_t created_ms;
-    bool alone;         /* the node was the only member at alive_ms */
-    bool has_documents; /* see table_has_documents(); never cleared once written */
-    bool is_empty;      /* output only: nothing was ever written to the file */
+    int64_t isolated_ms; /* see table_sizes */
+    bool alone;          /* the node was the only member at alive_ms */
+    bool has_documents;  /* see table_has_documents(); never cleared once written */
+    bool is_empty;       /* output only: nothing was ever written to the file */
 };
 
 /* Opens dir/table.db, and creates it if it is missing. -EPROTONOSUPPORT: a newer version wrote

@@ -272,9 +272,28 @@ struct table *table_free(struct table *t)
 
 /* --- steps --- */
 
-static void on_message(struct table *t, struct str name, struct str bytes, bool is_current)
+/* Returns the sender, or NULL if the message is refused. */
+static struct table_peer *admit_message(struct table *t, struct str name, struct str bytes)
 {
     struct table_peer *from = table_peer_find(t, name);
+
+    t->counters.received_messages++;
+    t->counters.received_bytes += bytes.n;
+    if (from == NULL || from->up_at == SIZE_MAX) {
+        t->counters.refused_stranger++;
+        return NULL;
+    }
+    if (!table_message_check(bytes)) {
+        t->counters.refused_malformed++;
+        return NULL;
+    }
+    from->heard_ms = t->heard_ms = t->now_ms;
+    return from;
+}
+
+static void on_message(struct table *t, struct str name, struct str bytes)
+{
+    struct table_peer *from = admit_message(t, name, bytes);
     struct cur c;
     struct cur body;
     enum table_part part;
@@ -282,14 +301,7 @@ static void on_message(struct table *t, struct str name, struct str bytes, bool 
     uint64_t created_ms = 0;
     bool had_delta = false;
 
-    t->counters.received_messages++;
-    t->counters.received_bytes += bytes.n;
-    if (from == NULL || from->up_at == SIZE_MAX) {
-        t->counters.refused_stranger++;
-        return;
-    }
-    if (!table_message_check(bytes)) {
-        t->counters.refused_malformed++;
+    if (from == NULL) {
         return;
     }
     cur_init(&c, bytes.p, bytes.n);
@@ -300,7 +312,7 @@ static void on_message(struct table *t, struct str name, struct str bytes, bool 
             created_ms = cur_le64(&body);
             break;
         case TABLE_PART_DOWN:
-            table_on_down(t, cur_le64(&body));
+            from->down_ms = cur_le64(&body);
             break;
         case TABLE_PART_SYNC:
             table_on_sync(t, from, &body, created_ms);
@@ -330,8 +342,11 @@ static void on_message(struct table *t, struct str name, struct str bytes, bool 
         case TABLE_PART_ACK:
             table_on_ack(t, from, &body);
             break;
+        case TABLE_PART_FALLBACK:
+            table_on_fallback(t, from, &body);
+            break;
         case TABLE_PART_QUERY:
-            table_on_query(t, from, &body, is_current);
+            table_on_query(t, from, &body);
             return; /* the check that follows is for older releases */
         case TABLE_PART_VERSIONS:
         case TABLE_PART_CHECK:
@@ -370,7 +385,8 @@ void table_step(struct table *t, const struct table_event *ev, struct table_effe
         on_member(t, ev);
         break;
     case TABLE_EV_MESSAGE:
-        on_message(t, ev->peer, ev->bytes, ev->is_current);
+        t->is_current = ev->is_current;
+        on_message(t, ev->peer, ev->bytes);
         break;
     case TABLE_EV_PERSISTED:
         table_on_persisted(t, ev->persist_seq);
@@ -491,6 +507,7 @@ void table_sizes(const struct table *t, struct table_sizes *ret)
                                  .peers = t->up_len,
                                  .root = t->planes[0].root ^ t->planes[1].root,
                                  .created_ms = t->cfg.created_ms,
+                                 .isolated_ms = table_isolated_ms(t),
                                  .settled = !t->stale,
                                  .has_matched = t->has_matched,
                                  .in_step_ms = t->in_step_ms,

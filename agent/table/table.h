@@ -126,6 +126,7 @@ struct table_config {
     uint64_t skew_max_ms;  /* Writes dated further in the future are not accepted yet. 0: 60,000. */
     uint64_t absent_ms;    /* how long this node was down; UINT64_MAX: unknown */
     uint64_t created_ms;   /* Unix time when the cluster's table began; 0: long ago */
+    uint64_t isolated_ms;  /* table_sizes.isolated_ms when this node went down */
     uint64_t bytes_per_s;  /* send rate for ordinary traffic; 0: 20,000 */
     /* Send rate for members that are far behind, and for confirmations. 0: 4 MiB. */
     uint64_t bulk_bytes_per_s;
@@ -352,6 +353,8 @@ struct table_sizes {
     /* Unix time when the cluster's table began: the earliest table_config.created_ms of this node
      * and of the members that it was in sync with. */
     uint64_t created_ms;
+    /* No member has seen what this node wrote after this Unix time. 0: it has members. */
+    uint64_t isolated_ms;
     /* This node has missed no delete: it was down for no longer than tombstone_ms, or has since
      * synchronized with a member that has missed none. */
     bool settled;

@@ -3,8 +3,9 @@
  *
  *   the node that was away              a member
  *   query: its time           ------>
- *                             <------   versions: that time, its wall clock, and the version of
- * each stable cluster-owned stream; buckets, which begin a comparison
+ *                             <------   versions: that time, its wall clock, and the version
+ *                                       of each stable cluster-owned stream;
+ *                                       buckets, which begin a comparison
  *
  * The node has caught up when it has those versions, however much is written meanwhile. A member of
  * release 0.4.0 skips the query. It responds to the check that follows, with "agree" if it has the
@@ -40,7 +41,7 @@ static uint64_t hash_of_rules(const struct table *t)
 
 void table_catch_up_ask(struct table *t, struct str member)
 {
-    const struct table_peer *p = table_peer_find(t, member);
+    struct table_peer *p = table_peer_find(t, member);
     AUTO_BUF struct buf body = BUF_INIT(16);
     struct buf message;
 
@@ -53,18 +54,19 @@ void table_catch_up_ask(struct table *t, struct str member)
     (void)buf_add_le64(&body, hash_of_rules(t));
     table_part_add(&message, TABLE_PART_CHECK, &body);
     table_send(t, table_peer_name(p), &message, true);
+    table_expect_response(t, p);
 }
 
 /* ---- versions ---- */
 
-void table_on_query(struct table *t, struct table_peer *from, struct cur *c, bool is_current)
+void table_on_query(struct table *t, struct table_peer *from, struct cur *c)
 {
     AUTO_BUF struct buf body = BUF_INIT(TABLE_MESSAGE_MAX / 2);
     const struct table_stream *s;
     struct buf message;
 
     (void)buf_add_le64(&body, cur_le64(c));
-    (void)buf_add_u8(&body, is_current);
+    (void)buf_add_u8(&body, t->is_current);
     (void)buf_add_le64(&body, (uint64_t)(t->wall_ms - t->off_ms));
     for (size_t pos = 0; (s = map_next(&t->streams, &pos)) != NULL;) {
         if (s->kind == TABLE_KIND_CLUSTER && table_stream_listed(s)) {
@@ -86,6 +88,9 @@ static bool cover_versions(const struct table *t, struct table_peer *p, struct s
 {
     struct cur c;
 
+    if (table_awaits_deletes(t)) {
+        return false;
+    }
     cur_init(&c, body.p, body.n);
     const uint64_t asked_ms = cur_le64(&c);
     const bool was_current = cur_u8(&c) != 0;
@@ -116,12 +121,14 @@ static void on_versions(struct table *t, struct table_peer *from, struct cur *c)
 
     cur_init(c, body.p, body.n);
     const uint64_t asked_ms = cur_le64(c);
-    cur_skip(c, 1);
+    const bool is_current = cur_u8(c) != 0;
+    from->requested_ms = 0;
     if (asked_ms > t->now_ms) {
         return;
     }
     if (t->now_ms - asked_ms <= ROUND_TRIP_MAX_MS) {
         table_hear_time(t, from, cur_le64(c));
+        table_break_time_tie(t, from, is_current);
         from->measured_off_ms = from->off_ms;
         from->measured_ms = t->now_ms;
     }
@@ -172,7 +179,8 @@ static void on_agree(struct table *t, struct table_peer *from, struct cur *c)
 {
     const uint64_t asked_ms = cur_le64(c);
 
-    if (asked_ms > from->covered_ms && asked_ms <= t->now_ms &&
+    from->requested_ms = 0;
+    if (asked_ms > from->covered_ms && !table_awaits_deletes(t) && asked_ms <= t->now_ms &&
         (t->has_matched || ++t->agrees >= AGREES_MAX)) {
         from->covered_ms = asked_ms;
         from->was_current = true;

@@ -32,7 +32,7 @@ static void put_mark(struct buf *message, enum table_part part, const struct tab
 
 /* Asks the peer to acknowledge our writes. The request counts as bulk traffic, so that a series of
  * writes does not use up the send rate for load rows and comparisons. */
-static void ask(struct table *t, const struct table_peer *p, bool with_rows)
+static void ask(struct table *t, struct table_peer *p, bool with_rows)
 {
     const struct table_stream *s = table_stream_find(t, t->round.mark.id);
     AUTO_BUF struct buf body = BUF_INIT(TABLE_DIRECT_MAX);
@@ -46,6 +46,7 @@ static void ask(struct table *t, const struct table_peer *p, bool with_rows)
     }
     put_mark(&message, TABLE_PART_CONFIRM, &t->round.mark);
     table_send(t, table_peer_name(p), &message, true);
+    table_expect_response(t, p);
 }
 
 /* Asks more members for their acknowledgement, up to r->window unanswered requests, once at most
@@ -136,7 +137,7 @@ void table_confirm_tick(struct table *t)
     ask_more(t);
 }
 
-void table_confirm_heard(struct table *t, const struct table_peer *from)
+void table_confirm_heard(struct table *t, struct table_peer *from)
 {
     if (from->late) {
         ask(t, from, false);
@@ -148,6 +149,7 @@ void table_on_ack(struct table *t, struct table_peer *from, struct cur *c)
     struct table_entry mark;
 
     table_read_entry(c, TABLE_PART_ACK, &mark);
+    from->requested_ms = 0;
     if (mark.id == t->round.mark.id && mark.version >= t->round.mark.version) {
         table_confirm_release(t, from);
     }

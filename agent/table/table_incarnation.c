@@ -14,18 +14,23 @@
  * If the node was down for longer than tombstones live, rows on its disk may have been deleted
  * meanwhile. Such rows are doubtful: readable, but not published. Once we are in sync with a member
  * that was not away, the rows which that member has seen and now lacks are dropped, and the others
- * are published again. Members whose table began after this node went down have seen none.
+ * are published again. Members whose table began after this node went down have seen none, and
+ * no member has seen what this node wrote after it had lost them all.
  *
- * If all members were away as long, the member that went down last makes its rows valid again. A
- * stream is forgotten once it has no rows, so that member also records what it has seen, in
- * tombstones of the type TABLE_SEEN. Their keys are "STREAM:VERSION", and "0:TIME" for the Unix
- * time in ms at which it went down. They expire before the tombstone of any later delete.
+ * If all members were away as long, the member that went down last makes its rows valid again once
+ * it is active. A stream is forgotten once it has no rows, so that member also records what it has
+ * seen, in tombstones of the type TABLE_SEEN. Their keys are "STREAM:VERSION", and "0:TIME" for the
+ * Unix time in ms at which it went down. They expire before the tombstone of any later delete.
  *
  * A node with a new disk also does not know what the cluster deleted until it has synchronized with
  * such a member. But its rows are no older than the disk, so a restart does not make them doubtful.
  */
 
-enum { ALL_STALE_MS = 60 * 1000, SWEEP_STREAMS = 256, SEEN_TIME = 0 };
+enum {
+    SWEEP_STREAMS = 256,
+    SEEN_TIME = 0,
+    STALE_MEMBERS_ENOUGH = 16, /* to conclude that a larger cluster was down as a whole */
+};
 
 /* --- moving rows from an own stream to a new one --- */
 
@@ -395,15 +400,28 @@ static uint64_t find_seen(const struct table *t, uint64_t id)
     return most;
 }
 
-static void record_seen(struct table *t, uint64_t id, uint64_t number)
+/* Returns false if out of memory. */
+static bool record_seen(struct table *t, uint64_t id, uint64_t number)
 {
     char key[48];
 
-    if (number > find_seen(t, id)) {
-        (void)snprintf(key, sizeof key, "%llu:%llu", (unsigned long long)id,
-                       (unsigned long long)number);
-        table_write_seen(t, str_of(key));
+    (void)snprintf(key, sizeof key, "%llu:%llu", (unsigned long long)id,
+                   (unsigned long long)number);
+    return number <= find_seen(t, id) || table_write_seen(t, str_of(key)) != -ENOMEM;
+}
+
+uint64_t table_isolated_ms(const struct table *t)
+{
+    if (!list_empty(&t->doubtful)) {
+        return t->cfg.isolated_ms;
     }
+    if (t->up_len != 0) {
+        return 0;
+    }
+    if (t->heard_ms != 0) {
+        return (uint64_t)t->wall_ms - (t->now_ms - t->heard_ms);
+    }
+    return t->cfg.isolated_ms != 0 ? t->cfg.isolated_ms : t->cfg.epoch / 1000;
 }
 
 /* Returns the version up to which the members have seen the doubtful stream s. */
@@ -419,10 +437,13 @@ static uint64_t find_seen_version(const struct table *t, const struct table_stre
     if (recorded != 0) {
         return recorded;
     }
-    /* The members have forgotten the stream, unless it was written after they had all gone down. */
+    /* The members have forgotten the stream, unless it was written after they had all gone down, or
+     * after this node had lost them. */
+    const uint64_t isolated_ms = str_eq(table_stream_name(s), t->cfg.name) ? t->cfg.isolated_ms : 0;
     LIST_EACH (i, &s->rows) {
         const struct table_row *r = LIST_ITEM(i, struct table_row, link);
-        if (down_ms != 0 && table_clock_ms(r->clock) + t->cfg.skew_max_ms > down_ms) {
+        if ((down_ms != 0 && table_clock_ms(r->clock) + t->cfg.skew_max_ms > down_ms) ||
+            (isolated_ms != 0 && table_clock_ms(r->clock) >= isolated_ms)) {
             return r->version - 1;
         }
     }
@@ -430,17 +451,22 @@ static uint64_t find_seen_version(const struct table *t, const struct table_stre
 }
 
 /* Empties a doubtful stream. Rows that the members have never seen are published again. The members
- * have deleted the other rows. */
-static void merge_doubtful(struct table *t, struct table_stream *s)
+ * have deleted the other rows. Returns false if out of memory; the remaining rows stay doubtful. */
+static bool merge_doubtful(struct table *t, struct table_stream *s)
 {
     struct table_stream *theirs = table_stream_find(t, s->id);
     const uint64_t seen = find_seen_version(t, s);
 
     while (!list_empty(&s->rows)) {
         struct table_row *r = LIST_ITEM(s->rows.next, struct table_row, link);
-        if (r->version > seen && (r->flags & TABLE_ROW_DELETED) == 0 &&
-            table_republish(t, r) == 0) {
-            continue;
+        if (r->version > seen && (r->flags & TABLE_ROW_DELETED) == 0) {
+            const int rc = table_republish(t, r);
+            if (rc == -ENOMEM) {
+                return false;
+            }
+            if (rc == 0) {
+                continue;
+            }
         }
         table_fx_row(t, r, true);
         table_fx_changed(t, NULL, r);
@@ -453,14 +479,13 @@ static void merge_doubtful(struct table *t, struct table_stream *s)
         table_fx_stream(t, theirs, false);
         table_notify_up_to(t, theirs, s->version);
     }
+    return true;
 }
 
-/* Makes a doubtful stream valid again and publishes its rows. Returns false if the stream has no
- * rows, or if a member has sent the same stream meanwhile. */
+/* Makes a doubtful stream valid again and publishes its rows. Returns false if out of memory. */
 static bool revive_doubtful(struct table *t, struct table_stream *s)
 {
-    if (list_empty(&s->rows) || table_stream_find(t, s->id) != NULL ||
-        map_add(&t->streams, (struct str){ (const char *)&s->id, sizeof s->id }, s) != 0) {
+    if (map_add(&t->streams, (struct str){ (const char *)&s->id, sizeof s->id }, s) != 0) {
         return false;
     }
     CODE_PROBE(table_doubtful_rows_kept);
@@ -474,21 +499,22 @@ static bool revive_doubtful(struct table *t, struct table_stream *s)
 }
 
 /* Clears t->stale, and decides about the doubtful rows, which the cluster may have deleted while
- * this node was down. `confirmed`: this node is in sync with a member that knows those deletes. */
+ * this node was down. `confirmed`: this node is in sync with a member that knows those deletes.
+ * Without memory the node stays stale, and continues at the next comparison. */
 static void unstale(struct table *t, bool confirmed)
 {
     if (!t->stale) {
         return;
     }
-    t->stale = false;
     const bool follows_shutdown = find_seen(t, SEEN_TIME) != 0;
     while (!list_empty(&t->doubtful)) {
         struct table_stream *s = LIST_ITEM(t->doubtful.next, struct table_stream, bucket);
-        if (confirmed || !revive_doubtful(t, s)) {
-            merge_doubtful(t, s);
-        }
-        if (follows_shutdown) {
-            record_seen(t, s->id, s->version);
+        const bool revives =
+            !confirmed && !list_empty(&s->rows) && table_stream_find(t, s->id) == NULL;
+        if ((!revives && !merge_doubtful(t, s)) ||
+            (follows_shutdown && !record_seen(t, s->id, s->version)) ||
+            (revives && !revive_doubtful(t, s))) {
+            return;
         }
         if (s->doubtful) {
             if (table_stream_find(t, s->id) == NULL) {
@@ -497,6 +523,7 @@ static void unstale(struct table *t, bool confirmed)
             table_stream_drop(t, s);
         }
     }
+    t->stale = false;
     t->settled_seq = follows_shutdown ? t->persist_seq : 0;
     table_differs(t);
 }
@@ -507,15 +534,6 @@ bool table_knows_deletes(const struct table *t)
     return !t->stale && (t->durable_len == 0 || t->durable[0].seq > t->settled_seq);
 }
 
-/* A stale member that went down later than this node knows more deletes, so this node waits for it.
- */
-void table_on_down(struct table *t, uint64_t down_ms)
-{
-    if (t->stale_ms != UINT64_MAX && down_ms > table_down_ms(t)) {
-        t->stale_ms = t->now_ms;
-    }
-}
-
 void table_in_step(struct table *t, uint64_t created_ms)
 {
     const uint64_t start_ms = t->cfg.epoch / 1000;
@@ -523,25 +541,39 @@ void table_in_step(struct table *t, uint64_t created_ms)
         t->cfg.absent_ms < start_ms && created_ms > start_ms - t->cfg.absent_ms;
 
     unstale(t, !began_later);
-    if (created_ms < t->cfg.created_ms) {
+    if (!t->stale && created_ms < t->cfg.created_ms) {
         t->cfg.created_ms = created_ms;
     }
 }
 
-/* Records whether a member is stale, that is, may have missed deletes during a long absence. If
- * only stale members are heard for ALL_STALE_MS, nobody knows better, and the rows that this node
- * loaded from its disk become valid again. */
-void table_heard(struct table *t, bool is_stale)
+/* Have the members all said that they are stale too, and went down no later than this node? */
+static bool is_last_to_go_down(const struct table *t)
 {
-    if (!t->stale) {
-        return;
+    size_t stale = 0;
+
+    for (size_t i = 0; i < t->up_len; i++) {
+        if (t->up[i]->is_stale && t->up[i]->down_ms > table_down_ms(t)) {
+            return false;
+        }
+        stale += t->up[i]->is_stale ? 1 : 0;
     }
-    if (!is_stale) {
-        t->stale_ms = UINT64_MAX; /* this member missed nothing: comparing with it decides */
-    } else if (t->stale_ms == 0) {
-        t->stale_ms = t->now_ms;
-    } else if (t->stale_ms != UINT64_MAX && t->now_ms - t->stale_ms >= ALL_STALE_MS) {
-        record_seen(t, SEEN_TIME, table_down_ms(t));
+    return !t->has_witness && (stale == t->up_len || stale >= STALE_MEMBERS_ENOUGH);
+}
+
+bool table_awaits_deletes(const struct table *t)
+{
+    return !list_empty(&t->doubtful) && !is_last_to_go_down(t);
+}
+
+/* Records whether a member is stale, that is, may have missed deletes during a long absence. An
+ * active node waits for no further member. If none of those that it has knows better, the rows that
+ * it loaded from its disk become valid again. */
+void table_heard(struct table *t, struct table_peer *from, bool is_stale)
+{
+    from->is_stale = is_stale;
+    t->has_witness = t->has_witness || !is_stale;
+    if (t->stale && t->is_current && is_last_to_go_down(t) &&
+        record_seen(t, SEEN_TIME, table_down_ms(t))) {
         unstale(t, false);
     }
 }

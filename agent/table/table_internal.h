@@ -9,6 +9,7 @@
  *   table_push.c         pushing new rows; choosing partners; rate limits
  *   table_confirm.c      requesting and sending acknowledgements of writes
  *   table_catch_up.c     checking with members that no confirmed write is missing here
+ *   table_fallback.c     sending by TCP while datagrams do not arrive
  *   table_apply.c        merging received rows
  *   table_write.c        this node's own writes
  *   table_incarnation.c  restarts, restored disks, wrong clocks, absence, expiry, loading
@@ -149,6 +150,12 @@ struct table_peer {
     uint64_t goal_ms;
     uint64_t measured_ms; /* when a round trip last measured off_ms; 0: never */
     int64_t measured_off_ms;
+    uint64_t heard_ms;     /* of its last message, or when it came up */
+    uint64_t requested_ms; /* of the oldest confirm or query that it has not responded to, or 0 */
+    uint64_t next_proposal_ms;
+    uint64_t down_ms; /* with is_stale: its table_down_ms() */
+    bool is_stale;    /* it has said so */
+    bool uses_tcp;
     bool was_current;
     bool awaited; /* our confirmation round waits for this peer's ack */
     bool unasked; /* awaited, but not asked yet because table_round.window was full */
@@ -246,12 +253,12 @@ struct table {
     unsigned agrees;   /* received TABLE_PART_AGREE */
     bool is_rewriting; /* true while table_put_again() runs */
     bool has_matched;
-    bool begun;        /* loading from disk is over */
-    bool clock_agrees; /* the last member that reported its time agrees with ours */
-    bool stale;        /* down for so long that deletes may have been missed */
-    /* Since when all members that we heard from were `stale` too. 0: none was heard yet;
-     * UINT64_MAX: a member that is not stale was heard. */
-    uint64_t stale_ms;
+    bool begun;           /* loading from disk is over */
+    bool clock_agrees;    /* the last member that reported its time agrees with ours */
+    bool stale;           /* down for so long that deletes may have been missed */
+    bool has_witness;     /* a member that is not stale was heard, so comparing with one decides */
+    bool is_current;      /* table_event.is_current of the last message */
+    uint64_t heard_ms;    /* when that message came; 0: none has */
     uint64_t settled_seq; /* persist_seq of the last write that ended a long shutdown */
 
     struct table_effect *fx;
@@ -363,6 +370,7 @@ enum table_part {
     TABLE_PART_DOWN = 11, /* precedes a stale sender's sync part: its table_down_ms() */
     TABLE_PART_QUERY = 12,
     TABLE_PART_VERSIONS = 13,
+    TABLE_PART_FALLBACK = 14,
 };
 enum { TABLE_WIRE_VERSION = 1, TABLE_FLAG_STALE = 1, TABLE_FLAG_BULK = 1 };
 
@@ -403,6 +411,8 @@ bool table_next_part(struct cur *c, enum table_part *ret_part, struct cur *ret_b
 void table_put_buckets(struct table *t, struct buf *message, unsigned plane);
 void table_sync_tick(struct table *t);
 void table_hear_time(struct table *t, struct table_peer *from, uint64_t wall);
+/* Where no time has a majority, makes the table use that of the node which is active. */
+void table_break_time_tie(struct table *t, const struct table_peer *from, bool is_peer_current);
 void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint64_t created_ms);
 /* Compares a member's bucket hashes with ours, and answers with the stream versions of the buckets
  * that differ. direct: the message was one datagram. */
@@ -440,6 +450,14 @@ bool table_has_spare(struct table *t);
 uint64_t table_interval_ms(const struct table *t, const struct table_type_info *i);
 /* Emits a SEND effect. Ownership of the buffer passes to the table. */
 void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk);
+/* The same, but the caller chooses between a connection (`reliable`) and a datagram. */
+void table_send_by(struct table *t, struct str peer, struct buf *bytes, bool bulk, bool reliable);
+
+/* --- table_fallback.c --- */
+/* Call with each confirm or query, also a repeated one. The response resets p->requested_ms. */
+void table_expect_response(struct table *t, struct table_peer *p);
+void table_check_datagrams(struct table *t, struct table_peer *p); /* with each comparison */
+void table_on_fallback(struct table *t, struct table_peer *from, struct cur *c);
 
 /* --- table_confirm.c --- */
 void table_confirm_begin(struct table *t);
@@ -448,7 +466,7 @@ void table_confirm_tick(struct table *t);
 void table_confirm_release(struct table *t, struct table_peer *p);
 /* If the peer is marked `late`, asks it for its acknowledgement again, since it may have caught up.
  * Called for each sync message from the peer. */
-void table_confirm_heard(struct table *t, const struct table_peer *from);
+void table_confirm_heard(struct table *t, struct table_peer *from);
 void table_on_confirm(struct table *t, struct table_peer *from, struct cur *c);
 void table_on_ack(struct table *t, struct table_peer *from, struct cur *c);
 /* Sends the acknowledgement that the member has asked for (to->ack_due), if this node has the
@@ -457,7 +475,7 @@ void table_acknowledge(struct table *t, struct table_peer *to);
 
 /* --- table_catch_up.c --- */
 void table_catch_up_ask(struct table *t, struct str member);
-void table_on_query(struct table *t, struct table_peer *from, struct cur *c, bool is_current);
+void table_on_query(struct table *t, struct table_peer *from, struct cur *c);
 void table_on_catch_up_part(struct table *t, struct table_peer *from, enum table_part part,
                             struct cur *c);
 void table_check_goal(const struct table *t, struct table_peer *p);
@@ -481,7 +499,7 @@ void table_renew(struct table *t, const struct table_row *r);
 /* Writes a doubtful row or tombstone again, into this node's own stream. Returns 0, -ENOMEM, or
  * -EPERM for a per-origin row of another node. */
 int table_republish(struct table *t, struct table_row *old);
-void table_write_seen(struct table *t, struct str key); /* a tombstone of the type TABLE_SEEN */
+int table_write_seen(struct table *t, struct str key); /* a tombstone of the type TABLE_SEEN */
 void table_staged_tick(struct table *t);
 void table_staged_free(struct table *t);
 void table_on_persisted(struct table *t, uint64_t seq);
@@ -503,10 +521,12 @@ void table_begin_incarnation(struct table *t); /* ends the loading phase */
 /* Ends this node's `stale` state, and drops or republishes its doubtful rows. Called when a member
  * that has missed no delete has the same stable rows. That member's table began at created_ms. */
 void table_in_step(struct table *t, uint64_t created_ms);
-void table_heard(struct table *t, bool is_stale);
+void table_heard(struct table *t, struct table_peer *from, bool is_stale);
+/* Has this node doubtful rows about which a member may know better? */
+bool table_awaits_deletes(const struct table *t);
+uint64_t table_isolated_ms(const struct table *t); /* see table_sizes.isolated_ms */
 /* Returns the Unix time when a long absence of this node began; 0: there was none, or unknown. */
 uint64_t table_down_ms(const struct table *t);
-void table_on_down(struct table *t, uint64_t down_ms);
 /* May a member conclude from this node's hashes which rows were deleted? */
 bool table_knows_deletes(const struct table *t);
 

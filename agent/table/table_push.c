@@ -41,8 +41,14 @@ void table_bucket_refill(struct table_bucket *b, uint64_t now_ms)
 
 void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk)
 {
-    bool reliable = bytes->len > TABLE_DIRECT_MAX;
+    const struct table_peer *p = table_peer_find(t, peer);
+    const bool is_large = bytes->len > TABLE_DIRECT_MAX;
 
+    table_send_by(t, peer, bytes, bulk || is_large, is_large || (p != NULL && p->uses_tcp));
+}
+
+void table_send_by(struct table *t, struct str peer, struct buf *bytes, bool bulk, bool reliable)
+{
     if (buf_error(bytes) != 0 || !table_fx_room(t, 2)) {
         buf_release(bytes);
         return; /* out of memory: drop the message; the protocol recovers */
@@ -53,7 +59,6 @@ void table_send(struct table *t, struct str peer, struct buf *bytes, bool bulk)
     t->fx[t->fx_len++] = (struct table_effect){
         .type = TABLE_FX_SEND, .peer = peer, .bytes = { p, n }, .reliable = reliable
     };
-    bulk = bulk || reliable;
     (bulk ? &t->bulk : &t->small)->left -= (int64_t)(n + PACKET_HEAD);
     t->counters.sent_messages++;
     t->counters.sent_bytes += n;
@@ -122,6 +127,9 @@ int table_peer_up(struct table *t, struct str name, bool speaks)
     }
     t->up[at] = p;
     p->up_at = at;
+    p->heard_ms = t->now_ms;
+    p->requested_ms = 0;
+    p->is_stale = false;
     t->up_len++;
     table_differs(t);
     return 0;

@@ -126,6 +126,7 @@ void table_sync_tick(struct table *t)
     table_part_add(&message, TABLE_PART_SYNC, &body);
     put_recent(t, &message);
     table_send(t, table_peer_name(p), &message, false);
+    table_check_datagrams(t, p);
 }
 
 static bool is_near(const struct table *t, int64_t a, int64_t b)
@@ -157,27 +158,50 @@ int64_t table_clock_off_ms(const struct table *t)
     return t->off_ms;
 }
 
+/* Are most clocks, including this machine's, about off_ms ahead of this machine's? */
+static bool has_majority(const struct table *t, int64_t off_ms)
+{
+    size_t all = 1;
+    size_t same = is_near(t, off_ms, 0) ? 1 : 0;
+
+    for (size_t i = 0; i < t->up_len; i++) {
+        all += t->up[i]->said ? 1 : 0;
+        same += t->up[i]->said && is_near(t, off_ms, t->up[i]->off_ms) ? 1 : 0;
+    }
+    return 2 * same > all;
+}
+
+static void adopt_time(struct table *t, int64_t off_ms)
+{
+    if (!is_near(t, off_ms, t->off_ms)) {
+        off_ms = is_near(t, off_ms, 0) ? 0 : off_ms;
+        t->wall_ms += off_ms - t->off_ms;
+        t->off_ms = off_ms;
+    }
+}
+
 /* Records the time that a member reports. The table uses the majority's time: otherwise a node with
  * a wrong clock would have its writes refused by the others, or would refuse theirs. */
 void table_hear_time(struct table *t, struct table_peer *from, uint64_t wall)
 {
     int64_t said = wall < INT64_MAX / 4 ? (int64_t)wall : INT64_MAX / 4;
     int64_t off = said - (t->wall_ms - t->off_ms);
-    size_t all = 1;
-    size_t same = is_near(t, off, 0) ? 1 : 0;
 
     from->off_ms = off;
     from->said = true;
-    for (size_t i = 0; i < t->up_len; i++) {
-        all += t->up[i]->said ? 1 : 0;
-        same += t->up[i]->said && is_near(t, off, t->up[i]->off_ms) ? 1 : 0;
-    }
-    if (!is_near(t, off, t->off_ms) && 2 * same > all) {
-        off = is_near(t, off, 0) ? 0 : off;
-        t->wall_ms += off - t->off_ms;
-        t->off_ms = off;
+    if (has_majority(t, off)) {
+        adopt_time(t, off);
     }
     t->clock_agrees = is_near(t, said, t->wall_ms);
+}
+
+void table_break_time_tie(struct table *t, const struct table_peer *from, bool is_peer_current)
+{
+    if (is_peer_current != t->is_current && !has_majority(t, t->off_ms)) {
+        adopt_time(t, is_peer_current ? from->off_ms : 0);
+        t->clock_agrees = is_near(t, from->off_ms, t->off_ms);
+        table_check_clock(t);
+    }
 }
 
 void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint64_t created_ms)
@@ -187,7 +211,7 @@ void table_on_sync(struct table *t, struct table_peer *from, struct cur *c, uint
     bool differs = false;
 
     table_hear_time(t, from, cur_le64(c));
-    table_heard(t, is_stale);
+    table_heard(t, from, is_stale);
     t->counters.compares++;
     table_message_begin(&message);
     for (unsigned p = 0; p < TABLE_PLANES; p++) {

@@ -218,6 +218,9 @@ static bool part_check(enum table_part part, struct cur *c)
     case TABLE_PART_SYNC:
         cur_skip(c, 1 + 8 + TABLE_PLANES * 8);
         break;
+    case TABLE_PART_FALLBACK:
+        cur_skip(c, 1);
+        break;
     case TABLE_PART_CHECK:
         cur_skip(c, 8 + 8);
         break;

@@ -281,9 +281,10 @@ int table_republish(struct table *t, struct table_row *old)
     return 0;
 }
 
-void table_write_seen(struct table *t, struct str key)
+int table_write_seen(struct table *t, struct str key)
 {
-    (void)write_row(t, table_limits(TABLE_SEEN), TABLE_SEEN, key, STR(""), TABLE_ROW_DELETED, NULL);
+    return write_row(t, table_limits(TABLE_SEEN), TABLE_SEEN, key, STR(""), TABLE_ROW_DELETED,
+                     NULL);
 }
 
 void table_renew(struct table *t, const struct table_row *r)

@@ -169,10 +169,12 @@ static struct table_db_incarnation life_now(const struct table_shell *s)
 
     table_sizes(s->core, &sizes);
     if (!s->life_due || (!sizes.settled && !alone)) {
-        return (struct table_db_incarnation){ .created_ms = s->created_ms };
+        return (struct table_db_incarnation){ .created_ms = s->created_ms,
+                                              .isolated_ms = (int64_t)sizes.isolated_ms };
     }
     return (struct table_db_incarnation){ .alive_ms = wall_ms(),
                                           .created_ms = (int64_t)sizes.created_ms,
+                                          .isolated_ms = (int64_t)sizes.isolated_ms,
                                           .alone = alone };
 }
 
@@ -366,6 +368,14 @@ static void on_tick(struct loop_timer *t)
     table_shell_step(CONTAINER_OF(t, struct table_shell, tick), &ev);
 }
 
+static bool is_isolated(const struct table_shell *s)
+{
+    struct table_sizes sizes;
+
+    table_sizes(s->core, &sizes);
+    return sizes.isolated_ms != 0;
+}
+
 void table_on_member(struct table_shell *s, struct str name, enum table_member state, bool speaks)
 {
     struct table_event ev = {
@@ -374,7 +384,11 @@ void table_on_member(struct table_shell *s, struct str name, enum table_member s
 
     if (!s->closing) {
         s->had_peer = s->had_peer || (speaks && state == TABLE_MEMBER_UP);
+        const bool was_isolated = is_isolated(s);
         table_shell_step(s, &ev);
+        if (is_isolated(s) != was_isolated) {
+            on_incarnation(&s->life);
+        }
     }
 }
 
@@ -624,6 +638,7 @@ static int make_core(struct table_shell *s, const struct table_options *opt,
                                 .persist = s->db != NULL,
                                 .is_new = is_new,
                                 .created_ms = (uint64_t)life->created_ms,
+                                .isolated_ms = (uint64_t)life->isolated_ms,
                                 .tombstone_ms = opt->tombstone_ms,
                                 .bytes_per_s = opt->bytes_per_s };
 

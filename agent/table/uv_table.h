@@ -94,6 +94,7 @@ int table_watch(struct table_shell *s, struct scope *scope, unsigned type, table
  * must end in the order in which they began. */
 void table_apply_begin(struct table_shell *s);
 void table_apply_end(struct table_shell *s);
+bool table_is_applying(const struct table_shell *s);
 
 /* Asks a member what its table has; table_read_comparison() gives the outcome. Must not be called
  * from a watch callback. */

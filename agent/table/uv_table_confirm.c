@@ -12,6 +12,7 @@ struct table_ack {
      * table_shell.applies_ended has reached `applies`. */
     uint64_t persist_seq, applies;
     size_t peer_n, message_n;
+    bool reliable;
     char bytes[]; /* peer, message */
 };
 
@@ -63,6 +64,7 @@ void table_acks_add(struct table_shell *s, const struct table_effect *fx, uint64
     }
     *a = (struct table_ack){ .persist_seq = persist_seq,
                              .applies = s->applies_begun,
+                             .reliable = fx->reliable,
                              .peer_n = fx->peer.n,
                              .message_n = fx->bytes.n };
     memcpy(a->bytes, fx->peer.p, a->peer_n);
@@ -80,7 +82,7 @@ void table_acks_send(struct table_shell *s)
         }
         if (!s->closing && s->send != NULL) {
             s->send(s->send_arg, (struct str){ a->bytes, a->peer_n },
-                    (struct str){ a->bytes + a->peer_n, a->message_n }, false);
+                    (struct str){ a->bytes + a->peer_n, a->message_n }, a->reliable);
         }
         list_remove(i);
         s->acks_len--;
@@ -91,6 +93,11 @@ void table_acks_send(struct table_shell *s)
 void table_apply_begin(struct table_shell *s)
 {
     s->applies_begun++;
+}
+
+bool table_is_applying(const struct table_shell *s)
+{
+    return s->applies_begun != s->applies_ended;
 }
 
 void table_apply_end(struct table_shell *s)

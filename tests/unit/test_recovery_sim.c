@@ -209,7 +209,7 @@ TEST(the_last_writes_survive_a_long_shutdown_in_any_order_of_return)
         shut_down_in_turn();
         pass_days(200);
         start_nodes(orders[i][0]);
-        pass_seconds(100);
+        pass_seconds(15);
         start_nodes(orders[i][1]);
         pass_seconds(30);
         assert_last_writes();
@@ -246,6 +246,50 @@ TEST(the_only_row_of_the_last_node_survives_restarts_of_the_others)
     start_nodes("210");
     pass_seconds(30);
     assert_secret("only", "new");
+    virtual_cluster_stop();
+}
+
+/* n1 deletes every cluster-owned row that n0 has written. */
+static void delete_rows_of_first(void)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[1]);
+    struct table_shell *table = virtual_hosts[1].node->table;
+    struct table_row_view row;
+
+    for (unsigned type = 1; type < TABLE_TYPES; type++) {
+        struct table_walk walk = { .type = type };
+        while (table_next(table_core(table), &walk, &row)) {
+            if (row.owner.n == 0 && str_eqs(row.writer, "n0")) {
+                assert_int_equal(table_remove(table, type, row.key, NULL, NULL, NULL), 0);
+                walk = (struct table_walk){ .type = type };
+            }
+        }
+    }
+    (void)virtual_be(was);
+}
+
+TEST(a_row_that_no_member_has_seen_survives_although_they_have_forgotten_its_stream)
+{
+    start_cluster(1);
+    write_secret(0, "seen", "old");
+    pass_seconds(120);
+    virtual_hosts[0].group = 1;
+    write_secret(0, "unseen", "new");
+    pass_seconds(30);
+    cut_power("0");
+    virtual_hosts[0].group = 0;
+    delete_rows_of_first();
+    for (unsigned k = 0; k < 2; k++) { /* the empty stream expires, and then the tombstones */
+        pass_seconds(k == 0 ? 620 : 70);
+        cut_power("12");
+        pass_days(4);
+        start_nodes("12");
+    }
+    pass_seconds(10);
+    start_nodes("0");
+    pass_seconds(30);
+    assert_secret("unseen", "new");
+    assert_secret("seen", NULL);
     virtual_cluster_stop();
 }
 

@@ -868,6 +868,59 @@ TEST(a_step_without_memory_has_all_its_effects_or_reports_their_loss)
     assert_in_range(losses, 1, TRIES - 1);
 }
 
+/* Returns the table of "r", back from a long absence with a row of which its member "x" knows
+ * nothing. *sync gets a message of "x". */
+static struct table *return_with_unseen_row(struct captured *sync)
+{
+    const struct table_config old = { .name = STR("r"),
+                                      .epoch = 1790000000000000,
+                                      .absent_ms = 2 * MINUTE,
+                                      .tombstone_ms = MINUTE,
+                                      .isolated_ms = 1 };
+    struct table_record record = { .op = TABLE_STREAM_PUT,
+                                   .stream = 7,
+                                   .version = 1,
+                                   .kind = TABLE_KIND_CLUSTER,
+                                   .writer = STR("r"),
+                                   .type = TABLE_JOB,
+                                   .key = STR("unseen"),
+                                   .value = STR("1"),
+                                   .clock = 1789000000000ULL << 16 };
+    struct table_event up = { .type = TABLE_EV_MEMBER, .peer = STR("r"), .speaks = true };
+    struct table *x = plain("x");
+    struct table *r = NULL;
+
+    event(x, up, sync);
+    table_free(x);
+    assert_int_equal(table_new(&old, &r, NULL), 0);
+    assert_int_equal(table_load(r, 1790000000000, &record), 0);
+    record.op = TABLE_ROW_PUT;
+    assert_int_equal(table_load(r, 1790000000000, &record), 0);
+    up.peer = STR("x");
+    event(r, up, NULL);
+    return r;
+}
+
+TEST(an_unseen_row_survives_a_return_without_memory)
+{
+    for (long n = 0; n < 20; n++) {
+        struct captured sync = { .n = 0 };
+        struct table *t = return_with_unseen_row(&sync);
+        const struct table_event ev = { .type = TABLE_EV_MESSAGE,
+                                        .peer = STR("x"),
+                                        .bytes = { sync.bytes[0], sync.len[0] } };
+        assert_int_equal(sync.n, 1);
+        mem_fail_after(n, 0);
+        event(t, ev, NULL);
+        mem_fail_after(-1, 0);
+        event(t, ev, NULL);
+        assert_false(t->stale);
+        assert_true(table_get(t, TABLE_JOB, STR(""), STR("unseen"), NULL));
+        test_free(sync.bytes[0]);
+        table_free(t);
+    }
+}
+
 /* Equal seeds, equal traces. */
 TEST(deterministic)
 {
