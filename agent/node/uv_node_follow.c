@@ -139,6 +139,7 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
     struct table_row_view row;
     struct node *n = arg;
 
+    n->jobs->listings--;
     if (status != 0) {
         node_follow_again(n, status);
         return;
@@ -153,6 +154,7 @@ static void on_page(void *arg, int status, const struct job *const *jobs, size_t
         }
     }
     if (more && len != 0) {
+        n->jobs->listings++;
         base_asked(job_store_list_jobs(n->store, &n->scope, str_of(jobs[len - 1]->name), PAGE_JOBS,
                                        on_page, n));
         return;
@@ -171,6 +173,7 @@ static void follow_all(void *arg)
     n->jobs->again_due = false;
     /* a running import (uv_node_import.c) calls this function when it ends */
     if (n->jobs->import == NULL) {
+        n->jobs->listings++;
         base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), PAGE_JOBS, on_page, n));
     }
 }
@@ -203,4 +206,12 @@ static void release(struct node *n)
     n->jobs = mem_free(n->jobs);
 }
 
-const struct node_part jobs_part = { .start = start, .member = member_changed, .release = release };
+/* Triggers and queues learn of a changed document only when the store has it. */
+static bool is_store_current(struct node *n)
+{
+    return !n->jobs->again_due && n->jobs->listings == 0 && !table_is_applying(n->table);
+}
+
+const struct node_part jobs_part = {
+    .start = start, .is_compared = is_store_current, .member = member_changed, .release = release
+};

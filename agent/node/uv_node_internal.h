@@ -16,6 +16,7 @@ struct jobs {
      * is ignored */
     bool writing;
     bool again_due;
+    unsigned listings; /* pending reads of the store's documents, to compare with the table */
     struct scope_timer again; /* retries the update of the store after a failure */
     struct import *import;    /* NULL: no import is under way */
     struct list locks;        /* struct job_lock: this node's changes, the oldest first */
