@@ -7,6 +7,7 @@
  *
  *   virtual_loop.c     common/loop/loop.h, clocks, entropy: everything happens at its virtual time
  *   virtual_store.c    agent/jobs/store/uv_store.c, with steps of the loop in place of its threads
+ *   virtual_disk.c     syncs and SQLite's writes, which can fail
  *   virtual_wire.c     common/loop/http_client.h: calls arrive at the other node's node_peer_…(),
  *                      or at the receiver of call-backs
  *   virtual_gossip.c   gossip's datagrams and streams
@@ -28,6 +29,7 @@
 #include "common/loop/loop.h"
 #include "common/rng.h"
 
+enum virtual_disk { VIRTUAL_DISK_WORKS, VIRTUAL_DISK_FAILS, VIRTUAL_DISK_HANGS };
 enum virtual_port { VIRTUAL_API = 1, VIRTUAL_GOSSIP_UDP = 2, VIRTUAL_GOSSIP_TCP = 4 };
 
 /* One machine. Its process is there while node is not NULL. */
@@ -41,6 +43,7 @@ struct virtual_host {
     int64_t wall_off_us; /* its clock's error */
     int dir;             /* its disk; it outlives the process */
     uint64_t disk_us;    /* a write takes up to so long */
+    enum virtual_disk disk;
     /* The process is ending because it was killed: so many of its writes still reach the disk. */
     bool dying;
     unsigned writes_left;
@@ -77,6 +80,7 @@ void virtual_begin(uint64_t seed);
 void virtual_end(void); /* what is still to happen is forgotten */
 uint64_t virtual_now_us(void);
 uint64_t virtual_now_ms(void);
+int64_t virtual_wall_us(uint64_t at_us); /* what a right clock shows at that time */
 struct rng *virtual_rng(void);
 uint64_t virtual_between(uint64_t least, uint64_t most);
 bool virtual_chance(uint32_t permille);
@@ -96,6 +100,9 @@ struct virtual_host *virtual_host_of(struct loop *l);
 /* Does a write that begins now reach the disk? */
 bool virtual_disk_takes(struct virtual_host *h);
 uint64_t virtual_disk_us(const struct virtual_host *h);
+void virtual_disk_set(struct virtual_host *h, enum virtual_disk disk);
+/* If the disk of the event's host hangs, repeats the event later and returns true. */
+bool virtual_disk_postpones(struct virtual_event *ev);
 
 void virtual_trace_add(const void *p, size_t n);
 uint64_t virtual_trace(void);
@@ -155,7 +162,8 @@ struct virtual_execution {
     const struct virtual_host *host;
     struct ulid run;
     uint32_t attempt;
-    char argument[32]; /* the last word of its command */
+    char argument[32];  /* the last word of its command */
+    int64_t planned_us; /* the time for which a schedule has fired it, or 0 */
     uint64_t began_us, ended_us;
     uint64_t prepared_us; /* when it began to wait for its image; began_us if it did not wait */
     bool completed;       /* the program was neither stopped nor lost with its machine */

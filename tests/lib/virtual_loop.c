@@ -46,6 +46,11 @@ uint64_t virtual_now_ms(void)
     return world.now_us / 1000;
 }
 
+int64_t virtual_wall_us(uint64_t at_us)
+{
+    return WALL_US + (int64_t)at_us;
+}
+
 struct rng *virtual_rng(void)
 {
     return &world.rng;
@@ -152,7 +157,7 @@ bool sys_clock_is_synchronised(void)
 
 int64_t sys_wall_us(void)
 {
-    return WALL_US + (int64_t)world.now_us + (world.on != NULL ? world.on->wall_off_us : 0);
+    return virtual_wall_us(world.now_us) + (world.on != NULL ? world.on->wall_off_us : 0);
 }
 
 uint64_t sys_random_u64(void)
@@ -457,6 +462,9 @@ static void work_runs(struct virtual_event *ev)
 {
     struct loop_work *w = work_of(ev);
 
+    if (virtual_disk_postpones(ev)) {
+        return;
+    }
     if (virtual_disk_takes(ev->host)) {
         w->work(w);
     } else {

@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 
 #include "agent/sandbox/uv_sandbox_dns.h"
+#include "common/ids.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -330,6 +331,19 @@ static void check_payload(const struct virtual_host *h, struct ulid run, const s
                   (unsigned long long)st.st_size);
 }
 
+static int64_t find_planned_us(const struct sandbox_spec *spec)
+{
+    static const char name[] = "AGENT_SCHEDULED_AT=";
+    int64_t us = 0;
+
+    for (size_t i = 0; i < spec->env_len; i++) {
+        if (str_starts(str_of(spec->env[i]), name)) {
+            INSIST(time_parse(str_of(spec->env[i] + strlen(name)), &us) == 0);
+        }
+    }
+    return us;
+}
+
 int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec,
                        struct str secrets, const struct body *payload, struct err *e)
 {
@@ -357,6 +371,7 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
     b->seen = (struct virtual_execution){ .host = h, .run = b->run, .attempt = b->attempt };
     (void)snprintf(b->seen.argument, sizeof b->seen.argument, "%s", spec->argv[spec->argv_len - 1]);
     b->seen.prepared_us = virtual_now_us() - h->unpack_us[1] < MESSAGE_US ? h->unpack_us[0] : 0;
+    b->seen.planned_us = find_planned_us(spec);
     list_push_back(&h->boxes, &b->link);
     sandbox_dir_name(b->run, b->attempt, dir);
     (void)snprintf(path, sizeof path, "runs/%s", dir);

@@ -52,6 +52,9 @@ static void lane_works(struct virtual_event *ev)
     struct store_lane *l = CONTAINER_OF((uv_async_t *)(void *)ev, struct store_lane, async);
     struct list batch;
 
+    if (l->writes && virtual_disk_postpones(ev)) {
+        return;
+    }
     list_init(&batch);
     take_batch(l, &batch);
     if (!list_empty(&batch) && (l->writes ? !virtual_disk_takes(ev->host) : l->closing)) {

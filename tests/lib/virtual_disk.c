@@ -1,0 +1,55 @@
+/* A failing disk: SQLite's writes and every sync end with EIO. Reads come from the page cache. */
+#include <errno.h>
+#include <sqlite3.h>
+#include <unistd.h>
+
+#include "common/insist.h"
+#include "tests/lib/virtual.h"
+
+static int check_disk(void)
+{
+    struct virtual_host *h = virtual_be(NULL);
+
+    (void)virtual_be(h);
+    if (h != NULL && h->disk == VIRTUAL_DISK_FAILS) {
+        errno = EIO;
+        return -1;
+    }
+    return 0;
+}
+
+/* The files are in /dev/shm, where a sync has nothing to do. */
+int fsync(int fd)
+{
+    return check_disk();
+}
+
+int fdatasync(int fildes)
+{
+    return check_disk();
+}
+
+static ssize_t write_page(int fd, const void *p, size_t n, off_t offset)
+{
+    return check_disk() == 0 ? pwrite(fd, p, n, offset) : -1;
+}
+
+void virtual_disk_set(struct virtual_host *h, enum virtual_disk disk)
+{
+    sqlite3_vfs *vfs = sqlite3_vfs_find(NULL);
+
+    INSIST(vfs->xSetSystemCall(vfs, "pwrite", (sqlite3_syscall_ptr)write_page) == SQLITE_OK);
+    INSIST(vfs->xSetSystemCall(vfs, "pwrite64", (sqlite3_syscall_ptr)write_page) == SQLITE_OK);
+    h->disk = disk;
+}
+
+bool virtual_disk_postpones(struct virtual_event *ev)
+{
+    enum { RETRY_US = 250000 };
+    const bool hangs = ev->host->disk == VIRTUAL_DISK_HANGS && !ev->host->dying;
+
+    if (hangs) {
+        virtual_in(ev, ev->host, RETRY_US, ev->fn);
+    }
+    return hangs;
+}

@@ -1,0 +1,53 @@
+/*
+ * virtual_duties - the clients of the worlds in virtual_sick.h, and what the cluster owes them.
+ * There are schedules, jobs with `concurrency: 1`, and delayed runs. These checks apply all the
+ * time:
+ *
+ *   - A run that is due starts within cluster.lease and DUTIES_MARGIN_S, and so does each schedule.
+ *   - A delayed run does not start early, and no planned time has two runs.
+ *   - Two runs of a limited job do not overlap.
+ *   - Nothing that was withdrawn is executed or fired.
+ */
+#ifndef TESTS_LIB_VIRTUAL_DUTIES_H
+#define TESTS_LIB_VIRTUAL_DUTIES_H
+
+#include "tests/lib/virtual_cluster.h"
+
+enum { DUTIES_MARGIN_S = 30, DUTIES_DELAY_S = 20 };
+
+/* What the present fault excuses. */
+struct duties_excuses {
+    unsigned hosts; /* a bit for each: runs that it accepts now are due when the fault has ended */
+    bool waiting;   /* there is no healthy majority, so nothing is due */
+    uint32_t extra_s; /* the fault takes so much longer to detect */
+    bool split;       /* two nodes cannot agree on keys, so both may fire a schedule */
+    bool timing;      /* no node knows the time, so runs may start early */
+};
+extern struct duties_excuses duties_excuses;
+
+/* Registers the jobs in a cluster that has formed. */
+void duties_start(void);
+/* Lets a second pass, in which clients may submit. */
+void duties_pass_second(void);
+void duties_submit_limited(void); /* two runs of each limited job */
+void duties_submit_burst(uint32_t runs);
+/* Gives that node something to lose: an ended run, and delayed runs. */
+void duties_prepare(struct virtual_host *h);
+/* Each of these ended runs must still have all copies of its record and output. */
+void duties_check_copies(void);
+/* Registers more jobs with schedules. */
+void duties_add_triggers(struct virtual_host *h);
+/* At that node, pauses some of these triggers and deletes the jobs of the others. */
+void duties_withdraw_triggers(struct virtual_host *h);
+/* Cancels some of the delayed runs, and waits until the others have ended. */
+void duties_withdraw_runs(void);
+/* So much time has passed that all delays are over, and retention keeps no ended run. */
+void duties_expire(void);
+/* Waits until the runs that are due have been executed, and every schedule has fired again. */
+void duties_settle(void);
+/* Applies a new revision of one job at that node. Returns false if the node refuses it. */
+bool duties_revise(struct virtual_host *h);
+bool duties_has_last_revision(const struct virtual_host *h);
+uint32_t duties_stop(void); /* returns the number of executions */
+
+#endif

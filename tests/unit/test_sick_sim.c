@@ -1,0 +1,95 @@
+/* One scenario for each kind of fault in tests/lib/virtual_sick.h, which has the checks. */
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_sick.h"
+
+static void play_fault(uint32_t nodes, enum sick_fault fault, uint32_t seconds, int64_t step_s)
+{
+    const struct sick_episode e = {
+        .fault = fault, .host = nodes - 1, .seconds = seconds, .step_s = step_s
+    };
+
+    sick_begin(test_seed("sick"), nodes);
+    sick_play(&e);
+    (void)sick_end();
+}
+
+SCENARIO(schedules_and_runs_move_away_from_a_failing_disk)
+{
+    play_fault(3, SICK_DISK_FAILS, SICK_LONG_S, 0);
+}
+
+SCENARIO(schedules_and_runs_move_away_from_a_hanging_disk)
+{
+    play_fault(3, SICK_DISK_HANGS, SICK_LONG_S, 0);
+}
+
+SCENARIO(schedules_move_away_from_a_full_disk)
+{
+    play_fault(2, SICK_DISK_FULL, SICK_LONG_S, 0);
+}
+
+SCENARIO(a_single_node_goes_on_when_its_disk_works_again)
+{
+    play_fault(1, SICK_DISK_FAILS, 25, 0);
+}
+
+SCENARIO(limited_jobs_start_although_an_api_port_is_closed)
+{
+    play_fault(3, SICK_API, SICK_LONG_S, 0);
+}
+
+SCENARIO(limited_jobs_start_although_a_node_boots_behind_a_firewall)
+{
+    play_fault(3, SICK_FIREWALL, SICK_LONG_S, 0);
+}
+
+SCENARIO(limited_jobs_start_although_two_nodes_cannot_reach_each_other)
+{
+    play_fault(3, SICK_PAIR, SICK_LONG_S, 0);
+}
+
+SCENARIO(writes_reach_a_node_that_gets_no_datagrams)
+{
+    play_fault(3, SICK_UDP, 25, 0);
+}
+
+SCENARIO(a_node_catches_up_in_a_network_without_udp)
+{
+    play_fault(3, SICK_NO_UDP, 25, 0);
+}
+
+SCENARIO(a_clock_that_steps_a_year_ahead_deletes_nothing)
+{
+    play_fault(3, SICK_CLOCK, SICK_LONG_S, 365 * 86400);
+}
+
+SCENARIO(a_wrong_clock_at_one_of_two_nodes_does_not_harm_the_other)
+{
+    play_fault(2, SICK_CLOCK_BOOT, SICK_LONG_S, 1800);
+}
+
+SCENARIO(a_boot_with_a_wrong_clock_and_no_network_puts_off_no_schedule)
+{
+    play_fault(3, SICK_CLOCK_LATE, SICK_LONG_S, 7200);
+}
+
+SCENARIO(a_boot_before_the_network_executes_nothing_that_was_withdrawn)
+{
+    play_fault(3, SICK_LATE, 25, 0);
+}
+
+SCENARIO(a_stalled_node_fires_no_schedule_that_was_paused_meanwhile)
+{
+    play_fault(3, SICK_STALL, 25, 0);
+}
+
+SCENARIO(the_last_write_and_waiting_runs_survive_months_without_power)
+{
+    play_fault(3, SICK_MONTHS, 25, 0);
+}
+
+SCENARIO(overload_makes_no_node_unfit)
+{
+    play_fault(3, SICK_OVERLOAD, SICK_LONG_S, 0);
+}
