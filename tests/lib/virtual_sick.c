@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "agent/cluster/uv_fitness.h"
+#include "agent/node/uv_node_problems.h"
 #include "common/log.h"
 #include "tests/lib/virtual_duties.h"
 #include "tests/lib/virtual_play.h"
@@ -13,6 +14,7 @@ enum {
     NETWORK_LATE_S = 8,
     SPREAD_MAX_S = 30, /* a write has reached every node that can be reached */
     HANG_EXTRA_S = 15, /* a disk counts as hung after 30 s, which is the whole margin */
+    NAMED_MAX_S = 60,  /* the list of problems has the fault */
     MONTHS_S = 200 * 86400,
     ALL_PORTS = VIRTUAL_API | VIRTUAL_GOSSIP_UDP | VIRTUAL_GOSSIP_TCP,
 };
@@ -55,6 +57,40 @@ static void pass_seconds(uint32_t seconds)
     for (uint32_t i = 0; i < seconds; i++) {
         duties_pass_second();
         check_healthy_nodes();
+    }
+}
+
+struct search {
+    enum problem_code code;
+    unsigned hosts; /* a bit for each host that an entry with this code names */
+};
+
+static void note_problem(void *arg, const struct problem *p)
+{
+    struct search *s = arg;
+
+    for (uint32_t i = 0; i < virtual_hosts_len && p->code == s->code; i++) {
+        s->hosts |= str_eqs(p->subject, virtual_hosts[i].name) ? 1U << i : 0;
+    }
+}
+
+/* After a long fault, the list of that node has this code for one of the hosts with the fault. */
+static void check_problem(const struct sick_episode *e, struct virtual_host *h,
+                          enum problem_code code)
+{
+    struct search s = { .code = code };
+    struct virtual_host *was = virtual_be(h);
+
+    node_problems_each(h->node, note_problem, &s);
+    (void)virtual_be(was);
+    virtual_check(e->seconds < NAMED_MAX_S || (s.hosts & duties_excuses.hosts) != 0,
+                  "%s does not list %s", h->name, problem_code_name(code));
+}
+
+static void check_problem_everywhere(const struct sick_episode *e, enum problem_code code)
+{
+    for (uint32_t i = 0; i < virtual_hosts_len; i++) {
+        check_problem(e, &virtual_hosts[i], code);
     }
 }
 
@@ -104,6 +140,7 @@ static void play_disk(const struct sick_episode *e)
         virtual_disk_set(h, e->fault == SICK_DISK_FAILS ? VIRTUAL_DISK_FAILS : VIRTUAL_DISK_HANGS);
     }
     hold_fault(e);
+    check_problem_everywhere(e, PROBLEM_NODE_DISK);
     virtual_disk_set(h, VIRTUAL_DISK_WORKS);
     virtual_node_fill_disk(h, false);
 }
@@ -125,6 +162,7 @@ static void play_closed_port(const struct sick_episode *e)
     }
     duties_excuses.waiting = duties_excuses.split = virtual_hosts_len == 2;
     hold_fault(e);
+    check_problem_everywhere(e, PROBLEM_NODE_UNREACHABLE);
 }
 
 static void play_lost_datagrams(const struct sick_episode *e)
@@ -145,6 +183,14 @@ static void play_lost_datagrams(const struct sick_episode *e)
     await_revision();
 }
 
+static void revise_in_turn(const struct sick_episode *e)
+{
+    (void)duties_revise(get_host(e, 0));
+    pass_seconds(2);
+    revise_job(get_host(e, 1));
+    pass_seconds(2);
+}
+
 static void play_clock(const struct sick_episode *e)
 {
     struct virtual_host *h = get_host(e, 0);
@@ -158,13 +204,15 @@ static void play_clock(const struct sick_episode *e)
         h->group = e->fault == SICK_CLOCK_LATE ? 1 : 0;
         virtual_node_start(h);
         pass_seconds(NETWORK_LATE_S);
+        revise_in_turn(e);
         h->group = 0;
+        await_revision();
     }
     hold_fault(e);
-    (void)duties_revise(h);
-    pass_seconds(2);
-    revise_job(get_host(e, 1));
-    pass_seconds(2);
+    if (virtual_hosts_len > 1) {
+        check_problem_everywhere(e, PROBLEM_NODE_CLOCK);
+    }
+    revise_in_turn(e);
     h->wall_off_us -= e->step_s * SECOND_US;
 }
 
@@ -179,6 +227,8 @@ static void play_late_network(const struct sick_episode *e)
     h->group = 1;
     virtual_node_start(h);
     hold_fault(e);
+    check_problem(e, h, PROBLEM_NODE_CATCHING_UP);
+    check_problem(e, get_host(e, 1), PROBLEM_NODE_MISSING);
     h->group = 0;
 }
 
@@ -214,6 +264,9 @@ static void play_months(const struct sick_episode *e)
         virtual_node_start(get_host(e, i));
     }
     hold_fault(e);
+    for (uint32_t i = 1; i < virtual_hosts_len; i++) {
+        check_problem(e, get_host(e, i), PROBLEM_NODE_MISSING);
+    }
     virtual_node_start(get_host(e, 0));
 }
 
@@ -245,21 +298,20 @@ static const struct {
     const char *name;
     void (*play)(const struct sick_episode *e);
     uint32_t nodes_min;
-    const char *reason; /* for which the node becomes unfit */
+    bool makes_unfit;
 } faults[SICK_FAULTS] = {
-    [SICK_DISK_FAILS] = { "disk-fails", play_disk, 1, "disk" },
-    [SICK_DISK_HANGS] = { "disk-hangs", play_disk, 1, "disk" },
-    [SICK_DISK_FULL] = { "disk-full", play_disk, 1, "disk" },
-    [SICK_API] = { "api", play_closed_port, 2, "unreachable" },
-    [SICK_FIREWALL] = { "firewall", play_closed_port, 2, "unreachable" },
-    [SICK_API_PAIR] = { "api-pair", play_closed_port, 2, "unreachable" },
-    [SICK_PAIR] = { "pair", play_closed_port, 3,
-                    "unreachable" }, /* between two nodes it is a split */
+    [SICK_DISK_FAILS] = { "disk-fails", play_disk, 1, true },
+    [SICK_DISK_HANGS] = { "disk-hangs", play_disk, 1, true },
+    [SICK_DISK_FULL] = { "disk-full", play_disk, 1, true },
+    [SICK_API] = { "api", play_closed_port, 2, true },
+    [SICK_FIREWALL] = { "firewall", play_closed_port, 2, true },
+    [SICK_API_PAIR] = { "api-pair", play_closed_port, 2, true },
+    [SICK_PAIR] = { "pair", play_closed_port, 3, true }, /* between two nodes it is a split */
     [SICK_UDP] = { "udp", play_lost_datagrams, 2 },
     [SICK_NO_UDP] = { "no-udp", play_lost_datagrams, 2 },
-    [SICK_CLOCK] = { "clock", play_clock, 1, "clock" },
-    [SICK_CLOCK_BOOT] = { "clock-boot", play_clock, 1, "clock" },
-    [SICK_CLOCK_LATE] = { "clock-late", play_clock, 2, "clock" },
+    [SICK_CLOCK] = { "clock", play_clock, 1, true },
+    [SICK_CLOCK_BOOT] = { "clock-boot", play_clock, 1, true },
+    [SICK_CLOCK_LATE] = { "clock-late", play_clock, 2, true },
     [SICK_LATE] = { "late", play_late_network, 2 },
     [SICK_STALL] = { "stall", play_stall, 2 },
     [SICK_MONTHS] = { "months", play_months, 1 },
@@ -284,7 +336,7 @@ void sick_play(const struct sick_episode *e)
     log_debug("the fault '%s' of n%u begins", faults[e->fault].name, e->host);
     duties_excuses.hosts = 1U << e->host;
     duties_excuses.waiting = virtual_hosts_len == 1;
-    faulty_hosts = faults[e->fault].reason != NULL ? duties_excuses.hosts : 0;
+    faulty_hosts = faults[e->fault].makes_unfit ? duties_excuses.hosts : 0;
     faults[e->fault].play(e);
     log_debug("the fault ends");
     for (uint32_t i = 0; i < virtual_hosts_len; i++) {
@@ -295,6 +347,7 @@ void sick_play(const struct sick_episode *e)
     await_cluster();
     duties_settle();
     duties_excuses.extra_s = 0;
+    await_cluster(); /* a node may become unfit just after its fault has ended */
     await_revision();
     duties_check_copies();
 }

@@ -1,7 +1,8 @@
 /*
  * virtual_sick - clusters with default settings in which a node is faulty without being dead, or
  * returns with old data. virtual_duties.h has the clients and their checks, which apply during each
- * fault.
+ * fault. Besides, the list of problems must name the node and the reason, no healthy node may
+ * become unfit, and the last apply must win everywhere.
  */
 #ifndef TESTS_LIB_VIRTUAL_SICK_H
 #define TESTS_LIB_VIRTUAL_SICK_H

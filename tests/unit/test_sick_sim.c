@@ -31,7 +31,7 @@ SCENARIO(schedules_move_away_from_a_full_disk)
 
 SCENARIO(a_single_node_goes_on_when_its_disk_works_again)
 {
-    play_fault(1, SICK_DISK_FAILS, 25, 0);
+    play_fault(1, SICK_DISK_FAILS, 60, 0);
 }
 
 SCENARIO(limited_jobs_start_although_an_api_port_is_closed)
@@ -74,9 +74,14 @@ SCENARIO(a_boot_with_a_wrong_clock_and_no_network_puts_off_no_schedule)
     play_fault(3, SICK_CLOCK_LATE, SICK_LONG_S, 7200);
 }
 
+SCENARIO(an_apply_that_was_dated_ahead_in_isolation_loses_to_a_later_one)
+{
+    play_fault(2, SICK_CLOCK_LATE, 10, 1800);
+}
+
 SCENARIO(a_boot_before_the_network_executes_nothing_that_was_withdrawn)
 {
-    play_fault(3, SICK_LATE, 25, 0);
+    play_fault(3, SICK_LATE, 60, 0);
 }
 
 SCENARIO(a_stalled_node_fires_no_schedule_that_was_paused_meanwhile)
