@@ -49,6 +49,14 @@ static bool stands(const struct table *t, const struct table_stream *s, uint64_t
                                : s->id > old->stream->id;
 }
 
+/* May `old` owe its victory over a row with this clock to a wrong clock of this node? A returning
+ * node knows that only when its time agrees with a member's, and must not skip the row before. */
+static bool may_be_redated(const struct table *t, const struct table_row *old, uint64_t clock)
+{
+    return old->stream->own && !t->clock_agrees && !t->is_current &&
+           table_clock_ms(old->clock) > table_clock_ms(clock) + t->cfg.skew_max_ms;
+}
+
 static bool over_budget(const struct table *t, const struct table_stream *s,
                         const struct table_wire_row *r)
 {
@@ -134,7 +142,7 @@ static enum took take_row(struct table *t, struct table_stream *s, const struct 
         }
     }
     if (old != NULL && old->stream != s && !stands(t, s, r->clock, old)) {
-        return TOOK_KNOWN;
+        return may_be_redated(t, old, r->clock) ? TOOK_REFUSED : TOOK_KNOWN;
     }
     if (over_budget(t, s, r)) {
         t->counters.refused_budget++;

@@ -34,6 +34,18 @@ enum {
 
 /* --- moving rows from an own stream to a new one --- */
 
+/* Returns a new date for an own row that is dated in the future. If this process wrote it by a
+ * clock whose error is now known, that is the true time of the write. */
+static uint64_t correct_date(struct table *t, uint64_t clock)
+{
+    const int64_t true_ms = (int64_t)table_clock_ms(clock) + t->off_ms;
+
+    if (table_clock_ms(clock) >= t->cfg.epoch / 1000 && true_ms > 0 && true_ms <= t->wall_ms) {
+        return (uint64_t)true_ms << 16;
+    }
+    return ++t->clock;
+}
+
 static void move_row(struct table *t, struct table_row *r, struct table_stream *to, bool restamp,
                      unsigned later)
 {
@@ -44,7 +56,7 @@ static void move_row(struct table *t, struct table_row *r, struct table_stream *
     from->rows_len--;
     from->bytes -= size;
     from->content -= table_row_hash(r);
-    r->clock = restamp ? ++t->clock : r->clock + later;
+    r->clock = restamp ? correct_date(t, r->clock) : r->clock + later;
     if (r->clock < t->types[r->type].oldest) {
         t->types[r->type].oldest = r->clock;
     }

@@ -502,7 +502,7 @@ static void deliver(struct world *w, struct event *ev)
 {
     struct world_node *to = &w->nodes[ev->to];
     struct table_event step_ev = { .type = TABLE_EV_MESSAGE,
-                                   .is_current = true,
+                                   .is_current = !to->is_inactive,
                                    .peer = str_of(w->nodes[ev->from].name),
                                    .bytes = { ev->bytes, ev->n } };
 

@@ -37,6 +37,7 @@ struct world_node {
     struct table *table; /* NULL: down */
     char name[24];
     unsigned group;
+    bool is_inactive; /* its node is catching up or unfit */
     uint64_t epoch;
     uint64_t began_ms;
     int64_t wall_offset_ms;

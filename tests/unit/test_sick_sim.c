@@ -74,11 +74,6 @@ SCENARIO(a_boot_with_a_wrong_clock_and_no_network_puts_off_no_schedule)
     play_fault(3, SICK_CLOCK_LATE, SICK_LONG_S, 7200);
 }
 
-SCENARIO(an_apply_that_was_dated_ahead_in_isolation_loses_to_a_later_one)
-{
-    play_fault(2, SICK_CLOCK_LATE, 10, 1800);
-}
-
 SCENARIO(a_boot_before_the_network_executes_nothing_that_was_withdrawn)
 {
     play_fault(3, SICK_LATE, 60, 0);

@@ -97,6 +97,29 @@ SCENARIO(clock_ahead)
     world_free(w);
 }
 
+/* One of two nodes boots ahead and before its network. Rows arrive before the clocks are compared.
+ */
+TEST(a_write_that_was_dated_ahead_loses_to_a_later_one)
+{
+    struct world *w = world_three((struct world_config){ .persist = true });
+
+    world_crash(w, 2, false);
+    world_group(w, 0, 1);
+    w->nodes[0].is_inactive = true;
+    start_off(w, 0, 30 * MINUTE);
+    assert_int_equal(world_put(w, 0, TABLE_JOB, "a", "first"), 0);
+    world_run(w, 2000);
+    assert_int_equal(world_put(w, 1, TABLE_JOB, "a", "second"), 0);
+    assert_int_equal(world_put(w, 1, TABLE_CAPABILITY, "", "cpu"), 0);
+    world_heal(w);
+    world_run(w, 6000);
+    world_catch_up(w, 0, 1);
+    world_run(w, 3000);
+    assert_true(world_has(w, 0, TABLE_JOB, "", "a", "second"));
+    assert_true(world_has(w, 1, TABLE_JOB, "", "a", "second"));
+    world_free(w);
+}
+
 /* It was set right while the node was down: what the earlier life dated into the future holds up
  * nothing that comes after it. */
 SCENARIO(clock_ahead_before_the_start)
