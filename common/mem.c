@@ -41,9 +41,20 @@ static bool mem_refused(void)
     return true;
 }
 
+/* A large block begins at a cache line. malloc() would begin it 16 bytes into a page, and some AMD
+ * processors copy a file's pages to that offset over ten times as slowly. */
 void *mem_alloc(size_t n)
 {
-    return mem_refused() ? NULL : malloc(n != 0 ? n : 1);
+    enum { LARGE = 64 * 1024, CACHE_LINE = 64 };
+    void *p = NULL;
+
+    if (mem_refused()) {
+        return NULL;
+    }
+    if (n < LARGE) {
+        return malloc(n != 0 ? n : 1);
+    }
+    return posix_memalign(&p, CACHE_LINE, n) == 0 ? p : NULL;
 }
 
 void *mem_zalloc(size_t n)

@@ -136,7 +136,7 @@ static int write_job_result(struct file_sender *s)
 /* Writes the next piece if the page cache has it, and otherwise starts a job that reads it. */
 static int write_cached(struct file_sender *s, uv_stream_t *stream, bool is_small)
 {
-    char piece[CACHED_PIECE];
+    _Alignas(64) char piece[CACHED_PIECE]; /* mem_alloc() says why */
     const size_t max = is_small ? SMALL_PIECE : CACHED_PIECE;
     const struct iovec to = { piece, limit_size(s->length - s->sent, max) };
     const ssize_t n = preadv2(s->job.fd, &to, 1, (off_t)(s->offset + s->sent), RWF_NOWAIT);

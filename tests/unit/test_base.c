@@ -95,6 +95,15 @@ TEST(mem_edges)
     mem_free(mine);
 }
 
+TEST(a_large_block_begins_at_a_cache_line)
+{
+    for (size_t n = 64 * 1024; n < 2000000; n = 2 * n + 1) {
+        AUTO_MEM char *p = mem_alloc(n);
+        assert_non_null(p);
+        assert_int_equal((uintptr_t)p % 64, 0);
+    }
+}
+
 /* --- cur --- */
 
 TEST(cur_reads_both_orders)
