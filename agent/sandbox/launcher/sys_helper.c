@@ -244,14 +244,19 @@ static void helpers_next(struct launcher *l)
     }
 }
 
-/* Removes the layer with a large payload if the file has another link, so that no data is freed. */
+/* Removes a file's name if the file has another link. That is quick, because no data is freed. */
+static bool unlink_shared(int dir, const char *name)
+{
+    struct stat st;
+    return fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) == 0 && st.st_nlink > 1 &&
+           unlinkat(dir, name, 0) == 0;
+}
+
+/* The layer's directories are not reused: a descriptor of one may have outlived the run. */
 static void remove_payload_layer(int dir)
 {
-    static const char payload[] = "in/run/agent/payload";
     static const char *const parents[] = { "in/run/agent", "in/run", "in" };
-    struct stat st;
-    if (fstatat(dir, payload, &st, AT_SYMLINK_NOFOLLOW) < 0 || st.st_nlink < 2 ||
-        unlinkat(dir, payload, 0) < 0) {
+    if (!unlink_shared(dir, "in/run/agent/payload")) {
         return;
     }
     for (size_t i = 0; i < ARRAY_LEN(parents); i++) {
@@ -259,38 +264,56 @@ static void remove_payload_layer(int dir)
     }
 }
 
-/* Removes or recycles a run's directory directly if it has only the usual small files, because a
- * process would cost more. Returns false if a helper process has to do it. */
-static bool remove_small_run(struct launcher *l, const struct removal *r)
+static bool is_large_file(int dir, const char *name)
 {
     enum { SMALL = 1 << 20 };
+    struct stat st;
+    return fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) == 0 && st.st_size > SMALL;
+}
+
+/* Returns false if the directory has more than the usual files, such as a payload layer. */
+static bool recycle_or_remove(struct launcher *l, const char *name, int dir)
+{
     static const char *const names[] = { "stdout", "stderr", "stderr.tail", "index",
                                          "exit",   "usage",  "sandbox" };
+    remove_payload_layer(dir);
+    if (sandbox_rundir_recycle(l, name, dir)) {
+        return true;
+    }
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+        (void)unlinkat(dir, names[i], 0);
+    }
+    return unlinkat(l->runs, name, AT_REMOVEDIR) == 0;
+}
+
+/* Removes or recycles a run's directory directly if it has only the usual small files, because a
+ * process would cost more. Returns false if something is left for a helper process. */
+static bool remove_small_run(struct launcher *l, const struct removal *r)
+{
     struct helper done = {
         .l = l, .kind = HELPER_REMOVE_RUN, .run = r->run, .attempt = r->attempt
     };
     const struct helper_answer a = { .rc = 0 };
-    char name[SANDBOX_DIR_CAP];
-    struct stat st;
+    char name[DIGEST_TEXT_CAP + SANDBOX_DIR_CAP];
+    char moved[MOVED_CAP];
     if (sandbox_slot_find(l, r->run, r->attempt) != NULL) {
         return false;
     }
-    sandbox_dir_name(r->run, r->attempt, name);
+    (void)moved_name(&done, name, moved);
     AUTO_FD int dir = openat(l->runs, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
-    for (size_t i = 0; i < 2; i++) {
-        if (dir < 0 ||
-            (fstatat(dir, names[i], &st, AT_SYMLINK_NOFOLLOW) == 0 && st.st_size > SMALL)) {
-            return false;
-        }
+    if (dir < 0 || is_large_file(dir, "stderr")) {
+        return false;
     }
-    remove_payload_layer(dir);
-    if (!sandbox_rundir_recycle(l, name, dir)) {
-        for (size_t i = 0; i < ARRAY_LEN(names); i++) {
-            (void)unlinkat(dir, names[i], 0);
+    if (!unlink_shared(dir, "stdout") && is_large_file(dir, "stdout")) {
+        /* The helper finds only the output under the temporary name, unless the directory stays. */
+        if (renameat(dir, "stdout", l->runs, moved) == 0 && !recycle_or_remove(l, name, dir) &&
+            renameat(l->runs, moved, dir, moved) < 0) {
+            (void)unlinkat(l->runs, moved, 0);
         }
-        if (unlinkat(l->runs, name, AT_REMOVEDIR) < 0) {
-            return false; /* it has other entries, such as a payload layer */
-        }
+        return false;
+    }
+    if (!recycle_or_remove(l, name, dir)) {
+        return false;
     }
     helper_notify(l, &done, &a);
     return true;

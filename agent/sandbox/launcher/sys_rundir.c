@@ -223,6 +223,9 @@ static int spare_reuse(struct spare *s)
     }
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         int fd = file_reuse(s->dir, files[i].name, files[i].fd == SPAWN_FD_EXIT);
+        if (fd == -ENOENT) { /* a large or linked output was taken out */
+            fd = make_file(s->dir, files[i].name);
+        }
         if (fd < 0) {
             return fd;
         }
