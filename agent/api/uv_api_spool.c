@@ -72,6 +72,7 @@ void api_spool(struct api_call *c, uint64_t max, enum api_spool_as as, bool hash
     struct receiver_args args = { .dirfd = a->node->dirs.spool,
                                   .name = name,
                                   .memory_max = as == API_SPOOL_PAYLOAD ? JOB_BODY_MAX : 0,
+                                  .length = c->head->has_length ? c->head->length : 0,
                                   .min_free_bytes = a->node->settings.store.min_free_bytes,
                                   .syncs = as == API_SPOOL_DURABLE,
                                   .on_drain = on_drain,

@@ -165,12 +165,20 @@ static int output_dir(int outputs_fd, const char *dir_name)
     return fd < 0 ? -errno : fd;
 }
 
-/* Creates the file if it is missing. Readers expect stdout and stderr to exist, even if empty. */
+/* Creates the file if it is missing. Readers expect stdout to exist, even if empty. */
 static int output_touch(int dir, const char *name)
 {
     AUTO_FD int fd = openat(dir, name, O_RDONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0444);
 
     return fd < 0 ? -errno : 0;
+}
+
+static bool has_exit_record(const struct bytes *file)
+{
+    struct sandbox_result result;
+
+    return file->n >= SANDBOX_RECORD_SIZE &&
+           sandbox_record_decode(file->p, SANDBOX_RECORD_SIZE, &result) == 0;
 }
 
 int files_output_write(int outputs_fd, const char *dir_name, const struct bytes files[OUTPUT_FILES])
@@ -197,7 +205,9 @@ int files_output_write(int outputs_fd, const char *dir_name, const struct bytes 
             return rc;
         }
     }
-    const int rc = files_output_touch(outputs_fd, dir_name, OUTPUT_INSIDE);
+    /* Beside an exit record, readers take a missing log for an empty one. */
+    const size_t needed = has_exit_record(&files[SANDBOX_PART_EXIT]) ? 1 : OUTPUT_INSIDE;
+    const int rc = files_output_touch(outputs_fd, dir_name, needed);
     return rc != 0 ? rc : files_output_settle(outputs_fd, dir_name);
 }
 

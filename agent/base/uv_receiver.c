@@ -7,6 +7,7 @@
 #include "agent/base/uv_receiver.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -23,6 +24,7 @@ enum {
     MANY = 32,
     SMALL_CHUNK = 32 * 1024,
     FIRST_CAP = 4096,
+    ALLOCATE_STEP = 8 * CHUNK, /* the most disk space that a body holds before its bytes arrive */
     /* The page faults of a new large buffer cost as much as receiving a chunk into it. */
     SPARES_MAX = 4,
     SPARES_MS = 2000,
@@ -45,6 +47,7 @@ struct file {
     int dirfd;
     char name[64];
     uint64_t min_free_bytes;
+    uint64_t length, written, allocated;
     struct piece chunk;
     struct digest_ctx *hash;
     bool syncs;
@@ -58,7 +61,7 @@ struct receiver {
     struct receiver_pool *pool;
     struct file *file;
     struct piece fill;
-    uint64_t bytes;
+    uint64_t bytes, length;
     size_t memory_max;
     bool has_ended, is_paused;
     bool lacks_memory;
@@ -142,6 +145,18 @@ static int prepare_file(struct file *f)
     return f->fd < 0 ? f->fd : 0;
 }
 
+/* Allocates the next blocks in one call, which is cheaper than a write's reservation of each block.
+ * Where that fails, the write allocates them or reports the error. */
+static void allocate_ahead(struct file *f)
+{
+    if (f->chunk.len < CHUNK || f->written < f->allocated || f->written >= f->length) {
+        return;
+    }
+    f->allocated = f->length - f->written > ALLOCATE_STEP ? f->written + ALLOCATE_STEP : f->length;
+    (void)fallocate(f->fd, FALLOC_FL_KEEP_SIZE, (off_t)f->written,
+                    (off_t)(f->allocated - f->written));
+}
+
 static void write_chunk(void *job)
 {
     struct file *f = job;
@@ -150,7 +165,12 @@ static void write_chunk(void *job)
         digest_ctx_update(f->hash, f->chunk.data, f->chunk.len);
     }
     f->rc = prepare_file(f);
-    f->rc = f->rc == 0 ? sys_write_full(f->fd, f->chunk.data, f->chunk.len) : f->rc;
+    if (f->rc != 0) {
+        return;
+    }
+    allocate_ahead(f);
+    f->rc = sys_write_full(f->fd, f->chunk.data, f->chunk.len);
+    f->written += f->chunk.len;
     if (f->rc == 0 && f->is_last && f->syncs && fdatasync(f->fd) != 0) {
         f->rc = -errno;
     }
@@ -265,6 +285,9 @@ bool receiver_add(struct receiver *r, struct str data)
 {
     r->bytes += data.n;
     buffer_bytes(r, data);
+    if (r->length != 0 && r->bytes == r->length && !r->lacks_memory) {
+        return true; /* receiver_finish() follows, and writes and syncs the rest in one job */
+    }
     if (is_write_due(r) && r->file != NULL) {
         start_write(r);
     }
@@ -306,6 +329,7 @@ struct receiver *receiver_start(struct receiver_pool *pool, struct scope *scope,
     pool->receivers++;
     *r = (struct receiver){ .pool = pool,
                             .file = scope_alloc(scope_of(r), sizeof *r->file, release_file),
+                            .length = args->length,
                             .memory_max = args->memory_max,
                             .on_drain = args->on_drain,
                             .on_done = args->on_done,
@@ -316,6 +340,7 @@ struct receiver *receiver_start(struct receiver_pool *pool, struct scope *scope,
     }
     *r->file = (struct file){ .dirfd = args->dirfd,
                               .min_free_bytes = args->min_free_bytes,
+                              .length = args->length,
                               .hash = TAKE(hash),
                               .syncs = args->syncs,
                               .fd = -1 };

@@ -26,6 +26,7 @@ struct receiver_args {
     int dirfd;
     const char *name;        /* up to 63 bytes; replaces a file of that name */
     size_t memory_max;       /* a body up to this size, 32 KiB at most, gets no file */
+    uint64_t length;         /* the body's declared length; 0: unknown */
     uint64_t min_free_bytes; /* -ENOSPC if the disk has less room than this */
     bool syncs;              /* the file's content is durable before on_done */
     /* Gets the body too. NULL: none. Passes to the receiver, also on failure. */

@@ -4,8 +4,12 @@ import os
 import signal
 import socket
 
+import pytest
+
 import faults
+import sandbox_client as sc
 from conftest import wait_until
+from test_sandbox import box  # noqa: F401
 from test_triggers import ended_runs, put
 
 PAYLOAD = os.urandom(3_000_001)
@@ -50,6 +54,32 @@ def test_a_linked_payload_outlives_the_run_that_wrote_it(node_with_image):
     wait_until("the first step is deleted", lambda: not (node.data / "runs" / f"{dump}.1").exists())
     faults.go_on([node])
     assert ended_runs(node, "last", 1)[0]["exit_code"] == 7
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
+@pytest.mark.parametrize("case", ["alone", "linked", "beside other files"])
+def test_a_large_output_is_taken_out_of_its_directory(box, case):  # noqa: F811
+    """The directory becomes a spare if it can, and the output's reader and link are unaffected."""
+    size = 2_000_000
+    run = box.run(box.image, ["head", "-c", str(size), "/dev/zero"])
+    assert box.wait_ended(run)["exit_code"] == 0
+    path = box.run_dir(run)
+    if case == "linked":
+        os.link(path / "stdout", path.parent.parent / "link")
+    if case == "beside other files":
+        (path / "files").touch()
+    folder = os.open(path, os.O_PATH)
+    try:
+        with (path / "stdout").open("rb") as reader:
+            box.send(sc.encode(sc.REMOVE_RUN, run=run, attempt=1))
+            assert box.wait("run_removed")["rc"] == 0
+            assert not list(path.parent.glob(f"*{path.name}"))
+            assert os.fstat(reader.fileno()).st_nlink == (case == "linked")
+            assert reader.read() == bytes(size)
+        if case != "beside other files":
+            assert os.stat("stdout", dir_fd=folder).st_size == 0
+    finally:
+        os.close(folder)
 
 
 def put_chain(cluster, form, first, second, **fields):
@@ -97,6 +127,30 @@ def test_a_payload_that_cannot_be_linked_is_sent(make_cluster):
     (run,) = ended_runs(owner, "take-output", 1)
     assert faults.output(owner, run["id"]) == PAYLOAD
     assert (executor.data / "db/copies" / run["id"]).read_bytes() == PAYLOAD
+
+
+def test_a_returned_output_gets_no_files_for_its_empty_log(make_cluster):
+    owner, _ = make_cluster(("alpha", "gamma"))
+    put(owner, "echo", "cat", require=["node.name=gamma"])
+    run = owner.http("POST", "/v1/jobs/echo/runs", PAYLOAD, WAIT).json()["id"]
+    assert sorted(os.listdir(owner.data / f"db/outputs/{run}.1")) == ["exit", "index", "stdout"]
+    log = owner.http("GET", f"/v1/runs/{run}/logs")
+    assert (log.status, log.body) == (200, b"") and faults.output(owner, run) == PAYLOAD
+
+
+def test_an_upload_holds_little_disk_ahead_of_its_bytes(node_with_image):
+    node = node_with_image()
+    put(node, "job", "true")
+    host, port = node.addr.split(":")
+    with socket.create_connection((host, int(port)), 60) as client:
+        client.sendall(f"POST /v1/jobs/job/runs HTTP/1.1\r\nHost: {host}\r\n"
+                       f"Content-Length: {20 * len(PAYLOAD)}\r\n\r\n".encode() + PAYLOAD)
+        (file,) = wait_until("the upload is being written", lambda: [
+            f for f in node.data.glob("spool/upload-*") if f.stat().st_size > len(PAYLOAD) / 2])
+        assert file.stat().st_blocks * 512 <= len(PAYLOAD) + (4 << 20)
+    wait_until("the upload is removed", lambda: not file.exists())
+    run = node.http("POST", "/v1/jobs/job/runs", PAYLOAD, WAIT).json()["id"]
+    assert (node.data / "spool" / run).stat().st_blocks * 512 < 1.1 * len(PAYLOAD)
 
 
 def test_a_key_compares_the_whole_of_a_large_payload(node_with_image):

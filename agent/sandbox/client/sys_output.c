@@ -161,8 +161,8 @@ void sandbox_output_worker(const struct sandbox_output *o, struct ulid *ret_work
     *ret_number = cur_le32(&c);
 }
 
-/* Can stdout and stderr be read yet? They can once the file `stderr` exists. An output that release
- * 0.3.0 copied from another node has no such file if the log is empty, but it is complete once it
+/* Can stdout and stderr be read yet? They can once the file `stderr` exists. An output that was
+ * copied from another node may have no such file if the log is empty, but it is complete once it
  * has its exit record, which was written last. */
 static bool has_streams(struct sandbox_output *o)
 {
