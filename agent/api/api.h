@@ -61,6 +61,8 @@ struct api_options {
     /* Write the audit trail into the node's data directory. Otherwise audit lines go only to the
      * log. */
     bool keeps_trail;
+    /* While this returns true, audit records wait in memory. Needed with keeps_trail. */
+    bool (*is_disk_stalled)(const struct node *n);
     /* NULL: plain HTTP. The server keeps a reference. */
     struct tls_context *tls;
     /* The accepted tokens. Ownership passes to the api, even on failure. NULL: no token is

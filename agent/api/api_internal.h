@@ -54,6 +54,7 @@ struct api {
     struct log_limit refused_limit;
     uint64_t join_busy_ms[256]; /* rate limit of join attempts, by address (uv_api_keys.c) */
     struct api_trail trail;
+    struct scope_timer trail_timer; /* runs while the trail holds records in memory */
     struct log_limit trail_limit;
     struct ulid_gen audit_ids;
     struct share_pool requests, event_clients, followers;

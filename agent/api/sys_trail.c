@@ -107,26 +107,37 @@ static void series_name(const struct api_audit_record *r, const char *end, char 
     }
 }
 
-int api_trail_append(struct api_trail *t, uint64_t bytes_max, const struct api_audit_record *r)
-{
-    AUTO_BUF struct buf line = BUF_INIT(API_AUDIT_LINE_MAX);
-    const uint64_t file_max = bytes_max / FILES;
+/* Where a record goes. In api_trail.held it is followed by the record's line. */
+struct entry {
     char name[NAME_CAP];
+    char closed[NAME_CAP]; /* the file's next name, if this record fills it */
+    size_t len;
+};
+
+static int format_entry(const struct api_audit_record *r, struct entry *ret, struct buf *line)
+{
+    char end[1 + ULID_TEXT_CAP] = "+";
+
+    api_audit_write(line, r);
+    *ret = (struct entry){ .len = line->len };
+    ulid_format(r->id, end + 1);
+    series_name(r, OPEN_END, ret->name);
+    series_name(r, end, ret->closed);
+    return buf_error(line);
+}
+
+static int write_entry(struct api_trail *t, uint64_t bytes_max, const struct entry *x,
+                       const void *line)
+{
+    const uint64_t file_max = bytes_max / FILES;
+    AUTO_FD int fd = openat(t->dir, x->name, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600);
+    int rc = fd < 0 ? -errno : sys_write_full(fd, line, x->len);
     int dropped = 0;
 
-    api_audit_write(&line, r);
-    series_name(r, OPEN_END, name);
-    AUTO_FD int fd = openat(t->dir, name, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600);
-    int rc = fd < 0 ? -errno : buf_error(&line);
-    rc = rc == 0 ? sys_write_full(fd, line.data, line.len) : rc;
     if (rc == 0 && (uint64_t)lseek(fd, 0, SEEK_CUR) >= file_max) {
-        char end[1 + ULID_TEXT_CAP] = "+";
-        char closed[NAME_CAP];
-        ulid_format(r->id, end + 1);
-        series_name(r, end, closed);
-        rc = renameat(t->dir, name, t->dir, closed) == 0 ? 0 : -errno;
+        rc = renameat(t->dir, x->name, t->dir, x->closed) == 0 ? 0 : -errno;
     }
-    t->unchecked += line.len;
+    t->unchecked += x->len;
     if (rc == 0 && t->unchecked >= file_max) {
         t->unchecked = 0;
         while ((rc = drop_one(t->dir, bytes_max - file_max)) == 1) {
@@ -134,6 +145,46 @@ int api_trail_append(struct api_trail *t, uint64_t bytes_max, const struct api_a
         }
     }
     return rc < 0 ? rc : dropped;
+}
+
+int api_trail_append(struct api_trail *t, uint64_t bytes_max, const struct api_audit_record *r)
+{
+    AUTO_BUF struct buf line = BUF_INIT(API_AUDIT_LINE_MAX);
+    struct entry x;
+    const int rc = format_entry(r, &x, &line);
+
+    return rc != 0 ? rc : write_entry(t, bytes_max, &x, line.data);
+}
+
+int api_trail_hold(struct api_trail *t, const struct api_audit_record *r)
+{
+    AUTO_BUF struct buf line = BUF_INIT(API_AUDIT_LINE_MAX);
+    struct entry x;
+    int rc = format_entry(r, &x, &line);
+
+    if (rc == 0 && buf_reserve(&t->held, sizeof x + x.len) == NULL) {
+        return buf_error(&t->held);
+    }
+    rc = rc != 0 ? rc : buf_add(&t->held, &x, sizeof x);
+    return rc != 0 ? rc : buf_add(&t->held, line.data, x.len);
+}
+
+int api_trail_flush(struct api_trail *t, uint64_t bytes_max)
+{
+    AUTO_BUF struct buf held = t->held;
+    struct entry x;
+    int dropped = 0;
+
+    buf_init(&t->held, held.max);
+    for (size_t at = 0; at < held.len; at += sizeof x + x.len) {
+        memcpy(&x, held.data + at, sizeof x);
+        const int rc = write_entry(t, bytes_max, &x, held.data + at + sizeof x);
+        if (rc < 0) {
+            return rc;
+        }
+        dropped += rc;
+    }
+    return dropped;
 }
 
 /* ---- searching ---- */

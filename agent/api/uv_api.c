@@ -222,6 +222,9 @@ static void api_gone(struct loop_owner *o)
     void (*on_closed)(void *arg) = a->on_closed;
     void *arg = a->closed_arg;
     a->node->tokens = NULL;
+    if (api_trail_flush(&a->trail, a->node->settings.audit.max_bytes) < 0) {
+        log_warn("audit: the last records could not be written");
+    }
     (void)fd_close(a->trail.dir);
     (void)token_table_free(a->tokens);
     (void)token_table_free(a->file_tokens);

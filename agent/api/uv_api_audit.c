@@ -15,6 +15,7 @@
 #include "agent/api/api_invoke.h"
 #include "common/sys/sys.h"
 
+enum { HELD_MAX = 8 << 20, FLUSH_MS = 250 };
 enum mark { NO_RECORD, RECORD_DUE, RECORD_WRITTEN };
 
 int api_audit_start(struct api *a, struct err *e)
@@ -24,6 +25,7 @@ int api_audit_start(struct api *a, struct err *e)
     (void)snprintf(path, sizeof path, "%s/db/audit", a->node->settings.node.data_dir);
     a->trail_limit = (struct log_limit){ .period_ms = 60000, .burst = 1 };
     a->audit_ids.node = a->node->id32;
+    buf_init(&a->trail.held, HELD_MAX);
     a->trail.unchecked = a->node->settings.audit.max_bytes;
     const int rc = sys_mkdirs(AT_FDCWD, path, 0700, e);
     a->trail.dir = rc == 0 ? sys_open_dir(AT_FDCWD, path, false) : rc;
@@ -74,6 +76,27 @@ void api_audit_begin(struct api_call *c)
 
 /* ---- writing ---- */
 
+static void report_write(struct api *a, int rc)
+{
+    unsigned unsaid = 0;
+
+    if (rc < 0 && base_may_warn(a->node)) {
+        log_warn("audit: a record could not be written: %s", err_name(rc));
+    } else if (rc > 0 && log_limit_ok(&a->trail_limit, loop_now_ms(a->loop), &unsaid)) {
+        log_info("audit: the trail has reached audit.max_bytes, and drops its oldest records");
+    }
+}
+
+static void flush_held(void *arg)
+{
+    struct api *a = arg;
+
+    if (!a->opt.is_disk_stalled(a->node)) {
+        scope_timer_stop(&a->trail_timer);
+        report_write(a, api_trail_flush(&a->trail, a->node->settings.audit.max_bytes));
+    }
+}
+
 static void record(struct api *a, const struct http_req *req, int status, struct str made)
 {
     const int64_t now_us = sys_wall_us();
@@ -90,15 +113,17 @@ static void record(struct api *a, const struct http_req *req, int status, struct
         .status = status,
         .made = made,
     };
-    const int rc =
-        a->opt.keeps_trail ? api_trail_append(&a->trail, a->node->settings.audit.max_bytes, &r) : 0;
-    unsigned unsaid = 0;
 
-    if (rc < 0 && base_may_warn(a->node)) {
-        log_warn("audit: a record could not be written: %s", err_name(rc));
-    } else if (rc > 0 && log_limit_ok(&a->trail_limit, loop_now_ms(a->loop), &unsaid)) {
-        log_info("audit: the trail has reached audit.max_bytes, and drops its oldest records");
+    if (!a->opt.keeps_trail) {
+        return;
     }
+    if (a->opt.is_disk_stalled(a->node)) {
+        report_write(a, api_trail_hold(&a->trail, &r));
+        scope_timer_start(&a->scope, &a->trail_timer, FLUSH_MS, FLUSH_MS, flush_held, a);
+        return;
+    }
+    flush_held(a);
+    report_write(a, api_trail_append(&a->trail, a->node->settings.audit.max_bytes, &r));
 }
 
 static void act_done(struct api *a, const struct http_req *req, int status, struct str made)

@@ -6,6 +6,8 @@
 #include "agent/base/uv_base.h"
 #include "agent/jobs/uv_store_health.h"
 
+enum { STALLED_MS = 1000 };
+
 static enum disk_fault classify_error(int code)
 {
     switch (code) {
@@ -40,4 +42,9 @@ const char *disk_explain_fault(const struct node *n, char *dst, size_t cap)
 
     (void)snprintf(dst, cap, "%s%s", err_text(fault), remedies[classify_error(fault->code)]);
     return dst;
+}
+
+bool disk_is_stalled(const struct node *n)
+{
+    return job_store_get_stall_ms(n->store) >= STALLED_MS;
 }

@@ -2,6 +2,7 @@
 #ifndef AGENT_BASE_UV_DISK_H
 #define AGENT_BASE_UV_DISK_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 struct node;
@@ -20,5 +21,8 @@ enum disk_fault disk_find_fault(struct node *n);
 /* Writes a sentence about the last result of disk_find_fault(), with the file and the remedy; ""
  * for DISK_OK. It takes up to 180 bytes and the file's path. Returns dst. */
 const char *disk_explain_fault(const struct node *n, char *dst, size_t cap);
+/* Have writes waited for a second, with none ending? Then a write on the loop's thread would
+ * probably block too, so put it off. */
+bool disk_is_stalled(const struct node *n);
 
 #endif

@@ -12,6 +12,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/base/uv_disk.h"
 #include "agent/cluster/uv_cluster_internal.h"
 #include "agent/cluster/uv_keyring.h"
 #include "agent/cluster/uv_roster.h"
@@ -464,7 +465,7 @@ static void tick(struct node *n)
     const uint64_t now = loop_now_ms(n->loop);
 
     reseal_in_turn(n);
-    if (k == NULL) {
+    if (k == NULL || disk_is_stalled(n)) { /* most of what follows ends in store() */
         return;
     }
     cluster_write(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));

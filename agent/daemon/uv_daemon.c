@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 
 #include "agent/api/api.h"
+#include "agent/base/uv_disk.h"
 #include "agent/cluster/uv_keyring.h"
 #include "agent/daemon/daemon.h"
 #include "agent/daemon/secrets.h"
@@ -694,6 +695,7 @@ static int start(struct daemon *d, struct err *e)
                                      .registry = to_registry,
                                      .registry_arg = d,
                                      .keeps_trail = true,
+                                     .is_disk_stalled = disk_is_stalled,
                                      .registry_error = image_registry_error,
                                      .iron = to_iron,
                                      .members = members_json,

@@ -20,5 +20,7 @@ struct job_store;
 int job_store_check_health(struct job_store *s, uint64_t now_ms);
 /* The result of the last check, with a message that names the file. */
 const struct err *job_store_get_fault(const struct job_store *s);
+/* For how long writes had waited at the last check, with none ending since. */
+uint64_t job_store_get_stall_ms(const struct job_store *s);
 
 #endif

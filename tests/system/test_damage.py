@@ -1,5 +1,10 @@
-"""A node whose database is damaged says so at its start, and does not try again and again."""
+"""A node names a damaged database at its start, and answers while its disk is frozen."""
+import contextlib
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
+from conftest import IMAGE, wait_until
 
 
 @pytest.mark.parametrize("name", ["agent.db", "table.db", "images.db"])
@@ -17,3 +22,39 @@ def test_a_damaged_database_is_named_and_its_remedy_works(node, name):
         assert path.read_bytes() == damaged
     path.unlink()
     node.start()
+
+
+@pytest.fixture
+def disk(tmp_path):
+    image, place = tmp_path / "image", tmp_path / "disk"
+    place.mkdir()
+    subprocess.run(["mkfs.ext4", "-q", image, "2G"], check=True)
+    if subprocess.run(["mount", "-o", "loop", image, place]).returncode != 0:
+        pytest.skip("no loop device can be mounted")
+    yield place
+    subprocess.run(["umount", "-l", place], check=True)
+
+
+@contextlib.contextmanager
+def freeze(place):
+    """The disk also thaws if the test is killed."""
+    script = 'fsfreeze -f "$0" && echo frozen && { read line; fsfreeze -u "$0"; }'
+    with subprocess.Popen(["sh", "-c", script, place], stdin=subprocess.PIPE,
+                          stdout=subprocess.PIPE, start_new_session=True) as p:
+        assert p.stdout.readline() == b"frozen\n"
+        yield
+
+
+@pytest.mark.fast_clock
+def test_a_frozen_disk_is_named_and_audit_records_wait_for_it(disk, node_with_image):
+    node = node_with_image(node__data_dir=disk / "data")
+    node.cli("apply", "-f", "-", stdin=f'{{"name": "waits", "image": "{IMAGE}"}}'.encode())
+    node.cli("pause", "waits")
+    with ThreadPoolExecutor() as pool, freeze(disk):
+        pool.submit(node.cli, "submit", "waits")
+        wait_until("the node names its disk", lambda: b"agent.db has ended for 30 s" in node.http(
+            "GET", "/readyz", timeout=10).body, 45, 0.2)
+        for i in range(3):
+            assert node.http("POST", f"/v1/nothing{i}", timeout=10).status == 404
+    wait_until("the records are written",
+               lambda: len(node.http("GET", "/v1/audit?path=nothing").json()["records"]) == 3)

@@ -88,3 +88,8 @@ const struct err *job_store_get_fault(const struct job_store *s)
 {
     return &s->health.fault;
 }
+
+uint64_t job_store_get_stall_ms(const struct job_store *s)
+{
+    return s->health.waited_ms;
+}
