@@ -5,6 +5,8 @@
  *                                 ^     └────────── a fault ─> unfit <──────┘
  *                                 └── no fault for FITNESS_RETURN_MS ──┘
  *
+ * A node also catches up when it learns that it was declared dead.
+ *
  * Only an active node fires triggers, starts attempts, coordinates limits and takes runs over. A
  * node becomes unfit only while a healthy member can take its duties, so a fault of all nodes stops
  * nothing by itself. The exception is a node that was thrown out of its cluster.

@@ -11,6 +11,7 @@
 enum {
     BACKLOG_MS = 250,
     STEP_MS = 100,
+    ASK_SLOWLY_MS = 500, /* after this time, members are asked at this interval */
     /* The members do not hear of a shorter catching up, and so move no duties back and forth. */
     ANNOUNCE_MS = 1000,
     ASKED_MAX = 3,  /* members that are asked for their table's versions at a time */
@@ -43,11 +44,17 @@ static bool has_clock_jumped(const struct node *n)
     return llabs(read_clock_base() - get_shell(n)->clock_base_ms) >= FITNESS_STALL_MS;
 }
 
+static uint64_t read_own_death(const struct node *n)
+{
+    return n->cluster->gossip != NULL ? gossip_read_own_death(n->cluster->gossip) : 0;
+}
+
 static bool was_away(const struct node *n)
 {
     const struct fitness_shell *f = get_shell(n);
 
-    return f->has_joined || (f->has_members && (is_step_overdue(n) || has_clock_jumped(n)));
+    return f->has_joined || read_own_death(n) > f->death ||
+           (f->has_members && (is_step_overdue(n) || has_clock_jumped(n)));
 }
 
 bool fitness_has_stalled(const struct node *n)
@@ -68,6 +75,7 @@ static void note_time(struct node *n)
     if (fitness_is_skewed(read_clock_base() - f->clock_base_ms)) {
         f->clock_set_ms = (uint64_t)sys_wall_us() / 1000;
     }
+    f->death = read_own_death(n);
     f->clock_base_ms = read_clock_base();
     f->stepped_ms = loop_now_ms(n->loop);
 }
@@ -332,15 +340,19 @@ static void ask_members(struct node *n)
     struct fitness_shell *f = get_shell(n);
     const struct roster *r = n->cluster->roster;
     const size_t first = (size_t)(sys_random_u64() % r->len);
+    const uint64_t now = loop_now_ms(n->loop);
     unsigned asked = 0;
 
+    if (now - f->asked_ms < (now - f->core.away_ms < ASK_SLOWLY_MS ? STEP_MS : ASK_SLOWLY_MS)) {
+        return;
+    }
     for (size_t i = 0; i < r->len && asked < ASKED_MAX; i++) {
         const struct member *m = member_find(n, str_of(r->nodes[(first + i) % r->len]->name));
         if (m != NULL && m->alive &&
             (!is_compared(n, m->name) ||
              (m->fitness == FITNESS_ACTIVE && !read_comparison(n, m->name).was_current))) {
             table_catch_up(n->table, str_of(m->name));
-            f->asked_ms = loop_now_ms(n->loop);
+            f->asked_ms = now;
             asked++;
         }
     }
@@ -418,7 +430,7 @@ void fitness_update(struct node *n)
         loop_update_time(n->loop); /* what the parts did for a long queue is no new stall */
         f->stepped_ms = loop_now_ms(n->loop);
     }
-    if (f->core.state == FITNESS_CATCHING_UP && loop_now_ms(n->loop) - f->asked_ms >= STEP_MS) {
+    if (f->core.state == FITNESS_CATCHING_UP) {
         ask_members(n);
     }
     if (f->core.state == FITNESS_CATCHING_UP || !n->ready) {
@@ -446,6 +458,7 @@ void cluster_on_message(struct node *n, struct str from, struct str bytes)
         return;
     }
     const enum fitness state = fitness_of_node(n);
+    fitness_reach_hear(n, from);
     table_on_message(n->table, from, bytes, state == FITNESS_ACTIVE);
     if (state == FITNESS_CATCHING_UP) {
         update_soon(n);

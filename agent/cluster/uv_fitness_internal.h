@@ -15,6 +15,7 @@ struct fitness_shell {
     uint64_t clock_set_ms;  /* the wall clock at the start, or after its last jump */
     int64_t clock_ahead_ms; /* of the clock that the members trust */
     uint64_t clocks_asked_ms;
+    uint64_t death; /* gossip_read_own_death() at the last step */
     bool is_clock_synchronised;
     bool has_members; /* a member was alive at the last step */
     bool has_joined;  /* a node without a cluster has met a member since the last step */
@@ -40,6 +41,7 @@ bool fitness_awaited_has(const struct node *n, uint32_t id);
 /* ---- uv_reach.c: members that gossip, but do not respond to requests ---- */
 
 void fitness_reach_start(struct node *n);
+void fitness_reach_hear(struct node *n, struct str name); /* that member has sent a message */
 /* Sends the probes that are due, and fills in ret->unreached. */
 void fitness_reach_probe(struct node *n, struct gossip_fitness *ret);
 bool fitness_reach_blames_node(const struct node *n);

@@ -4,8 +4,8 @@
  *   a member arrives, or a request to it fails ─> probes ─┬─ any response: done
  *                                                         └─ none for long: named in the metadata
  *
- * A probe needs neither a disk nor a slot, and its failure counts only while gossip does not
- * suspect the member. So a member that is busy, stalled or dead is not named. All nodes see the
+ * A probe needs neither a disk nor a slot, and its failure counts only while the member
+ * gossips. So a member that is busy, stalled or dead is not named. All nodes see the
  * same metadata, from which fitness_is_unreachable() picks the node that steps back.
  */
 #include <stdio.h>
@@ -29,6 +29,7 @@ struct probe {
     uint64_t boot, sent_ms;
     unsigned failures;
     bool is_sent;
+    bool is_heard; /* a message of the member has arrived since the last probe ended */
 };
 
 struct fitness_reach {
@@ -77,6 +78,16 @@ void cluster_confirm_reach(struct node *n, const char *name)
     }
 }
 
+void fitness_reach_hear(struct node *n, struct str name)
+{
+    const struct member *m = member_find(n, name);
+    struct probe *p = m != NULL ? find_probe(n, m->name) : NULL;
+
+    if (p != NULL) {
+        p->is_heard = true;
+    }
+}
+
 static void probe_controls(struct node *n)
 {
     unsigned left = CONTROLS;
@@ -101,7 +112,10 @@ static void on_probed(void *arg, struct http_call *call, int rc, int status, con
         *p = (struct probe){ .node = NULL };
         return;
     }
-    if (m->state != GOSSIP_ALIVE || fitness_has_stalled(n) || p->failures == FAILURES_MIN) {
+    /* A member whose address has changed is heard, but is suspected again and again. */
+    const bool is_running = m->state == GOSSIP_ALIVE || p->is_heard;
+    p->is_heard = false;
+    if (!is_running || fitness_has_stalled(n) || p->failures == FAILURES_MIN) {
         return;
     }
     if (++p->failures == 1) {

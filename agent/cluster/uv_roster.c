@@ -233,7 +233,7 @@ void roster_update(struct node *n, struct roster_node *node)
     /* A node that is not active may itself be cut off, and gives up no other node. */
     const bool is_overdue = node->missing_ms > n->settings.cluster.repair_after_ms &&
                             (!node->counts || n->cluster->announced.state == FITNESS_ACTIVE);
-    const bool dropped = !node->alive && (node->row.dropped_us != 0 || is_overdue);
+    const bool dropped = is_overdue || (!node->alive && node->row.dropped_us != 0);
     const bool counts = state < ROSTER_LEAVING && !dropped;
 
     if (node->counts && dropped && node->missing_ms != 0) {
@@ -330,7 +330,8 @@ static void on_member(struct node *n, const struct member_news *news)
     }
     node->alive = m->alive;
     node->said_goodbye = m->state == GOSSIP_LEFT;
-    node->missing_ms = m->alive ? 0 : node->missing_ms;
+    node->is_cut_off = m->is_cut_off;
+    node->missing_ms = m->alive && !m->is_cut_off ? 0 : node->missing_ms;
     roster_update(n, node);
 }
 
@@ -343,7 +344,7 @@ static void tick(struct node *n)
     r->looked_ms = now;
     for (size_t i = r->len; i-- > 0;) {
         struct roster_node *node = r->nodes[i];
-        if (node->alive) {
+        if (node->alive && !node->is_cut_off) {
             continue;
         }
         node->missing_ms += passed;

@@ -12,6 +12,7 @@ struct roster_node {
     struct roster_row row;
     bool has_row;
     bool alive;          /* as gossip says */
+    bool is_cut_off;     /* alive, but its replicas cannot be read, as if it were missing */
     bool said_goodbye;   /* the node has announced in gossip that it stops */
     uint64_t missing_ms; /* how long this process has seen the node not alive */
     /* roster_update() derives the next two fields from those above. When either changes, the roster

@@ -142,6 +142,11 @@ void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *ar
 
     if (node == NULL || !str_eqs(name, node->name) || (!node->alive && !node->has_row)) {
         query_refuse(q, ANSWER_UNKNOWN_NODE, "no node '%.*s'", STR_ARG(name));
+    } else if (node->is_cut_off) {
+        query_refuse(
+            q, ANSWER_CONFLICT,
+            "node '%s' is unfit and has no duties, but it still runs: stop its agent first",
+            node->name);
     } else if (node->alive) {
         query_refuse(q, ANSWER_CONFLICT, "node '%s' still answers: 'agent leave %s' takes it out",
                      node->name, node->name);

@@ -238,7 +238,8 @@ static bool may_begin(struct attempt *a)
     struct node *n = a->node;
     struct err e = { .code = 0 };
     char id[ULID_TEXT_CAP];
-    bool stopping = attempt_is_own(a) ? n->draining : n->executor->remote_attempts_stop_ms != 0;
+    bool stopping = attempt_is_own(a) ? n->draining || !fitness_may_work(n)
+                                      : n->executor->remote_attempts_stop_ms != 0;
 
     if (a->stop || stopping) {
         attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_CANCELLED, "");

@@ -18,6 +18,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/jobs/uv_store.h"
+#include "agent/jobs/uv_store_health.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -459,7 +460,7 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
      * offer already. */
     if (fitness_has_stalled(n) || !fitness_is_active(n) ||
         n->executor->remote_attempts >= REMOTE_ATTEMPTS_MAX || job_store_is_full(n->store) ||
-        is_own(n, &o->run)) {
+        job_store_is_stuck(n->store) || is_own(n, &o->run)) {
         return PEER_SAYS_BUSY;
     }
     capacity_request_of(&o->run, o->job, texts, &request);

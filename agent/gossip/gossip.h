@@ -336,6 +336,8 @@ enum gossip_mismatch {
     GOSSIP_MISMATCHES
 };
 
+/* Returns a number that grows whenever this node learns that it had been declared dead. */
+uint64_t gossip_read_own_death(const struct gossip *g);
 /* Returns true if another node has used this node's name within the last two minutes. */
 bool gossip_has_twin(const struct gossip *g);
 /* The setting gossip.join can name a program ("exec:") that prints the addresses to join. They are

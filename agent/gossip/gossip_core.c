@@ -441,6 +441,7 @@ static void on_meta(struct gossip *g, struct str meta)
         gossip_str_put(g->pool, s);
         return;
     }
+    g->meta_ms = g->now;
     gossip_member_meta(g, GOSSIP_SELF, s);
     gossip_self_changed(g);
 }

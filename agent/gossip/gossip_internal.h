@@ -232,9 +232,11 @@ struct gossip {
     uint64_t flushed_ms;
     uint64_t bumped_ms;
     bool joins_self;
-    uint64_t twin_ms; /* when we last heard of another node with our name */
-    bool hushed;      /* do not broadcast the member list being merged: the others know it */
-    bool urgent;      /* send the queued broadcasts at the end of this step */
+    uint64_t dead_below; /* see gossip_read_own_death() */
+    uint64_t meta_ms;    /* when this node last changed its metadata; 0: never */
+    uint64_t twin_ms;    /* when we last heard of another node with our name */
+    bool hushed;         /* do not broadcast the member list being merged: the others know it */
+    bool urgent;         /* send the queued broadcasts at the end of this step */
 
     uint64_t probe_at, gossip_at, gossiped_ms, pull_at, reap_at;
     bool settling;
@@ -357,6 +359,7 @@ void gossip_alive_msg(const struct gossip *g, uint32_t slot, uint32_t inc, struc
  * is the sender's address, or NULL if the record came in another node's member list. */
 void gossip_on_alive(struct gossip *g, const struct gossip_msg *m, const struct gossip_addr *via);
 void gossip_on_suspect(struct gossip *g, const struct gossip_msg *m);
+void gossip_note_death(struct gossip *g, const struct gossip_msg *m);
 void gossip_on_dead(struct gossip *g, const struct gossip_msg *m);
 void gossip_accuse(struct gossip *g, uint32_t slot, enum gossip_tcp evidence);
 void gossip_suspicion_end(struct gossip *g, uint32_t slot);

@@ -299,6 +299,11 @@ static void probe_failed(struct gossip *g, struct gossip_probe *p)
         /* The member is alive, but UDP does not reach it. */
         gossip_note(g, GOSSIP_NOTE_UDP_DEAF, slot, NULL);
         gossip_health_add(g, confirm ? 0 : -1);
+        if (g->meta_ms != 0 && g->now - g->meta_ms < g->p.pull_interval_ms) {
+            /* The member has missed the broadcast of our new metadata, too. */
+            const struct gossip_addr addr = gossip_member_addr(&g->m[slot]);
+            gossip_pull_start(g, GOSSIP_X_PULL, &addr);
+        }
         return;
     }
     gossip_bump(g, GOSSIP_C_PROBES_FAILED);

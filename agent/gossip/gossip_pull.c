@@ -126,6 +126,9 @@ static void merge_record(struct gossip *g, const struct gossip_msg *r)
     case GOSSIP_SUSPECT:
     case GOSSIP_DEAD:
         m.from = gossip_str_of(g->m[GOSSIP_SELF].name);
+        if (r->state == GOSSIP_DEAD) {
+            gossip_note_death(g, &m);
+        }
         if (r->state == GOSSIP_DEAD && gossip_suspect_for_long(g, m.node)) {
             gossip_on_dead(g, &m);
         } else {

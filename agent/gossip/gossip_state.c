@@ -548,10 +548,24 @@ void gossip_accuse(struct gossip *g, uint32_t slot, enum gossip_tcp evidence)
     }
 }
 
+void gossip_note_death(struct gossip *g, const struct gossip_msg *m)
+{
+    if (gossip_slot(g, m->node) == GOSSIP_SELF && m->incarnation >= g->dead_below &&
+        !jumps(g, GOSSIP_SELF, m->incarnation) && !g->leaving) {
+        g->dead_below = (uint64_t)m->incarnation + 1;
+    }
+}
+
+uint64_t gossip_read_own_death(const struct gossip *g)
+{
+    return g->dead_below;
+}
+
 void gossip_on_dead(struct gossip *g, const struct gossip_msg *m)
 {
     uint32_t slot = accused(g, m);
 
+    gossip_note_death(g, m);
     if (slot == GOSSIP_NONE) {
         return;
     }

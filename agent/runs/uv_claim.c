@@ -69,6 +69,7 @@ struct claiming {
     struct job_claim theirs; /* the claim of the other run that has the key */
     unsigned waits, rounds;
     struct scope_timer again;
+    uint64_t round_ms; /* when the current round began */
     uint64_t waits_since_ms;
 };
 
@@ -400,6 +401,13 @@ static void win(void *arg)
     struct claiming *x = arg;
 
     end_round(x);
+    if (x->voters != 0 && x->rounds < ROUNDS_MAX &&
+        loop_now_ms(x->node->loop) - x->round_ms > STRANDED_MS / 2) {
+        /* This node or its disk has stalled, and another may have taken the key as stranded. */
+        x->claim.at_us = sys_wall_us();
+        begin_round(x);
+        return;
+    }
     for (size_t i = 0; i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_PENDING) {
             CODE_PROBE(claim_won_before_last_arbiter);
@@ -540,6 +548,7 @@ static void begin_round(void *arg)
         return;
     }
     x->rounds++;
+    x->round_ms = loop_now_ms(x->node->loop);
     x->round = base_scope(scope_of(x));
     choose_nodes(x);
     for (size_t i = x->voters; i < x->len; i++) {

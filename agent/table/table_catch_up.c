@@ -21,7 +21,7 @@ enum {
     MEASURED_MS = 10000,      /* how long a measurement of that clock is used */
     /* An "agree" covers no last firings. It counts once the whole tables have been equal, or after
      * so many, for a table that is never at rest. */
-    AGREES_MAX = 40,
+    AGREES_MAX = 12,
 };
 
 static uint64_t hash_of_rules(const struct table *t)

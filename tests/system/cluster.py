@@ -12,12 +12,14 @@ QUICK = {"gossip__profile": "local", "node__slots": 2, "sandbox__grace": "1s"}
 
 def find_gap(names, get):
     """What a node still lacks to work with all the named nodes, or None. get(path) asks it."""
-    if (ready := get("/readyz")).status != 200:
-        return ready.json()["detail"]
     listed = get("/v1/nodes").json()
     alive = {n["name"] for n in listed["nodes"] if n["state"] == "alive"}
     if alive != names or listed.get("partial"):
         return f"its live members are {sorted(alive)}, or one of them does not answer"
+    waiting = [n["name"] for n in get("/v1/status").json()["nodes"]
+               if n["name"] in names and n.get("fitness") == "catching_up"]
+    if waiting:
+        return f"{waiting} are catching up"
     for kind in "capability", "load":
         rows = get(f"/v1/table?type={kind}").json()["rows"]
         if lacking := names - {row["owner"] for row in rows}:
@@ -29,8 +31,8 @@ def find_gap(names, get):
 
 
 def await_formed(nodes, seconds=30, get=lambda node, path: node.http("GET", path)):
-    """Waits until every node has every node as a live member and in its roster, and has the rows
-    that placement needs."""
+    """Waits until every node has every node as a live member that has caught up, and in its roster,
+    and has the rows that placement needs."""
     names = {node.settings["node.name"] for node in nodes}
     for node in nodes:
         def find_own_gap():

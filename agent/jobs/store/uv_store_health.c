@@ -37,7 +37,7 @@ static void probe_if_due(struct job_store *s, uint64_t now_ms)
     const bool is_in_doubt = h->is_suspect || h->failure.code != 0;
 
     if (h->is_probing ||
-        now_ms - h->probed_ms < (is_in_doubt ? JOB_STORE_RETRY_MS : JOB_STORE_PROBE_MS)) {
+        now_ms - h->probed_ms < (is_in_doubt ? JOB_STORE_REPROBE_MS : JOB_STORE_PROBE_MS)) {
         return;
     }
     struct store_request *q = job_store_request_new(NULL, write_probe, finish_probe, NULL);
@@ -92,4 +92,9 @@ const struct err *job_store_get_fault(const struct job_store *s)
 uint64_t job_store_get_stall_ms(const struct job_store *s)
 {
     return s->health.waited_ms;
+}
+
+bool job_store_is_stuck(const struct job_store *s)
+{
+    return s->health.waited_ms >= JOB_STORE_STUCK_MS;
 }

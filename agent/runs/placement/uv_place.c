@@ -17,6 +17,7 @@
 #include "agent/cluster/rows.h"
 #include "agent/cluster/uv_roster.h"
 #include "agent/jobs/job_demand.h"
+#include "agent/jobs/uv_store_health.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -352,6 +353,8 @@ static void place_now(void *arg)
         give_back(p, (struct job_event){ .lapsed = true });
     } else if (runs_find_awaited_replica(n, p->run.id) != 0) {
         give_back(p, (struct job_event){ .paused = true });
+    } else if (p->run.replica_nodes_len != 0 && job_store_is_stuck(n->store)) {
+        give_up(p, JOB_EV_NO_ROOM, "");
     } else if (run_lacks_input(&p->run, why)) {
         give_up(p, JOB_EV_REFUSED, why);
     } else if (runs_quota_exceeded(n, &p->run, why)) {
