@@ -7,7 +7,8 @@ Afterwards every accepted run is looked at, and what the nodes left.
 
 Faults: kill -9 of an agent, of an agent with its launcher (which stay away for a while), SIGSTOP, a
 cut into two sides, a cut in one direction, loss and delay (netem, or a filter where the kernel has
-none), a full disk, fsync that fails, a clock that is stepped to and fro (fault_layer.c). Prints the
+none), a full disk, fsync that fails, a clock that is stepped to and fro (fault_layer.c), and a node
+that is sick for long enough to step back: by its disk, its clock or its API port. Prints the
 table; exits 1 when a run was lost, ended in two ways, was executed again without a cause, or
 something is left."""
 import argparse
@@ -130,6 +131,18 @@ class Member(Node):
         except http.client.HTTPException as e:
             raise OSError(str(e)) from e
 
+    def close_port(self, is_closed):
+        """For the other nodes. The table is apart from that of the cuts, which heal sooner."""
+        rule = f"ip saddr {self.net.ip(0)}-{self.net.ip(COUNT - 1)} tcp dport 7575 drop"
+        table = f"table ip port {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}"
+        self.net.inside(self.i, "nft", table if is_closed else "delete table ip port")
+
+    def fail_disk(self, fails):
+        self.layer.fsync_fails(1000 if fails else 0)
+
+    def skew_clock(self, is_skewed):
+        self.layer.clock(7200 if is_skewed else 0)
+
     def close(self):
         if self.process and self.process.poll() is None:
             self.process.kill()
@@ -196,7 +209,7 @@ class Faults:
     """One at a time begins every EVERY seconds; each is undone after its time."""
 
     KINDS = ("kill_agent", "kill_launcher", "stop", "cut", "one_way", "loss", "full_disk")
-    LAYERED = ("fsync", "clock")
+    LAYERED = ("fsync", "clock", "sick")
 
     def __init__(self, net, nodes, rng, layered):
         self.net, self.nodes, self.rng = net, nodes, rng
@@ -204,6 +217,7 @@ class Faults:
         self.count = collections.Counter()
         self.undo = []  # (when, what)
         self.down = set()
+        self.is_any_sick = False
 
     def later(self, seconds, what):
         self.undo.append((time.monotonic() + seconds, what))
@@ -272,6 +286,18 @@ class Faults:
         """Ahead or behind, by seconds or hours; then back, which is a step, too."""
         node.layer.clock(self.rng.choice((-1, 1)) * self.rng.choice((2, 300, 3 * 3600)))
         self.later(self.rng.choice((3, 10)), lambda: node.layer.clock(0))
+
+    def sick(self, node):
+        if self.is_any_sick:
+            return
+        set_fault = self.rng.choice((node.close_port, node.fail_disk, node.skew_clock))
+
+        def cure():
+            set_fault(False)
+            self.is_any_sick = False
+        self.is_any_sick = True
+        set_fault(True)
+        self.later(self.rng.choice((20, 40)), cure)
 
     def step(self, all_of_it=False):
         now = time.monotonic()
