@@ -5,6 +5,7 @@
 
 #include "agent/base/uv_disk.h"
 #include "agent/cluster/uv_fitness_internal.h"
+#include "agent/cluster/uv_keyring.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -271,6 +272,9 @@ static enum fitness find_fault(struct node *n)
     struct fitness_shell *f = get_shell(n);
     const enum disk_fault disk = disk_find_fault(n);
 
+    if (cluster_keyring_is_refused(n) && !f->ignores_refusal) {
+        return FITNESS_REFUSED;
+    }
     if (disk != DISK_OK) {
         f->is_disk_full = disk == DISK_FULL;
     }

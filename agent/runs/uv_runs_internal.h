@@ -69,7 +69,8 @@ struct runs {
     struct { /* uv_replication.c: the replication state of this node's runs */
         struct list list;
         struct map by_run;
-        size_t pending;        /* entries of ended runs that are still to be sent */
+        size_t pending;    /* entries of ended runs that are still to be sent */
+        unsigned yielding; /* writes in flight of winning records that replace this node's own */
         unsigned outbox_scans; /* that runs_compare_begin() has under way */
         bool changed;          /* uv_repair.c has to check the replicas of the stored runs again */
         /* Replication does not call the queue or the failover directly. It uses these hooks.

@@ -51,7 +51,7 @@ void runs_compare_begin(struct node *n)
 
 bool runs_compare_is_done(struct node *n)
 {
-    if (n->runs->copies.outbox_scans != 0 || runs_failover_is_yielding(n)) {
+    if (n->runs->copies.outbox_scans != 0 || n->runs->copies.yielding != 0) {
         return false;
     }
     /* Backwards, because the responses come in the list's order. */

@@ -94,7 +94,6 @@ struct runs_failovers {
     uint64_t tick_ms, strangers_ms; /* when the next check and the next full scan are due */
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
-    unsigned pending_writes; /* writes in flight of winning records that replace this node's own */
     struct scope_timer back;
 };
 
@@ -771,7 +770,7 @@ static void on_yielded(void *arg, int status)
     if (status == 0 && !y->v.gone && stands) {
         runs_failover_fenced(n, &y->v);
     }
-    n->runs->failovers->pending_writes -= !y->v.gone;
+    n->runs->copies.yielding -= !y->v.gone;
     (void)scope_end(scope_of(y));
 }
 
@@ -784,17 +783,12 @@ void runs_failover_refused(struct node *n, const struct run *stands)
     y->v.run = *stands;
     y->v.own = run_owner(stands) == n->id32;
     y->v.has_large_files = runs_has_large_files(n, stands);
-    n->runs->failovers->pending_writes++;
+    n->runs->copies.yielding++;
     buf_init(&y->record, 64 * 1024);
     json_w_init(&w, &y->record, false);
     run_to_record(&w, stands);
     y->v.record = buf_str(&y->record);
     base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yielded, y));
-}
-
-bool runs_failover_is_yielding(const struct node *n)
-{
-    return n->runs->failovers->pending_writes != 0;
 }
 
 void runs_failover_forget(struct node *n, struct ulid id)
@@ -820,7 +814,8 @@ void runs_failover_return(struct node *n)
 {
     struct runs_failovers *h = n->runs->failovers;
 
-    if ((runs_replication_is_settled(n) && h->pending_writes == 0) || fitness_has_searched(n)) {
+    if ((runs_replication_is_settled(n) && n->runs->copies.yielding == 0) ||
+        fitness_has_searched(n)) {
         executor_adopt(n);
     } else {
         scope_timer_start(&n->scope, &h->back, RETURN_TICK_MS, 0, on_back, n);

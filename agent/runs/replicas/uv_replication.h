@@ -210,7 +210,6 @@ void runs_compare_begin(struct node *n);
 bool runs_compare_is_done(struct node *n);
 
 /* -- uv_failover.c -- */
-bool runs_failover_is_yielding(const struct node *n); /* is a winning record being stored? */
 void runs_failover_init(struct node *n);
 void runs_failover_free(struct node *n);
 void runs_failover_tick(struct node *n);
