@@ -20,7 +20,7 @@
     ROW(NODE_REFUSED, "node_refused", NODE, CRITICAL, "agent join ADDRESS --token TOKEN on {}") \
     ROW(NODE_MISSING, "node_missing", NODE, WARNING, "start it, or agent nodes rm {}") \
     ROW(NODE_ALONE, "node_alone", NODE, CRITICAL, \
-        "start the others; if all addresses have changed, agent nodes activate {}, and " \
+        "start the others; if all addresses have changed, " \
         "agent join with its address on the others") \
     ROW(NODE_SILENT, "node_silent", NODE, WARNING, "agent members") \
     ROW(NODE_OLDER, "node_older", NODE, INFO, "agent failed, until {} is upgraded") \

@@ -41,6 +41,11 @@ const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP])
     return "";
 }
 
+uint64_t fitness_since_ms(const struct node *n)
+{
+    return 0;
+}
+
 void fitness_end_waits(struct node *n)
 {
 }

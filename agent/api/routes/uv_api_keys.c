@@ -5,6 +5,8 @@
 #include "agent/cluster/uv_keyring.h"
 #include "agent/cluster/uv_roster.h"
 #include "common/map.h"
+#include "common/mem.h"
+#include "common/sys/sys.h"
 
 enum { JOIN_BURST = 20, JOIN_EVERY_MS = 1000, BODY_MAX = 1024 };
 
@@ -67,6 +69,28 @@ static bool is_within_rate(struct api_call *c)
     return true;
 }
 
+/* Was the request's token made since this node began to catch up? It cannot know
+ * whether an older token has been revoked. */
+static bool has_fresh_token(const struct api_call *c)
+{
+    const struct node *n = c->api->node;
+    const int64_t up_us = (int64_t)(loop_now_ms(n->loop) - fitness_since_ms(n)) * 1000;
+    const struct token *t = NULL;
+    char text[TOKEN_TEXT_CAP] = "";
+    uint8_t hash[TOKEN_HASH_BYTES];
+    struct str value;
+    size_t pos = 0;
+
+    if (http1_header_next(c->head, "Authorization", &pos, &value) &&
+        token_from_header(value, false, text) == 0 && token_hash(str_of(text), hash) == 0) {
+        t = token_table_find(c->api->tokens, hash);
+    }
+    mem_wipe(text, sizeof text);
+    /* A token's time is stored in whole seconds. */
+    return t != NULL && t->created_us <= sys_wall_us() &&
+           t->created_us + 1000000 > sys_wall_us() - up_us;
+}
+
 bool api_join_may(struct api_call *c)
 {
     const struct node *n = c->api->node;
@@ -84,7 +108,8 @@ bool api_join_may(struct api_call *c)
     }
     /* A node that is not in sync with its cluster may not have received the join token yet. Send a
      * 503, because a 401 would stop the joining node's retries. */
-    if (roster_doubt(n) != ROSTER_NO_DOUBT || fitness_of_node(n) == FITNESS_CATCHING_UP ||
+    if (roster_doubt(n) != ROSTER_NO_DOUBT ||
+        (fitness_of_node(n) == FITNESS_CATCHING_UP && !has_fresh_token(c)) ||
         (cluster_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");
         api_fail(c, 503, "starting", "this node is not in step with its cluster yet");
