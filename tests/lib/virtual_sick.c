@@ -4,6 +4,7 @@
 
 #include "agent/cluster/uv_fitness.h"
 #include "agent/node/uv_node_problems.h"
+#include "common/insist.h"
 #include "common/log.h"
 #include "tests/lib/virtual_duties.h"
 #include "tests/lib/virtual_play.h"
@@ -25,6 +26,7 @@ static unsigned faulty_hosts; /* a bit for each host that may become unfit */
 /* The host so many places after the faulty one. */
 static struct virtual_host *get_host(const struct sick_episode *e, uint32_t after)
 {
+    REQUIRE(virtual_hosts_len != 0);
     return &virtual_hosts[(e->host + after) % virtual_hosts_len];
 }
 

@@ -24,6 +24,11 @@ SCENARIO(schedules_and_runs_move_away_from_a_hanging_disk)
     play_fault(3, SICK_DISK_HANGS, SICK_LONG_S, 0);
 }
 
+SCENARIO(a_firing_that_waited_for_a_hanging_disk_starts_no_second_run)
+{
+    play_fault(2, SICK_DISK_HANGS, 50, 0);
+}
+
 SCENARIO(schedules_move_away_from_a_full_disk)
 {
     play_fault(2, SICK_DISK_FULL, SICK_LONG_S, 0);
