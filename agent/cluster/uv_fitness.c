@@ -425,6 +425,10 @@ void fitness_update(struct node *n)
         count_comparisons(n, &in);
     }
     const bool has_changed = fitness_step(&f->core, &in);
+    if (in.fault != before.fault && in.fault != FITNESS_ACTIVE && base_may_warn(n)) {
+        char text[FITNESS_TEXT_CAP];
+        log_warn("this node has a fault: %s", fitness_explain(n, text));
+    }
     if (f->core.state != before.state) {
         enter_state(n, &before);
     }

@@ -68,7 +68,7 @@ static void report_fitness(const struct node *n, const struct member *m,
     }
     struct problem p = make_node_problem(reasons[reason].code, name, 0);
     if (state == reason && since_ms != 0) {
-        p.at_us = convert_loop_time(n, since_ms);
+        p.at_us = convert_loop_time(n, since_ms) + table_clock_off_ms(table_core(n->table)) * 1000;
     }
     if (fitness_is_unfit(reason)) {
         p.part = str_of(fitness_reason_name(reason));

@@ -35,7 +35,7 @@ void runs_set_above(struct node *n, const struct runs_above *above);
  * with_output if they may still lack the run's end and its files. */
 void runs_outbox_changed(struct node *n, const struct run *run, bool with_output);
 /* Returns an absent replica node that may have taken the run over while this node was away, or 0.
- * Until then the run must not start, nor its outbox be delivered. */
+ * Until then neither the run nor the jobs that follow it may start. */
 uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id);
 
 /* ---- uv_submit.c ---- */

@@ -67,7 +67,7 @@ def list_problems(node):
 
 
 def submit_run(node, job, *options):
-    return node.cli("submit", job, *options).stdout.split()[0]
+    return node.cli("submit", job, *options).stdout.decode().split()[0]
 
 
 def read_run(node, run):
@@ -84,11 +84,16 @@ def test_a_sick_node_gives_up_its_duties_and_returns(lab, fault, code):
     getattr(sick, fault)(True)
     for i in range(JOBS):
         lab.put_job(f"tick{i}", "*/4 * * * * *", concurrency=1)
-    wait_until("the node is named", lambda: (code, "n2") in list_problems(healthy), 60, 0.5)
+    wait_until("the node has stepped back", lambda: any(
+        n.get("fitness") == "unfit" for n in healthy.http("GET", "/v1/status").json()["nodes"]),
+        60, 0.5)
+    assert (code, "n2") in list_problems(healthy)
     assert read_readiness(sick) == "unfit"
     assert sick.http("POST", "/v1/jobs/waits/runs", b"").status == 503
     assert sick.http("POST", "/v1/nodes/n2/activate").status == 409
 
+    lab.put_job("pinned", require=["node.name=n2"])
+    submit_run(healthy, "pinned")
     before = [lab.count_starts(f"tick{i}") for i in range(JOBS)]
     healthy.cli("resume", "waits")
     wait_until("its run has failed over",
@@ -97,9 +102,10 @@ def test_a_sick_node_gives_up_its_duties_and_returns(lab, fault, code):
         lab.count_starts(f"tick{i}") > before[i] for i in range(JOBS)), 90, 0.5)
 
     getattr(sick, fault)(False)
-    await_formed(lab.nodes, 60)
+    wait_until("it is ready again", lambda: read_readiness(sick) == "ready", 60, 0.5)
     sick.cli("submit", "--wait", "waits")
     assert lab.count_starts("waits") == 2
+    wait_until("the run that needs this node has started", lambda: lab.count_starts("pinned"))
 
 
 def test_a_boot_before_the_network_repeats_nothing(lab):
@@ -139,7 +145,7 @@ def test_only_the_last_node_to_stop_starts_alone_until_an_operator_says_so(lab):
     last.stop()
 
     assert read_readiness(first.start()) == "catching_up"
-    assert "agent nodes activate n0" in first.cli("status", check=False).stdout
+    assert b"agent nodes activate n0" in first.cli("status", check=False).stdout
     first.cli("nodes", "activate", "n0")
     wait_until("the node is ready", lambda: read_readiness(first) == "ready")
 

@@ -245,10 +245,10 @@ def test_who_has_no_room_for_an_image_gives_the_run_back(small_disk, cluster):
     assert (run["state"], run["node"], run["attempt"]) == ("succeeded", "alpha", 2), run
 
 
-def test_a_refused_run_leaves_no_payload_behind(small_disk, cluster):
-    """Three nodes must have it, and one had no room: gamma forgets what it got."""
+def test_a_refused_run_leaves_no_payload_behind(cluster):
+    """Three nodes must have it, and one does not respond: gamma forgets what it got."""
     c = cluster(names=("alpha",), store__replicas=3)
-    c.add("beta", store__min_free_bytes="1GiB", node__data_dir=small_disk())
+    b = c.add("beta")
     a, g = c["alpha"], c.add("gamma")
     faults.put_job(a, "large", shell("cat", require=["node.name=alpha"]))
     a.stop()
@@ -256,7 +256,11 @@ def test_a_refused_run_leaves_no_payload_behind(small_disk, cluster):
     a.start()
     c.whole()
     wait_until("gamma has a replica of the run from before it joined", lambda: copies(g))
-    r = a.http("POST", "/v1/jobs/large/runs", os.urandom(300_000))
+    os.kill(b.agent_pid(), signal.SIGSTOP)
+    try:
+        r = a.http("POST", "/v1/jobs/large/runs", os.urandom(300_000))
+    finally:
+        os.kill(b.agent_pid(), signal.SIGCONT)
     assert (r.status, r.json()["code"]) == (503, "too_few_replicas")
     wait_until("nothing of it is left",
                lambda: not copies(g, "large") and not os.listdir(g.data / "db/copies"), 10)
@@ -599,6 +603,8 @@ def test_an_heir_without_a_copy_holds_up_nobody(small_disk, cluster):
     c = cluster(names=("gamma", "alpha"))
     g, a = c
     run = running(g, "sleep 600", "gamma")
+    for name in c.nodes:  # else the full node steps back, and is not chosen
+        c[name].cli("drain", name, "--keep")
     faults.kill_all_but_sandboxes(a)
     c.add("beta", node__data_dir=small_disk(), store__min_free_bytes="1GiB")
     heir = int.from_bytes(hashlib.sha256(b"beta").digest()[:4], "big")
@@ -608,7 +614,7 @@ def test_an_heir_without_a_copy_holds_up_nobody(small_disk, cluster):
         (record,), = rows(g, "SELECT record FROM run WHERE id = ?", bytes.fromhex(ulid_hex(run)))
         return json.loads(record)["holders"] == [heir]
     wait_for(chosen, 30)
-    a.start()
+    a.start(wait=False)
 
     def told():
         """alpha has heard so"""

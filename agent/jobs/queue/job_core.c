@@ -843,8 +843,9 @@ static void on_timer(struct job_core *c, struct job_entry *e)
         e->overtime = true;
         stop(c, e, job_core_unpack(c, e));
         job_core_set_timer(c, e, c->now_ms + JOB_OVERTIME_MS);
-    } else if (e->queue_deadline_ms <= c->now_ms && c->suspended) {
-        job_core_set_timer(c, e, c->now_ms + JOB_NO_ROOM_MS); /* another node may have started it */
+    } else if (c->suspended) {
+        /* Another node may have started the run, or the wall clock may be wrong. */
+        job_core_set_timer(c, e, c->now_ms + JOB_NO_ROOM_MS);
     } else if (e->queue_deadline_ms <= c->now_ms) {
         end_waiting(c, e, RUN_REASON_DEADLINE, "it waited longer than its queue_timeout");
     } else {

@@ -42,13 +42,14 @@ const char *runs_absent_fit(const struct node *n, const struct route_request *re
             return absent.name;
         }
     }
-    /* Also check the live members whose capabilities are unknown: a node that has just returned is
-     * alive before it has published them again. */
+    /* Also check the live members that are not active, or whose capabilities are unknown: a node
+     * that has just returned is alive before it has published them again. */
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         struct runs_peer peer = { .facts_len = 0 };
         (void)runs_core_peer(n->runs->core, str_of(m->name), &peer);
-        if (m->alive && peer.facts_len == 0 && offer_fits(n, request, m->name)) {
+        if (m->alive && (peer.facts_len == 0 || m->fitness != FITNESS_ACTIVE) &&
+            offer_fits(n, request, m->name)) {
             return m->name;
         }
     }

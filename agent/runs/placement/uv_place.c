@@ -21,6 +21,7 @@
 #include "agent/runs/leases/uv_limits.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 
 enum {
     /* longest wait for the inspection that finds what the programs in a run's image need */
@@ -351,6 +352,8 @@ static void place_now(void *arg)
     if (!fitness_may_work(n)) {
         fitness_update(n); /* suspends the queue, which would else release the run again */
         give_back(p, (struct job_event){ .lapsed = true });
+    } else if (run_is_put_off(&p->run) && p->run.retry_at_us > sys_wall_us()) {
+        give_back(p, (struct job_event){ .lapsed = true }); /* it was due by a wrong clock */
     } else if (runs_find_awaited_replica(n, p->run.id) != 0) {
         give_back(p, (struct job_event){ .paused = true });
     } else if (p->run.replica_nodes_len != 0 && job_store_is_stuck(n->store)) {
