@@ -309,15 +309,15 @@ static const struct {
     [SICK_FIREWALL] = { "firewall", play_closed_port, 2, true },
     [SICK_API_PAIR] = { "api-pair", play_closed_port, 2, true },
     [SICK_PAIR] = { "pair", play_closed_port, 3, true }, /* between two nodes it is a split */
-    [SICK_UDP] = { "udp", play_lost_datagrams, 2 },
-    [SICK_NO_UDP] = { "no-udp", play_lost_datagrams, 2 },
+    [SICK_UDP] = { "udp", play_lost_datagrams, 2, false },
+    [SICK_NO_UDP] = { "no-udp", play_lost_datagrams, 2, false },
     [SICK_CLOCK] = { "clock", play_clock, 1, true },
     [SICK_CLOCK_BOOT] = { "clock-boot", play_clock, 1, true },
     [SICK_CLOCK_LATE] = { "clock-late", play_clock, 2, true },
-    [SICK_LATE] = { "late", play_late_network, 2 },
-    [SICK_STALL] = { "stall", play_stall, 2 },
-    [SICK_MONTHS] = { "months", play_months, 1 },
-    [SICK_OVERLOAD] = { "overload", play_overload, 1 },
+    [SICK_LATE] = { "late", play_late_network, 2, false },
+    [SICK_STALL] = { "stall", play_stall, 2, false },
+    [SICK_MONTHS] = { "months", play_months, 1, false },
+    [SICK_OVERLOAD] = { "overload", play_overload, 1, false },
 };
 
 const char *sick_fault_name(enum sick_fault fault)
