@@ -372,7 +372,8 @@ static uint64_t failover_ms(const struct member *m)
 
 static bool keeps_runs(const struct node *n, const struct member *m)
 {
-    return member_is_alive(m) && (m->unfit_ms == 0 || loop_now_ms(n->loop) < failover_ms(m));
+    return m != NULL && member_is_alive(m) &&
+           (m->unfit_ms == 0 || loop_now_ms(n->loop) < failover_ms(m));
 }
 
 /* An owner with a wrong clock or a full disk still records the ends of its running attempts. */
