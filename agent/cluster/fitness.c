@@ -101,6 +101,9 @@ static bool is_steadier(const struct fitness_clock *a, const struct fitness_cloc
     if (a->is_synchronised != b->is_synchronised) {
         return a->is_synchronised;
     }
+    if (a->is_outvoted != b->is_outvoted) {
+        return b->is_outvoted;
+    }
     if ((a->set_ms - b->set_ms) / PRECISION_MS != 0) {
         return a->set_ms < b->set_ms;
     }

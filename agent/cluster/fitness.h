@@ -51,7 +51,7 @@ struct fitness_input {
     uint64_t now_ms;
     bool was_away;      /* the node may have missed writes since the last step */
     enum fitness fault; /* FITNESS_ACTIVE: none */
-    bool has_stand_in;  /* a member is active, has no fault, and is not draining */
+    bool has_stand_in;  /* a member is neither unfit nor draining, and has no fault */
     /* The rest is read only while the node is catching up. */
     bool is_loaded;          /* the runs of the store are in the queue */
     size_t awaited;          /* other nodes that may have newer data */
@@ -80,9 +80,10 @@ struct fitness_clock {
     int64_t ahead_ms;     /* of this node's clock */
     int64_t set_ms;       /* when the node started or its clock jumped, by this node's clock */
     bool is_synchronised; /* says its kernel */
+    bool is_outvoted;     /* the clock has made its node unfit, and has not been set since */
 };
-/* Returns the clock to trust: that with which most agree, then a synchronised clock, then that
- * which has run steadily for longest. len must be above 0. */
+/* Returns the clock to trust: that with which most agree, then a synchronised clock, then a clock
+ * that is not outvoted, then that which has run steadily for longest. len must be above 0. */
 const struct fitness_clock *fitness_pick_clock(const struct fitness_clock *v, size_t len);
 bool fitness_is_skewed(int64_t difference_ms);
 

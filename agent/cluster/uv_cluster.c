@@ -330,7 +330,7 @@ static bool is_same_fitness(const struct gossip_fitness *a, const struct gossip_
 {
     return a->state == b->state && a->fault == b->fault && a->is_cut_off == b->is_cut_off &&
            a->is_clock_synchronised == b->is_clock_synchronised &&
-           a->clock_set_ms == b->clock_set_ms &&
+           a->is_clock_outvoted == b->is_clock_outvoted && a->clock_set_ms == b->clock_set_ms &&
            memcmp(a->unreached, b->unreached, sizeof a->unreached) == 0;
 }
 

@@ -74,6 +74,7 @@ static void note_time(struct node *n)
         f->stalled_ms = loop_now_ms(n->loop);
     }
     if (fitness_is_skewed(read_clock_base() - f->clock_base_ms)) {
+        f->is_clock_outvoted = false;
         f->clock_set_ms = (uint64_t)sys_wall_us() / 1000;
     }
     f->death = read_own_death(n);
@@ -106,6 +107,14 @@ bool fitness_may_work(const struct node *n)
 uint64_t fitness_since_ms(const struct node *n)
 {
     return get_shell(n)->core.state_ms;
+}
+
+int64_t fitness_wall_us(const struct node *n)
+{
+    const bool is_doubted =
+        n->cluster->older_members != 0 || fitness_fault_of_node(n) == FITNESS_CLOCK;
+
+    return sys_wall_us() + (is_doubted ? table_clock_off_ms(table_core(n->table)) * 1000 : 0);
 }
 
 bool fitness_is_cut_off(const struct node *n)
@@ -242,7 +251,7 @@ static bool is_clock_wrong(struct node *n)
     size_t len = 1;
     size_t asked = 1;
 
-    if (!is_any_clock_skewed(n)) {
+    if (!f->is_clock_outvoted && !is_any_clock_skewed(n)) {
         return false;
     }
     const bool is_due = loop_now_ms(n->loop) - f->clocks_asked_ms >= CLOCKS_MS;
@@ -250,7 +259,8 @@ static bool is_clock_wrong(struct node *n)
         f->clocks_asked_ms = loop_now_ms(n->loop);
         f->is_clock_synchronised = sys_clock_is_synchronised();
     }
-    v[0] = (struct fitness_clock){ n->id32, 0, (int64_t)f->clock_set_ms, f->is_clock_synchronised };
+    v[0] = (struct fitness_clock){ n->id32, 0, (int64_t)f->clock_set_ms, f->is_clock_synchronised,
+                                   f->is_clock_outvoted };
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         const struct table_comparison c = read_comparison(n, m->name);
@@ -260,11 +270,17 @@ static bool is_clock_wrong(struct node *n)
         if (m->alive && c.is_clock_measured && len < CLOCKS_MAX) {
             v[len++] = (struct fitness_clock){ m->id, c.ahead_ms,
                                                (int64_t)m->announced.clock_set_ms - c.ahead_ms,
-                                               m->announced.is_clock_synchronised };
+                                               m->announced.is_clock_synchronised,
+                                               m->announced.is_clock_outvoted };
         }
     }
+    if (len == 1) {
+        return f->is_clock_outvoted;
+    }
     f->clock_ahead_ms = -fitness_pick_clock(v, len)->ahead_ms;
-    return fitness_is_skewed(f->clock_ahead_ms);
+    const bool is_wrong = fitness_is_skewed(f->clock_ahead_ms);
+    f->is_clock_outvoted = is_wrong && (f->is_clock_outvoted || f->core.state == FITNESS_CLOCK);
+    return is_wrong;
 }
 
 static enum fitness find_fault(struct node *n)
@@ -302,7 +318,7 @@ static void look_at_members(struct node *n, struct fitness_input *in)
         }
         f->has_members = true;
         in->has_stand_in |= n->cluster->older_members == 0 && !m->draining &&
-                            m->fitness == FITNESS_ACTIVE && m->fault == FITNESS_ACTIVE;
+                            !fitness_is_unfit(m->fitness) && m->fault == FITNESS_ACTIVE;
     }
 }
 
@@ -376,6 +392,7 @@ static void announce_state(struct node *n)
         .fault = (uint8_t)f->core.fault,
         .is_cut_off = state >= FITNESS_UNREACHABLE || (state == FITNESS_DISK && !f->is_disk_full),
         .is_clock_synchronised = f->is_clock_synchronised,
+        .is_clock_outvoted = f->is_clock_outvoted,
         .clock_set_ms = f->clock_set_ms,
     };
 

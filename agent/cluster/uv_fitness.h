@@ -29,6 +29,10 @@ enum fitness fitness_fault_of_node(const struct node *n);
 bool fitness_is_cut_off(const struct node *n);
 uint64_t fitness_since_ms(const struct node *n); /* the loop's time at the last change of state */
 
+/* Returns the time for schedules: this machine's, or the majority's if this node may have to fire
+ * although its clock is wrong. */
+int64_t fitness_wall_us(const struct node *n);
+
 enum { FITNESS_TEXT_CAP = 512 };
 /* Says whom this node awaits, or what has failed, and what helps; "" if neither. Returns dst. */
 const char *fitness_explain(const struct node *n, char dst[FITNESS_TEXT_CAP]);

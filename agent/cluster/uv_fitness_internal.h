@@ -16,7 +16,7 @@ struct fitness_shell {
     int64_t clock_ahead_ms; /* of the clock that the members trust */
     uint64_t clocks_asked_ms;
     uint64_t death; /* gossip_read_own_death() at the last step */
-    bool is_clock_synchronised;
+    bool is_clock_synchronised, is_clock_outvoted;
     bool has_members; /* a member was alive at the last step */
     bool has_joined;  /* a node without a cluster has met a member since the last step */
     bool has_been_active;

@@ -73,7 +73,7 @@ enum { GOSSIP_UNREACHED_MAX = 3 };
 struct gossip_fitness {
     uint8_t state, fault; /* enum fitness */
     bool is_cut_off;      /* the node is unfit in a way that makes requests to it useless */
-    bool is_clock_synchronised;
+    bool is_clock_synchronised, is_clock_outvoted;
     uint64_t clock_set_ms; /* the node's Unix time at its start, or after its clock last jumped */
     uint32_t unreached[GOSSIP_UNREACHED_MAX]; /* ids of members that its requests do not reach */
 };

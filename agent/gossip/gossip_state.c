@@ -282,6 +282,8 @@ static void alive_self(struct gossip *g, const struct gossip_msg *a)
         return;
     }
     if (!same_place(m, a)) {
+        struct gossip_meta meta;
+        g->is_twin_older = gossip_meta_read(a->meta, &meta) && meta.boot < g->boot;
         g->twin_ms = g->now;
         conflict(g, GOSSIP_SELF, a);
         /* The message has our name but another address. It may be our own record from before an

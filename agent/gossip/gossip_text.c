@@ -254,7 +254,8 @@ enum meta_tag {
 
 /* Bits of the field META_FEATURES. Do not reuse bits 1 to 9: releases 0.3 and 0.4 set them. */
 enum { FEATURE_TLS = 1 };
-enum { FLAG_CUT_OFF = 1 << 16, FLAG_SYNCHRONISED = 1 << 17 }; /* of META_FITNESS */
+/* Bits of the field META_FITNESS. */
+enum { FLAG_CUT_OFF = 1 << 16, FLAG_SYNCHRONISED = 1 << 17, FLAG_OUTVOTED = 1 << 18 };
 
 static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned bytes)
 {
@@ -270,8 +271,9 @@ static void put_number(struct buf *b, enum meta_tag tag, uint64_t v, unsigned by
 
 static void put_fitness(struct buf *b, const struct gossip_fitness *f)
 {
-    const unsigned flags =
-        (f->is_cut_off ? FLAG_CUT_OFF : 0U) | (f->is_clock_synchronised ? FLAG_SYNCHRONISED : 0U);
+    const unsigned flags = (f->is_cut_off ? FLAG_CUT_OFF : 0U) |
+                           (f->is_clock_synchronised ? FLAG_SYNCHRONISED : 0U) |
+                           (f->is_clock_outvoted ? FLAG_OUTVOTED : 0U);
 
     put_number(b, META_FITNESS, flags | (unsigned)f->fault << 8 | f->state, 3);
     put_number(b, META_CLOCK_SET, f->clock_set_ms, 6);
@@ -351,6 +353,7 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
         m->fitness.fault = (uint8_t)(number_of(value) >> 8);
         m->fitness.is_cut_off = (number_of(value) & FLAG_CUT_OFF) != 0;
         m->fitness.is_clock_synchronised = (number_of(value) & FLAG_SYNCHRONISED) != 0;
+        m->fitness.is_clock_outvoted = (number_of(value) & FLAG_OUTVOTED) != 0;
         break;
     case META_CLOCK_SET:
         m->fitness.clock_set_ms = number_of(str_slice(value, 0, 6));

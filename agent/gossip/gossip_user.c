@@ -164,6 +164,9 @@ void gossip_on_user(struct gossip *g, struct str bytes)
         gossip_bump(g, GOSSIP_C_DROP_STALE);
         return;
     }
+    if (g->is_twin_older) {
+        g->twin_ms = 0; /* the members know our name at our address now */
+    }
     struct gossip_effect *fx = gossip_fx_bytes(g, GOSSIP_FX_MESSAGE, cur_bytes(&c, cur_left(&c)));
     if (fx != NULL) {
         fx->channel = channel;

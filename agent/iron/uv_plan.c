@@ -53,7 +53,7 @@ struct iron_plan {
 
 int64_t iron_plan_now_us(const struct node *n)
 {
-    return sys_wall_us() + table_clock_off_ms(table_core(n->table)) * 1000;
+    return fitness_wall_us(n);
 }
 
 /* ---- rows ---- */

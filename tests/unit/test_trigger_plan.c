@@ -574,3 +574,31 @@ TEST(a_whole_document)
         break;
     }
 }
+
+TEST(a_firing_heard_under_a_wrong_clock_is_forgotten_without_a_tick)
+{
+    struct trigger_plan *p = plan_new(1);
+
+    assert_int_equal(job(p, "{\"cron\":\"* * * * *\"}", T0), 0);
+    tell(p, TRIGGER_PLAN_LAST, T0 + 3600 * S, T0 + 3600 * S, 0);
+    tick(p, T0 + 10 * S);
+    assert_int_equal(trigger_plan_deadline_us(p), T0 + 60 * S);
+    trigger_plan_free(p);
+}
+
+TEST(times_that_fell_due_while_the_node_waited_fire_late)
+{
+    struct trigger_plan *p = plan_new(1);
+    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_TICK,
+                                     .now_us = T0 + 290 * S,
+                                     .waited_ms = 280000 };
+
+    assert_int_equal(job(p, "{\"cron\":\"* * * * *\",\"catch_up\":\"none\"}", T0), 0);
+    for (int64_t minute = 1; minute <= 4; minute++) {
+        assert_int_equal(trigger_plan_step(p, &ev, &fx), 0);
+        assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_FIRE);
+        assert_int_equal(fx.v[0].planned_us, T0 + minute * 60 * S);
+        tell(p, TRIGGER_PLAN_FIRED, ev.now_us, fx.v[0].planned_us, 0);
+    }
+    trigger_plan_free(p);
+}

@@ -42,7 +42,7 @@ struct trigger_plan {
     size_t len;
     uint32_t *members;
     size_t members_len;
-    int64_t tick_us;    /* when the last TICK came */
+    int64_t latest_us;  /* the latest time of any event since the clock was last set back */
     uint64_t waited_ms; /* of the current event */
 };
 
@@ -206,11 +206,9 @@ static void clock_back(struct trigger_plan *p, int64_t now_us)
         for (size_t i = 0; i < j->n; i++) {
             struct entry *e = &j->entries[i];
             int64_t last_us = sane_last(e->last_us, now_us);
-            if (last_us != e->last_us) {
-                e->last_us = last_us;
-                e->asked = false;
-                plan_next(p, e);
-            }
+            e->asked = e->asked && last_us == e->last_us;
+            e->last_us = last_us;
+            plan_next(p, e);
         }
     }
 }
@@ -347,10 +345,10 @@ static void tick(struct trigger_plan *p, int64_t now, struct trigger_plan_effect
 {
     struct heap_node *n;
 
-    if (add_us(now, TRIGGER_PLAN_AHEAD_MS) < p->tick_us) {
+    if (add_us(now, TRIGGER_PLAN_AHEAD_MS) < p->latest_us) {
+        p->latest_us = now;
         clock_back(p, now);
     }
-    p->tick_us = now;
     while (fx->n + 3 <= TRIGGER_PLAN_EFFECTS_MAX && (n = heap_min(&p->heap)) != NULL &&
            time_of(n->key) <= now) {
         consider(p, CONTAINER_OF(n, struct entry, due), now, fx);
@@ -524,6 +522,7 @@ int trigger_plan_step(struct trigger_plan *p, const struct trigger_plan_event *e
     fx->n = 0;
     p->waited_ms =
         ev->waited_ms < TRIGGER_PLAN_WAITED_MAX_MS ? ev->waited_ms : TRIGGER_PLAN_WAITED_MAX_MS;
+    p->latest_us = ev->now_us > p->latest_us ? ev->now_us : p->latest_us;
     if (ev->type == TRIGGER_PLAN_LAST || ev->type == TRIGGER_PLAN_FIRED) {
         e = find(p, ev->job, ev->schedule);
         if (e == NULL) {

@@ -50,19 +50,12 @@ static struct triggers_schedules *own(const struct node *n)
 
 /* ---- the plan on the loop ---- */
 
-/* Returns the cluster's time rather than the local clock's, because the node that has to fire may
- * have a wrong clock. */
-static int64_t wall_us(const struct triggers_schedules *t)
-{
-    return sys_wall_us() + table_clock_off_ms(table_core(t->node->table)) * 1000;
-}
-
 static void on_time(void *arg);
 
 static void look_later(struct triggers_schedules *t)
 {
     int64_t at = trigger_plan_deadline_us(t->plan);
-    int64_t now = wall_us(t);
+    int64_t now = fitness_wall_us(t->node);
     uint64_t ms = TICK_MAX_MS;
 
     if (!t->node->triggers->loaded || at == INT64_MAX) {
@@ -83,7 +76,7 @@ static int step(struct triggers_schedules *t, struct trigger_plan_event *ev)
 {
     struct trigger_plan_effects *fx = base_new(sizeof *fx, "the plan of schedules");
 
-    ev->now_us = wall_us(t);
+    ev->now_us = fitness_wall_us(t->node);
     ev->waited_ms = fitness_waited_ms(t->node);
     int rc = trigger_plan_step(t->plan, ev, fx);
     carry_out(t, fx);
@@ -131,7 +124,7 @@ static void on_time(void *arg)
 
 static void on_fitness(struct node *n)
 {
-    look_later(own(n));
+    scope_timer_start(&n->scope, &own(n)->timer, 0, 0, on_time, own(n));
 }
 
 /* ---- last firings, published in the shared table ---- */

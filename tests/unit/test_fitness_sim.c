@@ -1,0 +1,55 @@
+/* A node's state while other nodes come and go. test_sick_sim.c has the single faults. */
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+static enum fitness read_state(size_t host)
+{
+    return fitness_of_node(virtual_hosts[host].node);
+}
+
+static void restart_beside_wrong_clock(uint32_t nodes)
+{
+    const size_t wrong = nodes - 1;
+
+    script_begin(&(struct script_cluster){ test_seed("fitness"), nodes, 2, 1 });
+    virtual_hosts[wrong].wall_off_us += INT64_C(3600) * 1000000;
+    SCRIPT_AWAIT(read_state(wrong) == FITNESS_CLOCK);
+    for (size_t host = 0; host < wrong; host++) {
+        script_power_off(host);
+        for (unsigned second = 0; second < 40; second++) {
+            if (second == 20) {
+                virtual_node_start(&virtual_hosts[host]);
+            }
+            script_pass(1);
+            assert_int_not_equal(read_state(wrong), FITNESS_ACTIVE);
+        }
+        assert_int_equal(read_state(host), FITNESS_ACTIVE);
+    }
+    virtual_hosts[wrong].wall_off_us -= INT64_C(3600) * 1000000;
+    SCRIPT_AWAIT(read_state(wrong) == FITNESS_ACTIVE);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_rolling_restart_does_not_make_a_wrong_clock_right)
+{
+    restart_beside_wrong_clock(3);
+    restart_beside_wrong_clock(2);
+}
+
+SCENARIO(a_recovered_run_waits_for_its_replica_node_while_its_owner_is_active)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+    script_apply(0, ",\"require\":[\"node.name=n0\"]");
+    const struct run run = script_accept(0, "");
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_power_off(script_host_of(run.replica_nodes[0]));
+    script_power_off(0);
+    virtual_node_start(&virtual_hosts[0]);
+    SCRIPT_AWAIT(read_state(0) == FITNESS_ACTIVE);
+    script_pass(60);
+    assert_int_equal(script_seen.starts, 1);
+    fitness_end_waits(virtual_hosts[0].node);
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    virtual_cluster_stop();
+}
