@@ -105,10 +105,15 @@ bool api_proxy_run(struct api_call *c)
     struct str hop = http1_header(c->head, "Agent-Hop");
     struct ulid id;
     if (c->route->reach != API_REACH_RUN || (hop.p != NULL && !str_eqs(hop, "1")) ||
-        ulid_parse_any(str_of(c->param), &id) != 0 || runs_is_mine(n, id)) {
+        ulid_parse_any(str_of(c->param), &id) != 0 ||
+        (runs_is_mine(n, id) && !fitness_is_cut_off(n))) {
         return false;
     }
-    if (hop.p == NULL && runs_entry_node(n, id, owner)) {
+    if (runs_is_mine(n, id)) {
+        api_fail(c, 503, "unfit",
+                 "node '%s' is unfit, and its record of this run may be outdated: ask another node",
+                 n->settings.node.name);
+    } else if (hop.p == NULL && runs_entry_node(n, id, owner)) {
         api_proxy(c, owner);
     } else {
         runs_where(n, id, true, located, c);

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "agent/jobs/uv_store_health.h"
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_problems.h"
 #include "agent/otlp/uv_otlp.h"
@@ -342,6 +343,22 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
                                    STATUS_JOBS_MAX, on_jobs, q));
 }
 
+/* A read would wait for the disk that hangs, and the status has to name that disk. */
+static void finish_without_store(void *arg)
+{
+    struct query *q = arg;
+    const struct counts *c = q->state;
+
+    if (c->wanted[0] == '\0') {
+        row_published_show_runs(&q->json, &(struct row_published){ .runs = 0 });
+    } else {
+        tenant_runs_write(&q->json, NULL, 0);
+    }
+    json_kv_arr(&q->json, "jobs");
+    json_w_end(&q->json);
+    on_failures(q, 0, &(struct job_store_found){ .n = 0 });
+}
+
 void node_status(struct node *n, answer_text_fn *fn, void *arg)
 {
     node_tenant_status(n, "", fn, arg);
@@ -379,6 +396,10 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
     brief_write(n, &q->json);
     json_w_end(&q->json);
     json_w_end(&q->json);
+    if (job_store_is_stuck(n->store)) {
+        scope_defer_post(scope_of(q), &q->later, finish_without_store, q);
+        return;
+    }
     base_asked(job_store_stats_of(n->store, scope_of(q), str_of(c->wanted),
                                   prefix[0] == '\0' ? STATUS_JOBS_MAX : JOB_STORE_LIST_MAX,
                                   on_stats, q));

@@ -133,7 +133,7 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
 
     LIST_EACH (l, member_list(n)) {
         const struct member *m = LIST_ITEM(l, struct member, link);
-        if (m->alive && members.others_len < MEMBERS_MAX) {
+        if (m->alive && !m->is_cut_off && members.others_len < MEMBERS_MAX) {
             others[members.others_len++] = m->id;
         }
     }

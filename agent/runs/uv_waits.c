@@ -123,8 +123,7 @@ enum run_waits runs_waits_why(const struct node *n, const struct run *run, char 
     struct lease_job job;
 
     (void)runs_limits_of(n, run->job, run, &job);
-    if (waits != RUN_WAITS_NOTHING && waits != RUN_WAITS_DELAY && !runs_paused(n, run->job) &&
-        say_fitness(n, run, &out)) {
+    if (waits != RUN_WAITS_NOTHING && waits != RUN_WAITS_DELAY && say_fitness(n, run, &out)) {
         waits = RUN_WAITS_NODE;
     }
     switch (waits) {

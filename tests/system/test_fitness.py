@@ -98,6 +98,11 @@ def test_a_sick_node_gives_up_its_duties_and_returns(lab, fault, code):
     healthy.cli("resume", "waits")
     wait_until("its run has failed over",
                lambda: read_run(healthy, waiting).get("state") == "succeeded", 60, 0.5)
+    wait_until("the sick node shows no outdated record",
+               lambda: read_run(sick, waiting).get("state") != "queued")
+    if fault != "skew_clock":
+        wait_until("a leave is refused", lambda: sick.http(
+            "POST", "/v1/nodes/n2/leave?grace=invalid").status == 409)
     wait_until("every limited schedule starts runs", lambda: all(
         lab.count_starts(f"tick{i}") > before[i] for i in range(JOBS)), 90, 0.5)
 

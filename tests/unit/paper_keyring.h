@@ -46,6 +46,11 @@ uint64_t fitness_since_ms(const struct node *n)
     return 0;
 }
 
+bool fitness_is_cut_off(const struct node *n)
+{
+    return false;
+}
+
 void fitness_end_waits(struct node *n)
 {
 }

@@ -288,6 +288,10 @@ static void drain_body(void *arg, struct http_req *req, int status, struct str b
         }
     }
     struct node *n = c->api->node;
+    if (!draining && roster_state_of(n, n->id32) == ROSTER_LEAVING) {
+        api_fail(c, 409, "conflict", "this node is leaving: only a restart ends that");
+        return;
+    }
     if (keep ? roster_state_of(n, n->id32) < ROSTER_LEAVING : !draining && roster_keeps_drain(n)) {
         roster_set_state(n, keep ? ROSTER_DRAINING : ROSTER_SERVING);
     }
@@ -330,6 +334,13 @@ void api_node_leave(struct api_call *c)
     }
     if (c->api->opt.leave == NULL) {
         api_fail(c, 403, "forbidden", "this node cannot leave");
+        return;
+    }
+    if (fitness_is_cut_off(c->api->node)) {
+        api_fail(
+            c, 409, "conflict",
+            "node '%s' is unfit and cannot hand its data over: mend it, or stop it and run 'agent nodes rm %s'",
+            c->param, c->param);
         return;
     }
     const bool has_grace = http1_query(c->head->query, "grace", 0, grace, sizeof grace) != -ENOENT;

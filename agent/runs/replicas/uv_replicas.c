@@ -40,7 +40,7 @@ size_t runs_replicas_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MA
     for (int draining = 0; draining <= 1 && len == 0; draining++) {
         LIST_EACH (pos, member_list(n)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
-            if (m->draining == (draining != 0) && is_usable(n, m)) {
+            if (m->draining == (draining != 0) && m->fault != FITNESS_DISK && is_usable(n, m)) {
                 ret[len++] = m->id;
             }
         }
