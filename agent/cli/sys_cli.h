@@ -33,6 +33,8 @@ struct cli_access {
 };
 
 #define CLI_CONFIG_DEFAULT "/etc/agent/agent.conf"
+/* Below ~/.config/agent: a link to the --config of `agent init` or `agent join`. */
+#define CLI_CONFIG_LINK "/node.conf"
 
 struct cli_ctx {
     struct cli_args args;

@@ -1,6 +1,7 @@
 /* Chooses the node that a command talks to, its token, and the trusted certificate authorities. */
 #include <errno.h>
 #include <fcntl.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 #include "agent/cli/admin/sys_enrol.h"
@@ -155,14 +156,24 @@ static int connect_as_root(struct cli_ctx *ctx, const struct sys_root_login *log
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }
 
+static const char *find_node_settings(char dst[PATH_MAX])
+{
+    AUTO_BUF struct buf link = BUF_INIT(PATH_MAX);
+    const bool is_linked = cli_config_path(&link, CLI_CONFIG_LINK, NULL, NULL) == 0 &&
+                           realpath(buf_cstr(&link), dst) != NULL;
+
+    return is_linked ? dst : CLI_CONFIG_DEFAULT;
+}
+
 /* Sets ctx->http if this machine's node has a login for root. Having none is no error. */
 static int try_root_login(struct cli_ctx *ctx, struct err *e)
 {
     const char *given = cli_variable("AGENT_CONFIG");
+    char linked[PATH_MAX];
     struct sys_root_login login;
     struct settings s;
-    int rc =
-        sys_settings_read(AT_FDCWD, given != NULL ? given : CLI_CONFIG_DEFAULT, NULL, 0, &s, e);
+    int rc = sys_settings_read(AT_FDCWD, given != NULL ? given : find_node_settings(linked), NULL,
+                               0, &s, e);
 
     if (rc != 0 && given != NULL) {
         return err_prefix(e, "AGENT_CONFIG");

@@ -56,3 +56,12 @@ def test_root_on_a_joined_node_replaces_a_lost_admin_token(site, image_tar):  # 
     wait_until("the node serves again", lambda: b.log().count(" serves on ") == 2)
     wait_until("both nodes answer root", lambda: {act[0] for act in list_acts()} == {"n1", "n2"})
     assert get_status(b, token) == 401
+
+
+def test_root_finds_the_settings_that_join_was_given(site, tmp_path):
+    first, second = site.found(), site.machine()
+    home = {"PATH": site.env["PATH"], "HOME": str(tmp_path)}
+    second.cli("join", first.ip, "--token", site.made["join_token"], "--config", second.config,
+               *second.words, env=home)
+    second.start()
+    subprocess.run(second.inside(AGENT, "token", "ls"), env=home, check=True, timeout=60)

@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <netdb.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
@@ -109,6 +110,24 @@ static void keep_lines(const struct setup *s, struct str had, struct buf *out)
     }
 }
 
+/* Lets root's later commands find this node's login. Without the link they need AGENT_CONFIG. */
+static void link_settings(const struct setup *s)
+{
+    AUTO_BUF struct buf link = BUF_INIT(PATH_MAX);
+    const bool is_default = strcmp(s->config, CLI_CONFIG_DEFAULT) == 0;
+    char real[PATH_MAX];
+
+    if (cli_config_path(&link, "", NULL, NULL) != 0 ||
+        (!is_default && sys_mkdirs(AT_FDCWD, buf_cstr(&link), 0700, NULL) != 0) ||
+        buf_adds(&link, CLI_CONFIG_LINK) != 0) {
+        return;
+    }
+    (void)unlink(buf_cstr(&link));
+    if (!is_default && realpath(s->config, real) != NULL) {
+        (void)!symlink(real, buf_cstr(&link));
+    }
+}
+
 static int settings_write(const struct setup *s, struct err *e)
 {
     AUTO_BUF struct buf had = BUF_INIT(1 << 20);
@@ -122,6 +141,7 @@ static int settings_write(const struct setup *s, struct err *e)
     }
     (void)snprintf(path, sizeof path, "%s/" OWN_FILE, s->dir);
     (void)sys_read_file(AT_FDCWD, path, had.max, &had, NULL);
+    link_settings(s);
     (void)buf_adds(&text, OWN_MARK);
     keep_lines(s, buf_str(&had), &text);
     for (size_t i = 0; i < s->overrides_len; i++) {
