@@ -1,5 +1,6 @@
 """A node names a damaged database at its start, and answers while its disk is frozen."""
 import contextlib
+import sqlite3
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -22,6 +23,18 @@ def test_a_damaged_database_is_named_and_its_remedy_works(node, name):
         assert path.read_bytes() == damaged
     path.unlink()
     node.start()
+
+
+def test_a_damaged_page_is_named_before_a_request_needs_it(node):
+    node.stop()
+    path = node.data / "db/agent.db"
+    with contextlib.closing(sqlite3.connect(path)) as db:
+        (page,), = db.execute("SELECT rootpage FROM sqlite_master WHERE name = 'body'")
+    with open(path, "r+b") as f:
+        f.seek((page - 1) * 4096)
+        f.write(bytes(4096))
+    node.start()
+    wait_until("it is named", lambda: b"agent.db is damaged" in node.cli("status").stdout, 20, 0.5)
 
 
 @pytest.fixture

@@ -10,6 +10,41 @@
 
 /* A longer gap between two checks means that the process stood still, and the writer with it. */
 enum { GAP_MAX_MS = 1000 };
+/* Soon after the start all pages are checked, unless reads would wait long behind that. */
+enum { SCAN_AFTER_MS = 2000, SCAN_PAGES_MAX = 16384 };
+
+static int scan_pages(struct job_db *db, struct store_request *q)
+{
+    int64_t pages = 0;
+    int64_t is_whole = 1;
+    int rc = sys_sqlite_i64(db->sql.c, "PRAGMA page_count", &pages);
+
+    if (pages <= SCAN_PAGES_MAX) {
+        rc = sys_sqlite_i64(db->sql.c, "SELECT quick_check = 'ok' FROM pragma_quick_check",
+                            &is_whole);
+    }
+    return sys_sqlite_error(db->sql.c, "agent.db", is_whole != 0 ? rc : SQLITE_CORRUPT, NULL);
+}
+
+static void finish_scan(struct job_store *s, struct store_request *q)
+{
+    /* sys_sqlite_error() has reported any damage to the watch. */
+}
+
+static void scan_if_due(struct job_store *s, uint64_t now_ms)
+{
+    struct store_health *h = &s->health;
+
+    h->scan_ms = h->scan_ms != 0 ? h->scan_ms : now_ms + SCAN_AFTER_MS;
+    if (now_ms < h->scan_ms) {
+        return;
+    }
+    struct store_request *q = job_store_request_new(NULL, scan_pages, finish_scan, NULL);
+    if (q != NULL) {
+        h->scan_ms = UINT64_MAX;
+        job_store_send(s, &s->lanes[STORE_READER], q);
+    }
+}
 
 static int write_probe(struct job_db *db, struct store_request *q)
 {
@@ -70,6 +105,7 @@ int job_store_check_health(struct job_store *s, uint64_t now_ms)
         h->waited_ms += gap_ms < GAP_MAX_MS ? gap_ms : GAP_MAX_MS;
     }
     probe_if_due(s, now_ms);
+    scan_if_due(s, now_ms);
     if (h->failure.code != 0) {
         h->fault = h->failure;
     } else if (h->waited_ms >= JOB_STORE_HUNG_MS) {

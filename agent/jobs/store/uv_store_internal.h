@@ -159,6 +159,7 @@ struct store_health {
     uint64_t probed_ms; /* the last probe or failure */
     bool is_suspect;    /* a write has failed since the last probe */
     bool is_probing;
+    uint64_t scan_ms;   /* when the pages are checked; UINT64_MAX: they have been */
     struct err failure; /* the last storage error, until a probe succeeds */
     struct err fault;   /* the result of the last check */
 };
