@@ -438,6 +438,20 @@ static void restart_all(bool at_once)
     }
 }
 
+/* A split lasts until gossip has found the other side again. */
+static bool is_split(void)
+{
+    for (uint32_t i = 0; i < HOSTS * HOSTS; i++) {
+        const struct virtual_host *a = &virtual_hosts[i / HOSTS];
+        const struct virtual_host *b = &virtual_hosts[i % HOSTS];
+        if (is_serving(a) && is_serving(b) && !virtual_node_sees(a, b) &&
+            !virtual_node_sees(b, a)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* The two nodes, which may be the same, are cut off from the rest. */
 static void split(struct virtual_host *const hosts[2], uint64_t seconds)
 {
@@ -450,6 +464,10 @@ static void split(struct virtual_host *const hosts[2], uint64_t seconds)
     hosts[0]->group = hosts[1]->group = 1;
     pass_seconds(seconds);
     hosts[0]->group = hosts[1]->group = 0;
+    for (unsigned waited = 0; is_split(); waited++) {
+        virtual_check(waited < 30, "a split does not heal");
+        pass_seconds(1);
+    }
     s->until_us = virtual_now_us();
 }
 
