@@ -69,11 +69,17 @@ void cluster_doubt_reach(struct node *n, const char *name)
     }
 }
 
+/* The shared table needs gossip's TCP port for large differences. */
+static bool is_gossip_port_closed(const struct node *n, const char *name)
+{
+    return n->cluster->gossip != NULL && gossip_is_port_closed(n->cluster->gossip, str_of(name));
+}
+
 void cluster_confirm_reach(struct node *n, const char *name)
 {
     struct probe *p = n->cluster->fitness != NULL ? find_probe(n, name) : NULL;
 
-    if (p != NULL) {
+    if (p != NULL && !is_gossip_port_closed(n, name)) {
         p->failures = 0;
     }
 }
@@ -85,6 +91,8 @@ void fitness_reach_hear(struct node *n, struct str name)
 
     if (p != NULL) {
         p->is_heard = true;
+    } else if (m != NULL && is_gossip_port_closed(n, m->name)) {
+        cluster_doubt_reach(n, m->name);
     }
 }
 
@@ -108,7 +116,7 @@ static void on_probed(void *arg, struct http_call *call, int rc, int status, con
     const struct member *m = member_find(n, str_of(p->name));
 
     p->is_sent = false;
-    if (rc == 0 || m == NULL) {
+    if (m == NULL || (rc == 0 && !is_gossip_port_closed(n, p->name))) {
         *p = (struct probe){ .node = NULL };
         return;
     }
@@ -122,7 +130,7 @@ static void on_probed(void *arg, struct http_call *call, int rc, int status, con
         probe_controls(n);
     } else if (p->failures == FAILURES_MIN) {
         log_warn("member '%s' gossips, but does not respond to requests: %s", p->name,
-                 why != NULL ? why : err_name(rc));
+                 rc == 0 ? "its gossip port takes no TCP connections" : err_name(rc));
     }
 }
 

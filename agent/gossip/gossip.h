@@ -336,6 +336,8 @@ enum gossip_mismatch {
     GOSSIP_MISMATCHES
 };
 
+/* Do TCP connects to this live member keep failing? Large messages do not reach it then. */
+bool gossip_is_port_closed(const struct gossip *g, struct str name);
 /* Returns a number that grows whenever this node learns that it had been declared dead. */
 uint64_t gossip_read_own_death(const struct gossip *g);
 /* Returns true if another node has used this node's name within the last two minutes. */

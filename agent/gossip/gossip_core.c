@@ -399,6 +399,10 @@ static void on_failed(struct gossip *g, const struct gossip_event *ev)
 {
     const struct gossip_exchange x = exchange_take(g, ev->stream);
 
+    if (x.kind == GOSSIP_X_FREE &&
+        (ev->failure == GOSSIP_FAIL_REFUSED || ev->failure == GOSSIP_FAIL_UNREACHABLE)) {
+        gossip_note_refusal(g, &ev->from); /* of a user message */
+    }
     if (x.kind == GOSSIP_X_PING) {
         gossip_on_tcp_ping(g, x.seq,
                            ev->failure == GOSSIP_FAIL_REFUSED       ? GOSSIP_TCP_REFUSED

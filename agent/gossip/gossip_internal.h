@@ -173,6 +173,9 @@ struct gossip_peer {
     uint64_t reported; /* the boot id in the sender's latest metadata */
     uint64_t window;   /* bit i is set if message number high - i was seen */
     uint32_t high;
+    /* A series of failed TCP connects to this process of the member. */
+    uint32_t refusals;
+    uint64_t first_refusal_ms, last_refusal_ms;
 };
 
 struct gossip_ack_out {
@@ -430,6 +433,7 @@ void gossip_lost_release(struct gossip *g);
 /* --- gossip_user.c --- */
 
 int gossip_user_send(struct gossip *g, const struct gossip_event *ev);
+void gossip_note_refusal(struct gossip *g, const struct gossip_addr *addr);
 void gossip_on_user(struct gossip *g, struct str bytes);
 /* Sends Serf's own leave message to members that run Serf. */
 void gossip_serf_leave(struct gossip *g);

@@ -15,6 +15,7 @@
 
 enum {
     USER_MAGIC = 0x41,
+    REFUSALS_MIN = 5,
     SERF_LEAVE = 0, /* Serf's message type for a leave intent */
     SERF_DELEGATE_MIN = 2,
 };
@@ -126,7 +127,7 @@ static struct gossip_peer *peer_of(struct gossip *g, uint32_t slot)
         p->reported = meta.boot;
         if (p->boot != meta.boot) {
             p->boot = meta.boot;
-            p->high = 0;
+            p->high = p->refusals = 0;
             p->window = 1; /* marks message number 0, which is never sent, as seen */
         }
     }
@@ -173,6 +174,41 @@ void gossip_on_user(struct gossip *g, struct str bytes)
         gossip_view_of(g, slot, &fx->member);
         gossip_bump(g, GOSSIP_C_USER_IN);
     }
+}
+
+static bool has_recent_refusal(const struct gossip *g, const struct gossip_peer *p)
+{
+    return p->refusals != 0 && g->now - p->last_refusal_ms < g->p.stream_timeout_ms;
+}
+
+void gossip_note_refusal(struct gossip *g, const struct gossip_addr *addr)
+{
+    for (uint32_t slot = 1; slot < g->m_len; slot++) {
+        struct gossip_peer *p = g->peers[slot];
+        if (p == NULL || g->m[slot].state != GOSSIP_ALIVE) {
+            continue;
+        }
+        const struct gossip_addr known = gossip_member_addr(&g->m[slot]);
+        if (!gossip_addr_same(&known, addr)) {
+            continue;
+        }
+        if (!has_recent_refusal(g, p)) {
+            p->refusals = 0;
+            p->first_refusal_ms = g->now;
+        }
+        p->refusals += p->refusals < REFUSALS_MIN;
+        p->last_refusal_ms = g->now;
+    }
+}
+
+/* The connects from before the end of a split fail within one timeout. */
+bool gossip_is_port_closed(const struct gossip *g, struct str name)
+{
+    const uint32_t slot = gossip_slot(g, name);
+    const struct gossip_peer *p = slot != GOSSIP_NONE ? g->peers[slot] : NULL;
+
+    return p != NULL && p->refusals == REFUSALS_MIN && has_recent_refusal(g, p) &&
+           p->last_refusal_ms - p->first_refusal_ms > g->p.stream_timeout_ms;
 }
 
 static bool want_foreign(const struct gossip *g, uint32_t slot, uint32_t arg)

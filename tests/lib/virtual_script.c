@@ -161,7 +161,7 @@ void script_apply(size_t host, const char *more)
 {
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);
     struct script_answer answer = { .came = false };
-    char text[256];
+    char text[4096];
 
     (void)snprintf(text, sizeof text, "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"]%s}",
                    more);

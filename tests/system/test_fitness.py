@@ -49,6 +49,9 @@ def lab(image_tar):
                                           "gossip.join": f"{net.ip(0)}:7946"})
                 nodes[i].start().cli("push", image_tar)
             await_formed(nodes)
+            wait_until("each node has stored that it has joined", lambda: all(
+                "address" in row["value"] for row in nodes[0].http(
+                    "GET", "/v1/table?type=roster").json()["rows"] if "node:" in row["key"]))
             yield Lab(net, nodes, folder / "volume")
         finally:
             for node in nodes:

@@ -1,4 +1,6 @@
 /* A node's state while other nodes come and go. test_sick_sim.c has the single faults. */
+#include <stdio.h>
+
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
@@ -51,5 +53,23 @@ SCENARIO(a_recovered_run_waits_for_its_replica_node_while_its_owner_is_active)
     assert_int_equal(script_seen.starts, 1);
     fitness_end_waits(virtual_hosts[0].node);
     SCRIPT_AWAIT(script_seen.starts == 2);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_node_that_gets_no_large_rows_steps_back)
+{
+    char more[2100];
+
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+    virtual_hosts[2].firewall.in = VIRTUAL_GOSSIP_TCP;
+    (void)snprintf(more, sizeof more, ",\"env\":{\"LARGE\":\"%2000d\"}", 1);
+    script_apply(0, more);
+    SCRIPT_AWAIT(read_state(2) == FITNESS_UNREACHABLE);
+    for (unsigned second = 0; second < 60; second++) {
+        script_pass(1);
+        assert_true(read_state(0) == FITNESS_ACTIVE && read_state(2) == FITNESS_UNREACHABLE);
+    }
+    virtual_hosts[2].firewall.in = 0;
+    SCRIPT_AWAIT(read_state(2) == FITNESS_ACTIVE);
     virtual_cluster_stop();
 }
