@@ -34,7 +34,7 @@ void runs_set_above(struct node *n, const struct runs_above *above);
 /* Sends the record that job_store_change_outbox() has just written to the run's replica nodes. Set
  * with_output if they may still lack the run's end and its files. */
 void runs_outbox_changed(struct node *n, const struct run *run, bool with_output);
-/* Returns an absent replica node that may have taken the run over while this node was away, or 0.
+/* Returns a replica node that has a winning record of the run, or is absent and may have one; or 0.
  * Until then neither the run nor the jobs that follow it may start. */
 uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id);
 

@@ -71,7 +71,7 @@ bool runs_compare_is_done(struct node *n)
 uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id)
 {
     const struct runs_replication *c = runs_replication_find(n, id);
-    uint32_t awaited = 0;
+    uint32_t awaited = c != NULL ? c->refused_by : 0;
 
     for (unsigned i = 0; c != NULL && c->is_doubted && i < c->n; i++) {
         if (c->to[i].comparison != RUNS_COMPARISON_NONE && fitness_awaits_node(n, c->to[i].id)) {

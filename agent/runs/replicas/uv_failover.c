@@ -771,6 +771,10 @@ static void on_yielded(void *arg, int status)
     if (status == 0 && !y->v.gone && stands) {
         runs_failover_fenced(n, &y->v);
     }
+    struct runs_replication *c = runs_replication_find(n, y->v.run.id);
+    if (c != NULL) {
+        c->refused_by = 0;
+    }
     n->runs->copies.yielding -= !y->v.gone;
     (void)scope_end(scope_of(y));
 }

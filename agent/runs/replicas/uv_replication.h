@@ -79,6 +79,7 @@ struct runs_replication {
     bool moving; /* uv_move.c waits for the replica nodes to confirm this ended run */
     /* the run came from another owner, and its former nodes are still to be notified */
     bool adopted;
+    uint32_t refused_by; /* a replica node whose winning record is being stored here; else 0 */
     bool is_doubted; /* this node was away, and no replica node has confirmed the record since */
     bool moved;      /* the replica nodes differ from those in the stored record */
     unsigned n;

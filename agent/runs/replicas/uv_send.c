@@ -441,6 +441,7 @@ static void answered(struct sender *s, struct runs_replication_at *h,
     if (has_lost) {
         CODE_PROBE(replica_refused_for_later_record);
         h->has = true;
+        h->copy->refused_by = s->id;
         n->runs->copies.on_refused(n, &a->stands);
         h = held_of(s, a->id); /* the entry may have been freed */
         if (h == NULL) {
