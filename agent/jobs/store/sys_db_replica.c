@@ -189,6 +189,27 @@ static int judge(struct job_db *db, struct job_replica *v, const struct run *hav
     return r != 0 || is_other ? r : bodies_put(db, v);
 }
 
+/* A batch's new owner may have created a run again while its replica was arriving. A record that
+ * wins against both rows leaves only a replica. */
+static int judge_beside_replica(struct job_db *db, struct job_replica *v, const struct run *replica)
+{
+    struct run own;
+
+    if (!run_is_of_batch(replica) || job_replica_judge(replica, &v->run) == JOB_REPLICA_STALE ||
+        job_db_read_one(db, JOB_ST_RUN_GET, &replica->id, &own) != 0 || run_is_ended(&own) ||
+        own.revision != v->run.revision || run_owner(&own) == run_owner(&v->run) ||
+        job_replica_judge(&own, &v->run) != JOB_REPLICA_TAKE) {
+        return judge(db, v, replica, false);
+    }
+    const int r = job_db_delete_run(db, &own.id);
+    const int judged = r != 0 ? r : judge(db, v, replica, false);
+    if (judged == 0) {
+        v->said = JOB_REPLICA_DEMOTED;
+        v->stands = own;
+    }
+    return judged;
+}
+
 /* Replaces this node's own record with the ended one that a replica node sent back, and sets
  * v->restored. This happens when the node's disk was restored from a backup made before the run
  * ended. */
@@ -251,7 +272,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
         return r != 0 ? r : job_db_bodies_delete(db, &v->run.id);
     }
     if (r == 0) {
-        return judge(db, v, &have, false);
+        return judge_beside_replica(db, v, &have);
     }
     r = r == -ENOENT ? job_db_read_one(db, JOB_ST_RUN_GET, &v->run.id, &have) : r;
     if (r == 0) {
