@@ -56,6 +56,8 @@ struct question {
 };
 
 struct claiming {
+    struct list link;
+    struct scope_hook unlink;
     struct node *node;
     char key[JOB_STORE_KEY_MAX + 1];
     struct job_claim claim;
@@ -561,6 +563,22 @@ static void begin_round(void *arg)
     }
 }
 
+bool runs_claim_is_pending(const struct node *n, struct ulid run)
+{
+    LIST_EACH (pos, &n->runs->claims->pending) {
+        const struct claiming *x = LIST_ITEM(pos, struct claiming, link);
+        if (x->round != NULL && ulid_eq(x->claim.run, run)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void unlink_claim(void *x)
+{
+    list_remove(&((struct claiming *)x)->link);
+}
+
 bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
                 const uint8_t hash[32], runs_claim_fn *fn, void *arg)
 {
@@ -569,6 +587,8 @@ bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid
         return false;
     }
     struct claiming *x = base_open(scope, sizeof(*x), NULL);
+    list_push_back(&n->runs->claims->pending, &x->link);
+    scope_hook_add(scope_of(x), &x->unlink, unlink_claim, x);
     x->node = n;
     x->fn = fn;
     x->arg = arg;

@@ -12,6 +12,7 @@ enum {
 };
 
 struct runs_claims {
+    struct list pending;      /* the claims that this node is making */
     uint64_t short_of_quorum; /* claims that succeeded although too few arbiters responded */
     bool may_have_claims;     /* false: the store's table of claims is empty */
     uint64_t version;         /* the roster's version when `fingerprint` was computed */

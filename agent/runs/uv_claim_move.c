@@ -332,6 +332,7 @@ void runs_claims_member_came(struct node *n)
 void runs_claims_init(struct node *n)
 {
     n->runs->claims = base_alloc(&n->scope, sizeof *n->runs->claims, NULL);
+    list_init(&n->runs->claims->pending);
 }
 
 void runs_claims_metrics(const struct node *n, struct buf *out)

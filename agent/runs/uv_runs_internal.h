@@ -267,6 +267,8 @@ bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid
 void runs_claim_drop(struct node *n, struct str key, struct ulid run);
 
 /* -- uv_claim_move.c -- */
+/* Is this node asking the arbiters for a key for that run? */
+bool runs_claim_is_pending(const struct node *n, struct ulid run);
 void runs_claims_init(struct node *n);
 void runs_claims_tick(struct node *n);
 void runs_claims_member_came(struct node *n);

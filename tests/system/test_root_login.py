@@ -58,7 +58,7 @@ def test_root_on_a_joined_node_replaces_a_lost_admin_token(site, image_tar):  # 
     assert get_status(b, token) == 401
 
 
-def test_root_finds_the_settings_that_join_was_given(site, tmp_path):
+def test_root_finds_the_settings_that_join_was_given(site, tmp_path):  # noqa: F811
     first, second = site.found(), site.machine()
     home = {"PATH": site.env["PATH"], "HOME": str(tmp_path)}
     second.cli("join", first.ip, "--token", site.made["join_token"], "--config", second.config,

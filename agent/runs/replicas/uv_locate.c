@@ -166,6 +166,36 @@ static bool is_taken_for_dead(const struct node *n, uint32_t owner)
     return m != NULL && m->state == GOSSIP_DEAD;
 }
 
+static void report_unstored(struct settling *x, bool is_coming)
+{
+    (void)scope_end(scope_of(x));
+    x->fn(x->arg, is_coming ? "" : NULL, NULL);
+}
+
+static void on_entry_node(void *arg, const struct peer_call_end *end)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    report_unstored(arg, end->rc == 0 &&
+                             json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
+                             !str_eqs(json_slice(json_root(doc), "have"), "none"));
+}
+
+/* No node has shown a record. But the run's entry node may still be waiting for dead arbiters or
+ * replica nodes. */
+static void ask_entry_node(struct settling *x)
+{
+    struct node *n = x->node;
+    const struct member *entry = member_by_id(n, ulid_node(x->run.id));
+
+    if (entry != NULL) {
+        ask_one(n, scope_of(x), entry->name, x->run.id, on_entry_node, x);
+    } else {
+        report_unstored(x, runs_claim_is_pending(n, x->run.id) ||
+                               runs_replication_is_accepting(n, x->run.id));
+    }
+}
+
 /* Decides whether the run that was found has been accepted. A run's record and replicas are written
  * before the run is accepted, and are deleted if it is refused, so only the owner knows the
  * outcome. A run that was ever placed has been accepted. */
@@ -175,8 +205,7 @@ static void on_located(void *arg, const char *name, const struct run *run)
     struct node *n = x->node;
 
     if (run == NULL) {
-        (void)scope_end(scope_of(x));
-        x->fn(x->arg, NULL, NULL);
+        ask_entry_node(x);
         return;
     }
     (void)str_copy(x->name, sizeof(x->name), str_of(name));
@@ -200,7 +229,7 @@ void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, r
 {
     struct settling *x = base_open(scope, sizeof(*x), NULL);
 
-    *x = (struct settling){ .node = n, .fn = fn, .arg = arg };
+    *x = (struct settling){ .node = n, .run.id = id, .fn = fn, .arg = arg };
     runs_locate(n, scope_of(x), id, true, on_located, x);
 }
 

@@ -467,7 +467,7 @@ static void where_run(void *arg, int status, const struct run *run, bool own)
 {
     struct where *x = arg;
 
-    if (runs_replication_is_accepting(x->node, x->id)) {
+    if (runs_replication_is_accepting(x->node, x->id) || runs_claim_is_pending(x->node, x->id)) {
         where_say(x, RUNS_ACCEPTING, NULL);
     } else {
         where_say(x, status != 0 ? "none" : own ? "run" : "copy", run);
