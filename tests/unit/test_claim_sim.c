@@ -99,14 +99,16 @@ SCENARIO(a_run_is_refused_when_no_arbiter_of_its_key_responds)
 
 SCENARIO(a_key_is_not_stranded_while_a_node_with_a_slow_clock_accepts_its_run)
 {
-    begin_cluster(3, 2);
+    script_begin(&(struct script_cluster){ test_seed("claim"), 3, 2, 1 });
+    script_apply(0, "");
     virtual_hosts[0].wall_off_us = virtual_hosts[1].wall_off_us - INT64_C(20) * 1000000;
     script_intercept(0, 1, "replicate", VIRTUAL_HELD);
     script_intercept(0, 2, "replicate", VIRTUAL_HELD);
     script_submit(0, "key", &first);
     SCRIPT_AWAIT(script_seen.requests == 1);
     script_submit(1, "key", &second);
-    SCRIPT_AWAIT(second.came);
-    assert_int_equal(second.code, ANSWER_KEY_IN_FLIGHT);
+    SCRIPT_AWAIT(first.came && second.came);
+    assert_int_equal(first.code, ANSWER_OK);
+    assert_true(second.code == ANSWER_KEY_IN_FLIGHT || ulid_eq(second.run.id, first.run.id));
     virtual_cluster_stop();
 }

@@ -218,3 +218,20 @@ TEST(an_end_that_did_not_stand_goes_with_its_run)
     assert_int_equal(f->run.merged, 0);
     unmake(f);
 }
+
+TEST(a_run_that_a_batch_created_beside_its_replica_is_given_up)
+{
+    struct fixture *f = make();
+    struct run own = new_run(f, "", T0);
+
+    own.batch_index = own.batch_len = 1;
+    own.owner = SELF;
+    struct run theirs = own;
+    theirs.owner = 9;
+    theirs.epoch = 2;
+    assert_int_equal(replicate(f, &theirs, "").said, JOB_REPLICA_KEPT);
+    assert_int_equal(accept_run(f, &own, ""), 0);
+    assert_int_equal(replicate(f, &theirs, NULL).said, JOB_REPLICA_DEMOTED);
+    assert_int_equal(get(f, own.id), -ENOENT);
+    unmake(f);
+}
