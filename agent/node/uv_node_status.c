@@ -396,7 +396,7 @@ void node_tenant_status(struct node *n, const char *prefix, answer_text_fn *fn, 
     brief_write(n, &q->json);
     json_w_end(&q->json);
     json_w_end(&q->json);
-    if (job_store_is_stuck(n->store)) {
+    if (job_store_is_stuck(n->store) && fitness_fault_of_node(n) == FITNESS_DISK) {
         scope_defer_post(scope_of(q), &q->later, finish_without_store, q);
         return;
     }
