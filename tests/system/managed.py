@@ -57,7 +57,8 @@ class Machine(Node):
 
     def answers(self):
         assert self.process.poll() is None, self.log()
-        return self.cli("nodes", self.name, check=False).returncode == 0
+        p = self.cli("nodes", self.name, "-o", "json", check=False)
+        return p.returncode == 0 and json.loads(p.stdout)["state"] != "starting"
 
     def cli(self, *args, stdin=b"", check=True, timeout=120, env=None):
         """With the site's one login, which `agent init` has saved."""

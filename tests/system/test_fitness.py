@@ -130,7 +130,8 @@ def test_a_boot_before_the_network_repeats_nothing(lab):
     assert healthy.http("DELETE", "/v1/jobs/deleted").status == 204
 
     lab.net.split([2], [0, 1])
-    late.start()
+    late.start(wait=False)
+    wait_until("it waits for the others", lambda: late.log().count("serves on") == 2)
     new = submit_run(late, "new")
     assert read_readiness(late) == "catching_up"
     assert "may have newer data" in read_run(late, new)["detail"]

@@ -443,6 +443,7 @@ def test_payloads_outputs_and_logs_are_whole(release, make_node, image_tar):
     stays.binary = AGENT
     stays.start()
     ended_here.assert_whole(stays)
+    stays.cli("nodes", "activate", "stays")  # it waits for the dead node
     queued.tell(stays, "resume").wait(stays).assert_whole(stays)
     for run in orphans.expected:
         wait_until("the run is taken over",
@@ -545,6 +546,7 @@ def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):
     wait_for(lambda: tags.row(old, "team/late:1"))
     assert tags.row(old, "team/stored:1")["digest"] == stored
     assert tags.row(old, "team/late:1")["digest"] == late
+    old.cli("nodes", "activate", "old")  # 0.4.0 has not stored that the other node stopped
     assert tags.runs(old, image="team/stored:1") == "stored" and tags.runs(old)[0] == 422
 
 
