@@ -160,6 +160,9 @@ struct executor {
     /* In a drain: when remote attempts are stopped, and until when their owners may take to accept
      * the results. */
     uint64_t remote_attempts_stop_ms, remote_attempts_wait_ms;
+    /* The latest attempts that were cancelled before their offers arrived, in a ring. */
+    struct peer_about withdrawn[64];
+    size_t withdrawals;
     uint64_t began_us; /* monotonic: the start of this process */
     uint64_t busy_us;  /* running time of the attempts that have ended since then */
     struct scope_timer sample, ping;

@@ -442,6 +442,18 @@ static bool is_own(struct node *n, const struct run *run)
            faccessat(executor_dir_of(&n->dirs, name), name, F_OK, 0) == 0;
 }
 
+/* An offer that has timed out may arrive after its cancel, when the next attempt has the permit. */
+static bool is_withdrawn(const struct executor *x, const struct run *run)
+{
+    for (size_t i = 0; i < x->withdrawals && i < ARRAY_LEN(x->withdrawn); i++) {
+        const struct peer_about *w = &x->withdrawn[i];
+        if (ulid_eq(w->id, run->id) && w->epoch == run->epoch && w->attempt == run->attempt) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static enum peer_says room_for(struct node *n, const struct peer_offer *o)
 {
     static const enum peer_says words[] = {
@@ -460,7 +472,7 @@ static enum peer_says room_for(struct node *n, const struct peer_offer *o)
      * offer already. */
     if (fitness_has_stalled(n) || !fitness_is_active(n) ||
         n->executor->remote_attempts >= REMOTE_ATTEMPTS_MAX || job_store_is_full(n->store) ||
-        job_store_is_stuck(n->store) || is_own(n, &o->run)) {
+        job_store_is_stuck(n->store) || is_own(n, &o->run) || is_withdrawn(n->executor, &o->run)) {
         return PEER_SAYS_BUSY;
     }
     capacity_request_of(&o->run, o->job, texts, &request);
@@ -540,6 +552,10 @@ void executor_cancelled(struct node *n, struct query *q, struct str from, struct
     struct attempt *a = remote_attempt_match(n, from, &about);
     struct attempt *replaced = a == NULL ? attempt_match(n, about.id, about.attempt) : NULL;
     executor_say(q, a != NULL ? PEER_SAYS_KEPT : PEER_SAYS_UNKNOWN);
+    if (a == NULL) {
+        struct executor *x = n->executor;
+        x->withdrawn[x->withdrawals++ % ARRAY_LEN(x->withdrawn)] = about;
+    }
     if (a != NULL && !a->stop) {
         a->stop = true;
         act_on_stop(a);

@@ -285,3 +285,40 @@ SCENARIO(a_real_end_replaces_the_false_loss_that_its_owner_has_on_a_new_disk)
     assert_int_equal(script_record(0, id).state, RUN_SUCCEEDED);
     virtual_cluster_stop();
 }
+
+static struct buf late_offer;
+
+static void keep_first_offer(const struct virtual_host *from, const struct virtual_host *to,
+                             const char *target, struct str body)
+{
+    if (late_offer.len == 0 && str_eqs(str_of(target), "/v1/peer/offer")) {
+        (void)buf_addstr(&late_offer, body);
+    }
+}
+
+static void on_late_answer(void *arg, const struct answer_error *error, struct str text)
+{
+    assert_null(error);
+    assert_int_equal(peer_answer_parse(text, arg, NULL), 0);
+}
+
+SCENARIO(an_offer_that_arrives_after_its_cancel_is_refused)
+{
+    struct peer_answer answer = { .says = PEER_SAYS_TAKEN };
+
+    begin_cluster(2, 2, ONLY_ON("n1"));
+    buf_init(&late_offer, 65536);
+    virtual_sent = keep_first_offer;
+    script_intercept(0, 1, "offer", VIRTUAL_HELD);
+    const struct ulid id = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(0, id).attempt == 2);
+    script_pass(1);
+    struct virtual_host *was = virtual_be(&virtual_hosts[1]);
+    node_peer_asks(virtual_hosts[1].node, NODE_ASK_OFFER, STR("n0"), buf_str(&late_offer),
+                   on_late_answer, &answer);
+    (void)virtual_be(was);
+    script_pass(1);
+    assert_int_equal(answer.says, PEER_SAYS_BUSY);
+    virtual_cluster_stop();
+    buf_release(&late_offer);
+}
