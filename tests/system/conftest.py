@@ -26,7 +26,6 @@ import subprocess
 import sys
 import tempfile
 import time
-import weakref
 
 import pytest
 
@@ -99,9 +98,6 @@ def wait_for(what, seconds=20, every=0.02):
     return wait_until(what.__doc__ or what.__name__, what, seconds, every)
 
 
-NODES = weakref.WeakSet()  # those that have been started
-
-
 class Node:
     """One `agent serve`. The object survives stop(), kill() and another start(): same data, same
     ports. namespace: a netlab.Namespace that it and its clients run in; http() does not reach
@@ -141,14 +137,13 @@ class Node:
     def inside(self, *command):
         return self.namespace.enter(*command) if self.namespace else command
 
-    def awaits_only_stopped_nodes(self, detail):
-        return "it waits for" in detail and not any(
-            f"'{n.settings.get('node.name')}'" in detail
-            for n in list(NODES) if n is not self and n.process and n.process.poll() is None)
+    def is_alone(self):
+        """Has gossip found no member, or not yet? A test that goes on to stop the other nodes has
+        to wait for /readyz by itself."""
+        r = self.http("GET", "/v1/members")
+        return r.status != 200 or sum(m["state"] == "alive" for m in r.json()["members"]) == 1
 
     def wait_ready(self, seconds=20):
-        NODES.add(self)
-
         def ready():
             """the node is ready"""
             assert self.process.poll() is None, \
@@ -160,7 +155,7 @@ class Node:
                 r = self.http("GET", "/readyz", timeout=2)
                 # It serves already; a test that needs its cluster waits for that by itself.
                 return r.status == 200 or r.json()["code"] in ("not_joined", "unfit") or \
-                    self.awaits_only_stopped_nodes(r.json()["detail"])
+                    (b"it waits for" in r.body and self.is_alone())
             except OSError:
                 return False
         try:

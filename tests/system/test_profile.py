@@ -297,6 +297,7 @@ def test_what_was_learned_outlives_any_node(make_node, image_tar):
     assert a.stop() == 0
     a.start()
     wait_until("the restarted node knows what the dead one measured", lambda: told(a) == 8)
+    wait_until("it has caught up", lambda: a.http("GET", "/readyz").status == 200)
     b.kill()
     run = a.wait_run(trigger(a, "quick"))
     assert (run["state"], run["node"]) == ("succeeded", "n0")
