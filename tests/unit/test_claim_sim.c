@@ -112,3 +112,23 @@ SCENARIO(a_key_is_not_stranded_while_a_node_with_a_slow_clock_accepts_its_run)
     assert_true(second.code == ANSWER_KEY_IN_FLIGHT || ulid_eq(second.run.id, first.run.id));
     virtual_cluster_stop();
 }
+
+SCENARIO(the_replica_of_an_owner_that_is_cut_off_is_no_acceptance)
+{
+    begin_cluster(3, 3);
+    script_intercept(0, 2, "replicate", VIRTUAL_HELD);
+    script_submit(0, "key", &first);
+    SCRIPT_AWAIT(script_seen.requests == 1);
+    script_submit(1, "key", &second);
+    script_pass(1);
+    struct virtual_host *was = virtual_be(&virtual_hosts[1]);
+    struct member owner = *member_find(virtual_hosts[1].node, STR("n0"));
+    owner.hidden = owner.is_cut_off = true;
+    owner.fitness = FITNESS_DISK;
+    member_set(virtual_hosts[1].node, &owner);
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(first.came && second.came);
+    assert_int_not_equal(first.code, ANSWER_OK);
+    assert_int_not_equal(second.code, ANSWER_OK);
+    virtual_cluster_stop();
+}

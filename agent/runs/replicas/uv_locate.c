@@ -156,14 +156,14 @@ static void on_owner(void *arg, const struct peer_call_end *end)
                      (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
-/* Does gossip call the run's owner dead? Such an owner may in fact be alive, and may still refuse
- * the run. If it is really dead, the run fails over in a moment. */
+/* Does gossip call the run's owner dead, or is the owner cut off? Such an owner cannot be asked,
+ * and may still refuse the run. Otherwise the run fails over in a moment. */
 static bool is_taken_for_dead(const struct node *n, uint32_t owner)
 {
     const char *name = member_name(n, owner);
     const struct member *m = name != NULL ? member_find(n, str_of(name)) : NULL;
 
-    return m != NULL && m->state == GOSSIP_DEAD;
+    return m != NULL && (m->state == GOSSIP_DEAD || m->is_cut_off);
 }
 
 static void report_unstored(struct settling *x, bool is_coming)
