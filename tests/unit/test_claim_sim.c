@@ -113,7 +113,7 @@ SCENARIO(a_key_is_not_stranded_while_a_node_with_a_slow_clock_accepts_its_run)
     virtual_cluster_stop();
 }
 
-SCENARIO(the_replica_of_an_owner_that_is_cut_off_is_no_acceptance)
+static void repeat_key_beside_hidden_owner(bool is_cut_off)
 {
     begin_cluster(3, 3);
     script_intercept(0, 2, "replicate", VIRTUAL_HELD);
@@ -123,12 +123,23 @@ SCENARIO(the_replica_of_an_owner_that_is_cut_off_is_no_acceptance)
     script_pass(1);
     struct virtual_host *was = virtual_be(&virtual_hosts[1]);
     struct member owner = *member_find(virtual_hosts[1].node, STR("n0"));
-    owner.hidden = owner.is_cut_off = true;
-    owner.fitness = FITNESS_DISK;
+    owner.hidden = true;
+    owner.is_cut_off = is_cut_off;
+    owner.fitness = is_cut_off ? FITNESS_DISK : FITNESS_ACTIVE;
     member_set(virtual_hosts[1].node, &owner);
     (void)virtual_be(was);
     SCRIPT_AWAIT(first.came && second.came);
     assert_int_not_equal(first.code, ANSWER_OK);
     assert_int_not_equal(second.code, ANSWER_OK);
     virtual_cluster_stop();
+}
+
+SCENARIO(the_replica_of_an_owner_that_is_cut_off_is_no_acceptance)
+{
+    repeat_key_beside_hidden_owner(true);
+}
+
+SCENARIO(the_replica_of_an_owner_that_is_hidden_for_its_certificate_is_no_acceptance)
+{
+    repeat_key_beside_hidden_owner(false);
 }

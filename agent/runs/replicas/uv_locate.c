@@ -156,16 +156,6 @@ static void on_owner(void *arg, const struct peer_call_end *end)
                      (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
-/* Does gossip call the run's owner dead, or is the owner cut off? Such an owner cannot be asked,
- * and may still refuse the run. Otherwise the run fails over in a moment. */
-static bool is_taken_for_dead(const struct node *n, uint32_t owner)
-{
-    const char *name = member_name(n, owner);
-    const struct member *m = name != NULL ? member_find(n, str_of(name)) : NULL;
-
-    return m != NULL && (m->state == GOSSIP_DEAD || m->is_cut_off);
-}
-
 static void report_unstored(struct settling *x, bool is_coming)
 {
     (void)scope_end(scope_of(x));
@@ -219,8 +209,9 @@ static void on_located(void *arg, const char *name, const struct run *run)
          */
         settled(x, name[0] == '\0' && !runs_replication_is_accepting(n, run->id));
     } else {
-        CODE_PROBE_IF(claim_owner_taken_for_dead, may_go && is_taken_for_dead(n, run_owner(run)));
-        settled(x, !may_go || !is_taken_for_dead(n, run_owner(run)));
+        /* An owner that cannot be asked may still refuse the run. Otherwise the run fails over. */
+        CODE_PROBE_IF(claim_owner_taken_for_dead, may_go);
+        settled(x, !may_go);
     }
 }
 
