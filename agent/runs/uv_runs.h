@@ -34,6 +34,12 @@ void runs_set_above(struct node *n, const struct runs_above *above);
 /* Sends the record that job_store_change_outbox() has just written to the run's replica nodes. Set
  * with_output if they may still lack the run's end and its files. */
 void runs_outbox_changed(struct node *n, const struct run *run, bool with_output);
+/* Calls each() for this node's runs whose outbox has that level, in the order of
+ * job_store_outboxes(), until each() returns false. Then calls done(), which may be NULL. A failed
+ * read is retried. */
+typedef bool runs_outbox_each_fn(struct node *n, const struct run *run);
+void runs_outbox_scan(struct node *n, enum job_outbox_level level, runs_outbox_each_fn *each,
+                      void (*done)(struct node *n));
 /* Returns a replica node that has a winning record of the run, or is absent and may have one; or 0.
  * Until then neither the run nor the jobs that follow it may start. */
 uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id);

@@ -1,5 +1,5 @@
 /*
- * uv_outbox - writes and scans the outboxes of this node's runs (struct run_outbox in
+ * uv_outbox - writes the outboxes of this node's runs (struct run_outbox in
  * agent/jobs/run.h). An outbox lists the call-backs and the following jobs that a run's end
  * triggers. uv_after.c and uv_callbacks*.c process the entries.
  *
@@ -24,12 +24,5 @@ typedef void triggers_outbox_fn(void *arg, const struct run *run);
 void triggers_outbox_change(struct node *n, struct scope *scope, struct ulid id,
                             enum job_outbox_change how, const struct run_outbox_entry *entries,
                             size_t len, triggers_outbox_fn *fn, void *arg);
-
-/* Calls each() for this node's runs whose outbox has that level, in the order of
- * job_store_outboxes(), until each() returns false. Then calls done(), which may be NULL. A failed
- * read is retried. */
-typedef bool triggers_outbox_each_fn(struct node *n, const struct run *run);
-void triggers_outbox_scan(struct node *n, enum job_outbox_level level,
-                          triggers_outbox_each_fn *each, void (*done)(struct node *n));
 
 #endif

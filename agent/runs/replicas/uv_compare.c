@@ -7,46 +7,30 @@
 #include "agent/cluster/uv_fitness.h"
 #include "agent/runs/replicas/uv_replication.h"
 
-struct outbox_scan {
-    struct node *node;
-};
-
-static void on_outboxes(void *arg, int status, const struct run *runs, size_t len, bool more)
+static bool compare_outbox(struct node *n, const struct run *run)
 {
-    const struct outbox_scan *x = arg;
-    struct node *n = x->node;
+    if (run_is_ended(run)) {
+        runs_replication_marked(n, run);
+        runs_replication_compare(runs_replication_find(n, run->id));
+    }
+    return true;
+}
 
-    for (size_t i = 0; status == 0 && i < len; i++) {
-        if (run_is_ended(&runs[i])) {
-            runs_replication_marked(n, &runs[i]);
-            runs_replication_compare(runs_replication_find(n, runs[i].id));
-        }
-    }
-    if (status == 0 && more && len != 0) {
-        const struct run *last = &runs[len - 1];
-        base_asked(job_store_outboxes(n->store, scope_of(arg), JOB_OUTBOX_OPEN,
-                                      run_is_ended(last) ? last->ended_us : 0, last->id,
-                                      on_outboxes, arg));
-        return;
-    }
+static void end_scan(struct node *n)
+{
     n->runs->copies.outbox_scans--;
-    (void)scope_end(scope_of(arg));
 }
 
 void runs_compare_begin(struct node *n)
 {
-    struct outbox_scan *x = base_open(&n->scope, sizeof *x, NULL);
-
     LIST_EACH (pos, &n->runs->copies.list) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (!c->ended) {
             runs_replication_compare(c);
         }
     }
-    x->node = n;
     n->runs->copies.outbox_scans++;
-    base_asked(job_store_outboxes(n->store, scope_of(x), JOB_OUTBOX_OPEN, -1,
-                                  (struct ulid){ { 0 } }, on_outboxes, x));
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, compare_outbox, end_scan);
 }
 
 bool runs_compare_is_done(struct node *n)

@@ -848,7 +848,7 @@ static bool on_open(struct node *n, const struct run *run)
 
 static void take_up(struct node *n)
 {
-    triggers_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, NULL);
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, NULL);
 }
 
 static void entries_release(void *p)

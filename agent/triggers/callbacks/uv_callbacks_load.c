@@ -329,10 +329,10 @@ static bool on_open(struct node *n, const struct run *run)
 
 static void on_open_scanned(struct node *n)
 {
-    triggers_outbox_scan(n, JOB_OUTBOX_CALLED, on_called, on_all_scanned);
+    runs_outbox_scan(n, JOB_OUTBOX_CALLED, on_called, on_all_scanned);
 }
 
 void callbacks_load(struct node *n)
 {
-    triggers_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, on_open_scanned);
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, on_open_scanned);
 }
