@@ -1,4 +1,4 @@
-/* The API's operations on triggers: list, test, and fire by hand. */
+/* The API's operations on triggers: list and test. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -89,7 +89,7 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
     query_text(q);
 }
 
-/* ---- firing by hand ---- */
+/* ---- helpers for submits ---- */
 
 void triggers_hash(struct str text, uint8_t ret[32])
 {
@@ -108,28 +108,6 @@ void triggers_refuse(struct node *n, enum answer_code code, const char *why, ans
 
     (void)snprintf(error.detail, sizeof error.detail, "%s", why);
     runs_refuse(n, &error, fn, arg);
-}
-
-void triggers_fire(struct node *n, const struct caller *caller, struct str trigger,
-                   struct str payload, answer_run_fn *fn, void *arg)
-{
-    struct triggers_one t;
-    struct err e = { 0 };
-    enum answer_code code = triggers_resolve(n, trigger, false, &t, &e);
-
-    if (code != ANSWER_OK) {
-        triggers_refuse(n, code, err_text(&e), fn, arg);
-        return;
-    }
-    enum run_trigger run = (enum run_trigger)t.kind->run;
-    struct runs_submit_args s = { .job = str_of(t.job->name),
-                                  .caller = *caller,
-                                  .payload = payload.n != 0 ? payload : trigger_payload(t.common),
-                                  .document = trigger_run_options(t.common),
-                                  .trigger = run,
-                                  .cause = { .trigger = str_of(t.common->name) },
-                                  .scheduled_us = run == RUN_TRIGGER_SCHEDULE ? sys_wall_us() : 0 };
-    runs_submit(n, &s, fn, arg);
 }
 
 /* ---- testing ---- */
