@@ -23,8 +23,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct json *there[] = { json_root(doc), json_get(json_root(doc), "a") };
     const struct json *nothing[] = { NULL, NULL };
     bool missing = false;
-    bool first = trigger_when_holds(w, there, &missing);
-    INSIST(trigger_when_holds(w, there, NULL) == first);
+    const bool first = trigger_when_holds(w, there, NULL);
+    const bool for_sensor = trigger_when_holds(w, there, &missing);
+    INSIST(for_sensor == (first && !missing));
     (void)trigger_when_holds(w, nothing, &missing);
     struct str blame;
     INSIST(trigger_when_decide(w, there, &(int64_t){ TRIGGER_WHEN_BUDGET }, &blame) == first &&

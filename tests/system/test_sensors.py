@@ -96,6 +96,17 @@ def test_a_sensor_goes_off_once_per_crossing(sensing, broker):
     assert len(runs_of(sensing, "hot")) == 3
 
 
+@pytest.mark.parametrize("rule,rearms", [({}, 60), ({"rearm": "value == 'reset'"}, "reset")])
+def test_unavailable_does_not_rearm(sensing, broker, rule, rearms):
+    put(sensing, "low", triggers={"sensors": [
+        {"name": "s", "mqtt": "tank", "when": "value < 50", **rule}]})
+    subscribed(sensing, "tank")
+    for value in 40, "unavailable", 41, rearms, 42:
+        broker.publish("tank", value)
+    runs = ended_runs(sensing, "low", 2)
+    assert sorted(sensing.cli("output", r["id"]).stdout for r in runs) == [b"40", b"42"]
+
+
 def test_retained_messages_are_states_and_no_news(sensing, broker):
     """Devices let the broker keep their last state: a start of ours is no crossing of theirs."""
     broker.publish("tank/1", 95, "-r")

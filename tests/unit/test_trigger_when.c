@@ -13,7 +13,7 @@ static const char *const names[] = { "payload", "value", "topic", "headers", NUL
 static const char *const document =
     "{\"ref\":\"refs/heads/main\",\"n\":12,\"half\":0.5,\"yes\":true,\"none\":null,"
     "\"commits\":[{\"id\":\"a1\"},{\"id\":\"b2\"}],\"labels\":[\"fast\",\"big\"],"
-    "\"a b\":{\"c/d\":{\"~\":7}},\"empty\":\"\","
+    "\"a b\":{\"c/d\":{\"~\":7}},\"empty\":\"\",\"off\":\"unavailable\","
     "\"price\":\"19.99\",\"count\":\"3\",\"padded\":\"085\",\"signed\":\"+85\",\"blank\":\" 85\\n\","
     "\"hex\":\"0x1f\",\"inf\":\"inf\",\"sum\":\"1+2\",\"numbers\":[\"7\"],"
     "\"id\":9007199254740993,\"id_text\":\"9007199254740993\",\"below\":-9007199254740993,"
@@ -148,6 +148,36 @@ TEST(headers_have_no_case)
 
     expect(yes, ARRAY_LEN(yes), true);
     expect(no, ARRAY_LEN(no), false);
+}
+
+TEST(a_text_in_place_of_a_number_is_missing)
+{
+    static const struct {
+        const char *text;
+        bool holds, missing;
+    } cases[] = {
+        { "/off < 50", false, true },
+        { "50 > /none", false, true },
+        { "not (/off >= 50)", false, true },
+        { "/off != 0", false, true },
+        { "/off in [1, 2]", false, true },
+        { "/ref contains 'main' and /off < 50", false, true },
+        { "/price < 5", false, false },
+        { "/ref != 200", true, false },
+        { "/off == 'on'", false, false },
+        { "/off in [1, 'on']", false, false },
+        { "/off > 50 or /off == 'on'", false, false },
+        { "/off < 50 or /off == 'unavailable'", true, false },
+        { "/off < 50 or /n == 12", true, false },
+        { "/none < 50 or /none == null", true, false },
+    };
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        bool missing = false;
+        if (holds(cases[i].text, &missing) != cases[i].holds || missing != cases[i].missing) {
+            fail_msg("%s", cases[i].text);
+        }
+    }
 }
 
 TEST(what_is_missing_is_told)

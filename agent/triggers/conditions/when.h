@@ -53,7 +53,8 @@ struct trigger_when *trigger_when_free(struct trigger_when *w); /* NULL is fine;
 
 /* Evaluates a condition with a full budget. values has one entry for each name given to
  * trigger_when_new(), in that order, or NULL for a missing value. *missing (optional) is set if an
- * operand was missing, or if the result is false because the budget ran out. */
+ * operand was missing, if a value such as 'unavailable' stood for a number, or if the budget ran
+ * out. The result is false whenever *missing is set. */
 bool trigger_when_holds(const struct trigger_when *w, const struct json *const *values,
                         bool *missing);
 

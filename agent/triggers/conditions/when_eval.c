@@ -168,12 +168,34 @@ static bool affix(const struct json *a, const struct json *b, bool end)
     return str_eq(str_slice(a->u.s, end ? a->u.s.n - b->u.s.n : 0, b->u.s.n), b->u.s);
 }
 
+/* Notes v if it is compared with a number, and says nothing about that number: it cannot be
+ * ordered, or it is a text by which devices report that they have no reading. */
+static void note_no_number(struct trigger_when_eval *ev, enum op op, const struct json *v,
+                           const struct json *other)
+{
+    int order;
+
+    if ((other->type != JSON_INT && other->type != JSON_REAL) || v->type == JSON_INT ||
+        v->type == JSON_REAL) {
+        return;
+    }
+    if (op >= OP_LT && op <= OP_GE
+            ? !trigger_value_order(v, other, &order)
+            : v->type == JSON_STRING && str_among(v->u.s, "unavailable unknown")) {
+        ev->no_number = v;
+    }
+}
+
 static bool in_list(struct trigger_when_eval *ev, const struct json *v, uint16_t list_at)
 {
     for (uint16_t i = ev->w->nodes[list_at].a; i != NONE; i = ev->w->nodes[i].next) {
         struct json made;
         const struct json *item = trigger_when_operand(ev, ev->w->nodes[i].a, &made);
-        if (item != NULL && spend_on(ev, v, item) && trigger_value_equal(v, item)) {
+        if (item == NULL || !spend_on(ev, v, item)) {
+            continue;
+        }
+        note_no_number(ev, OP_EQ, v, item);
+        if (trigger_value_equal(v, item)) {
             return true;
         }
     }
@@ -264,7 +286,53 @@ bool trigger_when_node(struct trigger_when_eval *ev, uint16_t i)
         return in_list(ev, a, n->b);
     }
     const struct json *b = trigger_when_operand(ev, n->b, &made_b);
-    return b != NULL && spend_on(ev, a, b) && compare(ev, (enum op)n->op, a, b);
+    if (b == NULL || !spend_on(ev, a, b)) {
+        return false;
+    }
+    note_no_number(ev, (enum op)n->op, a, b);
+    note_no_number(ev, (enum op)n->op, b, a);
+    return compare(ev, (enum op)n->op, a, b);
+}
+
+/* Is operand i a text, or a list that has one? */
+static bool has_text(const struct trigger_when *w, uint16_t i)
+{
+    const struct trigger_when_node *n = &w->nodes[i];
+
+    for (uint16_t k = n->op == OP_LIST ? n->a : NONE; k != NONE; k = w->nodes[k].next) {
+        if (has_text(w, w->nodes[k].a)) {
+            return true;
+        }
+    }
+    return n->op == OP_LITERAL && n->value.type == JSON_STRING;
+}
+
+static bool reads_no_number(struct trigger_when_eval *ev, uint16_t i)
+{
+    return ev->w->nodes[i].op == OP_PATH && follow(ev, &ev->w->nodes[i]) == ev->no_number;
+}
+
+/* Does the evaluation's no_number count as a missing value? Not if the condition also compares that
+ * value with a text, or holds because of another comparison. */
+static bool lacks_number(struct trigger_when_eval ev, bool holds)
+{
+    bool is_read = false;
+
+    for (uint16_t i = 0; i < ev.w->n; i++) {
+        const struct trigger_when_node *n = &ev.w->nodes[i];
+        if (n->op >= OP_EQ && n->op <= OP_ENDS &&
+            (reads_no_number(&ev, n->a) || reads_no_number(&ev, n->b))) {
+            if (has_text(ev.w, n->a) || has_text(ev.w, n->b)) {
+                return false;
+            }
+            is_read = true;
+        }
+    }
+    if (holds) {
+        ev.no_number = NULL;
+        (void)trigger_when_node(&ev, ev.decider);
+    }
+    return is_read && ev.no_number != NULL;
 }
 
 bool trigger_when_holds(const struct trigger_when *w, const struct json *const *values,
@@ -274,7 +342,8 @@ bool trigger_when_holds(const struct trigger_when *w, const struct json *const *
     bool r = trigger_when_node(&ev, w->root);
 
     if (missing != NULL) {
-        *missing = ev.missing || ev.budget < 0;
+        *missing = ev.missing || ev.budget < 0 || (ev.no_number != NULL && lacks_number(ev, r));
+        return r && !*missing;
     }
     return r && ev.budget >= 0;
 }

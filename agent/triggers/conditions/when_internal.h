@@ -58,9 +58,10 @@ struct trigger_when {
 struct trigger_when_eval {
     const struct trigger_when *w;
     const struct json *const *values;
-    int64_t budget;   /* below 0: used up, and evaluation stops */
-    bool missing;     /* an operand was missing */
-    uint16_t decider; /* the first comparison that is responsible for the last result */
+    int64_t budget;               /* below 0: used up, and evaluation stops */
+    bool missing;                 /* an operand was missing */
+    const struct json *no_number; /* the last value that stood where a number is needed */
+    uint16_t decider;             /* the first comparison that is responsible for the last result */
 };
 
 /* Returns the value of operand node i, or NULL if it is missing. *made is storage for a computed

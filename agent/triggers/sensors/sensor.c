@@ -24,10 +24,18 @@ static bool rearms(const struct trigger_sensor_rule *r, bool holds, bool rearm)
     return r->has_rearm ? rearm : !holds;
 }
 
+static void rearm_if_spent(struct trigger_sensor *s, bool rearm)
+{
+    if (s->state == TRIGGER_SENSOR_SPENT && rearm) {
+        s->state = TRIGGER_SENSOR_IDLE;
+    }
+}
+
 void trigger_sensor_learn(struct trigger_sensor *s, const struct trigger_sensor_rule *r, bool holds,
                           bool rearm, bool missing)
 {
     if (missing) {
+        rearm_if_spent(s, r->has_rearm && rearm);
         return;
     }
     if (s->state == TRIGGER_SENSOR_IDLE) {
@@ -44,6 +52,7 @@ bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_senso
         now_ms = s->last_ms;
     }
     if (missing) {
+        rearm_if_spent(s, r->has_rearm && rearm);
         return false;
     }
     if (s->seen && now_ms - s->last_ms < r->debounce_ms) {
@@ -53,9 +62,7 @@ bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_senso
     s->seen = true;
     s->last_ms = now_ms;
     const bool armed = rearms(r, holds, rearm);
-    if (s->state == TRIGGER_SENSOR_SPENT && armed) {
-        s->state = TRIGGER_SENSOR_IDLE;
-    }
+    rearm_if_spent(s, armed);
     if (s->state == TRIGGER_SENSOR_IDLE && holds) {
         s->state = TRIGGER_SENSOR_PENDING;
         s->pending_ms = now_ms;
@@ -63,9 +70,7 @@ bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_senso
         s->state = TRIGGER_SENSOR_IDLE;
     }
     const bool off = trigger_sensor_tick(s, r, now_ms);
-    if (s->state == TRIGGER_SENSOR_SPENT && armed) {
-        s->state = TRIGGER_SENSOR_IDLE;
-    }
+    rearm_if_spent(s, armed);
     return off;
 }
 

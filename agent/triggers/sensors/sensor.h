@@ -16,8 +16,9 @@
  * A reading that satisfies both conditions fires and rearms at once. So with a `rearm` that always
  * holds, a sensor fires on each message.
  *
- * A reading with a missing operand changes nothing. Pure: time is a parameter. Time never goes back
- * here: a reading with an earlier time gets the time of the last reading.
+ * A reading with a missing operand changes nothing, unless it satisfies `rearm`. Pure: time is a
+ * parameter. Time never goes back here: a reading with an earlier time gets the time of the last
+ * reading.
  */
 #ifndef AGENT_TRIGGERS_SENSORS_SENSOR_H
 #define AGENT_TRIGGERS_SENSORS_SENSOR_H
