@@ -6,6 +6,8 @@
 #include "agent/cli/push/sys_push_folder.h"
 #include "common/docker.h"
 #include "common/document.h"
+#include "common/map.h"
+#include "common/mem.h"
 #include "common/text.h"
 
 enum { DOCUMENTS_MAX = 64 * 1024 * 1024 };
@@ -18,6 +20,7 @@ struct document {
     size_t name_len;
     size_t len;
     struct cli_code code;
+    bool is_applied;
 };
 
 struct apply {
@@ -25,13 +28,12 @@ struct apply {
     struct json_w w; /* with -o json: the array of the responses */
     struct buf text; /* the names and documents that struct document points into */
     struct buf list; /* an array of struct document */
-    size_t done;     /* the number of documents applied so far */
 };
 
-static const struct document *document_at(const struct apply *a, size_t i)
+static struct document *document_at(const struct apply *a, size_t i)
 {
     return i < a->list.len / sizeof(struct document)
-               ? (const void *)(a->list.data + i * sizeof(struct document))
+               ? (void *)(a->list.data + i * sizeof(struct document))
                : NULL;
 }
 
@@ -192,6 +194,145 @@ static int current(struct apply *a, const char *target, struct json_doc **ret_do
     return rc != 0 && status == 404 ? 0 : rc;
 }
 
+/* ---- circles of `after` ---- */
+
+/* A job as it will be after the apply. */
+struct vertex {
+    struct json_doc *doc;
+    enum { UNSEEN, ON_PATH, CLEAR } state;
+};
+
+/* Adds the job, unless it is known. Takes ownership of doc. */
+static int add_vertex(struct map *jobs, struct json_doc *doc, struct err *e)
+{
+    const struct str name = cli_json_str(json_root(doc), "name");
+    struct vertex *v = mem_dup(&(struct vertex){ .doc = doc }, sizeof *v);
+    const int rc = v != NULL ? map_add(jobs, name, v) : -ENOMEM;
+
+    if (rc != 0) {
+        json_free(doc);
+        mem_free(v);
+    }
+    return rc == 0 || rc == -EEXIST ? 0 : err_set(e, rc, "look for circles");
+}
+
+/* Searches depth first through the jobs that `name` comes after. The node supplies those that are
+ * not being applied. Returns -ELOOP for a circle. */
+static int search_circle(struct apply *a, struct map *jobs, struct str name, struct err *e)
+{
+    int rc = 0;
+
+    if (map_get(jobs, name) == NULL) {
+        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+        struct json_doc *doc = NULL;
+        cli_target(&target, "/v1/jobs/", name, "");
+        /* A job that cannot be read is left to the node's own check. */
+        rc = cli_get(a->ctx, buf_cstr(&target), &doc, e) == 0 ? add_vertex(jobs, doc, e) : 0;
+    }
+    struct vertex *v = map_get(jobs, name);
+    if (v == NULL || v->state == CLEAR) {
+        return rc;
+    }
+    v->state = ON_PATH;
+    const struct json *triggers = json_get(json_root(v->doc), "triggers");
+    for (const struct json *t = json_first(triggers, "after"); t != NULL; t = t->next) {
+        const struct json *m = json_get(t, json_get(t, "jobs") != NULL ? "jobs" : "job");
+        const bool is_list = m != NULL && m->type == JSON_ARRAY;
+        struct str prior;
+        for (m = is_list ? m->child : m; rc == 0 && json_str(m, &prior);
+             m = is_list ? m->next : NULL) {
+            const struct vertex *known = map_get(jobs, prior);
+            if (known != NULL && known->state == ON_PATH) {
+                return err_say(
+                    e, -ELOOP,
+                    "job '%.*s': triggers.after: '%s' would run after this job: a circle",
+                    STR_ARG(name), prior.p);
+            }
+            rc = search_circle(a, jobs, prior, e);
+        }
+    }
+    v->state = CLEAR;
+    return rc;
+}
+
+/* Refuses documents that form a circle with each other and with the jobs that stay. */
+static int check_circles(struct apply *a, struct err *e)
+{
+    const size_t len = a->list.len / sizeof(struct document);
+    const struct document *d;
+    struct vertex *v;
+    struct map jobs;
+    int rc = 0;
+
+    map_init(&jobs, SIZE_MAX, 0, 0);
+    /* Backwards, because a job's last document counts. */
+    for (size_t i = len; rc == 0 && (d = document_at(a, i - 1)) != NULL; i--) {
+        const struct str body = body_of(a, d);
+        struct json_doc *doc = NULL;
+        rc = json_parse(body.p, body.n, NULL, &doc, e);
+        rc = rc == 0 ? add_vertex(&jobs, doc, e) : rc;
+    }
+    for (size_t i = 0; rc == 0 && (d = document_at(a, i)) != NULL; i++) {
+        rc = search_circle(a, &jobs, name_of(a, d), e);
+    }
+    for (size_t i = 0; (v = map_next(&jobs, &i)) != NULL;) {
+        json_free(v->doc);
+        mem_free(v);
+    }
+    map_release(&jobs);
+    return rc;
+}
+
+/* Has the node refused a document for a circle with the jobs as they are now? */
+static bool is_circle(int rc, const struct err *e)
+{
+    return rc == -EREMOTEIO && strstr(err_text(e), ": a circle") != NULL;
+}
+
+static void write_renamed(struct buf *out, const struct json *document, struct str name)
+{
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    json_kv_str(&w, "name", name);
+    JSON_EACH (m, document) {
+        if (!str_eqs(m->key, "name")) {
+            json_w_keystr(&w, m->key);
+            json_w_value(&w, m);
+        }
+    }
+    json_w_end(&w);
+}
+
+/* Validates a document whose circle another document removes. It is sent under a name that no job
+ * comes after, so that the node checks everything else. */
+static int check_renamed(struct apply *a, const struct document *d, struct json_doc **ret_doc,
+                         struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf text = BUF_INIT(DOCUMENTS_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_JSON struct json_doc *checked = NULL;
+    char alias[STR_NAME_MAX + 1];
+    int rc = json_parse(body_of(a, d).p, d->len, NULL, &doc, e);
+
+    (void)snprintf(alias, sizeof alias, "%.*s._0",
+                   STR_ARG(str_slice(name_of(a, d), 0, STR_NAME_MAX - 3)));
+    cli_target(&target, "/v1/jobs/", str_of(alias), "/check");
+    if (rc == 0) {
+        write_renamed(&text, json_root(doc), str_of(alias));
+        rc = cli_call(a->ctx, "POST", buf_cstr(&target), buf_str(&text), &checked, NULL, e);
+    }
+    if (rc != 0) {
+        return rc;
+    }
+    buf_reset(&text);
+    write_renamed(&text, json_root(checked), name_of(a, d));
+    return json_parse(text.data, text.len, NULL, ret_doc, e);
+}
+
+/* ---- checking and applying ---- */
+
 static void say(struct apply *a, struct str name, const char *what)
 {
     struct buf *out = &a->ctx->out;
@@ -237,6 +378,9 @@ static int check_all(struct apply *a, bool dry, struct err *e)
             return dry ? err_say(e, rc, "the node at %s is of a release that checks nothing",
                                  a->ctx->addr)
                        : 0;
+        }
+        if (is_circle(rc, e) && document_at(a, 1) != NULL) {
+            rc = check_renamed(a, d, &doc, e);
         }
         rc = rc == 0 && dry ? say_dry(a, d, json_root(doc), e) : rc;
         if (rc != 0) {
@@ -303,18 +447,40 @@ static int apply_one(struct apply *a, const struct document *d, struct err *e)
     return 0;
 }
 
+/* Does an earlier document of the same job wait to be applied? */
+static bool follows_unapplied(const struct apply *a, const struct document *d)
+{
+    for (const struct document *x = document_at(a, 0); x != NULL && x != d; x++) {
+        if (!x->is_applied && str_eq(name_of(a, x), name_of(a, d))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Applies the documents in their order. One that forms a circle until a later one is applied waits
+ * for the next pass. */
 static int apply_all(struct apply *a, struct err *e)
 {
-    const struct document *d;
-    int rc = 0;
-    for (size_t i = 0; rc == 0 && (d = document_at(a, i)) != NULL; i++) {
-        rc = apply_one(a, d, e);
-        a->done += rc == 0 ? 1 : 0;
-        if (rc == 0) {
+    struct document *d;
+    bool has_applied = false;
+    int circle = 0;
+
+    for (size_t i = 0; (d = document_at(a, i)) != NULL; i++) {
+        if (d->is_applied || (circle != 0 && follows_unapplied(a, d))) {
+            continue;
+        }
+        const int rc = apply_one(a, d, e);
+        if (is_circle(rc, e)) {
+            circle = rc;
+        } else if (rc != 0) {
+            return rc;
+        } else {
+            d->is_applied = has_applied = true;
             cli_code_applied(a->ctx, &d->code);
         }
     }
-    return rc;
+    return circle != 0 && has_applied ? apply_all(a, e) : circle;
 }
 
 /* Warns of whatever would keep the applied jobs from running, such as a missing image or secret.
@@ -323,15 +489,16 @@ static int apply_all(struct apply *a, struct err *e)
 static void say_lacks(struct apply *a)
 {
     const struct document *d;
-    for (size_t i = 0; i < a->done && (d = document_at(a, i)) != NULL; i++) {
+    for (size_t i = 0; (d = document_at(a, i)) != NULL; i++) {
         struct str name = name_of(a, d);
         AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         AUTO_JSON struct json_doc *doc = NULL;
         struct err e;
         cli_target(&target, "/v1/jobs/", name, "/lacks");
-        const struct json *lacks = cli_get(a->ctx, buf_cstr(&target), &doc, &e) == 0
-                                       ? json_get(json_root(doc), "lacks")
-                                       : NULL;
+        const struct json *lacks =
+            d->is_applied && cli_get(a->ctx, buf_cstr(&target), &doc, &e) == 0
+                ? json_get(json_root(doc), "lacks")
+                : NULL;
         if (lacks == NULL || lacks->type != JSON_ARRAY) {
             continue;
         }
@@ -361,6 +528,7 @@ int cli_cmd_apply(struct cli_ctx *ctx)
     int rc = read_all(&a, &e);
     /* A single document needs no separate check: applying it validates it. */
     bool several = document_at(&a, 1) != NULL;
+    rc = rc == 0 && several ? check_circles(&a, &e) : rc;
     if (rc == 0 && (several || dry)) {
         rc = check_all(&a, dry, &e);
     }
