@@ -141,6 +141,8 @@ struct job {
     /* Data about the web hook request that started the run, as compact JSON. It is not shown to
      * clients. */
     char *delivery;
+    /* In a run's document: the names of the options that it was given (document/job_given.c). */
+    struct job_list given;
     char *iron; /* data for IronWorker's clients (job_iron.h), as compact JSON; NULL: none */
     bool has_callers;
     struct job_list callers; /* run options that a submit-only token may set, such as "env.Q" */
@@ -261,6 +263,9 @@ void job_options_of_trigger(const struct job *j, const struct run *r, struct buf
 /* Copies to `to` what the run's document `run` has beyond its job's document `base` and beyond run
  * options: the call-back given at submission, and `delivery`. -ENOMEM. */
 int job_options_copy_rest(const struct job *base, const struct job *run, struct job *to);
+/* Turns j, a copy of r's document, into a `base` for the functions above, for a node that lacks r's
+ * revision. Returns -ENOENT if the document does not say which options it was given, or -ENOMEM. */
+int job_remove_given(struct job *j, const struct run *r);
 
 /* job_make_debug() turns a run's document into that of a debug run: `command` (a JSON array, or
  * NULL for `shell`) runs once in a sandbox of its own, preferably on `node`, without call-backs.

@@ -4,7 +4,8 @@
  *   the run's document − (old revision + its trigger's options) = the caller's options
  *   new revision + its trigger's options + the caller's options = the new document
  *
- * The new document is checked like that of a new submit.
+ * A node that lacks the old revision finds the caller's options by their names in the run's
+ * document. The new document is checked like that of a new submit.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -22,6 +23,7 @@ struct revising {
     uint32_t revision;
     struct job *document; /* the run's document */
     struct job *old;      /* the job at the run's revision */
+    bool lacks_old;       /* `old` comes from job_remove_given() */
     struct job_problems problems;
     struct answer_error error;
     runs_revised_fn *fn;
@@ -83,7 +85,7 @@ static bool caller_may_keep(struct revising *x, const struct job *old_base, cons
 static struct job *revise(struct revising *x, const struct job *job)
 {
     AUTO_BUF struct buf options = BUF_INIT(JOB_TEXT_MAX);
-    struct job *old_base = with_trigger(x, x->old);
+    struct job *old_base = x->lacks_old ? copy_of(x->old) : with_trigger(x, x->old);
     struct job *base = old_base != NULL ? with_trigger(x, job) : NULL;
     struct job *revised = NULL;
 
@@ -121,6 +123,19 @@ static void refuse(struct revising *x, int status, const char *what)
     finish(x, NULL);
 }
 
+/* Derives x->old from the run's document. Fails if the run has other call-backs than the job has
+ * now, because one of them may be the caller's. */
+static int derive_old(struct revising *x, const struct job *job)
+{
+    if (x->document->callbacks != NULL &&
+        !str_eqs(str_of(job->callbacks), x->document->callbacks)) {
+        return -ENOENT;
+    }
+    x->lacks_old = true;
+    x->old = copy_of(x->document);
+    return job_remove_given(x->old, &x->run);
+}
+
 static void on_new(void *arg, int status, const struct job *job, bool created, bool changed)
 {
     struct revising *x = arg;
@@ -129,6 +144,8 @@ static void on_new(void *arg, int status, const struct job *job, bool created, b
         refuse(x, status, "is deleted");
     } else if (job->revision == x->run.revision) {
         keep_document(x);
+    } else if (x->old == NULL && (status = derive_old(x, job)) != 0) {
+        refuse(x, status, "has no record of the run's revision on this node: submit the job anew");
     } else {
         finish(x, revise(x, job));
     }
@@ -138,11 +155,11 @@ static void on_old(void *arg, int status, const struct job *job, bool created, b
 {
     struct revising *x = arg;
 
-    if (status != 0) {
-        refuse(x, status, "has no record of the run's revision on this node: submit the job anew");
+    if (status != 0 && status != -ENOENT) {
+        refuse(x, status, "cannot be read");
         return;
     }
-    x->old = copy_of(job);
+    x->old = status == 0 ? copy_of(job) : NULL;
     base_asked(
         job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision, on_new, x));
 }

@@ -137,6 +137,31 @@ def test_the_new_revision_outlives_a_restart_and_a_failover(own_cluster):  # noq
     assert finish(c["beta"], run)["said"] == "2 new call's \npayload"
 
 
+def test_a_node_that_never_had_the_runs_revision(make_cluster):
+    def apply(script, age):
+        put(old, "moved", **shell(script), env={"JOB": age, "CALL": age}, labels={"job": age},
+            trigger_options={"hook/h": {"args": [age]}},
+            triggers={"hooks": [{"name": "h", "verify": "none", "headers": ["X-Event"]}]})
+    c = make_cluster(["alpha"])
+    old = c["alpha"]
+    apply("exit 1", "old")
+    hooked = old.http("POST", "/v1/hooks/moved/h", b"", {"X-Event": "push"}).json()["id"]
+    old.wait_run(hooked)
+    called = failed(old, "moved", env={"CALL": "call's"}, args=["a"], labels={"k": "v"})
+    said = {failed(old, "moved"): "new new", called: "new call's a", hooked: "new new new push",
+            failed(old, "moved", command=["sh", "-c", "echo own; [ $JOB = new ]"]): "own"}
+    apply("echo $JOB $CALL $* $HOOK_X_EVENT", "new")
+    c.add("beta")
+    c.whole()
+    new = c["beta"]
+    new.cli("leave", "alpha", "--wait")
+    assert new.http("GET", "/v1/jobs/moved?revision=1").status == 404
+    for run, words in said.items():
+        new.cli("retry", "--current", run)
+        assert finish(new, run)["said"] == words + "\n"
+    assert new.run(called)["labels"] == {"job": "new", "k": "v"}
+
+
 def test_a_caller_keeps_no_option_that_the_job_has_withdrawn(tmp_path):
     with guards.site(tmp_path) as world:
         world.admin.apply("strict", **guards.job("exit 1", callers=["env"]))

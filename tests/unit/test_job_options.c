@@ -59,7 +59,15 @@ static void options_move_to_any_other_revision(void **state)
         job_options_between(from, run, true, &options);
         struct job *moved = parsed(buf_cstr(&options), to);
         assert_same(moved, expected);
-        struct job *const all[] = { from, to, run, expected, moved };
+
+        struct job *derived = job_dup(run);
+        assert_int_equal(job_remove_given(derived, &(struct run){ .variant = from->variant }), 0);
+        buf_reset(&options);
+        job_options_between(derived, run, true, &options);
+        job_free(moved);
+        moved = parsed(buf_cstr(&options), to);
+        assert_same(moved, expected);
+        struct job *const all[] = { derived, from, to, run, expected, moved };
         for (size_t k = 0; k < ARRAY_LEN(all); k++) {
             job_free(all[k]);
         }

@@ -15,7 +15,7 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
 
     /* Hash the job document without the fields that a call may override for one run, and without
      * those that only decide when runs start. */
-    words.context = words.require = (struct job_list){ NULL, 0 };
+    words.context = words.require = words.given = (struct job_list){ NULL, 0 };
     words.labels[0] = '\0';
     words.limits.timeout_ms = 0;
     words.policy = (struct run_policy){ .priority = 0 };

@@ -190,6 +190,8 @@ const struct job_field job_fields[] = {
      */
     { JOB(delivery, "delivery", CUSTOM, .flags = FIELDS_OMIT | FIELDS_INTERNAL, .write = w_json),
       .modes = 0, .read = job_parse_delivery, .owns = JOB_OWNS_STRING },
+    { LIST(given, "given", .flags = FIELDS_OMIT | FIELDS_INTERNAL, .write = w_list), .modes = 0,
+      .read = job_parse_given },
     /* These fields are options of one run, and are never written. */
     { FIELD_KEY("args", CUSTOM), M_OVER, .read = job_parse_args },
     { JOB(delay_ms, "delay", CUSTOM), M_RUN, .read = job_parse_delay },

@@ -504,6 +504,7 @@ int job_parse(struct str text, enum job_mode mode, struct str name, const struct
                            .disk_max = settings->sandbox.disk_max,
                            .cache_max = settings->caches.max_bytes,
                            .most = most_of(settings) };
+    p.r = base != NULL ? job_note_given(j, base, json_root(doc)) : 0;
     return parse_into(j, &p, json_root(doc), ret_job, e);
 }
 

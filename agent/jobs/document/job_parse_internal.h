@@ -107,6 +107,9 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
 /* Name, labels, profile key, triggers and call-backs (job_parse.c). */
 job_parse_fn job_parse_name, job_parse_labels, job_parse_profile;
 job_parse_fn job_parse_triggers, job_parse_trigger_options, job_parse_callbacks, job_parse_delivery;
+/* job_given.c: reads a stored "given", and adds the names of a run's options to it. */
+job_parse_fn job_parse_given;
+int job_note_given(struct job *j, const struct job *base, const struct json *options);
 /* The program to run (job_parse_program.c). */
 job_parse_fn job_parse_image, job_parse_entrypoint, job_parse_command, job_parse_env;
 job_parse_fn job_parse_workdir, job_parse_user, job_parse_stop_signal, job_parse_init;

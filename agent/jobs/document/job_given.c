@@ -1,0 +1,136 @@
+/*
+ * The member "given" of a run's document names the options that the run was given. With it, a node
+ * that never had the run's revision can tell those options from the job's own values.
+ *
+ *   env.NAME, labels.NAME, require.TEXT, command, memory, cpus, timeout, priority
+ *   args.N    the command's words from index N on
+ *   trigger   the job had trigger_options, from which the options of a trigger's run come
+ */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/jobs/document/job_parse_internal.h"
+#include "agent/jobs/jobs_internal.h"
+#include "common/mem.h"
+
+void job_parse_given(struct job_parse *p, const struct json *v)
+{
+    struct str name;
+
+    for (v = json_at(v, 0); p->r == 0 && json_str(v, &name); v = v->next) {
+        p->r = job_list_add(&p->j->given, name);
+    }
+}
+
+static int add_name(struct job *j, const char *option, struct str member)
+{
+    AUTO_BUF struct buf name = BUF_INIT(JOB_TEXT_MAX);
+
+    (void)buf_addf(&name, "%s%s", option, member.n != 0 ? "." : "");
+    return buf_addstr(&name, member) != 0 ? -ENOMEM : job_list_add(&j->given, buf_str(&name));
+}
+
+int job_note_given(struct job *j, const struct job *base, const struct json *options)
+{
+    static const char *const names[] = { "env",    "labels", "require", "args",    "command",
+                                         "memory", "cpus",   "timeout", "priority" };
+    char index[24];
+    int rc = 0;
+
+    for (size_t i = 0; rc == 0 && i < ARRAY_LEN(names); i++) {
+        const struct json *v = json_given(options, names[i]);
+        if (v == NULL) {
+            continue;
+        }
+        if (strcmp(names[i], "args") == 0) {
+            (void)snprintf(index, sizeof index, "%zu", base->command.n);
+            rc = add_name(j, "args", str_of(index));
+        } else if (!str_among(str_of(names[i]), "env labels require")) {
+            rc = add_name(j, names[i], STR(""));
+        } else if (v->type == JSON_OBJECT || v->type == JSON_ARRAY) {
+            JSON_EACH (m, v) {
+                const bool is_item = v->type == JSON_ARRAY && m->type == JSON_STRING;
+                rc = rc == 0 ? add_name(j, names[i], is_item ? m->u.s : m->key) : rc;
+            }
+        }
+    }
+    return rc == 0 && j->given.n != 0 && base->trigger_options != NULL
+               ? add_name(j, "trigger", STR(""))
+               : rc;
+}
+
+/* Makes an entry of `require` or `env` differ from every valid one. */
+static void blank_entry(struct job_list *l, struct str name, char after_name)
+{
+    for (size_t i = 0; i < l->n; i++) {
+        if (strncmp(l->v[i], name.p, name.n) == 0 && l->v[i][name.n] == after_name) {
+            l->v[i][0] = '\0';
+        }
+    }
+}
+
+static int remove_label(struct job *j, struct str name)
+{
+    AUTO_BUF struct buf rest = BUF_INIT(JOB_TEXT_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct json_w w;
+    const int rc = job_json_parse(str_of(j->labels[0] != '\0' ? j->labels : "{}"), &doc, NULL);
+
+    if (rc != 0) {
+        return rc;
+    }
+    json_w_begin(&w, &rest);
+    JSON_EACH (m, json_root(doc)) {
+        if (!str_eq(m->key, name)) {
+            json_w_keystr(&w, m->key);
+            json_w_value(&w, m);
+        }
+    }
+    json_w_end(&w);
+    return buf_error(&rest) != 0 ? -ENOMEM : str_copy(j->labels, sizeof j->labels, buf_str(&rest));
+}
+
+/* The job's own value is unknown. Any value that differs from the run's does as well. */
+static int remove_option(struct job *j, struct str name)
+{
+    struct str option = STR("");
+    uint64_t index;
+
+    (void)str_split(&name, '.', &option);
+    j->limits.memory_bytes += str_eqs(option, "memory");
+    j->limits.cpus_milli += str_eqs(option, "cpus");
+    j->limits.timeout_ms += str_eqs(option, "timeout");
+    j->policy.priority += str_eqs(option, "priority");
+    if (name.n == 0) {
+        return str_eqs(option, "command") ? job_list_add(&j->command, STR("")) : 0;
+    }
+    if (str_eqs(option, "env")) {
+        blank_entry(&j->env, name, '=');
+    } else if (str_eqs(option, "require")) {
+        blank_entry(&j->require, name, '\0');
+    } else if (str_eqs(option, "args") && !job_list_has(&j->given, "command") &&
+               str_u64(name, &index) == 0) {
+        while (j->command.n > index) {
+            mem_free(j->command.v[--j->command.n]);
+        }
+    }
+    return str_eqs(option, "labels") ? remove_label(j, name) : 0;
+}
+
+int job_remove_given(struct job *j, const struct run *r)
+{
+    const bool is_of_trigger = r->trigger != RUN_TRIGGER_API && job_list_has(&j->given, "trigger");
+    int rc = 0;
+
+    if (j->given.n == 0 && j->variant != r->variant) {
+        return -ENOENT; /* a release before 0.5.0 stored the options without their names */
+    }
+    job_list_release(&j->context);
+    for (size_t i = 0; rc == 0 && i < j->given.n; i++) {
+        const struct str name = str_of(j->given.v[i]);
+        if (!is_of_trigger || str_starts(name, "env.HOOK_") || str_starts(name, "env.CE_")) {
+            rc = remove_option(j, name);
+        }
+    }
+    return rc;
+}
