@@ -24,6 +24,28 @@ void cli_warn_of_partial(const struct json *root)
     }
 }
 
+/* Removes ended debug runs from the list `key`. Their records say "succeeded" whatever their
+ * command did, so they do not belong in a selection by state. Returns the number removed. */
+static size_t drop_debug_runs(const struct json *root, const char *key)
+{
+    struct json *list = root->child;
+    size_t dropped = 0;
+
+    while (list != NULL && !str_eqs(list->key, key)) {
+        list = list->next;
+    }
+    for (struct json **at = list != NULL ? &list->child : NULL; at != NULL && *at != NULL;) {
+        if (json_get(*at, "debug") != NULL && str_eqs(cli_json_str(*at, "state"), "succeeded")) {
+            *at = (*at)->next;
+            list->count--;
+            dropped++;
+        } else {
+            at = &(*at)->next;
+        }
+    }
+    return dropped;
+}
+
 int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *fn, void *arg,
                   struct err *e)
 {
@@ -49,11 +71,14 @@ int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *f
             cli_warn_of_partial(root);
             warned = true;
         }
+        const size_t dropped =
+            strstr(p->target, "state=") != NULL ? drop_debug_runs(root, p->key) : 0;
         const struct json *list = json_get(root, p->key);
         size_t got = list != NULL && list->type == JSON_ARRAY ? list->count : 0;
         struct str next = cli_json_str(root, "next");
-        rc = got != 0 || have == 0 ? fn(ctx, root, arg, e) : 0;
-        if (rc != 0 || next.n == 0 || got == 0) {
+        const bool is_last = next.n == 0 || got + dropped == 0;
+        rc = got != 0 || (have == 0 && is_last) ? fn(ctx, root, arg, e) : 0;
+        if (rc != 0 || is_last) {
             return rc;
         }
         have += got;

@@ -117,6 +117,20 @@ def test_it_teaches_and_triggers_nothing(node_with_image):
         assert node.http("POST", f"/v1/runs/{session}/{way}").status == 409
 
 
+def test_a_jobs_name_and_last_mean_a_real_run(node_with_image):
+    node = node_with_image()
+    put(node, "report", "echo no database >&2; exit 3", **ONCE)
+    run = node.wait_run(node.submit("report"))["id"]
+    for _ in range(2):
+        node.cli("debug", "report", "--", "true")
+    ended_runs(node, "report", 3)
+    assert node.cli("logs", "report").stdout == b"no database\n"
+    listed = node.cli("runs").stdout
+    assert listed.count(b"debug") == 2 and b"succeeded" not in listed
+    assert node.cli("runs", "-q", "-s", "succeeded").stdout == b""
+    assert node.cli("retry", "-q", "last").stdout.decode().strip() == run
+
+
 def test_a_run_of_a_batch_and_of_a_worker(node):
     put(node, "counted", "exit $AGENT_INDEX", **ONCE)
     batch = node.cli("submit", "counted", "--count", "2").stdout.decode().strip()

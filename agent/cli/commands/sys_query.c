@@ -494,23 +494,30 @@ static int search_image(const struct json *root, struct str word, char *dst, siz
     return -ENOENT;
 }
 
-/* Finds the newest run of a job, or of all jobs if job is empty. Returns 0 with dst set, -ENOENT,
- * or a connection error. */
+/* Finds the newest run of a job, or of all jobs if job is empty, that is no debug run. Returns 0
+ * with dst set, -ENOENT, or a connection error. */
 static int newest_run(struct cli_ctx *ctx, struct str job, char *dst, size_t cap, struct err *e)
 {
-    AUTO_JSON struct json_doc *doc = NULL;
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    int status = 0;
-    cli_target(&target, job.n != 0 ? "/v1/runs?limit=1&job=" : "/v1/runs?limit=1", job, "");
-    int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, e);
-    if (rc != 0) {
-        /* an error response means that this is not a job's name */
-        return status != 0 ? -ENOENT : rc;
+    for (size_t limit = 1, seen = 0; limit <= 1000 && seen == limit / 10; limit *= 10) {
+        AUTO_JSON struct json_doc *doc = NULL;
+        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+        int status = 0;
+        (void)buf_addf(&target, "/v1/runs?limit=%zu", limit);
+        cli_target(&target, job.n != 0 ? "&job=" : "", job, "");
+        int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &doc, &status, e);
+        if (rc != 0) {
+            /* an error response means that this is not a job's name */
+            return status != 0 ? -ENOENT : rc;
+        }
+        seen = 0;
+        for (const struct json *r = json_first(json_root(doc), "runs"); r != NULL; r = r->next) {
+            if (json_get(r, "debug") == NULL) {
+                return str_copy(dst, cap, cli_json_str(r, "id"));
+            }
+            seen++;
+        }
     }
-    const struct json *runs = json_get(json_root(doc), "runs");
-    return runs != NULL && runs->type == JSON_ARRAY && runs->child != NULL
-               ? str_copy(dst, cap, cli_json_str(runs->child, "id"))
-               : -ENOENT;
+    return -ENOENT;
 }
 
 /* Searches all stored runs by the beginning of the id. A failed request counts as not found. */

@@ -256,6 +256,9 @@ static void runs_table(struct cli_view *v, const struct json *runs)
     JSON_EACH (run, runs) {
         struct str state = cli_json_str(run, "state");
         const struct json *used = json_get(run, "resources");
+        if (json_get(run, "debug") != NULL && str_eqs(state, "succeeded")) {
+            state = STR("debug");
+        }
         id_cell(&t, run);
         text_cell(&t, job_or_image(run));
         cli_table_cell(&t, cli_state_colour(state), state);
