@@ -118,6 +118,8 @@
     ROUTE("POST", "/v1/triggers/sign/{hook...}", api_hook_sign, TOKEN_ADMIN, ALL, NAMED) \
     ROUTE("POST", "/v1/triggers/test/{trigger...}", api_trigger_test, TOKEN_SUBMIT, ALL, NAMED) \
     ROUTE("POST", "/v1/triggers/fire/{trigger...}", api_trigger_fire, TOKEN_SUBMIT, ALL, NAMED) \
+    ROUTE("GET", "/v1/triggers/backfill/{trigger...}", api_trigger_times, TOKEN_READ | TOKEN_SUBMIT, ALL, NAMED) \
+    ROUTE("POST", "/v1/triggers/backfill/{trigger...}", api_trigger_backfill, TOKEN_SUBMIT, ALL, NAMED) \
     ROUTE("POST", "/v1/triggers/pause/{trigger...}", api_trigger_pause, TOKEN_APPLY, ALL, NAMED, \
           WRITE) \
     ROUTE("POST", "/v1/triggers/resume/{trigger...}", api_trigger_resume, TOKEN_APPLY, ALL, NAMED, \

@@ -459,7 +459,9 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                               "'pause' and 'resume'. 'test' says whether an input would fire the "
                               "trigger, with the result of each part of the condition; it starts "
                               "nothing. 'fire' starts a run now, with the input as its payload, "
-                              "and prints the run. 'pause' disables the trigger on every node, "
+                              "and prints the run. With --at, or --from and --to, it runs past "
+                              "times of a schedule; a TIME without an offset is in its zone. "
+                              "'pause' disables the trigger on every node, "
                               "across restarts, until 'resume'; a schedule does not catch up on "
                               "times that it missed meanwhile.",
                       OPTIONS(trigger_options),

@@ -311,6 +311,8 @@ static const struct cli_example trigger_examples[] = {
     { "agent trigger test deploy/github -H 'X-GitHub-Event: push' -p push.json",
       "would this request fire the trigger?" },
     { "agent trigger fire report/nightly", "fire it now, outside its schedule" },
+    { "agent trigger fire report/nightly --from 2026-03-01 --to 2026-03-07",
+      "run the times of a past week" },
     { "agent trigger pause report", "until 'agent trigger resume report'" },
 };
 static const struct cli_option trigger_options[] = {
@@ -319,6 +321,9 @@ static const struct cli_option trigger_options[] = {
     { "header", 'H', "HEADER", true, "test: a header of a web hook or event: 'X-Event: push'" },
     { "query", 0, "QUERY", false, "test: the query of a web hook's URL: 'n=5&user=ann'" },
     { "topic", 0, "TOPIC", false, "test: the topic of a sensor's message" },
+    { "at", 0, "TIME", false, "fire: a schedule's planned time, in the past" },
+    { "from", 0, "TIME", false, "fire: each of a schedule's times from this time or date" },
+    { "to", 0, "TIME", false, "fire: up to and including this time or date" },
 };
 static const struct cli_example schedule_examples[] = {
     { "agent schedule next report", "when will it run?" },

@@ -113,7 +113,8 @@ static void submit(struct again *x, struct job *job)
         .batch_concurrency = run->policy.concurrency,
         .cause = { .run = run->id, .job = str_of(run->job), .end = run_is_ended(run) ? run : NULL },
         .debug = x->debug,
-        .scheduled_us = is_debug ? run->scheduled_us : 0,
+        /* A repeat starts now, so it cannot keep a planned time that has yet to come. */
+        .scheduled_us = is_debug || run->scheduled_us <= sys_wall_us() ? run->scheduled_us : 0,
     };
     s.image = is_debug && !x->current ? run->image_digest : s.image;
     job->delay_ms = x->delay_ms;

@@ -151,9 +151,12 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
 void triggers_pause(struct node *n, const struct caller *caller, struct str trigger, bool paused,
                     answer_text_fn *fn, void *arg);
 /* Submits a run for the trigger now, ignoring its condition and any pause. payload is the run's
- * payload. */
-void triggers_fire(struct node *n, const struct caller *caller, struct str trigger,
+ * payload. `at`, unless empty, is the planned time of a schedule's run, in the past. */
+void triggers_fire(struct node *n, const struct caller *caller, struct str trigger, struct str at,
                    struct str payload, answer_run_fn *fn, void *arg);
+/* Responds with {"times": […]}: a schedule's past times in a range that includes both ends. */
+void triggers_list_times(struct node *n, struct str trigger, struct str from, struct str to,
+                         answer_text_fn *fn, void *arg);
 /* The input of triggers_test(), a dry run that starts nothing and checks no signature. The response
  * is {"would_fire", "paused", "detail", …}: "parts" has the values that each comparison saw, and
  * "payload_problem" says why the payload could not be parsed. body is the hook's payload, the

@@ -190,7 +190,9 @@ def test_answers_match_their_schemas(api, job, image):
     api("POST", f"/v1/hooks/{other}/h", b"{}")
     (delivery,) = wait_for(lambda: api("GET", f"/v1/deliveries?job={other}").json()["deliveries"])
     batch = api("POST", f"/v1/jobs/{name}/batches", {"count": 2}).json()
+    past = job({"triggers": {"schedules": [{"cron": "@at 2025-01-01T12:00:00Z"}]}})
     concrete = {"batches/{id}": "batches/" + batch["id"],
+                "{trigger}": f"{past}?from=2025-01-01&to=2025-01-01",
                 "{job}": name, "{id}": run["id"], "{delivery}": delivery["id"], "{kind}": "jobs",
                 "{node}": api("GET", "/v1/nodes").json()["nodes"][0]["name"]}
     looked_at, wrong = 0, []

@@ -586,15 +586,7 @@ void triggers_test(struct node *node, struct str trigger, const struct triggers_
     text_pend(n, "{\"would_fire\":true}", fn, arg);
 }
 
-void triggers_fire(struct node *node, const struct caller *caller, struct str trigger,
-                   struct str payload, answer_run_fn *fn, void *arg)
-{
-    struct paper *n = paper_of(node);
-    struct pending *p = pend(n, KIND_RUN, arg);
-    keep(n->name, sizeof(n->name), trigger);
-    keep(n->document, sizeof(n->document), payload);
-    p->fn.run = fn;
-}
+#include "tests/unit/paper_fire.h"
 
 void triggers_pause(struct node *node, const struct caller *caller, struct str trigger, bool paused,
                     answer_text_fn *fn, void *arg)

@@ -15,7 +15,7 @@
 #include "common/seal.h"
 #include "common/text.h"
 
-enum { HOOK_ORIGIN_MAX = 255, ECHO_MAX = 2048 };
+enum { HOOK_ORIGIN_MAX = 255, ECHO_MAX = 2048, QUERY_TIME_CAP = 64 };
 
 size_t api_headers_of(const struct http1_head *head, struct http1_header dst[HTTP1_HEADERS_MAX])
 {
@@ -478,13 +478,55 @@ static void fire_body(void *arg, struct http_req *req, int status, struct str bo
     struct api_call *c = arg;
 
     if (event_ok(c, status)) {
-        triggers_fire(c->api->node, &c->caller, str_of(c->param), body, api_answer_hook, c);
+        triggers_fire(c->api->node, &c->caller, str_of(c->param), STR(""), body, api_answer_hook,
+                      c);
     }
 }
 
 void api_trigger_fire(struct api_call *c)
 {
     http_req_read_all(c->req, c->api->node->settings.http.max_event_bytes, fire_body, c);
+}
+
+/* Reads a required query parameter. Returns false after sending a 400. */
+static bool read_query_time(struct api_call *c, const char *name, char dst[QUERY_TIME_CAP])
+{
+    if (http1_query(c->head->query, name, 0, dst, QUERY_TIME_CAP) != 0 || dst[0] == '\0') {
+        api_fail(c, 400, "bad_request", "query parameter '%s' must be a time", name);
+        return false;
+    }
+    return true;
+}
+
+void api_trigger_times(struct api_call *c)
+{
+    static const char *const names[] = { "from", "to", NULL };
+    char from[QUERY_TIME_CAP];
+    char to[QUERY_TIME_CAP];
+
+    if (api_query_known(c, names) && read_query_time(c, "from", from) &&
+        read_query_time(c, "to", to)) {
+        triggers_list_times(c->api->node, str_of(c->param), str_of(from), str_of(to),
+                            api_answer_text, c);
+    }
+}
+
+static void on_backfill_body(void *arg, struct http_req *req, int status, struct str body)
+{
+    static const char *const names[] = { "at", NULL };
+    struct api_call *c = arg;
+    char at[QUERY_TIME_CAP];
+
+    if (event_ok(c, status) && api_query_known(c, names) && read_query_time(c, "at", at)) {
+        triggers_fire(c->api->node, &c->caller, str_of(c->param), str_of(at), body, api_answer_hook,
+                      c);
+    }
+}
+
+/* This is a route of its own, because a node of 0.4.0 ignores the query of "fire". */
+void api_trigger_backfill(struct api_call *c)
+{
+    http_req_read_all(c->req, c->api->node->settings.http.max_event_bytes, on_backfill_body, c);
 }
 
 void api_trigger_pause(struct api_call *c)

@@ -1,5 +1,6 @@
 /* The commands trigger, schedule and secret. */
 #include <errno.h>
+#include <signal.h>
 #include <string.h>
 #include <unistd.h>
 
@@ -15,6 +16,16 @@ static void list_target(struct buf *target, const char *job)
 {
     cli_target(target, job != NULL ? "/v1/triggers?job=" : "/v1/triggers",
                str_of(job != NULL ? job : ""), "");
+}
+
+/* Appends the URL path of an operation on the trigger that the arguments name. */
+static void add_trigger_path(struct buf *target, const char *verb, const struct cli_args *a)
+{
+    (void)buf_addf(target, "/v1/triggers/%s", verb);
+    for (size_t i = 1; i < a->pos_len; i++) {
+        (void)buf_addc(target, '/');
+        cli_escape_url(target, str_of(a->pos[i]), true);
+    }
 }
 
 /* ---- test ---- */
@@ -92,12 +103,7 @@ static int trigger_do(struct cli_ctx *ctx, const char *verb, const char *trigger
     AUTO_BUF struct buf headers = BUF_INIT(HTTP1_HEAD_MAX);
     const char *query = cli_args_value(&ctx->args, "query");
 
-    (void)buf_addf(&target, "/v1/triggers/%s/", verb);
-    cli_escape_url(&target, str_of(trigger), true);
-    if (name != NULL) {
-        (void)buf_addc(&target, '/');
-        cli_escape_url(&target, str_of(name), true);
-    }
+    add_trigger_path(&target, verb, &ctx->args);
     cli_target_option(ctx, &target, "topic");
     if (query != NULL) {
         (void)buf_addc(&target, strchr(buf_cstr(&target), '?') == NULL ? '?' : '&');
@@ -132,11 +138,127 @@ static int trigger_do(struct cli_ctx *ctx, const char *verb, const char *trigger
     return cli_print(ctx, CLI_EXIT_OK);
 }
 
+/* ---- backfill ---- */
+
+static volatile sig_atomic_t stop_signal;
+
+static void note_signal(int number)
+{
+    stop_signal = number;
+}
+
+/* Fires the schedule for the time `at`. If `at` is NULL, lists the times of --from and --to. */
+static int call_backfill(struct cli_ctx *ctx, const char *at, struct str payload,
+                         struct json_doc **ret_doc, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
+    char code[64];
+    int status = 0;
+
+    add_trigger_path(&target, "backfill", &ctx->args);
+    cli_target_add(&target, "at", at);
+    if (at == NULL) {
+        cli_target_option(ctx, &target, "from");
+        cli_target_option(ctx, &target, "to");
+    }
+    const struct cli_request req = { .method = at != NULL ? "POST" : "GET",
+                                     .target = buf_cstr(&target),
+                                     .type = cli_payload_type(payload),
+                                     .body = payload };
+    int rc = cli_http_call(ctx->http, &req, &answer, &status, e);
+    if (rc != 0) {
+        return at != NULL ? err_prefix(e, "no answer for %s, which may have a run", at) : rc;
+    }
+    if (status / 100 == 2) {
+        return json_parse(buf_cstr(&answer), answer.len, NULL, ret_doc, e);
+    }
+    rc = cli_problem(status, buf_str(&answer), code, e);
+    return strcmp(code, "not_found") == 0
+               ? err_prefix(e, "a backfill needs a node of 0.5.0 or later")
+               : rc;
+}
+
+/* Fires the schedule for one time, and prints the run at once. */
+static int fire_time(struct cli_ctx *ctx, const char *at, struct str payload, struct err *e)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const int rc = call_backfill(ctx, at, payload, &doc, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    if (ctx->view.format == CLI_FORMAT_JSON) {
+        cli_view_json(&ctx->view, json_root(doc));
+    } else {
+        cli_text_safe(&ctx->out, cli_json_str(json_root(doc), "id"));
+        (void)buf_addc(&ctx->out, '\n');
+    }
+    (void)cli_print(ctx, CLI_EXIT_OK);
+    return 0;
+}
+
+/* Fires the times of --from and --to in order. A first signal stops it between two times. */
+static int fire_range(struct cli_ctx *ctx, struct str payload, struct err *e)
+{
+    const struct sigaction stop = { .sa_handler = note_signal,
+                                    .sa_flags = (int)SA_RESETHAND | SA_RESTART };
+    AUTO_JSON struct json_doc *doc = NULL;
+    size_t fired = 0;
+    struct str at;
+    int rc = call_backfill(ctx, NULL, STR(""), &doc, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    (void)sigaction(SIGINT, &stop, NULL);
+    (void)sigaction(SIGTERM, &stop, NULL);
+    (void)signal(SIGPIPE, SIG_IGN);
+    for (const struct json *v = json_first(json_root(doc), "times"); json_str(v, &at);
+         v = v->next) {
+        rc = stop_signal != 0 || ctx->closed ? err_say(e, -EINTR, "interrupted")
+                                             : fire_time(ctx, at.p, payload, e);
+        if (rc != 0) {
+            return err_prefix(e, "fired %zu of %zu times (continue with --from %s)", fired,
+                              json_get(json_root(doc), "times")->count, at.p);
+        }
+        fired++;
+    }
+    return fired != 0 ? 0 : err_say(e, -ENOENT, "the schedule has no past time in that range");
+}
+
+static int run_backfill(struct cli_ctx *ctx)
+{
+    AUTO_BUF struct buf payload = BUF_INIT(BODY_MAX);
+    const struct cli_args *a = &ctx->args;
+    const char *at = cli_args_value(a, "at");
+    const bool is_range = at == NULL;
+    struct err e = { 0 };
+
+    if (a->pos_len < 2 || strcmp(a->pos[0], "fire") != 0 || cli_args_has(a, "from") != is_range ||
+        cli_args_has(a, "to") != is_range) {
+        return cli_fail(CLI_EXIT_USAGE,
+                        "usage: agent trigger fire TRIGGER [--at TIME | --from TIME --to TIME]");
+    }
+    int rc = cli_read_payload(a, "", &payload, &e);
+    if (rc == 0) {
+        rc = is_range ? fire_range(ctx, buf_str(&payload), &e)
+                      : fire_time(ctx, at, buf_str(&payload), &e);
+    }
+    if (rc != 0) {
+        return cli_fail(stop_signal != 0 ? 128 + stop_signal : CLI_EXIT_FAILED, "%s", e.text);
+    }
+    return ctx->closed ? CLI_EXIT_FAILED : CLI_EXIT_OK;
+}
+
 int cli_cmd_trigger(struct cli_ctx *ctx)
 {
     static const char *const verbs[] = { "test", "fire", "pause", "resume" };
     const struct cli_args *a = &ctx->args;
 
+    if (cli_args_has(a, "at") || cli_args_has(a, "from") || cli_args_has(a, "to")) {
+        return run_backfill(ctx);
+    }
     if (a->pos_len == 0 || (strcmp(a->pos[0], "ls") == 0 && a->pos_len < 3)) {
         AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
         list_target(&target, a->pos_len == 2 ? a->pos[1] : NULL);

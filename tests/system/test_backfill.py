@@ -1,0 +1,121 @@
+"""Running a schedule for past times: `agent trigger fire --at`, `--from` and `--to`."""
+import os
+import re
+import signal
+import subprocess
+
+import pytest
+
+from conftest import AGENT
+from data_jobs import finish
+from test_triggers import put, runs_of
+
+SHOW = "echo $AGENT_SCHEDULED_AT; cat"
+NIGHTLY = {"cron": "30 2 * * *", "time_zone": "Europe/Berlin"}
+
+
+@pytest.fixture
+def node(shared_node, image):
+    yield shared_node
+    shared_node.cli("cancel", "--all", "-j", "past", check=False)
+    shared_node.cli("resume", "past", check=False)
+    shared_node.http("DELETE", "/v1/jobs/past")
+
+
+def put_schedule(node, schedule, **fields):
+    put(node, "past", SHOW, **fields, triggers={
+        "schedules": [{"name": "s", **schedule}], "hooks": [{"name": "h", "verify": "none"}]})
+    node.cli("trigger", "pause", "past")
+
+
+def fire(node, *options):
+    return node.cli("trigger", "fire", "past/s", *options).stdout.decode().split()
+
+
+def list_times(node, start, end):
+    answer = node.http("GET", f"/v1/triggers/backfill/past/s?from={start}&to={end}")
+    return [time[5:16] for time in answer.json()["times"]]
+
+
+def test_the_planned_time_reaches_the_run_and_its_repeats(node):
+    put_schedule(node, NIGHTLY)
+    (run,) = fire(node, "--at", "2025-07-01T02:30", "-d", "input")
+    said = "2025-07-01T00:30:00.000000Z\n"
+    assert finish(node, run)["said"] == said + "input"
+    for options in (), ("--current",):
+        run = node.cli("retry", "--new", "-q", *options, run).stdout.decode().strip()
+        assert finish(node, run)["said"] == said + "input"
+    assert node.cli("debug", run, "--", "sh", "-c", SHOW).stdout.decode() == said
+
+
+@pytest.mark.parametrize("overlap,fields", [
+    ("forbid", {}), ("replace", {}), ("allow", {"concurrency": 1})])
+def test_a_range_runs_in_order_and_one_at_a_time(node, overlap, fields):
+    put_schedule(node, {**NIGHTLY, "overlap": overlap}, **fields)
+    node.cli("pause", "past")
+    ids = fire(node, "--from", "2025-03-29", "--to", "2025-04-01")
+    node.cli("resume", "past")
+    runs = [finish(node, run) for run in ids]
+    assert [r["said"][5:16] for r in runs] == [
+        "03-29T01:30", "03-30T01:00", "03-31T00:30", "04-01T00:30"]
+    assert all(a["ended_at"] <= b["started_at"] for a, b in zip(runs, runs[1:]))
+
+
+def test_a_range_keeps_the_rate(node_with_image):
+    node = node_with_image()
+    put_schedule(node, NIGHTLY, rate="1/h")
+    first, second = fire(node, "--from", "2025-01-01", "--to", "2025-01-02")
+    node.wait_run(first)
+    assert node.run(second)["state"] == "queued"
+
+
+def test_the_times_of_a_range(node):
+    put_schedule(node, NIGHTLY)
+    assert list_times(node, "2025-10-25T02:30", "2025-10-27T01:30:00Z") == [
+        "10-25T00:30", "10-26T00:30", "10-27T01:30"]
+    assert list_times(node, "2025-10-25T02:30:00.5", "2025-10-27T01:29:59Z") == ["10-26T00:30"]
+    put_schedule(node, {"cron": "@daily", "start_at": "2025-01-02T00:00:00Z"})
+    assert list_times(node, "2025-01-01", "2025-01-03") == ["01-02T00:00", "01-03T00:00"]
+    put_schedule(node, {"run_every": "1h"})
+    assert len(list_times(node, "2025-01-01", "2025-01-01")) == 24
+    put_schedule(node, {"cron": "@at 2100-01-01T00:00:00Z"})
+    assert list_times(node, "2025-01-01", "9999-12-31") == []
+
+
+def test_a_mistake_starts_nothing(node):
+    put_schedule(node, NIGHTLY)
+    before = len(runs_of(node, "past"))
+    for words, said in {
+        "s --from 2020-01-01 --to 2025-01-01": "more than 1000 times: end it before 2022-09-27",
+        "s --from 2025-01-02 --to 2025-01-01": "ends before it begins",
+        "s --from 2025-01-01T03:00 --to 2025-01-01": "no past time",
+        "s --from 2025-01-01": "usage",
+        "s --at 2025-01-01T02:30 --to 2025-01-02": "usage",
+        "s --at 2025-01-01": "no time of day",
+        "s --at 2025-02-30T02:30": "is not a time",
+        "s --at=": "must be a time",
+        "s --at 2999-01-01T02:30": "and now",
+        "h --at 2025-01-01T02:30": "not a schedule",
+    }.items():
+        p = node.cli("trigger", "fire", "past", *words.split(), check=False)
+        assert p.returncode != 0 and said in p.stderr.decode(), words
+    assert len(runs_of(node, "past")) == before
+
+
+@pytest.mark.parametrize("is_signalled", [False, True])
+def test_an_interrupted_range_says_where_to_continue(node_with_image, is_signalled):
+    node = node_with_image(**{} if is_signalled else {"store__max_queued": "16"})
+    put_schedule(node, {"cron": "* * * * *"})
+    node.cli("pause", "past")
+    with subprocess.Popen(
+            [AGENT, "trigger", "fire", "past/s", "--from=2025-01-01", "--to=2025-01-01T16:39"],
+            env={**os.environ, "AGENT_ADDR": node.addr}, text=True,
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE) as p:
+        first = p.stdout.readline()
+        if is_signalled:
+            p.send_signal(signal.SIGINT)
+        ids, error = (first + p.stdout.read()).split(), p.stderr.read()
+    assert p.returncode == (130 if is_signalled else 1)
+    count, hour, minute = map(int, re.search(
+        r"fired (\d+) of 1000 times \(continue with --from 2025-01-01T(..):(..)", error).groups())
+    assert count == len(ids) == len(runs_of(node, "past")) == hour * 60 + minute
