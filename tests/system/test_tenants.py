@@ -52,6 +52,7 @@ def furnish(world, name, receiver):
                    {"volume": f"{name}-volume", "at": "/volume"}],
         "callbacks": [{"url": f"http://{receiver}/{name}", "secret": f"{name}-secret"}],
         "triggers": {"hooks": [{"name": "hook", "verify": "bearer", "secret": f"{name}-secret"}],
+                     "schedules": [{"name": "past", "cron": "@at 2025-01-01T12:00:00Z"}],
                      "events": [{"name": "event", "source": f"/{name}-*"}]}}
     t.apply(f"{name}-job", **t.document)
     t.apply(f"{name}-worker", **here, worker="lambda", command=["sh", "-c", WORKER])
@@ -95,6 +96,9 @@ def request(route, t):
         return method, path, t.document
     if route == "GET /v1/hooks/{hook}":
         path += "?hub.challenge=x&hub.verify_token=x"
+    if "/backfill/" in route:
+        query = "from=2025-01-01&to=2025-01-01" if method == "GET" else "at=2025-01-01T12:00"
+        path = path.replace("/hook", f"/past?{query}")
     if route == "DELETE /v1/images/{name}":
         path += "?tag=1"
     if route == "POST /v1/images/base/{name}":
