@@ -58,6 +58,7 @@ struct answer_error {
     enum answer_code code;
     char detail[ERR_TEXT_MAX];
     unsigned retry_after_s; /* 0: none */
+    bool is_pull_error; /* ANSWER_UNKNOWN_IMAGE: the image may exist, but could not be fetched */
     /* the mistakes found in a job document or in a run's options; or NULL */
     const struct job_problems *problems;
 };

@@ -137,6 +137,7 @@ struct job {
      * only checks that they are an object, an object and an array. */
     char *triggers; /* registered jobs only */
     char *trigger_options;
+    char *trigger_ids; /* see agent/triggers/identity.h; not shown to clients */
     char *callbacks;
     /* Data about the web hook request that started the run, as compact JSON. It is not shown to
      * clients. */

@@ -97,6 +97,7 @@ enum run_reason {
     RUN_REASON_OUTPUT,   /* the run exceeded the output limit */
     RUN_REASON_SANDBOX,  /* the run could not be started; see `detail` */
     RUN_REASON_SECRET,   /* a secret of the job is missing or cannot be opened; see `detail` */
+    RUN_REASON_MISSED,   /* the run stands for times at which no run could be started */
     RUN_REASON_COUNT
 };
 
@@ -459,10 +460,17 @@ void run_payload_read(struct str content_type, struct str disposition, struct ru
  * run_payload_read(). */
 void run_payload_of(const struct run *r, struct run_payload *ret);
 
+/* The times that a run with RUN_REASON_MISSED stands for. */
+struct run_missed {
+    int64_t first_us, last_us;
+    uint64_t count; /* 0: the run is an ordinary run */
+};
+
 /* What triggered a run; filled in by the code that creates the run. Every member may be empty. */
 struct run_cause {
-    struct str trigger;                      /* the trigger's name within the job */
-    struct str topic;                        /* the topic of the triggering message */
+    struct str trigger;    /* the trigger's name within the job */
+    struct str trigger_id; /* a schedule's id; stored if it differs from the name */
+    struct str topic;      /* the topic of the triggering message */
     struct str wildcards[RUN_WILDCARDS_MAX]; /* the topic's parts that matched '+' and '#' */
     size_t wildcards_len;
     /* The run that triggered this one (zero: none), that run's job, and its record if it has ended.
@@ -470,17 +478,30 @@ struct run_cause {
     struct ulid run;
     struct str job;
     const struct run *end;
-    struct str token;       /* the name of the caller's token */
-    struct str input_error; /* why the run's payload could not be made; `payload` is then empty */
+    struct str token;        /* the name of the caller's token */
+    struct str input_error;  /* why the run's payload could not be made; `payload` is then empty */
+    enum run_reason refusal; /* why the run could not start; RUN_REASON_NONE: it can */
+    struct str refusal_detail;
+    struct run_missed missed;
     struct run_trace trace;
     struct run_payload payload;
 };
 /* Formats a cause for the record: a JSON object of the members that are set, or "" if none is. If
- * the text is too long, first the tracestate and then the topic is left out; the other members
- * always fit. */
+ * the text is too long, first the tracestate and then the topic is left out, and a refusal is cut;
+ * the other members always fit. */
 void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP]);
-/* Does the run's cause have an input_error? Such a run never starts; `why` gets its detail. */
+/* A run whose cause has missed times, a refusal or an input_error is accepted only to fail. Returns
+ * the reason, and its detail in `why`, which may be NULL. Returns RUN_REASON_NONE for other runs,
+ * and after a user's retry. */
+enum run_reason run_read_refusal(const struct run *r, char *why /* RUN_DETAIL_CAP */);
+/* Was the run accepted without its payload or options? Then it cannot be repeated. */
 bool run_lacks_input(const struct run *r, char why[RUN_DETAIL_CAP]);
+struct run_missed run_read_missed(const struct run *r);
+/* run_write_missed() adds "first", "last" and "count" to an open object, and
+ * run_describe_missed() puts such an object into words: "missed 3 times, from … to …". */
+void run_write_missed(struct json_w *w, const struct run_missed *missed);
+void run_describe_missed(const struct json *missed, char dst[RUN_DETAIL_CAP]);
+const char *run_read_trigger_id(const struct run *r, char dst[RUN_JOB_CAP]); /* returns dst */
 
 /* Initialises a queued run with attempt 1, epoch 1 and exit_code -1, created and queued at now_us.
  * All other members are zero. */

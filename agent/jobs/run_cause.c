@@ -4,7 +4,7 @@
 
 #include "agent/jobs/run.h"
 
-enum { INPUT_ERROR_MAX = 160 };
+enum { INPUT_ERROR_MAX = 160, SHORT_REFUSAL_MAX = 80 };
 
 static void w_text(struct json_w *w, const char *key, struct str text)
 {
@@ -13,7 +13,28 @@ static void w_text(struct json_w *w, const char *key, struct str text)
     }
 }
 
-enum without { WITHOUT_NOTHING, WITHOUT_TRACESTATE, WITHOUT_TOPIC };
+enum without { WITHOUT_NOTHING, WITHOUT_TRACESTATE, WITHOUT_TOPIC, WITHOUT_LONG_REFUSAL };
+
+void run_write_missed(struct json_w *w, const struct run_missed *missed)
+{
+    json_kv_time(w, "first", missed->first_us);
+    json_kv_time(w, "last", missed->last_us);
+    json_kv_u64(w, "count", missed->count);
+}
+
+static void write_refusal(struct json_w *w, const struct run_cause *c, size_t detail_max)
+{
+    if (c->missed.count != 0) {
+        json_kv_obj(w, "missed");
+        run_write_missed(w, &c->missed);
+        json_w_end(w);
+    } else if (c->refusal != RUN_REASON_NONE) {
+        json_kv_obj(w, "refusal");
+        json_kv_cstr(w, "reason", run_reason_name(c->refusal));
+        json_kv_str(w, "detail", str_slice(c->refusal_detail, 0, detail_max));
+        json_w_end(w);
+    }
+}
 
 static void w_cause(struct buf *out, const struct run_cause *c, enum without without)
 {
@@ -22,6 +43,8 @@ static void w_cause(struct buf *out, const struct run_cause *c, enum without wit
 
     json_w_begin(&w, out);
     w_text(&w, "trigger", c->trigger);
+    w_text(&w, "trigger_id", str_eq(c->trigger, c->trigger_id) ? STR("") : c->trigger_id);
+    write_refusal(&w, c, without < WITHOUT_LONG_REFUSAL ? RUN_DETAIL_CAP : SHORT_REFUSAL_MAX);
     if (!ulid_is_zero(c->run)) {
         json_kv_ulid(&w, "run", c->run);
     }
@@ -56,7 +79,8 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
     w_cause(&text, c, WITHOUT_NOTHING);
     /* If the text is too long, drop whole members: a truncated topic would name a different topic.
      */
-    for (enum without w = WITHOUT_TRACESTATE; buf_error(&text) != 0 && w <= WITHOUT_TOPIC; w++) {
+    for (enum without w = WITHOUT_TRACESTATE; buf_error(&text) != 0 && w <= WITHOUT_LONG_REFUSAL;
+         w++) {
         buf_reset(&text);
         w_cause(&text, c, w);
     }
@@ -64,15 +88,86 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
     (void)str_copy(dst, RUN_CAUSE_CAP, none ? STR("") : buf_str(&text));
 }
 
+/* Returns the run's cause, parsed into *doc, or NULL. */
+static const struct json *parse_cause(const struct run *r, struct json_doc **doc)
+{
+    return json_parse(r->cause, strlen(r->cause), NULL, doc, NULL) == 0 ? json_root(*doc) : NULL;
+}
+
+const char *run_read_trigger_id(const struct run *r, char dst[RUN_JOB_CAP])
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct json *cause = parse_cause(r, &doc);
+    const struct str id = json_slice(cause, "trigger_id");
+
+    run_set_text(dst, RUN_JOB_CAP, id.n != 0 ? id : json_slice(cause, "trigger"));
+    return dst;
+}
+
+/* A quote within a JSON string is escaped, so these texts can only be members. */
+#define MISSED "\"missed\":{\""
+#define REFUSAL "\"refusal\":{\""
+#define INPUT_ERROR ",\"input_error\":\""
+
+struct run_missed run_read_missed(const struct run *r)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct run_missed m = { .count = 0 };
+
+    if (strstr(r->cause, MISSED) != NULL) {
+        const struct json *v = json_get(parse_cause(r, &doc), "missed");
+        (void)time_parse(json_slice(v, "first"), &m.first_us);
+        (void)time_parse(json_slice(v, "last"), &m.last_us);
+        m.count = json_count(v, "count");
+    }
+    return m;
+}
+
+void run_describe_missed(const struct json *missed, char dst[RUN_DETAIL_CAP])
+{
+    const unsigned long long count = json_count(missed, "count");
+
+    if (count == 1) {
+        (void)snprintf(dst, RUN_DETAIL_CAP, "missed its time %.19sZ", json_text(missed, "first"));
+    } else {
+        (void)snprintf(dst, RUN_DETAIL_CAP, "missed %llu times, from %.19sZ to %.19sZ", count,
+                       json_text(missed, "first"), json_text(missed, "last"));
+    }
+}
+
+enum run_reason run_read_refusal(const struct run *r, char *why)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    char unused[RUN_DETAIL_CAP];
+
+    why = why != NULL ? why : unused;
+    if (r->trigger == RUN_TRIGGER_API || r->debug != RUN_DEBUG_NONE) {
+        return RUN_REASON_NONE;
+    }
+    if (strstr(r->cause, INPUT_ERROR) != NULL) {
+        (void)snprintf(why, RUN_DETAIL_CAP, "no input: %.180s; submit the preceding job again",
+                       json_text(parse_cause(r, &doc), "input_error"));
+        return RUN_REASON_SANDBOX;
+    }
+    if (r->user_retries == 0 && strstr(r->cause, MISSED) != NULL) {
+        run_describe_missed(json_get(parse_cause(r, &doc), "missed"), why);
+        return RUN_REASON_MISSED;
+    }
+    if (r->user_retries != 0 || strstr(r->cause, REFUSAL) == NULL) {
+        return RUN_REASON_NONE;
+    }
+    const struct json *refusal = json_get(parse_cause(r, &doc), "refusal");
+    run_set_text(why, RUN_DETAIL_CAP, json_slice(refusal, "detail"));
+    for (enum run_reason reason = RUN_REASON_IMAGE; reason < RUN_REASON_COUNT; reason++) {
+        if (run_state_of(reason, -1) == RUN_FAILED &&
+            str_eqs(json_slice(refusal, "reason"), run_reason_name(reason))) {
+            return reason;
+        }
+    }
+    return RUN_REASON_SANDBOX;
+}
+
 bool run_lacks_input(const struct run *r, char why[RUN_DETAIL_CAP])
 {
-    AUTO_JSON struct json_doc *cause = NULL;
-
-    if (r->trigger != RUN_TRIGGER_AFTER || strstr(r->cause, "\"input_error\":") == NULL) {
-        return false;
-    }
-    const int rc = json_parse(r->cause, strlen(r->cause), NULL, &cause, NULL);
-    (void)snprintf(why, RUN_DETAIL_CAP, "no input: %.180s; submit the preceding job again",
-                   rc == 0 ? json_text(json_root(cause), "input_error") : err_name(rc));
-    return true;
+    return run_read_refusal(r, why) == RUN_REASON_SANDBOX;
 }

@@ -341,6 +341,19 @@ static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const
     }
 }
 
+/* Writes "reason" for a stored record. Release 0.4.0 rejects "missed", so that is stored as
+ * "sandbox", with an extra member. */
+static void write_stored_reason(struct json_w *w, const struct fields_row *f, const void *s)
+{
+    const enum run_reason reason = ((const struct run *)s)->reason;
+    const char *name = run_reason_name(reason == RUN_REASON_MISSED ? RUN_REASON_SANDBOX : reason);
+
+    json_kv_cstr_or_null(w, "reason", reason != RUN_REASON_NONE ? name : "");
+    if (reason == RUN_REASON_MISSED) {
+        json_kv_bool(w, f->name.p, true);
+    }
+}
+
 /* Writes "start_kind" for a stored record. "worker" is stored as "warm", with an extra member that
  * marks it as a start in a worker. */
 static void w_stored_start(struct json_w *w, const struct fields_row *f, const void *s)
@@ -418,7 +431,7 @@ static const char *const debug_names[] = { "none", "pipes", "terminal", NULL };
         .flags = FIELDS_REQUIRED)
 #define REASON \
     RUN(reason, "reason", ENUM, FIELDS_NAMES(run_reason_name, RUN_REASON_COUNT), \
-        .flags = FIELDS_NULL)
+        .flags = FIELDS_NULL | FIELDS_EXTERNAL)
 #define EXIT_CODE \
     RUN(exit_code, "exit_code", UINT, .max = 255, .flags = FIELDS_NULL, .has = has_exit_code)
 #define SIGNAL RUN(signal, "signal", UINT, .max = 64, .flags = FIELDS_NULL)
@@ -441,6 +454,7 @@ const struct fields_row run_fields[] = {
     FIELD_KEY("batch", OBJECT, .rows = batch_fields, .flags = FIELDS_OMIT, .has = in_batch),
     STATE,
     REASON,
+    FIELD_KEY("missed", CUSTOM, .flags = FIELDS_INTERNAL, .write = write_stored_reason),
     RUN(detail, "detail", TEXT, .flags = FIELDS_NULL),
     RUN(waits_for, "waits_for", ENUM, FIELDS_NAMES(run_waits_name, RUN_WAITS_COUNT),
         .flags = FIELDS_EXTERNAL | FIELDS_OMIT | FIELDS_LENIENT),
@@ -561,6 +575,9 @@ int run_from_json(const struct json *v, struct run *ret, struct err *e)
     r.usage.lacks = r.usage.measured ? r.usage.lacks : 0;
     if (r.trigger == RUN_TRIGGER_SENSOR && json_flag(v, "event")) {
         r.trigger = RUN_TRIGGER_EVENT;
+    }
+    if (r.reason == RUN_REASON_SANDBOX && json_flag(v, "missed")) {
+        r.reason = RUN_REASON_MISSED;
     }
     if (r.start == RUN_START_WARM && json_flag(v, "start_in_worker")) {
         r.start = RUN_START_WORKER;

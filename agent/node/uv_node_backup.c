@@ -123,7 +123,8 @@ static void write_firings(struct query *q, const char *job)
         if (written++ == 0) {
             json_kv_obj(&q->json, "fired");
         }
-        json_kv_u64(&q->json, schedule, triggers_count_firings(q->node, job, schedule));
+        json_kv_u64(&q->json, schedule,
+                    triggers_count_firings(q->node, job, set->schedules[i].common.id));
     }
     if (written != 0) {
         json_w_end(&q->json);
@@ -145,6 +146,19 @@ static int check_firings(const struct json *fired, struct err *e)
     return 0;
 }
 
+/* Gives the job's triggers the ids that they will get when the job is applied. */
+static void assign_ids(const struct node *n, struct job *job)
+{
+    struct table_row_view row;
+    struct job *old = NULL;
+
+    if (table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(job->name), &row)) {
+        (void)row_job_parse(row.key, row.value, &old, NULL);
+    }
+    triggers_assign_ids(n, old, job);
+    job_free(old);
+}
+
 /* Restores how often each schedule has fired. Pauses the schedules that the document itself does
  * not pause, and lists them in the response. */
 static int restore_schedules(const struct restoring *x, const struct job *job, struct err *e)
@@ -160,14 +174,15 @@ static int restore_schedules(const struct restoring *x, const struct job *job, s
     for (size_t i = 0; rc == 0 && set != NULL && i < set->schedules_len; i++) {
         const struct trigger *t = &set->schedules[i].common;
         if (!x->check_only) {
-            rc = triggers_restore_firings(q->node, job->name, t->name,
-                                          json_count(x->fired, t->name), e);
+            rc = triggers_restore_firings(q->node, job->name, t->id, json_count(x->fired, t->name),
+                                          e);
         }
         if (rc != 0 || t->paused_by_document) {
             continue;
         }
         (void)snprintf(key, sizeof key, "%s/schedule/%s", job->name, t->name);
         json_w_cstr(&q->json, key);
+        (void)snprintf(key, sizeof key, "%s/schedule/%s", job->name, t->id);
         if (!x->check_only) {
             rc = table_write(q->node->table, TABLE_PAUSE, str_of(key), pause_value(value), NULL,
                              NULL, e);
@@ -205,7 +220,10 @@ static int job_restore(const struct restoring *x, struct err *e)
     q->problems = base_new(sizeof *q->problems, "a job document");
     struct job *job = runs_job_parse(q->node, buf_str(&text), JOB_REGISTERED, x->name, NULL,
                                      q->problems, &q->error);
-    rc = job != NULL ? restore_schedules(x, job, e) : 0;
+    if (job != NULL) {
+        assign_ids(q->node, job);
+        rc = restore_schedules(x, job, e);
+    }
     if (rc == 0 && (job == NULL || x->check_only)) {
         query_text(q);
     } else if (rc == 0) {

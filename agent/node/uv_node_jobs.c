@@ -10,6 +10,7 @@
 #include <errno.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/triggers/uv_triggers.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -119,12 +120,19 @@ static int revision_choose(struct change *x, const struct job *now, uint32_t las
         return -EAGAIN;
     }
     x->created = now == NULL;
+    if (now != NULL && now->trigger_ids != NULL &&
+        (x->job->trigger_ids = mem_strdup(now->trigger_ids)) == NULL) {
+        return -ENOMEM;
+    }
     x->changed = now == NULL || x->locked.is_behind || !same_document(now, x->job);
     x->job->revision = x->changed ? last + 1 : current;
     x->job->updated_us = x->changed ? sys_wall_us() : now->updated_us;
     memcpy(x->job->applied_by, x->changed ? x->caller.name : now->applied_by,
            sizeof x->job->applied_by);
     x->job->created_us = x->created ? x->job->updated_us : now->created_us;
+    if (x->changed) {
+        triggers_assign_ids(x->query->node, now, x->job);
+    }
     return x->job->revision <= INT32_MAX ? 0 : -ERANGE;
 }
 

@@ -3,6 +3,7 @@
 
 #include "agent/cluster/uv_keyring.h"
 #include "agent/node/uv_node_internal.h"
+#include "agent/runs/uv_firing.h"
 #include "agent/triggers/uv_problems.h"
 #include "common/sys/sys.h"
 
@@ -261,6 +262,9 @@ static const struct {
     { report_members, NODE_PROBLEMS_CLUSTER },
     { node_ends_report, NODE_PROBLEMS_CLUSTER },
     { triggers_report_schedules, NODE_PROBLEMS_CLUSTER },
+    { triggers_report_missed, NODE_PROBLEMS_CLUSTER },
+    { runs_firings_report, NODE_PROBLEMS_OWN },
+    { triggers_report_circles, NODE_PROBLEMS_OWN },
     { triggers_report_sensors, NODE_PROBLEMS_OWN },
     { callbacks_report_refused, NODE_PROBLEMS_OWN },
     { report_paused_queues, NODE_PROBLEMS_OWN },

@@ -10,7 +10,6 @@
 #include "agent/node/uv_node_problems.h"
 #include "agent/otlp/uv_otlp.h"
 #include "agent/routing/savings.h"
-#include "agent/triggers/uv_problems.h"
 #include "common/insist.h"
 #include "common/loop/tls.h"
 #include "common/mem.h"
@@ -549,7 +548,7 @@ void node_metrics(struct node *n, struct buf *out)
 static int start(struct node *n, struct err *e)
 {
     n->status = node_published_new(n);
-    return triggers_watch_skips(n);
+    return 0;
 }
 
 static void release(struct node *n)

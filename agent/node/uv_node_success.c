@@ -96,7 +96,7 @@ static void record_end(struct node *n, const struct run *run, bool is_new)
     const bool may_write = is_new && !n->closing;
 
     if (run->job[0] == '\0' || run->debug != RUN_DEBUG_NONE || !run_is_ended(run) ||
-        run->state == RUN_CANCELLED) {
+        run->state == RUN_CANCELLED || run->reason == RUN_REASON_MISSED) {
         return;
     }
     struct node_end end = node_end_from_run(run);

@@ -86,6 +86,7 @@ void request_fail(struct request *r, enum answer_code code, unsigned retry_after
 {
     struct answer_error error = { .code = code,
                                   .retry_after_s = retry_after_s,
+                                  .is_pull_error = r->is_pull_error,
                                   .problems = problems };
     va_list ap;
 

@@ -32,8 +32,9 @@ struct request {
     uint64_t programs_until_ms;
     bool replayed;
     bool key_reused;
-    bool confirm; /* a cancel whose response waits until a replica has it */
-    bool claimed; /* the idempotency key is claimed for this run in the whole cluster */
+    bool is_pull_error; /* see struct answer_error */
+    bool confirm;       /* a cancel whose response waits until a replica has it */
+    bool claimed;       /* the idempotency key is claimed for this run in the whole cluster */
     char key[JOB_STORE_KEY_MAX + 1];
     char spool_name[64]; /* the payload's file in spool/; "": there is no file to remove */
     char *inline_payload;

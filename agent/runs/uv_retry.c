@@ -136,7 +136,8 @@ static void on_replica(void *arg, int status, const struct run *run, const struc
 }
 
 /* Should the retry change the run's document? Not if the queue will refuse the retry anyway. A run
- * of a batch follows its batch, unless the run itself was moved to a later revision. */
+ * of a batch follows its batch, unless the run itself was moved to a later revision. A run that
+ * was accepted as failed has no image yet. */
 static bool wants_other_document(const struct request *r, const struct run *run)
 {
     if (!run_is_ended(run) || run->state == RUN_SUCCEEDED) {
@@ -145,7 +146,7 @@ static bool wants_other_document(const struct request *r, const struct run *run)
     return r->follows_batch ? r->batch_revision > run->revision ||
                                   (r->batch_revision == run->revision &&
                                    !digest_eq(&r->batch_image, &run->image_digest))
-                            : r->current;
+                            : r->current || run_read_refusal(run, NULL) != RUN_REASON_NONE;
 }
 
 static void on_run(void *arg, int status, const struct run *run, const struct job *spec)

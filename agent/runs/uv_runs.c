@@ -10,6 +10,7 @@
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/leases/uv_limits.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/uv_firing.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -265,6 +266,7 @@ static int start(struct node *n, struct err *e)
     r->report_claims = runs_capacity_publish;
     runs_place_init(n);
     runs_requests_init(n);
+    runs_firings_init(n);
     runs_senders_init(n);
     runs_failover_init(n);
     runs_repair_init(n);
@@ -301,6 +303,7 @@ static void tick(struct node *n)
     runs_ahead_tick(n);
     runs_remote_tick(n);
     runs_submits_tick(n);
+    runs_firings_tick(n);
     runs_rows_tick(n);
     runs_claims_tick(n);
     runs_batches_tick(n);
@@ -363,6 +366,7 @@ static void on_fitness(struct node *n)
     }
     n->runs->copies.changed = true;
     runs_lease_tick(n);
+    runs_firings_tick(n);
 }
 
 static void on_job(struct node *n, const struct job_news *news)

@@ -63,8 +63,10 @@ struct runs_submit_args {
     struct str payload;       /* instead of a file: the bytes themselves; copied */
     bool is_output, is_files; /* the payload is the output, or the result files, of cause.end */
     enum run_trigger trigger;
-    struct run_cause cause;     /* the trigger and the event that started the run */
-    int64_t scheduled_us;       /* RUN_TRIGGER_SCHEDULE: the planned time */
+    struct run_cause cause; /* the trigger and the event that started the run */
+    int64_t scheduled_us;   /* the planned time; 0: none */
+    bool checks_secrets; /* refuse the run if a secret is missing, instead of failing its attempt */
+    bool must_be_startable;     /* refuse a missed run if an ordinary run would be refused */
     struct str idempotency_key; /* may be empty */
     /* a URL to notify of the end, in addition to the document's; may be empty */
     struct str callback_url;

@@ -30,8 +30,9 @@ struct runs {
     struct runs_core *core;
     const struct runs_above *above;
     struct ulid_gen ids;
-    struct docs docs;           /* cache of the runs' documents, by run id */
-    struct runs_claims *claims; /* uv_claim.h */
+    struct docs docs;             /* cache of the runs' documents, by run id */
+    struct runs_claims *claims;   /* uv_claim.h */
+    struct runs_firings *firings; /* uv_firing.h */
     struct scope_timer tick;
     struct scope_timer resume; /* polls until roster_may_resume() allows loading the stored runs */
     struct scope_defer settle;

@@ -24,6 +24,10 @@
 /* Retries of a submit whose image or node is not known yet, one every 250 ms. */
 enum { IMAGE_TRIES = 6, NODE_TRIES = 16 };
 
+/* The digest of a run that never starts. No image has it, so a successor of release 0.4.0 cannot
+ * start the run either. */
+static const struct digest no_image = { .algo = DIGEST_SHA256 };
+
 /* ---- the steps of a submit ---- */
 
 static void enqueue(struct request *r)
@@ -144,6 +148,10 @@ static void on_claimed(void *arg, enum answer_code code, const struct run *run)
 /* The run is acceptable, so claim its idempotency key, if it has one. */
 static void claim(struct request *r)
 {
+    if (run_read_refusal(&r->run, NULL) != RUN_REASON_NONE) {
+        r->run.policy.retries_max = r->run.policy.retries_asked_max = 0;
+        r->run.image_digest = no_image;
+    }
     if (r->key[0] == '\0' || !runs_claim(r->node, scope_of(r), str_of(r->key), r->id,
                                          r->run.request_hash, on_claimed, r)) {
         keep_payload(r);
@@ -285,6 +293,7 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     if (!here) {
         bool busy = status == -EAGAIN; /* too many requests wait for pulls */
         struct err said = { .code = 0 };
+        r->is_pull_error = status != -ENOENT;
         (void)err_say(&said, -ENOENT, "%s", err_text(e));
         if (!str_starts(str_of(said.text), "image '")) {
             (void)err_prefix(&said, "image '%s'", r->run.image);
@@ -426,6 +435,7 @@ static bool put_off(struct request *r, int64_t now_us)
     int64_t at_us = job->at_us != 0 ? job->at_us : now_us + (int64_t)job->delay_ms * 1000;
 
     if (at_us <= now_us) {
+        r->run.scheduled_us = job->at_us != 0 ? job->at_us : r->run.scheduled_us;
         return true;
     }
     if (at_us - now_us > (int64_t)RUN_DELAY_MAX_MS * 1000) {
@@ -446,13 +456,21 @@ static void as_batch(struct run *run, const struct runs_submit_args *s)
     run->limits.timeout_ms = 0;
 }
 
-/* Accepts a run that lacks its input, which placement fails. The run gets no retries, and a digest
- * that no image has, so that a successor of release 0.4.0 cannot start it either. */
-static void accept_without_input(struct request *r)
+/* Returns false after it has sent an error response. */
+static bool check_secrets(struct request *r)
 {
-    r->run.policy.retries_max = r->run.policy.retries_asked_max = 0;
-    r->run.image_digest = (struct digest){ .algo = DIGEST_SHA256 };
-    claim(r);
+    const struct job_list *secrets = &r->doc->job->secrets;
+
+    for (size_t i = 0; i < secrets->n; i++) {
+        struct str name;
+        (void)job_secret_file(secrets->v[i], &name);
+        if (!table_get(table_core(r->node->table), TABLE_SECRET, STR(""), name, NULL)) {
+            request_fail(r, ANSWER_UNKNOWN_SECRET, 0, NULL,
+                         "there is no secret '%.*s' (agent secret set)", STR_ARG(name));
+            return false;
+        }
+    }
+    return true;
 }
 
 /* Builds the run's record from its final document, then resolves its image. */
@@ -506,10 +524,11 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     }
     r->run.debug = (uint8_t)s->debug;
     r->run.image_digest = s->image;
-    char why[RUN_DETAIL_CAP];
-    if (run_lacks_input(&r->run, why)) {
-        accept_without_input(r);
-    } else if (digest_eq(&s->image, &(const struct digest){ 0 })) {
+    if (!s->must_be_startable && run_read_refusal(&r->run, NULL) != RUN_REASON_NONE) {
+        claim(r);
+    } else if (s->checks_secrets && !check_secrets(r)) {
+        return;
+    } else if (s->image.algo == DIGEST_NONE || digest_eq(&s->image, &no_image)) {
         request_find_image(r);
     } else {
         image_found(r);
@@ -770,6 +789,7 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     r->run.user_retries = (uint16_t)(attempt - 1);
     r->run.owner = batch->owner;
     r->run.trigger = batch->trigger;
+    r->run.scheduled_us = batch->scheduled_us;
     r->run.image_digest = batch->image_digest;
     memcpy(r->run.cause, batch->cause, sizeof r->run.cause);
     memcpy(r->run.entry_node, batch->entry_node, sizeof r->run.entry_node);

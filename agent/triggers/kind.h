@@ -58,11 +58,11 @@ struct trigger_kind {
     /* Called after loaded(), whenever the node's state has changed. May be NULL. */
     void (*fitness)(struct node *n);
     /* Called when a job's triggers were applied, paused or resumed. before: the replaced triggers,
-     * or NULL. now: NULL when the job was deleted. resumed_us: when each trigger of this kind was
-     * last resumed. May be NULL for a kind that looks its triggers up only when something happens.
+     * or NULL. now: NULL when the job was deleted. May be NULL for a kind that looks its triggers
+     * up only when something happens.
      */
     void (*changed)(struct node *n, const struct trigger_entry *before,
-                    const struct trigger_entry *now, const int64_t *resumed_us);
+                    const struct trigger_entry *now);
     /* Returns the k-th string under which the trigger is indexed, such as a topic filter or an
      * event type, or NULL after the last. *ret_pattern says whether the string is a pattern. */
     const char *(*text)(const void *item, size_t k, bool *ret_pattern);

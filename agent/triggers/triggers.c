@@ -15,7 +15,7 @@
 
 static const char *const overlap_names[] = { "allow", "forbid", "replace" };
 static const char *const catch_up_names[] = { "none", "one", "all" };
-static const char *const on_names[] = { "succeeded", "failed", "ended" };
+static const char *const on_names[] = { "succeeded", "failed", "ended", "missed" };
 
 const char *trigger_after_on_name(enum trigger_after_on v)
 {
@@ -841,5 +841,6 @@ struct trigger_set *trigger_set_unref(struct trigger_set *s)
     }
     trigger_options_release(s);
     mem_free(s->schedule_texts);
+    mem_free(s->id_texts);
     return mem_free(s);
 }

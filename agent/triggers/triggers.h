@@ -37,6 +37,8 @@ struct trigger {
     /* The name from the document, or else the trigger's index in its list ("0"). An `after` trigger
      * has the name of the first job that it waits for. */
     const char *name;
+    const char *id; /* keys the trigger's state, and stays the same through edits (identity.h) */
+    int64_t resumed_us;                    /* when it was last resumed through the API; 0: never */
     const struct trigger_options *options; /* from "trigger_options" (options.h); NULL: none */
     bool paused;             /* starts no runs now: paused in the document or through the API */
     bool paused_by_document; /* the document has "paused"; schedules only */
@@ -44,7 +46,7 @@ struct trigger {
 
 enum trigger_overlap {
     TRIGGER_OVERLAP_ALLOW,
-    TRIGGER_OVERLAP_FORBID,  /* skip while the previous run is unfinished; counts as missed */
+    TRIGGER_OVERLAP_FORBID,  /* skip while the previous run is unfinished */
     TRIGGER_OVERLAP_REPLACE, /* cancel the unfinished previous run first */
 };
 enum trigger_catch_up { TRIGGER_CATCH_UP_NONE, TRIGGER_CATCH_UP_ONE, TRIGGER_CATCH_UP_ALL };
@@ -62,7 +64,9 @@ struct trigger_schedule {
     uint64_t deadline_ms; /* how late a firing may start; 0: TRIGGER_PLAN_LATE_MS */
     int64_t start_us;     /* 0: no bound */
     int64_t end_us;
-    uint64_t times; /* run_times: the total number of firings; 0: no limit */
+    int64_t anchor_us; /* an interval without start_at counts from here */
+    int64_t since_us;  /* only later times are due */
+    uint64_t times;    /* run_times: the total number of firings; 0: no limit */
 };
 
 struct trigger_hook {
@@ -96,12 +100,18 @@ struct trigger_event {
     struct trigger_when *when; /* its variables: payload, event */
 };
 
-enum trigger_after_on { TRIGGER_AFTER_SUCCEEDED, TRIGGER_AFTER_FAILED, TRIGGER_AFTER_ENDED };
+enum trigger_after_on {
+    TRIGGER_AFTER_SUCCEEDED,
+    TRIGGER_AFTER_FAILED,
+    TRIGGER_AFTER_ENDED,
+    TRIGGER_AFTER_MISSED
+};
 
 struct trigger_after {
     struct trigger common;
     char jobs[TRIGGER_AFTER_JOBS_MAX][TRIGGER_NAME_MAX + 1];
     size_t jobs_len; /* more than 1 is a fan-in, which waits for all of the jobs */
+    uint32_t place;  /* common.id as a number */
     enum trigger_after_on on;
     bool payload; /* the preceding run's output becomes the payload */
     bool files;   /* with `payload`: pass the tar file of its results instead of the output */
@@ -135,7 +145,7 @@ struct trigger_list {
 struct trigger_set {
     unsigned refs;
     const struct trigger_kind *const *kinds; /* indexed by enum trigger_kind_number */
-    char *schedule_texts;
+    char *schedule_texts, *id_texts;
     struct trigger_options *options; /* an array, for the triggers that have options */
     size_t options_len;
     union {

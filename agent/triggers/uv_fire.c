@@ -1,8 +1,8 @@
 /* Fires a trigger by hand, now or for a past time of a schedule (a backfill). */
 #include <errno.h>
 
-#include "agent/triggers/plan.h"
 #include "agent/triggers/schedules/sys_zone.h"
+#include "agent/triggers/schedules/times.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/sys/sys.h"
 
@@ -77,8 +77,8 @@ static int write_times(const struct triggers_one *t, struct str from, struct str
     json_w_begin(&w, out);
     json_kv_arr(&w, "times");
     at_us--;
-    while (trigger_schedule_next(t->item, zone, t->job->anchor_us, at_us, &at_us) &&
-           at_us <= to_us && at_us <= now_us) {
+    while (trigger_schedule_next(t->item, zone, at_us, &at_us) && at_us <= to_us &&
+           at_us <= now_us) {
         if (++count > BACKFILL_TIMES_MAX) {
             return err_say(e, -EINVAL, "the range has more than %d times: end it before %s",
                            BACKFILL_TIMES_MAX, time_format(at_us, text));
@@ -144,5 +144,6 @@ void triggers_fire(struct node *n, const struct caller *caller, struct str trigg
                                   .trigger = run,
                                   .cause = { .trigger = str_of(t.common->name) },
                                   .scheduled_us = run == RUN_TRIGGER_SCHEDULE ? planned_us : 0 };
+    s.cause.trigger_id = str_of(run == RUN_TRIGGER_SCHEDULE ? t.common->id : "");
     runs_submit(n, &s, fn, arg);
 }

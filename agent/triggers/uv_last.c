@@ -1,7 +1,9 @@
 /*
  * Records the last run that each trigger started, so that any node can show it in lists. A row of
- * the shared table maps "JOB/KIND/NAME" to the run's id, which also contains the time. Rows are
+ * the shared table maps "JOB/KIND/ID" to the run's id, which also contains the time. Rows are
  * written in periodic batches, so a busy trigger costs no more than a slow one.
+ *
+ * The row "JOB/KIND/ID/NODE" counts the firings of a sensor or `after` trigger that a node skipped.
  */
 #include <stdio.h>
 
@@ -14,6 +16,7 @@ enum { WRITE_MS = 2000, WRITE_MAX = 64, WAITING_MAX = 4096, KEY_CAP = TABLE_KEY_
 struct firing {
     struct list link;
     char run[ULID_TEXT_CAP];
+    uint64_t skips;
     char key[KEY_CAP];
 };
 
@@ -24,37 +27,105 @@ struct firings {
     uint64_t write_ms;
 };
 
-static struct str key_of(char dst[KEY_CAP], const char *job, unsigned kind, struct str name)
+static struct str key_of(char dst[KEY_CAP], const char *job, unsigned kind, const struct trigger *t)
 {
-    (void)snprintf(dst, KEY_CAP, "%s/%s/%.*s", job, run_trigger_name((enum run_trigger)kind),
-                   STR_ARG(name));
+    (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, run_trigger_name((enum run_trigger)kind),
+                   triggers_get_key(kind, t));
     return str_of(dst);
+}
+
+static void write_some(struct node *n, size_t most);
+
+static struct firing *get_firing(struct node *n, struct str key)
+{
+    struct firings *all = n->firings;
+    struct firing *f = map_get(&all->by_key, key);
+
+    if (f == NULL) {
+        write_some(n, all->by_key.len == WAITING_MAX ? 1 : 0);
+        f = base_new(sizeof *f, "a trigger's last run");
+        (void)str_copy(f->key, sizeof f->key, key);
+        base_asked(map_add(&all->by_key, str_of(f->key), f));
+        list_push_back(&all->waiting, &f->link);
+    }
+    return f;
 }
 
 static void on_run(void *arg, const struct run *run)
 {
     AUTO_JSON struct json_doc *cause = NULL;
-    struct firings *all = arg;
+    struct node *n = arg;
     char key[KEY_CAP];
-    struct str name;
 
     if (run->trigger == RUN_TRIGGER_API || run->state != RUN_QUEUED || run->attempt != 1 ||
-        json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0 ||
-        !json_str(json_get(json_root(cause), "trigger"), &name)) {
+        json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0) {
         return;
     }
-    struct firing *f = map_get(&all->by_key, key_of(key, run->job, run->trigger, name));
-    if (f == NULL) {
-        f = base_new(sizeof *f, "a trigger's last run");
-        memcpy(f->key, key, sizeof f->key);
-        if (map_add(&all->by_key, str_of(f->key), f) != 0) {
-            mem_free(f); /* the map is full: lists keep showing an earlier run */
-            return;
+    const struct trigger_set *set = triggers_find(n, str_of(run->job));
+    for (size_t k = 0; set != NULL && k < TRIGGER_KINDS_LEN; k++) {
+        const struct trigger *t = trigger_find(set, k, json_slice(json_root(cause), "trigger"));
+        if (t != NULL && set->kinds[k]->run == run->trigger) {
+            ulid_format(run->id, get_firing(n, key_of(key, run->job, run->trigger, t))->run);
         }
-        list_push_back(&all->waiting, &f->link);
     }
-    ulid_format(run->id, f->run);
 }
+
+/* ---- skipped firings ---- */
+
+static struct str format_skips_key(char dst[KEY_CAP], const char *key, uint32_t node)
+{
+    (void)snprintf(dst, KEY_CAP, "%.200s/%u", key, node);
+    return str_of(dst);
+}
+
+static uint64_t read_skips(const struct node *n, const char *key, uint32_t node)
+{
+    char name[KEY_CAP];
+    struct table_row_view row;
+    uint64_t count = 0;
+
+    if (table_get(table_core(n->table), TABLE_FIRED, STR(""), format_skips_key(name, key, node),
+                  &row)) {
+        (void)str_u64(row.value, &count);
+    }
+    return count;
+}
+
+static void add_skips(struct node *n, const struct firing *f)
+{
+    char name[KEY_CAP];
+    char count[24];
+
+    (void)snprintf(count, sizeof count, "%llu",
+                   (unsigned long long)read_skips(n, f->key, n->id32) + f->skips);
+    (void)table_write(n->table, TABLE_FIRED, format_skips_key(name, f->key, n->id32), str_of(count),
+                      NULL, NULL, NULL);
+}
+
+void triggers_count_skip(struct node *n, const char *job, unsigned run, const struct trigger *t)
+{
+    char key[KEY_CAP];
+
+    if (!n->closing) {
+        get_firing(n, key_of(key, job, run, t))->skips++;
+    }
+}
+
+void triggers_write_skips(const struct triggers_one *t, struct json_w *w)
+{
+    const struct node *n = t->node;
+    char key[KEY_CAP];
+    const struct firing *f =
+        map_get(&n->firings->by_key, key_of(key, t->job->name, t->kind->run, t->common));
+    uint64_t count = read_skips(n, key, n->id32) + (f != NULL ? f->skips : 0);
+
+    LIST_EACH (l, member_list(n)) {
+        count += read_skips(n, key, LIST_ITEM(l, struct member, link)->id);
+    }
+    json_kv_u64(w, "skipped", count);
+}
+
+/* ---- last runs ---- */
 
 /* Returns the id of a trigger's last run: the newer of the id in the shared table and the id that
  * this node has yet to write there. */
@@ -71,8 +142,7 @@ static struct str last_of(const struct node *n, struct str key)
 void triggers_last_write(const struct triggers_one *t, struct json_w *w)
 {
     char key[KEY_CAP];
-    struct str run =
-        last_of(t->node, key_of(key, t->job->name, t->kind->run, str_of(t->common->name)));
+    struct str run = last_of(t->node, key_of(key, t->job->name, t->kind->run, t->common));
     struct ulid id;
 
     if (ulid_parse(run, &id) == 0) {
@@ -81,6 +151,15 @@ void triggers_last_write(const struct triggers_one *t, struct json_w *w)
         json_kv_str(w, "run", run);
         json_w_end(w);
     }
+}
+
+int64_t triggers_get_last_us(const struct triggers_one *t)
+{
+    char key[KEY_CAP];
+    const struct str run = last_of(t->node, key_of(key, t->job->name, t->kind->run, t->common));
+    struct ulid id;
+
+    return ulid_parse(run, &id) == 0 ? (int64_t)ulid_ms(id) * 1000 : 0;
 }
 
 static void firing_free(struct firings *all, struct firing *f)
@@ -97,7 +176,10 @@ static void write_some(struct node *n, size_t most)
         if (most-- == 0) {
             return;
         }
-        if (str_eqs(last_of(n, str_of(f->key)), f->run)) {
+        if (f->skips != 0) {
+            add_skips(n, f);
+        }
+        if (f->run[0] != '\0' && str_eqs(last_of(n, str_of(f->key)), f->run)) {
             (void)table_write(n->table, TABLE_FIRED, str_of(f->key), str_of(f->run), NULL, NULL,
                               NULL);
         }
@@ -111,6 +193,22 @@ static void tick(struct node *n)
         n->firings->write_ms = loop_now_ms(n->loop) + WRITE_MS;
         write_some(n, WRITE_MAX);
     }
+}
+
+void triggers_last_drop(const struct triggers_one *t)
+{
+    struct node *n = t->node;
+    char key[KEY_CAP];
+    char name[KEY_CAP];
+    struct firing *f =
+        map_get(&n->firings->by_key, key_of(key, t->job->name, t->kind->run, t->common));
+
+    if (f != NULL) {
+        firing_free(n->firings, f);
+    }
+    (void)table_remove(n->table, TABLE_FIRED, str_of(key), NULL, NULL, NULL);
+    (void)table_remove(n->table, TABLE_FIRED, format_skips_key(name, key, n->id32), NULL, NULL,
+                       NULL);
 }
 
 static void on_job_gone(struct node *n, const char *job)
@@ -145,7 +243,7 @@ static int start(struct node *n, struct err *e)
     n->firings = all;
     list_init(&all->waiting);
     map_init(&all->by_key, WAITING_MAX, sys_random_u64(), sys_random_u64());
-    all->watch = watch_run(n, NULL, on_run, all);
+    all->watch = watch_run(n, NULL, on_run, n);
     return 0;
 }
 

@@ -2,10 +2,12 @@
  * Pausing triggers. A pause is a row of the shared table for a job ("report") or one trigger
  * ("report/schedule/nightly"), so it applies on every node and survives restarts. After a resume
  * the row stays and has the time, so that a schedule does not make up for the paused period.
+ * A resume while the job is paused has the time of that pause as "despite_us".
  */
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/cluster/uv_fitness.h"
 #include "agent/table/uv_table.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
@@ -18,51 +20,62 @@ enum {
 
 /* Builds the shared table's key for the pause of one trigger, or of the whole job if kind is NULL.
  */
-static char *row_key(char dst[KEY_CAP], const char *job, const char *kind, const char *name)
+static char *row_key(char dst[KEY_CAP], const char *job, const struct trigger_kind *kind,
+                     const struct trigger *t)
 {
     if (kind == NULL) {
         (void)snprintf(dst, KEY_CAP, "%s", job);
     } else {
-        (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, kind, name);
+        (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, kind->name, triggers_get_key(kind->run, t));
     }
     return dst;
 }
 
-/* Does the row say "paused"? If it records a resume, *resumed_us is raised to that time. */
-static bool row_pauses(const struct node *n, const char *key, int64_t *resumed_us)
+struct pause {
+    bool is_paused;
+    int64_t since_us, despite_us;
+};
+
+static struct pause read_pause(const struct node *n, const char *key)
 {
     AUTO_JSON struct json_doc *doc = NULL;
+    struct pause p = { .is_paused = false };
     struct table_row_view row;
-    bool paused = false;
-    int64_t since = 0;
 
-    if (!table_get(table_core(n->table), TABLE_PAUSE, STR(""), str_of(key), &row) ||
-        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) != 0 ||
-        !json_bool(json_get(json_root(doc), "paused"), &paused) ||
-        !json_int(json_get(json_root(doc), "since_us"), &since)) {
-        return false; /* no row, or a row in an unknown format */
+    if (table_get(table_core(n->table), TABLE_PAUSE, STR(""), str_of(key), &row) &&
+        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0 &&
+        json_int(json_get(json_root(doc), "since_us"), &p.since_us)) {
+        p.is_paused = json_flag(json_root(doc), "paused");
+        (void)json_int(json_get(json_root(doc), "despite_us"), &p.despite_us);
     }
-    if (!paused && since > *resumed_us) {
-        *resumed_us = since;
-    }
-    return paused;
+    return p;
 }
 
-void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind,
-                          int64_t resumed_us[TRIGGER_PER_JOB_MAX])
+void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind)
 {
-    const struct trigger_set *s = x->set;
+    const struct pause whole = read_pause(n, x->name);
     char key[KEY_CAP];
-    int64_t whole_us = 0;
-    bool whole = row_pauses(n, x->name, &whole_us);
 
-    for (size_t i = 0; i < s->lists[kind].len; i++) {
-        struct trigger *t = trigger_at(s, kind, i);
-        resumed_us[i] = whole_us;
-        bool one =
-            row_pauses(n, row_key(key, x->name, s->kinds[kind]->name, t->name), &resumed_us[i]);
-        t->paused = t->paused_by_document || whole || one;
+    for (size_t i = 0; i < x->set->lists[kind].len; i++) {
+        struct trigger *t = trigger_at(x->set, kind, i);
+        const struct pause one = read_pause(n, row_key(key, x->name, x->set->kinds[kind], t));
+        const bool is_excepted =
+            one.despite_us != 0 &&
+            one.despite_us == (whole.is_paused ? whole.since_us : whole.despite_us);
+        t->paused = t->paused_by_document || one.is_paused || (whole.is_paused && !is_excepted);
+        t->resumed_us = one.is_paused ? 0 : one.since_us;
+        if (!whole.is_paused && !is_excepted && whole.since_us > t->resumed_us) {
+            t->resumed_us = whole.since_us;
+        }
     }
+}
+
+void triggers_pause_drop_one(const struct triggers_one *t)
+{
+    char key[KEY_CAP];
+
+    (void)table_remove(t->node->table, TABLE_PAUSE,
+                       str_of(row_key(key, t->job->name, t->kind, t->common)), NULL, NULL, NULL);
 }
 
 void triggers_pause_drop(struct node *n, struct str job)
@@ -87,6 +100,38 @@ void triggers_pause_drop(struct node *n, struct str job)
 
 /* ---- for the API ---- */
 
+/* Returns why a resume would leave the trigger paused, or NULL. */
+static const char *check_resume(const struct triggers_one *t)
+{
+    if (t->kind != NULL && t->common->paused_by_document) {
+        return "the job's document pauses this schedule: remove \"paused\" there";
+    }
+    if (t->kind != NULL && read_pause(t->node, t->job->name).is_paused &&
+        !runs_level_reached(t->node, PROTOCOL_0_5)) {
+        return "all triggers of the job are paused, and an older member can only resume them all";
+    }
+    return NULL;
+}
+
+static void write_pause(const struct triggers_one *t, const char *key, bool paused, struct buf *out)
+{
+    const struct pause whole = read_pause(t->node, t->job->name);
+    const bool was_paused = t->kind != NULL ? t->common->paused : whole.is_paused;
+    struct pause p = { paused, sys_wall_us(), !paused && whole.is_paused ? whole.since_us : 0 };
+    struct json_w w;
+
+    if (!paused && !was_paused && fitness_is_active(t->node)) {
+        p = read_pause(t->node, key); /* a new time would skip the firings that wait */
+    }
+    json_w_begin(&w, out);
+    json_kv_bool(&w, "paused", paused);
+    json_kv_int(&w, "since_us", p.since_us);
+    if (p.despite_us != 0) {
+        json_kv_int(&w, "despite_us", p.despite_us);
+    }
+    json_w_end(&w);
+}
+
 void triggers_pause(struct node *n, const struct caller *caller, struct str trigger, bool paused,
                     answer_text_fn *fn, void *arg)
 {
@@ -94,7 +139,6 @@ void triggers_pause(struct node *n, const struct caller *caller, struct str trig
     AUTO_BUF struct buf value = BUF_INIT(128);
     struct triggers_one t;
     char key[KEY_CAP];
-    struct json_w w;
     struct err e = { 0 };
 
     enum answer_code code = triggers_resolve(n, trigger, true, &t, &e);
@@ -102,12 +146,11 @@ void triggers_pause(struct node *n, const struct caller *caller, struct str trig
         query_refuse(q, code, "%s", err_text(&e));
         return;
     }
-    bool whole = t.kind == NULL;
-    (void)row_key(key, t.job->name, whole ? NULL : t.kind->name, whole ? "" : t.common->name);
-    json_w_begin(&w, &value);
-    json_kv_bool(&w, "paused", paused);
-    json_kv_int(&w, "since_us", sys_wall_us());
-    json_w_end(&w);
+    if (!paused && check_resume(&t) != NULL) {
+        query_refuse(q, ANSWER_CONFLICT, "%s", check_resume(&t));
+        return;
+    }
+    write_pause(&t, row_key(key, t.job->name, t.kind, t.common), paused, &value);
     int rc = base_rows_admit(n, caller->prefix, TABLE_PAUSE, str_of(key), value.len, &e);
     rc = rc == 0 ? table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), query_written,
                                q, &e)

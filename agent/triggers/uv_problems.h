@@ -5,10 +5,12 @@
 #include "agent/base/problem.h"
 #include "agent/base/uv_base.h"
 
-/* Begins to record the times that this node's schedules skip. Fails as table_watch() does. */
-int triggers_watch_skips(struct node *n);
-/* Reports the refused and the skipped schedules of the whole cluster. */
+/* Reports the schedules of the whole cluster that are refused, or skipped because of `overlap`. */
 void triggers_report_schedules(struct node *n, const struct problem_sink *sink);
+/* Reports the jobs of the whole cluster that have had a missed run. */
+void triggers_report_missed(struct node *n, const struct problem_sink *sink);
+/* Reports the jobs that this node has not started because they come after each other. */
+void triggers_report_circles(struct node *n, const struct problem_sink *sink);
 /* Reports the sensors that this node knows cannot fire. */
 void triggers_report_sensors(struct node *n, const struct problem_sink *sink);
 /* Reports each receiver that has not accepted this node's newest call-back of a job. */

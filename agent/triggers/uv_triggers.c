@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "agent/executor/uv_executor.h"
+#include "agent/jobs/job_fields.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -36,18 +37,6 @@ static int set_of(const struct job *job, struct trigger_set **ret,
     return trigger_set_parse(triggers_kinds, json_root(doc), str_of(job->name), ret, problems);
 }
 
-int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e)
-{
-    struct trigger_problems problems = { .n = 0 };
-
-    if (job->triggers == NULL) {
-        *ret = NULL;
-        return 0;
-    }
-    int rc = set_of(job, ret, &problems);
-    return rc == 0 ? 0 : err_set(e, rc, "read the triggers");
-}
-
 /* Parses the job's "trigger_options" into set, which was parsed from the same document. */
 static int options_of(const struct job *job, struct trigger_set *set,
                       struct trigger_problems *problems)
@@ -57,6 +46,76 @@ static int options_of(const struct job *job, struct trigger_set *set,
     int rc = json_parse(text, strlen(text), NULL, &doc, NULL);
 
     return rc == 0 ? trigger_options_parse(set, json_root(doc), problems) : -ENOMEM;
+}
+
+/* Parses a stored job's triggers with their options and ids. Options that are invalid are ignored,
+ * because they may be a newer agent's. */
+static int load_set(const struct job *job, struct trigger_set **ret,
+                    struct trigger_problems *problems)
+{
+    AUTO_JSON struct json_doc *ids = NULL;
+    const char *text = job->trigger_ids != NULL ? job->trigger_ids : "{}";
+    const int rc = set_of(job, ret, problems);
+
+    if (rc == 0 &&
+        (options_of(job, *ret, problems) == -ENOMEM ||
+         json_parse(text, strlen(text), NULL, &ids, NULL) != 0 ||
+         trigger_ids_read(*ret, str_of(job->name), json_root(ids), job->updated_us) != 0)) {
+        *ret = trigger_set_unref(*ret);
+        return -ENOMEM;
+    }
+    return rc;
+}
+
+int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e)
+{
+    struct trigger_problems problems = { .n = 0 };
+
+    *ret = NULL;
+    const int rc = job->triggers != NULL ? load_set(job, ret, &problems) : 0;
+    return rc == 0 ? 0 : err_set(e, rc, "read the triggers");
+}
+
+void triggers_assign_ids(const struct node *n, const struct job *old, struct job *job)
+{
+    AUTO_BUF struct buf ids = BUF_INIT(JOB_TEXT_MAX / 2);
+    AUTO_JSON struct json_doc *old_doc = NULL;
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct trigger_set *old_set = NULL;
+    struct trigger_set *set = NULL;
+
+    job->trigger_ids = mem_free(job->trigger_ids);
+    if (old == NULL || old->triggers == NULL || job->triggers == NULL) {
+        return;
+    }
+    int rc = triggers_parse(old, &old_set, NULL);
+    rc = rc == 0 ? triggers_parse(job, &set, NULL) : rc;
+    rc = rc == 0 ? json_parse(old->triggers, strlen(old->triggers), NULL, &old_doc, NULL) : rc;
+    rc = rc == 0 ? json_parse(job->triggers, strlen(job->triggers), NULL, &doc, NULL) : rc;
+    if (rc == 0) {
+        const struct trigger_revision before = { json_root(old_doc), old_set };
+        const struct trigger_revision now = { json_root(doc), set };
+        trigger_ids_write(&before, &now, !runs_level_reached(n, PROTOCOL_0_5), &ids);
+        rc = buf_error(&ids) == 0 && (job->trigger_ids = buf_take(&ids)) != NULL ? 0 : -ENOMEM;
+    }
+    if (rc == -ENOMEM) {
+        base_out_of_memory("a job's triggers");
+    }
+    trigger_set_unref(old_set);
+    trigger_set_unref(set);
+}
+
+/* Checks that all members understand the triggers. */
+static int check_level(const struct node *n, const struct trigger_set *set, struct err *e)
+{
+    static const struct job_level missed = { PROTOCOL_0_5, "on: missed" };
+
+    for (size_t i = 0; i < set->after_len; i++) {
+        if (set->after[i].on == TRIGGER_AFTER_MISSED) {
+            return runs_level_check(n, &missed, e);
+        }
+    }
+    return 0;
 }
 
 /* Checks that the run overrides in the trigger options would be accepted at submit. */
@@ -109,6 +168,7 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
     }
     if (rc == 0 || rc == -EINVAL) {
         rc = job_problems_say(problems, e);
+        rc = rc == 0 && set != NULL && job->revision == 0 ? check_level(n, set, e) : rc;
     } else {
         rc = err_set(e, rc, "triggers");
     }
@@ -125,18 +185,35 @@ static void entry_free(struct trigger_entry *x)
     }
 }
 
+/* Removes the rows that all kinds have, for the triggers of one kind that `now` lacks. */
+static void drop_removed(struct node *n, const struct trigger_entry *before,
+                         const struct trigger_set *now, size_t kind)
+{
+    struct triggers_one t = { .node = n, .job = before, .kind = triggers_kinds[kind] };
+
+    for (size_t i = 0; i < before->set->lists[kind].len; i++) {
+        t.common = trigger_at(before->set, kind, i);
+        const struct str key = str_of(triggers_get_key(t.kind->run, t.common));
+        if ((t.kind->unnamed ? trigger_find : trigger_find_id)(now, kind, key) == NULL) {
+            triggers_pause_drop_one(&t);
+            triggers_last_drop(&t);
+        }
+    }
+}
+
 /* Sets the `paused` flags of a job's triggers from the shared table, and tells each kind of trigger
  * of the change. before: the replaced triggers, or NULL. now: NULL if the job was deleted. */
 static void changed(struct node *n, const struct trigger_entry *before, struct trigger_entry *now)
 {
-    int64_t resumed_us[TRIGGER_PER_JOB_MAX] = { 0 };
-
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
+        if (before != NULL && now != NULL) {
+            drop_removed(n, before, now->set, k);
+        }
         if (now != NULL) {
-            triggers_pause_apply(n, now, k, resumed_us);
+            triggers_pause_apply(n, now, k);
         }
         if (triggers_kinds[k]->changed != NULL) {
-            triggers_kinds[k]->changed(n, before, now, resumed_us);
+            triggers_kinds[k]->changed(n, before, now);
         }
     }
 }
@@ -159,11 +236,8 @@ static struct trigger_entry *entry_new(const struct job *job)
 {
     struct trigger_problems *problems = mem_zalloc(sizeof *problems);
     struct trigger_entry *x = mem_zalloc(sizeof *x);
-    int rc = problems == NULL || x == NULL ? -ENOMEM : set_of(job, &x->set, problems);
+    int rc = problems == NULL || x == NULL ? -ENOMEM : load_set(job, &x->set, problems);
 
-    if (rc == 0 && options_of(job, x->set, problems) == -ENOMEM) {
-        rc = -ENOMEM; /* other errors are ignored: the options may be a newer agent's */
-    }
     if (rc == -ENOMEM) {
         base_out_of_memory("a job's triggers");
     }
@@ -173,7 +247,6 @@ static struct trigger_entry *entry_new(const struct job *job)
         x = mem_free(x);
     } else {
         (void)str_copy(x->name, sizeof x->name, str_of(job->name));
-        x->anchor_us = job->updated_us;
         list_init(&x->behind);
     }
     mem_free(problems);
@@ -202,7 +275,7 @@ void triggers_job(struct node *n, const struct job *job)
         /* The new triggers are unusable here, so stop the old schedules, but nothing else. The rows
          * in which `after` triggers count ended runs stay, because other nodes may be able to parse
          * the document. */
-        triggers_kind_schedules.changed(n, before, NULL, NULL);
+        triggers_kind_schedules.changed(n, before, NULL);
     }
     entry_free(before);
 }
@@ -223,6 +296,7 @@ void triggers_drop(struct node *n, struct str name)
 void triggers_ended(struct node *n, const struct run *run)
 {
     triggers_schedule_over(n, run->id, run);
+    triggers_missed_note_end(n, run);
 }
 
 static void on_pause_row(void *arg, const struct table_row_view *row,

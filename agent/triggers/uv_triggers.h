@@ -35,6 +35,9 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
 /* Parses a document's triggers. *ret has one reference, or is NULL if the job has no triggers.
  * Returns 0, -EINVAL or -ENOMEM. */
 int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *e);
+/* Sets job->trigger_ids, by which the triggers of a new revision continue those of `old`, which
+ * may be NULL. job->updated_us must be set. */
+void triggers_assign_ids(const struct node *n, const struct job *old, struct job *job);
 /* triggers_job() installs the triggers of a job's newest revision; triggers_drop() removes a job's
  * triggers. */
 void triggers_job(struct node *n, const struct job *job);
@@ -60,7 +63,7 @@ const struct trigger_set *triggers_find(const struct node *n, struct str job);
 /* Writes the metrics of each schedule: last firing, next firing and missed count. They describe the
  * whole cluster, so every node writes the same values. */
 void triggers_schedules_metrics(struct node *n, struct buf *out);
-/* Returns how often the schedule has fired, which counts against its run_times. */
+/* Returns how often the schedule with this id has fired, which counts against its run_times. */
 uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule);
 /* Records that the schedule has fired `count` times, unless more firings are recorded already. The
  * job need not exist yet. */

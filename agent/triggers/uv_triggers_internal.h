@@ -22,6 +22,7 @@
 #include "agent/runs/uv_runs.h"
 #include "agent/supply/uv_supply.h"
 #include "agent/table/uv_table.h"
+#include "agent/triggers/identity.h"
 #include "agent/triggers/kind.h"
 #include "agent/triggers/options.h"
 #include "agent/triggers/uv_triggers.h"
@@ -58,7 +59,7 @@ struct trigger_entry {
     struct list behind;     /* link in the work list of the cycle search (uv_after.c) */
     uint64_t walk;          /* number of the last cycle search that visited this job */
     char name[RUN_JOB_CAP]; /* the map's key */
-    int64_t anchor_us;      /* when the job was applied: @every counts from here */
+    const char *circle; /* a job after which this one was not started because of a cycle; or NULL */
     struct trigger_set *set;
     struct trigger_ref *refs;
     size_t refs_len;
@@ -75,7 +76,7 @@ struct triggers {
     struct deliveries_adopting *adopting; /* see uv_deliveries_run.c; NULL: idle */
     struct scope_timer timer;             /* retries loading the job documents */
     bool loaded;                          /* all job documents are loaded */
-    /* this node is writing a TABLE_SCHEDULE row, so its own watches skip the change */
+    /* this node is writing a row of a fan-in, so its own watch skips the change */
     bool recording;
 };
 
@@ -107,6 +108,13 @@ struct triggers_one {
 enum answer_code triggers_resolve(struct node *n, struct str text, bool whole,
                                   struct triggers_one *ret, struct err *e);
 
+/* Returns what keys the pause and the last run of a trigger whose runs have this enum run_trigger.
+ * That is its id, or the name of an `after` trigger, which does not depend on its position. */
+static inline const char *triggers_get_key(unsigned run, const struct trigger *t)
+{
+    return run == RUN_TRIGGER_AFTER ? t->name : t->id;
+}
+
 /* -- uv_plain.c -- */
 
 /* Rewrites a document's schedules into the form that every release reads, where such a form exists.
@@ -115,10 +123,9 @@ int triggers_plain(struct job *job);
 
 /* -- uv_pause.c -- */
 
-/* Sets the `paused` flags of the job's triggers of one kind from the shared table. resumed_us gets
- * the time at which each was last resumed (0: never). */
-void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind,
-                          int64_t resumed_us[TRIGGER_PER_JOB_MAX]);
+/* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table. */
+void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind);
+void triggers_pause_drop_one(const struct triggers_one *t);
 /* Removes the pause rows of a deleted job. */
 void triggers_pause_drop(struct node *n, struct str job);
 
@@ -217,15 +224,15 @@ enum { TRIGGERS_KEY_CAP = 128 };
 struct triggers_follower {
     char key[TRIGGERS_KEY_CAP]; /* the idempotency key of the run to start */
     char job[RUN_JOB_CAP];      /* the job to start */
-    uint32_t place;             /* index of the trigger in that job's `after` */
+    uint32_t place;             /* trigger_after.place */
     char prior[RUN_JOB_CAP];    /* the job of the run that has ended */
     struct ulid run;
     uint32_t attempt; /* 0: not known */
     uint32_t user_retries;
-    bool succeeded;
+    enum trigger_after_on end; /* how that run has ended; never TRIGGER_AFTER_ENDED */
 };
-/* Fills in f->key, job, place and prior for the trigger at index `place` of x's `after` list. The
- * caller has set run, attempt, user_retries and succeeded. */
+/* Fills in f->key, job, place and prior for the trigger of x with that `place`. The
+ * caller has set run, attempt, user_retries and end. */
 void triggers_follower_name(const struct trigger_entry *x, size_t place, const char *prior,
                             struct triggers_follower *f);
 
@@ -247,7 +254,7 @@ void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
 /* Is the ended run f->run among those that the fan-in has counted since it last fired? */
 bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
                          const struct triggers_follower *f);
-/* Finds the job and trigger index for a row key "JOB/after:PLACE:…". Returns NULL if the row
+/* Finds the job and place for a row key "JOB/after:PLACE:…". Returns NULL if the row
  * belongs to no fan-in. */
 const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,
                                                 size_t *ret_place);
@@ -260,10 +267,8 @@ bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t
 void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place);
 
 /* -- uv_refused.c -- */
-/* Publishes why a schedule's run was refused, after `tries` earlier tries. With error NULL the run
- * was accepted, and the published reason is removed. */
-void triggers_refused_note(struct node *n, const char *job, const char *schedule, unsigned tries,
-                           const struct answer_error *error);
+/* Publishes why the run of the schedule with this id was refused. NULL removes the reason. */
+void triggers_refused_note(struct node *n, const char *job, const char *id, const char *why);
 /* Writes a schedule's "problem" member for a list, if its last run was refused. */
 void triggers_refused_list(const struct triggers_one *t, struct json_w *w);
 /* Does the schedule exist and have a next firing (so it is not paused)? Defined in uv_schedules.c.
@@ -273,5 +278,18 @@ bool triggers_schedule_is_active(const struct node *n, struct str job, struct st
 /* -- uv_last.c -- */
 /* Writes a trigger's "last" member for a list, if it has started a run. */
 void triggers_last_write(const struct triggers_one *t, struct json_w *w);
+/* Returns when the trigger last started a run; 0: never. */
+int64_t triggers_get_last_us(const struct triggers_one *t);
+/* Counts a firing of a sensor or an `after` trigger that the user has asked to skip. */
+void triggers_count_skip(struct node *n, const char *job, unsigned run, const struct trigger *t);
+/* Writes that count as the trigger's "skipped" member for a list. */
+void triggers_write_skips(const struct triggers_one *t, struct json_w *w);
+void triggers_last_drop(const struct triggers_one *t);
+
+/* -- uv_missed.c -- */
+void triggers_missed_note_end(struct node *n, const struct run *run);
+/* Writes a schedule's "last_missed" member for a list, if it has had a missed run. */
+void triggers_missed_list(const struct triggers_one *t, struct json_w *w);
+void triggers_missed_drop(struct node *n, const char *job, const char *id);
 
 #endif

@@ -159,8 +159,9 @@ def test_a_time_that_was_missed_is_listed_until_it_is_made_up_for(node_with_imag
     schedule = {"name": "s", "cron": f"@at {due:%FT%TZ}", "start_deadline": "1s",
                 "catch_up": "none"}
     put_job(node, "j", shell("true", triggers={"schedules": [schedule]}))
-    problem = await_subjects([node], "schedule_skipped", "j")["j"]
-    assert problem["detail"] == "j has skipped 1 time of its schedule s"
+    await_subjects([node], "schedule_refused", "j")
     node.http("POST", "/v1/nodes/n/drain", {"draining": False})
+    problem = await_subjects([node], "schedule_missed", "j")["j"]
+    assert problem["detail"] == f"j missed its time {due:%FT%TZ}"
     follow_help(node, problem)
-    assert not list_problems(node, "schedule_skipped")
+    await_subjects([node], "schedule_missed")

@@ -73,13 +73,15 @@ def test_nothing_is_doubled_by_a_restart(busy):
     assert len(set(planned)) == len(planned)
 
 
-def test_a_firing_that_is_refused_says_so_once(busy):
+def test_a_schedule_that_cannot_start_stores_few_runs(busy):
     r = busy.http("PUT", "/v1/jobs/tick", {"image": "lab/nosuch:1", "triggers":
                                            {"schedules": [{"cron": "* * * * * *"}]}})
     assert r.status == 201, r.body
-    wait_for(lambda: "could not be fired" in busy.log())
-    time.sleep(4)  # tried every second
-    assert busy.log().count("could not be fired") == 1
+    ended_runs(busy, "tick", 10)
+    time.sleep(3)  # tried every second
+    assert [r["reason"] for r in runs_of(busy, "tick")] == ["image"] * 10
+    put(busy, "tick", "true", triggers={"schedules": [{"cron": "* * * * * *"}]})
+    assert ended_runs(busy, "tick", 13)[0]["state"] == "succeeded"
 
 
 def test_many_ask_for_one_document(busy):
@@ -101,7 +103,7 @@ def test_overlap_forbid(busy):
     runs = sorted(runs_of(busy, "slow"), key=lambda r: r["created_at"])
     for a, b in zip(runs, runs[1:]):
         assert a["ended_at"] and a["ended_at"] <= b["created_at"], (a, b)
-    assert "the run before has not ended" in busy.log()
+    assert busy.http("GET", "/v1/triggers").json()["triggers"][0]["skipped"] >= 2
 
 
 def test_overlap_forbid_outlives_a_restart(busy):
@@ -224,7 +226,7 @@ def test_a_circle_of_two_that_came_at_once_does_not_run_for_ever(busy):
     assert {j["name"] for j in busy.http("GET", "/v1/jobs").json()["jobs"]} == {"hen", "egg"}
     trigger(busy, "hen")
     ended_runs(busy, "hen", 1)
-    wait_until("the circle is noticed", lambda: "in a circle" in busy.log())
+    wait_until("the circle is noticed", lambda: b"in a circle" in busy.cli("status").stdout)
     time.sleep(1)
     assert len(runs_of(busy, "hen") + runs_of(busy, "egg")) == 1
 
@@ -740,7 +742,7 @@ def test_paused_until_resumed(many):
     for kind in ("schedule", "pause"):
         assert many.http("GET", f"/v1/table?type={kind}").json()["rows"] == []
     time.sleep(2.2)
-    assert "could not be fired" not in many.log()
+    assert "waits to be started" not in many.log()
     put(many, "report", triggers={"hooks": [{"name": "open", "verify": "none"}]})
     assert paused_of(many, "report") == set()
 

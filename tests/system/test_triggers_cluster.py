@@ -110,7 +110,7 @@ def test_a_returning_node_does_not_repeat_firings(own_cluster, name):  # noqa: F
     c.whole()
     times = planned(fired(c, "tick", len(planned_of(c, "tick")) + 4))
     assert len(set(times)) == len(times), times
-    assert "firings were skipped" not in c[name].log()
+    assert not any(t["missed"] for t in c[name].http("GET", "/v1/triggers").json()["triggers"])
 
 
 def test_a_schedule_goes_on_when_its_run_was_taken_over(own_cluster):  # noqa: F811

@@ -28,12 +28,17 @@ TEST(ends_that_it_wants)
     const struct trigger_after bad = after(TRIGGER_AFTER_FAILED, "a", NULL, NULL);
     const struct trigger_after any = after(TRIGGER_AFTER_ENDED, "a", NULL, NULL);
 
-    assert_true(trigger_after_wants(&good, "a", true) && trigger_after_wants(&good, "b", true));
-    assert_false(trigger_after_wants(&good, "a", false) || trigger_after_wants(&good, "c", true));
-    assert_true(trigger_after_wants(&bad, "a", false));
-    assert_false(trigger_after_wants(&bad, "a", true));
-    assert_true(trigger_after_wants(&any, "a", true) && trigger_after_wants(&any, "a", false));
-    assert_false(trigger_after_wants(&any, "", true));
+    assert_true(trigger_after_wants(&good, "a", TRIGGER_AFTER_SUCCEEDED) &&
+                trigger_after_wants(&good, "b", TRIGGER_AFTER_SUCCEEDED));
+    assert_false(trigger_after_wants(&good, "a", TRIGGER_AFTER_FAILED) ||
+                 trigger_after_wants(&good, "c", TRIGGER_AFTER_SUCCEEDED));
+    assert_true(trigger_after_wants(&bad, "a", TRIGGER_AFTER_FAILED));
+    assert_false(trigger_after_wants(&bad, "a", TRIGGER_AFTER_SUCCEEDED));
+    assert_true(trigger_after_wants(&any, "a", TRIGGER_AFTER_SUCCEEDED) &&
+                trigger_after_wants(&any, "a", TRIGGER_AFTER_FAILED));
+    assert_false(trigger_after_wants(&any, "", TRIGGER_AFTER_SUCCEEDED));
+    assert_false(trigger_after_wants(&any, "a", TRIGGER_AFTER_MISSED));
+    assert_false(trigger_after_wants(&bad, "a", TRIGGER_AFTER_MISSED));
 }
 
 TEST(a_fan_in_counts_each_job_once)

@@ -38,56 +38,68 @@ static struct trigger_plan *plan_new(uint32_t node)
     return p;
 }
 
-static struct trigger_plan_effects fx;
+static struct trigger_firing firing;
+static const struct trigger_tally *tally;
 
-static int job(struct trigger_plan *p, const char *schedules, int64_t anchor)
+static int put(struct trigger_plan *p, struct trigger_set *set, int64_t now)
+{
+    const struct trigger_zone *zones[] = { trigger_zone_utc(), trigger_zone_utc(),
+                                           trigger_zone_utc() };
+
+    trigger_plan_set_time(p, now, 0);
+    return trigger_plan_set_job(p, STR("report"), set, zones);
+}
+
+static struct trigger_set *apply(const char *schedules, int64_t anchor)
 {
     char text[512];
-    const struct trigger_zone *zones[8];
 
     (void)snprintf(text, sizeof text, "{\"schedules\":[%s]}", schedules);
     struct trigger_set *set = set_of(text);
-    for (size_t i = 0; i < ARRAY_LEN(zones); i++) {
-        zones[i] = trigger_zone_utc();
-    }
-    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_JOB,
-                                     .now_us = anchor,
-                                     .job = STR("report"),
-                                     .set = set,
-                                     .zones = zones,
-                                     .anchor_us = anchor };
-    int rc = trigger_plan_step(p, &ev, &fx);
+    assert_int_equal(trigger_ids_read(set, STR("report"), NULL, anchor), 0);
+    return set;
+}
+
+static int job(struct trigger_plan *p, const char *schedules, int64_t anchor)
+{
+    struct trigger_set *set = apply(schedules, anchor);
+    int rc = put(p, set, anchor);
+
     trigger_set_unref(set);
     return rc;
 }
 
-static void tick(struct trigger_plan *p, int64_t now)
+static bool tick_after(struct trigger_plan *p, int64_t now, uint64_t waited_ms)
 {
-    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_TICK, .now_us = now };
-
-    assert_int_equal(trigger_plan_step(p, &ev, &fx), 0);
+    trigger_plan_set_time(p, now, waited_ms);
+    if (!trigger_plan_take_due(p, &firing)) {
+        return false;
+    }
+    assert_non_null(trigger_plan_find_due(p, &firing));
+    trigger_plan_choose(p, &firing);
+    return true;
 }
 
-static void tell(struct trigger_plan *p, enum trigger_plan_event_type type, int64_t now,
-                 int64_t planned, int status)
+static bool tick(struct trigger_plan *p, int64_t now)
 {
-    struct trigger_plan_event ev = { .type = type,
-                                     .now_us = now,
-                                     .job = STR("report"),
-                                     .schedule = STR("0"),
-                                     .planned_us = planned,
-                                     .status = status };
-
-    assert_int_equal(trigger_plan_step(p, &ev, &fx), 0);
+    return tick_after(p, now, 0);
 }
 
-static void members(struct trigger_plan *p, const uint32_t *ids, size_t n)
+static void finish(struct trigger_plan *p, enum trigger_outcome outcome)
 {
-    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_MEMBERS,
-                                     .members = ids,
-                                     .members_len = n };
+    tally = trigger_plan_finish(p, &firing, outcome);
+    assert_non_null(tally);
+}
 
-    assert_int_equal(trigger_plan_step(p, &ev, &fx), 0);
+static void hear(struct trigger_plan *p, int64_t now, int64_t last)
+{
+    trigger_plan_set_time(p, now, 0);
+    trigger_plan_hear(p, STR("report"), STR("0"), &(struct trigger_tally){ .last_us = last });
+}
+
+static int64_t next(const struct trigger_plan *p)
+{
+    return trigger_plan_next_us(p, STR("report"), STR("0"));
 }
 
 TEST(it_fires_in_time_and_once)
@@ -97,27 +109,15 @@ TEST(it_fires_in_time_and_once)
     assert_int_equal(trigger_plan_deadline_us(p), INT64_MAX);
     assert_int_equal(job(p, "{\"cron\":\"* * * * *\"}", T0), 0);
     assert_int_equal(trigger_plan_deadline_us(p), T0 + 60 * S);
-    tick(p, T0 + 59 * S);
-    assert_int_equal(fx.n, 0);
-    tick(p, T0 + 60 * S);
-    assert_int_equal(fx.n, 1);
-    assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_FIRE);
-    assert_int_equal(fx.v[0].planned_us, T0 + 60 * S);
-    tick(p, T0 + 61 * S);
-    assert_int_equal(fx.n, 0);
-    /* A queue that is full: again, and then it is told to all. */
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 61 * S, T0 + 60 * S, -ENOBUFS);
-    assert_int_equal(fx.n, 0);
-    tick(p, T0 + 62 * S);
-    assert_int_equal(fx.n, 1);
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 62 * S, T0 + 60 * S, 0);
-    assert_int_equal(fx.n, 1);
-    assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_RECORD);
-    assert_int_equal(fx.v[0].count, 1);
-    assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("0")), T0 + 120 * S);
+    assert_false(tick(p, T0 + 59 * S));
+    assert_true(tick(p, T0 + 60 * S));
+    assert_int_equal(firing.first_us, T0 + 60 * S);
+    assert_false(tick(p, T0 + 70 * S));
+    finish(p, TRIGGER_ACCEPTED);
+    assert_int_equal(tally->fired, 1);
+    assert_int_equal(next(p), T0 + 120 * S);
     /* The clock goes back: nothing is fired again. */
-    tick(p, T0 - 3600 * S);
-    assert_int_equal(fx.n, 0);
+    assert_false(tick(p, T0 - 3600 * S));
     trigger_plan_free(p);
 }
 
@@ -125,125 +125,129 @@ TEST(only_its_owner_fires)
 {
     static const uint32_t ids[] = { 11, 22, 33 };
     struct trigger_plan *p[3];
-    int fired = -1;
+    uint32_t living[3];
     size_t left = 0;
-    uint32_t living[2];
+    int again = 0;
 
     for (size_t i = 0; i < 3; i++) {
-        p[i] = plan_new(ids[i]);
-        members(p[i], ids, 3);
-        assert_int_equal(job(p[i], "{\"cron\":\"* * * * *\"}", T0), 0);
-        tick(p[i], T0 + 60 * S);
-        if (fx.n != 0) {
-            assert_int_equal(fired, -1);
-            fired = (int)i;
-        }
-    }
-    assert_true(fired >= 0);
-    /* It dies before it told anyone: exactly one of the others makes up for it. */
-    for (size_t i = 0; i < 3; i++) {
-        if ((int)i != fired) {
+        p[left] = plan_new(ids[i]);
+        trigger_plan_set_members(p[left], ids, 3);
+        assert_int_equal(job(p[left], "{\"cron\":\"* * * * *\"}", T0), 0);
+        if (tick(p[left], T0 + 60 * S)) {
+            trigger_plan_free(p[left]); /* it dies before it has told anyone */
+        } else {
             living[left++] = ids[i];
         }
     }
-    int again = 0;
-    for (size_t i = 0; i < 3; i++) {
-        if ((int)i == fired) {
-            continue;
-        }
-        members(p[i], living, 2);
-        tick(p[i], T0 + 66 * S);
-        if (fx.n == 1 && fx.v[0].type == TRIGGER_PLAN_FX_FIRE) {
-            assert_int_equal(fx.v[0].planned_us, T0 + 60 * S);
+    assert_int_equal(left, 2);
+    for (size_t i = 0; i < left; i++) {
+        trigger_plan_set_members(p[i], living, left);
+        if (tick(p[i], T0 + 66 * S)) {
+            assert_int_equal(firing.first_us, T0 + 60 * S);
             again++;
         } else {
-            /* The other hears of it and plans the next. */
-            tell(p[i], TRIGGER_PLAN_LAST, T0 + 67 * S, T0 + 60 * S, 0);
-            assert_int_equal(trigger_plan_next_us(p[i], STR("report"), STR("0")), T0 + 120 * S);
+            hear(p[i], T0 + 67 * S, T0 + 60 * S);
+            assert_int_equal(next(p[i]), T0 + 120 * S);
         }
-    }
-    assert_int_equal(again, 1);
-    for (size_t i = 0; i < 3; i++) {
         trigger_plan_free(p[i]);
     }
+    assert_int_equal(again, 1);
 }
 
-/* An outage of ten minutes and a half, from 00:00:30. */
-static void missed(const char *extra, size_t fires, uint64_t given_up)
+/* Plays an outage from T0 to now. Each firing takes a fifth of a second. Returns how many of the
+ * runs were subject to `overlap`. */
+static unsigned play_outage(const char *schedule, int64_t now, uint64_t fired, uint64_t missed)
 {
     struct trigger_plan *p = plan_new(1);
-    char text[160];
-    uint64_t n = 0;
-    size_t f = 0;
+    unsigned missed_runs = 0;
+    unsigned asked = 0;
 
-    (void)snprintf(text, sizeof text, "{\"cron\":\"* * * * *\"%s}", extra);
-    assert_int_equal(job(p, text, T0 + 30 * S), 0);
-    int64_t now = T0 + 630 * S + 31 * S; /* the last one was planned at 660 s: one second late */
-    for (int i = 0; i < 100; i++) {
-        tick(p, now);
-        if (fx.n == 0) {
-            break;
-        }
-        struct trigger_plan_effects seen = fx;
-        for (size_t k = 0; k < seen.n; k++) {
-            if (seen.v[k].type == TRIGGER_PLAN_FX_MISSED) {
-                assert_int_equal(seen.v[k].reason, TRIGGER_PLAN_LATE);
-                n += seen.v[k].missed;
-            } else if (seen.v[k].type == TRIGGER_PLAN_FX_FIRE) {
-                f++;
-                tell(p, TRIGGER_PLAN_FIRED, now, seen.v[k].planned_us, 0);
-            }
-        }
+    assert_int_equal(job(p, schedule, T0), 0);
+    for (int64_t t = now; next(p) <= now; t += S / 5) {
+        assert_true(tick(p, t));
+        missed_runs += firing.missed != 0;
+        asked += firing.overlap != TRIGGER_OVERLAP_ALLOW;
+        finish(p, TRIGGER_ACCEPTED);
     }
-    assert_int_equal(f, fires);
-    assert_int_equal(n, given_up);
-    assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("0")), T0 + 720 * S);
+    assert_int_equal(tally->fired, fired);
+    assert_int_equal(tally->missed, missed);
+    assert_int_equal(missed_runs, missed != 0);
     trigger_plan_free(p);
+    return asked;
 }
+
+#define MINUTES(more) "{\"cron\":\"* * * * *\"" more "}"
 
 TEST(what_was_missed_is_caught_up_as_asked)
 {
-    missed("", 1, 10); /* the last one is still in time */
-    missed(",\"catch_up\":\"one\"", 1, 10);
-    missed(",\"catch_up\":\"all\"", 11, 0);
-    missed(",\"start_deadline\":\"3m\"", 1, 10);
+    play_outage(MINUTES(""), T0 + 661 * S, 1, 10); /* the last one is still in time */
+    play_outage(MINUTES(",\"start_deadline\":\"5s\""), T0 + 670 * S, 0, 11);
+    play_outage(MINUTES(",\"catch_up\":\"one\",\"start_deadline\":\"5s\""), T0 + 670 * S, 1, 10);
+    play_outage(MINUTES(",\"catch_up\":\"all\""), T0 + 661 * S, 11, 0);
+    play_outage(MINUTES(",\"start_deadline\":\"3m\""), T0 + 661 * S, 1, 10);
+}
+
+TEST(times_that_are_made_up_for_do_not_overlap_each_other)
+{
+    const char *forbid = "{\"run_every\":10,\"catch_up\":\"all\",\"overlap\":\"forbid\"}";
+    const char *replace = "{\"run_every\":10,\"catch_up\":\"all\",\"overlap\":\"replace\"}";
+
+    assert_int_equal(play_outage(forbid, T0 + 10 * S, 1, 0), 1);
+    assert_int_equal(play_outage(forbid, T0 + 51 * S, 5, 0), 0);
+    assert_int_equal(play_outage(forbid, T0 + 501 * S, 50, 0), 0);
+    assert_int_equal(play_outage(replace, T0 + 51 * S, 5, 0), 1);
 }
 
 TEST(a_long_outage_is_no_storm)
 {
-    struct trigger_plan *p = plan_new(1);
+    const int64_t week = INT64_C(7) * 86400;
+    const int64_t year = INT64_C(366) * 86400;
 
-    assert_int_equal(job(p, "{\"cron\":\"*/5 * * * * *\",\"catch_up\":\"all\"}", T0), 0);
-    int64_t now = T0 + INT64_C(366) * 86400 * S + 2 * S;
-    tick(p, now);
-    assert_int_equal(fx.n, 3);
-    assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_MISSED);
-    assert_int_equal(fx.v[0].missed, TRIGGER_PLAN_MISSED_COUNT_MAX - 1);
-    assert_int_equal(fx.v[2].type, TRIGGER_PLAN_FX_FIRE);
-    assert_int_equal(fx.v[2].planned_us, now - 2 * S);
-    trigger_plan_free(p);
-    /* Nothing to catch up, and the last one long ago. */
-    p = plan_new(1);
-    assert_int_equal(job(p, "{\"cron\":\"0 0 1 1 *\"}", T0), 0);
-    tick(p, now);
-    assert_int_equal(fx.n, 2);
-    assert_int_equal(fx.v[0].missed, 1);
-    assert_int_equal(fx.v[1].type, TRIGGER_PLAN_FX_RECORD);
-    trigger_plan_free(p);
+    play_outage("{\"cron\":\"* * * * * *\",\"catch_up\":\"all\"}", T0 + week * S + S * 9 / 10, 100,
+                (uint64_t)week - 100);
+    play_outage("{\"run_every\":5,\"catch_up\":\"all\"}", T0 + year * S, 100,
+                (uint64_t)year / 5 - 100);
+    play_outage("{\"cron\":\"0 0 1 1 *\"}", T0 + year * S, 0, 1);
 }
 
-TEST(a_firing_that_would_overlap_is_missed_and_not_tried_again)
+TEST(counting_and_searching_times_agree_with_walking_them)
+{
+    struct trigger_set *set =
+        apply("{\"cron\":\"3,17,59 */7 * * * *\"},{\"cron\":\"*/9 5 1 * * *\"},"
+              "{\"run_every\":77,\"end_at\":\"2026-11-26T02:00:00Z\"}",
+              T0);
+    const struct trigger_zone *utc = trigger_zone_utc();
+
+    for (int64_t i = 0; i < 600; i++) {
+        const struct trigger_schedule *s = &set->schedules[i % 3];
+        const int64_t after = T0 + i * 7 * S / 2;
+        const int64_t until = after + i * 13 * S;
+        int64_t last[2] = { after, after };
+        uint64_t count = 0;
+        for (int64_t t = after; trigger_schedule_next(s, utc, t, &t) && t <= until; count++) {
+            last[1] = last[0];
+            last[0] = t;
+        }
+        assert_int_equal(trigger_schedule_count(s, utc, after, until), count);
+        assert_int_equal(trigger_schedule_find_last(s, utc, after, until, 0), last[0]);
+        assert_int_equal(trigger_schedule_find_last(s, utc, after, until, 1), last[1]);
+    }
+    trigger_set_unref(set);
+}
+
+TEST(a_firing_that_would_overlap_is_skipped_and_not_tried_again)
 {
     struct trigger_plan *p = plan_new(1);
 
-    assert_int_equal(job(p, "{\"cron\":\"* * * * *\",\"overlap\":\"forbid\"}", T0), 0);
-    tick(p, T0 + 60 * S);
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 60 * S, T0 + 60 * S, -EBUSY);
-    assert_int_equal(fx.n, 2);
-    assert_int_equal(fx.v[0].reason, TRIGGER_PLAN_OVERLAP);
+    assert_int_equal(job(p, MINUTES(",\"overlap\":\"forbid\""), T0), 0);
+    assert_true(tick(p, T0 + 60 * S));
+    finish(p, TRIGGER_OVERLAPPED);
+    assert_int_equal(tally->overlapped_in_row, 1);
     assert_int_equal(trigger_plan_deadline_us(p), T0 + 120 * S);
-    tick(p, T0 + 120 * S);
-    assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_FIRE);
+    assert_true(tick(p, T0 + 120 * S));
+    finish(p, TRIGGER_ACCEPTED);
+    assert_int_equal(tally->overlapped, 1);
+    assert_int_equal(tally->overlapped_in_row, 0);
     trigger_plan_free(p);
 }
 
@@ -251,21 +255,14 @@ TEST(a_firing_that_would_overlap_is_missed_and_not_tried_again)
 TEST(let_go_again)
 {
     struct trigger_plan *p = plan_new(1);
-    struct trigger_set *set =
-        set_of("{\"schedules\":[{\"cron\":\"@every 1h\"},{\"cron\":\"@every 1h\"}]}");
-    const struct trigger_zone *zones[] = { trigger_zone_utc(), trigger_zone_utc() };
-    const int64_t since[] = { 0, T0 + 5400 * S };
-    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_JOB,
-                                     .now_us = T0 + 5400 * S,
-                                     .job = STR("report"),
-                                     .set = set,
-                                     .zones = zones,
-                                     .since_us = since,
-                                     .anchor_us = T0 };
+    struct trigger_set *set = apply("{\"cron\":\"@every 1h\"},{\"cron\":\"@every 1h\"}", T0);
 
-    assert_int_equal(trigger_plan_step(p, &ev, &fx), 0);
-    assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("0")), T0 + 3600 * S);
+    set->schedules[1].common.resumed_us = T0 + 5400 * S;
+    assert_int_equal(put(p, set, T0 + 5400 * S), 0);
+    assert_int_equal(next(p), T0 + 3600 * S);
     assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("1")), T0 + 7200 * S);
+    assert_int_equal(trigger_plan_count(p, STR("report"), STR("0")).paused, 0);
+    assert_int_equal(trigger_plan_count(p, STR("report"), STR("1")).paused, 1);
     trigger_set_unref(set);
     trigger_plan_free(p);
 }
@@ -276,16 +273,16 @@ TEST(a_wrong_clock_is_forgiven)
     const int64_t wrong = T0 + INT64_C(400) * 86400 * S;
     struct trigger_plan *p = plan_new(1);
 
-    assert_int_equal(job(p, "{\"cron\":\"* * * * *\"}", T0), 0);
-    tick(p, wrong);
-    assert_int_equal(fx.v[fx.n - 1].type, TRIGGER_PLAN_FX_FIRE);
-    tell(p, TRIGGER_PLAN_FIRED, wrong, wrong, 0);
-    tick(p, T0 + 30 * S);
-    assert_int_equal(fx.n, 0);
-    assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("0")), T0 + 60 * S);
+    assert_int_equal(job(p, MINUTES(""), T0), 0);
+    while (tick(p, wrong)) {
+        finish(p, TRIGGER_ACCEPTED);
+    }
+    assert_int_equal(tally->last_us, wrong);
+    assert_false(tick(p, T0 + 30 * S));
+    assert_int_equal(next(p), T0 + 60 * S);
     /* It is said again by whoever kept it. */
-    tell(p, TRIGGER_PLAN_LAST, T0 + 31 * S, wrong, 0);
-    assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("0")), T0 + 60 * S);
+    hear(p, T0 + 31 * S, wrong);
+    assert_int_equal(next(p), T0 + 60 * S);
     trigger_plan_free(p);
 }
 
@@ -296,31 +293,27 @@ TEST(a_wrong_clock_holds_up_no_interval)
     struct trigger_plan *p = plan_new(1);
 
     assert_int_equal(job(p, "{\"cron\":\"@every 60s\"}", wrong), 0);
-    tick(p, wrong);
-    assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("0")), wrong + 60 * S);
-    tick(p, T0 + 30 * S);
-    assert_int_equal(trigger_plan_next_us(p, STR("report"), STR("0")), T0 + 80 * S);
+    assert_false(tick(p, wrong));
+    assert_int_equal(next(p), wrong + 60 * S);
+    assert_false(tick(p, T0 + 30 * S));
+    assert_int_equal(next(p), T0 + 80 * S);
     trigger_plan_free(p);
 }
 
-TEST(a_firing_that_fails_for_long_is_tried_seldom)
+TEST(a_job_that_cannot_start_for_long_fails_seldom)
 {
     struct trigger_plan *p = plan_new(1);
-    int64_t now = T0 + 3600 * S;
+    int64_t now = T0;
 
-    assert_int_equal(job(p, "{\"cron\":\"@hourly\",\"start_deadline\":\"1d\"}", T0), 0);
-    for (unsigned i = 1; i < TRIGGER_PLAN_SLOW_TRIES + 3; i++) {
-        tick(p, now);
-        assert_int_equal(fx.n, 1);
-        assert_int_equal(fx.v[0].tries, i - 1);
-        tell(p, TRIGGER_PLAN_FIRED, now, T0 + 3600 * S, -EAGAIN);
-        now += i < TRIGGER_PLAN_SLOW_TRIES ? S : 30 * S;
-        assert_int_equal(trigger_plan_deadline_us(p), now);
+    assert_int_equal(job(p, "{\"run_every\":1}", T0), 0);
+    while (tick(p, now += S) && !firing.waits_for_job) {
+        finish(p, TRIGGER_FAILED);
     }
-    tick(p, now);
-    tell(p, TRIGGER_PLAN_FIRED, now, T0 + 3600 * S, 0);
-    tick(p, T0 + 7200 * S);
-    assert_int_equal(fx.v[0].tries, 0);
+    assert_int_equal(tally->fired, TRIGGER_PLAN_FAILURES);
+    trigger_plan_set_time(p, now + 3600 * S, 0);
+    trigger_plan_choose(p, &firing);
+    assert_false(firing.waits_for_job);
+    assert_int_equal(firing.missed, 3600);
     trigger_plan_free(p);
 }
 
@@ -351,11 +344,11 @@ TEST(bounds_of_a_schedule)
                      0);
     assert_int_equal(trigger_plan_left(p, STR("report"), STR("0")), 2);
     tick(p, T0 + 3600 * S);
-    assert_int_equal(fx.v[0].planned_us, T0 + 3600 * S);
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 3600 * S, T0 + 3600 * S, 0);
+    assert_int_equal(firing.first_us, T0 + 3600 * S);
+    finish(p, TRIGGER_ACCEPTED);
     assert_int_equal(trigger_plan_left(p, STR("report"), STR("0")), 1);
     tick(p, T0 + 4200 * S);
-    tell(p, TRIGGER_PLAN_FIRED, T0 + 4200 * S, T0 + 4200 * S, 0);
+    finish(p, TRIGGER_ACCEPTED);
     assert_int_equal(trigger_plan_deadline_us(p), INT64_MAX);
     assert_int_equal(job(p, "{\"cron\":\"@daily\",\"end_at\":\"2026-11-26T12:00:00Z\"}", T0), 0);
     assert_int_equal(trigger_plan_deadline_us(p), INT64_MAX);
@@ -363,8 +356,7 @@ TEST(bounds_of_a_schedule)
     assert_int_equal(trigger_plan_deadline_us(p), INT64_MAX);
     assert_int_equal(job(p, "{\"start_at\":\"2026-11-26T12:00:00Z\"}", T0), 0);
     assert_int_equal(trigger_plan_deadline_us(p), T0 + 43200 * S);
-    struct trigger_plan_event drop = { .type = TRIGGER_PLAN_JOB, .job = STR("report") };
-    assert_int_equal(trigger_plan_step(p, &drop, &fx), 0);
+    assert_int_equal(put(p, NULL, T0), 0);
     assert_int_equal(trigger_plan_len(p), 0);
     trigger_plan_free(p);
 }
@@ -380,9 +372,7 @@ TEST(jitter_spreads_and_stays)
     assert_int_equal(due, trigger_plan_deadline_us(q));
     assert_true(due >= T0 + 86400 * S && due <= T0 + 87000 * S);
     tick(p, due);
-    assert_int_equal(fx.n, 1);
-    assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_FIRE);
-    assert_int_equal(fx.v[0].planned_us, T0 + 86400 * S);
+    assert_int_equal(firing.first_us, T0 + 86400 * S);
     trigger_plan_free(p);
     trigger_plan_free(q);
 }
@@ -392,15 +382,10 @@ TEST(no_memory_changes_nothing)
     struct trigger_plan *p = plan_new(1);
 
     assert_int_equal(job(p, "{\"cron\":\"@hourly\"}", T0), 0);
-    struct trigger_set *set =
-        set_of("{\"schedules\":[{\"cron\":\"@daily\"},{\"cron\":\"@weekly\"}]}");
-    const struct trigger_zone *zones[] = { trigger_zone_utc(), trigger_zone_utc() };
-    struct trigger_plan_event ev = {
-        .type = TRIGGER_PLAN_JOB, .job = STR("report"), .set = set, .zones = zones, .anchor_us = T0
-    };
+    struct trigger_set *set = apply("{\"cron\":\"@daily\"},{\"cron\":\"@weekly\"}", T0);
     for (long fault = 0;; fault++) {
         mem_fail_after(fault, 1);
-        int rc = trigger_plan_step(p, &ev, &fx);
+        int rc = put(p, set, T0);
         mem_fail_after(-1, 0);
         if (rc == 0) {
             break;
@@ -580,7 +565,7 @@ TEST(a_firing_heard_under_a_wrong_clock_is_forgotten_without_a_tick)
     struct trigger_plan *p = plan_new(1);
 
     assert_int_equal(job(p, "{\"cron\":\"* * * * *\"}", T0), 0);
-    tell(p, TRIGGER_PLAN_LAST, T0 + 3600 * S, T0 + 3600 * S, 0);
+    hear(p, T0 + 3600 * S, T0 + 3600 * S);
     tick(p, T0 + 10 * S);
     assert_int_equal(trigger_plan_deadline_us(p), T0 + 60 * S);
     trigger_plan_free(p);
@@ -589,16 +574,13 @@ TEST(a_firing_heard_under_a_wrong_clock_is_forgotten_without_a_tick)
 TEST(times_that_fell_due_while_the_node_waited_fire_late)
 {
     struct trigger_plan *p = plan_new(1);
-    struct trigger_plan_event ev = { .type = TRIGGER_PLAN_TICK,
-                                     .now_us = T0 + 290 * S,
-                                     .waited_ms = 280000 };
 
     assert_int_equal(job(p, "{\"cron\":\"* * * * *\",\"catch_up\":\"none\"}", T0), 0);
     for (int64_t minute = 1; minute <= 4; minute++) {
-        assert_int_equal(trigger_plan_step(p, &ev, &fx), 0);
-        assert_int_equal(fx.v[0].type, TRIGGER_PLAN_FX_FIRE);
-        assert_int_equal(fx.v[0].planned_us, T0 + minute * 60 * S);
-        tell(p, TRIGGER_PLAN_FIRED, ev.now_us, fx.v[0].planned_us, 0);
+        assert_true(tick_after(p, T0 + 290 * S, 280000));
+        assert_int_equal(firing.missed, 0);
+        assert_int_equal(firing.first_us, T0 + minute * 60 * S);
+        finish(p, TRIGGER_ACCEPTED);
     }
     trigger_plan_free(p);
 }

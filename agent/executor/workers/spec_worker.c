@@ -20,7 +20,7 @@ int spec_worker_key(const struct run *run, const struct job *job, uint64_t secre
     words.limits.timeout_ms = 0;
     words.policy = (struct run_policy){ .priority = 0 };
     words.callbacks = words.delivery = words.triggers = NULL;
-    words.trigger_options = words.profile_key = NULL;
+    words.trigger_options = words.trigger_ids = words.profile_key = NULL;
     words.has_callers = false;
     words.rate = words.rate_per_key = (struct job_rate){ 0 };
     job_to_text(&words, &text);

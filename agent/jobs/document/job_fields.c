@@ -186,6 +186,9 @@ const struct job_field job_fields[] = {
     { LIST_IF(callers, "callers", has_callers), M_JOB, .read = job_parse_callers },
     { JSON(callbacks, "callbacks"), M_DEFINES, .read = job_parse_callbacks },
     { JSON(iron, "iron"), M_JOB, .read = job_parse_iron },
+    { JOB(trigger_ids, "trigger_ids", CUSTOM, .flags = FIELDS_OMIT | FIELDS_INTERNAL,
+          .write = w_json),
+      .modes = 0, .read = job_parse_trigger_ids, .owns = JOB_OWNS_STRING },
     /* "delivery" describes the web hook request of one run, and appears only in stored documents.
      */
     { JOB(delivery, "delivery", CUSTOM, .flags = FIELDS_OMIT | FIELDS_INTERNAL, .write = w_json),

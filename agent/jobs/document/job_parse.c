@@ -202,6 +202,11 @@ void job_parse_callbacks(struct job_parse *p, const struct json *v)
     get_raw(p, "callbacks", v, JSON_ARRAY, json_w_value, &p->j->callbacks);
 }
 
+void job_parse_trigger_ids(struct job_parse *p, const struct json *v)
+{
+    get_raw(p, "trigger_ids", v, JSON_OBJECT, json_w_value, &p->j->trigger_ids);
+}
+
 void job_parse_delivery(struct job_parse *p, const struct json *v)
 {
     get_raw(p, "delivery", v, JSON_OBJECT, json_w_value, &p->j->delivery);
@@ -379,8 +384,10 @@ static void check_whole(struct job_parse *p)
 static int check_length(const struct job *j, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX / 2);
+    struct job written = *j;
 
-    job_to_text(j, &text);
+    written.trigger_ids = NULL; /* they are added to a document that has passed this check */
+    job_to_text(&written, &text);
     if (buf_error(&text) == -ENOBUFS) {
         return err_say(e, -E2BIG, "the job document has over %d bytes when all is written out",
                        JOB_TEXT_MAX / 2);

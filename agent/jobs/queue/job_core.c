@@ -387,6 +387,12 @@ static void stored_entry(struct job_core *c, struct job_entry *e, int status)
     }
     changed(c, e, r);
     job_core_wait(c, e, r);
+    /* A run that was accepted only to fail does not wait for its job's limits or pause. */
+    char why[RUN_DETAIL_CAP];
+    const enum run_reason refusal = run_read_refusal(r, why);
+    if (refusal != RUN_REASON_NONE) {
+        end_waiting(c, e, refusal, why);
+    }
 }
 
 static void stored_end(struct job_core *c, struct job_entry *e, int status)

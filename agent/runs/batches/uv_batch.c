@@ -13,6 +13,7 @@
 #include "agent/base/uv_bodies.h"
 #include "agent/jobs/job_demand.h"
 #include "agent/runs/batches/progress.h"
+#include "agent/runs/uv_firing.h"
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -60,7 +61,8 @@ struct runs_batch {
     bool ended;      /* all its runs have ended */
     /* the job that the batch's rule `then` names has been submitted, or was refused for good */
     bool followed;
-    uint32_t tried; /* the highest attempt number among its runs that are to be retried */
+    bool lacks_then; /* the job in the rule `then` does not exist */
+    uint32_t tried;  /* the highest attempt number among its runs that are to be retried */
     /* A run below this index that is PROGRESS_MISSING is a retry, and has to be created from its
      * line again. */
     uint32_t anew;
@@ -122,10 +124,6 @@ static void batch_unlink(void *arg)
     struct node *n = b->node;
 
     list_remove(&b->link);
-    if (b->ended && !b->followed) {
-        /* a pending submit of the job in the rule `then` must not call back into this batch */
-        runs_requests_forget(n, b);
-    }
     if (list_empty(&n->runs->batches.list)) {
         n->runs->batches.watch = watch_end(n->runs->batches.watch);
     }
@@ -165,6 +163,11 @@ static void finish(struct runs_batch *b)
     char detail[ERR_TEXT_MAX] = "";
     const struct progress *p = &b->progress;
 
+    if (b->lacks_then) {
+        (void)snprintf(detail, sizeof detail, "then: there is no job '%s'", b->rules.then);
+        report(b, RUN_REASON_SANDBOX, detail);
+        return;
+    }
     if (!progress_is_good(p)) {
         (void)snprintf(detail, sizeof detail, "%u of %u runs did not succeed",
                        p->len - p->counts[RUN_SUCCEEDED], p->len);
@@ -172,45 +175,58 @@ static void finish(struct runs_batch *b)
     report(b, b->cancelled ? RUN_REASON_CANCELLED : RUN_REASON_EXIT, detail);
 }
 
-/* Handles the result of submitting the job in the rule `then`. That submit has an idempotency key,
- * because it may already have happened before a restart. */
-static void on_then(void *arg, const struct answer_error *error, const struct run *run,
-                    bool replayed)
-{
-    struct runs_batch *b = arg;
+/* The start of the job in the rule `then`. The unfinished batch keeps it durable. */
+struct then_firing {
+    struct runs_firing firing;
+    struct runs_batch *batch;
+};
 
-    bool again = error != NULL && error->retry_after_s != 0;
-    if (error != NULL && !again) {
-        log_warn("job '%s' is not started after a batch of '%s': %s", b->rules.then, b->run.job,
-                 error->detail);
+static void finish_then(struct runs_firing *firing, const struct run *run)
+{
+    struct runs_batch *b = ((struct then_firing *)firing)->batch;
+
+    (void)scope_end(scope_of(firing));
+    b->followed = true;
+    b->lacks_then = run == NULL && !b->cancelled;
+    soon(b);
+}
+
+static void prepare_then(struct runs_firing *firing)
+{
+    const struct runs_batch *b = ((struct then_firing *)firing)->batch;
+    char id[ULID_TEXT_CAP];
+    char key[JOB_STORE_KEY_MAX + 1];
+
+    if (b->cancelled) {
+        finish_then(firing, NULL);
+        return;
     }
-    b->ended = !again;
-    b->followed = !again;
-    if (!again) {
-        soon(b); /* deferred, because this call-back runs inside a step of the queue */
-    }
+    (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id),
+                   b->run.user_retries + 1U);
+    struct runs_submit_args s = {
+        .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
+        .scheduled_us = b->run.scheduled_us,
+        .idempotency_key = str_of(key)
+    };
+    run_trace_onward(&b->run, &s.cause.trace);
+    runs_firing_submit(firing, &s);
 }
 
 static void over(struct runs_batch *b)
 {
-    char id[ULID_TEXT_CAP];
-    char key[JOB_STORE_KEY_MAX + 1];
+    static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_then, finish_then,
+                                                      NULL };
 
     b->ended = true;
     if (b->rules.then[0] == '\0' || b->cancelled || !progress_is_good(&b->progress)) {
         finish(b);
         return;
     }
-    (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id),
-                   b->run.user_retries + 1U);
-    struct runs_submit_args s = {
-        .job = str_of(b->rules.then),
-        .trigger = RUN_TRIGGER_AFTER,
-        .cause = { .trigger = str_of(b->run.job), .run = b->run.id, .job = str_of(b->run.job) },
-        .idempotency_key = str_of(key)
-    };
-    run_trace_onward(&b->run, &s.cause.trace);
-    runs_submit(b->node, &s, on_then, b);
+    struct then_firing *f = base_open(scope_of(b), sizeof *f, NULL);
+    f->batch = b;
+    f->firing =
+        (struct runs_firing){ .node = b->node, .job = b->rules.then, .trigger = b->run.job };
+    runs_firing_begin(&f->firing, &source);
 }
 
 /* ---- reading the batch's lines, each of which describes one run ---- */

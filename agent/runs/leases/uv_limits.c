@@ -16,7 +16,7 @@ enum { SETTLE_MS = 100 };
 struct limited {
     char name[RUN_JOB_CAP];
     struct lease_limit limits[LEASE_SCOPES];
-    struct buf schedules; /* names of the schedules with an `overlap`, each terminated by a NUL */
+    struct buf schedules; /* ids of the schedules with an `overlap`, each terminated by a NUL */
     struct list unread;   /* in runs_limits.unread */
     /* link in runs_limits.deleted once the job is deleted: its remaining runs keep its limits */
     struct list deleted;
@@ -74,14 +74,14 @@ const char *runs_limits_schedule(const struct node *n, const struct run *run)
 {
     const struct limited *x =
         run->trigger == RUN_TRIGGER_SCHEDULE ? find(n, str_of(run->job)) : NULL;
-    AUTO_JSON struct json_doc *cause = NULL;
+    char id[RUN_JOB_CAP];
 
-    if (x == NULL || x->schedules.len == 0 ||
-        json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) != 0) {
+    if (x == NULL || x->schedules.len == 0) {
         return "";
     }
+    (void)run_read_trigger_id(run, id);
     for (struct str rest = buf_str(&x->schedules), name; str_split(&rest, '\0', &name);) {
-        if (name.n != 0 && str_eqs(name, json_text(json_root(cause), "trigger"))) {
+        if (name.n != 0 && str_eqs(name, id)) {
             return name.p;
         }
     }
@@ -272,21 +272,24 @@ static void forget_if_unlimited(struct node *n, struct limited *x)
     }
 }
 
-/* Lists the job's schedules that have an `overlap`; an unnamed schedule is listed by its index.
+/* Lists the ids (agent/triggers/identity.h) of the job's schedules that have an `overlap`.
  * This does not use agent/triggers, because runs are recovered before the triggers are loaded. */
 static void write_schedules(const struct job *job, struct buf *out)
 {
     AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_JSON struct json_doc *ids = NULL;
+    const char *ids_text = job->trigger_ids != NULL ? job->trigger_ids : "{}";
     size_t index = 0;
 
-    if (job->triggers == NULL ||
+    if (job->triggers == NULL || json_parse(ids_text, strlen(ids_text), NULL, &ids, NULL) != 0 ||
         json_parse(job->triggers, strlen(job->triggers), NULL, &doc, NULL) != 0) {
         return;
     }
     for (const struct json *s = json_first(json_root(doc), "schedules"); s != NULL;
          s = s->next, index++) {
         const char *overlap = json_text(s, "overlap");
-        const char *name = json_text(s, "name");
+        const char *id = json_text(json_at(json_get(json_root(ids), "schedules"), index), "id");
+        const char *name = id[0] != '\0' ? id : json_text(s, "name");
         if (overlap[0] != '\0' && strcmp(overlap, "allow") != 0) {
             (void)(name[0] != '\0' ? buf_adds(out, name) : buf_addf(out, "%zu", index));
             (void)buf_addc(out, '\0');

@@ -358,8 +358,8 @@ static void place_now(void *arg)
         give_back(p, (struct job_event){ .paused = true });
     } else if (p->run.replica_nodes_len != 0 && job_store_is_stuck(n->store)) {
         give_up(p, JOB_EV_NO_ROOM, "");
-    } else if (run_lacks_input(&p->run, why)) {
-        give_up(p, JOB_EV_REFUSED, why);
+    } else if (run_read_refusal(&p->run, NULL) != RUN_REASON_NONE) {
+        give_up_for(p, JOB_EV_REFUSED, run_read_refusal(&p->run, why), why);
     } else if (runs_quota_exceeded(n, &p->run, why)) {
         give_up_for(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
     } else if (runs_batch_paused(n, &p->run)) {

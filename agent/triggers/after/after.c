@@ -17,10 +17,20 @@ static uint64_t bits_of(const struct trigger_after *a, const char *job)
     return bits;
 }
 
-bool trigger_after_wants(const struct trigger_after *a, const char *job, bool succeeded)
+bool trigger_after_wants(const struct trigger_after *a, const char *job, enum trigger_after_on end)
 {
-    return (a->on == TRIGGER_AFTER_ENDED || (a->on == TRIGGER_AFTER_SUCCEEDED) == succeeded) &&
+    return (a->on == end || (a->on == TRIGGER_AFTER_ENDED && end != TRIGGER_AFTER_MISSED)) &&
            bits_of(a, job) != 0;
+}
+
+const struct trigger_after *trigger_after_find(const struct trigger_set *set, size_t place)
+{
+    for (size_t i = 0; set != NULL && i < set->after_len; i++) {
+        if (set->after[i].place == place) {
+            return &set->after[i];
+        }
+    }
+    return NULL;
 }
 
 enum trigger_after_came trigger_after_end(const struct trigger_after *a, const char *job,

@@ -12,7 +12,9 @@
 #include "common/ids.h"
 
 /* Does the trigger wait for this outcome of this job, alone or as part of a fan-in? */
-bool trigger_after_wants(const struct trigger_after *a, const char *job, bool succeeded);
+bool trigger_after_wants(const struct trigger_after *a, const char *job, enum trigger_after_on end);
+/* Returns the trigger with this `place`, or NULL. set may be NULL. */
+const struct trigger_after *trigger_after_find(const struct trigger_set *set, size_t place);
 
 /* The ended runs that a fan-in has counted since it last fired. All zeroes means none. */
 struct trigger_after_count {

@@ -13,18 +13,17 @@
 #include <stdio.h>
 
 #include "agent/cluster/uv_roster.h"
+#include "agent/runs/uv_firing.h"
 #include "agent/triggers/after/after.h"
 #include "agent/triggers/after/uv_after_payload.h"
 #include "agent/triggers/uv_outbox.h"
+#include "agent/triggers/uv_problems.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/sys/sys.h"
 
 enum {
-    FLYING_MAX = 64,      /* submits in flight at a time */
-    WAITING_MAX = 100000, /* open entries; further ones stay in the store until a restart */
-    AGAIN_MS = 2000,      /* retry delay after a refused submit */
-    AGAIN_AT_ONCE = 1000, /* refused submits that are retried at a time */
-    WAIT_LIMIT = 15,      /* retries for lack of the image or a node, or after read errors */
+    WAITING_MAX = 100000, /* open entries; further ones stay in the store until half are done */
+    READ_ERRORS_MAX = 15, /* failed tries to make the payload, before the run fails */
 };
 
 /* The per-node state of `after` triggers. */
@@ -32,13 +31,11 @@ struct triggers_after {
     struct node *node;
     struct list held;    /* struct following: to be counted when the shared table has caught up */
     struct list counted; /* struct following: counted; their fan-in waits for other jobs */
-    struct list waiting; /* struct following: ready to be submitted */
-    struct list late;    /* struct following: refused, and retried when `timer` fires */
+    struct list waiting; /* struct following: their fan-in's rows are not durable yet */
     struct map *entries; /* struct open_entry by its key */
-    size_t flying_len;   /* submits in flight */
+    bool has_more;       /* the store has open entries that did not fit into `entries` */
     uint64_t files;      /* payload files made so far; numbers their names */
     uint64_t rows_written, rows_durable; /* counts of fan-in row writes */
-    struct scope_timer timer;
     /* a store read is checking whether this node still owns the run of the first entry of `held` */
     bool is_checking;
     struct log_limit limit;
@@ -65,15 +62,15 @@ struct open_entry {
 
 /* A pending start of a job after a run's end. It has its own scope. */
 struct following {
-    struct list link; /* in triggers_after.held, .counted, .waiting or .late */
+    struct runs_firing firing;
+    struct list link; /* in triggers_after.held, .counted or .waiting, until the firing begins */
     struct node *node;
     struct triggers_follower what;
     struct open_entry *entry; /* NULL: the ended run is known only from a fan-in's rows */
     bool fan_in;
-    uint64_t rows;     /* do not submit before rows_durable reaches this value */
-    uint64_t why_hash; /* hash of the last logged reason why this job waits */
-    unsigned lacks;    /* tries that failed for lack of the image, a suitable node or the payload */
-    uint32_t awaited;  /* the missing node that may have a part of the payload; 0: none */
+    uint64_t rows; /* do not submit before rows_durable reaches this value */
+    unsigned read_errors;
+    uint32_t awaited; /* the missing node that may have a part of the payload; 0: none */
     struct triggers_payload *payload; /* for the current try; NULL: the job gets no payload */
 };
 
@@ -84,12 +81,19 @@ static struct str entry_key(const struct open_entry *x)
     return (struct str){ (const char *)&x->key, sizeof x->key };
 }
 
+static void take_up(struct node *n);
+
 static void on_marked(void *arg, const struct run *run)
 {
     struct open_entry *x = arg;
+    struct triggers_after *a = own(x->node);
 
-    (void)map_remove(own(x->node)->entries, entry_key(x));
+    (void)map_remove(a->entries, entry_key(x));
     (void)scope_end(scope_of(x));
+    if (a->has_more && a->entries->len <= WAITING_MAX / 2) {
+        a->has_more = false;
+        take_up(a->node);
+    }
 }
 
 static void entry_release(struct open_entry *x)
@@ -176,44 +180,64 @@ static void check(struct node *n, const char *job, const struct trigger_set *set
 
 /* Would starting job after prior form a cycle that runs for ever? check() refuses such a document,
  * but two documents can be applied at the same time. */
-static bool in_circle(struct node *n, const char *prior, const char *job)
+static bool is_in_circle(struct node *n, const char *prior, const char *job)
 {
-    unsigned hidden = 0;
-
     n->triggers->walks++;
-    if (!leads_back(n->triggers, prior, job)) {
+    return leads_back(n->triggers, prior, job);
+}
+
+void triggers_report_circles(struct node *n, const struct problem_sink *sink)
+{
+    struct trigger_entry *x;
+
+    for (size_t pos = 0; (x = map_next(&n->triggers->jobs, &pos)) != NULL;) {
+        if (x->circle != NULL && is_in_circle(n, x->circle, x->name)) {
+            problem_report(sink,
+                           (struct problem){ PROBLEM_AFTER_CIRCLE, .subject = str_of(x->name) },
+                           "%s is not started after %s: they come after each other, in a circle",
+                           x->name, x->circle);
+        }
+    }
+}
+
+/* Returns how the run had ended when it got this outbox entry. */
+static enum trigger_after_on classify_end(const struct run *run, const struct run_outbox_entry *end)
+{
+    if (end->end == RUN_SUCCEEDED) {
+        return TRIGGER_AFTER_SUCCEEDED;
+    }
+    return end->user_retries == 0 && run_read_missed(run).count != 0 ? TRIGGER_AFTER_MISSED
+                                                                     : TRIGGER_AFTER_FAILED;
+}
+
+/* Does trigger r wait for this end of the run, by the current documents? */
+static bool follows(struct node *n, const struct trigger_ref *r, const struct run *run,
+                    const struct run_outbox_entry *end)
+{
+    if (!trigger_after_wants(&r->entry->set->after[r->i], run->job, classify_end(run, end))) {
         return false;
     }
-    if (log_limit_ok(&own(n)->limit, loop_now_ms(n->loop), &hidden)) {
-        log_error("job '%s' is not started after '%s': they come after each other, in a circle",
-                  job, prior);
+    if (is_in_circle(n, run->job, r->entry->name)) {
+        r->entry->circle = r->group->text;
+        return false;
     }
     return true;
 }
 
-/* Should trigger r start its job for this ended run of `prior`, by the current documents? */
-static bool follows(struct node *n, const struct trigger_ref *r, const char *prior,
-                    const struct run_outbox_entry *end)
-{
-    const struct trigger_after *a = &r->entry->set->after[r->i];
-
-    return !a->common.paused && trigger_after_wants(a, prior, end->end == RUN_SUCCEEDED) &&
-           !in_circle(n, prior, r->entry->name);
-}
-
 static uint32_t follower_of(const struct trigger_ref *r)
 {
-    return run_outbox_follower(str_of(r->entry->name), (uint32_t)r->i);
+    return run_outbox_follower(str_of(r->entry->name), r->entry->set->after[r->i].place);
 }
 
 /* Makes an outbox entry for each job that follows `prior`, and returns their number. If there are
  * too many jobs, `rest` (a RUN_OUTBOX_AFTER entry) stands for the remainder. Fan-ins get their own
  * entries first: they may wait for weeks, and jobs that shared their entry would start again once
  * their idempotency keys have expired. */
-static size_t entries_for(struct node *n, const char *prior, const struct run_outbox_entry *rest,
+static size_t entries_for(struct node *n, const struct run *prior,
+                          const struct run_outbox_entry *rest,
                           struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
 {
-    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, prior);
+    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, prior->job);
     size_t len = 0;
 
     for (int pass = 0; g != NULL && pass < 2; pass++) {
@@ -243,14 +267,10 @@ size_t triggers_after_entries(struct node *n, const struct run *run,
         return 0;
     }
     ret[0] = rest;
-    return n->triggers->loaded ? entries_for(n, run->job, &rest, ret) : 1;
+    return n->triggers->loaded ? entries_for(n, run, &rest, ret) : 1;
 }
 
 /* ---- starting jobs ---- */
-
-static void pump(struct node *n);
-
-static void on_time(void *arg);
 
 static void following_end(struct following *f)
 {
@@ -259,14 +279,15 @@ static void following_end(struct following *f)
     (void)scope_end(scope_of(f));
 }
 
-/* Releases the entries of `counted` whose runs the fan-in at index `place` of the job's `after`
- * list no longer counts. With x NULL it releases all entries of that fan-in. */
+/* Releases the entries of `counted` whose runs the job's fan-in with this `place`
+ * no longer counts. With x NULL it releases all entries of that fan-in. */
 static void fan_sweep(struct node *n, const struct trigger_entry *x, const char *job, size_t place)
 {
     LIST_EACH_SAFE (l, &own(n)->counted) {
         struct following *f = LIST_ITEM(l, struct following, link);
         if (f->what.place == place && strcmp(f->what.job, job) == 0 &&
-            (x == NULL || !triggers_fan_counts(n, x, &f->what))) {
+            (x == NULL || trigger_after_find(x->set, place) == NULL ||
+             !triggers_fan_counts(n, x, &f->what))) {
             following_end(f);
         }
     }
@@ -283,84 +304,28 @@ static void settled(struct following *f)
     }
 }
 
-/* Counts a submit as no longer in flight: it has completed, or was abandoned before it began. */
-static void landed(struct following *f)
+static void finish_firing(struct runs_firing *firing, const struct run *run)
 {
-    own(f->node)->flying_len--;
+    settled((struct following *)firing);
 }
 
-static void give_up(struct following *f, const char *why)
+static void on_refused(struct runs_firing *firing)
 {
-    log_warn("job '%s' is not started after a run of '%s': %s", f->what.job, f->what.prior, why);
-    settled(f);
-}
+    struct following *f = (struct following *)firing;
 
-/* Is the refusal temporary, so that a retry may succeed? */
-static bool may_pass(struct following *f, enum answer_code code)
-{
-    if (code == ANSWER_UNKNOWN_IMAGE || code == ANSWER_NO_MATCH) {
-        return f->lacks++ < WAIT_LIMIT;
-    }
-    return code != ANSWER_UNKNOWN_JOB && code != ANSWER_BAD_JSON &&
-           code != ANSWER_INVALID_DOCUMENT && code != ANSWER_INVALID_OPTIONS &&
-           code != ANSWER_KEY_REUSED;
-}
-
-/* Schedules another try to start the job. `why` is the reason for the delay, and is logged if it
- * differs from the last reason; pass NULL if the reason is unchanged. */
-static void try_again(struct following *f, const char *why)
-{
-    struct triggers_after *a = own(f->node);
-    const uint64_t why_hash = why != NULL ? map_hash(0, 0, why, strlen(why)) : f->why_hash;
-    unsigned hidden = 0;
-
-    if (why_hash != f->why_hash && log_limit_ok(&a->limit, loop_now_ms(f->node->loop), &hidden)) {
-        f->why_hash = why_hash;
-        log_warn("job '%s' waits to be started after a run of '%s': %s", f->what.job, f->what.prior,
-                 why);
-    }
+    f->payload = NULL;
     if (f->fan_in) {
         note_completed(f->entry);
     }
-    if (f->payload != NULL) {
-        (void)scope_end(scope_of(f->payload));
-        f->payload = NULL;
-    }
-    list_push_back(&a->late, &f->link);
-    if (!scope_timer_active(&a->timer)) {
-        scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
-    }
-}
-
-static void on_followed(void *arg, const struct answer_error *error, const struct run *run,
-                        bool replayed)
-{
-    struct following *f = arg;
-    struct node *n = f->node;
-
-    if (scope_ended(scope_of(f))) {
-        return; /* shutting down: the entry is found in the store after a restart */
-    }
-    landed(f);
-    if (error == NULL) {
-        settled(f);
-    } else if (may_pass(f, error->code)) {
-        try_again(f, error->detail);
-    } else {
-        give_up(f, error->detail);
-    }
-    pump(n);
 }
 
 /* Returns the follower's `after` trigger in the current document, or NULL if it no longer applies.
  */
 static const struct trigger_after *after_of(const struct node *n, const struct triggers_follower *o)
 {
-    const struct trigger_entry *x = triggers_entry(n, str_of(o->job));
-    const struct trigger_after *a =
-        x != NULL && o->place < x->set->after_len ? &x->set->after[o->place] : NULL;
+    const struct trigger_after *a = trigger_after_find(triggers_find(n, str_of(o->job)), o->place);
 
-    return a != NULL && trigger_after_wants(a, o->prior, o->succeeded) ? a : NULL;
+    return a != NULL && trigger_after_wants(a, o->prior, o->end) ? a : NULL;
 }
 
 /* Submits the following run. prior is the preceding run's record, or NULL if that run was retried
@@ -370,9 +335,7 @@ static void submit(struct following *f, const struct run *prior)
     const struct trigger_after *a = after_of(f->node, &f->what);
     const bool lacks_input = f->payload != NULL && f->payload->error.code != 0;
     struct triggers_payload *job = lacks_input ? NULL : f->payload;
-    struct runs_submit_args s = { .job = str_of(f->what.job),
-                                  .trigger = RUN_TRIGGER_AFTER,
-                                  .cause = { .trigger =
+    struct runs_submit_args s = { .cause = { .trigger =
                                                  str_of(a != NULL ? a->common.name : f->what.prior),
                                              .run = f->what.run,
                                              .job = str_of(f->what.prior),
@@ -382,6 +345,7 @@ static void submit(struct following *f, const struct run *prior)
                                   .idempotency_key = str_of(f->what.key) };
 
     if (prior != NULL) {
+        s.scheduled_us = prior->scheduled_us;
         run_trace_onward(prior, &s.cause.trace);
     }
     if (job != NULL) {
@@ -392,7 +356,7 @@ static void submit(struct following *f, const struct run *prior)
         s.cause.input_error = str_of(err_text(&f->payload->error));
     }
     triggers_hash(s.idempotency_key, s.request_hash);
-    runs_submit(f->node, &s, on_followed, f);
+    runs_firing_submit(&f->firing, &s);
     if (job != NULL) {
         job->spool[0] = '\0'; /* runs_submit() owns the file now, even if it fails */
     }
@@ -403,10 +367,7 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
     struct following *f = arg;
 
     if (status == -ENOENT && f->entry != NULL) { /* another node has adopted the run */
-        struct node *n = f->node;
-        landed(f);
         settled(f);
-        pump(n);
         return;
     }
     /* Is the record still that of the attempt that ended? A fan-in's rows give no attempt (0). */
@@ -428,61 +389,54 @@ static void on_payload(void *arg)
     struct following *f = arg;
     const int rc = f->payload->error.code;
 
-    if (rc == 0 || rc == -ENODATA || (rc != -EAGAIN && rc != -ENOSPC && f->lacks++ >= WAIT_LIMIT)) {
+    if (rc == 0 || rc == -ENODATA ||
+        (rc != -EAGAIN && rc != -ENOSPC && f->read_errors++ >= READ_ERRORS_MAX)) {
         ask_prior(f);
         return;
     }
     f->awaited = f->payload->awaited;
-    landed(f);
-    try_again(f, err_text(&f->payload->error));
-    pump(f->node);
+    runs_firing_postpone(&f->firing, err_text(&f->payload->error));
 }
 
-static void fly(struct following *f, bool wants_output, bool files)
+static void prepare_firing(struct runs_firing *firing)
 {
+    struct following *f = (struct following *)firing;
     struct node *n = f->node;
-    struct triggers_after *a = own(n);
-    struct answer_error error;
+    const struct trigger_after *a = after_of(n, &f->what);
 
-    list_remove(&f->link);
-    if (runs_find_awaited_replica(n, f->what.run) != 0) {
-        try_again(f, "a missing node may have started it");
-        return;
-    }
-    if (wants_output && runs_admits(n, 0, &error) != ANSWER_OK) {
-        try_again(f, error.detail); /* do not copy the output until the queue admits the run */
-        return;
-    }
-    if (wants_output && f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
-        roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
-        try_again(f, NULL);
-        return;
-    }
-    a->flying_len++;
-    if (!wants_output) {
+    if (a == NULL) {
+        settled(f); /* the trigger was removed in the meantime */
+    } else if (a->common.paused) {
+        triggers_count_skip(n, f->what.job, RUN_TRIGGER_AFTER, &a->common);
+        settled(f);
+    } else if (runs_find_awaited_replica(n, f->what.run) != 0) {
+        runs_firing_postpone(firing, "a missing node may have started it");
+    } else if (!a->payload) {
         ask_prior(f);
-        return;
+    } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
+               roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
+        runs_firing_postpone(firing, NULL);
+    } else if (runs_firing_check_admission(firing)) {
+        const struct triggers_payload_args args = { f->what.run, f->what.attempt, a->files,
+                                                    ++own(n)->files };
+        f->payload = triggers_payload_make(n, firing->try_scope, &args, on_payload, f);
     }
-    const struct triggers_payload_args args = { f->what.run, f->what.attempt, files, ++a->files };
-    f->payload = triggers_payload_make(n, scope_of(f), &args, on_payload, f);
 }
 
-/* Submits the waiting jobs, up to FLYING_MAX at a time. */
+/* Begins the firings that no longer wait for the rows of their fan-in. */
 static void pump(struct node *n)
 {
-    struct triggers_after *a = own(n);
+    static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_firing,
+                                                      finish_firing, on_refused };
 
-    while (a->flying_len < FLYING_MAX && !list_empty(&a->waiting) && fitness_may_work(n)) {
-        struct following *f = LIST_ITEM(a->waiting.next, struct following, link);
-        if (f->rows > a->rows_durable) {
+    LIST_EACH_SAFE (l, &own(n)->waiting) {
+        struct following *f = LIST_ITEM(l, struct following, link);
+        if (f->rows > own(n)->rows_durable) {
             return;
         }
-        const struct trigger_after *now = after_of(n, &f->what);
-        if (now == NULL || now->common.paused) {
-            settled(f); /* the trigger was paused or removed in the meantime */
-        } else {
-            fly(f, now->payload, now->files);
-        }
+        list_remove(l);
+        f->firing = (struct runs_firing){ .node = n, .job = f->what.job, .trigger = f->what.prior };
+        runs_firing_begin(&f->firing, &source);
     }
 }
 
@@ -505,22 +459,6 @@ int triggers_after_write(struct node *n, struct str key, struct str value, struc
 
     own(n)->rows_written += rc == 0 ? 1 : 0;
     return rc;
-}
-
-static void on_time(void *arg)
-{
-    struct triggers_after *a = arg;
-    struct node *n = a->node;
-
-    for (size_t i = 0; i < AGAIN_AT_ONCE && !list_empty(&a->late); i++) {
-        struct list *l = a->late.next;
-        list_remove(l);
-        list_push_back(&a->waiting, l);
-    }
-    if (!list_empty(&a->late)) {
-        scope_timer_start(&a->node->scope, &a->timer, AGAIN_MS, 0, on_time, a);
-    }
-    pump(n);
 }
 
 /* ---- processing entries ---- */
@@ -605,18 +543,23 @@ static void count_held(void *arg)
 
 /* Passes an ended run to one `after` trigger: queues its job, or counts the run for a fan-in.
  * Counting is put off while the shared table may be stale: the fan-in may have fired already. */
-static void came(struct open_entry *x, const char *prior, const struct trigger_ref *r)
+static void came(struct open_entry *x, const struct run *prior, const struct trigger_ref *r)
 {
     struct node *n = x->node;
     struct triggers_after *a = own(n);
     struct triggers_follower what = { .run = x->key.run,
                                       .attempt = x->entry.attempt,
                                       .user_retries = x->entry.user_retries,
-                                      .succeeded = x->entry.end == RUN_SUCCEEDED };
+                                      .end = classify_end(prior, &x->entry) };
+    const struct trigger_after *after = &r->entry->set->after[r->i];
 
-    triggers_follower_name(r->entry, r->i, prior, &what);
+    if (after->common.paused) {
+        triggers_count_skip(n, r->entry->name, RUN_TRIGGER_AFTER, &after->common);
+        return;
+    }
+    triggers_follower_name(r->entry, after->place, prior->job, &what);
     struct following *f = following_new(n, &what, x);
-    f->fan_in = r->entry->set->after[r->i].jobs_len > 1;
+    f->fan_in = after->jobs_len > 1;
     if (!f->fan_in) {
         follow(f);
     } else if (!list_empty(&a->held) || !fitness_may_work(n)) {
@@ -669,8 +612,8 @@ static void entry_work(struct open_entry *x, const struct run *run)
         const bool is_meant = x->entry.kind == RUN_OUTBOX_FOLLOWER
                                   ? x->entry.place == follower_of(r)
                                   : !has_own_entry(run, x->entry.attempt, r);
-        if (is_meant && follows(x->node, r, run->job, &x->entry)) {
-            came(x, run->job, r);
+        if (is_meant && follows(x->node, r, run, &x->entry)) {
+            came(x, run, r);
         }
     }
 }
@@ -701,9 +644,9 @@ static void entry_take(struct node *n, const struct run *run, const struct run_o
                               .earlier = earlier };
     const bool is_taken = map_get(a->entries, entry_key(x)) != NULL;
     if (is_taken || map_add(a->entries, entry_key(x), x) != 0) {
+        a->has_more = a->has_more || !is_taken;
         if (!is_taken && log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
-            log_error("the jobs after a run of '%s' are started when this node starts again: %d "
-                      "others wait already",
+            log_error("the jobs after a run of '%s' are started later: %d others wait already",
                       run->job, WAITING_MAX);
         }
         (void)scope_end(scope_of(x));
@@ -711,7 +654,7 @@ static void entry_take(struct node *n, const struct run *run, const struct run_o
     }
     /* A run that ended before the documents were loaded gets its per-job entries now. */
     const size_t len = entry->kind == RUN_OUTBOX_AFTER && !has_own_entry(run, entry->attempt, NULL)
-                           ? entries_for(n, run->job, entry, named)
+                           ? entries_for(n, run, entry, named)
                            : 0;
     if (len != 0) {
         triggers_outbox_change(n, scope_of(x), run->id, JOB_OUTBOX_ADD, named, len, on_named, x);
@@ -777,14 +720,14 @@ void triggers_after_row(void *arg, const struct table_row_view *row,
 
 /* Discards the counted runs of each fan-in that was removed or now waits for something else. */
 static void changed(struct node *n, const struct trigger_entry *before,
-                    const struct trigger_entry *now, const int64_t *resumed_us)
+                    const struct trigger_entry *now)
 {
     for (size_t i = 0; before != NULL && i < before->set->after_len; i++) {
         const struct trigger_after *a = &before->set->after[i];
-        if (a->jobs_len > 1 && (now == NULL || i >= now->set->after_len ||
-                                !trigger_after_same(a, &now->set->after[i]))) {
-            triggers_fan_drop(n, before, i);
-            fan_sweep(n, NULL, before->name, i);
+        const struct trigger_after *b = now != NULL ? trigger_after_find(now->set, a->place) : NULL;
+        if (a->jobs_len > 1 && (b == NULL || !trigger_after_same(a, b))) {
+            triggers_fan_drop(n, before, a->place);
+            fan_sweep(n, NULL, before->name, a->place);
         }
     }
 }
@@ -805,6 +748,12 @@ static void list(const struct triggers_one *t, struct json_w *w)
 
     json_kv_cstr(w, "on", trigger_after_on_name(a->on));
     json_kv_bool(w, "paused", a->common.paused);
+    triggers_write_skips(t, w);
+    json_kv_arr(w, "jobs");
+    for (size_t i = 0; i < a->jobs_len; i++) {
+        json_w_cstr(w, a->jobs[i]);
+    }
+    json_w_end(w);
 }
 
 static void test(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w)
@@ -822,8 +771,10 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
     for (size_t i = 0; i < a->jobs_len; i++) {
         named = named || job.n == 0 || str_eqs(job, a->jobs[i]);
     }
-    bool end = a->on == TRIGGER_AFTER_ENDED ||
-               (a->on == TRIGGER_AFTER_SUCCEEDED) == str_eqs(state, "succeeded");
+    const enum trigger_after_on how = str_eqs(state, "succeeded") ? TRIGGER_AFTER_SUCCEEDED
+                                      : str_eqs(state, "missed")  ? TRIGGER_AFTER_MISSED
+                                                                  : TRIGGER_AFTER_FAILED;
+    const bool end = trigger_after_wants(a, a->jobs[0], how);
     triggers_verdict(w, t, named && end && state.n != 0,
                      state.n == 0      ? "say how the other job ended: {\"state\": \"succeeded\"}"
                      : !named          ? "it does not come after that job"
@@ -866,7 +817,6 @@ static int start(struct node *n, void *arg, struct err *e)
     list_init(&a->held);
     list_init(&a->counted);
     list_init(&a->waiting);
-    list_init(&a->late);
     a->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     return 0;
 }

@@ -1,8 +1,7 @@
 /*
  * Fan-ins: jobs that start after several others have ended. A "round" collects one ended run (an
  * "end") of each of those jobs. Each end is a row of the shared table, so the last end finds the
- * others, whichever nodes own the runs and even if some have died. PLACE is the trigger's index in
- * `after`.
+ * others, whichever nodes own the runs and even if some have died. PLACE is the trigger's id.
  *
  *   "JOB/after:PLACE:K"    " RUN NODE": the counted run of the K-th job, and that run's owner
  *   "JOB/after:PLACE:16"   the runs of the last completed round, the latest first
@@ -114,7 +113,7 @@ static void row_put(struct node *n, const struct trigger_entry *x, size_t place,
 static void ends_read(const struct node *n, const struct trigger_entry *x, size_t place,
                       struct ends *e)
 {
-    const struct trigger_after *a = &x->set->after[place];
+    const struct trigger_after *a = trigger_after_find(x->set, place);
     struct table_row_view row;
     uint64_t latest = 0;
 
@@ -132,7 +131,7 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
             over_at(e, o->run) != NULL) {
             continue;
         }
-        o->succeeded = a->on != TRIGGER_AFTER_FAILED;
+        o->end = a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
         triggers_follower_name(x, place, a->jobs[k], o);
         e->count.seen |= UINT64_C(1) << k;
         e->count.runs[k] = o->run;
@@ -184,7 +183,7 @@ bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t
                            struct triggers_follower *ret)
 {
     AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
-    const size_t len = x->set->after[place].jobs_len;
+    const size_t len = trigger_after_find(x->set, place)->jobs_len;
     char text[END_CAP];
     struct ends e;
 
@@ -225,7 +224,7 @@ bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
     struct ends e;
 
     ends_read(n, x, f->place, &e);
-    for (size_t k = 0; k < x->set->after[f->place].jobs_len; k++) {
+    for (size_t k = 0; k < trigger_after_find(x->set, f->place)->jobs_len; k++) {
         if ((e.count.seen >> k & 1) != 0 && ulid_eq(e.v[k].run, f->run)) {
             return true;
         }
@@ -236,7 +235,7 @@ bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
 enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger_entry *x,
                                             struct triggers_follower *f, bool earlier)
 {
-    const struct trigger_after *a = &x->set->after[f->place];
+    const struct trigger_after *a = trigger_after_find(x->set, f->place);
     struct triggers_follower start;
     char text[END_CAP];
     char value[END_CAP + sizeof n->settings.node.name];
@@ -288,7 +287,8 @@ const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str
         return NULL;
     }
     const struct trigger_entry *x = triggers_entry(n, job);
-    if (x == NULL || place >= x->set->after_len || x->set->after[place].jobs_len == 1) {
+    const struct trigger_after *a = x != NULL ? trigger_after_find(x->set, place) : NULL;
+    if (a == NULL || a->jobs_len == 1) {
         return NULL;
     }
     *ret_place = (size_t)place;

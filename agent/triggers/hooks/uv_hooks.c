@@ -285,7 +285,7 @@ static void refusal_json(const struct triggers_one *t, struct json_w *w)
 
 /* Removes the last-refusal rows of hooks that the job no longer has. */
 static void hook_changed(struct node *n, const struct trigger_entry *before,
-                         const struct trigger_entry *now, const int64_t *resumed_us)
+                         const struct trigger_entry *now)
 {
     char key[REFUSAL_KEY_CAP];
 

@@ -17,19 +17,22 @@ struct entry {
     const struct trigger_zone *zone;
     const struct trigger_schedule *s; /* points into job->set */
     uint64_t hash;      /* hash of (job, schedule): picks the firing node and the jitter */
-    int64_t last_us;    /* last time fired or skipped; at first, when the job was applied */
     int64_t planned_us; /* the next time; INT64_MAX: none */
-    uint64_t count;     /* firings so far */
-    uint64_t missed;
-    uint16_t tries; /* failed tries for planned_us */
-    bool asked;     /* FIRE was emitted, and FIRED has not arrived yet */
+    int64_t since_us, resumed_us; /* the schedule's, unless they came from a wrong clock */
+    struct trigger_tally tally;
+    /* So many times up to skipped_us were skipped. The next firing adds them to tally.paused. */
+    uint64_t skipped;
+    int64_t skipped_us;
+    int64_t backlog_us; /* see struct trigger_firing */
+    int64_t failed_us;  /* when the last run that could not start was accepted */
+    unsigned failures;  /* such runs in a row */
+    bool is_firing;     /* between take_due and finish */
 };
 
 struct plan_job {
     struct list link;                /* in trigger_plan.all */
     char name[TRIGGER_NAME_MAX + 1]; /* the map's key */
-    int64_t anchor_us;
-    struct trigger_set *set; /* holds a reference */
+    struct trigger_set *set;         /* holds a reference */
     size_t n;
     struct entry entries[];
 };
@@ -40,10 +43,11 @@ struct trigger_plan {
     struct list all;
     struct heap heap;
     size_t len;
-    uint32_t *members;
+    int64_t now_us;
+    int64_t latest_us; /* the latest now_us since the clock was last set back */
+    uint64_t waited_ms;
     size_t members_len;
-    int64_t latest_us;  /* the latest time of any event since the clock was last set back */
-    uint64_t waited_ms; /* of the current event */
+    uint32_t members[];
 };
 
 /* Maps a time to a heap key of the same order. Times can be negative, but heap keys are unsigned.
@@ -67,7 +71,7 @@ static int64_t add_us(int64_t t, uint64_t ms)
 
 int trigger_plan_new(const struct trigger_plan_config *cfg, struct trigger_plan **ret)
 {
-    struct trigger_plan *p = mem_zalloc(sizeof *p);
+    struct trigger_plan *p = mem_zalloc(sizeof *p + cfg->members_max * sizeof p->members[0]);
 
     if (p == NULL) {
         return -ENOMEM;
@@ -108,35 +112,10 @@ struct trigger_plan *trigger_plan_free(struct trigger_plan *p)
     }
     map_release(&p->jobs);
     heap_release(&p->heap);
-    mem_free(p->members);
     return mem_free(p);
 }
 
 /* ---- times ---- */
-
-bool trigger_schedule_next(const struct trigger_schedule *s, const struct trigger_zone *z,
-                           int64_t anchor_us, int64_t after_us, int64_t *ret_us)
-{
-    int64_t next_s;
-    int64_t anchor = s->start_us != 0 ? s->start_us : anchor_us;
-
-    /* start_at itself may be a firing time. */
-    if (s->start_us != 0 && after_us < s->start_us) {
-        after_us = s->start_us - 1;
-    }
-    int64_t after_s = after_us / 1000000 - (after_us % 1000000 < 0 ? 1 : 0);
-    int64_t anchor_s = anchor / 1000000;
-    if (s->start_us == 0 && s->cron.kind == TRIGGER_CRON_EVERY && after_s < anchor_s) {
-        /* The time from which @every counts is in the future, set by a clock that was ahead. Move
-         * it back by whole intervals instead of waiting for it. */
-        anchor_s -= ((anchor_s - after_s - 1) / s->cron.every_s + 1) * s->cron.every_s;
-    }
-    if (!trigger_cron_next(&s->cron, z, anchor_s, after_s, &next_s)) {
-        return false;
-    }
-    *ret_us = next_s * 1000000;
-    return s->end_us == 0 || *ret_us <= s->end_us;
-}
 
 static uint64_t jitter_us(const struct entry *e, int64_t planned_us)
 {
@@ -159,12 +138,6 @@ static bool too_late(const struct entry *e, int64_t planned_us, int64_t now_us)
     return now_us > add_us(due_us(e, planned_us), late_ms);
 }
 
-/* Returns the time by which the entry's lateness is judged. */
-static int64_t subtract_wait(const struct trigger_plan *p, const struct entry *e, int64_t now_us)
-{
-    return e->s->deadline_ms != 0 ? now_us : now_us - (int64_t)p->waited_ms * 1000;
-}
-
 /* Sets the time at which the entry is checked next; INT64_MAX: never. */
 static void look_at(struct trigger_plan *p, struct entry *e, int64_t at_us)
 {
@@ -178,143 +151,79 @@ static void look_at(struct trigger_plan *p, struct entry *e, int64_t at_us)
     }
 }
 
-/* Plans the schedule's first time after its last firing. */
+static int64_t pick_later(int64_t a_us, int64_t b_us)
+{
+    return a_us > b_us ? a_us : b_us;
+}
+
+static bool is_used_up(const struct entry *e)
+{
+    return e->s->times != 0 && e->tally.fired >= e->s->times;
+}
+
+/* Plans the schedule's first time that is neither counted nor skipped. */
 static void plan_next(struct trigger_plan *p, struct entry *e)
 {
+    const int64_t after_us = pick_later(e->tally.last_us, pick_later(e->since_us, e->resumed_us));
     int64_t next;
 
     e->planned_us = INT64_MAX;
-    e->tries = 0;
-    if (!e->s->common.paused && (e->s->times == 0 || e->count < e->s->times) &&
-        trigger_schedule_next(e->s, e->zone, e->job->anchor_us, e->last_us, &next)) {
+    if (!e->s->common.paused && !is_used_up(e) &&
+        trigger_schedule_next(e->s, e->zone, after_us, &next)) {
         e->planned_us = next;
     }
-    look_at(p, e, e->planned_us == INT64_MAX ? INT64_MAX : due_us(e, e->planned_us));
+    look_at(p, e,
+            e->planned_us == INT64_MAX || e->is_firing ? INT64_MAX : due_us(e, e->planned_us));
 }
 
-/* Returns last_us, or now_us if last_us is so far in the future that it came from a wrong clock. */
-static int64_t sane_last(int64_t last_us, int64_t now_us)
+/* Is the time so far in the future that it came from a wrong clock? */
+static bool is_ahead(const struct trigger_plan *p, int64_t at_us)
 {
-    return last_us > add_us(now_us, TRIGGER_PLAN_AHEAD_MS) ? now_us : last_us;
+    return at_us > add_us(p->now_us, TRIGGER_PLAN_AHEAD_MS);
 }
 
-/* Replans after the clock was set back by more than TRIGGER_PLAN_AHEAD_MS. */
-static void clock_back(struct trigger_plan *p, int64_t now_us)
+static void forget_wrong_clock(struct trigger_plan *p, struct entry *e)
 {
-    LIST_EACH (l, &p->all) {
-        struct plan_job *j = LIST_ITEM(l, struct plan_job, link);
-        for (size_t i = 0; i < j->n; i++) {
-            struct entry *e = &j->entries[i];
-            int64_t last_us = sane_last(e->last_us, now_us);
-            e->asked = e->asked && last_us == e->last_us;
-            e->last_us = last_us;
-            plan_next(p, e);
-        }
+    int64_t *const times[] = { &e->tally.last_us, &e->since_us,   &e->resumed_us,
+                               &e->skipped_us,    &e->backlog_us, &e->failed_us };
+
+    for (size_t i = 0; i < ARRAY_LEN(times); i++) {
+        *times[i] = is_ahead(p, *times[i]) ? p->now_us : *times[i];
     }
-}
-
-/* ---- effects ---- */
-
-static struct trigger_plan_effect *effect(struct trigger_plan_effects *fx, const struct entry *e,
-                                          enum trigger_plan_effect_type type)
-{
-    INSIST(fx->n < TRIGGER_PLAN_EFFECTS_MAX);
-    struct trigger_plan_effect *f = &fx->v[fx->n++];
-    *f = (struct trigger_plan_effect){
-        .type = type,
-        .job = e->job->name,
-        .schedule = e->s->common.name,
-        .planned_us = e->planned_us,
-        .count = e->count,
-        .missed = e->missed,
-        .tries = e->tries,
-    };
-    return f;
-}
-
-/* Skips the n firings up to and including `until`, records them as missed, and plans the next one.
- */
-static void give_up(struct trigger_plan *p, struct entry *e, int64_t until, uint64_t n,
-                    enum trigger_plan_reason reason, struct trigger_plan_effects *fx)
-{
-    e->missed += n;
-    e->last_us = until;
-    struct trigger_plan_effect *f = effect(fx, e, TRIGGER_PLAN_FX_MISSED);
-    f->reason = reason;
-    f->missed = n;
-    f = effect(fx, e, TRIGGER_PLAN_FX_RECORD);
-    f->planned_us = until;
     plan_next(p, e);
 }
 
-/* ---- missed firings ---- */
-
-/* Returns the schedule's latest time at or before `until`. The caller ensures that there is one
- * after the last firing. */
-static int64_t last_before(const struct entry *e, int64_t until)
+void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t waited_ms)
 {
-    int64_t best = e->planned_us;
-    int64_t next;
-
-    /* Search growing windows back from `until`, to avoid walking a year of firings one second
-     * apart. */
-    for (int64_t back = 120 * INT64_C(1000000); best == e->planned_us; back *= 4) {
-        int64_t from = until - back > e->last_us ? until - back : e->last_us;
-        int64_t t = from;
-        for (unsigned i = 0;
-             i < 1000 && trigger_schedule_next(e->s, e->zone, e->job->anchor_us, t, &next) &&
-             next <= until;
-             i++) {
-            best = next;
-            t = next;
-        }
-        if (from == e->last_us) {
-            break;
+    p->now_us = now_us;
+    p->waited_ms = waited_ms < TRIGGER_PLAN_WAITED_MAX_MS ? waited_ms : TRIGGER_PLAN_WAITED_MAX_MS;
+    if (!is_ahead(p, p->latest_us)) {
+        p->latest_us = pick_later(p->latest_us, now_us);
+        return;
+    }
+    p->latest_us = now_us;
+    LIST_EACH (l, &p->all) {
+        struct plan_job *j = LIST_ITEM(l, struct plan_job, link);
+        for (size_t i = 0; i < j->n; i++) {
+            forget_wrong_clock(p, &j->entries[i]);
         }
     }
-    return best;
 }
 
-/* Counts the schedule's times from planned_us up to `until`, to TRIGGER_PLAN_MISSED_COUNT_MAX at
- * most. */
-static uint64_t count_until(const struct entry *e, int64_t until)
+/* Adds the times up to until_us that are not counted yet to e->skipped. */
+static void count_skipped(struct entry *e, int64_t until_us)
 {
-    uint64_t n = 0;
-    int64_t t = e->planned_us - 1;
+    const int64_t after_us = pick_later(e->tally.last_us, pick_later(e->since_us, e->skipped_us));
 
-    while (n < TRIGGER_PLAN_MISSED_COUNT_MAX &&
-           trigger_schedule_next(e->s, e->zone, e->job->anchor_us, t, &t) && t <= until) {
-        n++;
+    if (until_us > after_us && !is_used_up(e)) {
+        e->skipped += trigger_schedule_count(e->s, e->zone, after_us, until_us);
+        e->skipped_us = until_us;
     }
-    return n;
-}
-
-/* Handles a planned time that is past its deadline: skips the firings that catch_up does not make
- * up for. Returns true if the time that is now planned should be fired. */
-static bool catch_up(struct trigger_plan *p, struct entry *e, int64_t now,
-                     struct trigger_plan_effects *fx)
-{
-    uint64_t missed = count_until(e, now);
-    int64_t last = last_before(e, now);
-
-    if (e->s->catch_up == TRIGGER_CATCH_UP_ALL && missed <= TRIGGER_CATCH_UP_MAX) {
-        return true;
-    }
-    if (!too_late(e, last, now) || e->s->catch_up != TRIGGER_CATCH_UP_NONE) {
-        /* Fire only the latest time, which is within its deadline or is made up for. Skip the
-         * earlier ones. */
-        if (missed > 1) {
-            give_up(p, e, last - 1, missed - 1, TRIGGER_PLAN_LATE, fx);
-        }
-        return e->planned_us <= now;
-    }
-    give_up(p, e, last, missed, TRIGGER_PLAN_LATE, fx);
-    return false;
 }
 
 /* ---- firing ---- */
 
-static bool ours(const struct trigger_plan *p, const struct entry *e)
+static bool is_ours(const struct trigger_plan *p, const struct entry *e)
 {
     uint32_t first;
 
@@ -323,139 +232,226 @@ static bool ours(const struct trigger_plan *p, const struct entry *e)
             first == p->cfg.node);
 }
 
-static void consider(struct trigger_plan *p, struct entry *e, int64_t now,
-                     struct trigger_plan_effects *fx)
-{
-    if (e->asked || !ours(p, e)) {
-        look_at(p, e, add_us(now, TRIGGER_PLAN_RECHECK_MS));
-        return;
-    }
-    const int64_t judged_us = subtract_wait(p, e, now);
-    if (too_late(e, e->planned_us, judged_us) && !catch_up(p, e, judged_us, fx)) {
-        return;
-    }
-    (void)effect(fx, e, TRIGGER_PLAN_FX_FIRE);
-    e->asked = true;
-    look_at(p, e, add_us(now, TRIGGER_PLAN_RECHECK_MS));
-}
-
-/* Fires or rechecks the schedules that are due, as long as fx has space; one schedule causes up to
- * three effects. */
-static void tick(struct trigger_plan *p, int64_t now, struct trigger_plan_effects *fx)
-{
-    struct heap_node *n;
-
-    if (add_us(now, TRIGGER_PLAN_AHEAD_MS) < p->latest_us) {
-        p->latest_us = now;
-        clock_back(p, now);
-    }
-    while (fx->n + 3 <= TRIGGER_PLAN_EFFECTS_MAX && (n = heap_min(&p->heap)) != NULL &&
-           time_of(n->key) <= now) {
-        consider(p, CONTAINER_OF(n, struct entry, due), now, fx);
-    }
-}
-
-static struct entry *find(const struct trigger_plan *p, struct str job, struct str schedule)
+static struct entry *find(const struct trigger_plan *p, struct str job, struct str id)
 {
     struct plan_job *j = map_get(&p->jobs, job);
 
     for (size_t i = 0; j != NULL && i < j->n; i++) {
-        if (str_eqs(schedule, j->entries[i].s->common.name)) {
+        if (str_eqs(id, j->entries[i].s->common.id)) {
             return &j->entries[i];
         }
     }
     return NULL;
 }
 
-static void fired(struct trigger_plan *p, struct entry *e, const struct trigger_plan_event *ev,
-                  struct trigger_plan_effects *fx)
+bool trigger_plan_take_due(struct trigger_plan *p, struct trigger_firing *ret)
 {
-    if (!e->asked || e->planned_us != ev->planned_us) {
-        return; /* stale result: a new revision, or another node's firing, came in between */
+    struct heap_node *n;
+
+    while ((n = heap_min(&p->heap)) != NULL && time_of(n->key) <= p->now_us) {
+        struct entry *e = CONTAINER_OF(n, struct entry, due);
+        if (is_ours(p, e)) {
+            *ret = (struct trigger_firing){ .missed = 0 };
+            (void)str_copy(ret->job, sizeof ret->job, str_of(e->job->name));
+            (void)str_copy(ret->id, sizeof ret->id, str_of(e->s->common.id));
+            e->is_firing = true;
+            look_at(p, e, INT64_MAX);
+            return true;
+        }
+        look_at(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
     }
-    e->asked = false;
-    if (ev->status == 0) {
-        e->count++;
-        e->last_us = e->planned_us;
-        (void)effect(fx, e, TRIGGER_PLAN_FX_RECORD);
-        plan_next(p, e);
-    } else if (ev->status == -EBUSY) {
-        give_up(p, e, e->planned_us, 1, TRIGGER_PLAN_OVERLAP, fx);
-    } else if (too_late(e, e->planned_us, subtract_wait(p, e, ev->now_us))) {
-        give_up(p, e, e->planned_us, 1, TRIGGER_PLAN_FAILED, fx);
-    } else {
-        e->tries = e->tries < UINT16_MAX ? (uint16_t)(e->tries + 1) : UINT16_MAX;
-        look_at(p, e,
-                add_us(ev->now_us, e->tries < TRIGGER_PLAN_SLOW_TRIES ? TRIGGER_PLAN_RETRY_MS
-                                                                      : TRIGGER_PLAN_SLOW_MS));
+    return false;
+}
+
+const struct trigger_schedule *trigger_plan_find_due(const struct trigger_plan *p,
+                                                     const struct trigger_firing *f)
+{
+    const struct entry *e = find(p, str_of(f->job), str_of(f->id));
+    const bool is_due = e != NULL && e->is_firing && e->planned_us != INT64_MAX &&
+                        due_us(e, e->planned_us) <= p->now_us;
+
+    return is_due && is_ours(p, e) ? e->s : NULL;
+}
+
+/* Finds the times from the planned time up to now_us that are not made up for. */
+static void choose_missed(const struct entry *e, int64_t now_us, struct trigger_firing *f)
+{
+    const int64_t after_us = e->planned_us - 1;
+    unsigned kept = e->s->catch_up == TRIGGER_CATCH_UP_ALL ? TRIGGER_CATCH_UP_MAX : 1;
+
+    if (e->s->catch_up == TRIGGER_CATCH_UP_NONE &&
+        too_late(e, trigger_schedule_find_last(e->s, e->zone, after_us, now_us, 0), now_us)) {
+        kept = 0;
+    }
+    const int64_t last_us = trigger_schedule_find_last(e->s, e->zone, after_us, now_us, kept);
+    if (last_us != after_us) {
+        f->last_us = last_us;
+        f->missed = trigger_schedule_count(e->s, e->zone, after_us, last_us);
     }
 }
 
-static void last_heard(struct trigger_plan *p, struct entry *e, const struct trigger_plan_event *ev)
+/* Does "catch_up": "all" have more than one time to fire? */
+static bool is_behind(const struct entry *e, int64_t now_us)
 {
-    e->count = ev->count > e->count ? ev->count : e->count;
-    e->missed = ev->missed > e->missed ? ev->missed : e->missed;
-    int64_t last_us = sane_last(ev->planned_us, ev->now_us);
-    if (last_us == ev->planned_us && last_us > e->last_us) {
-        e->last_us = last_us;
+    int64_t next;
+
+    return e->s->catch_up == TRIGGER_CATCH_UP_ALL &&
+           trigger_schedule_next(e->s, e->zone, e->planned_us, &next) &&
+           add_us(next, e->s->jitter_ms) <= now_us;
+}
+
+void trigger_plan_choose(const struct trigger_plan *p, struct trigger_firing *f)
+{
+    const struct entry *e = find(p, str_of(f->job), str_of(f->id));
+
+    REQUIRE(e != NULL && e->planned_us != INT64_MAX);
+    const int64_t judged_us =
+        e->s->deadline_ms != 0 ? p->now_us : p->now_us - (int64_t)p->waited_ms * 1000;
+    const bool is_late = too_late(e, e->planned_us, judged_us);
+    /* A backlog is judged once, or the time that it takes would make a second missed run. */
+    const bool is_in_backlog =
+        e->planned_us <= e->backlog_us && p->now_us < add_us(e->backlog_us, TRIGGER_PLAN_LATE_MS);
+
+    f->first_us = f->last_us = e->planned_us;
+    f->missed = 0;
+    f->backlog_us = is_in_backlog ? e->backlog_us : 0;
+    if (!is_in_backlog && is_late) {
+        choose_missed(e, judged_us, f);
     }
-    if (!e->asked || e->planned_us <= e->last_us) {
-        e->asked = false;
-        plan_next(p, e);
+    if (!is_in_backlog && (is_late || is_behind(e, p->now_us))) {
+        f->backlog_us = p->now_us;
     }
+    f->chosen_us = f->last_us;
+    /* Of the times that are made up for, none is skipped, and only the first replaces a run. */
+    const bool takes_turn = e->s->catch_up != TRIGGER_CATCH_UP_NONE &&
+                            (e->s->overlap == TRIGGER_OVERLAP_FORBID
+                                 ? f->backlog_us != 0
+                                 : is_in_backlog && e->s->catch_up == TRIGGER_CATCH_UP_ALL);
+    f->overlap = f->missed != 0 || takes_turn ? TRIGGER_OVERLAP_ALLOW : e->s->overlap;
+    f->waits_for_job = e->failures >= TRIGGER_PLAN_FAILURES &&
+                       p->now_us < add_us(e->failed_us, TRIGGER_PLAN_FAILURE_PERIOD_MS);
+}
+
+static void count_firing(const struct trigger_plan *p, struct entry *e,
+                         const struct trigger_firing *f, enum trigger_outcome outcome)
+{
+    const uint64_t times = f->missed != 0 ? f->missed : 1;
+    struct trigger_tally *t = &e->tally;
+
+    count_skipped(e, e->resumed_us);
+    if (f->first_us <= e->skipped_us) { /* the pause or edit came while the firing was in flight */
+        e->skipped -= times < e->skipped ? times : e->skipped;
+    } else {
+        t->paused += e->skipped;
+        e->skipped = 0;
+    }
+    t->last_us = f->last_us;
+    /* If the key gave an earlier owner's run, the remaining times have to be judged again. */
+    e->backlog_us = f->last_us == f->chosen_us ? f->backlog_us : 0;
+    if (outcome == TRIGGER_PAUSED) {
+        t->paused += times;
+    } else if (outcome == TRIGGER_OVERLAPPED) {
+        t->overlapped++;
+        t->overlapped_in_row++;
+    } else if (f->missed != 0) {
+        t->missed += times;
+    } else {
+        t->fired++;
+        t->overlapped_in_row = 0;
+        e->failures = outcome == TRIGGER_FAILED ? e->failures + 1 : 0;
+        e->failed_us = p->now_us;
+    }
+}
+
+const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
+                                                const struct trigger_firing *f,
+                                                enum trigger_outcome outcome)
+{
+    struct entry *e = find(p, str_of(f->job), str_of(f->id));
+
+    if (e == NULL || !e->is_firing) {
+        return NULL;
+    }
+    const bool is_news =
+        outcome != TRIGGER_ABANDONED && f->first_us > e->tally.last_us && !is_ahead(p, f->last_us);
+    if (is_news) {
+        count_firing(p, e, f, outcome);
+    }
+    e->is_firing = false;
+    plan_next(p, e);
+    if (outcome == TRIGGER_ABANDONED && e->planned_us != INT64_MAX &&
+        due_us(e, e->planned_us) <= p->now_us) {
+        look_at(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
+    }
+    return is_news ? &e->tally : NULL;
+}
+
+void trigger_plan_hear(struct trigger_plan *p, struct str job, struct str id,
+                       const struct trigger_tally *tally)
+{
+    struct entry *e = find(p, job, id);
+
+    if (e == NULL) {
+        return;
+    }
+    const uint64_t fired = tally->fired > e->tally.fired ? tally->fired : e->tally.fired;
+    if (is_ahead(p, tally->last_us)) {
+        e->since_us = e->tally.last_us == 0 ? p->now_us : e->since_us;
+    } else if (tally->last_us > e->tally.last_us) {
+        e->tally = *tally;
+        e->skipped = 0;
+        e->skipped_us = 0;
+    }
+    e->tally.fired = fired;
+    plan_next(p, e);
 }
 
 /* ---- jobs and members ---- */
 
-static void entry_init(struct entry *e, struct plan_job *j, size_t i,
-                       const struct trigger_plan_event *ev)
+/* Initialises the entry of j's i-th schedule, with the state that it had in the old revision. */
+static void entry_init(const struct trigger_plan *p, struct plan_job *j, size_t i,
+                       const struct trigger_zone *zone)
 {
-    heap_node_init(&e->due);
-    e->s = &j->set->schedules[i];
-    e->job = j;
-    e->zone = ev->zones[i];
-    e->hash = trigger_hash(str_of(j->name), str_of(e->s->common.name));
-    e->last_us = j->anchor_us;
-    if (ev->since_us != NULL && ev->since_us[i] > e->last_us) {
-        e->last_us = ev->since_us[i];
-    }
-    e->last_us = sane_last(e->last_us, ev->now_us);
-    e->planned_us = INT64_MAX;
-}
+    const struct trigger_schedule *s = &j->set->schedules[i];
+    const struct entry *old = find(p, str_of(j->name), str_of(s->common.id));
+    struct entry *e = &j->entries[i];
 
-/* Carries a schedule's counters and last firing over to the schedule of the same name in the job's
- * new revision. */
-static void entry_inherit(struct entry *e, const struct entry *old)
-{
-    e->count = old->count;
-    e->missed = old->missed;
-    if (old->last_us > e->last_us) {
-        e->last_us = old->last_us;
+    if (old != NULL) {
+        *e = *old;
+    } else {
+        e->since_us = p->now_us;
     }
+    if (!is_ahead(p, s->since_us)) {
+        if (old != NULL) {
+            count_skipped(e, s->since_us);
+        }
+        e->since_us = old != NULL ? pick_later(e->since_us, s->since_us) : s->since_us;
+    }
+    e->resumed_us = is_ahead(p, s->common.resumed_us) ? p->now_us : s->common.resumed_us;
+    heap_node_init(&e->due);
+    e->s = s;
+    e->job = j;
+    e->zone = zone;
+    e->hash = trigger_hash(str_of(j->name), str_of(s->common.id));
 }
 
 /* Creates a job and its entries, without planning them. Returns 0 or -ENOMEM. */
-static int job_new(struct trigger_plan *p, const struct trigger_plan_event *ev,
-                   struct plan_job **ret)
+static int job_new(struct trigger_plan *p, struct str job, struct trigger_set *set,
+                   const struct trigger_zone *const *zones, struct plan_job **ret)
 {
-    size_t n = ev->set->schedules_len;
+    size_t n = set->schedules_len;
     struct plan_job *j = mem_zalloc(sizeof *j + n * sizeof j->entries[0]);
-    int rc = j == NULL ? -ENOMEM : str_copy(j->name, sizeof j->name, ev->job);
+    int rc = j == NULL ? -ENOMEM : str_copy(j->name, sizeof j->name, job);
 
     if (rc != 0) {
         mem_free(j);
         return rc;
     }
-    j->set = trigger_set_ref(ev->set);
-    j->anchor_us = ev->anchor_us;
+    j->set = trigger_set_ref(set);
     list_init(&j->link);
     for (size_t i = 0; rc == 0 && i < n; i++) {
-        entry_init(&j->entries[i], j, i, ev);
+        entry_init(p, j, i, zones[i]);
         j->n = i + 1;
-        const struct entry *before = find(p, ev->job, str_of(j->entries[i].s->common.name));
-        if (before != NULL) {
-            entry_inherit(&j->entries[i], before);
-        }
         /* Allocate the heap slot now, so that planning cannot fail later. */
         rc = heap_push(&p->heap, &j->entries[i].due, UINT64_MAX);
     }
@@ -467,16 +463,17 @@ static int job_new(struct trigger_plan *p, const struct trigger_plan_event *ev,
     return 0;
 }
 
-static int job_put(struct trigger_plan *p, const struct trigger_plan_event *ev)
+int trigger_plan_set_job(struct trigger_plan *p, struct str job, struct trigger_set *set,
+                         const struct trigger_zone *const *zones)
 {
-    struct plan_job *old = map_get(&p->jobs, ev->job);
+    struct plan_job *old = map_get(&p->jobs, job);
     size_t others = p->len - (old != NULL ? old->n : 0);
-    size_t n = ev->set != NULL ? ev->set->schedules_len : 0;
+    size_t n = set != NULL ? set->schedules_len : 0;
     struct plan_job *j = NULL;
     int rc = others + n > p->cfg.max ? -ENOBUFS : 0;
 
     if (rc == 0 && n != 0) {
-        rc = job_new(p, ev, &j);
+        rc = job_new(p, job, set, zones, &j);
     }
     if (rc == 0 && old != NULL) {
         job_drop(p, old);
@@ -498,54 +495,24 @@ static int job_put(struct trigger_plan *p, const struct trigger_plan_event *ev)
     return 0;
 }
 
-static int members_set(struct trigger_plan *p, const struct trigger_plan_event *ev)
+void trigger_plan_set_members(struct trigger_plan *p, const uint32_t *ids, size_t len)
 {
-    if (ev->members_len > p->cfg.members_max) {
-        return -ENOBUFS;
-    }
-    uint32_t *copy = mem_calloc(ev->members_len + 1, sizeof *copy);
-    if (copy == NULL) {
-        return -ENOMEM;
-    }
-    memcpy(copy, ev->members, ev->members_len * sizeof *copy);
-    mem_free(p->members);
-    p->members = copy;
-    p->members_len = ev->members_len;
-    return 0;
+    REQUIRE(len <= p->cfg.members_max);
+    memcpy(p->members, ids, len * sizeof *ids);
+    p->members_len = len;
 }
 
-int trigger_plan_step(struct trigger_plan *p, const struct trigger_plan_event *ev,
-                      struct trigger_plan_effects *fx)
+struct trigger_tally trigger_plan_count(struct trigger_plan *p, struct str job, struct str id)
 {
-    struct entry *e = NULL;
+    struct entry *e = find(p, job, id);
+    struct trigger_tally tally = { .last_us = 0 };
 
-    fx->n = 0;
-    p->waited_ms =
-        ev->waited_ms < TRIGGER_PLAN_WAITED_MAX_MS ? ev->waited_ms : TRIGGER_PLAN_WAITED_MAX_MS;
-    p->latest_us = ev->now_us > p->latest_us ? ev->now_us : p->latest_us;
-    if (ev->type == TRIGGER_PLAN_LAST || ev->type == TRIGGER_PLAN_FIRED) {
-        e = find(p, ev->job, ev->schedule);
-        if (e == NULL) {
-            return 0;
-        }
+    if (e != NULL) {
+        count_skipped(e, e->s->common.paused ? p->now_us : e->resumed_us);
+        tally = e->tally;
+        tally.paused += e->skipped;
     }
-    switch (ev->type) {
-    case TRIGGER_PLAN_JOB:
-        return job_put(p, ev);
-    case TRIGGER_PLAN_LAST:
-        last_heard(p, e, ev);
-        return 0;
-    case TRIGGER_PLAN_FIRED:
-        fired(p, e, ev, fx);
-        return 0;
-    case TRIGGER_PLAN_MEMBERS:
-        return members_set(p, ev);
-    case TRIGGER_PLAN_TICK:
-        tick(p, ev->now_us, fx);
-        return 0;
-    }
-    INSIST(false); /* the switch covers every event type */
-    return 0;
+    return tally;
 }
 
 int64_t trigger_plan_deadline_us(const struct trigger_plan *p)
@@ -555,20 +522,20 @@ int64_t trigger_plan_deadline_us(const struct trigger_plan *p)
     return n == NULL ? INT64_MAX : time_of(n->key);
 }
 
-int64_t trigger_plan_next_us(const struct trigger_plan *p, struct str job, struct str schedule)
+int64_t trigger_plan_next_us(const struct trigger_plan *p, struct str job, struct str id)
 {
-    const struct entry *e = find(p, job, schedule);
+    const struct entry *e = find(p, job, id);
 
     return e == NULL || e->planned_us == INT64_MAX ? 0 : e->planned_us;
 }
 
-uint64_t trigger_plan_left(const struct trigger_plan *p, struct str job, struct str schedule)
+uint64_t trigger_plan_left(const struct trigger_plan *p, struct str job, struct str id)
 {
-    const struct entry *e = find(p, job, schedule);
+    const struct entry *e = find(p, job, id);
 
-    return e == NULL || e->s->times == 0 ? UINT64_MAX
-           : e->count < e->s->times      ? e->s->times - e->count
-                                         : 0;
+    return e == NULL || e->s->times == 0  ? UINT64_MAX
+           : e->tally.fired < e->s->times ? e->s->times - e->tally.fired
+                                          : 0;
 }
 
 size_t trigger_plan_len(const struct trigger_plan *p)
@@ -576,10 +543,10 @@ size_t trigger_plan_len(const struct trigger_plan *p)
     return p->len;
 }
 
-char *trigger_firing_key(struct str job, struct str schedule, int64_t planned_us,
+char *trigger_firing_key(struct str job, struct str id, int64_t planned_us,
                          char dst[TRIGGER_FIRING_KEY_CAP])
 {
     (void)snprintf(dst, TRIGGER_FIRING_KEY_CAP, "schedule:%.*s:%.*s:%lld", STR_ARG(job),
-                   STR_ARG(schedule), (long long)planned_us);
+                   STR_ARG(id), (long long)planned_us);
     return dst;
 }

@@ -1,17 +1,13 @@
 /*
  * Schedules whose runs are refused, as when the job's image is gone. The node that fires the
- * schedule writes the reason into the shared table, and deletes the row when a run is accepted.
+ * schedule writes the reason into the shared table, and deletes the row when a run can start.
  * The rows are TABLE_FIRED rows, so uv_last.c deletes them with their job.
  */
 #include <stdio.h>
 
 #include "agent/triggers/uv_triggers_internal.h"
 
-enum {
-    KEY_CAP = TABLE_KEY_MAX + 1,
-    REASON_MAX = 256,
-    PASSING_TRIES = 5, /* a temporary refusal is reported only after this many tries */
-};
+enum { KEY_CAP = TABLE_KEY_MAX + 1 };
 #define INFIX "/refused:"
 
 static struct str key_of(char dst[KEY_CAP], const char *job, const char *schedule)
@@ -20,19 +16,15 @@ static struct str key_of(char dst[KEY_CAP], const char *job, const char *schedul
     return str_of(dst);
 }
 
-void triggers_refused_note(struct node *n, const char *job, const char *schedule, unsigned tries,
-                           const struct answer_error *error)
+void triggers_refused_note(struct node *n, const char *job, const char *id, const char *why)
 {
     char key[KEY_CAP];
-    const bool has_row =
-        table_get(table_core(n->table), TABLE_FIRED, STR(""), key_of(key, job, schedule), NULL);
 
-    if (error == NULL && has_row) {
+    (void)key_of(key, job, id);
+    if (why != NULL) {
+        (void)table_write(n->table, TABLE_FIRED, str_of(key), str_of(why), NULL, NULL, NULL);
+    } else if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), NULL)) {
         (void)table_remove(n->table, TABLE_FIRED, str_of(key), NULL, NULL, NULL);
-    } else if (error != NULL && (error->retry_after_s == 0 || tries >= PASSING_TRIES)) {
-        struct str reason = str_slice(str_of(error->detail), 0, REASON_MAX);
-        reason.n = str_utf8_span(reason);
-        (void)table_write(n->table, TABLE_FIRED, str_of(key), reason, NULL, NULL, NULL);
     }
 }
 
@@ -42,7 +34,7 @@ void triggers_refused_list(const struct triggers_one *t, struct json_w *w)
     char key[KEY_CAP];
 
     if (!t->common->paused && table_get(table_core(t->node->table), TABLE_FIRED, STR(""),
-                                        key_of(key, t->job->name, t->common->name), &row)) {
+                                        key_of(key, t->job->name, t->common->id), &row)) {
         json_kv_str(w, "problem", row.value);
     }
 }
@@ -56,9 +48,13 @@ bool triggers_refused_next(const struct node *n, size_t *pos, struct triggers_re
         const ptrdiff_t slash = str_find(row.key, '/');
         const struct str job = str_slice(row.key, 0, slash > 0 ? (size_t)slash : 0);
         const struct str rest = str_slice(row.key, job.n, row.key.n);
-        const struct str schedule = str_slice(rest, sizeof INFIX - 1, rest.n);
-        if (str_starts(rest, INFIX) && triggers_schedule_is_active(n, job, schedule)) {
-            *ret = (struct triggers_refused){ job, schedule, row.value };
+        const struct str id = str_slice(rest, sizeof INFIX - 1, rest.n);
+        if (!str_starts(rest, INFIX) || !triggers_schedule_is_active(n, job, id)) {
+            continue;
+        }
+        const struct trigger *t = trigger_find_id(triggers_find(n, job), TRIGGER_SCHEDULES, id);
+        if (t != NULL) {
+            *ret = (struct triggers_refused){ job, str_of(t->name), row.value };
             *pos = walk.at;
             return true;
         }

@@ -12,6 +12,7 @@
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/triggers/sensors/sys_reading.h"
+#include "agent/triggers/sensors/uv_firings.h"
 #include "agent/triggers/sensors/uv_mqtt.h"
 #include "agent/triggers/sensors/uv_streams.h"
 #include "agent/triggers/uv_callbacks.h"
@@ -32,29 +33,13 @@ enum {
     PASSWORD_MAX = 4096,
     SESSIONS_MAX = 1024, /* most topic filters on this node */
     CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
-    LATE_BYTES_MAX = 16 * 1024 * 1024, /* memory for runs that wait to be resubmitted */
-};
-
-/* A run on its way through runs_submit(). */
-struct going {
-    struct list link; /* in triggers_sensors.going */
-    struct triggers_sensors *s;
-    char job[RUN_JOB_CAP];
-    char sensor[TRIGGER_NAME_MAX + 1];
-    bool late;         /* refused for now; resubmitted at a later tick */
-    struct str topic;  /* the message's topic, stored in `bytes`; empty for a node reading */
-    struct str filter; /* the sensor's topic filter */
-    struct str payload;
-    size_t size;
-    char bytes[];
 };
 
 struct triggers_sensors {
     struct node *node;
     struct scope_timer timer;
     struct trigger_streams streams;
-    struct list going;   /* struct going */
-    size_t late_bytes;   /* total size of the entries of `going` that are late */
+    struct trigger_sensor_firings firings;
     struct list filters; /* struct filter */
     size_t filters_len;
     struct trigger_mqtt_counters past; /* totals of the sessions that were closed */
@@ -93,113 +78,29 @@ static const struct trigger_sensor_def *def_of(const struct triggers_sensors *s,
 {
     const struct trigger_set *set = triggers_find(s->node, str_of(job));
 
-    return (const struct trigger_sensor_def *)trigger_find(set, TRIGGER_SENSORS, str_of(sensor));
+    return (const struct trigger_sensor_def *)trigger_find_id(set, TRIGGER_SENSORS, str_of(sensor));
 }
 
-static void going_free(struct going *g)
-{
-    list_remove(&g->link);
-    (void)scope_end(scope_of(g));
-}
-
-/* Handles the result of submitting a sensor's run. A sensor fires only once when its condition
- * becomes true, so a run that is refused temporarily is kept and resubmitted later. */
-static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
-                         bool replayed)
-{
-    struct going *g = arg;
-    struct triggers_sensors *s = g->s;
-    unsigned hidden = 0;
-
-    if (error == NULL) {
-        log_debug("a sensor has set off '%s'", run->job);
-        going_free(g);
-        return;
-    }
-    g->late = (error->retry_after_s != 0 || error->code == ANSWER_DISK_FULL) &&
-              s->late_bytes + g->size <= LATE_BYTES_MAX;
-    if (log_limit_ok(&s->limit, loop_now_ms(s->node->loop), &hidden)) {
-        log_warn("a run of '%s' that a sensor has set off %s: %s", g->job,
-                 g->late ? "waits to be started" : "could not be started", error->detail);
-    }
-    if (g->late) {
-        s->late_bytes += g->size;
-    } else {
-        going_free(g);
-    }
-}
-
-static void going_submit(struct going *g)
-{
-    struct runs_submit_args submit = { .job = str_of(g->job),
-                                       .payload = g->payload,
-                                       .trigger = RUN_TRIGGER_SENSOR,
-                                       .cause = { .trigger = str_of(g->sensor),
-                                                  .topic = g->topic } };
-
-    submit.cause.wildcards_len = trigger_topic_wildcards(
-        g->filter, g->topic, submit.cause.wildcards, ARRAY_LEN(submit.cause.wildcards));
-    runs_submit(g->s->node, &submit, on_submitted, g);
-}
-
-static struct str keep_text(char **at, struct str s)
-{
-    struct str kept = { *at, s.n };
-
-    if (s.n != 0) {
-        memcpy(*at, s.p, s.n);
-    }
-    *at += s.n;
-    return kept;
-}
-
-/* Starts a sensor's run, and sends the sensor's new state to the members without waiting for the
- * next push of the table: if this node dies, a next owner with the old state would fire again. The
- * run does not wait for the members, because a crash in that time would lose the run. */
+/* Begins a sensor's firing. Its row is written before the row of the sensor's state, so no node
+ * finds the sensor spent without finding the firing. */
 static void go_off(struct triggers_sensors *s, struct trigger_stream *x,
                    const struct trigger_sensor_def *def, struct str payload)
 {
-    struct str filter = str_of(def->mqtt);
-    struct str topic = filter.n != 0 ? x->place : STR("");
-    size_t size = sizeof(struct going) + payload.n + topic.n + filter.n;
-    struct going *g = base_open(&s->node->scope, size, NULL);
-    char *at = g->bytes;
+    const struct trigger_sensor_message m = { str_of(x->job), str_of(x->sensor),
+                                              def->mqtt[0] != '\0' ? x->place : STR(""), payload };
 
-    g->s = s;
-    g->size = size;
-    (void)str_copy(g->job, sizeof g->job, str_of(x->job));
-    (void)str_copy(g->sensor, sizeof g->sensor, str_of(x->sensor));
-    g->payload = keep_text(&at, payload);
-    g->topic = keep_text(&at, topic);
-    g->filter = keep_text(&at, filter);
-    list_init(&g->link);
-    list_push_back(&s->going, &g->link);
-    log_info("sensor '%s' of job '%s' has gone off", x->sensor, x->job);
-    if (trigger_stream_publish(&s->streams, x, &def->rule)) {
-        (void)table_confirm(s->node->table, NULL, NULL);
-    }
-    going_submit(g);
+    log_info("sensor '%s' of job '%s' has gone off", def->name, x->job);
+    trigger_sensor_fire(&s->firings, &m,
+                        x->state.state == TRIGGER_SENSOR_SPENT || def->rule.every_ms != 0);
+    (void)trigger_stream_publish(&s->streams, x, &def->rule);
 }
 
-/* Resubmits the runs that were refused earlier, as long as the queue admits them. */
-static void late_again(struct triggers_sensors *s)
+/* Counts the firings that `every` has suppressed. */
+static void count_limited(struct triggers_sensors *s, struct trigger_stream *x,
+                          const struct trigger_sensor_def *def)
 {
-    LIST_EACH_SAFE (l, &s->going) {
-        struct going *g = LIST_ITEM(l, struct going, link);
-        if (!g->late) {
-            continue;
-        }
-        if (runs_admits(s->node, g->payload.n, NULL) != ANSWER_OK) {
-            return;
-        }
-        const struct trigger_sensor_def *def = def_of(s, g->job, g->sensor);
-        g->late = false;
-        s->late_bytes -= g->size;
-        if (def == NULL || def->common.paused) {
-            going_free(g); /* the sensor was paused or deleted while the run waited */
-        } else {
-            going_submit(g);
-        }
+    for (; x->state.limited != 0; x->state.limited--) {
+        triggers_count_skip(s->node, x->job, RUN_TRIGGER_SENSOR, &def->common);
     }
 }
 
@@ -215,7 +116,8 @@ struct passing {
 static void reading(struct str job, const struct trigger_sensor_def *def, const struct passing *p)
 {
     struct triggers_sensors *s = p->s;
-    struct trigger_stream *x = trigger_stream_get(&s->streams, job, str_of(def->name), p->place);
+    struct trigger_stream *x =
+        trigger_stream_get(&s->streams, job, str_of(def->common.id), p->place);
     bool missing = false;
     bool unused = false;
 
@@ -231,6 +133,7 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
                                       holds, rearm, missing)) {
         go_off(s, x, def, p->payload);
     }
+    count_limited(s, x, def);
     if (x->state.state != TRIGGER_SENSOR_PENDING) {
         buf_release(&x->last);
     } else if (holds) {
@@ -269,6 +172,7 @@ static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
             go_off(s, x, def, buf_str(&x->last));
             buf_release(&x->last);
         }
+        count_limited(s, x, def);
         reported = trigger_stream_publish(&s->streams, x, &def->rule);
     }
     return reported;
@@ -300,7 +204,7 @@ static void learn(struct triggers_sensors *s, struct str key, const struct table
     }
     const struct trigger_set *set = triggers_find(s->node, name.job);
     const struct trigger_sensor_def *def =
-        (const struct trigger_sensor_def *)trigger_find(set, TRIGGER_SENSORS, name.sensor);
+        (const struct trigger_sensor_def *)trigger_find_id(set, TRIGGER_SENSORS, name.sensor);
     if (def == NULL || !is_ours(s, def, name.place)) {
         return;
     }
@@ -339,7 +243,8 @@ static void learn_all(struct triggers_sensors *s)
     while (table_next(table_core(table), &walk, &row)) {
         learn(s, row.key, &row);
         if (row.written_ms < old_ms && trigger_stream_name(row.key, &name) &&
-            trigger_find(triggers_find(s->node, name.job), TRIGGER_SENSORS, name.sensor) == NULL) {
+            trigger_find_id(triggers_find(s->node, name.job), TRIGGER_SENSORS, name.sensor) ==
+                NULL) {
             (void)buf_addstr(&old, row.key);
             (void)buf_addc(&old, '\0');
         }
@@ -619,12 +524,11 @@ static bool has_session(const struct triggers_sensors *s, const char *text)
 /* Subscribes to new filters at once, because a user may publish right after applying the job. Other
  * changes wait for the next tick. */
 static void changed(struct node *n, const struct trigger_entry *before,
-                    const struct trigger_entry *now, const int64_t *resumed_us)
+                    const struct trigger_entry *now)
 {
     struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
     uint32_t ids[MEMBERS_MAX];
 
-    (void)resumed_us;
     if (before != NULL) {
         triggers_unparsable_forget(&s->unparsable, n, before);
     }
@@ -704,8 +608,9 @@ static void on_look(void *arg)
     }
     if (fitness_is_active(s->node)) {
         check_streams(s);
-        late_again(s);
+        trigger_sensor_firings_adopt(&s->firings);
     }
+    trigger_sensor_firings_store(&s->firings, false);
     if (s->node->settings.mqtt.url[0] != '\0') {
         subscriptions(s);
     }
@@ -774,7 +679,7 @@ static int start(struct node *n, void *own, struct err *e)
     map_init(&s->mine, SESSIONS_MAX, k0, k1);
     triggers_unparsable_init(&s->unparsable, k0, k1);
     s->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
-    list_init(&s->going);
+    trigger_sensor_firings_init(&s->firings, n);
     list_init(&s->filters);
     int rc = mqtt_read(s, e);
     if (rc == 0) {
@@ -830,6 +735,7 @@ static void close_sessions(void *own)
 {
     struct triggers_sensors *s = own;
 
+    trigger_sensor_firings_store(&s->firings, true);
     LIST_EACH (l, &s->streams.all) {
         struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
         const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
@@ -849,6 +755,7 @@ static void release(void *own)
 {
     struct triggers_sensors *s = own;
 
+    trigger_sensor_firings_release(&s->firings);
     trigger_streams_release(&s->streams);
     map_release(&s->mine);
     triggers_unparsable_release(&s->unparsable);
@@ -874,6 +781,7 @@ static void list(const struct triggers_one *t, struct json_w *w)
 
     json_kv_cstr(w, mqtt ? "mqtt" : "node", mqtt ? def->mqtt : def->node);
     json_kv_bool(w, "paused", def->common.paused);
+    triggers_write_skips(t, w);
     if (f != NULL && f->why != NULL) {
         json_kv_cstr(w, "problem", f->why);
     } else if (mqtt) {

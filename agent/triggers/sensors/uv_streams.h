@@ -32,7 +32,7 @@ struct trigger_stream {
     char *key;        /* "JOB/SENSOR/PLACE": the map's key, owned */
     struct str place; /* points into key */
     char job[TRIGGER_NAME_MAX + 1];
-    char sensor[TRIGGER_NAME_MAX + 1];
+    char sensor[TRIGGER_NAME_MAX + 1]; /* its id */
     struct trigger_sensor state;
     struct trigger_sensor reported; /* the state last published in the row */
     bool has_row;

@@ -1,0 +1,260 @@
+#include "agent/triggers/identity.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/triggers/options.h"
+#include "common/map.h"
+
+enum { ID_CAP = TRIGGER_NAME_MAX + 1, TEXT_MAX = 1024 * 1024 };
+
+static const char *const lists[] = {
+#define MEMBER(number, list, type) #list,
+    TRIGGER_KINDS(MEMBER)
+#undef MEMBER
+};
+
+struct trigger *trigger_find_id(const struct trigger_set *s, size_t kind, struct str id)
+{
+    for (size_t i = 0; s != NULL && i < s->lists[kind].len; i++) {
+        struct trigger *t = trigger_at(s, kind, i);
+        if (str_eqs(id, t->id)) {
+            return t;
+        }
+    }
+    return NULL;
+}
+
+/* ---- reading ---- */
+
+static void append_ids(const struct trigger_set *set, size_t kind, const struct json *stored,
+                       struct buf *out)
+{
+    for (size_t i = 0; i < set->lists[kind].len; i++) {
+        const char *id = json_text(json_at(stored, i), "id");
+        if (id[0] != '\0') {
+            (void)buf_addf(out, "%.*s", TRIGGER_NAME_MAX, id);
+        } else if (kind == TRIGGER_AFTER) {
+            (void)buf_addf(out, "%zu", i);
+        } else {
+            (void)buf_adds(out, trigger_at(set, kind, i)->name);
+        }
+        (void)buf_addc(out, '\0');
+    }
+}
+
+static void read_times(struct trigger_schedule *s, struct str job, const struct json *stored,
+                       int64_t applied_us)
+{
+    struct str zone;
+
+    s->anchor_us = s->since_us = applied_us;
+    (void)json_int(json_get(stored, "anchor_us"), &s->anchor_us);
+    (void)json_int(json_get(stored, "since_us"), &s->since_us);
+    if (strcmp(s->common.id, s->common.name) != 0) { /* `H` keeps its value */
+        struct trigger_cron cron;
+        const uint64_t hash = trigger_hash(job, str_of(s->common.id));
+        if (trigger_cron_parse(str_of(s->text), hash, &cron, &zone, NULL) == 0) {
+            s->cron = cron;
+        }
+    }
+}
+
+int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
+                     int64_t applied_us)
+{
+    AUTO_BUF struct buf texts = BUF_INIT(TEXT_MAX);
+
+    for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
+        append_ids(set, k, json_get(ids, lists[k]), &texts);
+    }
+    if (buf_addc(&texts, '\0') != 0 || (set->id_texts = buf_take(&texts)) == NULL) {
+        return -ENOMEM;
+    }
+    const char *id = set->id_texts;
+    for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
+        for (size_t i = 0; i < set->lists[k].len; i++, id += strlen(id) + 1) {
+            trigger_at(set, k, i)->id = id;
+        }
+    }
+    for (size_t i = 0; i < set->schedules_len; i++) {
+        read_times(&set->schedules[i], job, json_at(json_get(ids, "schedules"), i), applied_us);
+    }
+    for (size_t i = 0; i < set->after_len; i++) {
+        uint64_t place = i;
+        (void)str_u64(str_of(set->after[i].common.id), &place);
+        set->after[i].place = (uint32_t)place;
+    }
+    return 0;
+}
+
+/* ---- matching ---- */
+
+/* The rules by which two triggers match, in the order in which they are tried. */
+enum rule { BY_NAME, BY_CONTENT, BY_SUBJECT, BY_POSITION, BY_DEFAULT_ID };
+
+struct candidate {
+    const struct trigger *trigger;
+    const struct trigger *match; /* in the other revision; NULL: none yet */
+    bool is_named;               /* by the document */
+    uint64_t content;            /* hash of all members but the name, and of the options */
+    uint64_t subject;            /* hash of the members that say what the trigger waits for */
+};
+
+struct candidates {
+    size_t len;
+    struct candidate v[TRIGGER_PER_JOB_MAX];
+};
+
+static int list_candidates(const struct trigger_revision *r, size_t kind, struct candidates *ret)
+{
+    AUTO_BUF struct buf text = BUF_INIT(TEXT_MAX);
+    struct json_w w;
+
+    for (ret->len = 0; ret->len < r->set->lists[kind].len; ret->len++) {
+        const struct json *item = json_at(json_get(r->triggers, lists[kind]), ret->len);
+        const struct trigger *t = trigger_at(r->set, kind, ret->len);
+        const char *options = t->options != NULL ? t->options->text : "";
+        struct candidate *c = &ret->v[ret->len];
+        *c = (struct candidate){ .trigger = t,
+                                 .is_named = json_get(item, "name") != NULL,
+                                 .content = map_hash(0, 0, options, strlen(options)) };
+        JSON_EACH (m, item) {
+            buf_reset(&text);
+            json_w_init(&w, &text, false);
+            json_w_value(&w, m);
+            if (buf_error(&text) != 0) {
+                return buf_error(&text);
+            }
+            /* Sums, so that the order of the members does not matter. */
+            const uint64_t value = map_hash(0, 0, text.data, text.len);
+            c->content += str_eqs(m->key, "name") ? 0 : map_hash(value, 0, m->key.p, m->key.n);
+            if (str_among(m->key,
+                          "cron run_every start_at mqtt node type source secret job jobs")) {
+                c->subject += value;
+            }
+        }
+    }
+    return 0;
+}
+
+static bool is_match(enum rule rule, size_t kind, const struct candidate *a,
+                     const struct candidate *b, bool is_same_position)
+{
+    const bool is_same_name = strcmp(a->trigger->name, b->trigger->name) == 0;
+
+    switch (rule) {
+    case BY_NAME:
+        return a->is_named && b->is_named && is_same_name;
+    case BY_CONTENT:
+        return a->content == b->content;
+    case BY_SUBJECT:
+        return !(a->is_named && b->is_named) && a->subject == b->subject;
+    case BY_POSITION:
+        return is_same_position && is_same_name;
+    case BY_DEFAULT_ID:
+        return kind == TRIGGER_AFTER ? is_same_position : is_same_name;
+    }
+    return false;
+}
+
+/* Matches the remaining triggers by one rule: first those that have kept their position. */
+static void match_by(enum rule rule, size_t kind, struct candidates *old, struct candidates *now)
+{
+    for (int pass = 0; pass < 2; pass++) {
+        for (size_t i = 0; i < now->len; i++) {
+            for (size_t k = 0; now->v[i].match == NULL && k < old->len; k++) {
+                if (old->v[k].match == NULL && (i == k) == (pass == 0) &&
+                    is_match(rule, kind, &old->v[k], &now->v[i], i == k)) {
+                    old->v[k].match = now->v[i].trigger;
+                    now->v[i].match = old->v[k].trigger;
+                }
+            }
+        }
+    }
+}
+
+/* Writes the times that a schedule keeps. Those that are left out count from the new revision. */
+static void write_times(const struct trigger_schedule *old, const struct trigger_schedule *now,
+                        struct json_w *w)
+{
+    const bool is_interval =
+        old->cron.kind == TRIGGER_CRON_EVERY && now->cron.kind == old->cron.kind;
+    const bool has_same_times =
+        old->start_us == now->start_us &&
+        (is_interval ? old->cron.every_s == now->cron.every_s
+                     : strcmp(old->text, now->text) == 0 && strcmp(old->zone, now->zone) == 0);
+    /* A schedule that an edit brings back to life has not missed the times in between. */
+    const bool is_revived =
+        (old->common.paused_by_document && !now->common.paused_by_document) ||
+        (old->times != 0 && old->times != now->times) ||
+        (old->end_us != 0 && old->end_us != now->end_us && old->end_us < now->since_us);
+
+    if (has_same_times) {
+        json_kv_int(w, "anchor_us", old->anchor_us);
+    }
+    if (has_same_times && !is_revived) {
+        json_kv_int(w, "since_us", old->since_us);
+    }
+}
+
+/* Writes a new trigger's id: its default id, or else a number that neither revision uses. */
+static void write_new_id(const struct trigger_set *old, const struct trigger_set *now, size_t kind,
+                         const struct trigger *t, unsigned *number, struct json_w *w)
+{
+    char id[ID_CAP];
+
+    (void)str_copy(id, sizeof id, str_of(t->id));
+    while (trigger_find_id(old, kind, str_of(id)) != NULL ||
+           (strcmp(id, t->id) != 0 && trigger_find_id(now, kind, str_of(id)) != NULL)) {
+        (void)snprintf(id, sizeof id, "%u", (*number)++);
+    }
+    json_kv_cstr(w, "id", id);
+}
+
+static int write_kind(const struct trigger_revision *old, const struct trigger_revision *now,
+                      size_t kind, bool by_default_id, struct json_w *w)
+{
+    unsigned number = TRIGGER_PER_JOB_MAX;
+    struct candidates before;
+    struct candidates after;
+
+    if (list_candidates(old, kind, &before) != 0 || list_candidates(now, kind, &after) != 0) {
+        return -ENOMEM;
+    }
+    for (enum rule rule = BY_NAME; rule <= BY_DEFAULT_ID; rule++) {
+        if ((rule == BY_DEFAULT_ID) == by_default_id) {
+            match_by(rule, kind, &before, &after);
+        }
+    }
+    json_kv_arr(w, lists[kind]);
+    for (size_t i = 0; i < after.len; i++) {
+        const struct candidate *c = &after.v[i];
+        json_w_obj(w);
+        if (c->match == NULL) {
+            write_new_id(old->set, now->set, kind, c->trigger, &number, w);
+        } else {
+            json_kv_cstr(w, "id", c->match->id);
+        }
+        if (c->match != NULL && kind == TRIGGER_SCHEDULES) {
+            write_times((const struct trigger_schedule *)c->match, &now->set->schedules[i], w);
+        }
+        json_w_end(w);
+    }
+    json_w_end(w);
+    return 0;
+}
+
+void trigger_ids_write(const struct trigger_revision *old, const struct trigger_revision *now,
+                       bool by_default_id, struct buf *out)
+{
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
+        if (now->set->lists[k].len != 0 && write_kind(old, now, k, by_default_id, &w) != 0) {
+            out->error = -ENOMEM;
+        }
+    }
+    json_w_end(&w);
+}

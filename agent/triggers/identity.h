@@ -1,0 +1,34 @@
+/*
+ * identity - which trigger of a job's new revision continues which trigger of the old revision.
+ * Pure.
+ *
+ * All state of a trigger is keyed by its id. The ids are stored in the job's document, as
+ *
+ *   "trigger_ids": {"schedules": [{"id": "0", "anchor_us": …, "since_us": …}], "hooks": […]}
+ *
+ * Without that member, a trigger's id is its name (for `after`, its index), and its times count
+ * from the revision. So state that release 0.4.0 has stored under those names needs no migration.
+ */
+#ifndef AGENT_TRIGGERS_IDENTITY_H
+#define AGENT_TRIGGERS_IDENTITY_H
+
+#include "agent/triggers/triggers.h"
+
+/* Gives the set's triggers their ids and times. ids is "trigger_ids", or NULL. -ENOMEM. */
+int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
+                     int64_t applied_us);
+
+struct trigger_revision {
+    const struct json *triggers;   /* the member "triggers" of the document */
+    const struct trigger_set *set; /* the same, parsed, with options and ids */
+};
+/* Matches the triggers of two revisions, and writes "trigger_ids" for the new revision, whose set
+ * has the default ids. With by_default_id, a trigger continues the trigger with its name or index,
+ * as it does on a node of release 0.4.0. Lack of memory shows as the buffer's sticky error. */
+void trigger_ids_write(const struct trigger_revision *old, const struct trigger_revision *now,
+                       bool by_default_id, struct buf *out);
+
+/* Finds a trigger by kind and id. Returns NULL if there is none, or if s is NULL. */
+struct trigger *trigger_find_id(const struct trigger_set *s, size_t kind, struct str id);
+
+#endif

@@ -1,0 +1,302 @@
+#include "agent/triggers/uv_planner.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/cluster/uv_fitness.h"
+#include "agent/triggers/uv_triggers_internal.h"
+#include "common/sys/sys.h"
+
+enum {
+    WAIT_MAX_MS = 10 * 1000, /* longest timer wait, because the wall clock may jump */
+    INACTIVE_MS = 1000,      /* timer wait while this node may not fire */
+    DUE_AT_ONCE = 1024,      /* firings that begin before the planner yields to the loop */
+};
+
+static void on_time(void *arg);
+
+static void update_time(struct triggers_planner *p)
+{
+    trigger_plan_set_time(p->plan, fitness_wall_us(p->node), fitness_waited_ms(p->node));
+}
+
+static void update_members(struct triggers_planner *p)
+{
+    uint32_t ids[MEMBERS_MAX];
+
+    trigger_plan_set_members(p->plan, ids, member_ids(p->node, ids, MEMBERS_MAX));
+}
+
+void triggers_planner_wake(struct triggers_planner *p)
+{
+    const int64_t at = trigger_plan_deadline_us(p->plan);
+    const int64_t now = fitness_wall_us(p->node);
+
+    if (at == INT64_MAX) {
+        scope_timer_stop(&p->timer);
+        return;
+    }
+    const uint64_t ms = at <= now ? 0 : (uint64_t)(at - now) / 1000 + 1;
+    scope_timer_start(p->scope, &p->timer, ms < WAIT_MAX_MS ? ms : WAIT_MAX_MS, 0, on_time, p);
+}
+
+/* ---- rows. Their "missed" includes "overlapped", as release 0.4.0 and the metric count it. ----
+ */
+
+struct triggers_tally_row triggers_planner_read(const struct triggers_planner *p, struct str job,
+                                                struct str id)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct triggers_tally_row r = { .fired_us = 0 };
+    char key[TABLE_KEY_MAX + 1];
+    struct table_row_view row;
+
+    if (!table_get(table_core(p->node->table), TABLE_SCHEDULE, STR(""),
+                   p->ops->format_key(key, job, id), &row) ||
+        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) != 0) {
+        return r;
+    }
+    const struct json *v = json_root(doc);
+    const uint64_t unfired = json_count(v, "missed");
+    (void)json_int(json_get(v, "planned_us"), &r.tally.last_us);
+    (void)json_int(json_get(v, "fired_us"), &r.fired_us);
+    r.written_us = row.written_ms * 1000;
+    r.tally.fired = json_count(v, "count");
+    r.tally.paused = json_count(v, "paused");
+    r.tally.overlapped = json_count(v, "overlapped");
+    r.tally.overlapped_in_row = json_count(v, "in_row");
+    r.tally.missed = unfired > r.tally.overlapped ? unfired - r.tally.overlapped : 0;
+    return r;
+}
+
+static void write_nonzero(struct json_w *w, const char *key, uint64_t count)
+{
+    if (count != 0) {
+        json_kv_u64(w, key, count);
+    }
+}
+
+int triggers_planner_write(struct triggers_planner *p, struct str job, struct str id,
+                           const struct trigger_tally *tally, struct err *e)
+{
+    AUTO_BUF struct buf text = BUF_INIT(512);
+    char key[TABLE_KEY_MAX + 1];
+    struct json_w w;
+
+    json_w_begin(&w, &text);
+    json_kv_int(&w, "planned_us", tally->last_us);
+    json_kv_u64(&w, "count", tally->fired);
+    json_kv_u64(&w, "missed", tally->missed + tally->overlapped);
+    write_nonzero(&w, "paused", tally->paused);
+    write_nonzero(&w, "overlapped", tally->overlapped);
+    write_nonzero(&w, "in_row", tally->overlapped_in_row);
+    if (p->ops->records_time) {
+        const struct triggers_tally_row before = triggers_planner_read(p, job, id);
+        json_kv_int(&w, "fired_us",
+                    tally->fired > before.tally.fired ? fitness_wall_us(p->node) : before.fired_us);
+    }
+    json_w_end(&w);
+    base_asked(buf_error(&text));
+    return table_write(p->node->table, TABLE_SCHEDULE, p->ops->format_key(key, job, id),
+                       buf_str(&text), NULL, NULL, e);
+}
+
+void triggers_planner_hear(struct triggers_planner *p, struct str job, struct str id)
+{
+    if (p->is_recording) {
+        return;
+    }
+    const struct triggers_tally_row row = triggers_planner_read(p, job, id);
+    if (row.written_us != 0) {
+        update_time(p);
+        trigger_plan_hear(p->plan, job, id, &row.tally);
+        triggers_planner_wake(p);
+    }
+}
+
+/* ---- firings ---- */
+
+void triggers_due_end(struct triggers_due *due, enum trigger_outcome outcome)
+{
+    struct triggers_planner *p = due->planner;
+    const struct trigger_firing *f = &due->times;
+    struct err e = { 0 };
+
+    update_time(p);
+    const struct trigger_tally *tally = trigger_plan_finish(p->plan, f, outcome);
+    p->is_recording = true;
+    if (tally != NULL && triggers_planner_write(p, str_of(f->job), str_of(f->id), tally, &e) != 0) {
+        log_warn("the last firing of schedule '%s' of job '%s' is not kept: %s", due->name,
+                 due->job, err_text(&e));
+    }
+    p->is_recording = false;
+    (void)scope_end(scope_of(due));
+    triggers_planner_wake(p);
+}
+
+void triggers_due_submit(struct triggers_due *due, const char *key, struct str options,
+                         struct str payload)
+{
+    const struct trigger_firing *f = &due->times;
+    struct runs_submit_args s = {
+        .document = options,
+        .payload = payload,
+        .cause = { .trigger = str_of(due->name),
+                   .trigger_id = str_of(f->id),
+                   .missed = { f->first_us, f->last_us, f->missed } },
+        .scheduled_us = f->last_us,
+        .idempotency_key = str_of(key),
+        .checks_secrets = true,
+    };
+    char other_key[TRIGGER_FIRING_KEY_CAP + 16];
+
+    triggers_hash(s.idempotency_key, s.request_hash);
+    if (due->wrong_keys != 0) {
+        (void)snprintf(other_key, sizeof other_key, "%s:%u", key, due->wrong_keys);
+        s.idempotency_key = str_of(other_key);
+    }
+    runs_firing_submit(&due->firing, &s);
+}
+
+static void on_overlap_verdict(void *arg, int status)
+{
+    struct triggers_due *due = arg;
+    const struct trigger_schedule *s = trigger_plan_find_due(due->planner->plan, &due->times);
+
+    if (s == NULL) {
+        triggers_due_end(due, TRIGGER_ABANDONED);
+    } else if (status == -EBUSY) {
+        triggers_due_end(due, TRIGGER_OVERLAPPED);
+    } else if (status != 0) {
+        runs_firing_postpone(&due->firing, "the job's coordinator does not answer");
+    } else {
+        due->planner->ops->submit(due, s);
+    }
+}
+
+static void prepare_firing(struct runs_firing *firing)
+{
+    struct triggers_due *due = (struct triggers_due *)firing;
+    struct triggers_planner *p = due->planner;
+    struct trigger_firing *f = &due->times;
+
+    update_time(p);
+    update_members(p);
+    const struct trigger_schedule *s = trigger_plan_find_due(p->plan, f);
+    if (s == NULL) {
+        triggers_due_end(due, TRIGGER_ABANDONED);
+        return;
+    }
+    (void)str_copy(due->name, sizeof due->name, str_of(s->common.name));
+    (void)str_copy(due->job, sizeof due->job,
+                   str_of(p->ops->find_job != NULL ? p->ops->find_job(p->arg, f->job) : f->job));
+    if (!runs_firing_check_admission(firing)) {
+        return;
+    }
+    if (firing->failure != RUN_REASON_NONE && !firing->waits_for_job) {
+        p->ops->submit(due, s); /* the failed run is for the time that was just refused */
+        return;
+    }
+    trigger_plan_choose(p->plan, f);
+    firing->waits_for_job = f->waits_for_job;
+    if (f->overlap == TRIGGER_OVERLAP_ALLOW) {
+        p->ops->submit(due, s);
+    } else {
+        runs_overlap_ask(p->node, firing->try_scope, f->job, f->id,
+                         f->overlap == TRIGGER_OVERLAP_REPLACE, on_overlap_verdict, due);
+    }
+}
+
+/* Counts the times that the run stands for. Those may differ from the chosen times, if an earlier
+ * owner of the schedule has submitted the run. */
+static void finish_firing(struct runs_firing *firing, const struct run *run)
+{
+    struct triggers_due *due = (struct triggers_due *)firing;
+
+    if (run == NULL) {
+        triggers_due_end(due, TRIGGER_ABANDONED);
+        return;
+    }
+    const struct run_missed missed = run_read_missed(run);
+    if (missed.last_us > fitness_wall_us(firing->node) + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000) ||
+        (missed.count != 0 &&
+         run->created_us > sys_wall_us() + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000))) {
+        due->wrong_keys++; /* the time was not missed: it is due only now */
+        runs_firing_postpone(firing, "");
+        return;
+    }
+    const bool has_failed = missed.count == 0 && run_read_refusal(run, NULL) != RUN_REASON_NONE;
+    due->times.missed = missed.count;
+    due->times.last_us = missed.count != 0 ? missed.last_us : due->times.first_us;
+    if (due->planner->ops->accepted != NULL) {
+        due->planner->ops->accepted(due, run);
+    }
+    triggers_due_end(due, has_failed ? TRIGGER_FAILED : TRIGGER_ACCEPTED);
+}
+
+static void report_refusal(struct runs_firing *firing)
+{
+    const struct triggers_due *due = (struct triggers_due *)firing;
+
+    if (due->planner->ops->refused != NULL) {
+        due->planner->ops->refused(due);
+    }
+}
+
+static void on_time(void *arg)
+{
+    static const struct runs_firing_source source = { RUN_TRIGGER_SCHEDULE, prepare_firing,
+                                                      finish_firing, report_refusal };
+    struct triggers_planner *p = arg;
+    struct trigger_firing f;
+
+    if (!p->node->triggers->loaded || !fitness_is_active(p->node)) {
+        scope_timer_start(p->scope, &p->timer, INACTIVE_MS, 0, on_time, p);
+        return;
+    }
+    update_time(p);
+    update_members(p);
+    for (size_t i = 0; i < DUE_AT_ONCE && trigger_plan_take_due(p->plan, &f); i++) {
+        struct triggers_due *due = base_open(p->scope, sizeof *due, NULL);
+        due->planner = p;
+        due->times = f;
+        due->firing = (struct runs_firing){ .node = p->node,
+                                            .job = due->job,
+                                            .trigger = due->name,
+                                            .is_reported_by_source = p->ops->refused != NULL };
+        runs_firing_begin(&due->firing, &source);
+    }
+    triggers_planner_wake(p);
+}
+
+/* ---- schedules ---- */
+
+int triggers_planner_set_job(struct triggers_planner *p, struct str job, struct trigger_set *set,
+                             const struct trigger_zone *const *zones)
+{
+    update_time(p);
+    const int rc = trigger_plan_set_job(p->plan, job, set, zones);
+    for (size_t i = 0; rc == 0 && set != NULL && i < set->schedules_len; i++) {
+        triggers_planner_hear(p, job, str_of(set->schedules[i].common.id));
+    }
+    triggers_planner_wake(p);
+    return rc;
+}
+
+struct trigger_tally triggers_planner_count(struct triggers_planner *p, struct str job,
+                                            struct str id)
+{
+    update_time(p);
+    return trigger_plan_count(p->plan, job, id);
+}
+
+int triggers_planner_init(struct triggers_planner *p, size_t max)
+{
+    const struct trigger_plan_config config = { .node = p->node->id32,
+                                                .max = max,
+                                                .members_max = MEMBERS_MAX,
+                                                .k0 = sys_random_u64(),
+                                                .k1 = sys_random_u64() };
+
+    return trigger_plan_new(&config, &p->plan);
+}
