@@ -118,6 +118,13 @@ def test_the_line_of_a_crontab_becomes_a_job(node, paste):
     assert p.stdout.count(b"03:15") == 5
 
 
+def test_the_page_on_schedules_runs(node, paste):
+    p = paste("\n".join(blocks("packaging/manual/schedules.md")),
+              AGENT_ADDR=with_the_readmes_image(node, paste).addr)
+    assert p.returncode == 0 and b"\nnight report for 2" in p.stdout, p
+    assert b"job/report-gap created" in p.stdout
+
+
 def test_the_five_examples_of_the_manual_run(node, paste, tmp_path):
     with_the_readmes_image(node, paste)
     done = [paste(lines, AGENT_ADDR=node.addr)

@@ -83,6 +83,7 @@ def test_a_fan_in_keeps_its_count_and_a_paused_step_is_counted(node):
 
 @pytest.mark.parametrize("outage", ["stop", "drain"])
 def test_the_times_of_an_outage_are_made_up_for_or_missed(node, receiver, outage):  # noqa: F811
+    server = receiver()
     for end in "failed", "ended", "missed":
         put(node, f"on-{end}", triggers={"after": [{"job": "none", "on": end}]})
     node.cli("drain", "n")
@@ -91,7 +92,7 @@ def test_the_times_of_an_outage_are_made_up_for_or_missed(node, receiver, outage
         schedule = {"run_every": "1s", "start_at": format_time(due), "end_at": format_time(due + 4),
                     "start_deadline": "1s", "catch_up": catch_up, "overlap": "forbid"}
         put(node, catch_up, 'echo -n "$AGENT_SCHEDULED_AT"', triggers={"schedules": [schedule]},
-            callbacks=[{"url": receiver.url(f"/{catch_up}"), "on": "failed"}])
+            callbacks=[{"url": server.url(f"/{catch_up}"), "on": "failed"}])
     if outage == "stop":
         node.stop()
         await_time(due + 5)
@@ -108,7 +109,7 @@ def test_the_times_of_an_outage_are_made_up_for_or_missed(node, receiver, outage
     assert (run["state"], run["reason"], missed["count"]) == ("failed", "missed", 5)
     assert (parse_time(missed["first"]), parse_time(missed["last"])) == (due, due + 4)
     assert ended_runs(node, "on-missed", 1)[0]["scheduled_at"] == missed["last"]
-    wait_until("both call-backs have come", lambda: len(receiver.came) == 2)
+    wait_until("both call-backs have come", lambda: len(server.came) == 2)
     await_subjects([node], "schedule_missed", "none", "one")
     await_subjects([node], "schedule_refused")
     (listed,) = list_triggers(node, "none")
@@ -146,7 +147,8 @@ def test_a_firing_that_cannot_start_is_a_failed_run(node, image_tar):
 def test_the_job_after_a_batch_fails_visibly(node):
     def submit_batch():
         lines = b'{"batch": {"then": "last"}}\n{}\n'
-        answer = node.http("POST", "/v1/jobs/each/batches", lines)
+        answer = node.http("POST", "/v1/jobs/each/batches", lines,
+                           {"Content-Type": "application/x-ndjson"})
         assert answer.status == 202, answer.body
         return answer.json()["id"]
 

@@ -199,11 +199,12 @@ def test_a_schedule_that_cannot_start_its_runs_is_named(make_node, image_tar):
     assert metric(node, 'agent_schedule_refused{job="tick",job_name="tick",schedule="s"}') == 1
     assert "lab/busybox:1" in node.http("GET", "/v1/triggers").json()["triggers"][0]["problem"]
     node.cli("trigger", "pause", "tick")
-    assert "tick" not in head(node)
+    assert "not started" not in head(node)
+    wait_for(lambda: "tick failed (image)" in head(node), every=0.2)
     node.cli("push", image_tar)
     node.cli("trigger", "resume", "tick")
     wait_for(lambda: node.http("GET", "/v1/runs?job=tick").json()["runs"])
-    wait_for(lambda: "not started" not in head(node), every=0.2)
+    wait_for(lambda: "tick" not in head(node), every=0.2)
 
 
 def test_a_certificate_near_its_end_is_a_warning(make_node, tmp_path):

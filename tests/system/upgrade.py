@@ -32,8 +32,10 @@ from releases import (PREVIOUS, each_older_release, each_release, each_release_s
                       require_binary)
 from small_runs import KINDS, LIMIT, Runs
 from test_auth import bearer, new_token
+from test_due import HOURLY, await_time, format_time, list_triggers
 from test_replicas import copies, ended
 from test_tls import Authority
+from test_triggers import ended_runs, put, runs_of
 from upgrade_data import MARKED, Stored, marks, run_marked
 
 NAMES = ("alpha", "beta", "gamma")
@@ -548,6 +550,52 @@ def test_tags_in_a_mixed_cluster_and_after_the_upgrade(make_node):
     assert tags.row(old, "team/late:1")["digest"] == late
     old.cli("nodes", "activate", "old")  # 0.4.0 has not stored that the other node stopped
     assert tags.runs(old, image="team/stored:1") == "stored" and tags.runs(old)[0] == 422
+
+
+def test_the_stored_state_of_triggers_follows_them_through_an_edit(make_node, image_tar):
+    node = node_of(PREVIOUS, make_node)
+    node.cli("push", image_tar)
+    triggers = {"schedules": [HOURLY, {"run_every": "1s", "run_times": 1}, {"run_every": "1h"}],
+                "sensors": [{"node": "load1", "when": f"value {sign} 0"} for sign in (">=", "<")],
+                "after": [{"job": ["a", "b"]}, {"job": "c"}]}
+    for name in "abc":
+        put(node, name)
+    put(node, "j", triggers=triggers)
+    node.cli("trigger", "pause", "j/schedule/0")
+    node.wait_run(trigger(node, "a"))
+    ended_runs(node, "j", 2)
+    planned = list_triggers(node, "j")[2]["next"]
+    node.stop()
+    node.binary = AGENT
+    node.start()
+    put(node, "j", triggers={kind: items[1:] + items[:1] for kind, items in triggers.items()})
+    once, interval, hourly, *_ = list_triggers(node, "j")
+    assert (once["fired"], once["next"], interval["next"]) == (1, [], planned)
+    assert hourly["paused"] and not once["paused"]
+    put(node, "b", triggers={"sensors": triggers["sensors"]})  # runs after the next reading
+    wait_for(lambda: "after" in [r["trigger"] for r in runs_of(node, "j")])
+    assert len(runs_of(node, "j")) == 3
+
+
+def test_an_older_member_takes_over_a_missed_run(make_node):
+    new = make_node(node__name="new", gossip__profile="local")
+    old = node_of(PREVIOUS, make_node, node__name="old", gossip__profile="local",
+                  gossip__join=new.settings["gossip.listen"])
+    wait_for(lambda: b"node_older" in new.http("GET", "/v1/problems").body)
+    put(new, "gap", status=[409], triggers={"after": [{"job": "j", "on": "missed"}]})
+    old.stop()
+    new.cli("drain", "new")
+    due = int(time.time()) + 4
+    put(new, "j", triggers={"schedules": [{"start_at": format_time(due), "start_deadline": "1s"}]})
+    await_time(due + 1)
+    new.cli("drain", "new", "--resume")
+    (run,) = ended_runs(new, "j", 1)
+    assert run["reason"] == "missed"
+    old.start()
+    wait_for(lambda: old.http("GET", "/v1/jobs/j").status == 200)
+    new.cli("leave", "new", "--wait")
+    kept = old.wait_run(run["id"])
+    assert (kept["reason"], kept["detail"]) == ("sandbox", run["detail"])
 
 
 @each_release
