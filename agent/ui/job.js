@@ -1,10 +1,10 @@
 // One job, and what was learned of it.
 import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, finding, get, h, kindsOf,
 	learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, range, section, send, span, sum,
-	time, title, todo, WAITING} from './kit.js';
+	time, title, todo, WAITING, without} from './kit.js';
 import {nextOf, runBars} from './jobs.js';
-import {queueButton} from './overview.js';
-import {pauseButton, triggersTable} from './triggers.js';
+import {describeProblem, queueButton} from './overview.js';
+import {loadResults, pauseButton, triggersTable} from './triggers.js';
 import {workersTable} from './workers.js';
 import {reason, runTime} from './why.js';
 
@@ -41,6 +41,19 @@ function memory(job, {memory: m, limits, asked_memory_bytes: asked}) {
 			held < top && h('small', `So ${bytes(top - held)} of each run stay free for others.`)]);
 }
 
+// Makes rows for todo() of the job's entries in the list of problems, without the button that leads to this page.
+const listProblems = (name, {problems = []}) => problems
+	.filter(p => p.kind === 'job' && p.subject === name && p.code !== 'queue_paused')
+	.map(p => describeProblem(p).slice(0, p.code === 'job_failed' ? undefined : 4));
+
+function describeHealth(things, health, runs) {
+	if (things.some(([, state]) => state === 'failed')) return 'Its last run failed.';
+	if (things[0]) return things[1] ? `${things.length} things need a look.` : 'One thing needs a look.';
+	const isWhole = health.problems?.every(p => !['list_incomplete', 'node_silent'].includes(p.code));
+	if (!isWhole || health.partial?.[0]) return 'Its health is not fully known.';
+	return runs[0] ? 'All is well.' : 'It has no runs.';
+}
+
 export default async function (name, q) {
 	const job = await get(`jobs/${enc(name)}`), own = `job=${enc(name)}`;
 	const [{runs}, {counts}, {nodes}, {triggers = []}, {lacks = []}, {workers = []}] = await Promise.all([
@@ -49,17 +62,19 @@ export default async function (name, q) {
 	const profile = counts?.succeeded ? await maybe(`profiles/${enc(name)}`, 10) : {};
 	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
 	const slower = profile.slower_image;
+	const [health] = await Promise.all([maybe('problems'), loadResults(triggers)]);
+	const things = [...listProblems(name, health), job.queue_paused && ['paused', 'paused', 'Its queue is paused',
+		`Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
+		slower && ['slower', 'warn', 'Its newest image is slower',
+			`At equal size a run takes ${range(slower.ratio)} times as long as with the image before.`],
+		...lacks.map((lack, i) => [i, 'warn', capital(lack)])].filter(Boolean);
 	return () => [title(name, [`${job.image}, revision ${job.revision} of `, time(job.updated_at)], [
 		triggers[0] && pauseButton(name, triggers.every(t => t.paused), ' triggers'), queueButton(job),
 		h('a.button', {href: `#/jobs/${enc(name)}${q.document ? '' : '?document=1'}`},
 			q.document ? 'Hide document' : 'Document'),
 		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})],
 			link('jobs', 'Jobs')),
-	todo([job.queue_paused && ['paused', 'paused', 'Its queue is paused',
-		`Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
-		slower && ['slower', 'warn', 'Its newest image is slower',
-			`At equal size a run takes ${range(slower.ratio)} times as long as with the image before.`],
-		...lacks.map((lack, i) => [i, 'warn', capital(lack)])].filter(Boolean)),
+	h('section', h('h2.finding', describeHealth(things, health, runs)), without(health), todo(things)),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
 	h('section', h('h2.finding', finding(l, kinds)), h('.two.aside', times(l), facts('pairs', {
 		'Runs in 7 days': number(sum(Object.values(counts ?? {}))), Failed: number(among(counts, FAILED)),

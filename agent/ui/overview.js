@@ -9,7 +9,7 @@ import savings from './savings.js';
 const SHOWN = 5;
 
 // Makes a row for todo() of one entry of the nodes' list of problems.
-function describeProblem({code, kind, subject, part, id, at, detail, help}, status) {
+export function describeProblem({code, kind, subject, part, id, at, detail, help}, status) {
 	const key = `${code} ${subject} ${part}`;
 	const what = subject && detail.startsWith(subject) ? [h('b', subject), detail.slice(subject.length)]
 		: capital(detail);

@@ -1,6 +1,6 @@
 // What sets jobs off.
-import {action, by, capital, count, enc, get, h, hours, jobLink, KINDS, link, mark, more, now, openRun,
-	payloadDialog, quiet, schedule, section, send, since, table, time, title} from './kit.js';
+import {action, by, capital, count, enc, failed, fate, get, h, hours, jobLink, KINDS, link, mark, maybe, more, now,
+	number, openRun, payloadDialog, quiet, schedule, section, send, since, table, time, title} from './kit.js';
 
 const AHEAD = 12 * 3600;
 const pathOf = t => [t.job, t.kind, t.name].map(enc).join('/');
@@ -15,10 +15,25 @@ const ask = (t, label, then) => action(label + pathOf(t), label, {right: 'submit
 const buttons = t => [ask(t, 'Test', a => `It would ${a.would_fire ? '' : 'not '}fire: ${a.detail}.`),
 	ask(t, 'Fire', openRun), pauseButton(pathOf(t), t.paused)];
 
+// Gives each schedule its last run as `result`. That is {} if the run is not kept any more.
+export const loadResults = triggers => Promise.all(triggers.filter(t => t.cron && t.last).map(async t => {
+	t.result = await maybe(`runs/${t.last.run}`, 10);
+}));
+
+function describePast({result, last, missed, last_missed: gap, skipped, problem, refused}) {
+	const parts = [result?.state && h('a', {href: `#/runs/${last.run}`, class: failed(result) && 'bad'},
+		`last run ${fate(result)}, `, time(last.at)),
+	missed && h('a.bad', {href: gap?.run && `#/runs/${gap.run}`}, `${number(missed)} missed`,
+		gap && [', last ', time(gap.last)]),
+	skipped && `${number(skipped)} skipped`];
+	return [parts.map(part => part ? h('small', part) : ''),
+		(problem || refused) && h('small.bad', problem ?? ['Refused at ', time(refused.at), `: ${refused.detail}`])];
+}
+
 const what = t => [t.kind === 'after' ? 'After' : capital(KINDS[t.kind]), ' ', quiet({schedule: schedule(t),
 	hook: `${t.name}, ${t.verify === 'none' ? 'not signed' : `signed as ${t.verify}`}`, sensor: t.mqtt ?? t.node,
-	event: t.type, after: `${t.name} has ${t.on}`}[t.kind]),
-(t.problem || t.refused) && h('small.bad', t.problem ?? ['Refused at ', time(t.refused.at), `: ${t.refused.detail}`])];
+	event: t.type, after: `${t.jobs?.[1] ? `${t.jobs.join(' and ')} have` : `${t.name} has`} ${t.on}`}[t.kind]),
+describePast(t)];
 const when = t => quiet(t.paused ? 'paused' : t.next?.[0] ? ['next ', time(t.next[0].at)]
 	: t.last ? link(`runs/${t.last.run}`, 'last ', time(t.last.at)) : 'never');
 
@@ -35,11 +50,13 @@ export default async function (_, q) {
 	const {triggers} = await get('triggers'), limit = +q.limit || 100;
 	const timed = triggers.filter(t => t.kind === 'schedule').sort(by(t => t.next?.[0]?.at ?? 'z'));
 	const others = triggers.filter(t => t.kind !== 'schedule'), paused = triggers.filter(t => t.paused).length;
+	await loadResults(timed.slice(0, limit));
 	return () => [title(count(triggers.length, 'trigger'),
 		!triggers[0] ? 'A job names its triggers in its document.' : paused && `${paused} paused.`),
 		timed[0] && section('Next 12 hours', '', '', h('.lanes.wide', hours(now(), 3)),
 			table('timed', 'Job|~Firings|Schedule|>When|>Actions', timed.slice(0, limit).map(t =>
-				[pathOf(t), jobLink(t.job), lane(t), quiet(schedule(t)), when(t), buttons(t)]), 'bare')),
+				[pathOf(t), jobLink(t.job), lane(t), [quiet(schedule(t)), describePast(t)], when(t), buttons(t)]),
+			'bare')),
 		others[0] && section('When something happens', '', '', table('others', 'Job|Trigger|>When|>Actions',
 			others.slice(0, limit).map(t => [pathOf(t), jobLink(t.job), what(t), when(t), buttons(t)]), 'bare')),
 		(timed[limit] || others[limit]) && more(`triggers?limit=${limit + 100}`)];

@@ -56,11 +56,13 @@ export function fate(run) {
 		return `${bad ? 'failed in' : run.ended_at ? 'succeeded in' : 'is at'} ${
 			number(bad || all.succeeded)} of ${count(run.batch.count, 'run')}`;
 	}
+	if (run.debug && run.state === 'succeeded') return 'was a debug run';
 	return failed(run) ? {
 		oom: 'ran out of memory', timeout: 'timed out', image: 'did not get its image',
 		exit: `ended with exit code ${run.exit_code}`, signal: `was ended by signal ${run.signal}`,
 		node_lost: 'was lost with its node', no_match: 'found no node', deadline: 'waited too long',
 		output: 'wrote too much output', secret: 'lacks a secret', sandbox: 'could not start',
+		missed: 'was missed',
 	}[run.reason] ?? 'failed' : {succeeded: 'succeeded', cancelled: 'was cancelled',
 		running: 'is running', queued: list(['is waiting', run.waits_for])}[run.state] ?? 'is starting';
 }

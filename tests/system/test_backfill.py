@@ -9,7 +9,7 @@ import pytest
 from conftest import AGENT
 from data_jobs import finish
 from releases import PREVIOUS, node_of
-from test_triggers import put, runs_of
+from test_triggers import ended_runs, put, runs_of
 
 SHOW = "echo $AGENT_SCHEDULED_AT; cat"
 NIGHTLY = {"cron": "30 2 * * *", "time_zone": "Europe/Berlin"}
@@ -47,6 +47,16 @@ def test_the_planned_time_reaches_the_run_and_its_repeats(node):
         run = node.cli("retry", "--new", "-q", *options, run).stdout.decode().strip()
         assert finish(node, run)["said"] == said + "input"
     assert node.cli("debug", run, "--", "sh", "-c", SHOW).stdout.decode() == said
+
+
+def test_a_time_that_could_not_start_can_be_repeated(make_node, image_tar):
+    node = make_node()
+    put(node, "early", SHOW, triggers={"schedules": [{"run_every": "1s", "run_times": 1}]})
+    run = ended_runs(node, "early", 1)[0]
+    node.cli("push", image_tar)
+    again = node.cli("retry", "--new", "-q", run["id"]).stdout.decode().strip()
+    debugged = node.cli("debug", run["id"], "--", "sh", "-c", SHOW).stdout.decode()
+    assert finish(node, again)["said"] == debugged == run["scheduled_at"] + "\n"
 
 
 @pytest.mark.parametrize("overlap,fields", [

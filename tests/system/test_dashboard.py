@@ -1,10 +1,12 @@
 """The dashboard in a real browser, against real nodes. dashboard/scenarios.mjs says what a visitor
 does; this file makes the clusters, and does for a scenario what is not done in a browser."""
 import json
+import re
 import shutil
 import subprocess
 import sys
 import tempfile
+import time
 
 import pytest
 
@@ -115,6 +117,28 @@ def test_a_tenant(node_modules, closed):
     token = closed.api("POST", "tokens", {"name": "team", "scopes": ["read"], "prefix": "fail"})
     closed.api("PUT", "quotas/fail", {"runs": 4, "memory": "1GiB"})
     visit(node_modules, "a_tenant", f"https://{closed.nodes['alpha'].addr}", closed, token["token"])
+
+
+@needs_browser
+def test_health_and_what_became_of_due_times(node_modules, node_with_image):
+    def put_scheduled(job, script, **schedule):
+        faults.put_job(node, job, shell(script, grace="0s", triggers={"schedules": [schedule]}))
+    node = node_with_image()
+    due = time.time() + 4
+    put_scheduled("late", "true", cron=time.strftime("@at %FT%TZ", time.gmtime(due)),
+                  start_deadline="1s", catch_up="none")
+    node.kill()
+    wait_until("the deadline has passed", lambda: time.time() > due + 1.5)
+    node.start()
+    put_scheduled("hangs", "sleep 600", run_every="1s", overlap="forbid")
+    put_scheduled("report", "exit 3", cron="30 2 * * *", start_at="2099-01-01T00:00:00Z")
+    faults.put_job(node, "both", shell("true", triggers={"after": [{"job": ["report", "late"]}]}))
+    node.wait_run(node.cli("trigger", "fire", "report").stdout.decode().strip())
+    node.cli("debug", "report", "--", "true")
+    for line in rb"late .* UTC +1 +0 ", rb"hangs .* UTC +0 +[1-9]", b"report and late succeeded":
+        wait_until(f"the list has {line}",
+                   lambda: re.search(line, node.cli("trigger", "ls").stdout), every=0.2)
+    visit(node_modules, "the_health_of_jobs", f"http://{node.addr}", None)
 
 
 class OpenLab:

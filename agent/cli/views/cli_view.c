@@ -21,43 +21,6 @@ int cli_format_parse(const char *text, enum cli_format *ret, bool *ret_yaml, str
     return 0;
 }
 
-struct str cli_json_str(const struct json *o, const char *key)
-{
-    struct str s = { NULL, 0 };
-    (void)json_str(json_get(o, key), &s);
-    return s;
-}
-
-double cli_json_num(const struct json *o, const char *key)
-{
-    double d = 0;
-    (void)json_real(json_get(o, key), &d);
-    return d;
-}
-
-int64_t cli_json_time(const struct json *o, const char *key)
-{
-    int64_t us = 0;
-    struct str s = cli_json_str(o, key);
-    return s.n > 0 && time_parse(s, &us) == 0 ? us : 0;
-}
-
-bool cli_json_null(const struct json *o, const char *key)
-{
-    const struct json *v = json_get(o, key);
-    return v == NULL || v->type == JSON_NULL;
-}
-
-void cli_view_json(struct cli_view *v, const struct json *root)
-{
-    struct json_w w;
-    size_t from = v->out->len;
-    json_w_init(&w, v->out, true);
-    json_w_value(&w, root);
-    cli_text_json(v->out, from);
-    (void)buf_addc(v->out, '\n');
-}
-
 enum cli_colour cli_state_colour(struct str state)
 {
     if (str_eqs(state, "succeeded") || str_eqs(state, "alive")) {
@@ -649,6 +612,20 @@ static struct str trigger_when(const struct json *t)
     return STR("-");
 }
 
+/* A fan-in also names its jobs: "a and b succeeded". */
+static void add_when_cell(struct cli_table *t, const struct json *trigger)
+{
+    AUTO_BUF struct buf text = BUF_INIT(4096);
+    const struct json *jobs = members_of(trigger, "jobs");
+    struct str name;
+
+    for (const struct json *v = jobs->child; jobs->count > 1 && json_str(v, &name); v = v->next) {
+        (void)buf_addf(&text, "%.*s %s", STR_ARG(name), v->next != NULL ? "and " : "");
+    }
+    (void)buf_addstr(&text, trigger_when(trigger));
+    text_cell(t, buf_str(&text));
+}
+
 /* Prints a line about the last request that a web hook refused. */
 static void last_refusal(struct cli_view *v, const struct json *t)
 {
@@ -668,7 +645,8 @@ static void last_refusal(struct cli_view *v, const struct json *t)
 
 void cli_view_triggers(struct cli_view *v, const struct json *list)
 {
-    static const char *const heads[] = { "JOB", "KIND", "NAME", "WHEN", "1ZONE", "NEXT", NULL };
+    static const char *const heads[] = { "JOB",      "KIND",      "NAME", "WHEN", "1ZONE",
+                                         ">3MISSED", ">2SKIPPED", "NEXT", NULL };
     const struct json *triggers = members_of(list, "triggers");
     struct cli_table t;
 
@@ -683,8 +661,10 @@ void cli_view_triggers(struct cli_view *v, const struct json *list)
         text_cell(&t, cli_json_str(m, "job"));
         text_cell(&t, cli_json_str(m, "kind"));
         text_cell(&t, cli_json_str(m, "name"));
-        text_cell(&t, trigger_when(m));
+        add_when_cell(&t, m);
         text_cell(&t, cli_json_str(m, "time_zone"));
+        number_cell(&t, m, "missed");
+        number_cell(&t, m, "skipped");
         (void)(json_get(m, "paused") != NULL && json_bool(json_get(m, "paused"), &paused));
         moment_cell(&t, paused ? STR("paused") : next.n != 0 ? next : cli_json_str(m, "problem"));
     }

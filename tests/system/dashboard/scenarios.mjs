@@ -339,3 +339,20 @@ export async function a_large_cluster({ audit, context, open, page, signIn }) {
   await page.getByRole("link", { name: "job-199" }).waitFor();
   await context.unrouteAll({ behavior: "ignoreErrors" });
 }
+
+export async function the_health_of_jobs({ audit, open, page, sees }) {
+  const health = page.locator("main h2").first();
+  await open("/jobs/report", "report");
+  await health.filter({ hasText: "Its last run failed." }).waitFor();
+  await sees("report failed with exit 3");
+  await sees("last run ended with exit code 3");
+  await audit("a job that fails");
+  await open("/jobs/both", "both");
+  assert.equal(await health.innerText(), "It has no runs.");
+  await open("/triggers", "triggers");
+  for (const text of ["last run ended with exit code 3", /\d+ skipped/,
+    "report and late have succeeded"]) await sees(text);
+  await audit("schedules with results");
+  await page.getByRole("link", { name: "1 missed" }).click();
+  await sees("late was missed");
+}
