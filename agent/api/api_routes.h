@@ -128,6 +128,11 @@
           MERGE(NEWEST, "callbacks")) \
     ROUTE("POST", "/v1/callbacks/{callback}/retry", api_callback_retry, TOKEN_SUBMIT, ALL, \
           LOOKED_UP) \
+    ROUTE("GET", "/v1/notify", api_notify_get, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("PUT", "/v1/notify", api_notify_put, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("DELETE", "/v1/notify", api_notify_delete, TOKEN_ADMIN, ALL, REFUSED, WRITE) \
+    ROUTE("POST", "/v1/notify/test", api_notify_test, TOKEN_ADMIN, ALL, REFUSED) \
+    ROUTE("POST", "/v1/jobs/{job}/notify/test", api_notify_test_job, TOKEN_APPLY, JOB, NAMED) \
     ROUTE("GET", "/v1/secrets", api_secret_list, TOKEN_ADMIN, ALL, FILTERED) \
     ROUTE("PUT", "/v1/secrets/{secret}", api_secret_put, TOKEN_ADMIN, ALL, NAMED, WRITE) \
     ROUTE("DELETE", "/v1/secrets/{secret}", api_secret_delete, TOKEN_ADMIN, ALL, NAMED, WRITE) \

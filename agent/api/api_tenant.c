@@ -190,6 +190,8 @@ static int check_callbacks(const struct checking *c, const char *text)
     for (size_t i = 0; rc == 0 && json_at(json_root(doc), i) != NULL; i++) {
         must_own(c, field_at(field, "callbacks", i, "secret"), "secret",
                  str_of(json_text(json_at(json_root(doc), i), "secret")));
+        must_own(c, field_at(field, "callbacks", i, "url_secret"), "secret",
+                 json_slice(json_at(json_root(doc), i), "url_secret"));
     }
     return rc;
 }

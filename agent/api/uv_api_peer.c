@@ -9,6 +9,7 @@
  *   GET  /v1/peer/stdout|files/{run}?attempt=&bytes=   a successor fetches an `after` job's input
  *   GET  /v1/peer/reply/{run}?form=&wait_ms=&text=     to the owner: the response to a replay
  *   POST /v1/peer/job-lock                     writer to coordinator (agent/node/README.md)
+ *   POST /v1/peer/problems                     from the node that sends notifications
  *   POST /v1/peer/replicate                    owner to replica nodes: records, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to replica nodes: a file, before its record
  *   POST /v1/peer/link                         instead of that, if the node wrote the payload
@@ -52,6 +53,7 @@ static const struct {
     { "adopt", NODE_ASK_ADOPT },
     { "lacking", NODE_ASK_LACKING },
     { "recheck", NODE_ASK_RECHECK },
+    { "problems", NODE_ASK_PROBLEMS },
     { "job-lock", NODE_ASK_JOB_LOCK },
 };
 

@@ -34,6 +34,7 @@ static const struct {
     { NULL, CLI_HOOK },
     { NULL, CLI_SECRET },
     { NULL, CLI_CALLBACK },
+    { NULL, CLI_NOTIFY },
     { NULL, CLI_EVENTS },
     { "Monitoring and placement", CLI_STATUS },
     { NULL, CLI_TOP },

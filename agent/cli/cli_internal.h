@@ -55,6 +55,7 @@ enum cli_id {
     CLI_SCHEDULE,
     CLI_HOOK,
     CLI_CALLBACK,
+    CLI_NOTIFY,
     CLI_AUDIT,
     CLI_EVENTS,
     CLI_SECRET,

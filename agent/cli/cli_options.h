@@ -347,6 +347,10 @@ static const struct cli_example callback_examples[] = {
     { "agent callback ls --state failed", "call-backs that could not be delivered" },
     { "agent callback ls -q -s failed | xargs agent callback retry", "send them all again" },
 };
+static const struct cli_example notify_examples[] = {
+    { "agent notify set < address.txt", "send the cluster's problems to this web hook" },
+    { "agent notify test report", "send a sample to the chat call-backs of a job" },
+};
 static const struct cli_option audit_options[] = {
     { "by", 0, "NAME", false, "only what the token of this name did" },
     { "method", 0, "METHOD", false, "only GET, PUT, POST or DELETE" },

@@ -7,6 +7,7 @@
 #include "agent/base/uv_feed.h"
 #include "agent/cluster/uv_keyring.h"
 #include "agent/node/uv_node_internal.h"
+#include "agent/node/uv_node_notify.h"
 #include "agent/otlp/uv_otlp.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -17,11 +18,11 @@ enum { TICK_MS = 250 };
 /* The node's parts (subsystems), in the order in which they start. A part may call the earlier
  * parts directly, and notifies the later parts through the hooks of their struct node_part. */
 static const struct node_part *const parts[] = {
-    &base_part,         &cluster_part, &roster_part,   &cluster_keyring_part,
-    &fitness_part,      &supply_part,  &executor_part, &executor_workers_part,
-    &runs_part,         &history_part, &triggers_part, &triggers_last_part,
-    &callbacks_part,    &otlp_part,    &jobs_part,     &status_part,
-    &node_success_part, NULL,
+    &base_part,         &cluster_part,     &roster_part,   &cluster_keyring_part,
+    &fitness_part,      &supply_part,      &executor_part, &executor_workers_part,
+    &runs_part,         &history_part,     &triggers_part, &triggers_last_part,
+    &callbacks_part,    &otlp_part,        &jobs_part,     &status_part,
+    &node_success_part, &node_notify_part, NULL,
 };
 
 struct whole {
@@ -151,6 +152,7 @@ static const struct {
     [NODE_ASK_RECHECK] = { runs_asked_to_recheck, true },
     [NODE_ASK_CLAIM] = { runs_asked_for_key, true },
     [NODE_ASK_LEASE] = { runs_asked_for_permits, false },
+    [NODE_ASK_PROBLEMS] = { node_asked_for_problems, false },
     [NODE_ASK_ROOM] = { runs_asked_for_capacity, false },
 };
 

@@ -250,7 +250,7 @@ static int secret_restore(const struct restoring *x, struct err *e)
     struct str text;
     size_t len = 0;
 
-    if (!job_name_ok(x->name)) {
+    if (!job_name_ok(x->name) && !str_eqs(x->name, TRIGGER_DEFAULT_SECRET)) {
         return err_say(e, -EINVAL, "name: no secret can have this name");
     }
     if (!json_str(x->value, &text) || base64_decode(text, &bytes, &len) != 0) {

@@ -49,9 +49,8 @@ static void check_secrets(struct query *q, const struct job *job, const struct t
     if (job->callbacks != NULL &&
         json_parse(job->callbacks, strlen(job->callbacks), NULL, &doc, NULL) == 0) {
         for (size_t i = 0; json_at(json_root(doc), i) != NULL; i++) {
-            if (json_str(json_get(json_at(json_root(doc), i), "secret"), &name)) {
-                check_secret(q, name);
-            }
+            check_secret(q, json_slice(json_at(json_root(doc), i), "secret"));
+            check_secret(q, json_slice(json_at(json_root(doc), i), "url_secret"));
         }
     }
 }

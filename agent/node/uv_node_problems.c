@@ -3,6 +3,7 @@
 
 #include "agent/cluster/uv_keyring.h"
 #include "agent/node/uv_node_internal.h"
+#include "agent/node/uv_node_notify.h"
 #include "agent/runs/uv_firing.h"
 #include "agent/triggers/uv_problems.h"
 #include "common/sys/sys.h"
@@ -258,6 +259,7 @@ static const struct {
     { report_mismatch, NODE_PROBLEMS_OWN },
     { node_risks_report, NODE_PROBLEMS_CLUSTER },
     { report_rotation, NODE_PROBLEMS_CLUSTER },
+    { node_notify_report, NODE_PROBLEMS_CLUSTER },
     { report_missing, NODE_PROBLEMS_CLUSTER },
     { report_members, NODE_PROBLEMS_CLUSTER },
     { node_ends_report, NODE_PROBLEMS_CLUSTER },
@@ -312,6 +314,11 @@ static void list_problems(struct node *n, enum node_problems_reach reach, const 
 void node_problems_each(struct node *n, problem_fn *fn, void *arg)
 {
     list_problems(n, NODE_PROBLEMS_ALL, "", fn, arg);
+}
+
+void node_problems_each_own(struct node *n, problem_fn *fn, void *arg)
+{
+    list_problems(n, NODE_PROBLEMS_OWN, "", fn, arg);
 }
 
 void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,

@@ -35,10 +35,17 @@ enum {
     TRIGGER_CALLBACK_ENDED = 3,
 };
 
+/* The secret with the address of the cluster's default receiver. It is no valid name, so no job
+ * can read it, and no tenant can write it. */
+#define TRIGGER_DEFAULT_SECRET "_notify"
+
 struct trigger_callback {
-    char url[TRIGGER_URL_MAX + 1];     /* accepted by trigger_callback_url() */
-    char secret[TRIGGER_NAME_MAX + 1]; /* name of the signing secret; "": unsigned */
+    char url[TRIGGER_URL_MAX + 1];         /* accepted by trigger_callback_url(), or "" */
+    char url_secret[TRIGGER_NAME_MAX + 1]; /* without url: the secret that has the URL */
+    char secret[TRIGGER_NAME_MAX + 1];     /* name of the signing secret; "": unsigned */
     unsigned on;
+    bool is_chat;
+    bool has_format; /* the document has the member "format" */
 };
 
 struct trigger_callbacks {
@@ -59,7 +66,7 @@ struct trigger_url {
  */
 int trigger_callback_url(struct str text, struct trigger_url *ret, struct err *e);
 
-/* Parses [{"url": …, "secret": …, "on": "ended" or ["succeeded", "failed"]}]. On -EINVAL, field
+/* Parses [{"url" or "url_secret", "secret", "format", "on"}]. On -EINVAL, field
  * names the bad member ("callbacks[1].url") and e has the reason. */
 int trigger_callbacks_parse(const struct json *v, struct trigger_callbacks *ret, char field[64],
                             struct err *e);

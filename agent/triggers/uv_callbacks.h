@@ -42,7 +42,8 @@ void callbacks_close(struct node *n, void (*done)(struct node *n));
 void callbacks_free(struct node *n);
 
 /* Checks that the document's call-backs are valid and that this node may send to their addresses.
- * Returns 0, -EINVAL (with an entry in problems and a message in e) or -ENOMEM. */
+ * Returns 0, -EINVAL (with an entry in problems and a message in e), -EBUSY (a member is too old
+ * for them) or -ENOMEM. */
 int callbacks_check(struct node *n, struct job *job, struct job_problems *problems, struct err *e);
 /* Adds a call-back to a document. url and secret ("": unsigned) are untrusted input. Returns the
  * same errors as callbacks_check(). */
@@ -64,6 +65,22 @@ void callbacks_let_go(struct node *n, struct ulid run);
  * this node. */
 void callbacks_applied(struct node *n, const char *job);
 void callbacks_metrics(struct node *n, struct buf *out);
+
+/* ---- chat messages that belong to no run ---- */
+
+#define CALLBACKS_DEFAULT \
+    ((struct trigger_callback){ .url_secret = TRIGGER_DEFAULT_SECRET, .is_chat = true })
+bool callbacks_has_default(const struct node *n);
+/* Returns 0, -EINVAL (no URL) or -EPERM (not public). The message has no part of the URL. */
+int callbacks_check_secret_url(const struct node *n, struct str url, struct err *e);
+/* failure: why the receiver has not accepted the message, or "". */
+typedef void callbacks_sent_fn(void *arg, const char *failure, uint64_t retry_after_s);
+/* Tries once to send the text. fn is called from the loop, unless the scope ends first. */
+void callbacks_send_chat(struct node *n, struct scope *scope, const struct trigger_callback *to,
+                         struct str text, callbacks_sent_fn *fn, void *arg);
+/* Sends a sample to the job's chat call-backs or, for "", to the default receiver. Responds with
+ * {"receivers": [{"index", "delivered", "detail"}]}. */
+void callbacks_test_chat(struct node *n, struct str job, answer_text_fn *fn, void *arg);
 
 /* ---- for the API ---- */
 

@@ -6,10 +6,21 @@
 #include <string.h>
 
 #include "agent/triggers/callback.h"
+#include "agent/triggers/chat.h"
 #include "common/insist.h"
 #include "common/mem.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+/* Any text becomes one piece of inline code. */
+static void check_quote(struct str text)
+{
+    AUTO_BUF struct buf out = BUF_INIT(TRIGGER_CHAT_QUOTE_MAX);
+
+    trigger_chat_quote(&out, text);
+    INSIST(buf_error(&out) == 0 && str_is_utf8(buf_str(&out)));
+    INSIST(strcspn(buf_cstr(&out) + 1, "`@<>&\\\r\n") == out.len - 2);
+}
 
 static void check(struct str text)
 {
@@ -48,11 +59,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     INSIST(list != NULL);
     check(in);
+    check_quote(in);
     if (json_parse(in.p, in.n, NULL, &doc, &e) == 0) {
         if (trigger_callbacks_parse(json_root(doc), list, field, &e) == 0) {
             INSIST(list->n <= TRIGGER_CALLBACKS_MAX);
             for (size_t i = 0; i < list->n; i++) {
-                INSIST(list->items[i].on != 0 && list->items[i].url[0] != '\0');
+                INSIST(list->items[i].on != 0);
+                INSIST((list->items[i].url[0] != '\0') != (list->items[i].url_secret[0] != '\0'));
                 check(str_of(list->items[i].url));
             }
         } else {

@@ -227,6 +227,7 @@ def test_events_go_to_its_own_jobs_and_it_hears_of_its_own(world):
     ("network", {"network": "host"}),
     ("devices", {"devices": {"vendor.example/gpu": 1}}),
     ("callbacks[0].secret", {"callbacks": [{"url": "http://127.0.0.1/", "secret": "blue-secret"}]}),
+    ("callbacks[0].url_secret", {"callbacks": [{"url_secret": "blue-secret"}]}),
     ("triggers.hooks[0].secret", {"triggers": {"hooks": [{"verify": "bearer", "secret": "s"}]}}),
     ("triggers.after[0].job", {"triggers": {"after": [{"job": "blue-job", "payload": "output"}]}}),
     ("triggers.after[0].job", {"triggers": {"after": [{"jobs": ["red-job", "blue-job"]}]}}),

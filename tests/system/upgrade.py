@@ -481,7 +481,7 @@ def test_an_upgraded_store_is_read_whole_or_refused_unchanged(release, make_node
 
 
 def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_with_image):
-    new = node_with_image(node__name="new")
+    new = node_with_image(node__name="new", callbacks__allow_private="yes")
     old = node_of(PREVIOUS, make_node, node__name="old", gossip__join=new.settings["gossip.listen"])
     for node in (new, old):
         members.wait_states(node, {"new": "alive", "old": "alive"})
@@ -491,6 +491,11 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
         assert node.http("PUT", "/v1/quotas/j-", {"runs": 1}).status in (200, 201)
         assert node.http("GET", "/v1/status").json()["warnings"] == []
         assert node.http("POST", "/v1/runs", shell("true", size=5)).status == 202
+    url = f"http://{new.addr}/"
+    for callback in {"url_secret": "chat"}, {"url": url, "format": "cloudevent"}:
+        for method, path in ("PUT", "/v1/jobs/chat"), ("POST", "/v1/runs"):
+            assert new.http(method, path, shell("true", callbacks=[callback])).status == 409
+    assert new.http("PUT", "/v1/notify", url.encode()).status == 409
     for writer, reader in (new, old), (old, new):
         name = f"from-{writer.settings['node.name']}"
         faults.put_job(writer, name, shell(

@@ -2,6 +2,7 @@
 #ifndef TESTS_UNIT_PAPER_TENANTS_H
 #define TESTS_UNIT_PAPER_TENANTS_H
 
+#include "agent/node/uv_node_notify.h"
 #include "agent/node/uv_node_problems.h"
 
 void node_problems_write(struct node *n, enum node_problems_reach reach, const char *prefix,
@@ -45,6 +46,26 @@ void runs_quota_delete(struct node *n, const char *prefix, answer_text_fn *fn, v
 const char *callbacks_job_of(const struct node *n, struct str id)
 {
     return "";
+}
+
+void callbacks_test_chat(struct node *n, struct str job, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void node_notify_set(struct node *n, struct str url, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void node_notify_delete(struct node *n, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
+}
+
+void node_notify_show(struct node *n, answer_text_fn *fn, void *arg)
+{
+    text_pend(paper_of(n), "{}", fn, arg);
 }
 
 #endif

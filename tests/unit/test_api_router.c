@@ -185,7 +185,7 @@ TEST(scopes)
             continue;
         }
         assert_int_equal(v1, r->scopes != 0);
-        if (str_among(str_of(r->pattern), "/v1/backup/{kind} /v1/keys /v1/audit")) {
+        if (str_among(str_of(r->pattern), "/v1/backup/{kind} /v1/keys /v1/audit /v1/notify")) {
             assert_int_equal(r->scopes, TOKEN_ADMIN);
             continue;
         }

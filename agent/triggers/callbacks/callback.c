@@ -114,6 +114,18 @@ static int read_on(const struct json *v, unsigned *ret, struct err *e)
     return rc;
 }
 
+static int read_secret_name(const struct json *v, char dst[TRIGGER_NAME_MAX + 1], struct err *e)
+{
+    struct str s;
+
+    if (!json_str(v, &s) || !trigger_name_ok(s)) {
+        return err_say(e, -EINVAL,
+                       "must be the name of a secret: letters, digits, '.', '_', '-', at most %d",
+                       TRIGGER_NAME_MAX);
+    }
+    return str_copy(dst, TRIGGER_NAME_MAX + 1, s);
+}
+
 static int read_one(const struct json *v, struct trigger_callback *c, const char **ret_member,
                     struct err *e)
 {
@@ -134,22 +146,33 @@ static int read_one(const struct json *v, struct trigger_callback *c, const char
             rc = rc == 0 ? str_copy(c->url, sizeof c->url, s) : rc;
         } else if (str_eqs(m->key, "secret")) {
             *ret_member = "secret";
-            if (!json_str(m, &s) || !trigger_name_ok(s)) {
-                return err_say(e, -EINVAL,
-                               "must be the name of a secret: letters, digits, '.', "
-                               "'_', '-', at most %d",
-                               TRIGGER_NAME_MAX);
-            }
-            rc = str_copy(c->secret, sizeof c->secret, s);
+            rc = read_secret_name(m, c->secret, e);
+        } else if (str_eqs(m->key, "url_secret")) {
+            *ret_member = "url_secret";
+            rc = read_secret_name(m, c->url_secret, e);
+        } else if (str_eqs(m->key, "format")) {
+            static const char *const formats[] = { "cloudevent", "chat" };
+            size_t format = 0;
+            *ret_member = "format";
+            rc = trigger_get_choice(m, "format", formats, ARRAY_LEN(formats), &format, e);
+            c->is_chat = format == 1;
+            c->has_format = true;
         } else if (str_eqs(m->key, "on")) {
             *ret_member = "on";
             rc = read_on(m, &c->on, e);
         } else {
-            return err_say(e, -EINVAL, "'%.*s' is not a member here",
+            *ret_member = "";
+            return err_say(e, -EINVAL,
+                           "'%.*s' is not a member here; there are url, url_secret, secret, "
+                           "format and on",
                            STR_ARG(str_slice(m->key, 0, 40)));
         }
     }
-    if (rc == 0 && c->url[0] == '\0') {
+    if (rc == 0 && c->url[0] != '\0' && c->url_secret[0] != '\0') {
+        *ret_member = "url_secret";
+        return err_say(e, -EINVAL, "cannot be given together with url");
+    }
+    if (rc == 0 && c->url[0] == '\0' && c->url_secret[0] == '\0') {
         *ret_member = "url";
         return err_say(e, -EINVAL, "is missing");
     }

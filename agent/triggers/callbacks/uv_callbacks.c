@@ -2,35 +2,12 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/jobs/job_fields.h"
 #include "agent/triggers/callbacks/uv_callbacks_internal.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
 /* ---- documents ---- */
-
-static int closed_here(const struct node *n, const char *url, struct err *e)
-{
-    struct trigger_url u;
-    uint8_t addr[16];
-    struct str host;
-    bool closed = false;
-    int rc = trigger_callback_url(str_of(url), &u, e);
-
-    if (rc != 0 || n->settings.callbacks.allow_private) {
-        return rc;
-    }
-    host = str_of(u.host);
-    if (egress_ip4_parse(host, addr) == 0) {
-        closed = !trigger_callback_public(EGRESS_IP4, addr);
-    } else if (egress_ip6_parse(host, addr) == 0) {
-        closed = !trigger_callback_public(EGRESS_IP6, addr);
-    } else {
-        closed = str_eqs(host, "localhost") || str_ends(host, ".localhost");
-    }
-    return closed ? err_say(e, -EINVAL, "'%.80s' is no public address (callbacks.allow_private)",
-                            u.host)
-                  : 0;
-}
 
 static int refuse(struct job_problems *problems, const char *field, struct err *e)
 {
@@ -42,6 +19,7 @@ int callbacks_check(struct node *n, struct job *job, struct job_problems *proble
 {
     struct trigger_callbacks *list;
     char field[64] = "callbacks";
+    struct job_level needed = { .level = PROTOCOL_OLDEST };
     int rc;
 
     if (job->callbacks == NULL) {
@@ -50,25 +28,30 @@ int callbacks_check(struct node *n, struct job *job, struct job_problems *proble
     list = mem_alloc(sizeof *list);
     rc = list == NULL ? -ENOMEM : callbacks_parse(job->callbacks, list, field, e);
     for (size_t i = 0; rc == 0 && i < list->n; i++) {
-        rc = closed_here(n, list->items[i].url, e);
+        const struct trigger_callback *to = &list->items[i];
+        if (to->has_format || to->url_secret[0] != '\0') {
+            needed = (struct job_level){ .level = PROTOCOL_0_5,
+                                         .field = to->has_format ? "callbacks[].format"
+                                                                 : "callbacks[].url_secret" };
+        }
+        rc = to->url[0] != '\0' ? callbacks_check_url(n, str_of(to->url), e) : 0;
         (void)snprintf(field, sizeof field, "callbacks[%zu].url", i);
     }
     mem_free(list);
     if (rc == -ENOMEM) {
         return err_set(e, rc, "callbacks");
     }
-    return rc == 0 ? 0 : refuse(problems, field, e);
+    return rc == 0 ? runs_level_check(n, &needed, e) : refuse(problems, field, e);
 }
 
 int callbacks_add(struct node *n, struct job *job, const char *url, const char *secret,
                   struct job_problems *problems, struct err *e)
 {
     struct buf text = BUF_INIT(JOB_TRIGGERS_MAX);
-    struct trigger_url u;
     struct json_w w;
     size_t had = job->callbacks != NULL ? strlen(job->callbacks) : 0;
 
-    if (trigger_callback_url(str_of(url), &u, e) != 0 || closed_here(n, url, e) != 0) {
+    if (callbacks_check_url(n, str_of(url), e) != 0) {
         return refuse(problems, "X-Callback-Url", e);
     }
     if (secret[0] != '\0' && !job_name_ok(str_of(secret))) {

@@ -230,12 +230,16 @@ void callbacks_delivery_over(struct callbacks *c, struct callbacks_delivery *d,
     }
 }
 
-static uint64_t place_of(const struct callbacks *c, const char *url)
+static uint64_t place_of(const struct callbacks *c, const struct trigger_callback *to)
 {
     char text[EGRESS_NAME_CAP + 8];
     struct trigger_url u;
+    struct trigger_callback resolved = *to;
+    struct err e = { 0 };
+    const int rc = callbacks_resolve_url(c->node, &resolved, &u, &e);
 
-    if (trigger_callback_url(str_of(url), &u, NULL) != 0) {
+    mem_wipe(resolved.url, strlen(resolved.url));
+    if (rc != 0) {
         return 0;
     }
     int n = snprintf(text, sizeof text, "%s:%u", u.host, u.port);
@@ -258,12 +262,15 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
                                                   const struct trigger_callback *to)
 {
     const bool waits = entry->state == RUN_OUTBOX_WAITING;
+    char label[sizeof CALLBACKS_SECRET_SCHEME + TRIGGER_NAME_MAX];
+    const char *url = to->url[0] != '\0' ? to->url : label;
 
+    (void)snprintf(label, sizeof label, CALLBACKS_SECRET_SCHEME "%s", to->url_secret);
     if (waits ? !make_room(c) : c->ids.len == CALLBACKS_MAX) {
         return NULL;
     }
     struct callbacks_delivery *d = mem_zalloc(sizeof *d);
-    if (d == NULL || (d->url = mem_strndup(to->url, strlen(to->url))) == NULL) {
+    if (d == NULL || (d->url = mem_strndup(url, strlen(url))) == NULL) {
         base_out_of_memory("a call-back");
     }
     (void)str_copy(d->job, sizeof d->job, str_of(run->job));
@@ -278,7 +285,8 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     d->run = run->id;
     d->entry = *entry;
     d->revision = run->revision;
-    d->place = place_of(c, d->url);
+    d->place = place_of(c, to);
+    d->is_chat = to->is_chat;
     (void)callbacks_delivery_find(c, run->id, entry, d->id);
     (void)str_copy(d->secret, sizeof d->secret, str_of(to->secret));
     struct callbacks_delivery *first = map_get(&c->runs, ulid_key(&d->run));
@@ -456,9 +464,10 @@ void callbacks_metrics(struct node *n, struct buf *out)
     }
     (void)buf_addf(out,
                    "agent_callbacks_total{state=\"dropped\"} %llu\n"
+                   "agent_callbacks_total{state=\"suppressed\"} %llu\n"
                    "# HELP agent_callback_answers_total Tries, by class of the answer's status.\n"
                    "# TYPE agent_callback_answers_total counter\n",
-                   (unsigned long long)c->dropped_total);
+                   (unsigned long long)c->dropped_total, (unsigned long long)c->suppressed_total);
     for (size_t i = 0; i < ARRAY_LEN(classes); i++) {
         (void)buf_addf(out, "agent_callback_answers_total{code=\"%s\"} %llu\n", classes[i],
                        (unsigned long long)c->answers_total[i]);

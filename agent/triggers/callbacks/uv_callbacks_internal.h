@@ -22,6 +22,8 @@ enum {
     CALLBACKS_OFFS_MAX = 4096,
 };
 
+#define CALLBACKS_SECRET_SCHEME "secret:"
+
 /* One call-back to deliver: an entry of a run's outbox, with its receiver. */
 struct callbacks_delivery {
     struct heap_node due; /* in callbacks.due while it waits for its next try */
@@ -37,7 +39,8 @@ struct callbacks_delivery {
     char detail[CALLBACKS_DELIVERY_DETAIL_CAP]; /* why the last try in this process failed */
     struct share_claim waiting;                 /* its claim on callbacks.waiting */
     char tenant[TOKEN_TENANT_MAX + 1];
-    char *url;
+    char *url; /* as it is shown: the URL, or CALLBACKS_SECRET_SCHEME and a secret's name */
+    bool is_chat;
     uint64_t place; /* a hash of the receiver's host and port */
     uint32_t revision;
     struct scope *saving; /* scope of the write of `entry` that is under way, or NULL */
@@ -48,14 +51,19 @@ struct callbacks_delivery {
 struct callbacks_body {
     struct run run; /* the run's record, as it was when the reported attempt ended */
     char id[CALLBACKS_DELIVERY_ID_CAP];
+    bool is_chat; /* the loop has built the text */
     struct buf text;
 };
 
-/* The request in flight for a delivery. It has its own scope. */
+/* The request in flight for a delivery, or for callbacks_send_chat(). It has its own scope. */
 struct callbacks_request {
     struct list link; /* in callbacks.flights */
     struct callbacks *c;
-    struct callbacks_delivery *d;
+    struct callbacks_delivery *d; /* NULL: the result goes to fn */
+    callbacks_sent_fn *fn;
+    void *arg;
+    struct trigger_callback to; /* its url is filled in from url_secret */
+    struct err error;           /* why there is no usable URL */
     struct callbacks_body *body;
     struct trigger_url url;
     int status;
@@ -87,6 +95,7 @@ struct callbacks {
     struct list off_list;
     struct heap due;
     struct share_pool waiting; /* waiting deliveries per tenant; CALLBACKS_MAX in total */
+    struct share_pool tests;   /* test messages in flight, per tenant */
     struct list over;          /* finished deliveries, in the order in which they finished */
     struct list blocked;       /* due, but their host has CALLBACKS_TO_ONE requests in flight */
     struct list flights;
@@ -102,6 +111,7 @@ struct callbacks {
     struct log_limit limit;
     uint64_t ended_total[RUN_OUTBOX_STATES];
     uint64_t dropped_total;
+    uint64_t suppressed_total; /* ends that were not sent to a chat */
     uint64_t answers_total[6]; /* responses by status class (1xx to 5xx); [0]: no response */
 };
 
@@ -135,6 +145,21 @@ struct callbacks_off *callbacks_off_find(const struct callbacks *c, const char *
                                          const char *url);
 void callbacks_off_set(struct callbacks *c, const struct callbacks_delivery *d);
 void callbacks_off_free(struct callbacks *c, struct callbacks_off *o); /* NULL is fine */
+
+/* -- uv_callbacks_url.c -- */
+
+/* Returns 0, -EINVAL (no URL) or -EPERM (not public), with a message that may name the host. */
+int callbacks_check_url(const struct node *n, struct str url, struct err *e);
+/* Fills in to->url from to->url_secret, if there is one, and parses it. *ret points into *to. */
+int callbacks_resolve_url(struct node *n, struct trigger_callback *to, struct trigger_url *ret,
+                          struct err *e);
+
+/* -- uv_callbacks_chat.c -- */
+
+/* Records this end of a run, and returns whether its job's chat call-backs get it. is_wanted: one
+ * of them asks for such ends. */
+bool callbacks_chat_admit(struct node *n, const struct run *run, const struct run_outbox_entry *end,
+                          bool is_wanted);
 
 /* -- uv_callbacks_send.c -- */
 

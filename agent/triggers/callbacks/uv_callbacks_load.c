@@ -34,16 +34,22 @@ static struct trigger_callbacks *receivers_of(const struct run *run, const struc
 }
 
 /* Copies the outbox entry `end` for each receiver that wants this outcome (success or failure)
- * reported. Returns the number of copies. */
-static size_t entries_for(const struct trigger_callbacks *list, const struct run_outbox_entry *end,
+ * reported, unless it is a chat that has had enough messages. Returns the number of copies. */
+static size_t entries_for(struct node *n, const struct run *run,
+                          const struct trigger_callbacks *list, const struct run_outbox_entry *end,
                           struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
 {
     const unsigned bit =
         end->end == RUN_SUCCEEDED ? TRIGGER_CALLBACK_SUCCEEDED : TRIGGER_CALLBACK_FAILED;
+    unsigned chats_on = 0;
     size_t len = 0;
 
     for (size_t i = 0; i < list->n; i++) {
-        if ((list->items[i].on & bit) != 0) {
+        chats_on |= list->items[i].is_chat ? list->items[i].on : 0;
+    }
+    const bool may_chat = chats_on != 0 && callbacks_chat_admit(n, run, end, (chats_on & bit) != 0);
+    for (size_t i = 0; i < list->n; i++) {
+        if ((list->items[i].on & bit) != 0 && (may_chat || !list->items[i].is_chat)) {
             ret[len] = *end;
             ret[len].kind = RUN_OUTBOX_CALLBACK;
             ret[len++].place = (uint32_t)i;
@@ -63,7 +69,7 @@ size_t callbacks_entries(struct node *n, const struct run *run,
         ret[len++] = unread;
     } else if (doc->job->callbacks != NULL) {
         struct trigger_callbacks *list = receivers_of(run, doc->job);
-        len = entries_for(list, &unread, ret);
+        len = entries_for(n, run, list, &unread, ret);
         mem_free(list);
     }
     doc_unref(doc);
@@ -89,19 +95,21 @@ struct adding {
 
 static void on_added(void *arg, const struct run *run);
 
-static void add_receivers(struct callbacks *c, struct ulid id, const struct run_outbox_entry *entry,
+static void add_receivers(struct callbacks *c, const struct run *run,
+                          const struct run_outbox_entry *entry,
                           const struct trigger_callbacks *list)
 {
     struct run_outbox_entry entries[TRIGGER_CALLBACKS_MAX];
-    const size_t len = entries_for(list, entry, entries);
+    const size_t len = entries_for(c->node, run, list, entry, entries);
 
     if (len == 0) {
-        mark(c, id, *entry, RUN_OUTBOX_DELIVERED);
+        mark(c, run->id, *entry, RUN_OUTBOX_DELIVERED);
         return;
     }
     struct adding *x = base_open(&c->node->scope, sizeof *x, NULL);
     *x = (struct adding){ .c = c, .entry = *entry };
-    triggers_outbox_change(c->node, scope_of(x), id, JOB_OUTBOX_ADD, entries, len, on_added, x);
+    triggers_outbox_change(c->node, scope_of(x), run->id, JOB_OUTBOX_ADD, entries, len, on_added,
+                           x);
 }
 
 static void take_entry(struct callbacks *c, const struct run *run,
@@ -142,7 +150,7 @@ static void take(struct callbacks *c, const struct run *run, const struct job *j
         if (entry->kind == RUN_OUTBOX_CALLBACK) {
             take_entry(c, run, entry, list);
         } else if (entry->kind == RUN_OUTBOX_RECEIVERS && entry->state == RUN_OUTBOX_WAITING) {
-            add_receivers(c, run->id, entry, list);
+            add_receivers(c, run, entry, list);
         }
     }
     mem_free(list);

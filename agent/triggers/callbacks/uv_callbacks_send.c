@@ -7,6 +7,7 @@
 #include "agent/base/event.h"
 #include "agent/cluster/uv_fitness.h"
 #include "agent/triggers/callbacks/uv_callbacks_internal.h"
+#include "agent/triggers/chat.h"
 #include "agent/triggers/cloudevent.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -86,6 +87,12 @@ static void landed(struct callbacks_request *f, bool final, const char *detail)
     struct callbacks *c = f->c;
     struct callbacks_delivery *d = f->d;
 
+    if (d == NULL) {
+        const bool is_delivered = trigger_callback_judge(f->status) == TRIGGER_CALLBACK_DELIVERED;
+        (void)scope_end(scope_of(f));
+        f->fn(f->arg, is_delivered ? "" : detail, f->retry_after_s);
+        return;
+    }
     d->entry.tries++;
     d->entry.status = (uint16_t)f->status;
     c->answers_total[f->status >= 100 && f->status < 600 ? f->status / 100 : 0]++;
@@ -118,6 +125,13 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
                        f->status);
     } else if (f->status != 0) {
         (void)snprintf(detail, sizeof detail, "it answered %d", f->status);
+    } else if (f->to.url_secret[0] != '\0' && str_starts(str_of(why), "TLS")) {
+        (void)snprintf(detail, sizeof detail,
+                       "TLS failed: check its certificate (callbacks.ca_file)");
+    } else if (f->to.url_secret[0] != '\0') { /* `why` may name the host */
+        (void)snprintf(detail, sizeof detail, "no answer came: %s",
+                       rc == -EPERM ? "it has no public address (callbacks.allow_private)"
+                                    : err_name(rc));
     } else if (rc == -EPERM) {
         (void)snprintf(detail, sizeof detail,
                        "'%.100s' has no public address (callbacks.allow_private)", f->url.host);
@@ -149,16 +163,24 @@ static void headers_of_run(const struct callbacks_request *f, struct http_call *
     }
 }
 
+/* ntfy shows a body as it is, unless these headers select a member. Other services ignore them. */
+static void add_chat_headers(struct http_call *call)
+{
+    http_call_header(call, "Content-Type", "application/json");
+    http_call_header(call, "X-Template", "yes");
+    http_call_header(call, "X-Message", "{{.text}}");
+}
+
 static int sign(struct callbacks_request *f, int64_t now_s, struct buf *out, struct err *e)
 {
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     int rc;
 
-    if (f->d->secret[0] == '\0') {
+    if (f->to.secret[0] == '\0') {
         return 0;
     }
-    rc = cluster_secret_text(f->c->node, str_of(f->d->secret), &secret, e);
-    rc = rc == 0 ? trigger_callback_sign(buf_str(&secret), str_of(f->d->id), now_s,
+    rc = cluster_secret_text(f->c->node, str_of(f->to.secret), &secret, e);
+    rc = rc == 0 ? trigger_callback_sign(buf_str(&secret), str_of(f->body->id), now_s,
                                          buf_str(&f->body->text), out, e)
                  : rc;
     buf_wipe(&secret);
@@ -180,6 +202,10 @@ static void request_go(void *arg)
     int64_t now_s = sys_wall_us() / 1000000;
     int rc = buf_error(&f->body->text);
 
+    if (f->error.code != 0) {
+        landed(f, f->error.code == -EPERM, err_text(&f->error));
+        return;
+    }
     if (f->url.tls && c->tls == NULL) {
         rc = err_say(&e, -ENOENT, "no authorities for https: %s", err_text(&c->tls_error));
     }
@@ -197,14 +223,18 @@ static void request_go(void *arg)
     if (call == NULL) {
         base_out_of_memory("a call-back");
     }
-    http_call_header(call, "Content-Type", "application/cloudevents+json");
-    http_call_header(call, "Idempotency-Key", f->d->id);
-    http_call_header(call, "webhook-id", f->d->id);
+    http_call_header(call, "Idempotency-Key", f->body->id);
+    http_call_header(call, "webhook-id", f->body->id);
     http_call_headerf(call, "webhook-timestamp", "%lld", (long long)now_s);
     if (signature.len != 0) {
         http_call_header(call, "webhook-signature", buf_cstr(&signature));
     }
-    headers_of_run(f, call);
+    if (f->to.is_chat) {
+        add_chat_headers(call);
+    } else {
+        http_call_header(call, "Content-Type", "application/cloudevents+json");
+        headers_of_run(f, call);
+    }
     http_call_body(call, f->body->text.data, f->body->text.len);
     http_call_deadline(call, c->node->settings.callbacks.timeout_ms);
     http_call_send(call);
@@ -243,6 +273,9 @@ static void body_work(void *p)
                                      .job = job->run.job,
                                      .time_us = job->run.ended_us };
 
+    if (job->is_chat) {
+        return; /* the job was queued only to wait for the CA certificates */
+    }
     ulid_format(job->run.id, id);
     (void)snprintf(source, sizeof source, "/v1/nodes/%s", job->run.entry_node);
     (void)snprintf(type, sizeof type, "agent.run.%s",
@@ -258,14 +291,50 @@ static void body_job_release(void *p)
     buf_release(&((struct callbacks_body *)p)->text);
 }
 
-static void body_make(struct callbacks_request *f)
+static void release_request(void *p)
+{
+    struct callbacks_request *f = p;
+
+    mem_wipe(f->to.url, strlen(f->to.url));
+}
+
+/* Finds the URL, builds the body, and sends it. message: the text for a chat. */
+static void prepare_request(struct callbacks_request *f, struct str message)
 {
     struct callbacks *c = f->c;
 
+    (void)callbacks_resolve_url(c->node, &f->to, &f->url, &f->error);
+    buf_init(&f->body->text, CALLBACKS_BODY_MAX);
+    f->body->is_chat = f->to.is_chat;
+    if (f->to.is_chat) {
+        trigger_chat_write_body(&f->body->text, f->url.target, message);
+    }
     if (f->url.tls && c->tls == NULL && c->trust != NULL) {
         SCOPE_WORK_IN(&c->queue, &c->trust, trust_work, trust_read, c);
     }
     SCOPE_WORK_IN(&c->queue, &f->body, body_work, request_go, f);
+}
+
+void callbacks_send_chat(struct node *n, struct scope *scope, const struct trigger_callback *to,
+                         struct str text, callbacks_sent_fn *fn, void *arg)
+{
+    struct callbacks_request *f = base_open(scope, sizeof *f, release_request);
+
+    *f = (struct callbacks_request){ .c = n->callbacks, .fn = fn, .arg = arg, .to = *to };
+    f->body = base_alloc(scope_of(f), sizeof *f->body, body_job_release);
+    (void)snprintf(f->body->id, sizeof f->body->id, "%016llx",
+                   (unsigned long long)sys_random_u64());
+    prepare_request(f, text);
+}
+
+static void body_make(struct callbacks_request *f)
+{
+    AUTO_BUF struct buf message = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
+
+    if (f->to.is_chat) {
+        trigger_chat_describe_run(&message, &f->body->run);
+    }
+    prepare_request(f, buf_str(&message));
 }
 
 /* Sets the body's run to the record of the earlier attempt that is being reported, and builds the
@@ -307,7 +376,6 @@ static void on_record(void *arg, int status, const struct run *run, const struct
     f->body = base_alloc(scope_of(f), sizeof *f->body, body_job_release);
     f->body->run = *run;
     memcpy(f->body->id, f->d->id, sizeof f->body->id);
-    buf_init(&f->body->text, CALLBACKS_BODY_MAX);
     if (run->attempt == f->d->entry.attempt) {
         body_make(f);
     } else { /* a user has retried the run since */
@@ -329,14 +397,21 @@ static unsigned flying_to(const struct callbacks *c, uint64_t place)
 
 static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
 {
-    struct callbacks_request *f = base_open(&c->node->scope, sizeof *f, NULL);
+    struct callbacks_request *f = base_open(&c->node->scope, sizeof *f, release_request);
 
     f->c = c;
     f->d = d;
     d->flight = f;
     list_push_back(&c->flights, &f->link);
     c->flying++;
-    (void)trigger_callback_url(str_of(d->url), &f->url, NULL); /* validated with the document */
+    f->to.is_chat = d->is_chat;
+    memcpy(f->to.secret, d->secret, sizeof f->to.secret);
+    if (str_starts(str_of(d->url), CALLBACKS_SECRET_SCHEME)) {
+        (void)str_copy(f->to.url_secret, sizeof f->to.url_secret,
+                       str_of(d->url + strlen(CALLBACKS_SECRET_SCHEME)));
+    } else {
+        (void)str_copy(f->to.url, sizeof f->to.url, str_of(d->url));
+    }
     base_asked(job_store_get_record(c->node->store, scope_of(f), d->run, on_record, f));
 }
 

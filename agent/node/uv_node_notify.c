@@ -1,0 +1,403 @@
+/*
+ * One node, the sender, works in rounds:
+ *
+ *   ask the members for their problems -> update the notices -> send the changes -> mark them sent
+ *
+ * Between rounds all state is in the shared table, so any node can do the next round. Without a
+ * receiver no timer runs.
+ */
+#include "agent/node/uv_node_notify.h"
+
+#include "agent/jobs/job_fields.h"
+#include "agent/node/node.h"
+#include "agent/node/uv_node_notices.h"
+#include "agent/node/uv_node_problems.h"
+#include "agent/triggers/chat.h"
+#include "common/rendezvous.h"
+
+enum {
+    ROUND_MS = 2000,
+    ROUND_PER_MEMBER_MS = 50, /* so that a cluster of any size has 20 requests a second at most */
+    ASK_MS = 2000,
+    ANSWER_MAX = 240 * 1024, /* peer_post() takes 256 KiB */
+    BURST = 10,              /* messages; then one per PERIOD_S */
+    PERIOD_S = 600,
+    RETRY_MIN_S = 5,
+    RETRY_MAX_S = 300,
+    RETRY_AFTER_MAX_S = 3600,
+    ROW_MAX = 2048,
+};
+#define RECEIVER_KEY "receiver"
+
+/* The row RECEIVER_KEY. */
+struct receiver {
+    int64_t full_s; /* the state of the token bucket */
+    int64_t sent_s;
+    int64_t failing_s; /* since when messages have failed */
+    int64_t retry_s;
+    char failure[ERR_TEXT_MAX]; /* why the last message failed, or "" */
+};
+
+struct notifier {
+    struct node *node;
+    struct scope_timer timer;
+    bool was_sender;     /* at the previous round */
+    struct scope *round; /* NULL between rounds; it owns what follows */
+    struct node_notices *notices;
+    struct list asks;
+    size_t unanswered;
+};
+
+/* A request for one member's problems. */
+struct ask {
+    struct list link;
+    struct notifier *notifier;
+    char member[RUN_NODE_CAP];
+    struct buf list;
+};
+
+static int64_t read_clock_s(const struct node *n)
+{
+    return fitness_wall_us(n) / 1000000;
+}
+
+static struct receiver read_receiver(const struct node *n)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct receiver r = { 0 };
+    struct table_row_view row;
+
+    if (callbacks_has_default(n) &&
+        table_get(table_core(n->table), TABLE_NOTICE, STR(""), STR(RECEIVER_KEY), &row) &&
+        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0) {
+        const struct json *v = json_root(doc);
+        r.full_s = (int64_t)json_count(v, "full_s");
+        r.sent_s = (int64_t)json_count(v, "sent_s");
+        r.failing_s = (int64_t)json_count(v, "failing_s");
+        r.retry_s = (int64_t)json_count(v, "retry_s");
+        (void)str_copy(r.failure, sizeof r.failure, json_slice(v, "failure"));
+    }
+    return r;
+}
+
+static void write_receiver(struct node *n, const struct receiver *r)
+{
+    AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
+    struct json_w w;
+
+    json_w_begin(&w, &value);
+    json_kv_int(&w, "full_s", r->full_s);
+    json_kv_int(&w, "sent_s", r->sent_s);
+    json_kv_int(&w, "failing_s", r->failing_s);
+    json_kv_int(&w, "retry_s", r->retry_s);
+    json_kv_cstr(&w, "failure", r->failure);
+    json_w_end(&w);
+    node_notices_write_row(n, RECEIVER_KEY, &value);
+}
+
+/* ---- the sender ---- */
+
+/* An unfit node sends if no node is active, so a single node reports its own disk. A node that is
+ * catching up does not know what has been sent. */
+static uint64_t weigh_node(uint32_t id, enum fitness state)
+{
+    if (state == FITNESS_CATCHING_UP || state == FITNESS_REFUSED) {
+        return 0;
+    }
+    return ((uint64_t)(state == FITNESS_ACTIVE) << 63) |
+           (rendezvous_weight(rendezvous_key(STR("notify")), id) >> 1);
+}
+
+/* Returns the sender's name, or "" if no node can send. */
+static const char *choose_sender(const struct node *n)
+{
+    uint64_t best = weigh_node(n->id32, fitness_of_node(n));
+    const char *name = best != 0 ? n->settings.node.name : "";
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        const uint64_t weight = weigh_node(m->id, m->fitness);
+        if (m->alive && !m->hidden && m->level >= PROTOCOL_0_5 && weight > best) {
+            best = weight;
+            name = m->name;
+        }
+    }
+    return name;
+}
+
+static bool is_sender(const struct node *n)
+{
+    return n->ready && !n->loading && base_is_self(n, str_of(choose_sender(n)));
+}
+
+/* ---- a round ---- */
+
+static void begin_round(void *arg);
+
+static void await_next_round(struct notifier *x)
+{
+    x->round = scope_end(x->round);
+    scope_timer_start(&x->node->scope, &x->timer,
+                      ROUND_MS + ROUND_PER_MEMBER_MS * member_count(x->node), 0, begin_round, x);
+}
+
+static int64_t clamp_time(int64_t value, int64_t low, int64_t high)
+{
+    value = value < high ? value : high;
+    return value > low ? value : low;
+}
+
+static void on_sent(void *arg, const char *failure, uint64_t retry_after_s)
+{
+    struct notifier *x = arg;
+    struct receiver r = read_receiver(x->node);
+    const int64_t now_s = read_clock_s(x->node);
+
+    if (failure[0] == '\0') {
+        r = (struct receiver){ .full_s = r.full_s, .sent_s = now_s };
+        (void)trigger_chat_take_token(&r.full_s, now_s, BURST, PERIOD_S);
+        node_notices_mark_sent(x->notices);
+    } else {
+        if (r.failure[0] == '\0') {
+            log_warn("the default receiver has not accepted a message: %s", failure);
+            r.failing_s = now_s;
+        }
+        const int64_t backoff_s = clamp_time(now_s - r.failing_s, RETRY_MIN_S, RETRY_MAX_S);
+        r.retry_s = now_s + clamp_time((int64_t)retry_after_s, backoff_s, RETRY_AFTER_MAX_S);
+        (void)str_copy(r.failure, sizeof r.failure, str_of(failure));
+    }
+    write_receiver(x->node, &r);
+    (void)table_confirm(x->node->table, NULL, NULL);
+    await_next_round(x);
+}
+
+static void add_own_list(struct notifier *x, enum node_problems_reach reach, const char *source)
+{
+    AUTO_BUF struct buf list = BUF_INIT(QUERY_TEXT_MAX);
+
+    node_problems_write(x->node, reach, "", &list);
+    node_notices_add_list(x->notices, source, buf_str(&list));
+}
+
+static void send_changes(struct notifier *x)
+{
+    AUTO_BUF struct buf text = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
+    struct node *n = x->node;
+    struct receiver r = read_receiver(n);
+    const int64_t now_s = read_clock_s(n);
+    const bool is_early = r.retry_s > now_s && r.retry_s - now_s <= RETRY_AFTER_MAX_S;
+
+    if (!is_sender(n)) {
+        await_next_round(x);
+        return;
+    }
+    x->notices = node_notices_read(n, x->round);
+    add_own_list(x, NODE_PROBLEMS_OWN, n->settings.node.name);
+    LIST_EACH (pos, &x->asks) {
+        const struct ask *a = LIST_ITEM(pos, struct ask, link);
+        node_notices_add_list(x->notices, a->member, buf_str(&a->list));
+    }
+    add_own_list(x, NODE_PROBLEMS_ALL, "");
+    node_notices_update(x->notices, now_s);
+    node_notices_describe(x->notices, &text);
+    if (text.len == 0 && r.failure[0] != '\0') { /* the unsent message has become obsolete */
+        r.failure[0] = '\0';
+        write_receiver(n, &r);
+    }
+    /* The token is taken from a copy: only a delivered message uses one up. */
+    if (text.len != 0 && !is_early && trigger_chat_take_token(&r.full_s, now_s, BURST, PERIOD_S)) {
+        callbacks_send_chat(n, x->round, &CALLBACKS_DEFAULT, buf_str(&text), on_sent, x);
+    } else {
+        await_next_round(x);
+    }
+}
+
+/* Writes the list that stands in for a member's missing answer. */
+static void write_silence(struct ask *a)
+{
+    struct json_w w;
+    const struct problem_sink sink = { problem_write, &w, 0 };
+    const struct problem p = { PROBLEM_NODE_SILENT, .subject = str_of(a->member) };
+
+    json_w_begin(&w, &a->list);
+    json_kv_bool(&w, "partial", true);
+    json_kv_arr(&w, "problems");
+    problem_report(&sink, p, "%s does not answer requests", a->member);
+    json_w_end(&w);
+    json_w_end(&w);
+}
+
+static void on_answer(void *arg, const struct peer_call_end *end)
+{
+    struct ask *a = arg;
+
+    if (end->rc == 0) {
+        (void)buf_addstr(&a->list, end->text);
+    } else if (end->status == 0) {
+        write_silence(a);
+    }
+    if (--a->notifier->unanswered == 0) {
+        send_changes(a->notifier);
+    }
+}
+
+static void release_ask(void *arg)
+{
+    buf_release(&((struct ask *)arg)->list);
+}
+
+static void ask_member(struct notifier *x, const struct member *m)
+{
+    AUTO_BUF struct buf body = BUF_INIT(2);
+    struct ask *a = base_alloc(x->round, sizeof *a, release_ask);
+
+    a->notifier = x;
+    memcpy(a->member, m->name, sizeof a->member);
+    buf_init(&a->list, QUERY_TEXT_MAX);
+    list_push_back(&x->asks, &a->link);
+    if (m->level < PROTOCOL_0_5) { /* it has no list of its own */
+        (void)buf_adds(&a->list, "{}");
+        return;
+    }
+    (void)buf_adds(&body, "{}");
+    x->unanswered++;
+    (void)peer_post(x->node, x->round, m->name, "/v1/peer/problems", &body, ASK_MS, on_answer, a);
+}
+
+static void begin_round(void *arg)
+{
+    struct notifier *x = arg;
+    const bool was_sender = x->was_sender;
+
+    if (!callbacks_has_default(x->node)) {
+        return;
+    }
+    /* A new sender skips a round, in which the previous sender's last rows can arrive. */
+    x->was_sender = is_sender(x->node);
+    if (!x->was_sender || (!was_sender && member_count(x->node) != 0)) {
+        await_next_round(x);
+        return;
+    }
+    x->round = base_scope(&x->node->scope);
+    x->unanswered = 0;
+    list_init(&x->asks);
+    LIST_EACH (pos, member_list(x->node)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (m->alive && !m->hidden) {
+            ask_member(x, m);
+        }
+    }
+    if (x->unanswered == 0) {
+        send_changes(x);
+    }
+}
+
+static void write_problem_if_room(void *arg, const struct problem *p)
+{
+    struct query *q = arg;
+
+    if (q->text.len < ANSWER_MAX) {
+        problem_write(&q->json, p);
+    }
+}
+
+void node_asked_for_problems(struct node *n, struct query *q, struct str from, struct str body)
+{
+    json_w_begin(&q->json, &q->text);
+    json_kv_arr(&q->json, "problems");
+    node_problems_each_own(n, write_problem_if_room, q);
+    if (q->text.len >= ANSWER_MAX) {
+        problem_report_cut(&(struct problem_sink){ problem_write, &q->json, 0 });
+    }
+    json_w_end(&q->json);
+    json_w_end(&q->json);
+    query_text(q);
+}
+
+static void on_secret_row(void *arg, const struct table_row_view *row,
+                          const struct table_row_view *old)
+{
+    if (str_eqs((row != NULL ? row : old)->key, TRIGGER_DEFAULT_SECRET)) {
+        await_next_round(arg);
+    }
+}
+
+static int start(struct node *n, struct err *e)
+{
+    struct notifier *x = base_alloc(&n->scope, sizeof *x, NULL);
+
+    x->node = n;
+    if (callbacks_has_default(n)) {
+        await_next_round(x);
+    }
+    return table_watch(n->table, &n->scope, TABLE_SECRET, on_secret_row, x);
+}
+
+const struct node_part node_notify_part = { .start = start };
+
+/* ---- for the API and the list of problems ---- */
+
+static void reset_rows(struct node *n, void (*reset)(struct node_notices *all))
+{
+    struct scope *scope = base_scope(&n->scope);
+
+    reset(node_notices_read(n, scope));
+    (void)scope_end(scope);
+    (void)table_remove(n->table, TABLE_NOTICE, STR(RECEIVER_KEY), NULL, NULL, NULL);
+}
+
+void node_notify_set(struct node *n, struct str url, answer_text_fn *fn, void *arg)
+{
+    AUTO_WIPED struct buf old = BUF_INIT(CLUSTER_SECRET_MAX);
+    const struct job_level needed = { .level = PROTOCOL_0_5, .field = "notify" };
+    struct err e = { 0 };
+
+    if (callbacks_check_secret_url(n, url, &e) != 0) {
+        query_refuse(query_new(n, fn, arg), ANSWER_INVALID_DOCUMENT, "%s", err_text(&e));
+        return;
+    }
+    if (runs_level_check(n, &needed, &e) != 0) {
+        query_refuse(query_new(n, fn, arg), ANSWER_CONFLICT, "%s", err_text(&e));
+        return;
+    }
+    if (cluster_secret_get(n, STR(TRIGGER_DEFAULT_SECRET), &old, &e) != 0 ||
+        !str_eq(buf_str(&old), url)) {
+        reset_rows(n, node_notices_mark_unsent);
+    }
+    cluster_secret_put(n, STR(TRIGGER_DEFAULT_SECRET), url, fn, arg);
+}
+
+void node_notify_delete(struct node *n, answer_text_fn *fn, void *arg)
+{
+    if (!callbacks_has_default(n)) {
+        query_refuse(query_new(n, fn, arg), ANSWER_UNKNOWN_CALLBACK,
+                     "there is no default receiver");
+        return;
+    }
+    reset_rows(n, node_notices_delete);
+    cluster_secret_delete(n, STR(TRIGGER_DEFAULT_SECRET), fn, arg);
+}
+
+void node_notify_show(struct node *n, answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+    const struct receiver r = read_receiver(n);
+
+    json_w_begin(&q->json, &q->text);
+    json_kv_bool(&q->json, "set", callbacks_has_default(n));
+    json_kv_cstr(&q->json, "sender", choose_sender(n));
+    json_kv_time(&q->json, "sent_at", r.sent_s * 1000000);
+    json_kv_cstr(&q->json, "detail", r.failure);
+    json_w_end(&q->json);
+    query_text(q);
+}
+
+void node_notify_report(struct node *n, const struct problem_sink *sink)
+{
+    const struct receiver r = read_receiver(n);
+    const struct problem p = { PROBLEM_NOTIFY_REFUSED, .at_us = r.failing_s * 1000000 };
+
+    if (r.failure[0] != '\0') {
+        problem_report(sink, p, "the default receiver has not accepted a message: %s", r.failure);
+    }
+}

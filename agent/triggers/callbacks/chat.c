@@ -1,0 +1,167 @@
+#include "agent/triggers/chat.h"
+
+#include "common/insist.h"
+#include "common/json.h"
+
+enum {
+    HOUR_S = 3600,
+    REMIND_S = 20 * HOUR_S, /* less than a day, so that each failure of a daily job is sent */
+    JOB_BURST = 5,
+    SETTLE_S = 15,
+    REMEMBER_S = 24 * HOUR_S,
+};
+
+/* ---- text ---- */
+
+/* Takes one character off *rest, and returns it or its replacement. The services have no escape
+ * syntax in common, so special characters are replaced by similar ones. */
+static struct str take_character(struct str *rest)
+{
+    static const char *const replacements[][2] = {
+        { "`", "'" },  { "@", "＠" },  { "<", "‹" },     { ">", "›" },
+        { "&", "＆" }, { "\\", "＼" }, { "://", "[:]" },
+    };
+    const struct str text = *rest;
+    const unsigned char first = (unsigned char)text.p[0];
+    const struct str c =
+        str_slice(text, 0, 1U + (first >= 0xc0) + (first >= 0xe0) + (first >= 0xf0));
+    const bool is_valid = str_is_utf8(c);
+
+    *rest = str_slice(text, is_valid ? c.n : 1, SIZE_MAX);
+    for (size_t i = 0; i < ARRAY_LEN(replacements); i++) {
+        if (str_starts(text, replacements[i][0])) {
+            return str_of(replacements[i][1]);
+        }
+    }
+    /* U+2000 to U+207F has line separators and the controls of the writing direction. */
+    const bool is_control = first < ' ' || first == 0x7f || str_eqs(c, "\xc2\x85") ||
+                            str_starts(c, "\xe2\x80") || str_starts(c, "\xe2\x81");
+    return is_valid && !is_control ? c : STR(" ");
+}
+
+void trigger_chat_quote(struct buf *out, struct str text)
+{
+    (void)buf_adds(out, text.n != 0 ? "`" : "`-");
+    for (size_t len = 0; text.n != 0 && len + 4 + sizeof "`...`" <= TRIGGER_CHAT_QUOTE_MAX;) {
+        const struct str c = take_character(&text);
+        (void)buf_addstr(out, c);
+        len += c.n;
+    }
+    (void)buf_adds(out, text.n != 0 ? "...`" : "`");
+}
+
+void trigger_chat_describe_run(struct buf *out, const struct run *run)
+{
+    const bool is_failure = (BIT(run->state) & RUN_STATES_FAILED) != 0;
+    char id[ULID_TEXT_CAP];
+
+    (void)buf_adds(out, run->job[0] != '\0' ? "Job " : "A one-off run");
+    if (run->job[0] != '\0') {
+        trigger_chat_quote(out, str_of(run->job));
+    }
+    if (!is_failure) {
+        (void)buf_adds(out, run->state == RUN_SUCCEEDED ? " succeeded" : " was cancelled");
+    } else if (run_is_batch(run)) {
+        (void)buf_adds(out, " failed in a batch");
+    } else if (run->reason == RUN_REASON_EXIT) {
+        (void)buf_addf(out, " failed with exit %d", run->exit_code);
+    } else {
+        (void)buf_addf(out, " failed (%s)", run_reason_name((enum run_reason)run->reason));
+    }
+    if (is_failure && run->detail[0] != '\0') {
+        (void)buf_adds(out, ": ");
+        trigger_chat_quote(out, str_of(run->detail));
+    }
+    ulid_format(run->id, id);
+    (void)buf_addf(out, ". See `agent inspect %s`", id);
+    if (is_failure && run->job[0] != '\0') {
+        (void)buf_addf(out, "\nIf it keeps failing, the next message comes in %d hours.",
+                       REMIND_S / HOUR_S);
+    }
+}
+
+void trigger_chat_write_body(struct buf *out, struct str target, struct str text)
+{
+    struct str path = STR("");
+    struct json_w w;
+
+    (void)str_split(&target, '?', &path);
+    const bool is_discord = str_matches(path, STR("/api/webhooks/*/* /api/v*/webhooks/*/*")) &&
+                            !str_ends(path, "/slack");
+    json_w_begin(&w, out);
+    json_kv_str(&w, is_discord ? "content" : "text", text);
+    if (is_discord) {
+        json_kv_raw(&w, "allowed_mentions", STR("{\"parse\":[]}"));
+    }
+    json_w_end(&w);
+}
+
+/* ---- limits ---- */
+
+/* A time that is far in the future came from a wrong clock, and must not silence a receiver. */
+static bool has_elapsed(int64_t since_s, int64_t wait_s, int64_t now_s)
+{
+    return since_s <= now_s - wait_s || since_s > now_s + HOUR_S;
+}
+
+bool trigger_chat_take_token(int64_t *full_s, int64_t now_s, int64_t burst, int64_t period_s)
+{
+    if (*full_s < now_s || *full_s > now_s + (burst + 1) * period_s) {
+        *full_s = now_s;
+    }
+    if (*full_s > now_s + (burst - 1) * period_s) {
+        return false;
+    }
+    *full_s += period_s;
+    return true;
+}
+
+bool trigger_chat_admit_end(struct trigger_chat_job *job, enum run_state end, bool is_wanted,
+                            int64_t now_s)
+{
+    if (end == RUN_SUCCEEDED) {
+        job->failed_s = 0;
+    }
+    if ((BIT(end) & RUN_STATES_FAILED) == 0) {
+        return is_wanted && trigger_chat_take_token(&job->others_full_s, now_s, JOB_BURST, HOUR_S);
+    }
+    if (!is_wanted || !has_elapsed(job->failed_s, REMIND_S, now_s) ||
+        !trigger_chat_take_token(&job->failures_full_s, now_s, JOB_BURST, HOUR_S)) {
+        return false;
+    }
+    job->failed_s = now_s;
+    return true;
+}
+
+/* How long the list must contradict is_open. A problem that keeps returning is slower to end. */
+static int64_t choose_delay_s(const struct trigger_chat_problem *p)
+{
+    static const int32_t delays_s[] = { 600, HOUR_S, 12 * HOUR_S };
+
+    if (!p->is_open || p->ends == 0) {
+        return p->is_transient ? SETTLE_S : 0;
+    }
+    return delays_s[(p->ends < ARRAY_LEN(delays_s) ? p->ends : ARRAY_LEN(delays_s)) - 1];
+}
+
+bool trigger_chat_observe_problem(struct trigger_chat_problem *p, bool is_listed, int64_t now_s)
+{
+    if (is_listed == p->is_open) {
+        p->differs_s = 0;
+    } else if (p->differs_s == 0) {
+        p->differs_s = now_s;
+    }
+    if (p->differs_s != 0 && has_elapsed(p->differs_s, choose_delay_s(p), now_s)) {
+        if (is_listed) {
+            p->is_start_unsent = p->is_start_unsent || !p->is_end_unsent;
+        } else {
+            p->ended_s = now_s;
+            p->ends++;
+        }
+        p->is_open = is_listed;
+        p->is_end_unsent = !is_listed;
+        p->differs_s = 0;
+    }
+    return is_listed || p->is_open || p->is_end_unsent ||
+           !has_elapsed(p->ended_s, REMEMBER_S, now_s);
+}

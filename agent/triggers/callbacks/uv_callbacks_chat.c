@@ -1,0 +1,166 @@
+/* Call-backs with "format": "chat": which ends of a job are sent, and test messages. What has been
+ * sent is the row "JOB/chat". It is a TABLE_FIRED row, so it is deleted with its job. */
+#include <stdio.h>
+
+#include "agent/cluster/rows.h"
+#include "agent/triggers/callbacks/uv_callbacks_internal.h"
+#include "agent/triggers/chat.h"
+
+enum { ROW_MAX = 256, TESTS_MAX = 16 };
+
+static void write_row(struct node *n, const char *key, const struct trigger_chat_job *job,
+                      uint64_t revision, const char *sent)
+{
+    AUTO_BUF struct buf value = BUF_INIT(ROW_MAX);
+    struct err e = { 0 };
+    struct json_w w;
+
+    json_w_begin(&w, &value);
+    json_kv_int(&w, "failed_s", job->failed_s);
+    json_kv_int(&w, "failures_full_s", job->failures_full_s);
+    json_kv_int(&w, "others_full_s", job->others_full_s);
+    json_kv_u64(&w, "revision", revision);
+    json_kv_cstr(&w, "sent", sent);
+    json_w_end(&w);
+    if (table_write(n->table, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
+        base_may_warn(n)) {
+        log_warn("chat messages may repeat, because '%s' is not stored: %s", key, err_text(&e));
+    }
+}
+
+bool callbacks_chat_admit(struct node *n, const struct run *run, const struct run_outbox_entry *end,
+                          bool is_wanted)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct json *v = NULL;
+    struct table_row_view row;
+    char key[RUN_JOB_CAP + 8];
+    char run_id[ULID_TEXT_CAP];
+    char id[CALLBACKS_DELIVERY_ID_CAP];
+
+    if (run->job[0] == '\0' || n->table == NULL) {
+        return true;
+    }
+    (void)snprintf(key, sizeof key, "%s/chat", run->job);
+    (void)snprintf(id, sizeof id, "%s.%u.%u", base_id_text(run->id, run_id), end->attempt,
+                   end->end);
+    if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), &row) &&
+        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0) {
+        v = json_root(doc);
+    }
+    if (strcmp(json_text(v, "sent"), id) == 0) {
+        return true; /* the row was stored before a crash, and the run's end was not */
+    }
+    const struct trigger_chat_job before = {
+        .failed_s =
+            run->revision > json_count(v, "revision") ? 0 : (int64_t)json_count(v, "failed_s"),
+        .failures_full_s = (int64_t)json_count(v, "failures_full_s"),
+        .others_full_s = (int64_t)json_count(v, "others_full_s"),
+    };
+    struct trigger_chat_job job = before;
+    const bool is_sent = trigger_chat_admit_end(&job, (enum run_state)end->end, is_wanted,
+                                                fitness_wall_us(n) / 1000000);
+    if (is_sent || job.failed_s != before.failed_s) {
+        write_row(n, key, &job, run->revision, is_sent ? id : "");
+    }
+    n->callbacks->suppressed_total += is_wanted && !is_sent;
+    return is_sent;
+}
+
+/* ---- test messages ---- */
+
+struct test {
+    struct query *query;
+    struct trigger_callbacks list;
+    size_t index; /* of the receiver that is being tested */
+    struct share_claim claim;
+    char tenant[TOKEN_TENANT_MAX + 1];
+};
+
+static void release_test(void *arg)
+{
+    share_give(&((struct test *)arg)->claim);
+}
+
+static bool test_next_receiver(struct test *t);
+
+static void on_tested(void *arg, const char *failure, uint64_t retry_after_s)
+{
+    struct test *t = arg;
+    struct json_w *w = &t->query->json;
+
+    json_w_obj(w);
+    json_kv_u64(w, "index", t->index++);
+    json_kv_bool(w, "delivered", failure[0] == '\0');
+    json_kv_cstr(w, "detail", failure);
+    json_w_end(w);
+    if (!test_next_receiver(t)) {
+        json_w_end(w);
+        json_w_end(w);
+        query_answer(t->query);
+    }
+}
+
+static bool test_next_receiver(struct test *t)
+{
+    for (; t->index < t->list.n; t->index++) {
+        if (t->list.items[t->index].is_chat) {
+            callbacks_send_chat(
+                t->query->node, scope_of(t), &t->list.items[t->index],
+                STR("This is a test; nothing has failed. A message looks like this:\n"
+                    "Job `example` failed with exit 1. See `agent inspect RUN`"),
+                on_tested, t);
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool read_receivers(const struct node *n, struct str name, struct trigger_callbacks *ret)
+{
+    struct table_row_view row;
+    struct job *job = NULL;
+    char field[64];
+
+    if (!table_get(table_core(n->table), TABLE_JOB, STR(""), name, &row) ||
+        row_job_parse(row.key, row.value, &job, NULL) != 0) {
+        return false;
+    }
+    if (job->callbacks != NULL) {
+        (void)callbacks_parse(job->callbacks, ret, field, NULL);
+    }
+    job_free(job);
+    return true;
+}
+
+void callbacks_test_chat(struct node *n, struct str job, answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+    struct test *t = base_alloc(scope_of(q), sizeof *t, release_test);
+
+    t->query = q;
+    (void)str_copy(t->tenant, sizeof t->tenant, str_of(base_tenant_of(n, job)));
+    json_w_begin(&q->json, &q->text);
+    json_kv_arr(&q->json, "receivers");
+    if (job.n == 0) {
+        t->list.n = callbacks_has_default(n);
+        t->list.items[0] = CALLBACKS_DEFAULT;
+    } else if (!read_receivers(n, job, &t->list)) {
+        query_refuse(q, ANSWER_UNKNOWN_JOB, "there is no job '%.*s'", STR_ARG(job));
+        return;
+    }
+    if (!share_take(&n->callbacks->tests, TESTS_MAX, &t->claim, t->tenant, 1)) {
+        /* Pool: shared by prefix. */
+        query_refuse(q, ANSWER_JOB_QUEUE_FULL, "too many test messages are under way");
+    } else if (!test_next_receiver(t)) {
+        query_refuse(q, job.n != 0 ? ANSWER_CONFLICT : ANSWER_UNKNOWN_CALLBACK, "%s",
+                     job.n != 0 ? "the job has no call-back with \"format\": \"chat\""
+                                : "there is no default receiver (agent notify set)");
+    }
+}
+
+bool callbacks_has_default(const struct node *n)
+{
+    return table_get(table_core(n->table), TABLE_SECRET, STR(""), STR(TRIGGER_DEFAULT_SECRET),
+                     NULL);
+}
