@@ -123,11 +123,11 @@ static void refuse(struct revising *x, int status, const char *what)
     finish(x, NULL);
 }
 
-/* Derives x->old from the run's document. Fails if the run has other call-backs than the job has
- * now, because one of them may be the caller's. */
+/* Derives x->old from the run's document. Fails if a called run has other call-backs than the job
+ * has now, because one of them may be the caller's. */
 static int derive_old(struct revising *x, const struct job *job)
 {
-    if (x->document->callbacks != NULL &&
+    if (x->run.trigger == RUN_TRIGGER_API && x->document->callbacks != NULL &&
         !str_eqs(str_of(job->callbacks), x->document->callbacks)) {
         return -ENOENT;
     }

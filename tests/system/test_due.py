@@ -195,3 +195,17 @@ def test_waiting_firings_of_a_sensor_outlive_a_crash(node_with_image, broker):  
     by_reason = {r["reason"]: r for r in runs_of(node, "each")}
     assert output(node, by_reason["exit"]["id"]) == b"a\nb"
     assert "too large" in by_reason["sandbox"]["detail"] and "missed" in by_reason
+
+
+def test_a_repeat_has_the_options_of_its_schedule_after_a_reordering(node):
+    def apply(script, *schedules):
+        put(node, "j", script, triggers={"schedules": schedules}, trigger_options={
+            f"schedule/{i}": {"env": {"CRON": s["cron"]}} for i, s in enumerate(schedules)})
+
+    apply("exit 1", HOURLY, NIGHTLY)
+    run = node.cli("trigger", "fire", "j/0").stdout.split()[0].decode()
+    node.wait_run(run)
+    apply('echo -n "$CRON"', NIGHTLY, HOURLY)
+    node.cli("retry", "--current", run)
+    node.wait_run(run)
+    assert output(node, run).decode() == HOURLY["cron"]

@@ -138,15 +138,38 @@ void job_options_between(const struct job *base, const struct job *run, bool wit
     json_w_end(&w);
 }
 
+/* Writes the name that the run's trigger has in j. An edit may have moved or renamed a schedule. */
+static void find_trigger_name(const struct job *j, const struct run *r, char dst[RUN_JOB_CAP],
+                              struct buf *out)
+{
+    AUTO_JSON struct json_doc *ids = NULL;
+    AUTO_JSON struct json_doc *triggers = NULL;
+    size_t index = 0;
+
+    (void)run_read_trigger_id(r, dst);
+    if (r->trigger != RUN_TRIGGER_SCHEDULE || j->trigger_ids == NULL) {
+        return;
+    }
+    const struct json *id = json_first(parsed(j->trigger_ids, &ids, out), "schedules");
+    for (; id != NULL && !str_eqs(json_slice(id, "id"), dst); id = id->next) {
+        index++;
+    }
+    const struct json *schedules = json_get(parsed(j->triggers, &triggers, out), "schedules");
+    run_set_text(dst, RUN_JOB_CAP, json_slice(json_at(schedules, index), "name"));
+    if (id != NULL && dst[0] == '\0') {
+        (void)snprintf(dst, RUN_JOB_CAP, "%zu", index);
+    }
+}
+
 void job_options_of_trigger(const struct job *j, const struct run *r, struct buf *out)
 {
-    AUTO_JSON struct json_doc *cause = NULL;
     AUTO_JSON struct json_doc *all = NULL;
+    char name[RUN_JOB_CAP];
     char key[128];
     struct json_w w;
 
-    (void)snprintf(key, sizeof key, "%s/%s", run_trigger_name((enum run_trigger)r->trigger),
-                   json_text(parsed(r->cause, &cause, out), "trigger"));
+    find_trigger_name(j, r, name, out);
+    (void)snprintf(key, sizeof key, "%s/%s", run_trigger_name((enum run_trigger)r->trigger), name);
     const struct json *options = json_get(parsed(j->trigger_options, &all, out), key);
     json_w_begin(&w, out);
     for (const struct json *m = options != NULL && options->type == JSON_OBJECT ? options->child

@@ -44,7 +44,9 @@ uint64_t trigger_schedule_count(const struct trigger_schedule *s, const struct t
         count++;
         if (s->cron.kind == TRIGGER_CRON_FIELDS && s->cron.wild && second >= 0 &&
             minute_end_us <= end_us) {
-            count += (uint64_t)__builtin_popcountll(s->cron.seconds >> (second + 1));
+            for (uint64_t later = s->cron.seconds >> (second + 1); later != 0; later &= later - 1) {
+                count++;
+            }
             t = minute_end_us;
         }
     }
