@@ -619,7 +619,8 @@ static void add_when_cell(struct cli_table *t, const struct json *trigger)
     const struct json *jobs = members_of(trigger, "jobs");
     struct str name;
 
-    for (const struct json *v = jobs->child; jobs->count > 1 && json_str(v, &name); v = v->next) {
+    for (const struct json *v = jobs->child; v != NULL && jobs->count > 1 && json_str(v, &name);
+         v = v->next) {
         (void)buf_addf(&text, "%.*s %s", STR_ARG(name), v->next != NULL ? "and " : "");
     }
     (void)buf_addstr(&text, trigger_when(trigger));
