@@ -209,3 +209,11 @@ def test_a_repeat_has_the_options_of_its_schedule_after_a_reordering(node):
     node.cli("retry", "--current", run)
     node.wait_run(run)
     assert output(node, run).decode() == HOURLY["cron"]
+
+
+def test_a_message_that_no_sensor_could_read_is_a_problem(node_with_image, broker):  # noqa: F811
+    node = node_with_image(mqtt__url=f"mqtt://127.0.0.1:{broker.port}")
+    put(node, "each", triggers={"sensors": [{"mqtt": "t", "when": "true"}]})
+    subscribed(node, "t")
+    broker.publish("t", "x" * (2**20 + 1))
+    assert "1 MiB" in await_subjects([node], "sensor_blocked", "each")["each"]["detail"]

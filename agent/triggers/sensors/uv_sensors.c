@@ -31,7 +31,8 @@ enum {
     OLD_DAYS = 7,        /* days after which the row of a deleted sensor is removed */
     OLD_BYTES = 1024 * 1024,
     PASSWORD_MAX = 4096,
-    SESSIONS_MAX = 1024, /* most topic filters on this node */
+    SESSIONS_MAX = 1024,         /* most topic filters on this node */
+    LOSS_SHOWN_MS = 3600 * 1000, /* for so long a lost message is a problem of its sensors */
     CLIENT_ID_CAP = SETTINGS_TEXT_MAX + 24,
 };
 
@@ -58,8 +59,19 @@ struct filter {
     bool ours, used;           /* ours: this node owns it; used: some job still has it */
     bool leaving;              /* unsubscribed, and closed at the next tick */
     const char *why;           /* why no messages can arrive; NULL: no known problem */
+    const char *loss;          /* why a message was last lost; NULL: none was */
+    uint64_t loss_ms;
+    struct trigger_mqtt_counters counted; /* at the last tick */
     char text[TRIGGER_TOPIC_MAX + 1];
 };
+
+static void note_loss(struct filter *f, const char *why)
+{
+    if (f != NULL) {
+        f->loss = why;
+        f->loss_ms = loop_now_ms(f->s->node->loop);
+    }
+}
 
 /* Logs, rate-limited, that something is ignored because this node has reached a limit. */
 static void over_cap(struct triggers_sensors *s, const char *what, const char *name, size_t max)
@@ -122,6 +134,8 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
     bool unused = false;
 
     if (x == NULL) {
+        note_loss(map_get(&s->mine, str_of(def->mqtt)),
+                  "a message was dropped, because its node tracks 100,000 topics already");
         return;
     }
     bool holds = trigger_when_holds(def->when, p->values, &missing);
@@ -451,6 +465,18 @@ static size_t with_broker(const struct node *n, uint32_t *ids, size_t len)
     return kept;
 }
 
+static void check_losses(struct filter *f)
+{
+    const struct trigger_mqtt_counters before = f->counted;
+
+    trigger_mqtt_counters(f->mqtt, &f->counted);
+    if (f->counted.dropped != before.dropped) {
+        note_loss(f, "a message of more than 1 MiB was dropped");
+    } else if (f->counted.refused != before.refused) {
+        note_loss(f, "messages were dropped, because they came faster than the node read them");
+    }
+}
+
 /* Decides whether this node owns the group's topic filter, and if so subscribes to it. ids: the
  * members that could own it. */
 static void look_at(struct triggers_sensors *s, const struct trigger_group *g, const uint32_t *ids,
@@ -468,6 +494,7 @@ static void look_at(struct triggers_sensors *s, const struct trigger_group *g, c
     if (f != NULL) {
         f->ours = own;
         f->used = true;
+        check_losses(f);
         (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
     } else if (own) {
         filter_open(s, g->text, qos);
@@ -772,6 +799,16 @@ static const char *text(const void *item, size_t k, bool *ret_pattern)
     return k != 0 ? NULL : *ret_pattern ? def->mqtt : def->node;
 }
 
+/* Does this node own the topic filter without having a session left for it? */
+static bool lacks_session(const struct triggers_sensors *s, const char *filter)
+{
+    uint32_t ids[MEMBERS_MAX];
+
+    return s->filters_len >= SESSIONS_MAX &&
+           ours(filter, s->node, ids,
+                with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX)));
+}
+
 static void list(const struct triggers_one *t, struct json_w *w)
 {
     const struct triggers_sensors *s = t->node->triggers->own[TRIGGER_SENSORS];
@@ -784,6 +821,11 @@ static void list(const struct triggers_one *t, struct json_w *w)
     triggers_write_skips(t, w);
     if (f != NULL && f->why != NULL) {
         json_kv_cstr(w, "problem", f->why);
+    } else if (f != NULL && f->loss != NULL &&
+               loop_now_ms(t->node->loop) - f->loss_ms < LOSS_SHOWN_MS) {
+        json_kv_cstr(w, "problem", f->loss);
+    } else if (f == NULL && mqtt && lacks_session(s, def->mqtt)) {
+        json_kv_cstr(w, "problem", "its node has 1,024 topic filters already");
     } else if (mqtt) {
         (void)triggers_unparsable_list(t, w);
     }
