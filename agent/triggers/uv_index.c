@@ -183,9 +183,10 @@ enum answer_code triggers_resolve(struct node *n, struct str text, bool whole,
             const struct trigger *t = trigger_at(x->set, k, i);
             bool named = rest.n == 0 ? job.n == text.n : str_eqs(rest, t->name);
             if (named && (kind.n == 0 || str_eqs(kind, x->set->kinds[k]->name))) {
+                /* The `after` triggers that follow one job share its name, and so their pause. */
+                found += !whole || ret->kind != x->set->kinds[k];
                 ret->kind = x->set->kinds[k];
                 ret->item = ret->common = t;
-                found++;
             }
         }
     }

@@ -25,6 +25,7 @@ struct firings {
     struct map by_key;
     struct watch *watch;
     uint64_t write_ms;
+    unsigned skips_written; /* since the last batch; the first WRITE_MAX do not wait for the next */
 };
 
 static struct str key_of(char dst[KEY_CAP], const char *job, unsigned kind, const struct trigger *t)
@@ -72,6 +73,14 @@ static void on_run(void *arg, const struct run *run)
 
 /* ---- skipped firings ---- */
 
+/* The key has the id even for `after`, whose triggers may share a name. */
+static struct str format_id_key(char dst[KEY_CAP], const char *job, unsigned kind,
+                                const struct trigger *t)
+{
+    (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, run_trigger_name((enum run_trigger)kind), t->id);
+    return str_of(dst);
+}
+
 static struct str format_skips_key(char dst[KEY_CAP], const char *key, uint32_t node)
 {
     (void)snprintf(dst, KEY_CAP, "%.200s/%u", key, node);
@@ -106,8 +115,14 @@ void triggers_count_skip(struct node *n, const char *job, unsigned run, const st
 {
     char key[KEY_CAP];
 
-    if (!n->closing) {
-        get_firing(n, key_of(key, job, run, t))->skips++;
+    if (n->closing) {
+        return;
+    }
+    struct firing *f = get_firing(n, format_id_key(key, job, run, t));
+    f->skips++;
+    if (n->firings->skips_written++ < WRITE_MAX) {
+        add_skips(n, f);
+        f->skips = 0;
     }
 }
 
@@ -116,7 +131,7 @@ void triggers_write_skips(const struct triggers_one *t, struct json_w *w)
     const struct node *n = t->node;
     char key[KEY_CAP];
     const struct firing *f =
-        map_get(&n->firings->by_key, key_of(key, t->job->name, t->kind->run, t->common));
+        map_get(&n->firings->by_key, format_id_key(key, t->job->name, t->kind->run, t->common));
     uint64_t count = read_skips(n, key, n->id32) + (f != NULL ? f->skips : 0);
 
     LIST_EACH (l, member_list(n)) {
@@ -191,22 +206,34 @@ static void tick(struct node *n)
 {
     if (loop_now_ms(n->loop) >= n->firings->write_ms) {
         n->firings->write_ms = loop_now_ms(n->loop) + WRITE_MS;
+        n->firings->skips_written = 0;
         write_some(n, WRITE_MAX);
     }
 }
 
 void triggers_last_drop(const struct triggers_one *t)
 {
+    char key[KEY_CAP];
+    struct firing *f =
+        map_get(&t->node->firings->by_key, key_of(key, t->job->name, t->kind->run, t->common));
+
+    if (f != NULL) {
+        f->run[0] = '\0';
+    }
+    (void)table_remove(t->node->table, TABLE_FIRED, str_of(key), NULL, NULL, NULL);
+}
+
+void triggers_drop_skips(const struct triggers_one *t)
+{
     struct node *n = t->node;
     char key[KEY_CAP];
     char name[KEY_CAP];
     struct firing *f =
-        map_get(&n->firings->by_key, key_of(key, t->job->name, t->kind->run, t->common));
+        map_get(&n->firings->by_key, format_id_key(key, t->job->name, t->kind->run, t->common));
 
     if (f != NULL) {
-        firing_free(n->firings, f);
+        f->skips = 0;
     }
-    (void)table_remove(n->table, TABLE_FIRED, str_of(key), NULL, NULL, NULL);
     (void)table_remove(n->table, TABLE_FIRED, format_skips_key(name, key, n->id32), NULL, NULL,
                        NULL);
 }

@@ -198,6 +198,9 @@ static void drop_removed(struct node *n, const struct trigger_entry *before,
             triggers_pause_drop_one(&t);
             triggers_last_drop(&t);
         }
+        if (trigger_find_id(now, kind, str_of(t.common->id)) == NULL) {
+            triggers_drop_skips(&t);
+        }
     }
 }
 

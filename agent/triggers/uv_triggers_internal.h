@@ -254,6 +254,9 @@ void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
 /* Is the ended run f->run among those that the fan-in has counted since it last fired? */
 bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
                          const struct triggers_follower *f);
+/* The same, for this round or a past one. */
+bool triggers_fan_knows(const struct node *n, const struct trigger_entry *x,
+                        const struct triggers_follower *f);
 /* Finds the job and place for a row key "JOB/after:PLACE:…". Returns NULL if the row
  * belongs to no fan-in. */
 const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,
@@ -285,6 +288,7 @@ void triggers_count_skip(struct node *n, const char *job, unsigned run, const st
 /* Writes that count as the trigger's "skipped" member for a list. */
 void triggers_write_skips(const struct triggers_one *t, struct json_w *w);
 void triggers_last_drop(const struct triggers_one *t);
+void triggers_drop_skips(const struct triggers_one *t);
 
 /* -- uv_missed.c -- */
 void triggers_missed_note_end(struct node *n, const struct run *run);

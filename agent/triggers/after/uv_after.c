@@ -328,6 +328,18 @@ static const struct trigger_after *after_of(const struct node *n, const struct t
     return a != NULL && trigger_after_wants(a, o->prior, o->end) ? a : NULL;
 }
 
+/* If the trigger is paused, counts the end as skipped. Only the run's owner may do so. */
+static bool count_if_paused(const struct following *f)
+{
+    const struct trigger_after *a = after_of(f->node, &f->what);
+
+    if (a == NULL || !a->common.paused) {
+        return false;
+    }
+    triggers_count_skip(f->node, f->what.job, RUN_TRIGGER_AFTER, &a->common);
+    return true;
+}
+
 /* Submits the following run. prior is the preceding run's record, or NULL if that run was retried
  * or deleted. */
 static void submit(struct following *f, const struct run *prior)
@@ -366,8 +378,14 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
 {
     struct following *f = arg;
 
-    if (status == -ENOENT && f->entry != NULL) { /* another node has adopted the run */
+    const bool is_adopted = status == -ENOENT && f->entry != NULL; /* by another node */
+    if (is_adopted || count_if_paused(f)) {
         settled(f);
+        return;
+    }
+    const struct trigger_after *a = after_of(f->node, &f->what);
+    if (a != NULL && a->payload && f->payload == NULL) { /* it was resumed during the read */
+        runs_firing_postpone(&f->firing, "");
         return;
     }
     /* Is the record still that of the attempt that ended? A fan-in's rows give no attempt (0). */
@@ -406,12 +424,9 @@ static void prepare_firing(struct runs_firing *firing)
 
     if (a == NULL) {
         settled(f); /* the trigger was removed in the meantime */
-    } else if (a->common.paused) {
-        triggers_count_skip(n, f->what.job, RUN_TRIGGER_AFTER, &a->common);
-        settled(f);
     } else if (runs_find_awaited_replica(n, f->what.run) != 0) {
         runs_firing_postpone(firing, "a missing node may have started it");
-    } else if (!a->payload) {
+    } else if (!a->payload || a->common.paused) {
         ask_prior(f);
     } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
                roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
@@ -493,6 +508,8 @@ static void fan_count(struct following *f, const struct trigger_entry *job)
 
     if (f->entry->entry.tries != 0) {
         triggers_fan_completed(f->node, job, &f->what);
+    } else if (!triggers_fan_knows(f->node, job, &f->what) && count_if_paused(f)) {
+        verdict = TRIGGERS_FAN_SURPLUS;
     } else {
         verdict = triggers_fan_came(f->node, job, &f->what, f->entry->earlier);
     }
@@ -553,10 +570,6 @@ static void came(struct open_entry *x, const struct run *prior, const struct tri
                                       .end = classify_end(prior, &x->entry) };
     const struct trigger_after *after = &r->entry->set->after[r->i];
 
-    if (after->common.paused) {
-        triggers_count_skip(n, r->entry->name, RUN_TRIGGER_AFTER, &after->common);
-        return;
-    }
     triggers_follower_name(r->entry, after->place, prior->job, &what);
     struct following *f = following_new(n, &what, x);
     f->fan_in = after->jobs_len > 1;

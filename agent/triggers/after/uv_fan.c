@@ -232,6 +232,15 @@ bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
     return false;
 }
 
+bool triggers_fan_knows(const struct node *n, const struct trigger_entry *x,
+                        const struct triggers_follower *f)
+{
+    struct ends e;
+
+    ends_read(n, x, f->place, &e);
+    return over_at(&e, f->run) != NULL || triggers_fan_counts(n, x, f);
+}
+
 enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger_entry *x,
                                             struct triggers_follower *f, bool earlier)
 {
