@@ -61,7 +61,7 @@ static void read_times(struct trigger_schedule *s, struct str job, const struct 
 }
 
 int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
-                     int64_t applied_us)
+                     int64_t created_us, int64_t applied_us)
 {
     AUTO_BUF struct buf texts = BUF_INIT(TEXT_MAX);
 
@@ -74,7 +74,11 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
     const char *id = set->id_texts;
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         for (size_t i = 0; i < set->lists[k].len; i++, id += strlen(id) + 1) {
-            trigger_at(set, k, i)->id = id;
+            struct trigger *t = trigger_at(set, k, i);
+            t->id = id;
+            t->created_us = created_us;
+            (void)json_int(json_get(json_at(json_get(ids, lists[k]), i), "created_us"),
+                           &t->created_us);
         }
     }
     for (size_t i = 0; i < set->schedules_len; i++) {
@@ -236,6 +240,7 @@ static int write_kind(const struct trigger_revision *old, const struct trigger_r
         } else {
             json_kv_cstr(w, "id", c->match->id);
         }
+        json_kv_int(w, "created_us", c->match != NULL ? c->match->created_us : now->applied_us);
         if (c->match != NULL && kind == TRIGGER_SCHEDULES) {
             write_times((const struct trigger_schedule *)c->match, &now->set->schedules[i], w);
         }

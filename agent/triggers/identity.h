@@ -4,7 +4,7 @@
  *
  * All state of a trigger is keyed by its id. The ids are stored in the job's document, as
  *
- *   "trigger_ids": {"schedules": [{"id": "0", "anchor_us": …, "since_us": …}], "hooks": […]}
+ *   "trigger_ids": {"schedules": [{"id": "0", "created_us": …, "anchor_us": …, …}], "hooks": […]}
  *
  * Without that member, a trigger's id is its name (for `after`, its index), and its times count
  * from the revision. So state that release 0.4.0 has stored under those names needs no migration.
@@ -14,13 +14,15 @@
 
 #include "agent/triggers/triggers.h"
 
-/* Gives the set's triggers their ids and times. ids is "trigger_ids", or NULL. -ENOMEM. */
+/* Gives the set's triggers their ids and times. ids is "trigger_ids", or NULL; the two times are
+ * the job's. -ENOMEM. */
 int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
-                     int64_t applied_us);
+                     int64_t created_us, int64_t applied_us);
 
 struct trigger_revision {
     const struct json *triggers;   /* the member "triggers" of the document */
     const struct trigger_set *set; /* the same, parsed, with options and ids */
+    int64_t applied_us;
 };
 /* Matches the triggers of two revisions, and writes "trigger_ids" for the new revision, whose set
  * has the default ids. With by_default_id, a trigger continues the trigger with its name or index,

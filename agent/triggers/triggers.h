@@ -38,7 +38,8 @@ struct trigger {
      * has the name of the first job that it waits for. */
     const char *name;
     const char *id; /* keys the trigger's state, and stays the same through edits (identity.h) */
-    int64_t resumed_us;                    /* when it was last resumed through the API; 0: never */
+    int64_t created_us; /* tells the trigger from a deleted one that had its id */
+    int64_t resumed_us; /* when it was last resumed through the API; 0: never */
     const struct trigger_options *options; /* from "trigger_options" (options.h); NULL: none */
     bool paused;             /* starts no runs now: paused in the document or through the API */
     bool paused_by_document; /* the document has "paused"; schedules only */

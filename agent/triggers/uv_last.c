@@ -17,6 +17,7 @@ struct firing {
     struct list link;
     char run[ULID_TEXT_CAP];
     uint64_t skips;
+    int64_t created_us; /* of the trigger that has skipped */
     char key[KEY_CAP];
 };
 
@@ -87,15 +88,20 @@ static struct str format_skips_key(char dst[KEY_CAP], const char *key, uint32_t 
     return str_of(dst);
 }
 
-static uint64_t read_skips(const struct node *n, const char *key, uint32_t node)
+/* The row is "COUNT CREATED_US", so a trigger ignores the row of a deleted one with its id. */
+static uint64_t read_skips(const struct node *n, const char *key, int64_t created_us, uint32_t node)
 {
     char name[KEY_CAP];
     struct table_row_view row;
+    struct str text;
+    uint64_t row_us = 0;
     uint64_t count = 0;
 
     if (table_get(table_core(n->table), TABLE_FIRED, STR(""), format_skips_key(name, key, node),
-                  &row)) {
-        (void)str_u64(row.value, &count);
+                  &row) &&
+        str_split(&row.value, ' ', &text) && str_u64(row.value, &row_us) == 0 &&
+        (int64_t)row_us >= created_us) {
+        (void)str_u64(text, &count);
     }
     return count;
 }
@@ -103,10 +109,11 @@ static uint64_t read_skips(const struct node *n, const char *key, uint32_t node)
 static void add_skips(struct node *n, const struct firing *f)
 {
     char name[KEY_CAP];
-    char count[24];
+    char count[48];
 
-    (void)snprintf(count, sizeof count, "%llu",
-                   (unsigned long long)read_skips(n, f->key, n->id32) + f->skips);
+    (void)snprintf(count, sizeof count, "%llu %lld",
+                   (unsigned long long)read_skips(n, f->key, f->created_us, n->id32) + f->skips,
+                   (long long)f->created_us);
     (void)table_write(n->table, TABLE_FIRED, format_skips_key(name, f->key, n->id32), str_of(count),
                       NULL, NULL, NULL);
 }
@@ -120,6 +127,7 @@ void triggers_count_skip(struct node *n, const char *job, unsigned run, const st
     }
     struct firing *f = get_firing(n, format_id_key(key, job, run, t));
     f->skips++;
+    f->created_us = t->created_us;
     if (n->firings->skips_written++ < WRITE_MAX) {
         add_skips(n, f);
         f->skips = 0;
@@ -132,10 +140,11 @@ void triggers_write_skips(const struct triggers_one *t, struct json_w *w)
     char key[KEY_CAP];
     const struct firing *f =
         map_get(&n->firings->by_key, format_id_key(key, t->job->name, t->kind->run, t->common));
-    uint64_t count = read_skips(n, key, n->id32) + (f != NULL ? f->skips : 0);
+    uint64_t count =
+        read_skips(n, key, t->common->created_us, n->id32) + (f != NULL ? f->skips : 0);
 
     LIST_EACH (l, member_list(n)) {
-        count += read_skips(n, key, LIST_ITEM(l, struct member, link)->id);
+        count += read_skips(n, key, t->common->created_us, LIST_ITEM(l, struct member, link)->id);
     }
     json_kv_u64(w, "skipped", count);
 }

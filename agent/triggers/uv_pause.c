@@ -51,13 +51,17 @@ static struct pause read_pause(const struct node *n, const char *key)
     return p;
 }
 
-void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind)
+void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind,
+                          int64_t after_us)
 {
     const struct pause whole = read_pause(n, x->name);
     char key[KEY_CAP];
 
     for (size_t i = 0; i < x->set->lists[kind].len; i++) {
         struct trigger *t = trigger_at(x->set, kind, i);
+        if (t->created_us <= after_us) {
+            continue;
+        }
         const struct pause one = read_pause(n, row_key(key, x->name, x->set->kinds[kind], t));
         const bool is_excepted =
             one.despite_us != 0 &&

@@ -57,10 +57,10 @@ static int load_set(const struct job *job, struct trigger_set **ret,
     const char *text = job->trigger_ids != NULL ? job->trigger_ids : "{}";
     const int rc = set_of(job, ret, problems);
 
-    if (rc == 0 &&
-        (options_of(job, *ret, problems) == -ENOMEM ||
-         json_parse(text, strlen(text), NULL, &ids, NULL) != 0 ||
-         trigger_ids_read(*ret, str_of(job->name), json_root(ids), job->updated_us) != 0)) {
+    if (rc == 0 && (options_of(job, *ret, problems) == -ENOMEM ||
+                    json_parse(text, strlen(text), NULL, &ids, NULL) != 0 ||
+                    trigger_ids_read(*ret, str_of(job->name), json_root(ids), job->created_us,
+                                     job->updated_us) != 0)) {
         *ret = trigger_set_unref(*ret);
         return -ENOMEM;
     }
@@ -93,8 +93,10 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
     rc = rc == 0 ? json_parse(old->triggers, strlen(old->triggers), NULL, &old_doc, NULL) : rc;
     rc = rc == 0 ? json_parse(job->triggers, strlen(job->triggers), NULL, &doc, NULL) : rc;
     if (rc == 0) {
-        const struct trigger_revision before = { json_root(old_doc), old_set };
-        const struct trigger_revision now = { json_root(doc), set };
+        const struct trigger_revision before = { .triggers = json_root(old_doc), .set = old_set };
+        const struct trigger_revision now = { .triggers = json_root(doc),
+                                              .set = set,
+                                              .applied_us = job->updated_us };
         trigger_ids_write(&before, &now, !runs_level_reached(n, PROTOCOL_0_5), &ids);
         rc = buf_error(&ids) == 0 && (job->trigger_ids = buf_take(&ids)) != NULL ? 0 : -ENOMEM;
     }
@@ -213,7 +215,7 @@ static void changed(struct node *n, const struct trigger_entry *before, struct t
             drop_removed(n, before, now->set, k);
         }
         if (now != NULL) {
-            triggers_pause_apply(n, now, k);
+            triggers_pause_apply(n, now, k, INT64_MIN);
         }
         if (triggers_kinds[k]->changed != NULL) {
             triggers_kinds[k]->changed(n, before, now);
@@ -314,8 +316,14 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
     ptrdiff_t slash = str_find(any->key, '/');
     struct trigger_entry *x =
         triggers_entry(n, str_slice(any->key, 0, slash < 0 ? any->key.n : (size_t)slash));
-    if (x != NULL) {
-        changed(n, NULL, x);
+    /* A row is removed only with its trigger, which this node may still have and must not resume.
+     * So a removal concerns only a newer trigger with the same id. */
+    const int64_t after_us = row != NULL ? INT64_MIN : (old->written_ms + 1) * 1000;
+    for (size_t k = 0; x != NULL && k < TRIGGER_KINDS_LEN; k++) {
+        triggers_pause_apply(n, x, k, after_us);
+        if (triggers_kinds[k]->changed != NULL) {
+            triggers_kinds[k]->changed(n, NULL, x);
+        }
     }
 }
 

@@ -123,8 +123,10 @@ int triggers_plain(struct job *job);
 
 /* -- uv_pause.c -- */
 
-/* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table. */
-void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind);
+/* Sets `paused` and resumed_us of the job's triggers of one kind from the shared table, if they
+ * were created after after_us. */
+void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t kind,
+                          int64_t after_us);
 void triggers_pause_drop_one(const struct triggers_one *t);
 /* Removes the pause rows of a deleted job. */
 void triggers_pause_drop(struct node *n, struct str job);

@@ -25,7 +25,7 @@ static struct parsed parse_list(const char *list, const char *items, const struc
     assert_int_equal(json_parse(text, strlen(text), NULL, &p.doc, NULL), 0);
     assert_int_equal(
         trigger_set_parse(triggers_kinds, json_root(p.doc), STR("job"), &p.set, &problems), 0);
-    assert_int_equal(trigger_ids_read(p.set, STR("job"), ids, applied_us), 0);
+    assert_int_equal(trigger_ids_read(p.set, STR("job"), ids, OLD_US, applied_us), 0);
     return p;
 }
 
@@ -39,9 +39,10 @@ static void check_edit(const char *list, const char *from, const char *to, bool 
     struct parsed p[3] = { parse_list(list, from, NULL, OLD_US),
                            parse_list(list, to, NULL, NEW_US) };
 
-    trigger_ids_write(&(struct trigger_revision){ json_root(p[0].doc), p[0].set },
-                      &(struct trigger_revision){ json_root(p[1].doc), p[1].set }, by_default_id,
-                      &text);
+    trigger_ids_write(
+        &(struct trigger_revision){ .triggers = json_root(p[0].doc), .set = p[0].set },
+        &(struct trigger_revision){ .triggers = json_root(p[1].doc), .set = p[1].set },
+        by_default_id, &text);
     assert_int_equal(json_parse(text.data, text.len, NULL, &ids, NULL), 0);
     p[2] = parse_list(list, to, json_root(ids), NEW_US);
     buf_reset(&text);

@@ -56,7 +56,7 @@ static struct trigger_set *apply(const char *schedules, int64_t anchor)
 
     (void)snprintf(text, sizeof text, "{\"schedules\":[%s]}", schedules);
     struct trigger_set *set = set_of(text);
-    assert_int_equal(trigger_ids_read(set, STR("report"), NULL, anchor), 0);
+    assert_int_equal(trigger_ids_read(set, STR("report"), NULL, 0, anchor), 0);
     return set;
 }
 

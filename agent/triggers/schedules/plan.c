@@ -416,6 +416,9 @@ static void entry_init(const struct trigger_plan *p, struct plan_job *j, size_t 
     const struct entry *old = find(p, str_of(j->name), str_of(s->common.id));
     struct entry *e = &j->entries[i];
 
+    if (old != NULL && old->s->common.created_us < s->common.created_us) {
+        old = NULL;
+    }
     if (old != NULL) {
         *e = *old;
     } else {

@@ -25,6 +25,7 @@ struct sensor_firing {
     char key[KEY_CAP];                                             /* the idempotency key */
     char row[ROW_KEY_CAP];                                         /* "": no row */
     unsigned slot;
+    int64_t created_us;       /* of the sensor */
     bool is_stored;           /* the row is up to date */
     bool is_kept;             /* it was refused, and there was space for it */
     bool has_waited;          /* since the last trigger_sensor_firings_store() */
@@ -47,6 +48,7 @@ static struct sensor_firing *create_firing(struct trigger_sensor_firings *all,
     char id[ULID_TEXT_CAP];
 
     f->all = all;
+    f->created_us = m->created_us;
     f->firing = (struct runs_firing){ .node = n, .job = f->job, .trigger = f->name };
     f->missed.first_us = f->missed.last_us = sys_wall_us();
     (void)str_copy(f->job, sizeof f->job, m->job);
@@ -94,6 +96,7 @@ static int write_row(const struct sensor_firing *f, bool with_payload)
     json_kv_cstr(&w, "key", f->key);
     json_kv_cstr(&w, "job", f->job);
     json_kv_cstr(&w, "sensor", f->sensor);
+    json_kv_int(&w, "created_us", f->created_us);
     json_kv_str(&w, "topic", with_payload ? f->topic : STR(""));
     json_kv_bool(&w, "lacks_payload", !with_payload);
     json_kv_int(&w, "first_us", f->missed.first_us);
@@ -166,7 +169,8 @@ static void prepare_firing(struct runs_firing *firing)
     const struct trigger_sensor_def *def = (const struct trigger_sensor_def *)trigger_find_id(
         triggers_find(firing->node, str_of(f->job)), TRIGGER_SENSORS, str_of(f->sensor));
 
-    if (def == NULL || (f->row[0] != '\0' && !has_row(f))) {
+    if (def == NULL || def->common.created_us > f->created_us ||
+        (f->row[0] != '\0' && !has_row(f))) {
         end_firing(f);
         return;
     }
@@ -295,10 +299,11 @@ static void adopt_row(struct trigger_sensor_firings *all, const struct table_row
         return;
     }
     const struct trigger_sensor_message m = { json_slice(v, "job"), json_slice(v, "sensor"),
-                                              json_slice(v, "topic"), payload };
+                                              json_slice(v, "topic"), payload, INT64_MAX };
     struct sensor_firing *f = create_firing(all, &m);
     (void)str_copy(f->key, sizeof f->key, json_slice(v, "key"));
     (void)str_copy(f->row, sizeof f->row, row->key);
+    (void)json_int(json_get(v, "created_us"), &f->created_us);
     (void)json_int(json_get(v, "first_us"), &f->missed.first_us);
     (void)json_int(json_get(v, "last_us"), &f->missed.last_us);
     f->missed.count = json_count(v, "missed");

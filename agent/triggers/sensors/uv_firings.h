@@ -26,6 +26,7 @@ struct trigger_sensor_message {
     struct str job, sensor; /* the sensor's id */
     struct str topic;       /* empty for a node's own reading */
     struct str payload;
+    int64_t created_us; /* of the sensor */
 };
 
 void trigger_sensor_firings_init(struct trigger_sensor_firings *all, struct node *n);

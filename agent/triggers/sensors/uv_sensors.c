@@ -99,7 +99,8 @@ static void go_off(struct triggers_sensors *s, struct trigger_stream *x,
                    const struct trigger_sensor_def *def, struct str payload)
 {
     const struct trigger_sensor_message m = { str_of(x->job), str_of(x->sensor),
-                                              def->mqtt[0] != '\0' ? x->place : STR(""), payload };
+                                              def->mqtt[0] != '\0' ? x->place : STR(""), payload,
+                                              def->common.created_us };
 
     log_info("sensor '%s' of job '%s' has gone off", def->name, x->job);
     trigger_sensor_fire(&s->firings, &m,
