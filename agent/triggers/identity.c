@@ -51,6 +51,7 @@ static void read_times(struct trigger_schedule *s, struct str job, const struct 
     s->anchor_us = s->since_us = applied_us;
     (void)json_int(json_get(stored, "anchor_us"), &s->anchor_us);
     (void)json_int(json_get(stored, "since_us"), &s->since_us);
+    s->earlier_times = json_count(stored, "earlier_times");
     if (strcmp(s->common.id, s->common.name) != 0) { /* `H` keeps its value */
         struct trigger_cron cron;
         const uint64_t hash = trigger_hash(job, str_of(s->common.id));
@@ -179,8 +180,8 @@ static void match_by(enum rule rule, size_t kind, struct candidates *old, struct
 }
 
 /* Writes the times that a schedule keeps. Those that are left out count from the new revision. */
-static void write_times(const struct trigger_schedule *old, const struct trigger_schedule *now,
-                        struct json_w *w)
+static void write_times(const struct trigger_revision *revision, const struct trigger_schedule *old,
+                        const struct trigger_schedule *now, struct json_w *w)
 {
     const bool is_interval =
         old->cron.kind == TRIGGER_CRON_EVERY && now->cron.kind == old->cron.kind;
@@ -199,6 +200,10 @@ static void write_times(const struct trigger_schedule *old, const struct trigger
     }
     if (has_same_times && !is_revived) {
         json_kv_int(w, "since_us", old->since_us);
+        json_kv_u64(w, "earlier_times", old->earlier_times);
+    } else if (revision->count_times != NULL) {
+        json_kv_u64(w, "earlier_times",
+                    revision->count_times(revision->node, revision->job, old, now->since_us));
     }
 }
 
@@ -242,7 +247,7 @@ static int write_kind(const struct trigger_revision *old, const struct trigger_r
         }
         json_kv_int(w, "created_us", c->match != NULL ? c->match->created_us : now->applied_us);
         if (c->match != NULL && kind == TRIGGER_SCHEDULES) {
-            write_times((const struct trigger_schedule *)c->match, &now->set->schedules[i], w);
+            write_times(old, (const struct trigger_schedule *)c->match, &now->set->schedules[i], w);
         }
         json_w_end(w);
     }

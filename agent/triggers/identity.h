@@ -19,10 +19,16 @@
 int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
                      int64_t created_us, int64_t applied_us);
 
+struct node;
 struct trigger_revision {
     const struct json *triggers;   /* the member "triggers" of the document */
     const struct trigger_set *set; /* the same, parsed, with options and ids */
     int64_t applied_us;
+    /* Counts all times at which a schedule of the old revision was due. May be NULL. */
+    uint64_t (*count_times)(const struct node *n, const char *job, const struct trigger_schedule *s,
+                            int64_t until_us);
+    const struct node *node;
+    const char *job;
 };
 /* Matches the triggers of two revisions, and writes "trigger_ids" for the new revision, whose set
  * has the default ids. With by_default_id, a trigger continues the trigger with its name or index,

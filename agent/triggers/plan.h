@@ -50,6 +50,10 @@ struct trigger_tally {
     uint64_t overlapped_in_row; /* since the last run */
 };
 
+/* Counts the times in the tally, and the later ones up to until_us. */
+uint64_t trigger_tally_count_times(const struct trigger_tally *t, const struct trigger_schedule *s,
+                                   const struct trigger_zone *zone, int64_t until_us);
+
 struct trigger_firing {
     char job[TRIGGER_NAME_MAX + 1];
     char id[TRIGGER_NAME_MAX + 1]; /* of the schedule */

@@ -65,9 +65,10 @@ struct trigger_schedule {
     uint64_t deadline_ms; /* how late a firing may start; 0: TRIGGER_PLAN_LATE_MS */
     int64_t start_us;     /* 0: no bound */
     int64_t end_us;
-    int64_t anchor_us; /* an interval without start_at counts from here */
-    int64_t since_us;  /* only later times are due */
-    uint64_t times;    /* run_times: the total number of firings; 0: no limit */
+    int64_t anchor_us;      /* an interval without start_at counts from here */
+    int64_t since_us;       /* only later times are due */
+    uint64_t earlier_times; /* that were due up to since_us, by earlier revisions */
+    uint64_t times;         /* run_times: the total number of firings; 0: no limit */
 };
 
 struct trigger_hook {

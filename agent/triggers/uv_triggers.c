@@ -93,7 +93,11 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
     rc = rc == 0 ? json_parse(old->triggers, strlen(old->triggers), NULL, &old_doc, NULL) : rc;
     rc = rc == 0 ? json_parse(job->triggers, strlen(job->triggers), NULL, &doc, NULL) : rc;
     if (rc == 0) {
-        const struct trigger_revision before = { .triggers = json_root(old_doc), .set = old_set };
+        const struct trigger_revision before = { .triggers = json_root(old_doc),
+                                                 .set = old_set,
+                                                 .count_times = triggers_count_times,
+                                                 .node = n,
+                                                 .job = job->name };
         const struct trigger_revision now = { .triggers = json_root(doc),
                                               .set = set,
                                               .applied_us = job->updated_us };

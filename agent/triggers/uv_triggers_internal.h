@@ -198,6 +198,9 @@ struct triggers_arrivals *triggers_hooks_arrivals(const struct node *n);
 /* Reloads the host's time zone files that have changed, and replans all schedules if any rules
  * differ. */
 void triggers_zones_tick(struct node *n);
+/* Counts all times at which the schedule was due, whatever became of them. */
+uint64_t triggers_count_times(const struct node *n, const char *job,
+                              const struct trigger_schedule *s, int64_t until_us);
 
 /* Watchers of TABLE_SCHEDULE, with the node as arg. The first handles schedules' last firings
  * ("JOB/SCHEDULE"). The second handles the ended runs that an `after` trigger with several jobs has

@@ -221,6 +221,30 @@ static void count_skipped(struct entry *e, int64_t until_us)
     }
 }
 
+static uint64_t sum_tally(const struct trigger_tally *t)
+{
+    return t->fired + t->missed + t->overlapped + t->paused;
+}
+
+/* Counts the times that edits have skipped, and that are not in the tally yet. */
+static uint64_t count_edited(const struct trigger_tally *t, const struct trigger_schedule *s)
+{
+    return t->last_us <= s->since_us && s->earlier_times > sum_tally(t)
+               ? s->earlier_times - sum_tally(t)
+               : 0;
+}
+
+uint64_t trigger_tally_count_times(const struct trigger_tally *t, const struct trigger_schedule *s,
+                                   const struct trigger_zone *zone, int64_t until_us)
+{
+    const uint64_t counted = sum_tally(t) + count_edited(t, s);
+
+    if (s->times != 0 && t->fired >= s->times) {
+        return counted;
+    }
+    return counted + trigger_schedule_count(s, zone, pick_later(t->last_us, s->since_us), until_us);
+}
+
 /* ---- firing ---- */
 
 static bool is_ours(const struct trigger_plan *p, const struct entry *e)
@@ -339,12 +363,11 @@ static void count_firing(const struct trigger_plan *p, struct entry *e,
     struct trigger_tally *t = &e->tally;
 
     count_skipped(e, e->resumed_us);
-    if (f->first_us <= e->skipped_us) { /* the pause or edit came while the firing was in flight */
-        e->skipped -= times < e->skipped ? times : e->skipped;
-    } else {
-        t->paused += e->skipped;
-        e->skipped = 0;
-    }
+    t->paused += f->last_us > e->s->since_us ? count_edited(t, e->s) : 0;
+    /* If a pause came while the firing was in flight, its times are counted again later. */
+    t->paused += f->first_us > e->skipped_us ? e->skipped : 0;
+    e->skipped = 0;
+    e->skipped_us = 0;
     t->last_us = f->last_us;
     /* If the key gave an earlier owner's run, the remaining times have to be judged again. */
     e->backlog_us = f->last_us == f->chosen_us ? f->backlog_us : 0;
@@ -425,12 +448,11 @@ static void entry_init(const struct trigger_plan *p, struct plan_job *j, size_t 
         e->since_us = p->now_us;
     }
     if (!is_ahead(p, s->since_us)) {
-        if (old != NULL) {
-            count_skipped(e, s->since_us);
-        }
         e->since_us = old != NULL ? pick_later(e->since_us, s->since_us) : s->since_us;
     }
     e->resumed_us = is_ahead(p, s->common.resumed_us) ? p->now_us : s->common.resumed_us;
+    e->skipped = 0;
+    e->skipped_us = 0;
     heap_node_init(&e->due);
     e->s = s;
     e->job = j;
@@ -513,7 +535,7 @@ struct trigger_tally trigger_plan_count(struct trigger_plan *p, struct str job, 
     if (e != NULL) {
         count_skipped(e, e->s->common.paused ? p->now_us : e->resumed_us);
         tally = e->tally;
-        tally.paused += e->skipped;
+        tally.paused += e->skipped + count_edited(&e->tally, e->s);
     }
     return tally;
 }

@@ -243,6 +243,15 @@ static const struct trigger_zone *zone_of(const char *job, const char *name)
     return zone;
 }
 
+uint64_t triggers_count_times(const struct node *n, const char *job,
+                              const struct trigger_schedule *s, int64_t until_us)
+{
+    const struct triggers_tally_row row =
+        triggers_planner_read(&own(n)->planner, str_of(job), str_of(s->common.id));
+
+    return trigger_tally_count_times(&row.tally, s, zone_of(job, s->zone), until_us);
+}
+
 static void plan_job(struct triggers_schedules *t, const struct trigger_entry *x)
 {
     const struct trigger_zone *zones[TRIGGER_PER_JOB_MAX];
