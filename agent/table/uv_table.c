@@ -180,7 +180,7 @@ static struct table_db_incarnation life_now(const struct table_shell *s)
 
 static void begin_batch(struct table_shell *s)
 {
-    if (s->db == NULL || s->writing || loop_timer_active(&s->retry) ||
+    if (s->db == NULL || s->writing || s->is_grouping || loop_timer_active(&s->retry) ||
         (list_empty(&s->kept) && !s->life_due && !s->documents_due)) {
         return;
     }
@@ -202,6 +202,19 @@ static void begin_batch(struct table_shell *s)
     s->life_due = false;
     s->writing = true;
     SCOPE_WORK(&s->batch, batch_work, batch_done, s);
+}
+
+void table_begin_group(struct table_shell *s)
+{
+    s->is_grouping = true;
+}
+
+void table_end_group(struct table_shell *s)
+{
+    s->is_grouping = false;
+    if (!s->closing) {
+        begin_batch(s);
+    }
 }
 
 static void on_retry(struct loop_timer *t)

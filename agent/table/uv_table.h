@@ -76,6 +76,10 @@ int table_rewrite(struct table_shell *s, unsigned type, struct str key, struct s
  * it returns -ENOMEM or -ECANCELED, done() is not called. With done NULL, the call only sends the
  * writes to all members as soon as they are durable. */
 int table_confirm(struct table_shell *s, table_done_fn *done, void *arg);
+/* The writes between these calls reach the disk in one transaction. Call both in the same event of
+ * the loop. */
+void table_begin_group(struct table_shell *s);
+void table_end_group(struct table_shell *s);
 /* Cancels all pending done() callbacks that have this arg. */
 void table_forget(struct table_shell *s, const void *arg);
 

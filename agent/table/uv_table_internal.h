@@ -89,7 +89,8 @@ struct table_shell {
     size_t acks_len;
     uint64_t applies_begun, applies_ended;
 
-    bool writing; /* a pool thread is writing `batch` */
+    bool writing;     /* a pool thread is writing `batch` */
+    bool is_grouping; /* between table_begin_group() and table_end_group() */
     struct table_batch *batch;
 
     bool life_due;

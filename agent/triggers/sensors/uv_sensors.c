@@ -28,6 +28,8 @@
 enum {
     TICK_MS = 1000,      /* interval for own readings, `for` timers and filter ownership */
     REPORTED_MAX = 2000, /* most sensor states published per tick */
+    AT_ONCE_MAX = 16,    /* changes of state per tick that do not wait for the next tick */
+    RETURN_TICKS = 3,    /* see is_returning() */
     OLD_DAYS = 7,        /* days after which the row of a deleted sensor is removed */
     OLD_BYTES = 1024 * 1024,
     PASSWORD_MAX = 4096,
@@ -48,6 +50,8 @@ struct triggers_sensors {
     struct map unparsable;             /* see uv_unparsable.c */
     struct log_limit limit;
     bool newly; /* this node has gained filters, and has to load their sensors' published states */
+    unsigned published;  /* at once, since the last tick */
+    unsigned duty_ticks; /* since this node has started, or ended a drain */
     char password[PASSWORD_MAX];
 };
 
@@ -93,8 +97,8 @@ static const struct trigger_sensor_def *def_of(const struct triggers_sensors *s,
     return (const struct trigger_sensor_def *)trigger_find_id(set, TRIGGER_SENSORS, str_of(sensor));
 }
 
-/* Begins a sensor's firing. Its row is written before the row of the sensor's state, so no node
- * finds the sensor spent without finding the firing. */
+/* Begins a sensor's firing. Its row is stored together with the row of the sensor's state, so a
+ * crash neither loses the firing nor repeats it. */
 static void go_off(struct triggers_sensors *s, struct trigger_stream *x,
                    const struct trigger_sensor_def *def, struct str payload)
 {
@@ -103,9 +107,11 @@ static void go_off(struct triggers_sensors *s, struct trigger_stream *x,
                                               def->common.created_us };
 
     log_info("sensor '%s' of job '%s' has gone off", def->name, x->job);
+    table_begin_group(s->node->table);
     trigger_sensor_fire(&s->firings, &m,
                         x->state.state == TRIGGER_SENSOR_SPENT || def->rule.every_ms != 0);
     (void)trigger_stream_publish(&s->streams, x, &def->rule);
+    table_end_group(s->node->table);
 }
 
 /* Counts the firings that `every` has suppressed. */
@@ -156,6 +162,11 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
         if (buf_addstr(&x->last, p->payload) != 0) {
             base_out_of_memory("a sensor's reading");
         }
+    }
+    /* The filter's next owner needs the state before the next message. */
+    if (s->published < AT_ONCE_MAX && trigger_stream_publish(&s->streams, x, &def->rule)) {
+        s->published++;
+        (void)table_confirm(s->node->table, NULL, NULL);
     }
 }
 
@@ -237,7 +248,8 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
     struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
     const struct table_row_view *any = row != NULL ? row : old;
 
-    if (any != NULL && !str_eqs(any->writer, n->settings.node.name)) {
+    /* A removal does not say who made it. */
+    if (any != NULL && (row == NULL || !str_eqs(row->writer, n->settings.node.name))) {
         learn(s, any->key, row);
     }
 }
@@ -478,6 +490,16 @@ static void check_losses(struct filter *f)
     }
 }
 
+/* Nodes that return together do not see each other at once, so each would read a part of the
+ * messages that have queued up. A node therefore waits for the others, for a few ticks at most. */
+static bool is_returning(const struct triggers_sensors *s)
+{
+    uint32_t ids[MEMBERS_MAX];
+
+    return s->duty_ticks <= RETURN_TICKS &&
+           member_ids(s->node, ids, MEMBERS_MAX) < roster_size(s->node);
+}
+
 /* Decides whether this node owns the group's topic filter, and if so subscribes to it. ids: the
  * members that could own it. */
 static void look_at(struct triggers_sensors *s, const struct trigger_group *g, const uint32_t *ids,
@@ -497,7 +519,7 @@ static void look_at(struct triggers_sensors *s, const struct trigger_group *g, c
         f->used = true;
         check_losses(f);
         (void)trigger_mqtt_subscribe(f->mqtt, g->text, qos);
-    } else if (own) {
+    } else if (own && !is_returning(s)) {
         filter_open(s, g->text, qos);
     }
 }
@@ -638,6 +660,8 @@ static void on_look(void *arg)
         check_streams(s);
         trigger_sensor_firings_adopt(&s->firings);
     }
+    s->published = 0;
+    s->duty_ticks = member_takes_duties(s->node, NULL) ? s->duty_ticks + 1 : 0;
     trigger_sensor_firings_store(&s->firings, false);
     if (s->node->settings.mqtt.url[0] != '\0') {
         subscriptions(s);
