@@ -20,6 +20,7 @@
 
 #include "agent/cluster/uv_roster.h"
 #include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/uv_firing.h"
 #include "common/code_probe.h"
 #include "common/fields.h"
 #include "common/insist.h"
@@ -299,7 +300,7 @@ static void choose_nodes(struct claiming *x)
             }
         }
     }
-    x->voters = x->len;
+    x->voters = x->claim.how == JOB_CLAIM_LOOK ? 0 : x->len;
     add_looks(x);
 }
 
@@ -371,7 +372,8 @@ static void find_their_run(void *arg)
 {
     struct claiming *x = arg;
 
-    if (memcmp(x->theirs.hash, x->claim.hash, sizeof(x->claim.hash)) != 0) {
+    if (x->claim.how != JOB_CLAIM_LOOK &&
+        memcmp(x->theirs.hash, x->claim.hash, sizeof(x->claim.hash)) != 0) {
         claim_end(x, ANSWER_KEY_REUSED, NULL);
     } else {
         runs_locate_accepted(x->node, scope_of(x), x->theirs.run, on_located, x);
@@ -579,6 +581,27 @@ static void unlink_claim(void *x)
     list_remove(&((struct claiming *)x)->link);
 }
 
+static struct claiming *open_claim(struct node *n, struct scope *scope, struct str key,
+                                   runs_claim_fn *fn, void *arg)
+{
+    struct claiming *x = base_open(scope, sizeof(*x), NULL);
+
+    list_push_back(&n->runs->claims->pending, &x->link);
+    scope_hook_add(scope_of(x), &x->unlink, unlink_claim, x);
+    x->node = n;
+    x->fn = fn;
+    x->arg = arg;
+    x->claim = (struct job_claim){ .how = JOB_CLAIM_LOOK, .at_us = sys_wall_us() };
+    REQUIRE(str_copy(x->key, sizeof(x->key), key) == 0);
+    return x;
+}
+
+void runs_find_key(struct node *n, struct scope *scope, struct str key, runs_claim_fn *fn,
+                   void *arg)
+{
+    begin_round(open_claim(n, scope, key, fn, arg));
+}
+
 bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
                 const uint8_t hash[32], runs_claim_fn *fn, void *arg)
 {
@@ -586,15 +609,10 @@ bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid
         !awaits_members(n, key)) {
         return false;
     }
-    struct claiming *x = base_open(scope, sizeof(*x), NULL);
-    list_push_back(&n->runs->claims->pending, &x->link);
-    scope_hook_add(scope_of(x), &x->unlink, unlink_claim, x);
-    x->node = n;
-    x->fn = fn;
-    x->arg = arg;
-    x->claim = (struct job_claim){ .how = JOB_CLAIM_ASK, .run = run, .at_us = sys_wall_us() };
+    struct claiming *x = open_claim(n, scope, key, fn, arg);
+    x->claim.how = JOB_CLAIM_ASK;
+    x->claim.run = run;
     memcpy(x->claim.hash, hash, sizeof(x->claim.hash));
-    REQUIRE(str_copy(x->key, sizeof(x->key), key) == 0);
     begin_round(x);
     return true;
 }

@@ -58,6 +58,11 @@ bool runs_firing_check_admission(struct runs_firing *f);
 /* Has the firing waited long enough to be reported? */
 bool runs_firing_is_overdue(const struct runs_firing *f);
 
+/* Finds the run that has this idempotency key anywhere in the cluster, without claiming the key. fn
+ * gets ANSWER_OK with the run or NULL, or ANSWER_KEY_IN_FLIGHT. */
+void runs_find_key(struct node *n, struct scope *scope, struct str key,
+                   void (*fn)(void *arg, enum answer_code code, const struct run *run), void *arg);
+
 /* Reports each trigger whose firings wait on this node. */
 void runs_firings_report(struct node *n, const struct problem_sink *sink);
 void runs_firings_init(struct node *n);

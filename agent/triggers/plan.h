@@ -88,9 +88,10 @@ int trigger_plan_set_job(struct trigger_plan *p, struct str job, struct trigger_
                          const struct trigger_zone *const *zones);
 /* Sets the ids of the members that fire schedules, members_max at most. */
 void trigger_plan_set_members(struct trigger_plan *p, const uint32_t *ids, size_t len);
-/* Takes in a tally that some node has published. */
-void trigger_plan_hear(struct trigger_plan *p, struct str job, struct str id,
-                       const struct trigger_tally *tally);
+/* Takes in a tally that some node has published. If it has overwritten a newer tally, returns that
+ * to be published again; otherwise NULL. */
+const struct trigger_tally *trigger_plan_hear(struct trigger_plan *p, struct str job, struct str id,
+                                              const struct trigger_tally *tally);
 
 /* Returns the wall-clock time at which trigger_plan_take_due() has work, or INT64_MAX. */
 int64_t trigger_plan_deadline_us(const struct trigger_plan *p);

@@ -386,6 +386,19 @@ static void count_firing(const struct trigger_plan *p, struct entry *e,
     }
 }
 
+/* Counts runs that the tally lacks. While the schedule changed its owner, another node may have
+ * taken such a run for an earlier one, and skipped its time. */
+static void raise_fired(struct trigger_tally *t, uint64_t fired)
+{
+    const uint64_t lacking = fired - t->fired;
+
+    if (lacking <= t->overlapped_in_row && lacking <= t->overlapped) {
+        t->overlapped -= lacking;
+        t->overlapped_in_row -= lacking;
+    }
+    t->fired = fired;
+}
+
 const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
                                                 const struct trigger_firing *f,
                                                 enum trigger_outcome outcome)
@@ -395,6 +408,11 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
     if (e == NULL || !e->is_firing) {
         return NULL;
     }
+    const bool was_skipped =
+        outcome == TRIGGER_ACCEPTED && f->missed == 0 && f->first_us <= e->tally.last_us &&
+        e->tally.overlapped_in_row >
+            trigger_schedule_count(e->s, e->zone, f->first_us, e->tally.last_us);
+    raise_fired(&e->tally, e->tally.fired + was_skipped);
     const bool is_news =
         outcome != TRIGGER_ABANDONED && f->first_us > e->tally.last_us && !is_ahead(p, f->last_us);
     if (is_news) {
@@ -406,27 +424,37 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
         due_us(e, e->planned_us) <= p->now_us) {
         look_at(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
     }
-    return is_news ? &e->tally : NULL;
+    return is_news || was_skipped ? &e->tally : NULL;
 }
 
-void trigger_plan_hear(struct trigger_plan *p, struct str job, struct str id,
-                       const struct trigger_tally *tally)
+/* Two nodes may both count a time while a schedule changes its owner. A run wins over a skip. */
+static bool is_newer(const struct trigger_tally *a, const struct trigger_tally *b)
+{
+    if (a->last_us != b->last_us) {
+        return a->last_us > b->last_us;
+    }
+    return a->fired + a->missed > b->fired + b->missed;
+}
+
+const struct trigger_tally *trigger_plan_hear(struct trigger_plan *p, struct str job, struct str id,
+                                              const struct trigger_tally *tally)
 {
     struct entry *e = find(p, job, id);
 
     if (e == NULL) {
-        return;
+        return NULL;
     }
     const uint64_t fired = tally->fired > e->tally.fired ? tally->fired : e->tally.fired;
     if (is_ahead(p, tally->last_us)) {
         e->since_us = e->tally.last_us == 0 ? p->now_us : e->since_us;
-    } else if (tally->last_us > e->tally.last_us) {
+    } else if (is_newer(tally, &e->tally)) {
         e->tally = *tally;
         e->skipped = 0;
         e->skipped_us = 0;
     }
-    e->tally.fired = fired;
+    raise_fired(&e->tally, fired);
     plan_next(p, e);
+    return is_newer(&e->tally, tally) ? &e->tally : NULL;
 }
 
 /* ---- jobs and members ---- */

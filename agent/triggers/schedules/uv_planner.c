@@ -109,7 +109,10 @@ void triggers_planner_hear(struct triggers_planner *p, struct str job, struct st
     const struct triggers_tally_row row = triggers_planner_read(p, job, id);
     if (row.written_us != 0) {
         update_time(p);
-        trigger_plan_hear(p->plan, job, id, &row.tally);
+        const struct trigger_tally *newer = trigger_plan_hear(p->plan, job, id, &row.tally);
+        if (newer != NULL && fitness_is_active(p->node)) {
+            (void)triggers_planner_write(p, job, id, newer, NULL);
+        }
         triggers_planner_wake(p);
     }
 }
@@ -174,6 +177,23 @@ static void on_overlap_verdict(void *arg, int status)
     }
 }
 
+/* A run that an earlier owner has submitted for this very time is neither replaced nor a reason to
+ * skip the time. Submitting finds that run. */
+static void on_key_found(void *arg, enum answer_code code, const struct run *run)
+{
+    struct triggers_due *due = arg;
+    const struct trigger_firing *f = &due->times;
+
+    if (code == ANSWER_KEY_IN_FLIGHT) {
+        runs_firing_postpone(&due->firing, "another node is submitting its run");
+    } else if (run != NULL) {
+        on_overlap_verdict(due, 0);
+    } else {
+        runs_overlap_ask(due->firing.node, due->firing.try_scope, f->job, f->id,
+                         f->overlap == TRIGGER_OVERLAP_REPLACE, on_overlap_verdict, due);
+    }
+}
+
 static void prepare_firing(struct runs_firing *firing)
 {
     struct triggers_due *due = (struct triggers_due *)firing;
@@ -202,8 +222,10 @@ static void prepare_firing(struct runs_firing *firing)
     if (f->overlap == TRIGGER_OVERLAP_ALLOW) {
         p->ops->submit(due, s);
     } else {
-        runs_overlap_ask(p->node, firing->try_scope, f->job, f->id,
-                         f->overlap == TRIGGER_OVERLAP_REPLACE, on_overlap_verdict, due);
+        char key[TRIGGER_FIRING_KEY_CAP];
+        runs_find_key(p->node, firing->try_scope,
+                      str_of(trigger_firing_key(str_of(f->job), str_of(f->id), f->first_us, key)),
+                      on_key_found, due);
     }
 }
 
