@@ -12,7 +12,8 @@
  *                      or at the receiver of call-backs
  *   virtual_gossip.c   gossip's datagrams and streams
  *   virtual_sandbox.c  the launcher's client: runs take a time, and outlive the agent process
- *   virtual_images.c   images (one, which every node has), hardware, MQTT
+ *   virtual_images.c   images (one, which every node has), hardware
+ *   virtual_broker.c   the connections to an MQTT broker
  *
  * virtual_cluster.h makes nodes of these machines. One world at a time. Nothing asks the machine
  * below for time or chance, and whatever happens on the network goes into a hash: the trace.
@@ -186,5 +187,6 @@ enum { VIRTUAL_PAYLOAD_SMALL = 100, VIRTUAL_PAYLOAD_LARGE = 100000 };
 /* Before a node's first start on this disk: what its image's programs need is known. */
 void virtual_image_note(int data_dir);
 #define VIRTUAL_IMAGE "img:1"
+extern bool virtual_image_is_missing; /* on all nodes */
 
 #endif

@@ -20,6 +20,8 @@
 
 enum { ANSWER_US = 50 };
 
+bool virtual_image_is_missing;
+
 /* ---- answers that come from the loop ---- */
 
 struct answer {
@@ -72,7 +74,10 @@ static void answered(struct virtual_event *ev)
     if (scope_ended(a.scope)) {
         return;
     }
-    if (a.resolved != NULL) {
+    if (a.resolved != NULL && virtual_image_is_missing) {
+        struct err e = { .code = 0 };
+        a.resolved(a.arg, err_say(&e, -ENOENT, "it is not here"), NULL, &e);
+    } else if (a.resolved != NULL) {
         a.resolved(a.arg, 0, the_image(), NULL);
     } else if (a.listed != NULL) {
         a.listed(a.arg, 0, STR("{\"images\":[],\"bytes\":0,\"limit_bytes\":0}"), NULL);
@@ -126,6 +131,9 @@ struct image_resolved *image_resolved_free(struct image_resolved *r)
 
 int image_store_known(struct image_store *s, const struct image_ref *ref, struct digest *ret)
 {
+    if (virtual_image_is_missing) {
+        return -EAGAIN;
+    }
     *ret = digest_named(VIRTUAL_IMAGE);
     return 0;
 }

@@ -1,0 +1,176 @@
+#include "tests/lib/virtual_broker.h"
+
+#include <string.h>
+
+#include "agent/triggers/sensors/uv_mqtt.h"
+#include "agent/triggers/triggers.h"
+#include "common/insist.h"
+#include "common/mem.h"
+
+enum { SESSIONS_MAX = 128, RECONNECT_US = 1000000, CLOSE_US = 50 };
+
+struct session {
+    char client_id[128];
+    char filter[TRIGGER_TOPIC_MAX + 1]; /* "": not subscribed */
+    struct list queue;
+    struct trigger_mqtt *client; /* NULL: nobody is connected */
+};
+
+struct trigger_mqtt {
+    struct virtual_event ev; /* connects, delivers or closes */
+    struct trigger_mqtt_options opt;
+    struct session *session;
+    char filter[TRIGGER_TOPIC_MAX + 1];
+    uint64_t received;
+    void (*on_closed)(void *arg);
+    void *closed_arg;
+};
+
+static struct session sessions[SESSIONS_MAX];
+static size_t sessions_len;
+
+void virtual_broker_reset(void)
+{
+    sessions_len = 0;
+}
+
+static struct session *open_session(const char *client_id)
+{
+    for (size_t i = 0; i < sessions_len; i++) {
+        if (strcmp(sessions[i].client_id, client_id) == 0) {
+            return &sessions[i];
+        }
+    }
+    INSIST(sessions_len < SESSIONS_MAX);
+    struct session *s = &sessions[sessions_len++];
+    *s = (struct session){ .client = NULL };
+    INSIST(str_copy(s->client_id, sizeof s->client_id, str_of(client_id)) == 0);
+    list_init(&s->queue);
+    return s;
+}
+
+static struct session *find_subscriber(const char *topic)
+{
+    for (size_t i = 0; i < sessions_len; i++) {
+        if (trigger_topic_matches(str_of(sessions[i].filter), str_of(topic))) {
+            return &sessions[i];
+        }
+    }
+    return NULL;
+}
+
+static void deliver_message(struct virtual_event *ev)
+{
+    struct trigger_mqtt *c = CONTAINER_OF(ev, struct trigger_mqtt, ev);
+
+    if (list_empty(&c->session->queue)) {
+        return;
+    }
+    struct virtual_message *m = LIST_ITEM(c->session->queue.next, struct virtual_message, link);
+    list_remove(&m->link);
+    m->reader = ev->host;
+    m->read_us = virtual_now_us();
+    c->received++;
+    virtual_in(ev, ev->host, virtual_delay_us(), deliver_message);
+    c->opt.on_message(c->opt.arg, str_of(m->topic), str_of(m->payload), false);
+}
+
+static void connect_client(struct virtual_event *ev);
+
+static void report_disconnect(struct virtual_event *ev)
+{
+    const struct trigger_mqtt *c = CONTAINER_OF(ev, struct trigger_mqtt, ev);
+
+    virtual_in(ev, ev->host, RECONNECT_US, connect_client);
+    c->opt.on_state(c->opt.arg, false, "the connection is lost");
+}
+
+static void connect_client(struct virtual_event *ev)
+{
+    struct trigger_mqtt *c = CONTAINER_OF(ev, struct trigger_mqtt, ev);
+    struct trigger_mqtt *older = c->session->client;
+
+    if (older != NULL) {
+        virtual_in(&older->ev, older->ev.host, virtual_delay_us(), report_disconnect);
+    }
+    c->session->client = c;
+    memcpy(c->session->filter, c->filter, sizeof c->filter);
+    virtual_in(ev, ev->host, virtual_delay_us(), deliver_message);
+    c->opt.on_state(c->opt.arg, true, "");
+}
+
+bool virtual_broker_has_subscriber(const char *topic)
+{
+    return find_subscriber(topic) != NULL;
+}
+
+void virtual_broker_publish(struct virtual_message *m)
+{
+    struct session *s = find_subscriber(m->topic);
+
+    REQUIRE(s != NULL);
+    list_init(&m->link);
+    list_push_back(&s->queue, &m->link);
+    if (s->client != NULL) {
+        virtual_in(&s->client->ev, s->client->ev.host, virtual_delay_us(), deliver_message);
+    }
+}
+
+/* ---- uv_mqtt.h ---- */
+
+int trigger_mqtt_check(const char *url, struct err *e)
+{
+    REQUIRE(strcmp(url, VIRTUAL_BROKER) == 0);
+    return 0;
+}
+
+int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mqtt **ret,
+                       struct err *e)
+{
+    struct trigger_mqtt *c = mem_zalloc(sizeof *c);
+
+    INSIST(c != NULL);
+    c->opt = *opt;
+    c->session = open_session(opt->client_id);
+    virtual_in(&c->ev, virtual_host_of(opt->loop), virtual_delay_us(), connect_client);
+    *ret = c;
+    return 0;
+}
+
+static void free_client(struct virtual_event *ev)
+{
+    struct trigger_mqtt *c = CONTAINER_OF(ev, struct trigger_mqtt, ev);
+
+    c->on_closed(c->closed_arg);
+    mem_free(c);
+}
+
+void trigger_mqtt_close(struct trigger_mqtt *m, void (*on_closed)(void *arg), void *arg)
+{
+    if (m->session->client == m) {
+        m->session->client = NULL;
+    }
+    m->on_closed = on_closed;
+    m->closed_arg = arg;
+    virtual_in(&m->ev, m->ev.host, CLOSE_US, free_client);
+}
+
+int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned qos)
+{
+    INSIST(str_copy(m->filter, sizeof m->filter, str_of(filter)) == 0);
+    if (m->session->client == m) {
+        memcpy(m->session->filter, m->filter, sizeof m->filter);
+    }
+    return 0;
+}
+
+void trigger_mqtt_unsubscribe(struct trigger_mqtt *m, const char *filter)
+{
+    (void)trigger_mqtt_subscribe(m, "", 0);
+}
+
+void trigger_mqtt_counters(struct trigger_mqtt *m, struct trigger_mqtt_counters *ret)
+{
+    *ret = (struct trigger_mqtt_counters){ .received = m->received,
+                                           .connected = m->session->client == m };
+}

@@ -1,0 +1,192 @@
+/* Scenarios of triggers on whole nodes. firing_end() makes the checks of tests/lib/virtual_due.h.
+ */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_firing.h"
+
+static struct due_trigger *apply_trigger(const struct due_spec *spec)
+{
+    struct due_trigger *t = firing_add(spec);
+
+    firing_apply(spec->job);
+    script_pass(2);
+    return t;
+}
+
+/* Plays two hours, or a week with SLOW=1. */
+static void block_schedule_of_one_second(enum firing_fault fault)
+{
+    const uint32_t hours = getenv("SLOW") != NULL ? 7 * 24 : 2;
+    const uint32_t seconds = hours * 3600;
+
+    firing_begin(test_seed("firing"), 1, seconds + 10);
+    (void)apply_trigger(&(struct due_spec){ .kind = DUE_SCHEDULE, .job = "a", .period_s = 1 });
+    firing_begin_fault(fault, FIRING_ALL_HOSTS);
+    script_pass(seconds);
+    firing_end_fault();
+    const struct due_totals sum = firing_end();
+    printf("%zu times, %zu missed, %zu runs\n", sum.firings, sum.missed, sum.runs);
+    assert_true(sum.firings > seconds);
+    assert_int_equal(sum.skipped, 0);
+    assert_in_range(sum.runs, 1, 100 + 2 * hours);
+}
+
+SCENARIO(a_schedule_without_its_image_accounts_for_every_time_in_few_runs)
+{
+    block_schedule_of_one_second(FIRING_NO_IMAGE);
+}
+
+SCENARIO(a_schedule_on_a_drained_node_accounts_for_every_time_in_few_runs)
+{
+    block_schedule_of_one_second(FIRING_DRAIN);
+}
+
+/* ---- edits and changes of owner ---- */
+
+static const struct due_spec schedule = { .kind = DUE_SCHEDULE, .job = "a", .period_s = 5 };
+static const struct due_spec sensor = { .kind = DUE_SENSOR, .job = "a", .threshold = 1 };
+
+static void recover_cluster(void)
+{
+    firing_end_fault();
+    SCRIPT_AWAIT(firing_has_recovered());
+}
+
+static void play_fault(enum firing_fault fault, unsigned hosts)
+{
+    firing_begin_fault(fault, hosts);
+    recover_cluster();
+}
+
+static void publish_readings(struct due_trigger *t, unsigned count)
+{
+    for (unsigned i = 0; i < count; i++) {
+        firing_publish(t);
+        virtual_run(virtual_now_us() + 20000);
+    }
+}
+
+SCENARIO(triggers_after_one_job_share_their_pause_but_not_their_skips)
+{
+    struct due_spec after = { .kind = DUE_AFTER, .job = "next", .prior = "a" };
+
+    firing_begin(test_seed("firing"), 1, 20);
+    (void)apply_trigger(&after);
+    after.on = DUE_ON_FAILED;
+    firing_pause(apply_trigger(&after), true);
+    (void)apply_trigger(&schedule);
+    (void)firing_end();
+}
+
+SCENARIO(a_restart_does_not_skip_the_end_that_a_paused_fan_in_has_counted)
+{
+    firing_begin(test_seed("firing"), 1, 0);
+    firing_apply("left");
+    struct due_trigger *t = apply_trigger(&(struct due_spec){ .kind = DUE_FAN_IN, .job = "next" });
+    assert_true(firing_submit("left"));
+    script_pass(10);
+    firing_pause(t, true);
+    play_fault(FIRING_RESTART, FIRING_ALL_HOSTS);
+    (void)firing_end();
+}
+
+SCENARIO(the_times_that_a_document_has_paused_stay_counted_after_a_restart)
+{
+    firing_begin(test_seed("firing"), 1, 30);
+    struct due_trigger *t = apply_trigger(&schedule);
+    t->spec.is_paused_by_document = true;
+    firing_apply("a");
+    script_pass(14);
+    t->spec.is_paused_by_document = false;
+    firing_apply("a");
+    play_fault(FIRING_RESTART, FIRING_ALL_HOSTS);
+    (void)firing_end();
+}
+
+SCENARIO(a_node_that_missed_a_deletion_counts_the_new_schedule_from_zero)
+{
+    firing_begin(test_seed("firing"), 2, 30);
+    (void)apply_trigger(&schedule);
+    script_pass(20);
+    firing_begin_fault(FIRING_STOP, BIT(0));
+    firing_delete_job("a");
+    (void)apply_trigger(&schedule);
+    recover_cluster();
+    (void)firing_end();
+}
+
+SCENARIO(a_schedule_stays_paused_until_its_deletion_arrives)
+{
+    firing_begin(test_seed("firing"), 1, 30);
+    (void)apply_trigger(&schedule);
+    firing_pause_job("a", true);
+    script_pass(12);
+    (void)virtual_be(&virtual_hosts[0]); /* as a member does that has seen the deletion */
+    assert_int_equal(
+        table_remove(virtual_hosts[0].node->table, TABLE_PAUSE, STR("a"), NULL, NULL, NULL), 0);
+    (void)virtual_be(NULL);
+    script_pass(1);
+    firing_delete_job("a");
+    assert_int_equal(firing_end().runs, 0);
+}
+
+SCENARIO(the_next_owner_knows_that_a_sensor_was_just_armed)
+{
+    firing_begin(test_seed("firing"), 2, 0);
+    struct due_trigger *t = apply_trigger(&sensor);
+    publish_readings(t, 3);
+    firing_begin_fault(FIRING_RESTART, BIT(t->readings[0].message.reader->i));
+    publish_readings(t, 1);
+    SCRIPT_AWAIT(t->readings[3].message.reader != NULL);
+    recover_cluster();
+    assert_int_equal(firing_end().runs, 2);
+}
+
+SCENARIO(only_the_owner_reads_the_messages_that_queued_up_while_all_nodes_drained)
+{
+    firing_begin(test_seed("firing"), 4, 0);
+    struct due_trigger *t = apply_trigger(&sensor);
+    publish_readings(t, 1);
+    firing_begin_fault(FIRING_DRAIN, FIRING_ALL_HOSTS);
+    script_pass(5);
+    publish_readings(t, 11);
+    virtual_network.delay_max_us = 500000;
+    recover_cluster();
+    SCRIPT_AWAIT(t->readings[11].message.reader != NULL);
+    virtual_network.delay_max_us = 1000;
+    for (unsigned i = 0; i < t->inputs; i++) {
+        assert_ptr_equal(t->readings[i].message.reader, t->readings[0].message.reader);
+    }
+    (void)firing_end();
+}
+
+static void require_completion(const struct virtual_execution *x)
+{
+    virtual_check(x->completed, "a run is stopped");
+}
+
+SCENARIO(the_next_owner_takes_the_run_of_a_time_for_no_earlier_run)
+{
+    for (unsigned i = 0; i < 4; i++) {
+        const struct due_spec once = { .kind = DUE_SCHEDULE,
+                                       .job = "a",
+                                       .period_s = 20,
+                                       .overlap = i < 2 ? DUE_FORBID : DUE_REPLACE };
+        firing_begin(test_seed("firing"), 2, 25);
+        virtual_jobs.run_min_us = virtual_jobs.run_max_us = 20 * DUE_SECOND_US;
+        virtual_box_ended = require_completion;
+        (void)apply_trigger(&once);
+        while (firing_count_changes() == 0) {
+            virtual_run(virtual_now_us() + 100);
+        }
+        virtual_disk_set(&virtual_hosts[i % 2], VIRTUAL_DISK_FAILS); /* the tally is not stored */
+        firing_begin_fault(FIRING_CRASH, BIT(i % 2));
+        virtual_disk_set(&virtual_hosts[i % 2], VIRTUAL_DISK_WORKS);
+        recover_cluster();
+        assert_int_equal(firing_end().runs, 1);
+        virtual_box_ended = NULL;
+    }
+}
