@@ -4,6 +4,7 @@
  * A node writes the row when it knows a later end than the row has, unless both are successes. No
  * row counts as a success, so a job that never fails causes no write. Each node compares again
  * when the row changes (uv_node_success.c), so the latest end wins even if two nodes write at once.
+ * The row of a success has the failure before it as "former".
  * The rows are TABLE_FIRED rows, so they are deleted with their job.
  */
 #include <stdio.h>
@@ -63,17 +64,25 @@ struct str node_end_parse_key(struct str key)
     return str_ends(key, SUFFIX) && str_find(job, '/') < 0 ? job : STR("");
 }
 
-static struct node_end parse_row(struct str value)
+static struct node_end parse_row(struct str value, bool is_former)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct node_end end = { .ended_us = 0 };
 
     if (json_parse(value.p, value.n, NULL, &doc, NULL) == 0) {
-        (void)json_int(json_get(json_root(doc), "ended_us"), &end.ended_us);
-        (void)str_copy(end.run, sizeof end.run, str_of(json_text(json_root(doc), "run")));
-        (void)str_copy(end.how, sizeof end.how, str_of(json_text(json_root(doc), "how")));
+        const struct json *v = is_former ? json_get(json_root(doc), "former") : json_root(doc);
+        (void)json_int(json_get(v, "ended_us"), &end.ended_us);
+        (void)str_copy(end.run, sizeof end.run, str_of(json_text(v, "run")));
+        (void)str_copy(end.how, sizeof end.how, str_of(json_text(v, "how")));
     }
     return end;
+}
+
+static void write_end(struct json_w *w, const struct node_end *end)
+{
+    json_kv_int(w, "ended_us", end->ended_us);
+    json_kv_cstr(w, "run", end->run);
+    json_kv_cstr(w, "how", end->how);
 }
 
 static bool is_registered(const struct node *n, struct str job)
@@ -92,16 +101,19 @@ bool node_end_publish(struct node *n, const char *job, const struct node_end *en
 
     (void)snprintf(key, sizeof key, "%s" SUFFIX, job);
     if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), &row)) {
-        published = parse_row(row.value);
+        published = parse_row(row.value, false);
     }
     if ((!is_failure(end) && !is_failure(&published)) || !node_end_supersedes(end, &published) ||
         !is_registered(n, str_of(job))) {
         return false;
     }
     json_w_begin(&w, &value);
-    json_kv_int(&w, "ended_us", end->ended_us);
-    json_kv_cstr(&w, "run", end->run);
-    json_kv_cstr(&w, "how", end->how);
+    write_end(&w, end);
+    if (!is_failure(end)) {
+        json_kv_obj(&w, "former");
+        write_end(&w, &published);
+        json_w_end(&w);
+    }
     json_w_end(&w);
     if (table_write(n->table, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
         base_may_warn(n)) {
@@ -110,7 +122,8 @@ bool node_end_publish(struct node *n, const char *job, const struct node_end *en
     return true;
 }
 
-void node_ends_report(struct node *n, const struct problem_sink *sink)
+static void report_failures(struct node *n, bool is_former, int64_t since_us,
+                            const struct problem_sink *sink)
 {
     struct table_walk walk = { .type = TABLE_FIRED };
     struct table_row_view row;
@@ -120,11 +133,22 @@ void node_ends_report(struct node *n, const struct problem_sink *sink)
         if (!is_registered(n, job)) {
             continue;
         }
-        const struct node_end end = parse_row(row.value);
-        if (is_failure(&end)) {
+        const struct node_end end = parse_row(row.value, is_former);
+        if (is_failure(&end) && end.ended_us >= since_us &&
+            (!is_former || end.ended_us < sink->now_us + AHEAD_US)) {
             const struct problem p = { PROBLEM_JOB_FAILED, .subject = job, .id = str_of(end.run),
                                        .at_us = end.ended_us };
             problem_report(sink, p, "%.*s %s", STR_ARG(job), end.how);
         }
     }
+}
+
+void node_ends_report(struct node *n, const struct problem_sink *sink)
+{
+    report_failures(n, false, 0, sink);
+}
+
+void node_ends_report_former(struct node *n, int64_t since_us, const struct problem_sink *sink)
+{
+    report_failures(n, true, since_us, sink);
 }

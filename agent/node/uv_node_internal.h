@@ -86,6 +86,8 @@ bool node_end_publish(struct node *n, const char *job, const struct node_end *en
 /* Returns the job whose end a TABLE_FIRED row holds, or "" for any other row. */
 struct str node_end_parse_key(struct str key);
 void node_ends_report(struct node *n, const struct problem_sink *sink);
+/* Reports the failures since that time which a success has followed. */
+void node_ends_report_former(struct node *n, int64_t since_us, const struct problem_sink *sink);
 
 /* -- uv_node_success.c -- */
 void node_success_metrics(const struct node *n, struct buf *out);

@@ -150,7 +150,7 @@ static void list_notice(struct notice *x, struct str detail, struct str help)
     x->is_listed = true;
     if (!x->state.is_open) { /* an open problem keeps its text, and so causes no writes */
         trigger_chat_quote(&text, detail);
-        (void)buf_adds(&text, ". See ");
+        (void)buf_adds(&text, ". Try ");
         trigger_chat_quote(&text, help);
         (void)str_copy(x->text, sizeof x->text, buf_str(&text));
     }

@@ -10,6 +10,7 @@
 
 #include "agent/jobs/job_fields.h"
 #include "agent/node/node.h"
+#include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notices.h"
 #include "agent/node/uv_node_problems.h"
 #include "agent/triggers/chat.h"
@@ -19,6 +20,7 @@ enum {
     ROUND_MS = 2000,
     ROUND_PER_MEMBER_MS = 50, /* so that a cluster of any size has 20 requests a second at most */
     ASK_MS = 2000,
+    SPREAD_US = 2000000,     /* time for the row of a run's end to reach the sender */
     ANSWER_MAX = 240 * 1024, /* peer_post() takes 256 KiB */
     BURST = 10,              /* messages; then one per PERIOD_S */
     PERIOD_S = 600,
@@ -41,6 +43,7 @@ struct receiver {
 struct notifier {
     struct node *node;
     struct scope_timer timer;
+    int64_t read_us;     /* when this node last read the lists, or was not the sender */
     bool was_sender;     /* at the previous round */
     struct scope *round; /* NULL between rounds; it owns what follows */
     struct node_notices *notices;
@@ -179,6 +182,23 @@ static void add_own_list(struct notifier *x, enum node_problems_reach reach, con
     node_notices_add_list(x->notices, source, buf_str(&list));
 }
 
+/* Adds the jobs that have failed and then succeeded since the last round. */
+static void add_short_failures(struct notifier *x)
+{
+    AUTO_BUF struct buf list = BUF_INIT(QUERY_TEXT_MAX);
+    struct json_w w;
+    const struct problem_sink sink = { problem_write, &w, fitness_wall_us(x->node) };
+
+    json_w_begin(&w, &list);
+    json_kv_bool(&w, "partial", true);
+    json_kv_arr(&w, "problems");
+    node_ends_report_former(x->node, x->read_us - SPREAD_US, &sink);
+    json_w_end(&w);
+    json_w_end(&w);
+    node_notices_add_list(x->notices, "", buf_str(&list));
+    x->read_us = sink.now_us;
+}
+
 static void send_changes(struct notifier *x)
 {
     AUTO_BUF struct buf text = BUF_INIT(TRIGGER_CHAT_TEXT_MAX);
@@ -198,6 +218,7 @@ static void send_changes(struct notifier *x)
         node_notices_add_list(x->notices, a->member, buf_str(&a->list));
     }
     add_own_list(x, NODE_PROBLEMS_ALL, "");
+    add_short_failures(x);
     node_notices_update(x->notices, now_s);
     node_notices_describe(x->notices, &text);
     if (text.len == 0 && r.failure[0] != '\0') { /* the unsent message has become obsolete */
@@ -270,10 +291,14 @@ static void begin_round(void *arg)
     const bool was_sender = x->was_sender;
 
     if (!callbacks_has_default(x->node)) {
+        x->was_sender = false;
         return;
     }
     /* A new sender skips a round, in which the previous sender's last rows can arrive. */
     x->was_sender = is_sender(x->node);
+    if (!was_sender) {
+        x->read_us = fitness_wall_us(x->node) - ROUND_MS * INT64_C(1000);
+    }
     if (!x->was_sender || (!was_sender && member_count(x->node) != 0)) {
         await_next_round(x);
         return;

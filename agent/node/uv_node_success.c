@@ -19,8 +19,9 @@ enum {
 struct success {
     struct list link; /* in successes.pending, or in no list */
     struct node_end last;
-    int64_t ended_us;      /* 0: this node knows of no success */
-    char job[RUN_JOB_CAP]; /* the map's key */
+    struct node_end hidden; /* a failure that `last` has replaced before it was published */
+    int64_t ended_us;       /* 0: this node knows of no success */
+    char job[RUN_JOB_CAP];  /* the map's key */
 };
 
 struct successes {
@@ -73,6 +74,10 @@ static void publish_later(struct node *n, struct success *s)
 
 static bool publish_end(struct node *n, struct success *s)
 {
+    if (s->hidden.run[0] != '\0') {
+        (void)node_end_publish(n, s->job, &s->hidden);
+        s->hidden.run[0] = '\0';
+    }
     const bool has_written = node_end_publish(n, s->job, &s->last);
 
     list_remove(&s->link);
@@ -112,6 +117,9 @@ static void record_end(struct node *n, const struct run *run, bool is_new)
     }
     if (!node_end_supersedes(&end, &s->last)) {
         return;
+    }
+    if (s->last.is_new && s->last.run[0] != '\0' && run->state == RUN_SUCCEEDED) {
+        s->hidden = s->last;
     }
     s->last = end;
     if (may_write && all->prompt_writes < PROMPT_WRITES) {

@@ -178,3 +178,23 @@ def test_the_manuals_recipes_apply_and_a_backup_has_the_receiver(caller, receive
     restored = caller(secrets__key_file=shared)
     restored.cli("restore", tmp_path / "backup")
     restored.cli("notify", "test")
+
+
+def test_a_failure_that_a_success_follows_at_once_is_sent(caller, receiver):
+    node, chat = caller(), receiver()
+    node.cli("notify", "set", stdin=chat.url().encode())
+    for job in "abc":
+        put_job(node, job, EXITS_WITH_INPUT)
+        run_job(node, job, 3)
+        run_job(node, job)
+    for job in "abc":
+        await_line(chat, f"Problem: `{job} failed with exit 3`")
+
+
+def test_a_new_address_in_the_secret_replaces_a_revoked_address(caller, receiver):
+    node, revoked, chat = caller(), receiver(410), receiver()
+    node.cli("secret", "set", "chat", stdin=revoked.url().encode())
+    put(node, "j", {"url_secret": "chat", "format": "chat"}, script="exit 3")
+    first_try(node, run(node, "j", want="failed"))
+    node.cli("secret", "set", "chat", stdin=chat.url().encode())
+    await_line(chat, run(node, "j", want="failed")["id"])

@@ -61,7 +61,9 @@ int trigger_callback_url(struct str text, struct trigger_url *ret, struct err *e
     }
     for (size_t i = 0; i < text.n; i++) {
         if (text.p[i] <= 0x20 || text.p[i] >= 0x7f || text.p[i] == '"' || text.p[i] == '\\') {
-            return bad_url(e, "may hold printable ASCII only, no blanks (write others as %XX)");
+            return bad_url(
+                e,
+                "may hold printable ASCII only, no blanks, quotes or backslashes (write others as %XX)");
         }
     }
     u.tls = str_starts(text, "https://");

@@ -6,7 +6,22 @@
 #include "agent/triggers/callbacks/uv_callbacks_internal.h"
 #include "agent/triggers/chat.h"
 
-enum { ROW_MAX = 256, TESTS_MAX = 16 };
+enum { ROW_MAX = 256, TESTS_MAX = 16, KEY_CAP = RUN_JOB_CAP + 8 };
+
+/* Returns the job's row, parsed into *doc, or NULL. Writes its key in either case. */
+static const struct json *read_row(const struct node *n, const char *job, char key[KEY_CAP],
+                                   struct json_doc **doc)
+{
+    struct table_row_view row;
+
+    (void)snprintf(key, KEY_CAP, "%s/chat", job);
+    if (n->table == NULL ||
+        !table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), &row) ||
+        json_parse(row.value.p, row.value.n, NULL, doc, NULL) != 0) {
+        return NULL;
+    }
+    return json_root(*doc);
+}
 
 static void write_row(struct node *n, const char *key, const struct trigger_chat_job *job,
                       uint64_t revision, const char *sent)
@@ -32,22 +47,16 @@ bool callbacks_chat_admit(struct node *n, const struct run *run, const struct ru
                           bool is_wanted)
 {
     AUTO_JSON struct json_doc *doc = NULL;
-    const struct json *v = NULL;
-    struct table_row_view row;
-    char key[RUN_JOB_CAP + 8];
+    char key[KEY_CAP];
     char run_id[ULID_TEXT_CAP];
     char id[CALLBACKS_DELIVERY_ID_CAP];
 
     if (run->job[0] == '\0' || n->table == NULL) {
         return true;
     }
-    (void)snprintf(key, sizeof key, "%s/chat", run->job);
     (void)snprintf(id, sizeof id, "%s.%u.%u", base_id_text(run->id, run_id), end->attempt,
                    end->end);
-    if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), &row) &&
-        json_parse(row.value.p, row.value.n, NULL, &doc, NULL) == 0) {
-        v = json_root(doc);
-    }
+    const struct json *v = read_row(n, run->job, key, &doc);
     if (strcmp(json_text(v, "sent"), id) == 0) {
         return true; /* the row was stored before a crash, and the run's end was not */
     }
@@ -65,6 +74,21 @@ bool callbacks_chat_admit(struct node *n, const struct run *run, const struct ru
     }
     n->callbacks->suppressed_total += is_wanted && !is_sent;
     return is_sent;
+}
+
+void callbacks_chat_reopen(struct node *n, const char *job)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    char key[KEY_CAP];
+    const struct json *v = read_row(n, job, key, &doc);
+    const struct trigger_chat_job limits = {
+        .failures_full_s = (int64_t)json_count(v, "failures_full_s"),
+        .others_full_s = (int64_t)json_count(v, "others_full_s"),
+    };
+
+    if (json_count(v, "failed_s") != 0) {
+        write_row(n, key, &limits, json_count(v, "revision"), "");
+    }
 }
 
 /* ---- test messages ---- */

@@ -215,6 +215,9 @@ void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, 
 void callbacks_delivery_over(struct callbacks *c, struct callbacks_delivery *d,
                              enum run_outbox_state state)
 {
+    if (d->is_chat && state != RUN_OUTBOX_DELIVERED) {
+        callbacks_chat_reopen(c->node, d->job);
+    }
     d->entry.state = (uint8_t)state;
     d->entry.at_us = sys_wall_us();
     c->ended_total[state]++;

@@ -41,14 +41,15 @@ static void judged(struct callbacks *c, struct callbacks_delivery *d,
         d->detail[0] = '\0';
         callbacks_off_free(c, callbacks_off_find(c, d->job, d->url));
         callbacks_delivery_over(c, d, RUN_OUTBOX_DELIVERED);
-    } else if (verdict == TRIGGER_CALLBACK_GONE) {
+    } else if (verdict == TRIGGER_CALLBACK_GONE && f->to.url_secret[0] == '\0') {
         callbacks_off_set(c, d);
         callbacks_delivery_over(c, d, RUN_OUTBOX_GONE);
         log_warn("call-back %s: %s answers 410: it is told of no more runs of '%s' until the job "
                  "is applied anew",
                  d->id, d->url, d->job);
-    } else if (final || !trigger_callback_next(d->entry.tries, sys_random_u64(), f->retry_after_s,
-                                               &wait_ms)) {
+    } else if (final || verdict == TRIGGER_CALLBACK_GONE ||
+               !trigger_callback_next(d->entry.tries, sys_random_u64(), f->retry_after_s,
+                                      &wait_ms)) {
         callbacks_delivery_over(c, d, RUN_OUTBOX_FAILED);
         log_warn("call-back %s to %s has failed: %s", d->id, d->url, d->detail);
     } else {
