@@ -87,10 +87,13 @@ static void remove_files(struct node *n, const struct job_store_gone *gone, size
 {
     char name[ULID_TEXT_CAP];
     char samples[SAMPLES_NAME_CAP];
+    struct run remote_attempt;
 
     for (size_t i = 0; i < len; i++) {
         ulid_format(gone[i].id, name);
-        files_remove(n->dirs.spool, name);
+        if (!executor_remote_attempt(n, gone[i].id, &remote_attempt)) {
+            files_remove(n->dirs.spool, name); /* else the attempt needs it, and removes it */
+        }
         files_remove(n->dirs.copies, name);
         for (uint32_t a = 1; a <= gone[i].attempts; a++) {
             directory_remove(n, gone[i].id, a);
