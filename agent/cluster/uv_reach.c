@@ -120,8 +120,11 @@ static void on_probed(void *arg, struct http_call *call, int rc, int status, con
         *p = (struct probe){ .node = NULL };
         return;
     }
-    /* A member whose address has changed is heard, but is suspected again and again. */
-    const bool is_running = m->state == GOSSIP_ALIVE || p->is_heard;
+    /* A member whose address has changed is heard, but is suspected again and again. When many
+     * members die at once, gossip slows down, and calls some of them alive for half a minute. */
+    const bool is_gossip_slow =
+        n->cluster->gossip != NULL && gossip_health(n->cluster->gossip) != 0;
+    const bool is_running = (m->state == GOSSIP_ALIVE && !is_gossip_slow) || p->is_heard;
     p->is_heard = false;
     if (!is_running || fitness_has_stalled(n) || p->failures == FAILURES_MIN) {
         return;

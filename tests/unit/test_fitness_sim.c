@@ -1,6 +1,7 @@
 /* A node's state while other nodes come and go. test_sick_sim.c has the single faults. */
 #include <stdio.h>
 
+#include "agent/cluster/uv_cluster_internal.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
 #include "tests/lib/virtual_script.h"
@@ -71,5 +72,21 @@ SCENARIO(a_node_that_gets_no_large_rows_steps_back)
     }
     virtual_hosts[2].firewall.in = 0;
     SCRIPT_AWAIT(read_state(2) == FITNESS_ACTIVE);
+    virtual_cluster_stop();
+}
+
+SCENARIO(dead_members_that_gossip_has_not_suspected_yet_make_no_node_unreachable)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), SCRIPT_HOSTS, 2, 1 });
+    for (size_t host = 1; host < SCRIPT_HOSTS; host++) {
+        script_power_off(host);
+        struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+        cluster_doubt_reach(virtual_hosts[0].node, virtual_hosts[host].name);
+        (void)virtual_be(was);
+    }
+    for (unsigned second = 0; second < 40; second++) {
+        script_pass(1);
+        assert_int_equal(virtual_hosts[0].node->cluster->announced.unreached[0], 0);
+    }
     virtual_cluster_stop();
 }
