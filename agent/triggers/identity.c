@@ -61,6 +61,19 @@ static void read_times(struct trigger_schedule *s, struct str job, const struct 
     }
 }
 
+static void read_rows(struct trigger_after *a, const struct json *stored)
+{
+    uint64_t place = 0;
+
+    (void)str_u64(str_of(a->common.id), &place);
+    a->place = (uint32_t)place;
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        uint64_t row = k;
+        (void)json_uint(json_at(json_get(stored, "rows"), k), a->jobs_len - 1, &row);
+        a->rows[k] = (uint8_t)row;
+    }
+}
+
 int trigger_ids_read(struct trigger_set *set, struct str job, const struct json *ids,
                      int64_t created_us, int64_t applied_us)
 {
@@ -86,9 +99,7 @@ int trigger_ids_read(struct trigger_set *set, struct str job, const struct json 
         read_times(&set->schedules[i], job, json_at(json_get(ids, "schedules"), i), applied_us);
     }
     for (size_t i = 0; i < set->after_len; i++) {
-        uint64_t place = i;
-        (void)str_u64(str_of(set->after[i].common.id), &place);
-        set->after[i].place = (uint32_t)place;
+        read_rows(&set->after[i], json_at(json_get(ids, "after"), i));
     }
     return 0;
 }
@@ -124,6 +135,10 @@ static int list_candidates(const struct trigger_revision *r, size_t kind, struct
         *c = (struct candidate){ .trigger = t,
                                  .is_named = json_get(item, "name") != NULL,
                                  .content = map_hash(0, 0, options, strlen(options)) };
+        for (size_t k = 0; kind == TRIGGER_AFTER && k < r->set->after[ret->len].jobs_len; k++) {
+            const char *job = r->set->after[ret->len].jobs[k];
+            c->subject += map_hash(0, 0, job, strlen(job));
+        }
         JSON_EACH (m, item) {
             buf_reset(&text);
             json_w_init(&w, &text, false);
@@ -134,8 +149,7 @@ static int list_candidates(const struct trigger_revision *r, size_t kind, struct
             /* Sums, so that the order of the members does not matter. */
             const uint64_t value = map_hash(0, 0, text.data, text.len);
             c->content += str_eqs(m->key, "name") ? 0 : map_hash(value, 0, m->key.p, m->key.n);
-            if (str_among(m->key,
-                          "cron run_every start_at mqtt node type source secret job jobs")) {
+            if (str_among(m->key, "cron run_every start_at mqtt node type source secret")) {
                 c->subject += value;
             }
         }
@@ -207,6 +221,34 @@ static void write_times(const struct trigger_revision *revision, const struct tr
     }
 }
 
+/* If a fan-in still waits for the same jobs, in any order, writes which row each of them has. */
+static void write_rows(const struct trigger_after *old, const struct trigger_after *now,
+                       struct json_w *w)
+{
+    uint8_t rows[TRIGGER_AFTER_JOBS_MAX];
+    bool is_taken[TRIGGER_AFTER_JOBS_MAX] = { false };
+
+    if (old->jobs_len != now->jobs_len || now->jobs_len == 1) {
+        return;
+    }
+    for (size_t k = 0; k < now->jobs_len; k++) {
+        size_t i = 0;
+        while (i < old->jobs_len && (is_taken[i] || strcmp(old->jobs[i], now->jobs[k]) != 0)) {
+            i++;
+        }
+        if (i == old->jobs_len) {
+            return;
+        }
+        is_taken[i] = true;
+        rows[k] = old->rows[i];
+    }
+    json_kv_arr(w, "rows");
+    for (size_t k = 0; k < now->jobs_len; k++) {
+        json_w_u64(w, rows[k]);
+    }
+    json_w_end(w);
+}
+
 /* Writes a new trigger's id: its default id, or else a number that neither revision uses. */
 static void write_new_id(const struct trigger_set *old, const struct trigger_set *now, size_t kind,
                          const struct trigger *t, unsigned *number, struct json_w *w)
@@ -248,6 +290,8 @@ static int write_kind(const struct trigger_revision *old, const struct trigger_r
         json_kv_int(w, "created_us", c->match != NULL ? c->match->created_us : now->applied_us);
         if (c->match != NULL && kind == TRIGGER_SCHEDULES) {
             write_times(old, (const struct trigger_schedule *)c->match, &now->set->schedules[i], w);
+        } else if (c->match != NULL && kind == TRIGGER_AFTER && !by_default_id) {
+            write_rows((const struct trigger_after *)c->match, &now->set->after[i], w);
         }
         json_w_end(w);
     }

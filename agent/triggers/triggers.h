@@ -114,6 +114,7 @@ struct trigger_after {
     char jobs[TRIGGER_AFTER_JOBS_MAX][TRIGGER_NAME_MAX + 1];
     size_t jobs_len; /* more than 1 is a fan-in, which waits for all of the jobs */
     uint32_t place;  /* common.id as a number */
+    uint8_t rows[TRIGGER_AFTER_JOBS_MAX]; /* each job's index before any edit changed their order */
     enum trigger_after_on on;
     bool payload; /* the preceding run's output becomes the payload */
     bool files;   /* with `payload`: pass the tar file of its results instead of the output */

@@ -191,6 +191,16 @@ static void entry_free(struct trigger_entry *x)
     }
 }
 
+static bool has_key(const struct trigger_set *set, size_t kind, const char *key)
+{
+    for (size_t i = 0; i < set->lists[kind].len; i++) {
+        if (strcmp(triggers_get_key(set->kinds[kind]->run, trigger_at(set, kind, i)), key) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Removes the rows that all kinds have, for the triggers of one kind that `now` lacks. */
 static void drop_removed(struct node *n, const struct trigger_entry *before,
                          const struct trigger_set *now, size_t kind)
@@ -199,8 +209,7 @@ static void drop_removed(struct node *n, const struct trigger_entry *before,
 
     for (size_t i = 0; i < before->set->lists[kind].len; i++) {
         t.common = trigger_at(before->set, kind, i);
-        const struct str key = str_of(triggers_get_key(t.kind->run, t.common));
-        if ((t.kind->unnamed ? trigger_find : trigger_find_id)(now, kind, key) == NULL) {
+        if (!has_key(now, kind, triggers_get_key(t.kind->run, t.common))) {
             triggers_pause_drop_one(&t);
             triggers_last_drop(&t);
         }

@@ -22,6 +22,7 @@
 #include "agent/runs/uv_runs.h"
 #include "agent/supply/uv_supply.h"
 #include "agent/table/uv_table.h"
+#include "agent/triggers/after/after.h"
 #include "agent/triggers/identity.h"
 #include "agent/triggers/kind.h"
 #include "agent/triggers/options.h"
@@ -109,10 +110,12 @@ enum answer_code triggers_resolve(struct node *n, struct str text, bool whole,
                                   struct triggers_one *ret, struct err *e);
 
 /* Returns what keys the pause and the last run of a trigger whose runs have this enum run_trigger.
- * That is its id, or the name of an `after` trigger, which does not depend on its position. */
+ * That is its id, or for `after` the name that it had before any edit changed the order of its
+ * jobs. */
 static inline const char *triggers_get_key(unsigned run, const struct trigger *t)
 {
-    return run == RUN_TRIGGER_AFTER ? t->name : t->id;
+    return run == RUN_TRIGGER_AFTER ? trigger_after_get_job((const struct trigger_after *)t, 0)
+                                    : t->id;
 }
 
 /* -- uv_plain.c -- */

@@ -217,3 +217,20 @@ def test_a_message_that_no_sensor_could_read_is_a_problem(node_with_image, broke
     subscribed(node, "t")
     broker.publish("t", "x" * (2**20 + 1))
     assert "1 MiB" in await_subjects([node], "sensor_blocked", "each")["each"]["detail"]
+
+
+def test_a_fan_in_counts_surplus_ends_and_ignores_the_order_of_its_jobs(node):
+    for name in "abc":
+        put(node, name)
+    put(node, "j", triggers={"after": [{"job": ["a", "b", "c"]}]})
+    for _ in range(3):
+        node.wait_run(trigger(node, "a"))
+    wait_until("two ends are skipped", lambda: list_triggers(node, "j")[0]["skipped"] == 2)
+    node.cli("trigger", "pause", "j/a")
+    for order in "bca", "cba":
+        put(node, "j", triggers={"after": [{"job": list(order)}]})
+        assert list_triggers(node, "j")[0]["paused"]
+    node.cli("trigger", "resume", "j/c")
+    for name in "bc":
+        node.wait_run(trigger(node, name))
+    assert [r["cause"]["job"] for r in ended_runs(node, "j", 1)] == ["c"]

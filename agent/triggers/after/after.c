@@ -57,12 +57,19 @@ enum trigger_after_came trigger_after_end(const struct trigger_after *a, const c
     return came;
 }
 
+const char *trigger_after_get_job(const struct trigger_after *a, size_t row)
+{
+    const uint8_t *at = memchr(a->rows, (int)row, a->jobs_len);
+
+    return a->jobs[at != NULL ? (size_t)(at - a->rows) : row];
+}
+
 bool trigger_after_same(const struct trigger_after *a, const struct trigger_after *b)
 {
     bool same = a->on == b->on && a->jobs_len == b->jobs_len;
 
     for (size_t k = 0; same && k < a->jobs_len; k++) {
-        same = strcmp(a->jobs[k], b->jobs[k]) == 0;
+        same = strcmp(trigger_after_get_job(a, k), trigger_after_get_job(b, k)) == 0;
     }
     return same;
 }

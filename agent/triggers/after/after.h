@@ -30,6 +30,8 @@ enum trigger_after_came {
 enum trigger_after_came trigger_after_end(const struct trigger_after *a, const char *job,
                                           struct ulid run, struct trigger_after_count *c);
 
+/* Returns the job that has this value in a->rows. */
+const char *trigger_after_get_job(const struct trigger_after *a, size_t row);
 /* Do both triggers wait for the same outcome of the same jobs? Then the runs counted for one are
  * valid for the other. */
 bool trigger_after_same(const struct trigger_after *a, const struct trigger_after *b);

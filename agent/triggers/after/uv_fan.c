@@ -126,7 +126,7 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
     }
     for (size_t k = 0; k < a->jobs_len; k++) {
         struct triggers_follower *o = &e->v[k];
-        if (!row_get(n, x, place, k, e, &row) ||
+        if (!row_get(n, x, place, a->rows[k], e, &row) ||
             ulid_parse(str_slice(row.value, 1, ULID_TEXT_LEN), &o->run) != 0 ||
             over_at(e, o->run) != NULL) {
             continue;
@@ -183,12 +183,13 @@ bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t
                            struct triggers_follower *ret)
 {
     AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
-    const size_t len = trigger_after_find(x->set, place)->jobs_len;
+    const struct trigger_after *a = trigger_after_find(x->set, place);
+    const size_t len = a->jobs_len;
     char text[END_CAP];
     struct ends e;
 
     ends_read(n, x, place, &e);
-    if (e.count.seen != (UINT64_C(1) << len) - 1 || !e.ours[e.last]) {
+    if (e.count.seen != (UINT64_C(1) << len) - 1 || !e.ours[a->rows[e.last]]) {
         return false;
     }
     for (size_t i = 0; i < len; i++) {
@@ -266,6 +267,9 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
                               memcmp(e.v[k].run.b, f->run.b, sizeof f->run.b) > 0);
     }
     if (is_late || trigger_after_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
+        if (!is_late) {
+            triggers_count_skip(n, x->name, RUN_TRIGGER_AFTER, &a->common);
+        }
         return TRIGGERS_FAN_SURPLUS;
     }
     /* The value includes this node's name, because the table ignores a write of an unchanged value.
@@ -274,7 +278,7 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
     (void)snprintf(value, sizeof value, "%s %s", end_text(f->run, text), n->settings.node.name);
     for (size_t k = 0; k < a->jobs_len; k++) {
         if (strcmp(a->jobs[k], f->prior) == 0) {
-            row_put(n, x, f->place, k, value);
+            row_put(n, x, f->place, a->rows[k], value);
         }
     }
     if (!triggers_fan_all_came(n, x, f->place, &start)) {
