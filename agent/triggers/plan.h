@@ -100,6 +100,9 @@ bool trigger_plan_take_due(struct trigger_plan *p, struct trigger_firing *ret);
 /* Returns the firing's schedule if it is still due and this node's, or else NULL. */
 const struct trigger_schedule *trigger_plan_find_due(const struct trigger_plan *p,
                                                      const struct trigger_firing *f);
+/* The same for a chosen time, even if another node has the schedule or has counted the time. */
+const struct trigger_schedule *trigger_plan_find_active(const struct trigger_plan *p,
+                                                        const struct trigger_firing *f);
 /* Decides which times the firing is for. Requires that trigger_plan_find_due() finds it. */
 void trigger_plan_choose(const struct trigger_plan *p, struct trigger_firing *f);
 /* Counts the firing's times. Returns the tally to publish, or NULL if it has not changed. */

@@ -587,8 +587,16 @@ static bool may_overlap(const struct due_firing *f)
         return false;
     }
     for (const struct record *r = all.records; r < all.records + all.records_len; r++) {
-        if (r->trigger == f->trigger && !is_missed(&r->run) && r->run.scheduled_us < f->at_us &&
-            find_settled_us(r->run.ended_us) >= f->at_us) {
+        if (r->trigger == NULL) {
+            continue;
+        }
+        /* A schedule that is deleted and created again may respect the runs of its predecessor. */
+        const bool is_inherited = r->trigger->spec.kind == DUE_SCHEDULE &&
+                                  strcmp(r->run.job, f->trigger->spec.job) == 0 &&
+                                  r->trigger->spec.is_removed &&
+                                  r->run.created_us < f->trigger->versions[0].answered_us;
+        if ((r->trigger == f->trigger || is_inherited) && !is_missed(&r->run) &&
+            r->run.scheduled_us < f->at_us && find_settled_us(r->run.ended_us) >= f->at_us) {
             return true;
         }
     }

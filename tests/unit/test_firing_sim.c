@@ -190,3 +190,38 @@ SCENARIO(the_next_owner_takes_the_run_of_a_time_for_no_earlier_run)
         virtual_box_ended = NULL;
     }
 }
+
+SCENARIO(a_stored_firing_that_has_its_run_is_not_skipped_by_a_later_pause)
+{
+    firing_begin(test_seed("firing"), 2, 0);
+    struct due_trigger *t = apply_trigger(&sensor);
+    firing_publish(t);
+    while (firing_count_changes() == 0) {
+        virtual_run(virtual_now_us() + 100);
+    }
+    firing_begin_fault(FIRING_RESTART, BIT(t->readings[0].message.reader->i));
+    firing_pause(t, true);
+    script_pass(20);
+    recover_cluster();
+    assert_int_equal(firing_end().runs, 1);
+}
+
+SCENARIO(nodes_that_end_a_drain_together_do_not_skip_a_time_for_each_other)
+{
+    const struct due_spec once = {
+        .kind = DUE_SCHEDULE, .job = "a", .period_s = 20, .overlap = DUE_FORBID
+    };
+
+    firing_begin(test_seed("firing"), 4, 30);
+    for (unsigned i = 0; i < 40; i++) {
+        firing_add(&once)->spec.is_named = true;
+    }
+    firing_apply("a");
+    firing_begin_fault(FIRING_DRAIN, FIRING_ALL_HOSTS);
+    script_pass(25);
+    virtual_network.delay_max_us = 200000;
+    recover_cluster();
+    script_pass(5);
+    virtual_network.delay_max_us = 1000;
+    assert_int_equal(firing_end().runs, 40);
+}

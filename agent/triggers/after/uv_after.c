@@ -416,6 +416,20 @@ static void on_payload(void *arg)
     runs_firing_postpone(&f->firing, err_text(&f->payload->error));
 }
 
+/* A paused start is no skip if an earlier process has submitted its run. */
+static void on_key_found(void *arg, enum answer_code code, const struct run *run)
+{
+    struct following *f = arg;
+
+    if (code != ANSWER_OK) {
+        runs_firing_postpone(&f->firing, "");
+    } else if (run != NULL) {
+        settled(f);
+    } else {
+        ask_prior(f);
+    }
+}
+
 static void prepare_firing(struct runs_firing *firing)
 {
     struct following *f = (struct following *)firing;
@@ -426,6 +440,8 @@ static void prepare_firing(struct runs_firing *firing)
         settled(f); /* the trigger was removed in the meantime */
     } else if (runs_find_awaited_replica(n, f->what.run) != 0) {
         runs_firing_postpone(firing, "a missing node may have started it");
+    } else if (a->common.paused && f->entry != NULL && f->entry->earlier) {
+        runs_find_key(n, firing->try_scope, str_of(f->what.key), on_key_found, f);
     } else if (!a->payload || a->common.paused) {
         ask_prior(f);
     } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&

@@ -297,6 +297,17 @@ const struct trigger_schedule *trigger_plan_find_due(const struct trigger_plan *
     return is_due && is_ours(p, e) ? e->s : NULL;
 }
 
+const struct trigger_schedule *trigger_plan_find_active(const struct trigger_plan *p,
+                                                        const struct trigger_firing *f)
+{
+    const struct entry *e = find(p, str_of(f->job), str_of(f->id));
+
+    return e != NULL && e->is_firing && !e->s->common.paused && !is_used_up(e) &&
+                   f->first_us > e->resumed_us
+               ? e->s
+               : NULL;
+}
+
 /* Finds the times from the planned time up to now_us that are not made up for. */
 static void choose_missed(const struct entry *e, int64_t now_us, struct trigger_firing *f)
 {

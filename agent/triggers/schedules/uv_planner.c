@@ -164,7 +164,10 @@ void triggers_due_submit(struct triggers_due *due, const char *key, struct str o
 static void on_overlap_verdict(void *arg, int status)
 {
     struct triggers_due *due = arg;
-    const struct trigger_schedule *s = trigger_plan_find_due(due->planner->plan, &due->times);
+    /* A granted firing goes on, because another owner may have skipped the time on its account. */
+    const struct trigger_schedule *s =
+        status == 0 ? trigger_plan_find_active(due->planner->plan, &due->times)
+                    : trigger_plan_find_due(due->planner->plan, &due->times);
 
     if (s == NULL) {
         triggers_due_end(due, TRIGGER_ABANDONED);

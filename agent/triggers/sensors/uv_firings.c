@@ -163,20 +163,45 @@ static void end_firing(struct sensor_firing *f)
 
 /* ---- submitting ---- */
 
+/* Returns NULL if the firing's sensor is deleted, or another node has finished the firing. */
+static const struct trigger_sensor_def *find_sensor(const struct sensor_firing *f)
+{
+    const struct trigger *t = trigger_find_id(triggers_find(f->firing.node, str_of(f->job)),
+                                              TRIGGER_SENSORS, str_of(f->sensor));
+
+    if (t == NULL || t->created_us > f->created_us || (f->row[0] != '\0' && !has_row(f))) {
+        return NULL;
+    }
+    return (const struct trigger_sensor_def *)t;
+}
+
+/* Ends a paused firing. It is no skip if an earlier process has submitted its run. */
+static void skip_firing(void *arg, enum answer_code code, const struct run *run)
+{
+    struct sensor_firing *f = arg;
+    const struct trigger_sensor_def *def = find_sensor(f);
+
+    if (code != ANSWER_OK) {
+        runs_firing_postpone(&f->firing, "");
+        return;
+    }
+    if (def != NULL && run == NULL) {
+        triggers_count_skip(f->firing.node, f->job, RUN_TRIGGER_SENSOR, &def->common);
+    }
+    end_firing(f);
+}
+
 static void prepare_firing(struct runs_firing *firing)
 {
     struct sensor_firing *f = (struct sensor_firing *)firing;
-    const struct trigger_sensor_def *def = (const struct trigger_sensor_def *)trigger_find_id(
-        triggers_find(firing->node, str_of(f->job)), TRIGGER_SENSORS, str_of(f->sensor));
+    const struct trigger_sensor_def *def = find_sensor(f);
 
-    if (def == NULL || def->common.created_us > f->created_us ||
-        (f->row[0] != '\0' && !has_row(f))) {
+    if (def == NULL) {
         end_firing(f);
         return;
     }
     if (def->common.paused && f->missed.count == 0) {
-        triggers_count_skip(firing->node, f->job, RUN_TRIGGER_SENSOR, &def->common);
-        end_firing(f);
+        runs_find_key(firing->node, firing->try_scope, str_of(f->key), skip_firing, f);
         return;
     }
     struct runs_submit_args s = {
