@@ -11,6 +11,7 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
+enum { SKIPS_ROW_CAP = 256, MARK_LEN = 9, MARKS_MAX = 23 };
 enum { WRITE_MS = 2000, WRITE_MAX = 64, WAITING_MAX = 4096, KEY_CAP = TABLE_KEY_MAX + 1 };
 
 struct firing {
@@ -88,48 +89,82 @@ static struct str format_skips_key(char dst[KEY_CAP], const char *key, uint32_t 
     return str_of(dst);
 }
 
-/* The row is "COUNT CREATED_US", so a trigger ignores the row of a deleted one with its id. */
-static uint64_t read_skips(const struct node *n, const char *key, int64_t created_us, uint32_t node)
+/* The row "COUNT CREATED_US MARK…". By the time, a trigger ignores the row of a deleted trigger
+ * with its id. The marks are hashes of the last skipped steps' keys, the newest first. */
+struct skips {
+    uint64_t count;
+    char marks[MARKS_MAX * MARK_LEN + 1];
+};
+
+static struct skips read_skips(const struct node *n, const char *key, int64_t created_us,
+                               uint32_t node)
 {
+    struct skips s = { .count = 0 };
     char name[KEY_CAP];
     struct table_row_view row;
-    struct str text;
+    struct str count;
+    struct str time;
     uint64_t row_us = 0;
-    uint64_t count = 0;
 
     if (table_get(table_core(n->table), TABLE_FIRED, STR(""), format_skips_key(name, key, node),
                   &row) &&
-        str_split(&row.value, ' ', &text) && str_u64(row.value, &row_us) == 0 &&
-        (int64_t)row_us >= created_us) {
-        (void)str_u64(text, &count);
+        str_split(&row.value, ' ', &count) && str_split(&row.value, ' ', &time) &&
+        str_u64(time, &row_us) == 0 && (int64_t)row_us >= created_us) {
+        (void)str_u64(count, &s.count);
+        run_set_text(s.marks, sizeof s.marks, row.value);
     }
-    return count;
+    return s;
 }
 
-static void add_skips(struct node *n, const struct firing *f)
+static void add_skips(struct node *n, const struct firing *f, const char *mark)
 {
+    const struct skips s = read_skips(n, f->key, f->created_us, n->id32);
     char name[KEY_CAP];
-    char count[48];
+    char row[SKIPS_ROW_CAP];
 
-    (void)snprintf(count, sizeof count, "%llu %lld",
-                   (unsigned long long)read_skips(n, f->key, f->created_us, n->id32) + f->skips,
-                   (long long)f->created_us);
-    (void)table_write(n->table, TABLE_FIRED, format_skips_key(name, f->key, n->id32), str_of(count),
+    (void)snprintf(row, sizeof row, "%llu %lld %.*s%.*s", (unsigned long long)s.count + f->skips,
+                   (long long)f->created_us, MARK_LEN, mark, (MARKS_MAX - 1) * MARK_LEN, s.marks);
+    (void)table_write(n->table, TABLE_FIRED, format_skips_key(name, f->key, n->id32), str_of(row),
                       NULL, NULL, NULL);
 }
 
-void triggers_count_skip(struct node *n, const char *job, unsigned run, const struct trigger *t)
+static bool has_mark(const struct node *n, const struct firing *f, uint32_t node, const char *mark)
+{
+    const struct skips s = read_skips(n, f->key, f->created_us, node);
+
+    return strstr(s.marks, mark) != NULL;
+}
+
+void triggers_count_skipped_step(struct node *n, const struct triggers_follower *step,
+                                 const struct trigger *t)
+{
+    struct firing f = { .skips = 1, .created_us = t->created_us };
+    char mark[MARK_LEN + 1];
+
+    (void)format_id_key(f.key, step->job, RUN_TRIGGER_AFTER, t);
+    (void)snprintf(mark, sizeof mark, "%08x ",
+                   (uint32_t)map_hash(0, 0, step->key, strlen(step->key)));
+    bool is_counted = has_mark(n, &f, n->id32, mark);
+    LIST_EACH (l, member_list(n)) {
+        is_counted = is_counted || has_mark(n, &f, LIST_ITEM(l, struct member, link)->id, mark);
+    }
+    if (!is_counted) {
+        add_skips(n, &f, mark);
+    }
+}
+
+void triggers_count_skip(struct node *n, const char *job, const struct trigger *t)
 {
     char key[KEY_CAP];
 
     if (n->closing) {
         return;
     }
-    struct firing *f = get_firing(n, format_id_key(key, job, run, t));
+    struct firing *f = get_firing(n, format_id_key(key, job, RUN_TRIGGER_SENSOR, t));
     f->skips++;
     f->created_us = t->created_us;
     if (n->firings->skips_written++ < WRITE_MAX) {
-        add_skips(n, f);
+        add_skips(n, f, "");
         f->skips = 0;
     }
 }
@@ -141,10 +176,11 @@ void triggers_write_skips(const struct triggers_one *t, struct json_w *w)
     const struct firing *f =
         map_get(&n->firings->by_key, format_id_key(key, t->job->name, t->kind->run, t->common));
     uint64_t count =
-        read_skips(n, key, t->common->created_us, n->id32) + (f != NULL ? f->skips : 0);
+        read_skips(n, key, t->common->created_us, n->id32).count + (f != NULL ? f->skips : 0);
 
     LIST_EACH (l, member_list(n)) {
-        count += read_skips(n, key, t->common->created_us, LIST_ITEM(l, struct member, link)->id);
+        count +=
+            read_skips(n, key, t->common->created_us, LIST_ITEM(l, struct member, link)->id).count;
     }
     json_kv_u64(w, "skipped", count);
 }
@@ -201,7 +237,7 @@ static void write_some(struct node *n, size_t most)
             return;
         }
         if (f->skips != 0) {
-            add_skips(n, f);
+            add_skips(n, f, "");
         }
         if (f->run[0] != '\0' && str_eqs(last_of(n, str_of(f->key)), f->run)) {
             (void)table_write(n->table, TABLE_FIRED, str_of(f->key), str_of(f->run), NULL, NULL,

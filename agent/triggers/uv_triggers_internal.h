@@ -291,8 +291,11 @@ bool triggers_schedule_is_active(const struct node *n, struct str job, struct st
 void triggers_last_write(const struct triggers_one *t, struct json_w *w);
 /* Returns when the trigger last started a run; 0: never. */
 int64_t triggers_get_last_us(const struct triggers_one *t);
-/* Counts a firing of a sensor or an `after` trigger that the user has asked to skip. */
-void triggers_count_skip(struct node *n, const char *job, unsigned run, const struct trigger *t);
+/* Counts a firing of a sensor that the user has asked to skip. */
+void triggers_count_skip(struct node *n, const char *job, const struct trigger *t);
+/* The same for `after`. A step that recurs after a crash or a failover is counted once. */
+void triggers_count_skipped_step(struct node *n, const struct triggers_follower *step,
+                                 const struct trigger *t);
 /* Writes that count as the trigger's "skipped" member for a list. */
 void triggers_write_skips(const struct triggers_one *t, struct json_w *w);
 void triggers_last_drop(const struct triggers_one *t);

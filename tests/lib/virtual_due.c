@@ -473,16 +473,29 @@ static bool is_run_of(const struct record *r, const struct due_firing *f)
     return s->kind == DUE_FAN_IN || strcmp(r->key, f->key) == 0;
 }
 
+/* Two `after` triggers may share a name. Then the run's key tells them apart: it has the position
+ * at which its trigger was created, unless that was taken. */
+static bool has_step_key(const struct record *r, const struct due_firing *f)
+{
+    struct digest hash;
+    char key[256];
+
+    (void)snprintf(key, sizeof key, "after:%s:%u:%s", r->run.job,
+                   f->trigger->versions[0].spec.position, f->key);
+    return digest_of(DIGEST_SHA256, key, strlen(key), &hash) == 0 &&
+           memcmp(hash.b, r->run.request_hash, sizeof r->run.request_hash) == 0;
+}
+
 /* Unnamed triggers swap their names, so several firings can fit a run. 0: this one does not. */
 static unsigned rate_match(const struct record *r, const struct due_firing *f)
 {
     const struct due_trigger *t = f->trigger;
     bool had_name = false;
-    bool has_name = false;
 
     if (!is_run_of(r, f)) {
         return 0;
     }
+    bool has_name = has_step_key(r, f);
     for (const struct due_version *v = t->versions; v < t->versions + t->versions_len; v++) {
         if (!v->spec.is_removed && strcmp(due_name(t, &v->spec), r->name) == 0) {
             had_name = true;

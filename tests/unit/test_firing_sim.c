@@ -225,3 +225,22 @@ SCENARIO(nodes_that_end_a_drain_together_do_not_skip_a_time_for_each_other)
     virtual_network.delay_max_us = 1000;
     assert_int_equal(firing_end().runs, 40);
 }
+
+SCENARIO(a_power_cut_neither_loses_nor_repeats_the_skip_of_a_step)
+{
+    firing_begin(test_seed("firing"), 1, 0);
+    firing_apply("left");
+    firing_pause(apply_trigger(&(struct due_spec){
+                     .kind = DUE_AFTER, .job = "next", .prior = "left", .on = DUE_ON_ENDED }),
+                 true);
+    script_pass(2);
+    for (uint64_t after_us = 0; after_us < 3600; after_us += 300) {
+        assert_true(firing_submit("left"));
+        while (!firing_has_submit_ended()) {
+            virtual_run(virtual_now_us() + 100);
+        }
+        virtual_run(virtual_now_us() + after_us);
+        play_fault(FIRING_POWER, FIRING_ALL_HOSTS);
+    }
+    assert_int_equal(firing_end().skipped, 12);
+}

@@ -328,6 +328,24 @@ static const struct trigger_after *after_of(const struct node *n, const struct t
     return a != NULL && trigger_after_wants(a, o->prior, o->end) ? a : NULL;
 }
 
+static void on_skip_durable(void *arg, int status)
+{
+    if (!scope_ended(scope_of(arg))) {
+        entry_release(arg);
+    }
+}
+
+/* Keeps the outbox entry open until the count of a skip is durable. */
+static void await_count(struct open_entry *x)
+{
+    if (x != NULL) {
+        x->users++;
+        if (table_confirm(x->node->table, on_skip_durable, x) != 0) {
+            x->users--;
+        }
+    }
+}
+
 /* If the trigger is paused, counts the end as skipped. Only the run's owner may do so. */
 static bool count_if_paused(const struct following *f)
 {
@@ -336,7 +354,7 @@ static bool count_if_paused(const struct following *f)
     if (a == NULL || !a->common.paused) {
         return false;
     }
-    triggers_count_skip(f->node, f->what.job, RUN_TRIGGER_AFTER, &a->common);
+    triggers_count_skipped_step(f->node, &f->what, &a->common);
     return true;
 }
 
@@ -380,6 +398,7 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
 
     const bool is_adopted = status == -ENOENT && f->entry != NULL; /* by another node */
     if (is_adopted || count_if_paused(f)) {
+        await_count(f->entry);
         settled(f);
         return;
     }
@@ -530,6 +549,7 @@ static void fan_count(struct following *f, const struct trigger_entry *job)
         verdict = triggers_fan_came(f->node, job, &f->what, f->entry->earlier);
     }
     if (verdict == TRIGGERS_FAN_SURPLUS) {
+        await_count(f->entry);
         following_end(f);
     } else if (verdict == TRIGGERS_FAN_START) {
         follow(f);

@@ -268,7 +268,7 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
     }
     if (is_late || trigger_after_end(a, f->prior, f->run, &e.count) == TRIGGER_AFTER_AGAIN) {
         if (!is_late) {
-            triggers_count_skip(n, x->name, RUN_TRIGGER_AFTER, &a->common);
+            triggers_count_skipped_step(n, f, &a->common);
         }
         return TRIGGERS_FAN_SURPLUS;
     }

@@ -186,7 +186,7 @@ static void skip_firing(void *arg, enum answer_code code, const struct run *run)
         return;
     }
     if (def != NULL && run == NULL) {
-        triggers_count_skip(f->firing.node, f->job, RUN_TRIGGER_SENSOR, &def->common);
+        triggers_count_skip(f->firing.node, f->job, &def->common);
     }
     end_firing(f);
 }

@@ -119,7 +119,7 @@ static void count_limited(struct triggers_sensors *s, struct trigger_stream *x,
                           const struct trigger_sensor_def *def)
 {
     for (; x->state.limited != 0; x->state.limited--) {
-        triggers_count_skip(s->node, x->job, RUN_TRIGGER_SENSOR, &def->common);
+        triggers_count_skip(s->node, x->job, &def->common);
     }
 }
 
