@@ -234,7 +234,8 @@ SCENARIO(a_power_cut_neither_loses_nor_repeats_the_skip_of_a_step)
                      .kind = DUE_AFTER, .job = "next", .prior = "left", .on = DUE_ON_ENDED }),
                  true);
     script_pass(2);
-    for (uint64_t after_us = 0; after_us < 3600; after_us += 300) {
+    virtual_hosts[0].disk_us = 20000;
+    for (uint64_t after_us = 0; after_us < 36000; after_us += 3000) {
         assert_true(firing_submit("left"));
         while (!firing_has_submit_ended()) {
             virtual_run(virtual_now_us() + 100);
@@ -243,4 +244,24 @@ SCENARIO(a_power_cut_neither_loses_nor_repeats_the_skip_of_a_step)
         play_fault(FIRING_POWER, FIRING_ALL_HOSTS);
     }
     assert_int_equal(firing_end().skipped, 12);
+}
+
+SCENARIO(two_owners_of_a_pending_sensor_start_one_run)
+{
+    for (unsigned host = 0; host < 2; host++) {
+        firing_begin(test_seed("firing"), 2, 0);
+        struct due_trigger *t = apply_trigger(
+            &(struct due_spec){ .kind = DUE_SENSOR, .job = "a", .threshold = 1, .for_s = 2 });
+        for (unsigned i = 0; i < 3; i++) {
+            firing_publish(t);
+            script_pass(1);
+        }
+        virtual_network.delay_max_us = 400000; /* the last firings' rows do not reach the peer */
+        virtual_run(virtual_now_us() / DUE_SECOND_US * DUE_SECOND_US + DUE_SECOND_US + 100);
+        firing_begin_fault(FIRING_RESTART, BIT(host));
+        virtual_network.delay_max_us = 1000;
+        script_pass(30);
+        recover_cluster();
+        assert_int_equal(firing_end().runs, 3);
+    }
 }

@@ -55,6 +55,9 @@ static struct sensor_firing *create_firing(struct trigger_sensor_firings *all,
     (void)str_copy(f->sensor, sizeof f->sensor, m->sensor);
     (void)snprintf(f->key, sizeof f->key, "sensor:%s",
                    base_id_text(runs_new_id(n, f->missed.first_us), id));
+    if (m->crossing != 0) {
+        (void)snprintf(f->key, sizeof f->key, "sensor:%llx", (unsigned long long)m->crossing);
+    }
     f->topic = (struct str){ f->bytes, m->topic.n };
     f->payload = (struct str){ f->bytes + m->topic.n, m->payload.n };
     if (m->topic.n != 0) {
@@ -323,8 +326,9 @@ static void adopt_row(struct trigger_sensor_firings *all, const struct table_row
     if (is_writer_alive && (json_flag(v, "lacks_payload") || json_count(v, "missed") != 0)) {
         return;
     }
-    const struct trigger_sensor_message m = { json_slice(v, "job"), json_slice(v, "sensor"),
-                                              json_slice(v, "topic"), payload, INT64_MAX };
+    const struct trigger_sensor_message m = {
+        json_slice(v, "job"), json_slice(v, "sensor"), json_slice(v, "topic"), payload, INT64_MAX, 0
+    };
     struct sensor_firing *f = create_firing(all, &m);
     (void)str_copy(f->key, sizeof f->key, json_slice(v, "key"));
     (void)str_copy(f->row, sizeof f->row, row->key);

@@ -27,6 +27,7 @@ struct trigger_sensor_message {
     struct str topic;       /* empty for a node's own reading */
     struct str payload;
     int64_t created_us; /* of the sensor */
+    uint64_t crossing;  /* see struct trigger_stream; 0: no other node can have this firing */
 };
 
 void trigger_sensor_firings_init(struct trigger_sensor_firings *all, struct node *n);

@@ -102,9 +102,10 @@ static const struct trigger_sensor_def *def_of(const struct triggers_sensors *s,
 static void go_off(struct triggers_sensors *s, struct trigger_stream *x,
                    const struct trigger_sensor_def *def, struct str payload)
 {
-    const struct trigger_sensor_message m = { str_of(x->job), str_of(x->sensor),
-                                              def->mqtt[0] != '\0' ? x->place : STR(""), payload,
-                                              def->common.created_us };
+    const struct trigger_sensor_message m = {
+        str_of(x->job), str_of(x->sensor),      def->mqtt[0] != '\0' ? x->place : STR(""),
+        payload,        def->common.created_us, x->crossing
+    };
 
     log_info("sensor '%s' of job '%s' has gone off", def->name, x->job);
     table_begin_group(s->node->table);
@@ -148,6 +149,7 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
     bool holds = trigger_when_holds(def->when, p->values, &missing);
     bool rearm = def->rearm != NULL && trigger_when_holds(def->rearm, p->values, &unused);
     x->heard = true;
+    x->crossing = x->state.state == TRIGGER_SENSOR_PENDING ? x->crossing : 0;
     if (p->old) {
         trigger_sensor_learn(&x->state, &def->rule, holds, rearm, missing);
     } else if (trigger_sensor_reading(&x->state, &def->rule, trigger_streams_now_ms(&s->streams),
@@ -158,6 +160,7 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
     if (x->state.state != TRIGGER_SENSOR_PENDING) {
         buf_release(&x->last);
     } else if (holds) {
+        x->crossing = x->crossing != 0 ? x->crossing : sys_random_u64() >> 1;
         buf_reset(&x->last);
         if (buf_addstr(&x->last, p->payload) != 0) {
             base_out_of_memory("a sensor's reading");

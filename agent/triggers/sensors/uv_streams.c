@@ -119,6 +119,7 @@ static void row_write(const struct trigger_streams *ss, const struct trigger_str
     }
     if (x->state.state == TRIGGER_SENSOR_PENDING) {
         json_kv_int(&w, "since_us", wall_of(ss, x->state.pending_ms));
+        json_kv_u64(&w, "crossing", x->crossing);
         if (x->last.len <= PAYLOAD_MAX && str_is_utf8(buf_str(&x->last))) {
             json_kv_str(&w, "payload", buf_str(&x->last));
         }
@@ -182,6 +183,7 @@ void trigger_stream_learn(struct trigger_streams *ss, struct trigger_stream *x,
     *s = (struct trigger_sensor){ 0 };
     buf_release(&x->last);
     x->has_row = row != NULL;
+    x->crossing = 0;
     if (row != NULL && json_parse(row->value.p, row->value.n, NULL, &doc, NULL) == 0) {
         const struct json *root = json_root(doc);
         (void)json_str(json_get(root, "state"), &text);
@@ -189,6 +191,7 @@ void trigger_stream_learn(struct trigger_streams *ss, struct trigger_stream *x,
             s->state = str_eqs(text, states[i]) ? (enum trigger_sensor_state)i : s->state;
         }
         s->pending_ms = json_int(json_get(root, "since_us"), &us) ? time_of(ss, us) : 0;
+        x->crossing = json_count(root, "crossing");
         s->fired = json_int(json_get(root, "fired_us"), &us);
         s->fired_ms = s->fired ? time_of(ss, us) : 0;
         if (json_str(json_get(root, "payload"), &text) && buf_addstr(&x->last, text) != 0) {

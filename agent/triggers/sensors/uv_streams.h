@@ -35,6 +35,8 @@ struct trigger_stream {
     char sensor[TRIGGER_NAME_MAX + 1]; /* its id */
     struct trigger_sensor state;
     struct trigger_sensor reported; /* the state last published in the row */
+    /* While pending: a random number for the firing's key, which all owners share. */
+    uint64_t crossing;
     bool has_row;
     bool heard;      /* this node has had a reading, so it ignores other nodes' rows from now on */
     struct buf last; /* while pending: the reading that becomes the run's payload */
