@@ -14,7 +14,7 @@ from conftest import AGENT, wait_until
 from releases import each_release, node_of, require_binary
 
 CURRENT = pathlib.Path(AGENT)
-# Differences that correct a wrong statement of an earlier release.
+# Differences that correct an earlier release's statement, or that its programs cannot see.
 CORRECTED = re.compile("|".join((
     # 0.3.0 completed the states of call-backs here, which the command never took.
     r"^cancel (-s|--state) (waiting|delivered|gone|failed|off)$",
@@ -22,6 +22,9 @@ CORRECTED = re.compile("|".join((
     r"^agent_http_connections_total is a counter$",
     # 0.2.0 required the member too, but its openapi.json did not say so.
     r" takes .*\.hooks\[\]\.verify is required$",
+    # The answer repeats the request's document. It lacks `url` only if that had `url_secret`,
+    # which earlier releases refuse.
+    r"^POST /v1/jobs/\*/check answers 200 .* \.callbacks\[\]\.url is required$",
     # A figure that was not measured is absent, where 0.3.0 had 0. Which figures a short run has
     # is chance, so only test_openapi holds the others.
     r"^/v1/runs.*\.resources\.(?!cpu_seconds|memory_peak_source|samples)",
