@@ -37,7 +37,7 @@ struct triggers_planner_ops {
 /* The caller sets the first four members. */
 struct triggers_planner {
     struct node *node;
-    struct scope *scope; /* of the timer and the firings */
+    struct scope *scope; /* ending it stops the timer and drops the firings */
     const struct triggers_planner_ops *ops;
     void *arg;
     struct trigger_plan *plan; /* the caller frees it */

@@ -279,7 +279,7 @@ static void play_world(uint64_t seed, uint32_t nodes)
     }
     const struct due_totals sum = firing_end();
     printf(
-        "ok   triggers seed %llu: %zu firings (%zu missed, %zu skipped, %zu not owed), %zu runs; "
+        "ok   triggers seed %llu: %zu firings (%zu missed, %zu skipped, %zu optional), %zu runs; "
         "trace %016llx\n",
         (unsigned long long)seed, sum.firings, sum.missed, sum.skipped, sum.optional, sum.runs,
         (unsigned long long)virtual_trace());

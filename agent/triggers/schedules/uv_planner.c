@@ -246,7 +246,7 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
     if (missed.last_us > fitness_wall_us(firing->node) + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000) ||
         (missed.count != 0 &&
          run->created_us > sys_wall_us() + TRIGGER_PLAN_AHEAD_MS * INT64_C(1000))) {
-        due->wrong_keys++; /* the time was not missed: it is due only now */
+        due->wrong_keys++; /* a clock that was ahead stored this missed run: use a new key */
         runs_firing_postpone(firing, "");
         return;
     }
