@@ -197,7 +197,7 @@ void member_set(struct node *n, const struct member *from)
     *m = *from;
     m->link = was.link;
     m->id = was.id;
-    m->refused_ms = again || from->hidden ? 0 : was.refused_ms;
+    m->refused_ms = again || from->hidden || !from->alive ? 0 : was.refused_ms;
     m->hidden = from->hidden || m->refused_ms != 0;
     m->gone_ms = from->alive                     ? 0
                  : was.alive || was.gone_ms == 0 ? loop_now_ms(n->loop)
@@ -209,8 +209,8 @@ void member_set(struct node *n, const struct member *from)
 }
 
 /* Hides a member after a TLS certificate was refused, so that runs and requests to claim a run's
- * key do not wait for it. It is tried again after REFUSED_MS, because certificates get renewed, and
- * at once if it restarts or comes back. */
+ * key do not wait for it. Certificates get renewed, so the member is probed every REFUSED_MS.
+ * The member's restart or death ends the hiding too. */
 void member_refused(struct node *n, struct str name, const char *why)
 {
     struct member *m = find(n, name);
@@ -221,8 +221,25 @@ void member_refused(struct node *n, struct str name, const char *why)
     const struct member was = *m;
     m->hidden = true;
     m->refused_ms = loop_now_ms(n->loop) + REFUSED_MS;
-    log_warn("member '%s' gets no runs, replicas or requests for %d s: %s", m->name,
-             REFUSED_MS / 1000, why);
+    log_warn("member '%s' gets no runs, replicas or requests until a handshake succeeds: %s",
+             m->name, why);
+    report(n, m, &was);
+}
+
+void member_update_refusal(struct node *n, struct str name, bool is_refused)
+{
+    struct member *m = find(n, name);
+
+    if (m == NULL || m->refused_ms == 0) {
+        return;
+    }
+    if (is_refused) {
+        m->refused_ms = loop_now_ms(n->loop) + REFUSED_MS;
+        return;
+    }
+    const struct member was = *m;
+    m->refused_ms = 0;
+    m->hidden = false; /* the refused certificate was the only reason to hide it */
     report(n, m, &was);
 }
 
@@ -231,12 +248,9 @@ static void tick(struct node *n)
     uint64_t now = loop_now_ms(n->loop);
 
     LIST_EACH (pos, &n->cluster->members) {
-        struct member *m = LIST_ITEM(pos, struct member, link);
+        const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->refused_ms != 0 && now >= m->refused_ms) {
-            const struct member was = *m;
-            m->refused_ms = 0;
-            m->hidden = false; /* the refused certificate was the only reason to hide it */
-            report(n, m, &was);
+            cluster_doubt_reach(n, m->name);
         }
     }
     cluster_mismatch_tick(n);

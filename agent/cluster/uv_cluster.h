@@ -41,7 +41,7 @@ struct member {
     bool hidden;         /* not an agent, or refused: the member gets no requests */
     bool outdated;       /* hidden, because its release is older than the previous one */
     bool foreign;        /* hidden, because its cluster.id differs from this node's */
-    uint64_t refused_ms; /* hidden until this time, because a certificate was refused; else 0 */
+    uint64_t refused_ms; /* while hidden for a refused certificate: the next probe; else 0 */
     uint64_t gone_ms;    /* when the member stopped being alive; 0 while it is alive */
     struct gossip_fitness announced;
     enum fitness fitness, fault; /* from `announced`; see fitness_fault_of_node() */

@@ -35,8 +35,10 @@ struct cluster {
     } refusals[GOSSIP_MISMATCHES];
 };
 
-/* Hides a member for a while, after TLS with it has failed because of its certificate or ours. */
+/* Hides a member after TLS with it has failed because of its certificate or ours. */
 void member_refused(struct node *n, struct str name, const char *why);
+/* Takes a probe's result for such a member. */
+void member_update_refusal(struct node *n, struct str name, bool is_refused);
 
 void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state);
 /* uv_reach.c: a request to the member may fail; a request as large as a probe has succeeded. */

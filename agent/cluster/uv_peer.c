@@ -94,13 +94,12 @@ static void call_done(void *arg, struct http_call *call, int rc, int status, con
     } else if (rc != 0) {
         end.never = never_came(rc);
     }
-    if (rc != 0) {
+    if (rc == -EACCES) {
+        member_refused(c->node, str_of(c->peer), end.why);
+    } else if (rc != 0) {
         cluster_doubt_reach(c->node, c->peer);
     } else if (c->is_large) {
         cluster_confirm_reach(c->node, c->peer);
-    }
-    if (rc == -EACCES) {
-        member_refused(c->node, str_of(c->peer), end.why);
     }
     call_over(c, &end);
 }

@@ -7,7 +7,11 @@
  * A probe needs neither a disk nor a slot, and its failure counts only while the member
  * gossips. So a member that is busy, stalled or dead is not named. All nodes see the
  * same metadata, from which fitness_is_unreachable() picks the node that steps back.
+ *
+ * A refused certificate is a response. It fails the requests of both nodes alike, so as a failure
+ * it could make the node with the good certificate step back.
  */
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -57,8 +61,8 @@ void cluster_doubt_reach(struct node *n, const char *name)
 {
     const struct member *m = member_find(n, str_of(name));
 
-    if (n->cluster->fitness == NULL || m == NULL || !m->alive || (m->hidden && !m->is_cut_off) ||
-        find_probe(n, name) != NULL) {
+    if (n->cluster->fitness == NULL || m == NULL || !m->alive ||
+        (m->hidden && !m->is_cut_off && m->refused_ms == 0) || find_probe(n, name) != NULL) {
         return;
     }
     struct probe *p = find_probe(n, "");
@@ -116,7 +120,12 @@ static void on_probed(void *arg, struct http_call *call, int rc, int status, con
     const struct member *m = member_find(n, str_of(p->name));
 
     p->is_sent = false;
-    if (m == NULL || (rc == 0 && !is_gossip_port_closed(n, p->name))) {
+    /* On a connection that was open before, a revoked certificate gets 403. */
+    const bool is_refused = rc == -EACCES || (rc == 0 && status == 403);
+    if (rc == 0 || is_refused) {
+        member_update_refusal(n, str_of(p->name), is_refused);
+    }
+    if (m == NULL || is_refused || (rc == 0 && !is_gossip_port_closed(n, p->name))) {
         *p = (struct probe){ .node = NULL };
         return;
     }

@@ -28,7 +28,8 @@ static enum virtual_fate find_fate(const struct virtual_host *from, const struct
     const struct str route = str_slice(str_of(target), strlen("/v1/peer/"), SIZE_MAX);
 
     for (size_t i = rules_len; i-- > 0;) {
-        if (rules[i].from == from->i && rules[i].to == to->i && str_eqs(route, rules[i].route)) {
+        if (rules[i].from == from->i && rules[i].to == to->i &&
+            (rules[i].route == NULL || str_eqs(route, rules[i].route))) {
             return rules[i].fate;
         }
     }
@@ -43,8 +44,16 @@ static void on_sent(const struct virtual_host *from, const struct virtual_host *
 
 void script_intercept(size_t from, size_t to, const char *route, enum virtual_fate fate)
 {
-    REQUIRE(rules_len < RULES_MAX);
-    rules[rules_len++] = (struct rule){ from, to, route, fate };
+    size_t len = 0;
+
+    for (size_t i = 0; i < rules_len; i++) {
+        if (rules[i].from != from || rules[i].to != to || rules[i].route != route) {
+            rules[len++] = rules[i];
+        }
+    }
+    REQUIRE(len < RULES_MAX);
+    rules[len] = (struct rule){ from, to, route, fate };
+    rules_len = len + 1;
 }
 
 /* ---- the cluster ---- */

@@ -349,6 +349,8 @@ static void travels(struct virtual_event *ev)
         exchange_free(x);
     } else if (fate == VIRTUAL_HELD) {
         virtual_in(&x->ev, NULL, AGAIN_US, travels);
+    } else if (fate == VIRTUAL_TLS_REFUSED) {
+        reply(x, -EACCES, 0);
     } else if (fate == VIRTUAL_RESET || virtual_chance(virtual_network.reset_permille)) {
         virtual_wire_counts.broken++;
         reply(x, -ECONNRESET, 0);

@@ -205,7 +205,9 @@ def test_a_refused_certificate_is_no_death(closed):
     tls_ready(node, closed.authority.context())
     wait_for(lambda: "member 'gamma' gets no runs" in node.log())
     for _ in range(25):
-        assert f"run {run_id} is this node's now" not in node.log()
+        for other in closed.nodes.values():
+            assert f"run {run_id} is this node's now" not in other.log()
+            assert "this node is unfit" not in other.log()
         time.sleep(1)
 
 

@@ -90,3 +90,75 @@ SCENARIO(dead_members_that_gossip_has_not_suspected_yet_make_no_node_unreachable
     }
     virtual_cluster_stop();
 }
+
+/* ---- refused certificates ---- */
+
+static void set_fate_of_host(size_t host, enum virtual_fate fate)
+{
+    for (size_t i = 1; i < 3; i++) {
+        script_intercept(host, (host + i) % 3, NULL, fate);
+        script_intercept((host + i) % 3, host, NULL, fate);
+    }
+}
+
+SCENARIO(a_refused_certificate_makes_no_node_unfit_and_moves_no_run)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+    script_apply(0, "");
+    const struct ulid id = script_accept(2, "").id;
+    SCRIPT_AWAIT(script_record(2, id).state == RUN_RUNNING);
+    set_fate_of_host(2, VIRTUAL_TLS_REFUSED);
+    for (unsigned second = 0; second < 150; second++) {
+        script_pass(1);
+        for (size_t host = 0; host < 3; host++) {
+            assert_int_equal(read_state(host), FITNESS_ACTIVE);
+            assert_int_equal(script_owns_run(host, id), host == 2);
+        }
+    }
+    assert_int_equal(script_seen.starts, 1);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_member_is_hidden_for_as_long_as_its_certificate_is_refused)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+    script_apply(0, "");
+    const struct member *m = member_find(virtual_hosts[0].node, STR("n2"));
+    set_fate_of_host(2, VIRTUAL_TLS_REFUSED);
+    SCRIPT_AWAIT(script_accept(0, "").epoch == 1 && m->hidden);
+    for (unsigned second = 0; second < 100; second++) {
+        script_pass(1);
+        assert_true(m->hidden);
+    }
+    set_fate_of_host(2, VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(!m->hidden);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_limited_job_starts_whichever_certificate_is_refused)
+{
+    for (size_t refused = 0; refused < 3; refused++) {
+        const size_t entry = (refused + 1) % 3;
+        script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+        script_apply(0, ",\"concurrency\":1");
+        set_fate_of_host(refused, VIRTUAL_TLS_REFUSED);
+        const struct ulid id = script_accept(entry, "").id;
+        SCRIPT_AWAIT(script_record(entry, id).state == RUN_RUNNING);
+        virtual_cluster_stop();
+    }
+}
+
+SCENARIO(runs_fail_over_when_a_node_with_a_refused_certificate_dies)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+    script_apply(0, "");
+    const struct run run = script_accept(2, "");
+    const size_t successor = script_host_of(run.replica_nodes[0]);
+    const struct member *m = member_find(virtual_hosts[successor].node, STR("n2"));
+    set_fate_of_host(2, VIRTUAL_TLS_REFUSED);
+    SCRIPT_AWAIT(m->hidden);
+    script_power_off(2);
+    SCRIPT_AWAIT(script_owns_run(successor, run.id));
+    assert_false(m->hidden);
+    virtual_cluster_stop();
+}
