@@ -118,7 +118,9 @@ static void dial_next(struct http_link *l)
         l->dial_rc = rc;
     }
     if (list_empty(&l->dials)) {
-        l->broken_rc = l->dial_rc; /* no address is left: http_link_pump() reports the error */
+        /* No address is left: http_link_pump() reports the error. A firewall or a route can cause
+         * EACCES, which callers would take for a refused certificate. */
+        l->broken_rc = l->dial_rc == UV_EACCES ? UV_EHOSTUNREACH : l->dial_rc;
         http_link_kick(l);
     }
 }

@@ -116,6 +116,17 @@ def test_a_sick_node_gives_up_its_duties_and_returns(lab, fault, code):
     wait_until("the run that needs this node has started", lambda: lab.count_starts("pinned"))
 
 
+def test_a_prohibited_port_is_no_refused_certificate(lab):
+    """connect() fails with EACCES, as it does when an IPv6 firewall rejects the connection."""
+    healthy, _, sick = lab.nodes
+    sick.stop()
+    for i in 0, 1:
+        lab.net.inside(i, "ip", "rule", "add", "to", lab.net.ip(2), "dport", "7575", "prohibit")
+    sick.start()
+    wait_until("the node has stepped back", lambda: read_readiness(sick) == "unfit", 60, 0.5)
+    assert "member_mismatch" not in dict(list_problems(healthy))
+
+
 def test_a_boot_before_the_network_repeats_nothing(lab):
     healthy, _, late = lab.nodes
     for job in "done", "cancelled", "new":
