@@ -118,6 +118,10 @@ int peer_capacity_parse(struct str text, struct peer_capacity *ret,
 
 /* ---- the `about` message: the attempts to cancel or check ---- */
 
+/* As the epoch in a check: only asks whether the node executes the attempt, for whichever owner.
+ * Since PROTOCOL_0_5. */
+enum { PEER_ANY_EPOCH = 0 };
+
 struct peer_about {
     struct ulid id;
     uint32_t epoch;

@@ -98,6 +98,8 @@ void executor_say(struct query *q, enum peer_says says);
 /* Copies the local record of an attempt whose run another node owns. Returns false if there is
  * none. */
 bool executor_remote_attempt(struct node *n, struct ulid run, struct run *ret);
+/* Is that attempt here for another owner, and not told to stop? The attempt may have ended. */
+bool executor_has_remote_attempt(struct node *n, struct ulid run, uint32_t attempt);
 /* If the run's attempt is on this node, copies the attempt's current progress, devices and worker
  * into *run. */
 void executor_say_progress(const struct node *n, struct run *run);

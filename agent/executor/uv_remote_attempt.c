@@ -62,6 +62,13 @@ bool executor_remote_attempt(struct node *n, struct ulid run, struct run *ret)
     return true;
 }
 
+bool executor_has_remote_attempt(struct node *n, struct ulid run, uint32_t attempt)
+{
+    const struct attempt *a = attempt_match(n, run, attempt);
+
+    return a != NULL && !attempt_is_own(a) && !a->stop;
+}
+
 void executor_say(struct query *q, enum peer_says says)
 {
     struct capacity_load load;
@@ -575,6 +582,10 @@ void executor_checked(struct node *n, struct query *q, struct str from, struct s
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
     } else {
         for (size_t i = 0; i < len; i++) {
+            if (v[i].epoch == PEER_ANY_EPOCH) {
+                v[i].known = executor_has_remote_attempt(n, v[i].id, v[i].attempt);
+                continue;
+            }
             const struct attempt *a = attempt_find(n, v[i].id);
             v[i].known = remote_attempt_match(n, from, &v[i]) != NULL || adopt(n, &v[i], from);
             if (!v[i].known && a != NULL && a->run.epoch > v[i].epoch) {

@@ -560,14 +560,19 @@ def test_a_follower_never_gets_the_executors_error_as_output(own_cluster):
 
 
 @pytest.mark.parametrize("ends", ["while it is away", "later"])
-def test_the_owner_restarts_and_takes_its_run_up_again(own_cluster, ends):
-    c = own_cluster()
+@pytest.mark.parametrize("returns", ["before a failover", "after a failover"])
+def test_the_owner_restarts_and_takes_its_run_up_again(own_cluster, ends, returns):
+    c = own_cluster(gossip__profile="wan" if returns == "before a failover" else "local")
     a, b, g = c
     run = running(g, f"echo one; {PAUSE}; sleep {3 if ends == 'later' else 0}; echo two", "beta")
     faults.kill_both(g)
     if ends == "while it is away":
         faults.go_on([b])
-    time.sleep(2)
+        wait_until("beta cannot hand the end over", lambda: "is not taken by 'gamma'" in b.log()
+                   or f"run {run} is this node's now" in a.log() + b.log())
+    if returns == "after a failover":
+        wait_until("the run has failed over",
+                   lambda: f"run {run} is this node's now" in a.log() + b.log())
     g.start()
     if ends == "later":
         faults.go_on([b])

@@ -110,6 +110,76 @@ SCENARIO(an_attempt_on_a_third_node_goes_on)
     virtual_cluster_stop();
 }
 
+/* Starts an attempt on `executor`, while the run's first replica, on n1, still says `queued`. */
+static struct ulid start_unreplicated_attempt(size_t executor)
+{
+    for (;;) {
+        script_intercept(0, executor, "offer", VIRTUAL_HELD);
+        const struct run run = script_accept(0, "");
+        const bool is_on_n1 = script_host_of(run.replica_nodes[0]) == 1;
+        script_intercept(0, 1, "replicate", is_on_n1 ? VIRTUAL_HELD : VIRTUAL_DELIVERED);
+        script_intercept(0, executor, "offer", VIRTUAL_DELIVERED);
+        SCRIPT_AWAIT(script_record(0, run.id).state == RUN_RUNNING);
+        if (is_on_n1) {
+            assert_int_equal(script_record(1, run.id).state, RUN_QUEUED);
+            return run.id;
+        }
+        script_finish(executor);
+        SCRIPT_AWAIT(script_record(2, run.id).state == RUN_SUCCEEDED);
+    }
+}
+
+static void finish_unreplicated_attempt(size_t executor)
+{
+    begin_cluster(3, 2, executor == 1 ? ONLY_ON("n1") : ONLY_ON("n2"));
+    const struct ulid id = start_unreplicated_attempt(executor);
+    const unsigned starts = script_seen.starts;
+    script_power_off(0);
+    SCRIPT_AWAIT(script_owns_run(1, id) && script_record(1, id).state == RUN_RUNNING);
+    script_finish(executor);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED);
+    assert_int_equal(script_record(1, id).attempt, 1);
+    assert_int_equal(script_seen.starts, starts);
+    virtual_cluster_stop();
+}
+
+SCENARIO(an_unreplicated_attempt_on_the_successor_goes_on)
+{
+    finish_unreplicated_attempt(1);
+}
+
+SCENARIO(an_unreplicated_attempt_on_a_third_node_goes_on)
+{
+    finish_unreplicated_attempt(2);
+}
+
+/* The owner answers the executor's report with "stale", as it does for a replicated attempt. */
+SCENARIO(an_unreplicated_attempt_is_replaced_when_its_owner_is_back_with_a_new_disk)
+{
+    begin_cluster(3, 2, ONLY_ON("n2"));
+    const struct ulid id = start_unreplicated_attempt(2);
+    script_replace_disk(0);
+    SCRIPT_AWAIT(script_owns_run(1, id) && script_record(1, id).state == RUN_RUNNING);
+    assert_int_equal(script_record(1, id).retries, 0);
+    script_finish(2);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_cancel_at_the_replica_node_stops_an_unreplicated_attempt)
+{
+    struct script_answer cancel;
+
+    begin_cluster(3, 2, ONLY_ON("n2"));
+    const struct ulid id = start_unreplicated_attempt(2);
+    script_power_off(0);
+    SCRIPT_AWAIT(!virtual_node_sees(&virtual_hosts[1], &virtual_hosts[0]));
+    script_cancel(1, id, &cancel);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_CANCELLED);
+    SCRIPT_AWAIT(!virtual_boxes_have(&virtual_hosts[2], id, true));
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_run_fails_over_when_its_owner_is_back_at_once_with_a_new_disk)
 {
     begin_cluster(2, 2, ONLY_ON("n1"));

@@ -3,8 +3,9 @@
  * The epoch in a run's record is a fencing token. ../README.md describes the steps.
  *
  *   gossip: owner is dead ─> scan the replicas of its unfinished runs ─ is this node the first live
- *   replica node? ─> link the payload into spool/ ─> store the run as ours, with epoch + 1
- *   ─> notify the replica nodes ─> queue: the attempt continues, or is lost and placed again
+ *   replica node? ─> if the replica says `queued`, search for an executor ─> link the payload into
+ *   spool/ ─> store the run as ours, with epoch + 1 ─> notify the replica nodes
+ *   ─> queue: the attempt continues, or is lost and placed again
  *
  *   restart ─> send every unfinished run to its replica nodes ─┬─ kept ─> the run is still ours
  *                                                              └─ refused ─> fenced: give it up
@@ -54,8 +55,10 @@ struct successor {
     struct node *node;
     struct run run; /* the record as it will be after the failover */
     struct run before;
-    uint32_t owner;    /* only a run of this owner is adopted; 0: any unfinished run */
-    uint32_t released; /* the attempt that the owner itself has handed over; 0: none */
+    uint32_t owner;              /* only a run of this owner is adopted; 0: any unfinished run */
+    uint32_t released;           /* the attempt that the owner itself has handed over; 0: none */
+    bool has_searched;           /* for the executor of the attempt in `before` */
+    char executor[RUN_NODE_CAP]; /* the result of that search, or "" */
     bool adopted;
     runs_failover_fn *fn;
     void *arg;
@@ -95,9 +98,11 @@ struct runs_failovers {
     struct list owners;             /* struct runs_owner, the newest last */
     struct map owners_by_id;
     struct scope_timer back;
+    struct runs_executor_searches *searches;
 };
 
 static void scan_next(struct node *n);
+static void read_replica(struct successor *x);
 
 static void failover_release(void *p)
 {
@@ -240,17 +245,47 @@ static void take_unfinished(const struct node *n, struct run *run)
     job_replica_take_over(run, n->id32, chosen.replica_nodes, chosen.replica_nodes_len);
 }
 
+static void on_executor_found(void *arg, const char *executor)
+{
+    struct successor *x = arg;
+
+    x->has_searched = true;
+    (void)str_copy(x->executor, sizeof x->executor, str_of(executor));
+    read_replica(x); /* the replica may have changed during the search */
+}
+
+/* Records the placement that the owner made but did not replicate. */
+static void restore_placement(struct run *run, const char *executor)
+{
+    CODE_PROBE(failover_attempt_not_replicated);
+    run_set_text(run->node, sizeof run->node, str_of(executor));
+    run_move(run, RUN_PLACED, sys_wall_us());
+    run_move(run, RUN_PREPARING, sys_wall_us());
+}
+
 static void on_replica(void *arg, int status, const struct run *run, const struct job *spec,
                        struct str payload)
 {
     struct successor *x = arg;
     struct node *n = x->node;
 
-    if (status != 0 || (x->owner != 0 ? run_owner(run) != x->owner : run_is_ended(run))) {
+    if (status != 0 || (x->owner != 0 ? run_owner(run) != x->owner : run_is_ended(run)) ||
+        (x->has_searched && run->epoch != x->before.epoch)) {
         failover_over(x);
         return;
     }
-    x->run = x->before = *run;
+    const bool may_be_placed =
+        run->state == RUN_QUEUED && !run_is_batch(run) && x->released != run->attempt;
+    const bool is_found = x->executor[0] != '\0' && run->attempt == x->before.attempt;
+    x->before = *run;
+    if (may_be_placed && !x->has_searched) {
+        runs_find_executor(n->runs->failovers->searches, run, on_executor_found, x);
+        return;
+    }
+    if (may_be_placed && is_found) {
+        restore_placement(&x->before, x->executor);
+    }
+    x->run = x->before;
     if (run_is_ended(run)) {
         take_ended(n, &x->run);
     } else {
@@ -267,6 +302,11 @@ static void on_replica(void *arg, int status, const struct run *run, const struc
     x->payload->dirs = n->dirs;
     ulid_format(run->id, x->payload->id);
     SCOPE_WORK(&x->payload, payload_work, payload_done, x);
+}
+
+static void read_replica(struct successor *x)
+{
+    base_asked(job_store_get_replica(x->node->store, scope_of(x), x->run.id, on_replica, x));
 }
 
 bool runs_failover_takes(const struct node *n, struct ulid id)
@@ -294,7 +334,7 @@ bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_
     x->arg = arg;
     list_push_back(&n->runs->failovers->list, &x->link);
     n->runs->failovers->len++;
-    base_asked(job_store_get_replica(n->store, scope_of(x), id, on_replica, x));
+    read_replica(x);
     return true;
 }
 
@@ -835,6 +875,7 @@ void runs_failover_init(struct node *n)
 
     n->runs->failovers = h;
     h->node = n;
+    h->searches = runs_open_executor_searches(n);
     list_init(&h->list);
     list_init(&h->owners);
     map_init(&h->owners_by_id, MEMBER_IDS_MAX, sys_random_u64(), sys_random_u64());

@@ -210,6 +210,17 @@ void runs_outbox_check(struct node *n, uint32_t owner);
 void runs_compare_begin(struct node *n);
 bool runs_compare_is_done(struct node *n);
 
+/* -- uv_find_executor.c -- */
+
+struct runs_executor_searches;
+/* The searches end with the node's scope. */
+struct runs_executor_searches *runs_open_executor_searches(struct node *n);
+typedef void runs_executor_fn(void *arg, const char *executor);
+/* Calls fn from the loop, with the name of the node that has the run's current attempt, or with ""
+ * if no node said so in time. `arg` must live until then, or until the node closes. */
+void runs_find_executor(struct runs_executor_searches *s, const struct run *run,
+                        runs_executor_fn *fn, void *arg);
+
 /* -- uv_failover.c -- */
 void runs_failover_init(struct node *n);
 void runs_failover_free(struct node *n);
