@@ -15,6 +15,7 @@
 #include "agent/base/uv_bodies.h"
 #include "agent/base/uv_feed.h"
 #include "agent/runs/leases/uv_limits.h"
+#include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -298,6 +299,35 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
  * run's next owner has asked for it. */
 static const char handed_over[] = "this node is handing its runs over";
 
+struct unmatched_report {
+    struct query *query;
+    uint32_t epoch, attempt, executor;
+};
+
+static void on_unmatched_record(void *arg, int status, const struct run *run, bool own)
+{
+    const struct unmatched_report *x = arg;
+
+    if (status == 0 && !own && run->epoch > x->epoch && run->attempt == x->attempt &&
+        (run->state == RUN_PREPARING || run->state == RUN_RUNNING) &&
+        cluster_id_of(str_of(run->node)) == x->executor) {
+        CODE_PROBE(failover_report_to_former_owner);
+        query_refuse(x->query, ANSWER_STARTING, "another node owns this run now");
+    } else {
+        executor_say(x->query, PEER_SAYS_STALE);
+    }
+}
+
+/* Responds to a report on an attempt that this node does not track. If a successor has taken the
+ * attempt over, the executor must keep the attempt until that successor asks for it. */
+static void answer_unmatched_report(struct query *q, struct str from, const struct run *run)
+{
+    struct unmatched_report *x = base_alloc(scope_of(q), sizeof *x, NULL);
+
+    *x = (struct unmatched_report){ q, run->epoch, run->attempt, cluster_id_of(from) };
+    base_asked(job_store_get_known(q->node->store, scope_of(q), run->id, on_unmatched_record, x));
+}
+
 /* Finds the entry for a peer's report. A report on an attempt whose offer is still open means that
  * the peer has accepted it. */
 static struct runs_remote *heard_of(struct node *n, struct str from, const struct run *run)
@@ -342,10 +372,12 @@ void runs_said_started(struct node *n, struct query *q, struct str from, struct 
             feed_progress(n, &now);
         }
     }
-    if (r == NULL && n->runs->leave != NULL) {
+    if (r != NULL) {
+        executor_say(q, PEER_SAYS_KEPT);
+    } else if (n->runs->leave != NULL) {
         query_refuse(q, ANSWER_STARTING, "%s", handed_over);
     } else {
-        executor_say(q, r != NULL ? PEER_SAYS_KEPT : PEER_SAYS_STALE);
+        answer_unmatched_report(q, from, &report.run);
     }
     peer_report_release(&report);
 }
@@ -471,7 +503,7 @@ static void end_done(void *arg)
         query_refuse(x->query, rc == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
                      "the run's files could not be stored: %s", err_name(rc));
     } else if (r == NULL) {
-        executor_say(x->query, PEER_SAYS_STALE);
+        answer_unmatched_report(x->query, str_of(x->peer), run);
     } else {
         struct ulid id = run->id;
         const struct bytes *samples = &x->job->report.samples;
@@ -516,7 +548,7 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
             /* a repeated report of an end that is not durable yet, as when the disk is full */
             answer_when_durable(n, q, run->id);
         } else {
-            executor_say(q, PEER_SAYS_STALE);
+            answer_unmatched_report(q, from, run);
         }
         return;
     }

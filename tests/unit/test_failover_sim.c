@@ -180,6 +180,39 @@ SCENARIO(a_cancel_at_the_replica_node_stops_an_unreplicated_attempt)
     virtual_cluster_stop();
 }
 
+/* n2 reports to the former owner n0, because the successor n1 has not reached n2 yet. */
+static void report_to_former_owner(bool has_ended)
+{
+    begin_cluster(3, 2, ONLY_ON("n2"));
+    const struct ulid id = start_unreplicated_attempt(2);
+    const unsigned starts = script_seen.starts;
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_RUNNING);
+    script_intercept(1, 2, "check", VIRTUAL_RESET);
+    script_power_off(0);
+    if (has_ended) {
+        script_finish(2);
+    }
+    SCRIPT_AWAIT(script_owns_run(1, id));
+    virtual_node_start(&virtual_hosts[0]);
+    script_pass(10);
+    script_intercept(1, 2, "check", VIRTUAL_DELIVERED);
+    script_finish(2);
+    SCRIPT_AWAIT(script_record(1, id).state == RUN_SUCCEEDED || script_seen.starts != starts);
+    assert_int_equal(script_seen.starts, starts);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_former_owner_stops_no_attempt_that_the_successor_keeps)
+{
+    report_to_former_owner(false);
+}
+
+SCENARIO(a_former_owner_discards_no_result_that_the_successor_awaits)
+{
+    report_to_former_owner(true);
+}
+
 SCENARIO(a_run_fails_over_when_its_owner_is_back_at_once_with_a_new_disk)
 {
     begin_cluster(2, 2, ONLY_ON("n1"));
