@@ -246,6 +246,22 @@ SCENARIO(an_owner_that_was_cut_off_stops_its_attempt)
     virtual_cluster_stop();
 }
 
+/* A stopped program takes a random time to exit, hence the rounds. */
+SCENARIO(an_attempt_that_a_former_owner_is_stopping_keeps_its_permit)
+{
+    begin_cluster(2, 2, ONLY_ON("n0") NO_RETRIES ",\"concurrency\":1");
+    struct ulid id = start_run().id;
+    for (unsigned round = 0; round < 10; round++) {
+        const struct ulid next = script_accept(0, "").id;
+        script_take_over(1, id);
+        SCRIPT_AWAIT(virtual_boxes_have(&virtual_hosts[0], next, true));
+        assert_false(virtual_boxes_have(&virtual_hosts[0], id, true));
+        SCRIPT_AWAIT(script_record(1, next).state == RUN_RUNNING);
+        id = next;
+    }
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_cancel_at_the_former_owner_binds_the_new_owner)
 {
     struct script_answer cancel;

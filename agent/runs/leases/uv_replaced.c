@@ -1,5 +1,5 @@
 /*
- * Attempts that this node has given up while their executor was unreachable. They may still be
+ * Attempts that this node has given up without a report of their end. They may still be
  * running there, so they keep their permits for cluster.lease, and are cancelled when the executor
  * is reachable again. If this process ends before that, the executor asks the run's owner about the
  * attempt as soon as it learns of the restart.
