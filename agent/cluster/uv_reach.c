@@ -57,6 +57,21 @@ static struct probe *find_probe(const struct node *n, const char *name)
     return NULL;
 }
 
+/* Returns an unused probe, else the probe of a dead member, else NULL. */
+static struct probe *find_spare_probe(const struct node *n)
+{
+    struct probe *v = n->cluster->fitness->reach->probes;
+    struct probe *spare = find_probe(n, "");
+
+    for (size_t i = 0; i < PROBES_MAX && spare == NULL; i++) {
+        const struct member *m = member_find(n, str_of(v[i].name));
+        if (!v[i].is_sent && (m == NULL || !m->alive)) {
+            spare = &v[i];
+        }
+    }
+    return spare;
+}
+
 void cluster_doubt_reach(struct node *n, const char *name)
 {
     const struct member *m = member_find(n, str_of(name));
@@ -65,7 +80,7 @@ void cluster_doubt_reach(struct node *n, const char *name)
         (m->hidden && !m->is_cut_off && m->refused_ms == 0) || find_probe(n, name) != NULL) {
         return;
     }
-    struct probe *p = find_probe(n, "");
+    struct probe *p = find_spare_probe(n);
     if (p != NULL) {
         *p = (struct probe){ .node = n, .boot = m->boot, .sent_ms = loop_now_ms(n->loop) };
         p->sent_ms -= PROBE_MS;

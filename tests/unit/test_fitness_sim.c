@@ -162,3 +162,24 @@ SCENARIO(runs_fail_over_when_a_node_with_a_refused_certificate_dies)
     assert_false(m->hidden);
     virtual_cluster_stop();
 }
+
+SCENARIO(a_refused_member_returns_although_dead_members_had_all_probes)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+    script_pass(5);
+    struct node *n = virtual_hosts[0].node;
+    struct virtual_host *was = virtual_be(&virtual_hosts[0]);
+    for (unsigned i = 0; i < 32; i++) {
+        struct member m = { .alive = true, .hidden = true, .is_cut_off = true };
+        (void)snprintf(m.name, sizeof m.name, "dead%u", i);
+        member_set(n, &m);
+        cluster_doubt_reach(n, m.name);
+        m.state = GOSSIP_DEAD;
+        m.alive = m.is_cut_off = false;
+        member_set(n, &m);
+    }
+    member_refused(n, STR("n2"), "its certificate has ended");
+    (void)virtual_be(was);
+    SCRIPT_AWAIT(!member_find(n, STR("n2"))->hidden);
+    virtual_cluster_stop();
+}
