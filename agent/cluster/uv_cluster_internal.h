@@ -37,7 +37,8 @@ struct cluster {
 
 /* Hides a member after TLS with it has failed because of its certificate or ours. */
 void member_refused(struct node *n, struct str name, const char *why);
-/* Takes a probe's result for such a member. */
+/* After a probe of a member that member_refused() has hidden: schedules the next probe if a
+ * certificate is still refused, and otherwise lets the member get requests again. */
 void member_update_refusal(struct node *n, struct str name, bool is_refused);
 
 void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state);

@@ -135,7 +135,7 @@ static void on_probed(void *arg, struct http_call *call, int rc, int status, con
     const struct member *m = member_find(n, str_of(p->name));
 
     p->is_sent = false;
-    /* On a connection that was open before, a revoked certificate gets 403. */
+    /* A revoked certificate fails a new handshake, and gets 403 on an older connection. */
     const bool is_refused = rc == -EACCES || (rc == 0 && status == 403);
     if (rc == 0 || is_refused) {
         member_update_refusal(n, str_of(p->name), is_refused);

@@ -58,7 +58,7 @@ struct successor {
     uint32_t owner;              /* only a run of this owner is adopted; 0: any unfinished run */
     uint32_t released;           /* the attempt that the owner itself has handed over; 0: none */
     bool has_searched;           /* for the executor of the attempt in `before` */
-    char executor[RUN_NODE_CAP]; /* the result of that search, or "" */
+    char executor[RUN_NODE_CAP]; /* the node that has that attempt; "": none was found */
     bool adopted;
     runs_failover_fn *fn;
     void *arg;
@@ -259,8 +259,7 @@ static void restore_placement(struct run *run, const char *executor)
 {
     CODE_PROBE(failover_attempt_not_replicated);
     run_set_text(run->node, sizeof run->node, str_of(executor));
-    run_move(run, RUN_PLACED, sys_wall_us());
-    run_move(run, RUN_PREPARING, sys_wall_us());
+    job_run_advance(run, RUN_RUNNING, sys_wall_us()); /* stops at `preparing` */
 }
 
 static void on_replica(void *arg, int status, const struct run *run, const struct job *spec,
