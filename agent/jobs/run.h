@@ -313,6 +313,16 @@ enum run_outbox_kind {
     RUN_OUTBOX_CALLBACK,  /* deliver one call-back; `place` is its index in the document */
     RUN_OUTBOX_KINDS
 };
+/* What a RUN_OUTBOX_FOLLOWER entry means for the run's pipeline (agent/triggers/pipelines). These
+ * are not kinds, because release 0.4.0 rejects a record with an unknown kind. */
+enum run_outbox_role {
+    RUN_ROLE_SINGLE,   /* the follower waits for this job alone, or the run is in no pipeline */
+    RUN_ROLE_JOIN,     /* the follower waits for several steps of the run's pipeline */
+    RUN_ROLE_ROUND,    /* the follower waits for unrelated jobs, and is not in the pipeline */
+    RUN_ROLE_PIPELINE, /* in a root: waiting while the pipeline runs */
+    RUN_ROLE_ENDING,   /* in a root: start the jobs that follow the end of the pipeline */
+    RUN_ROLES
+};
 /* callbacks.db of release 0.3.0 stores these numbers, so they must not change. Only call-backs use
  * the last three states. */
 enum run_outbox_state {
@@ -336,6 +346,7 @@ struct run_outbox_entry {
     uint8_t state;   /* enum run_outbox_state */
     uint8_t end;     /* enum run_state */
     uint8_t tries;
+    uint8_t role; /* enum run_outbox_role */
 };
 struct run_outbox {
     uint32_t version; /* grows with every change */
@@ -466,8 +477,17 @@ struct run_missed {
     uint64_t count; /* 0: the run is an ordinary run */
 };
 
+/* A run's place in a pipeline: the first run (the root) and the runs that follow it (the steps). */
+struct run_step {
+    struct ulid root; /* zero: the run is no step */
+    /* the job from which `after` triggers lead to the step: the root's job, or a batch's `then` */
+    char origin[RUN_JOB_CAP];
+    uint32_t after; /* the id of the `after` trigger that started the step */
+};
+
 /* What triggered a run; filled in by the code that creates the run. Every member may be empty. */
 struct run_cause {
+    struct run_step step;
     struct str trigger;    /* the trigger's name within the job */
     struct str trigger_id; /* a schedule's id; stored if it differs from the name */
     struct str topic;      /* the topic of the triggering message */
@@ -487,8 +507,8 @@ struct run_cause {
     struct run_payload payload;
 };
 /* Formats a cause for the record: a JSON object of the members that are set, or "" if none is. If
- * the text is too long, first the tracestate and then the topic is left out, and a refusal is cut;
- * the other members always fit. */
+ * the text is too long, first the tracestate and then the topic is left out, then a refusal is cut,
+ * and then the content type is left out; the other members always fit. */
 void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP]);
 /* A run whose cause has missed times, a refusal or an input_error is accepted only to fail. Returns
  * the reason, and its detail in `why`, which may be NULL. Returns RUN_REASON_NONE for other runs,
@@ -501,6 +521,11 @@ struct run_missed run_read_missed(const struct run *r);
  * run_describe_missed() puts such an object into words: "missed 3 times, from … to …". */
 void run_write_missed(struct json_w *w, const struct run_missed *missed);
 void run_describe_missed(const struct json *missed, char dst[RUN_DETAIL_CAP]);
+/* The runs of a batch have the step of their batch. */
+struct run_step run_read_step(const struct run *r);
+bool run_is_step(const struct run *r);
+/* Returns the id of the run's pipeline: its root, else its batch, else the run itself. */
+struct ulid run_get_pipeline(const struct run *r);
 const char *run_read_trigger_id(const struct run *r, char dst[RUN_JOB_CAP]); /* returns dst */
 
 /* Initialises a queued run with attempt 1, epoch 1 and exit_code -1, created and queued at now_us.
@@ -566,11 +591,15 @@ struct run_outbox_entry run_outbox_entry_of(const struct run *ended, enum run_ou
  * index into that job's `after` triggers. Records store this value, so the hash function must never
  * change. */
 uint32_t run_outbox_follower(struct str job, uint32_t index);
-/* Adds an entry. Returns false if the outbox already has an entry with this attempt, kind and
- * place. A full outbox drops its oldest finished entry, or else its oldest entry. */
+/* Adds an entry. Returns false if the outbox already has an entry with this attempt, kind, role
+ * and place. A full outbox drops its oldest finished entry, or else its oldest entry, but never the
+ * pipeline's. */
 bool run_outbox_add(struct run_outbox *o, const struct run_outbox_entry *entry);
-/* Replaces the entry that has the same attempt, kind and place. Returns false if there is none. */
+/* Replaces the entry that has the same attempt, kind, role and place. Returns false if there is
+ * none. */
 bool run_outbox_mark(struct run_outbox *o, const struct run_outbox_entry *entry);
+/* Returns the entry with RUN_ROLE_PIPELINE, or NULL. */
+const struct run_outbox_entry *run_find_pipeline_entry(const struct run *r);
 const char *run_outbox_state_name(enum run_outbox_state s); /* "waiting" */
 
 /* Returns the run's owner, as 32 bits of the node's id. */

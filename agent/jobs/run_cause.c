@@ -13,7 +13,13 @@ static void w_text(struct json_w *w, const char *key, struct str text)
     }
 }
 
-enum without { WITHOUT_NOTHING, WITHOUT_TRACESTATE, WITHOUT_TOPIC, WITHOUT_LONG_REFUSAL };
+enum without {
+    WITHOUT_NOTHING,
+    WITHOUT_TRACESTATE,
+    WITHOUT_TOPIC,
+    WITHOUT_LONG_REFUSAL,
+    WITHOUT_TYPE
+};
 
 void run_write_missed(struct json_w *w, const struct run_missed *missed)
 {
@@ -42,6 +48,11 @@ static void w_cause(struct buf *out, const struct run_cause *c, enum without wit
     struct json_w w;
 
     json_w_begin(&w, out);
+    if (!ulid_is_zero(c->step.root)) { /* first, so that it is found without parsing */
+        json_kv_ulid(&w, "root", c->step.root);
+        json_kv_cstr(&w, "origin", c->step.origin);
+        json_kv_u64(&w, "after", c->step.after);
+    }
     w_text(&w, "trigger", c->trigger);
     w_text(&w, "trigger_id", str_eq(c->trigger, c->trigger_id) ? STR("") : c->trigger_id);
     write_refusal(&w, c, without < WITHOUT_LONG_REFUSAL ? RUN_DETAIL_CAP : SHORT_REFUSAL_MAX);
@@ -57,7 +68,7 @@ static void w_cause(struct buf *out, const struct run_cause *c, enum without wit
     }
     w_text(&w, "token", c->token);
     w_text(&w, "input_error", str_slice(c->input_error, 0, INPUT_ERROR_MAX));
-    w_text(&w, "content_type", str_of(c->payload.content_type));
+    w_text(&w, "content_type", without < WITHOUT_TYPE ? str_of(c->payload.content_type) : STR(""));
     w_text(&w, "file_name", str_of(c->payload.file_name));
     w_text(&w, "traceparent", str_of(c->trace.parent));
     w_text(&w, "tracestate", without < WITHOUT_TRACESTATE ? str_of(c->trace.state) : STR(""));
@@ -79,8 +90,7 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
     w_cause(&text, c, WITHOUT_NOTHING);
     /* If the text is too long, drop whole members: a truncated topic would name a different topic.
      */
-    for (enum without w = WITHOUT_TRACESTATE; buf_error(&text) != 0 && w <= WITHOUT_LONG_REFUSAL;
-         w++) {
+    for (enum without w = WITHOUT_TRACESTATE; buf_error(&text) != 0 && w <= WITHOUT_TYPE; w++) {
         buf_reset(&text);
         w_cause(&text, c, w);
     }
@@ -92,6 +102,41 @@ void run_cause_text(const struct run_cause *c, char dst[RUN_CAUSE_CAP])
 static const struct json *parse_cause(const struct run *r, struct json_doc **doc)
 {
     return json_parse(r->cause, strlen(r->cause), NULL, doc, NULL) == 0 ? json_root(*doc) : NULL;
+}
+
+#define ROOT "{\"root\":\""
+
+static bool parse_root(const struct run *r, struct ulid *ret)
+{
+    return r->debug == RUN_DEBUG_NONE && strncmp(r->cause, ROOT, sizeof ROOT - 1) == 0 &&
+           ulid_parse((struct str){ r->cause + sizeof ROOT - 1, ULID_TEXT_CAP - 1 }, ret) == 0;
+}
+
+bool run_is_step(const struct run *r)
+{
+    struct ulid root;
+
+    return parse_root(r, &root);
+}
+
+struct ulid run_get_pipeline(const struct run *r)
+{
+    struct ulid root;
+
+    return parse_root(r, &root) ? root : run_batch(r);
+}
+
+struct run_step run_read_step(const struct run *r)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct run_step step = { .after = 0 };
+
+    if (parse_root(r, &step.root)) {
+        const struct json *cause = parse_cause(r, &doc);
+        run_set_text(step.origin, sizeof step.origin, json_slice(cause, "origin"));
+        step.after = (uint32_t)json_count(cause, "after");
+    }
+    return step;
 }
 
 const char *run_read_trigger_id(const struct run *r, char dst[RUN_JOB_CAP])

@@ -272,11 +272,14 @@ static const struct fields_row policy_fields[] = {
 
 static const char *const outbox_kinds[] = { "follower", "after", "receivers", "callback", NULL };
 _Static_assert(ARRAY_LEN(outbox_kinds) == RUN_OUTBOX_KINDS + 1, "a word for each kind");
+static const char *const outbox_roles[] = { "single", "join", "round", "pipeline", "ending", NULL };
+_Static_assert(ARRAY_LEN(outbox_roles) == RUN_ROLES + 1, "a word for each role");
 
 #define ENTRY(member, ...) FIELD(run_outbox_entry, member, #member, __VA_ARGS__)
 
 static const struct fields_row outbox_entry_fields[] = {
     ENTRY(kind, ENUM, .words = outbox_kinds, .flags = FIELDS_REQUIRED),
+    ENTRY(role, ENUM, .words = outbox_roles, .flags = FIELDS_OMIT),
     ENTRY(place, UINT, .flags = FIELDS_OMIT),
     ENTRY(attempt, UINT, .max = RUN_ATTEMPT_MAX),
     ENTRY(user_retries, UINT, .flags = FIELDS_OMIT),

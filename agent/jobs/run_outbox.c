@@ -39,14 +39,14 @@ uint32_t run_outbox_follower(struct str job, uint32_t index)
     return (uint32_t)hash;
 }
 
-/* Returns the index of the entry with the same kind, place and attempt, or o->len if there is none.
- */
+/* Returns the index of the entry with the same kind, place, attempt and role, or o->len. */
 static size_t index_of(const struct run_outbox *o, const struct run_outbox_entry *like)
 {
     size_t i = 0;
 
-    while (i < o->len && (o->entries[i].kind != like->kind || o->entries[i].place != like->place ||
-                          o->entries[i].attempt != like->attempt)) {
+    while (i < o->len &&
+           (o->entries[i].kind != like->kind || o->entries[i].place != like->place ||
+            o->entries[i].attempt != like->attempt || o->entries[i].role != like->role)) {
         i++;
     }
     return i;
@@ -57,10 +57,12 @@ static void make_room(struct run_outbox *o)
 {
     size_t at = 0;
 
-    while (at < o->len && is_open(&o->entries[at])) {
+    while (at < o->len && (is_open(&o->entries[at]) || o->entries[at].role == RUN_ROLE_PIPELINE)) {
         at++;
     }
-    at = at < o->len ? at : 0;
+    if (at == o->len) {
+        at = o->entries[0].role == RUN_ROLE_PIPELINE ? 1 : 0;
+    }
     o->len--;
     memmove(&o->entries[at], &o->entries[at + 1], (o->len - at) * sizeof o->entries[0]);
 }
@@ -88,6 +90,16 @@ bool run_outbox_mark(struct run_outbox *o, const struct run_outbox_entry *entry)
     o->entries[at] = *entry;
     o->version++;
     return true;
+}
+
+const struct run_outbox_entry *run_find_pipeline_entry(const struct run *r)
+{
+    for (size_t i = 0; i < r->outbox.len; i++) {
+        if (r->outbox.entries[i].role == RUN_ROLE_PIPELINE) {
+            return &r->outbox.entries[i];
+        }
+    }
+    return NULL;
 }
 
 const char *run_outbox_state_name(enum run_outbox_state s)

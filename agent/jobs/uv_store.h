@@ -134,8 +134,8 @@ enum job_outbox_level {
     JOB_OUTBOX_OPEN = 2,   /* an entry is still waiting, so retention keeps the run */
 };
 
-/* add entries, or update existing ones */
-enum job_outbox_change { JOB_OUTBOX_ADD, JOB_OUTBOX_MARK };
+/* add entries, update existing ones, or both */
+enum job_outbox_change { JOB_OUTBOX_ADD, JOB_OUTBOX_MARK, JOB_OUTBOX_PUT };
 /* Like job_store_put_run(), for a run that has ended. Also adds the entries (at most
  * RUN_OUTBOX_MAX) to the run's outbox in the same transaction. fn gets the stored record, and no
  * spec. */
@@ -197,6 +197,13 @@ int job_store_attempts(struct job_store *s, struct scope *scope, struct ulid id,
  * writes. JOB_OUTBOX_CALLED lists the run that ended last at the top. */
 int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox_level level,
                        int64_t ended_us, struct ulid id, job_store_runs_fn *fn, void *arg);
+
+enum { JOB_STORE_STEPS_MAX = 1000 };
+/* Reads the root and the steps of a pipeline, both own runs and replicas, but not the runs of its
+ * batches. `more` is set if there are more than JOB_STORE_STEPS_MAX. */
+int job_store_read_steps(struct job_store *s, struct scope *scope, struct ulid root,
+                         job_store_runs_fn *fn, void *arg);
+
 /* job_store_starts() lists the attempts of `jobs` that started since since_us: first of this node's
  * runs, then of its replicas, at most JOB_STARTS_MAX. jobs: the names, each with a space before and
  * after it. */

@@ -116,8 +116,9 @@ struct trigger_after {
     uint32_t place;  /* common.id as a number */
     uint8_t rows[TRIGGER_AFTER_JOBS_MAX]; /* each job's index before any edit changed their order */
     enum trigger_after_on on;
-    bool payload; /* the preceding run's output becomes the payload */
-    bool files;   /* with `payload`: pass the tar file of its results instead of the output */
+    bool of_pipeline; /* it waits for the end of the pipeline whose root is a run of jobs[0] */
+    bool payload;     /* the preceding run's output becomes the payload */
+    bool files;       /* with `payload`: pass the tar file of its results instead of the output */
 };
 
 /* Every kind of trigger, with its enum constant, its member of "triggers" in a document, and its

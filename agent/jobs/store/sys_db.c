@@ -88,6 +88,8 @@ static const char beside[] =
     " PRIMARY KEY(owner, id)) WITHOUT ROWID;"
     "CREATE INDEX IF NOT EXISTS card_by_parent ON card(owner, parent, id) WHERE parent IS NOT NULL;"
     "CREATE INDEX IF NOT EXISTS card_of_batch ON card(owner, id) WHERE batch = id;"
+    "CREATE TABLE IF NOT EXISTS step(id BLOB NOT NULL PRIMARY KEY, root BLOB NOT NULL) WITHOUT ROWID;"
+    "CREATE INDEX IF NOT EXISTS step_by_root ON step(root);"
     "CREATE TABLE IF NOT EXISTS disk("
     " node INTEGER NOT NULL UNIQUE, disk INTEGER NOT NULL, adopted INTEGER NOT NULL);"
     /* The runs whose large files this node keeps for another owner, and the node that has last
@@ -236,6 +238,15 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_CLAIM_DROP] = "DELETE FROM claim WHERE key = ? AND run = ?",
     [JOB_ST_CLAIM_OLD] = "DELETE FROM claim WHERE key IN (SELECT key FROM claim"
                          " WHERE created <= ? LIMIT ?)",
+    [JOB_ST_STEP_PUT] = "INSERT OR IGNORE INTO step VALUES(?,?)",
+    [JOB_ST_STEP_DELETE] =
+        "DELETE FROM step WHERE id = ?1 AND NOT EXISTS (SELECT 1 FROM run WHERE id = ?1)"
+        " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = ?1)",
+    [JOB_ST_STEP_COUNT] = "SELECT count(*) FROM step WHERE root = ?",
+    [JOB_ST_STEPS] =
+        "SELECT coalesce(r.record, c.record) AS text"
+        " FROM (SELECT ?1 AS id UNION ALL SELECT id FROM step WHERE root = ?1) s"
+        " LEFT JOIN run r ON r.id = s.id LEFT JOIN copy c ON c.id = s.id WHERE text IS NOT NULL",
     [JOB_ST_OUTBOX_GET] =
         "SELECT record FROM run WHERE id = ? AND instr(record, '\"outbox\":') > 0",
     [JOB_ST_OUTBOX_OPEN] = "SELECT record FROM run WHERE outbox > 0 AND outbox = 2"

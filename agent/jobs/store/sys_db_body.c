@@ -62,7 +62,8 @@ int job_db_bodies_delete(struct job_db *db, const struct ulid *id)
     struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_BODIES_DELETE);
 
     job_db_bind_id(&u, id);
-    return sys_sqlite_run(&u);
+    const int r = sys_sqlite_run(&u);
+    return r != 0 ? r : job_db_delete_step(db, id);
 }
 
 int job_db_bodies_retain(struct job_db *db, int64_t cutoff_us)

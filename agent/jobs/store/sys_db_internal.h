@@ -106,6 +106,10 @@ enum job_db_statement {
     JOB_ST_CLAIM_PUT,
     JOB_ST_CLAIM_DROP,
     JOB_ST_CLAIM_OLD,
+    JOB_ST_STEP_PUT,
+    JOB_ST_STEP_DELETE,
+    JOB_ST_STEP_COUNT,
+    JOB_ST_STEPS,
     JOB_ST_OUTBOX_GET,
     JOB_ST_OUTBOX_OPEN,
     JOB_ST_OUTBOX_CALLED,
@@ -283,7 +287,7 @@ int job_db_body_get(struct job_db *db, const struct job_body_key *key, struct bo
 /* Deletes the run's outputs and samples from this attempt on. Used when another owner's record
  * replaces the record that they came with. */
 int job_db_bodies_drop_from(struct job_db *db, const struct ulid *id, uint32_t attempt);
-/* Deletes all bodies of a run, unless the run or its replica is still stored here. */
+/* Deletes a run's bodies and its row in `step`, unless the run or its replica is still here. */
 int job_db_bodies_delete(struct job_db *db, const struct ulid *id);
 
 /* --- sys_db_index.c, sys_db_find.c --- */
@@ -387,5 +391,13 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
                   bool *ret_more);
 int job_db_stats(struct job_db *db, struct str wanted, size_t jobs_max,
                  struct job_store_stats *stats, struct job_store_job_stats *jobs, size_t *ret_n);
+
+/* sys_db_step.c */
+int job_db_put_step(struct job_db *db, const struct run *run); /* does nothing for other runs */
+/* Deletes the row unless the store still has the run or its replica. */
+int job_db_delete_step(struct job_db *db, const struct ulid *id);
+/* The caller frees *ret. */
+int job_db_read_steps(struct job_db *db, const struct ulid *root, struct run **ret, size_t *ret_n,
+                      bool *ret_more);
 
 #endif

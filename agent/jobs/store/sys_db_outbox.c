@@ -10,8 +10,8 @@ int job_db_outbox_change(struct job_db *db, const struct ulid *id, enum job_outb
     const int r = job_db_read_one(db, JOB_ST_RUN_GET, id, ret);
 
     for (size_t i = 0; r == 0 && i < n; i++) {
-        changed |= how == JOB_OUTBOX_ADD ? run_outbox_add(&ret->outbox, &entries[i])
-                                         : run_outbox_mark(&ret->outbox, &entries[i]);
+        changed |= (how != JOB_OUTBOX_MARK && run_outbox_add(&ret->outbox, &entries[i])) ||
+                   (how != JOB_OUTBOX_ADD && run_outbox_mark(&ret->outbox, &entries[i]));
     }
     return changed ? job_db_put(db, ret, NULL) : r;
 }

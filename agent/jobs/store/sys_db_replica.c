@@ -79,6 +79,7 @@ static int replica_add(struct job_db *db, const struct job_replica *v, struct st
     if (r == 0) {
         job_db_add_bytes(db, JOB_DB_REPLICAS, v->run.job, bytes_of(&v->run));
     }
+    r = r != 0 ? r : job_db_put_step(db, &v->run);
     return r != 0 ? r : job_db_index_row_put(db, run_owner(&v->run), &v->run);
 }
 

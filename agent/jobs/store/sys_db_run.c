@@ -150,6 +150,7 @@ static int run_add(struct job_db *db, const struct run *run, struct str spec)
     (void)sys_sqlite_row(&u);
     bool taken = (u.rc & 0xff) == SQLITE_CONSTRAINT;
     r = sys_sqlite_end(&u);
+    r = r != 0 ? r : job_db_put_step(db, run);
     return taken ? -EALREADY : r != 0 ? r : job_db_index_row_put(db, JOB_DB_OWN, run);
 }
 

@@ -293,6 +293,24 @@ int job_store_outboxes(struct job_store *s, struct scope *scope, enum job_outbox
     return level == JOB_OUTBOX_OPEN ? send_write(s, q) : send_read(s, q);
 }
 
+static int read_steps_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_read_steps(db, &q->id, &q->runs, &q->n, &q->more);
+}
+
+int job_store_read_steps(struct job_store *s, struct scope *scope, struct ulid root,
+                         job_store_runs_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, read_steps_work, runs_done, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->id = root;
+    q->fn.runs = fn;
+    return send_read(s, q);
+}
+
 static int open_replicas_work(struct job_db *db, struct store_request *q)
 {
     return job_db_open_replicas(db, q->owner, &q->id, q->limit, q->runs, &q->n, &q->more);

@@ -363,33 +363,22 @@ static bool count_if_paused(const struct following *f)
 static void submit(struct following *f, const struct run *prior)
 {
     const struct trigger_after *a = after_of(f->node, &f->what);
-    const bool lacks_input = f->payload != NULL && f->payload->error.code != 0;
-    struct triggers_payload *job = lacks_input ? NULL : f->payload;
     struct runs_submit_args s = { .cause = { .trigger =
                                                  str_of(a != NULL ? a->common.name : f->what.prior),
                                              .run = f->what.run,
                                              .job = str_of(f->what.prior),
                                              .end = prior },
-                                  .spool_name = str_of(job != NULL ? job->spool : ""),
-                                  .payload_bytes = job != NULL ? job->bytes : 0,
                                   .idempotency_key = str_of(f->what.key) };
 
     if (prior != NULL) {
         s.scheduled_us = prior->scheduled_us;
         run_trace_onward(prior, &s.cause.trace);
     }
-    if (job != NULL) {
-        s.cause.payload = job->said;
-        s.is_files = job->is_files;
-        s.is_output = !job->is_files;
-    } else if (lacks_input) {
-        s.cause.input_error = str_of(err_text(&f->payload->error));
+    if (f->payload != NULL) {
+        triggers_payload_give(f->payload, &s);
     }
     triggers_hash(s.idempotency_key, s.request_hash);
     runs_firing_submit(&f->firing, &s);
-    if (job != NULL) {
-        job->spool[0] = '\0'; /* runs_submit() owns the file now, even if it fails */
-    }
 }
 
 static void on_prior(void *arg, int status, const struct run *run, const struct job *spec)
@@ -403,7 +392,8 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
         return;
     }
     const struct trigger_after *a = after_of(f->node, &f->what);
-    if (a != NULL && a->payload && f->payload == NULL) { /* it was resumed during the read */
+    if (a != NULL && triggers_payload_is_needed(a) &&
+        f->payload == NULL) { /* it was resumed during the read */
         runs_firing_postpone(&f->firing, "");
         return;
     }
@@ -426,6 +416,10 @@ static void on_payload(void *arg)
     struct following *f = arg;
     const int rc = f->payload->error.code;
 
+    if (f->payload->is_skipped) {
+        settled(f);
+        return;
+    }
     if (rc == 0 || rc == -ENODATA ||
         (rc != -EAGAIN && rc != -ENOSPC && f->read_errors++ >= READ_ERRORS_MAX)) {
         ask_prior(f);
@@ -461,13 +455,14 @@ static void prepare_firing(struct runs_firing *firing)
         runs_firing_postpone(firing, "a missing node may have started it");
     } else if (a->common.paused && f->entry != NULL && f->entry->earlier) {
         runs_find_key(n, firing->try_scope, str_of(f->what.key), on_key_found, f);
-    } else if (!a->payload || a->common.paused) {
+    } else if (!triggers_payload_is_needed(a) || a->common.paused) {
         ask_prior(f);
     } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
                roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
         runs_firing_postpone(firing, NULL);
     } else if (runs_firing_check_admission(firing)) {
-        const struct triggers_payload_args args = { f->what.run, f->what.attempt, a->files,
+        const struct triggers_payload_args args = { a,
+                                                    { { f->what.run, f->what.attempt, NULL } },
                                                     ++own(n)->files };
         f->payload = triggers_payload_make(n, firing->try_scope, &args, on_payload, f);
     }

@@ -52,6 +52,7 @@ struct making {
     bool only_succeeded; /* of a batch's runs */
     uint64_t expected;   /* the least number of a batch's runs that the payload consists of */
     unsigned asked;      /* nodes that were considered for the part that is not here */
+    bool is_given;       /* a submit owns the file */
     struct copying *job;
     void (*fn)(void *arg);
     void *arg;
@@ -353,7 +354,7 @@ static void making_release(void *p)
 {
     const struct making *m = p;
 
-    if (m->result.spool[0] != '\0') {
+    if (m->result.spool[0] != '\0' && !m->is_given) {
         files_remove(m->spool_dir, m->result.spool);
     }
 }
@@ -366,12 +367,31 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
 
     *m = (struct making){ .node = n,
                           .spool_dir = n->dirs.spool,
-                          .run = args->run,
-                          .attempt = args->attempt,
-                          .result.is_files = args->files,
+                          .run = args->sources[0].run,
+                          .attempt = args->sources[0].attempt,
+                          .result.is_files = args->after->files,
                           .fn = fn,
                           .arg = arg };
     (void)snprintf(m->result.spool, sizeof m->result.spool, "after-%" PRIu64, args->number);
     base_asked(job_store_get_run(n->store, scope_of(m), m->run, on_source, m));
     return &m->result;
+}
+
+bool triggers_payload_is_needed(const struct trigger_after *after)
+{
+    return after->payload;
+}
+
+void triggers_payload_give(struct triggers_payload *payload, struct runs_submit_args *submit)
+{
+    if (payload->error.code != 0) {
+        submit->cause.input_error = str_of(err_text(&payload->error));
+        return;
+    }
+    ((struct making *)payload)->is_given = true;
+    submit->spool_name = str_of(payload->spool);
+    submit->payload_bytes = payload->bytes;
+    submit->cause.payload = payload->said;
+    submit->is_files = payload->is_files;
+    submit->is_output = !payload->is_files;
 }

@@ -6,10 +6,11 @@
 #ifndef AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
 #define AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
 
-#include "agent/base/uv_base.h"
+#include "agent/runs/uv_runs.h"
+#include "agent/triggers/triggers.h"
 
 struct triggers_payload {
-    /* The file's name in spool/; "": no file. Clear the name to take ownership of the file. */
+    /* The file's name in spool/; "": no file. */
     char spool[32];
     uint64_t bytes;
     bool is_files;           /* the result files, not the output */
@@ -18,12 +19,19 @@ struct triggers_payload {
      * an error of the store, the disk or a peer. */
     struct err error;
     uint32_t awaited; /* with -EAGAIN: the node that may have the part; 0: none */
+    bool is_skipped;  /* the trigger's condition is false, so no run is to start */
 };
 
-struct triggers_payload_args {
-    struct ulid run; /* the preceding run */
+/* An ended attempt of a preceding run. */
+struct triggers_source {
+    struct ulid run;
     uint32_t attempt;
-    bool files;      /* copy the result files instead of the output */
+    const struct run *record; /* the winning record, of whichever owner; NULL: this node's run */
+};
+/* Valid only during the call. */
+struct triggers_payload_args {
+    const struct trigger_after *after;
+    struct triggers_source sources[TRIGGER_AFTER_JOBS_MAX]; /* in the order of after->jobs */
     uint64_t number; /* unique in this process; names the file */
 };
 /* Begins to make a payload, and calls fn when the result is filled in. The result has its own
@@ -31,5 +39,9 @@ struct triggers_payload_args {
 struct triggers_payload *triggers_payload_make(struct node *n, struct scope *scope,
                                                const struct triggers_payload_args *args,
                                                void (*fn)(void *arg), void *arg);
+/* Does the trigger read anything of the preceding runs? */
+bool triggers_payload_is_needed(const struct trigger_after *after);
+/* Gives the payload, or its error, to a submit. The submit must follow at once. */
+void triggers_payload_give(struct triggers_payload *payload, struct runs_submit_args *submit);
 
 #endif
