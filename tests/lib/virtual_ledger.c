@@ -122,11 +122,13 @@ uint32_t ledger_unfinished(const char *job, const struct ledger_run **ret)
     return len;
 }
 
-uint64_t ledger_last_end_us(const char *job)
+uint64_t ledger_last_end_us(const char *job, const struct ledger_run *before)
 {
     for (uint32_t i = ledger.executions_len; i-- > 0;) {
-        if (str_starts(str_of(ledger.executions[i].argument), job)) {
-            return ledger.executions[i].ended_us;
+        const struct virtual_execution *x = &ledger.executions[i];
+        if (str_starts(str_of(x->argument), job) &&
+            (before == NULL || ulid_ms(x->run) <= ulid_ms(before->id))) {
+            return x->ended_us;
         }
     }
     return 0;

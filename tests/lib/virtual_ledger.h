@@ -69,8 +69,9 @@ struct ledger_silence *ledger_silence_begins(const struct virtual_host *host);
 
 /* The accepted runs of the job that no launcher has completed. The oldest is put into *ret. */
 uint32_t ledger_unfinished(const char *job, const struct ledger_run **ret);
-/* When an execution of the job last ended; 0: never. */
-uint64_t ledger_last_end_us(const char *job);
+/* When an execution of the job last ended; 0: never. With `before`, only the runs count that
+ * were accepted no later than that run, by the clocks of their nodes. */
+uint64_t ledger_last_end_us(const char *job, const struct ledger_run *before);
 /* The largest difference between two machines' wall clocks. */
 uint64_t ledger_clock_spread_us(void);
 

@@ -145,12 +145,14 @@ static void check_progress(void)
 
     for (size_t i = 0; i < ARRAY_LEN(jobs) && world.calm_us < now; i++) {
         const struct ledger_run *oldest = NULL;
-        const uint64_t end_us = ledger_last_end_us(jobs[i].name);
+        const uint64_t end_us = ledger_last_end_us(jobs[i].name, NULL);
         uint64_t since_us = end_us > world.calm_us ? end_us : world.calm_us;
         if (ledger_unfinished(jobs[i].name, &oldest) != 0) {
             since_us = oldest->accepted_us > since_us ? oldest->accepted_us : since_us;
-            /* Runs of the quota's other job go first if a slow clock has dated them earlier. */
-            since_us += str_starts(str_of(jobs[i].name), QUOTA) ? ledger_clock_spread_us() : 0;
+            if (str_starts(str_of(jobs[i].name), QUOTA)) { /* the quota's older runs go first */
+                const uint64_t turn_us = ledger_last_end_us(QUOTA, oldest);
+                since_us = turn_us > since_us ? turn_us : since_us;
+            }
         } else if (strcmp(jobs[i].name, SCHEDULED) != 0) {
             continue;
         } else {
@@ -519,7 +521,7 @@ static void settle(void)
                       oldest->job);
         pass_seconds(1);
     }
-    while (ledger_last_end_us(SCHEDULED) < loaded_us || virtual_now_us() < world.calm_us) {
+    while (ledger_last_end_us(SCHEDULED, NULL) < loaded_us || virtual_now_us() < world.calm_us) {
         pass_seconds(1); /* check_progress() ends this wait */
     }
 }
