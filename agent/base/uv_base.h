@@ -76,6 +76,9 @@ struct node_part {
     void (*next_firing)(struct node *n, const char *job, int64_t *at_us);
     /* the caller with this callback argument has gone (query_forget()): do not call it back */
     void (*forget)(struct node *n, const void *arg);
+    /* The node has drained in order to stop. The members still get the rows that are written now.
+     */
+    void (*drained)(struct node *n);
     /* Begins the part's shutdown: it starts no new requests, and calls done(n) when its pending
      * ones have completed. Parts are closed in the reverse of their start order. */
     void (*close)(struct node *n, void (*done)(struct node *n));

@@ -40,6 +40,8 @@ struct runs {
     bool capacity_freed; /* the queue is to be notified in the next round of the loop */
     bool stopping;       /* the process ends after this drain */
     bool drained;
+    bool are_rows_confirmed; /* the members have what this node wrote until it had drained */
+    uint64_t confirm_ms;     /* when they were asked for that; 0: not yet */
     void (*on_drained)(void *arg);
     void *drained_arg;
     /* Sends capacity claims after each step. A pointer, because uv_capacity.c calls runs_step(). */

@@ -288,6 +288,31 @@ void runs_step_job(struct node *n, struct job_event *ev)
     (void)runs_step(n, &event);
 }
 
+static void on_rows_confirmed(void *arg, int status)
+{
+    struct node *n = arg;
+
+    if (!n->closing) {
+        n->runs->are_rows_confirmed = true;
+        runs_settle_later(n);
+    }
+}
+
+/* Sends a drained node's last rows to the members, which would otherwise repeat its last firings.
+ * Returns false while the node has to wait. The time limit is for a disk that hangs. */
+static bool confirm_last_rows(struct node *n)
+{
+    struct runs *r = n->runs;
+    const uint64_t now = loop_now_ms(n->loop);
+
+    if (r->confirm_ms == 0) {
+        r->confirm_ms = now;
+        BASE_NOTIFY(n, drained, n);
+        r->are_rows_confirmed = table_confirm(n->table, on_rows_confirmed, n) != 0;
+    }
+    return r->are_rows_confirmed || now - r->confirm_ms > 2 * (uint64_t)TABLE_CONFIRM_MS;
+}
+
 static void settle(void *arg)
 {
     struct node *n = arg;
@@ -298,7 +323,8 @@ static void settle(void *arg)
         r->capacity_freed = false;
         runs_step_job(n, &freed);
     }
-    if (r->drained && r->on_drained != NULL && executor_is_drained(n) && runs_lease_may_stop(n)) {
+    if (r->drained && r->on_drained != NULL && executor_is_drained(n) && confirm_last_rows(n) &&
+        runs_lease_may_stop(n)) {
         TAKE(r->on_drained)(r->drained_arg);
     }
 }

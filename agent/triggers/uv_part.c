@@ -134,6 +134,7 @@ const struct node_part triggers_part = {
     .run_let_go = triggers_let_go,
     .adopted = on_adopted,
     .next_firing = triggers_next_firing,
+    .drained = triggers_close,
     .close = close_all,
     .release = triggers_free,
 };

@@ -24,7 +24,8 @@ extern const struct node_part triggers_part, triggers_last_part;
 int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e);
 /* Reads the triggers of all registered jobs out of the store; firing begins when that is done. */
 void triggers_load(struct node *n);
-void triggers_close(struct node *n); /* closes the sessions with the MQTT broker */
+/* Stores the sensors' firings and states, and closes the MQTT sessions. May be called again. */
+void triggers_close(struct node *n);
 void triggers_free(struct node *n);
 
 /* Checks that the document's triggers are valid, that its time zones exist, and that its `after`

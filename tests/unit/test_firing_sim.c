@@ -265,3 +265,30 @@ SCENARIO(two_owners_of_a_pending_sensor_start_one_run)
         assert_int_equal(firing_end().runs, 3);
     }
 }
+
+/* A reading arrives just before its node begins to stop, or while the node says good-bye. */
+SCENARIO(a_node_that_stops_hands_on_what_its_sensors_have_fired)
+{
+    for (unsigned is_late = 0; is_late < 2; is_late++) {
+        firing_begin(test_seed("firing"), 2, 0);
+        struct due_trigger *t = apply_trigger(&sensor);
+        publish_readings(t, 4);
+        script_pass(5);
+        const uint32_t owner = t->readings[0].message.reader->i;
+        virtual_hosts[owner].disk_us = 200000;
+        if (!is_late) {
+            publish_readings(t, 1);
+        }
+        virtual_node_leave(&virtual_hosts[owner]);
+        while (virtual_node_sees(&virtual_hosts[1 - owner], &virtual_hosts[owner])) {
+            virtual_run(virtual_now_us() + 100);
+        }
+        publish_readings(t, is_late);
+        SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[owner]));
+        publish_readings(t, 1);
+        script_pass(10);
+        virtual_node_start(&virtual_hosts[owner]);
+        script_pass(20);
+        assert_int_equal(firing_end().runs, 3);
+    }
+}

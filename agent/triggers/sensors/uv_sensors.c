@@ -801,6 +801,7 @@ static void close_sessions(void *own)
     LIST_EACH (l, &s->filters) {
         struct filter *f = LIST_ITEM(l, struct filter, link);
         if (f->mqtt != NULL) {
+            (void)map_remove(&s->mine, str_of(f->text));
             filter_close(f);
         }
     }
