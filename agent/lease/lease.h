@@ -155,6 +155,18 @@ int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 /* Like lease_started(), but called on the attempt's executor. An owner that restarts may place an
  * attempt a second time, so each executor's start counts. */
 int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+struct lease_left_start {
+    struct lease_id id;
+    char job[LEASE_NAME_CAP], key[LEASE_NAME_CAP];
+    uint64_t ago_ms;
+};
+/* Iterates over the starts that still count, and that members reported to this node before they
+ * said good-bye. Pass them to lease_adopt_start(), so that the next coordinator learns of them.
+ * Start with *pos NULL, and call no other function of the core meanwhile. Returns false at the end.
+ */
+bool lease_next_left_start(const struct lease *l, const void **pos, struct lease_left_start *ret);
+/* Like lease_started(), but replaces an earlier time, which may have come from a record. */
+int lease_adopt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
 /* Records that the attempt may be running on `node`, which does not respond. The attempt counts
  * until that node has reported, or until the lease that began ago_ms ago has expired. */
 int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms);

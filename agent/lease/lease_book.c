@@ -397,3 +397,42 @@ void lease_book_sweep(struct lease *l, struct lease_link *link)
         }
     }
 }
+
+/* Returns false if the entry has no start that still counts. */
+static bool read_start(const struct lease *l, const struct lease_entry *e,
+                       struct lease_left_start *ret)
+{
+    struct lease_counter *const *counters = e->permit->counters;
+    const struct lease_counter *c =
+        counters[counters[LEASE_PER_KEY] != NULL ? LEASE_PER_KEY : LEASE_PER_JOB];
+
+    for (size_t i = 0; c != NULL && i < LEASE_SCOPES; i++) {
+        if (e->counts_to_ms[i] > l->now_ms) {
+            const size_t key_at = 2 + (size_t)(uint8_t)c->name.p[1]; /* see counter_get() */
+            ret->id = e->permit->id;
+            ret->ago_ms = l->now_ms + e->limits[i].period_ms + LEASE_SLACK_MS - e->counts_to_ms[i];
+            (void)str_copy(ret->job, sizeof ret->job, (struct str){ c->name.p + 2, key_at - 2 });
+            (void)str_copy(ret->key, sizeof ret->key, str_slice(c->name, key_at, SIZE_MAX));
+            return true;
+        }
+    }
+    return false;
+}
+
+bool lease_next_left_start(const struct lease *l, const void **pos, struct lease_left_start *ret)
+{
+    const struct lease_entry *last = *pos;
+
+    for (struct list *i = last != NULL ? &last->link->link : l->links.next; i != &l->links;
+         i = i->next, last = NULL) {
+        const struct lease_link *link = LIST_ITEM(i, struct lease_link, link);
+        for (struct list *k = last != NULL ? last->of_link.next : link->in.entries.next;
+             link->member.said_goodbye && k != &link->in.entries; k = k->next) {
+            *pos = LIST_ITEM(k, struct lease_entry, of_link);
+            if (read_start(l, *pos, ret)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}

@@ -241,6 +241,16 @@ int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ag
     return start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
 }
 
+int lease_adopt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
+{
+    struct ticket *t = find(l, &use->id);
+
+    if (t != NULL && t->started_ms < (int64_t)l->now_ms - (int64_t)ago_ms) {
+        set_state(l, t, with(t, 0, LEASE_LINE_STARTED));
+    }
+    return lease_started(l, use, ago_ms);
+}
+
 int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uint64_t ago_ms)
 {
     if (ago_ms >= l->cfg.lease_ms) {

@@ -322,6 +322,21 @@ static struct lease_member member_of(struct node *n, const struct member *m)
     };
 }
 
+/* Reports the starts of members that have left from now on. The runs' records have these starts
+ * too, but by another machine's clock, and without earlier attempts. */
+static void adopt_left_starts(struct runs_leases *x)
+{
+    struct lease_left_start start;
+    struct lease_job job;
+
+    for (const void *pos = NULL; lease_next_left_start(x->core, &pos, &start);) {
+        const struct lease_use use = { .id = start.id, .job = &job, .key = start.key };
+        if (runs_limits_of(x->node, start.job, NULL, &job) != 0) {
+            runs_lease_asked(lease_adopt_start(x->core, &use, start.ago_ms));
+        }
+    }
+}
+
 static void notify_members(struct runs_leases *x)
 {
     struct node *n = x->node;
@@ -345,6 +360,14 @@ static void notify_members(struct runs_leases *x)
     }
     const int lost = lease_set_members(runs_lease(n), v, len);
     runs_lease_asked(lost < 0 ? lost : 0);
+    uint64_t goodbyes = 0;
+    for (size_t i = 0; i < len; i++) {
+        goodbyes += v[i].said_goodbye ? v[i].id : 0;
+    }
+    if (goodbyes != x->goodbyes) {
+        x->goodbyes = goodbyes;
+        adopt_left_starts(x);
+    }
     if (lost != 0) {
         x->read_starts(n);
     }

@@ -51,6 +51,7 @@ struct runs_leases {
     struct scope_defer soon;
     struct scope_timer timer;
     bool knows_members;
+    uint64_t goodbyes; /* the sum of the ids of the members that have said good-bye */
     /* since when the stopping process waits for its last reports to be delivered; 0: not stopping
      */
     uint64_t stop_ms;
