@@ -89,7 +89,7 @@ bool runs_is_elsewhere(struct node *n, struct ulid id, uint32_t attempt, char ds
 
 /* ---- cancelling ---- */
 
-static void give_up_attempt(struct runs_remote *r, const char *why);
+static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t silent_ms);
 
 struct recall {
     struct node *node;
@@ -110,7 +110,7 @@ static void on_cancelled(void *arg, const struct peer_call_end *end)
     struct runs_remote *r =
         match(c.node, str_of(c.peer), c.about.id, c.about.epoch, c.about.attempt);
     if (r != NULL && r->state == REMOTE_TAKEN && !r->ending) {
-        give_up_attempt(r, "the node that had it does not know it any more");
+        give_up_attempt(r, "the node that had it does not know it any more", 0);
     }
 }
 
@@ -161,8 +161,9 @@ static void remote_over(struct runs_remote *r, const struct job_result *result)
 }
 
 /* Ends an attempt as lost. Its program may still be running, even if the peer does not know the
- * attempt as ours: the peer may be stopping it for a former owner. */
-static void give_up_attempt(struct runs_remote *r, const char *why)
+ * attempt as ours: the peer may be stopping it for a former owner. The peer's lease began silent_ms
+ * ago. */
+static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t silent_ms)
 {
     struct run run;
     char detail[ERR_TEXT_MAX];
@@ -175,7 +176,7 @@ static void give_up_attempt(struct runs_remote *r, const char *why)
     };
 
     if (job_core_run(queue_of(r->node), r->id, &run) && run.attempt == r->attempt) {
-        runs_replaced_add(r->node, &run, r->peer);
+        runs_replaced_add(r->node, &run, r->peer, silent_ms);
     }
     (void)snprintf(detail, sizeof(detail), "%s: %s", r->peer, why);
     log_warn("run %s, attempt %u: %s", base_id_text(r->id, id), r->attempt, detail);
@@ -244,7 +245,7 @@ static void unanswered(struct runs_remote *r, const char *why)
     (void)runs_step(n, &slow); /* prefer other peers for a while */
     r = runs_remote_find(n, id);
     if (r != NULL) {
-        give_up_attempt(r, why);
+        give_up_attempt(r, why, 0);
     }
 }
 
@@ -614,7 +615,7 @@ void runs_remote_peer_gone(struct node *n, const char *peer)
     LIST_EACH_SAFE (pos, &n->runs->remotes.list) {
         struct runs_remote *r = LIST_ITEM(pos, struct runs_remote, link);
         if (r->state == REMOTE_TAKEN && !r->ending && strcmp(r->peer, peer) == 0) {
-            give_up_attempt(r, "the node is gone");
+            give_up_attempt(r, "the node is gone", 0);
         }
     }
 }
@@ -643,7 +644,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
         }
         r->heard_ms = loop_now_ms(n->loop);
         if (!v[i].known) {
-            give_up_attempt(r, "the node does not know it any more");
+            give_up_attempt(r, "the node does not know it any more", 0);
         }
     }
     mem_free(v);
@@ -700,7 +701,7 @@ void runs_remote_tick(struct node *n)
         } else if (r->missing_ms == 0) {
             r->missing_ms = now;
         } else if (now - r->missing_ms >= MISSING_MS) {
-            give_up_attempt(r, "the node is not in the cluster");
+            give_up_attempt(r, "the node is not in the cluster", now - r->missing_ms);
         }
     }
     LIST_EACH (pos, member_list(n)) {

@@ -74,13 +74,13 @@ void runs_lease_hold(struct node *n, const struct run *run, bool started)
     }
 }
 
-void runs_lease_doubt(struct node *n, const struct run *run, const char *where)
+void runs_lease_doubt(struct node *n, const struct run *run, const char *where, uint64_t silent_ms)
 {
     struct lease_job job;
     struct lease_use use;
 
     if (runs_lease_use(n, run, &job, &use) != 0 && job.exclusive) {
-        runs_lease_asked(lease_doubt(runs_lease(n), &use, cluster_id_of(str_of(where)), 0));
+        runs_lease_asked(lease_doubt(runs_lease(n), &use, cluster_id_of(str_of(where)), silent_ms));
     }
 }
 

@@ -85,7 +85,7 @@ void runs_lease_hold(struct node *n, const struct run *run, bool started);
 void runs_lease_started(struct node *n, const struct run *run);
 /* Keeps counting an attempt against its job's limits while it may still be running on node `where`,
  * which has not reported its end. */
-void runs_lease_doubt(struct node *n, const struct run *run, const char *where);
+void runs_lease_doubt(struct node *n, const struct run *run, const char *where, uint64_t silent_ms);
 /* Keeps a run's starts counted in rates after a failover. `replica` is the record from before the
  * failover. The previous attempt's start always counts. With is_lost the current attempt counts
  * too, because its node cannot say whether it has started. */
@@ -116,7 +116,9 @@ void runs_replaced_tick(struct node *n);
  * until their leases end. Call it when the job's limits have changed. */
 void runs_replaced_recount(struct node *n, const struct lease_job *job);
 /* Gives up the run's attempt although node `where` has not reported its end. The attempt keeps its
- * permit for cluster.lease, and is cancelled when that node is reachable again. */
-void runs_replaced_add(struct node *n, const struct run *run, const char *where);
+ * permit for cluster.lease, of which silent_ms have passed, and is cancelled when that node is
+ * reachable again. */
+void runs_replaced_add(struct node *n, const struct run *run, const char *where,
+                       uint64_t silent_ms);
 
 #endif

@@ -34,9 +34,9 @@ static void forget(struct replaced *x)
     (void)scope_end(scope_of(x));
 }
 
-void runs_replaced_add(struct node *n, const struct run *run, const char *where)
+void runs_replaced_add(struct node *n, const struct run *run, const char *where, uint64_t silent_ms)
 {
-    runs_lease_doubt(n, run, where);
+    runs_lease_doubt(n, run, where, silent_ms);
     if (n->runs->replaced.len == REPLACED_MAX) {
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("replaced_attempts"),
                         1);
@@ -47,7 +47,7 @@ void runs_replaced_add(struct node *n, const struct run *run, const char *where)
         (struct replaced){ .node = n,
                            .about = { .id = run->id, .epoch = run->epoch, .attempt = run->attempt },
                            .amount = job_amount_of(run),
-                           .since_ms = loop_now_ms(n->loop) };
+                           .since_ms = loop_now_ms(n->loop) - silent_ms };
     (void)str_copy(x->where, sizeof x->where, str_of(where));
     memcpy(x->job, run->job, sizeof x->job);
     (void)str_copy(x->schedule, sizeof x->schedule, str_of(runs_limits_schedule(n, run)));
@@ -70,10 +70,7 @@ void runs_replaced_recount(struct node *n, const struct lease_job *job)
             .amount = { x->amount.runs, x->amount.memory_bytes, x->amount.disk_bytes },
             .schedule = x->schedule,
         };
-        if (ago_ms >= n->settings.cluster.lease_ms) {
-            return;
-        }
-        if (strcmp(x->job, job->name) == 0) {
+        if (ago_ms < n->settings.cluster.lease_ms && strcmp(x->job, job->name) == 0) {
             runs_lease_asked(
                 lease_doubt(runs_lease(n), &use, cluster_id_of(str_of(x->where)), ago_ms));
         }

@@ -170,7 +170,7 @@ static void on_adopted(void *arg, int status)
         ev.elsewhere = !ev.here && there != NULL && there->alive && !there->is_cut_off;
         if (!ev.here && !ev.elsewhere && !base_is_self(n, str_of(x->run.node))) {
             CODE_PROBE(failover_attempt_given_up);
-            runs_replaced_add(n, &x->run, x->run.node);
+            runs_replaced_add(n, &x->run, x->run.node, 0);
         }
     }
     CODE_PROBE_IF(failover_attempt_goes_on_here, ev.here);
@@ -742,7 +742,7 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
         const struct runs_remote *r = runs_remote_find(n, stands->id);
         if (r != NULL && !runs_is_leaving(n)) {
             /* keep counting the attempt against its limits: the new owner may not know of it */
-            runs_lease_doubt(n, &now, r->peer);
+            runs_lease_doubt(n, &now, r->peer, 0);
         }
         if (!n->ready && executor_has_launched(n, now.id, now.attempt)) {
             /* Count the attempt against rate limits: it may have started and ended while this node

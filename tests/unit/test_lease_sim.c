@@ -1,0 +1,83 @@
+/* Limits on whole nodes, while nodes leave or step back. */
+#include <stdio.h>
+
+#include "agent/runs/leases/uv_limits.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+static size_t find_coordinator(size_t host)
+{
+    const struct lease_job job = { .name = "job" };
+
+    return script_host_of(lease_coordinator(virtual_hosts[host].node->runs->leases->core, &job));
+}
+
+static void apply_on_host(size_t host, const char *limit)
+{
+    char more[256];
+
+    (void)snprintf(more, sizeof more, ",%s,\"require\":[\"node.name=n%zu\"]", limit, host);
+    script_apply(host, more);
+}
+
+static void leave_cluster(size_t host)
+{
+    virtual_node_hand_over(&virtual_hosts[host]);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[host]));
+    script_pass(2);
+}
+
+/* The run's record dates the start 40 seconds too early. */
+SCENARIO(a_start_counts_for_its_period_after_its_node_and_two_coordinators_have_left)
+{
+    static const char rate[] = "\"rate\":\"1/60s\"";
+
+    script_begin(&(struct script_cluster){ test_seed("lease"), 4, 2, 1 });
+    script_pass(2);
+    size_t host = (find_coordinator(0) + 1) % 4;
+    virtual_hosts[host].wall_off_us = -40000000;
+    apply_on_host(host, rate);
+    (void)script_accept(host, "");
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    const uint64_t started_us = virtual_now_us();
+    script_finish(host);
+    for (unsigned i = 0; i < 3; i++) {
+        leave_cluster(host);
+        while (virtual_node_is_down(&virtual_hosts[host])) {
+            host = (host + 1) % 4;
+        }
+        host = find_coordinator(host);
+    }
+    apply_on_host(host, rate);
+    (void)script_accept(host, "");
+    virtual_run(started_us + 59000000);
+    assert_int_equal(script_seen.starts, 1);
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    virtual_cluster_stop();
+}
+
+SCENARIO(an_attempt_on_an_unreachable_node_keeps_its_permit_for_one_lease)
+{
+    script_begin(&(struct script_cluster){ test_seed("lease"), 3, 2, 1 });
+    script_pass(2);
+    const size_t owner = find_coordinator(0);
+    const size_t executor = (owner + 1) % 3;
+    apply_on_host(executor, "\"concurrency\":1");
+    const struct ulid id = script_accept(owner, "").id;
+    SCRIPT_AWAIT(script_record(owner, id).state == RUN_RUNNING);
+    apply_on_host(owner, "\"concurrency\":1");
+    for (size_t i = 1; i < 3; i++) {
+        script_intercept(executor, (executor + i) % 3, NULL, VIRTUAL_RESET);
+        script_intercept((executor + i) % 3, executor, NULL, VIRTUAL_RESET);
+    }
+    struct script_answer answer;
+    script_cancel(owner, id, &answer);
+    SCRIPT_AWAIT(fitness_of_node(virtual_hosts[executor].node) == FITNESS_UNREACHABLE);
+    (void)script_accept(owner, "");
+    script_pass(55);
+    assert_int_equal(script_seen.starts, 1);
+    script_pass(20);
+    assert_int_equal(script_seen.starts, 2);
+    virtual_cluster_stop();
+}
