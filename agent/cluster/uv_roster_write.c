@@ -87,8 +87,7 @@ void roster_zone_of_labels(const char *labels, char ret[ROSTER_TEXT_CAP])
     while (str_split(&rest, ',', &label)) {
         if (str_starts(label, "zone=")) {
             const size_t from = strlen("zone=");
-            (void)str_copy(ret, ROSTER_TEXT_CAP,
-                           str_slice(label, from, from + ROSTER_TEXT_CAP - 1));
+            (void)str_copy(ret, ROSTER_TEXT_CAP, str_slice(label, from, ROSTER_TEXT_CAP - 1));
         }
     }
 }

@@ -360,7 +360,7 @@ static void take_field(struct gossip_meta *m, uint8_t tag, struct str value)
         break;
     case META_UNREACHED:
         for (size_t i = 0; i < GOSSIP_UNREACHED_MAX; i++) {
-            m->fitness.unreached[i] = (uint32_t)number_of(str_slice(value, 4 * i, 4 * i + 4));
+            m->fitness.unreached[i] = (uint32_t)number_of(str_slice(value, 4 * i, 4));
         }
         break;
     case META_BOOT:
