@@ -135,12 +135,14 @@ static uint64_t weigh_blame(uint32_t id, const struct fitness_break *v, size_t l
 {
     uint64_t outgoing = 0;
     uint64_t incoming = 0;
+    uint64_t is_cut_off = 0;
 
     for (size_t i = 0; i < len; i++) {
         outgoing += v[i].from == id;
         incoming += v[i].to == id;
+        is_cut_off |= v[i].to == id && v[i].is_to_cut_off;
     }
-    return (outgoing + incoming) << 48 | incoming << 32 | id;
+    return (outgoing + incoming) << 48 | is_cut_off << 47 | incoming << 32 | id;
 }
 
 bool fitness_is_unreachable(uint32_t id, const struct fitness_break *v, size_t len)

@@ -90,9 +90,11 @@ bool fitness_is_skewed(int64_t difference_ms);
 /* Requests from one node to another fail. */
 struct fitness_break {
     uint32_t from, to;
+    bool is_to_cut_off; /* `to` has stepped back already */
 };
 /* Does node `id` have to step back? Of the two nodes of a break, that is the node with more breaks,
- * then the target of more breaks, then the node with the greater id. */
+ * then a target that is cut off already, then the target of more breaks, then the node with the
+ * greater id. */
 bool fitness_is_unreachable(uint32_t id, const struct fitness_break *v, size_t len);
 
 #endif

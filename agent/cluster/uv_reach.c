@@ -217,7 +217,9 @@ static size_t add_breaks(const struct node *n, uint32_t from, const struct gossi
     for (size_t i = 0; i < GOSSIP_UNREACHED_MAX && said->unreached[i] != 0; i++) {
         const struct roster_node *to = roster_find(n, said->unreached[i]);
         if (len < BREAKS_MAX && to != NULL && to->alive) {
-            v[len++] = (struct fitness_break){ from, to->id };
+            const bool is_cut_off =
+                to->id == n->id32 ? n->cluster->announced.is_cut_off : to->is_cut_off;
+            v[len++] = (struct fitness_break){ from, to->id, is_cut_off };
         }
     }
     return len;

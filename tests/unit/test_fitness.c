@@ -115,7 +115,7 @@ TEST(of_each_break_one_node_steps_back_and_never_all)
         size_t len = 0;
         for (uint32_t i = 0; i < NODES * NODES; i++) {
             if ((graph >> i & 1) != 0 && i / NODES != i % NODES) {
-                v[len++] = (struct fitness_break){ i / NODES, i % NODES };
+                v[len++] = (struct fitness_break){ i / NODES, i % NODES, i % NODES == graph % 5 };
             }
         }
         for (uint32_t id = 0; id < NODES; id++) {
@@ -130,7 +130,7 @@ TEST(of_each_break_one_node_steps_back_and_never_all)
 
 TEST(the_node_with_the_closed_port_steps_back)
 {
-    const struct fitness_break v[] = { { 2, 1 }, { 3, 1 } };
+    const struct fitness_break v[] = { { 2, 1, false }, { 3, 1, false } };
 
     for (size_t len = 1; len <= ARRAY_LEN(v); len++) {
         for (uint32_t id = 1; id <= 3; id++) {

@@ -183,3 +183,43 @@ SCENARIO(a_refused_member_returns_although_dead_members_had_all_probes)
     SCRIPT_AWAIT(!member_find(n, STR("n2"))->hidden);
     virtual_cluster_stop();
 }
+
+/* ---- which node steps back ---- */
+
+static void break_requests(size_t from, size_t to)
+{
+    struct virtual_host *was = virtual_be(&virtual_hosts[from]);
+
+    script_intercept(from, to, NULL, VIRTUAL_RESET);
+    cluster_doubt_reach(virtual_hosts[from].node, virtual_hosts[to].name);
+    (void)virtual_be(was);
+}
+
+SCENARIO(members_learn_of_every_node_that_a_node_cannot_reach)
+{
+    script_begin(&(struct script_cluster){ test_seed("fitness"), 4, 2, 1 });
+    for (size_t host = 1; host < 4; host++) {
+        break_requests(0, host);
+    }
+    const struct gossip_fitness *got = &member_find(virtual_hosts[1].node, STR("n0"))->announced;
+    SCRIPT_AWAIT(got->unreached[2] != 0);
+    assert_memory_equal(got->unreached, virtual_hosts[0].node->cluster->announced.unreached,
+                        sizeof got->unreached);
+    virtual_cluster_stop();
+}
+
+SCENARIO(only_one_of_two_nodes_steps_back_when_they_notice_a_break_in_turn)
+{
+    for (size_t first = 0; first < 2; first++) {
+        script_begin(&(struct script_cluster){ test_seed("fitness"), 3, 2, 1 });
+        break_requests(first, 1 - first);
+        SCRIPT_AWAIT(read_state(1 - first) == FITNESS_UNREACHABLE);
+        break_requests(1 - first, first);
+        for (unsigned second = 0; second < 40; second++) {
+            script_pass(1);
+            assert_int_equal(read_state(first), FITNESS_ACTIVE);
+            assert_int_equal(read_state(1 - first), FITNESS_UNREACHABLE);
+        }
+        virtual_cluster_stop();
+    }
+}
