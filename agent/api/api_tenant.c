@@ -175,8 +175,10 @@ static void check_triggers(const struct checking *c, const struct trigger_set *s
     }
     for (size_t i = 0; i < set->after_len; i++) {
         for (size_t k = 0; k < set->after[i].jobs_len; k++) {
-            must_own(c, field_at(field, "triggers.after", i, "job"), "job",
-                     str_of(set->after[i].jobs[k]));
+            must_own(c,
+                     field_at(field, "triggers.after", i,
+                              set->after[i].of_pipeline ? "pipeline" : "job"),
+                     "job", str_of(set->after[i].jobs[k]));
         }
     }
 }

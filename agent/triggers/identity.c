@@ -137,7 +137,7 @@ static int list_candidates(const struct trigger_revision *r, size_t kind, struct
                                  .content = map_hash(0, 0, options, strlen(options)) };
         for (size_t k = 0; kind == TRIGGER_AFTER && k < r->set->after[ret->len].jobs_len; k++) {
             const char *job = r->set->after[ret->len].jobs[k];
-            c->subject += map_hash(0, 0, job, strlen(job));
+            c->subject += map_hash(r->set->after[ret->len].of_pipeline, 0, job, strlen(job));
         }
         JSON_EACH (m, item) {
             buf_reset(&text);

@@ -109,5 +109,6 @@ void trigger_forget_sensor(void *item);
 void trigger_read_event(struct trigger_doc *d, const struct json *v, void *item);
 void trigger_forget_event(void *item);
 void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item);
+void trigger_forget_after(void *item);
 
 #endif

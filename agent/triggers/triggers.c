@@ -4,6 +4,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "agent/jobs/batch.h"
 #include "agent/triggers/hints.h"
 #include "agent/triggers/kind.h"
 #include "agent/triggers/options.h"
@@ -111,7 +112,17 @@ static const struct {
                          { "source", NULL },
                          { "subject", NULL },
                          { "when", NULL } },
-    [TRIGGER_AFTER] = { { "job", NULL }, { "jobs", NULL }, { "on", NULL }, { "payload", NULL } },
+    [TRIGGER_AFTER] = { { "job", NULL },
+                        { "jobs", NULL },
+                        { "on", NULL },
+                        { "payload", NULL },
+                        { "pipeline", NULL },
+                        { "each", NULL },
+                        { "batch", NULL },
+                        { "when", NULL },
+                        { "if", "when" },
+                        { "for_each", "each" },
+                        { "map", "each" } },
 };
 
 void trigger_doc_unknown(struct trigger_doc *d, const struct json *m)
@@ -652,32 +663,133 @@ static void after_jobs(struct trigger_doc *d, const struct json *m, struct trigg
     }
 }
 
+static void read_after_pipeline(struct trigger_doc *d, const struct json *m,
+                                struct trigger_after *a)
+{
+    a->of_pipeline = true;
+    a->jobs_len = 1;
+    trigger_doc_name(d, m, "pipeline", a->jobs[0]);
+    if (str_eqs(d->job, a->jobs[0])) {
+        trigger_doc_problem(d, "pipeline", "is the job itself: it would never stop");
+    }
+}
+
+static void read_after_batch(struct trigger_doc *d, const struct json *v, struct trigger_after *a)
+{
+    struct batch_rules rules;
+    struct err e = { 0 };
+
+    JSON_EACH (m, v) {
+        if (!str_among(m->key, "concurrency stop_after")) {
+            trigger_doc_problem(d, "batch", "takes only concurrency and stop_after");
+            return;
+        }
+    }
+    if (took(d, "batch", batch_rules_read(v, &rules, &e), &e) && a->batch == NULL) {
+        a->batch = mem_dup(&rules, sizeof rules);
+        d->no_memory = d->no_memory || a->batch == NULL;
+    }
+}
+
+/* Records a problem for members that cannot work together. */
+static void check_after(struct trigger_doc *d, const struct json *v, const struct trigger_after *a)
+{
+    if (a->jobs_len == 0 && d->problems->n == 0) {
+        trigger_doc_problem(d, "job", "is missing: after which job?");
+    }
+    if (a->of_pipeline) {
+        JSON_EACH (m, v) {
+            if (str_among(m->key, "job jobs payload each batch when")) {
+                trigger_doc_problem(d, m->key.p, "cannot be used together with pipeline");
+            }
+        }
+        if (a->on == TRIGGER_AFTER_MISSED) {
+            trigger_doc_problem(d, "on", "\"missed\" is for a job, not for a pipeline");
+        }
+    } else if (a->each && json_get(v, "payload") != NULL) {
+        trigger_doc_problem(
+            d, "payload", "cannot be used together with each: a run's payload is its line or file");
+    } else if (a->each && a->jobs_len > 1) {
+        trigger_doc_problem(d, "each", "is for one job, not for several");
+    } else if (!a->each && a->batch != NULL) {
+        trigger_doc_problem(d, "batch", "has no use without each");
+    } else if (a->payload && !a->files && !a->json && a->jobs_len > 1) {
+        trigger_doc_problem(
+            d, "payload",
+            "\"output\" is for one job; several have several outputs: use \"json\" or \"files\"");
+    }
+    for (size_t i = 1; (a->payload || a->when != NULL) && i < a->jobs_len; i++) {
+        for (size_t k = 0; k < i; k++) {
+            if (strcmp(a->jobs[i], a->jobs[k]) == 0) {
+                trigger_doc_problem(d, "job", "'%s' is there twice", a->jobs[i]);
+                return;
+            }
+        }
+    }
+}
+
 void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
 {
-    static const char *const payloads[] = { "none", "output", "files" };
+    static const char *const payloads[] = { "none", "output", "files", "json" };
+    static const char *const items[] = { "line", "file" };
+    static const char *const names[] = { "payload", "run", NULL };
     struct trigger_after *a = item;
 
     a->on = TRIGGER_AFTER_SUCCEEDED;
     JSON_EACH (m, v) {
         if (str_eqs(m->key, "job") || str_eqs(m->key, "jobs")) {
             after_jobs(d, m, a);
+        } else if (str_eqs(m->key, "pipeline")) {
+            read_after_pipeline(d, m, a);
         } else if (str_eqs(m->key, "on")) {
             a->on = (enum trigger_after_on)get_choice(d, m, "on", on_names, ARRAY_LEN(on_names));
         } else if (str_eqs(m->key, "payload")) {
             const size_t choice = get_choice(d, m, "payload", payloads, ARRAY_LEN(payloads));
             a->files = choice == 2;
-            a->payload = choice == 1 || a->files;
+            a->json = choice == 3;
+            a->payload = choice == 1 || a->files || a->json;
+        } else if (str_eqs(m->key, "each")) {
+            a->files = get_choice(d, m, "each", items, ARRAY_LEN(items)) == 1;
+            a->each = a->payload = true;
+        } else if (str_eqs(m->key, "batch")) {
+            read_after_batch(d, m, a);
+        } else if (str_eqs(m->key, "when")) {
+            trigger_doc_when(d, m, "when", names, &a->when);
         } else {
             trigger_doc_unknown(d, m);
         }
     }
-    if (a->jobs_len == 0 && d->problems->n == 0) {
-        trigger_doc_problem(d, "job", "is missing: after which job?");
+    check_after(d, v, a);
+}
+
+void trigger_forget_after(void *item)
+{
+    struct trigger_after *a = item;
+
+    trigger_when_free(a->when);
+    mem_free(a->batch);
+}
+
+const char *trigger_after_find_new_member(const struct trigger_after *a)
+{
+    const struct {
+        bool is_used;
+        const char *name;
+    } parts[] = {
+        { a->on == TRIGGER_AFTER_MISSED, "on: missed" },
+        { a->of_pipeline, "after.pipeline" },
+        { a->each, "after.each" },
+        { a->when != NULL, "after.when" },
+        { a->json, "payload: json" },
+        { a->files && a->jobs_len > 1, "payload: files after several jobs" },
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(parts); i++) {
+        if (parts[i].is_used) {
+            return parts[i].name;
+        }
     }
-    if (a->payload && a->jobs_len > 1) {
-        trigger_doc_problem(d, "payload", "\"%s\" is for one job; several have several %s",
-                            a->files ? "files" : "output", a->files ? "folders" : "outputs");
-    }
+    return NULL;
 }
 
 /* ---- lists ---- */

@@ -109,6 +109,7 @@ enum trigger_after_on {
     TRIGGER_AFTER_MISSED
 };
 
+struct batch_rules;
 struct trigger_after {
     struct trigger common;
     char jobs[TRIGGER_AFTER_JOBS_MAX][TRIGGER_NAME_MAX + 1];
@@ -119,6 +120,10 @@ struct trigger_after {
     bool of_pipeline; /* it waits for the end of the pipeline whose root is a run of jobs[0] */
     bool payload;     /* the preceding run's output becomes the payload */
     bool files;       /* with `payload`: pass the tar file of its results instead of the output */
+    bool json;        /* with `payload`: the outputs must be JSON, and become one JSON value */
+    bool each;        /* with `payload`: start a batch, with a run for each line or file */
+    struct batch_rules *batch; /* with `each`; NULL: no rules */
+    struct trigger_when *when; /* NULL: always. Its variables: payload, run */
 };
 
 /* Every kind of trigger, with its enum constant, its member of "triggers" in a document, and its
@@ -197,6 +202,8 @@ struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct st
 uint64_t trigger_hash(struct str job, struct str name);
 
 const char *trigger_after_on_name(enum trigger_after_on v);
+/* Returns a part of the trigger that release 0.4.0 rejects, such as "each", or NULL. */
+const char *trigger_after_find_new_member(const struct trigger_after *a);
 
 /* Does the topic of a message match an MQTT topic filter ('+' one level, '#' the rest; topics that
  * begin with '$' only match filters that do)? */

@@ -114,11 +114,11 @@ void triggers_assign_ids(const struct node *n, const struct job *old, struct job
 /* Checks that all members understand the triggers. */
 static int check_level(const struct node *n, const struct trigger_set *set, struct err *e)
 {
-    static const struct job_level missed = { PROTOCOL_0_5, "on: missed" };
-
     for (size_t i = 0; i < set->after_len; i++) {
-        if (set->after[i].on == TRIGGER_AFTER_MISSED) {
-            return runs_level_check(n, &missed, e);
+        const struct job_level needed = { PROTOCOL_0_5,
+                                          trigger_after_find_new_member(&set->after[i]) };
+        if (needed.field != NULL) {
+            return runs_level_check(n, &needed, e);
         }
     }
     return 0;

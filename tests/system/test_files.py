@@ -208,8 +208,8 @@ def test_a_job_after_it_gets_them(node):
 def test_what_cannot_be_handed_on(node):
     put(node, "plain")
     problem = put(node, "both", status=(422,),
-                  triggers={"after": [{"jobs": ["plain", "makes"], "payload": "files"}]})
-    assert '"files" is for one job' in problem["detail"]
+                  triggers={"after": [{"jobs": ["plain", "makes"], "payload": "output"}]})
+    assert '"output" is for one job' in problem["detail"]
     put(node, "hopes", triggers={"after": [{"job": "plain", "payload": "files"}]})
     assert "none to hand on" in node.http("GET", "/v1/jobs/hopes/lacks").json()["lacks"][0]
 

@@ -431,63 +431,85 @@ TEST(rendezvous_is_fair_and_moves_little)
 
 /* ---- documents ---- */
 
+static const struct {
+    const char *text, *field, *says;
+} bad_documents[] = {
+    { "[]", "triggers", "must be an object" },
+    { "{\"cron\":[]}", "triggers.cron", "not a member" },
+    { "{\"schedules\":{}}", "triggers.schedules", "must be an array" },
+    { "{\"schedule\":[]}", "triggers.schedule", "did you mean \"schedules\"?" },
+    { "{\"schedules\":[{\"cron\":\"@daily\",\"timeZone\":\"UTC\"}]}",
+      "triggers.schedules[0].timeZone", "did you mean \"time_zone\"?" },
+    { "{\"schedules\":[{\"cron\":\"@daily\",\"schedule\":\"\"}]}", "triggers.schedules[0].schedule",
+      "did you mean \"cron\"?" },
+    { "{\"schedules\":[{\"run_every\":60,\"crom\":\"\"}]}", "triggers.schedules[0].crom",
+      "did you mean \"cron\"?" },
+    { "{\"hooks\":[{\"verify\":\"none\",\"verfy\":\"\"}]}", "triggers.hooks[0].verfy",
+      "did you mean \"verify\"?" },
+    { "{\"schedules\":[{}]}", "triggers.schedules[0].cron", "when is it to run" },
+    { "{\"schedules\":[{\"cron\":\"30 2 31 2 *\"}]}", "triggers.schedules[0].cron", "29 days" },
+    { "{\"schedules\":[{\"cron\":\"@daily\",\"overlap\":\"maybe\"}]}",
+      "triggers.schedules[0].overlap", "allow, forbid, replace" },
+    { "{\"schedules\":[{\"cron\":\"TZ=UTC @daily\",\"time_zone\":\"UTC\"}]}",
+      "triggers.schedules[0].cron", "cannot be used together" },
+    { "{\"schedules\":[{\"cron\":\"@daily\",\"name\":\"a\"},{\"cron\":\"@daily\",\"name\":"
+      "\"a\"}]}",
+      "triggers.schedules[1].name", "twice" },
+    { "{\"hooks\":[{\"name\":\"h\"}]}", "triggers.hooks[0].verify", "is missing" },
+    { "{\"hooks\":[{\"verify\":\"github\"}]}", "triggers.hooks[0].secret", "is missing" },
+    { "{\"hooks\":[{\"verify\":\"none\",\"secret\":\"x\"}]}", "triggers.hooks[0].secret",
+      "no use" },
+    { "{\"hooks\":[{\"verify\":\"hmac\",\"secret\":\"x\"}]}", "triggers.hooks[0].verify",
+      "header is missing" },
+    { "{\"hooks\":[{\"verify\":\"none\",\"when\":\"payload =\"}]}", "triggers.hooks[0].when",
+      "column" },
+    { "{\"hooks\":[{\"verify\":\"none\",\"headers\":[\"Authorization\"]}]}",
+      "triggers.hooks[0].headers", "secret" },
+    { "{\"sensors\":[{\"mqtt\":\"a/#/b\",\"when\":\"value > 1\"}]}", "triggers.sensors[0].mqtt",
+      "last level" },
+    { "{\"sensors\":[{\"mqtt\":\"a\"}]}", "triggers.sensors[0].when", "is missing" },
+    { "{\"sensors\":[{\"when\":\"value > 1\"}]}", "triggers.sensors[0]", "one of mqtt" },
+    { "{\"events\":[{}]}", "triggers.events[0].type", "is missing" },
+    { "{\"after\":[{\"job\":\"report\"}]}", "triggers.after[0].job", "never stop" },
+    { "{\"after\":[{\"each\":\"line\"}]}", "triggers.after[0].job", "is missing" },
+    { "{\"after\":[{\"job\":\"a\",\"each\":\"word\"}]}", "triggers.after[0].each", "line" },
+    { "{\"after\":[{\"job\":[\"a\",\"b\"],\"each\":\"file\"}]}", "triggers.after[0].each",
+      "for one job" },
+    { "{\"after\":[{\"job\":\"a\",\"each\":\"line\",\"payload\":\"json\"}]}",
+      "triggers.after[0].payload", "with each" },
+    { "{\"after\":[{\"job\":\"a\",\"batch\":{}}]}", "triggers.after[0].batch", "without each" },
+    { "{\"after\":[{\"job\":\"a\",\"each\":\"line\",\"batch\":{\"then\":\"b\"}}]}",
+      "triggers.after[0].batch", "takes only" },
+    { "{\"after\":[{\"job\":\"a\",\"each\":\"line\",\"batch\":{\"concurrency\":0}}]}",
+      "triggers.after[0].batch", "from 1" },
+    { "{\"after\":[{\"job\":\"a\",\"when\":\"topic\"}]}", "triggers.after[0].when", "topic" },
+    { "{\"after\":[{\"job\":[\"a\",\"a\"],\"payload\":\"json\"}]}", "triggers.after[0].job",
+      "twice" },
+    { "{\"after\":[{\"pipeline\":\"report\"}]}", "triggers.after[0].pipeline", "never stop" },
+    { "{\"after\":[{\"pipeline\":\"a\",\"job\":\"b\"}]}", "triggers.after[0].job",
+      "with pipeline" },
+    { "{\"after\":[{\"pipeline\":\"a\",\"when\":\"true\"}]}", "triggers.after[0].when",
+      "with pipeline" },
+    { "{\"after\":[{\"pipeline\":\"a\",\"on\":\"missed\"}]}", "triggers.after[0].on",
+      "not for a pipeline" },
+    { "{\"after\":[{\"jobs\":[\"a\",\"b\"],\"payload\":\"output\"}]}", "triggers.after[0].payload",
+      "several outputs" },
+};
+
 TEST(bad_documents_are_named)
 {
-    static const struct {
-        const char *text, *field, *says;
-    } rows[] = {
-        { "[]", "triggers", "must be an object" },
-        { "{\"cron\":[]}", "triggers.cron", "not a member" },
-        { "{\"schedules\":{}}", "triggers.schedules", "must be an array" },
-        { "{\"schedule\":[]}", "triggers.schedule", "did you mean \"schedules\"?" },
-        { "{\"schedules\":[{\"cron\":\"@daily\",\"timeZone\":\"UTC\"}]}",
-          "triggers.schedules[0].timeZone", "did you mean \"time_zone\"?" },
-        { "{\"schedules\":[{\"cron\":\"@daily\",\"schedule\":\"\"}]}",
-          "triggers.schedules[0].schedule", "did you mean \"cron\"?" },
-        { "{\"schedules\":[{\"run_every\":60,\"crom\":\"\"}]}", "triggers.schedules[0].crom",
-          "did you mean \"cron\"?" },
-        { "{\"hooks\":[{\"verify\":\"none\",\"verfy\":\"\"}]}", "triggers.hooks[0].verfy",
-          "did you mean \"verify\"?" },
-        { "{\"schedules\":[{}]}", "triggers.schedules[0].cron", "when is it to run" },
-        { "{\"schedules\":[{\"cron\":\"30 2 31 2 *\"}]}", "triggers.schedules[0].cron", "29 days" },
-        { "{\"schedules\":[{\"cron\":\"@daily\",\"overlap\":\"maybe\"}]}",
-          "triggers.schedules[0].overlap", "allow, forbid, replace" },
-        { "{\"schedules\":[{\"cron\":\"TZ=UTC @daily\",\"time_zone\":\"UTC\"}]}",
-          "triggers.schedules[0].cron", "cannot be used together" },
-        { "{\"schedules\":[{\"cron\":\"@daily\",\"name\":\"a\"},{\"cron\":\"@daily\",\"name\":"
-          "\"a\"}]}",
-          "triggers.schedules[1].name", "twice" },
-        { "{\"hooks\":[{\"name\":\"h\"}]}", "triggers.hooks[0].verify", "is missing" },
-        { "{\"hooks\":[{\"verify\":\"github\"}]}", "triggers.hooks[0].secret", "is missing" },
-        { "{\"hooks\":[{\"verify\":\"none\",\"secret\":\"x\"}]}", "triggers.hooks[0].secret",
-          "no use" },
-        { "{\"hooks\":[{\"verify\":\"hmac\",\"secret\":\"x\"}]}", "triggers.hooks[0].verify",
-          "header is missing" },
-        { "{\"hooks\":[{\"verify\":\"none\",\"when\":\"payload =\"}]}", "triggers.hooks[0].when",
-          "column" },
-        { "{\"hooks\":[{\"verify\":\"none\",\"headers\":[\"Authorization\"]}]}",
-          "triggers.hooks[0].headers", "secret" },
-        { "{\"sensors\":[{\"mqtt\":\"a/#/b\",\"when\":\"value > 1\"}]}", "triggers.sensors[0].mqtt",
-          "last level" },
-        { "{\"sensors\":[{\"mqtt\":\"a\"}]}", "triggers.sensors[0].when", "is missing" },
-        { "{\"sensors\":[{\"when\":\"value > 1\"}]}", "triggers.sensors[0]", "one of mqtt" },
-        { "{\"events\":[{}]}", "triggers.events[0].type", "is missing" },
-        { "{\"after\":[{\"job\":\"report\"}]}", "triggers.after[0].job", "never stop" },
-        { "{\"after\":[{\"jobs\":[\"a\",\"b\"],\"payload\":\"output\"}]}",
-          "triggers.after[0].payload", "several outputs" },
-    };
-
-    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+    for (size_t i = 0; i < ARRAY_LEN(bad_documents); i++) {
         AUTO_JSON struct json_doc *doc = NULL;
         struct trigger_set *set = NULL;
         struct trigger_problems problems = { 0 };
         struct err e = { 0 };
-        assert_int_equal(json_parse(rows[i].text, strlen(rows[i].text), NULL, &doc, &e), 0);
+        assert_int_equal(
+            json_parse(bad_documents[i].text, strlen(bad_documents[i].text), NULL, &doc, &e), 0);
         int rc = trigger_set_parse(triggers_kinds, json_root(doc), STR("report"), &set, &problems);
         if (rc != -EINVAL || problems.n != 1 ||
-            strcmp(problems.items[0].field, rows[i].field) != 0 ||
-            strstr(problems.items[0].detail, rows[i].says) == NULL) {
-            fail_msg("%s: %d, %s: %s", rows[i].text, rc, problems.items[0].field,
+            strcmp(problems.items[0].field, bad_documents[i].field) != 0 ||
+            strstr(problems.items[0].detail, bad_documents[i].says) == NULL) {
+            fail_msg("%s: %d, %s: %s", bad_documents[i].text, rc, problems.items[0].field,
                      problems.items[0].detail);
         }
     }

@@ -237,6 +237,7 @@ static int search_circle(struct apply *a, struct map *jobs, struct str name, str
     const struct json *triggers = json_get(json_root(v->doc), "triggers");
     for (const struct json *t = json_first(triggers, "after"); t != NULL; t = t->next) {
         const struct json *m = json_get(t, json_get(t, "jobs") != NULL ? "jobs" : "job");
+        m = m != NULL ? m : json_get(t, "pipeline");
         const bool is_list = m != NULL && m->type == JSON_ARRAY;
         struct str prior;
         for (m = is_list ? m->child : m; rc == 0 && json_str(m, &prior);

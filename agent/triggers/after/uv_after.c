@@ -167,7 +167,8 @@ static void check(struct node *n, const char *job, const struct trigger_set *set
             if (leads_back(n->triggers, set->after[i].jobs[k], job)) {
                 char field[64];
                 char detail[160];
-                (void)snprintf(field, sizeof field, "triggers.after[%zu].job", i);
+                (void)snprintf(field, sizeof field, "triggers.after[%zu].%s", i,
+                               set->after[i].of_pipeline ? "pipeline" : "job");
                 (void)snprintf(detail, sizeof detail,
                                "'%.60s' runs after this job, in the end: a circle",
                                set->after[i].jobs[k]);
@@ -637,7 +638,7 @@ bool triggers_after_takes_output(const struct node *n, const char *job, bool fil
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_after *after = &r->entry->set->after[r->i];
-        if (after->payload && after->files == files) {
+        if ((after->payload && after->files == files) || (after->when != NULL && !files)) {
             return true;
         }
     }
@@ -872,6 +873,7 @@ const struct trigger_kind triggers_kind_after = {
     .unnamed = true,
     .run = RUN_TRIGGER_AFTER,
     .read = trigger_read_after,
+    .forget = trigger_forget_after,
     .check = check,
     .own_size = sizeof(struct triggers_after),
     .start = start,
