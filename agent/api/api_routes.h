@@ -55,6 +55,9 @@
     ROUTE("POST", "/v1/runs/{id}/again", api_run_again, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/runs/{id}/retry/current", api_run_retry, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/runs/{id}/again/current", api_run_again, TOKEN_SUBMIT, RUN, LOOKED_UP) \
+    ROUTE("GET", "/v1/runs/{id}/pipeline", api_pipeline_get, TOKEN_READ, RUN, LOOKED_UP) \
+    ROUTE("POST", "/v1/runs/{id}/pipeline/cancel", api_pipeline_cancel, TOKEN_SUBMIT, RUN, LOOKED_UP) \
+    ROUTE("POST", "/v1/runs/{id}/pipeline/retry", api_pipeline_retry, TOKEN_SUBMIT, RUN, LOOKED_UP) \
     ROUTE("POST", "/v1/runs/{id}/debug", api_run_debug, TOKEN_APPLY, RUN, LOOKED_UP) \
     ROUTE("GET", "/v1/nodes/{node}/terminals/{id}", api_terminal_read, TOKEN_APPLY, ANY, \
           LOOKED_UP, DATA) \

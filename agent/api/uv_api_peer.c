@@ -15,6 +15,7 @@
  *   POST /v1/peer/link                         instead of that, if the node wrote the payload
  *   POST /v1/peer/copies                       what has become of these replicated runs?
  *   POST /v1/peer/where                        which node has this run?
+ *   POST /v1/peer/steps|pipeline               a pipeline's records; commands to their owners
  *   POST /v1/peer/claim                        which run has this idempotency key?
  *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/README.md)
  *   POST /v1/peer/lease                        member to coordinator: permits, as bytes
@@ -53,6 +54,8 @@ static const struct {
     { "adopt", NODE_ASK_ADOPT },
     { "lacking", NODE_ASK_LACKING },
     { "recheck", NODE_ASK_RECHECK },
+    { "steps", NODE_ASK_STEPS },
+    { "pipeline", NODE_ASK_PIPELINE },
     { "problems", NODE_ASK_PROBLEMS },
     { "job-lock", NODE_ASK_JOB_LOCK },
 };

@@ -22,7 +22,8 @@ struct run_filter {
     struct ulid before;    /* only ids below this one match */
     enum run_filter_batched batched;
     struct ulid batch;
-    struct ulid parent; /* the run that triggered the wanted runs */
+    struct ulid parent;        /* the run that triggered the wanted runs */
+    uint32_t parent_batch_len; /* `parent` is a batch, and stands for its runs */
     char node[RUN_NODE_CAP];
     char reason[RUN_FILTER_WORD_CAP];
     char trigger[RUN_FILTER_WORD_CAP]; /* the trigger's kind or its name */

@@ -71,6 +71,8 @@ enum node_ask {
     NODE_ASK_LEASE,     /* these are our tickets: which get a permit? (agent/lease/lease_wire.h) */
     NODE_ASK_ROOM,      /* keep what becomes free for this run */
     NODE_ASK_LINK,      /* this run's payload is an output that you wrote */
+    NODE_ASK_STEPS,     /* which records of this pipeline do you have? */
+    NODE_ASK_PIPELINE,  /* cancel or retry this pipeline, or this step of it */
     NODE_ASK_PROBLEMS,  /* which problems do only you know? */
 };
 /* from: who asks, as it was authenticated. Any answer_error is said before anything was taken. */

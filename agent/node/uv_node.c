@@ -9,6 +9,7 @@
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notify.h"
 #include "agent/otlp/uv_otlp.h"
+#include "agent/triggers/uv_pipelines.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -18,11 +19,11 @@ enum { TICK_MS = 250 };
 /* The node's parts (subsystems), in the order in which they start. A part may call the earlier
  * parts directly, and notifies the later parts through the hooks of their struct node_part. */
 static const struct node_part *const parts[] = {
-    &base_part,         &cluster_part,     &roster_part,   &cluster_keyring_part,
-    &fitness_part,      &supply_part,      &executor_part, &executor_workers_part,
-    &runs_part,         &history_part,     &triggers_part, &triggers_last_part,
-    &callbacks_part,    &otlp_part,        &jobs_part,     &status_part,
-    &node_success_part, &node_notify_part, NULL,
+    &base_part,          &cluster_part,      &roster_part,      &cluster_keyring_part,
+    &fitness_part,       &supply_part,       &executor_part,    &executor_workers_part,
+    &runs_part,          &history_part,      &triggers_part,    &pipelines_part,
+    &triggers_last_part, &callbacks_part,    &otlp_part,        &jobs_part,
+    &status_part,        &node_success_part, &node_notify_part, NULL,
 };
 
 struct whole {
@@ -153,6 +154,8 @@ static const struct {
     [NODE_ASK_CLAIM] = { runs_asked_for_key, true },
     [NODE_ASK_LEASE] = { runs_asked_for_permits, false },
     [NODE_ASK_PROBLEMS] = { node_asked_for_problems, false },
+    [NODE_ASK_STEPS] = { pipelines_serve_steps, false },
+    [NODE_ASK_PIPELINE] = { pipelines_serve_command, false },
     [NODE_ASK_ROOM] = { runs_asked_for_capacity, false },
 };
 

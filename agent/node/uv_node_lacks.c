@@ -69,6 +69,14 @@ static bool keeps_no_files(const struct node *n, const char *name)
 static void check_jobs(struct query *q, const struct trigger_set *set)
 {
     for (size_t i = 0; set != NULL && i < set->after_len; i++) {
+        const struct trigger_after *a = &set->after[i];
+        if (a->jobs_len > 1 && (a->payload || a->when != NULL) &&
+            triggers_find_join_origin(q->node, a) == NULL) {
+            lack(
+                q,
+                "after[%zu] reads the results of several jobs but is no join, so its runs will fail",
+                i);
+        }
         for (size_t j = 0; j < set->after[i].jobs_len; j++) {
             const char *name = set->after[i].jobs[j];
             if (!has(q->node, TABLE_JOB, str_of(name))) {
@@ -77,6 +85,36 @@ static void check_jobs(struct query *q, const struct trigger_set *set)
                 lack(q, "job '%s' names no folder as \"files\": it has none to hand on", name);
             }
         }
+    }
+}
+
+/* Says of each fan-in whether it is a join or counts rounds. */
+static void write_notes(struct query *q, const struct trigger_set *set)
+{
+    bool has_notes = false;
+
+    for (size_t i = 0; set != NULL && i < set->after_len; i++) {
+        const struct trigger_after *a = &set->after[i];
+        if (a->jobs_len == 1) {
+            continue;
+        }
+        if (!has_notes) {
+            json_kv_arr(&q->json, "notes");
+            has_notes = true;
+        }
+        const char *origin = triggers_find_join_origin(q->node, a);
+        if (origin != NULL) {
+            lack(q, "after[%zu] is a join: it waits for the steps that follow the same run of '%s'",
+                 i, origin);
+        } else {
+            lack(
+                q,
+                "after[%zu] counts rounds: it waits for any one run of each job. A join needs jobs that follow a common job and have no other trigger",
+                i);
+        }
+    }
+    if (has_notes) {
+        json_w_end(&q->json);
     }
 }
 
@@ -180,6 +218,7 @@ static void on_job(void *arg, const struct answer_error *error, const struct job
     const struct trigger_set *set = triggers_find(q->node, str_of(job->name));
     json_w_init(&q->json, &q->text, false);
     json_w_obj(&q->json);
+    write_notes(q, set);
     json_kv_arr(&q->json, "lacks");
     check_secrets(q, job, set);
     check_jobs(q, set);

@@ -117,6 +117,7 @@ static void submit(struct again *x, struct job *job)
         .scheduled_us = is_debug || run->scheduled_us <= sys_wall_us() ? run->scheduled_us : 0,
     };
     s.image = is_debug && !x->current ? run->image_digest : s.image;
+    s.cause.step = run_is_of_batch(run) ? s.cause.step : run_read_step(run);
     job->delay_ms = x->delay_ms;
     job->size = run->size;
     job->delivery = mem_free(job->delivery);

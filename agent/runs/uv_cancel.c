@@ -118,7 +118,7 @@ static void go(void *arg)
         return;
     }
     if (x->chunk_len != 0) {
-        runs_cancel_confirm(x->query->node, scope_of(x), x->piece,
+        runs_await_replicas(x->query->node, scope_of(x), x->piece,
                             x->unconfirmed ? 0 : x->chunk_len, on_confirmed, x);
         return;
     }

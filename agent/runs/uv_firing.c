@@ -128,7 +128,7 @@ bool runs_firing_check_admission(struct runs_firing *f)
 {
     struct answer_error error;
 
-    if (runs_admits(f->node, 0, &error) != ANSWER_OK) {
+    if (runs_admits_trigger(f->node, f->source->trigger, &error) != ANSWER_OK) {
         runs_firing_postpone(f, error.detail);
     }
     return error.code == ANSWER_OK;

@@ -33,6 +33,22 @@ static void say_more(const struct node *n, struct run *run)
     runs_waits_say(n, run);
 }
 
+void runs_refresh_record(struct node *n, struct run *run)
+{
+    struct run now;
+
+    if (run_is_ended(run) || !job_core_run(queue_of(n), run->id, &now)) {
+        return;
+    }
+    if (run_is_ended(&now)) {
+        run_before_end(&now); /* do not show that the run has ended until that is durable */
+    }
+    now.merged = run->merged;
+    now.outbox = run->outbox;
+    say_more(n, &now);
+    *run = now; /* the queue's record is newer: the store gets some changes with a delay */
+}
+
 static void answer_run(struct query *q, int status, const struct run *run)
 {
     struct run now;
@@ -41,15 +57,11 @@ static void answer_run(struct query *q, int status, const struct run *run)
         struct answer_error e = { 0 };
         if (status != 0) {
             e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
-        } else if (job_core_run(queue_of(q->node), q->id, &now) && !run_is_ended(run)) {
-            if (run_is_ended(&now)) {
-                run_before_end(&now); /* do not show that the run has ended until that is durable */
-            }
-            now.merged = run->merged;
-            say_more(q->node, &now);
-            run = &now; /* the queue's record is newer: the store gets some changes with a delay */
+        } else {
+            now = *run;
+            runs_refresh_record(q->node, &now);
         }
-        q->fn.run(q->arg, status != 0 ? &e : NULL, status != 0 ? NULL : run, false);
+        q->fn.run(q->arg, status != 0 ? &e : NULL, status != 0 ? NULL : &now, false);
     }
     query_free(q);
 }

@@ -216,7 +216,8 @@ bool request_may_wait(struct request *r, const char *job)
     return true;
 }
 
-enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret)
+static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, bool passes_drain,
+                                        struct answer_error *ret)
 {
     struct sys_space space;
     struct answer_error e = { .code = ANSWER_OK };
@@ -237,7 +238,7 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is unfit: %.200s",
                        fitness_explain(n, why));
-    } else if (n->draining) {
+    } else if (n->draining && !passes_drain) {
         e.code = ANSWER_DRAINING;
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
         (void)snprintf(e.detail, sizeof e.detail, "this node is draining");
@@ -268,6 +269,18 @@ enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answ
         *ret = e;
     }
     return e.code;
+}
+
+enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret)
+{
+    return check_admission(n, payload_bytes, false, ret);
+}
+
+enum answer_code runs_admits_trigger(struct node *n, enum run_trigger trigger,
+                                     struct answer_error *ret)
+{
+    return check_admission(
+        n, 0, trigger == RUN_TRIGGER_AFTER && !n->runs->stopping && n->runs->leave == NULL, ret);
 }
 
 /* ---- results from the queue ---- */
@@ -308,7 +321,7 @@ static void answer_change(struct request *r, const struct job_effect *fx)
 {
     if (fx->status == 0 && r->confirm) {
         r->run = *fx->run;
-        runs_cancel_confirm(r->node, scope_of(r), &r->id, 1, on_confirmed, r);
+        runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_confirmed, r);
     } else if (fx->status == 0) {
         request_succeed(r, fx->run);
     } else if (r->op == REQUEST_CANCEL && (fx->status == -EALREADY || fx->status == -ENOENT)) {
@@ -352,7 +365,7 @@ static void on_orphan_record(void *arg, int status, const struct run *run, bool 
         return;
     }
     r->run = *run;
-    runs_cancel_confirm(r->node, scope_of(r), &r->id, 1, on_confirmed, r);
+    runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_confirmed, r);
 }
 
 static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled count)

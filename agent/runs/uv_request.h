@@ -105,17 +105,16 @@ void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_a
 
 /* -- uv_rights.c -- */
 
+/* Like runs_admits(). A draining node admits the followers of its runs, and places them elsewhere.
+ */
+enum answer_code runs_admits_trigger(struct node *n, enum run_trigger trigger,
+                                     struct answer_error *ret);
 /* May the caller run this earlier document of the job `name` again? If not, *ret says why. */
 bool runs_may_repeat(const struct node *n, const struct caller *caller, const char *name,
                      const struct job *old, struct answer_error *ret);
 
 /* -- uv_cancel_replicas.c -- */
 
-/* Waits, for a second at most, until each of these cancelled runs has a replica that knows of the
- * cancel. fn may be called at once. */
-typedef void runs_confirmed_fn(void *arg, bool in_time);
-void runs_cancel_confirm(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
-                         runs_confirmed_fn *fn, void *arg);
 /* Is this the replica of an unfinished run whose owner is absent (an orphan)? */
 bool runs_cancel_is_orphan(const struct node *n, const struct run *replica);
 /* Cancels orphans: unfinished runs whose owner is absent, given by their replicas here. This node

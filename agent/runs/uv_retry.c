@@ -149,6 +149,16 @@ static bool wants_other_document(const struct request *r, const struct run *run)
                             : r->current || run_read_refusal(run, NULL) != RUN_REASON_NONE;
 }
 
+static void on_restarted(void *arg, const struct answer_error *error, const struct run *run,
+                         bool replayed)
+{
+    if (error != NULL) {
+        request_fail(arg, error->code, 0, NULL, "%s", error->detail);
+    } else {
+        request_succeed(arg, run);
+    }
+}
+
 static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct request *r = arg;
@@ -163,6 +173,8 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
                      "the job's document is not in the store any more");
     } else if (run->debug != RUN_DEBUG_NONE) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "a debug run cannot be retried");
+    } else if (run_lacks_input(run, refusal.detail) && run_is_step(run) && run_is_ended(run)) {
+        r->node->runs->above->restart_step(r->node, run, on_restarted, r);
     } else if (run_lacks_input(run, refusal.detail)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", refusal.detail);
     } else if (wants_other_document(r, run)) {

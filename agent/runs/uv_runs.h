@@ -29,6 +29,10 @@ struct runs_above {
                         struct job_problems *problems, struct err *e);
     /* Does a job after `job` take the output, or with `files` the result files, as its payload? */
     bool (*is_output_taken)(const struct node *n, const char *job, bool files);
+    /* Retries a step that lacked its input: builds the payload again, for a new run. */
+    void (*restart_step)(struct node *n, const struct run *step, answer_run_fn *fn, void *arg);
+    /* For `overlap: replace`: cancels the run's pipeline, if its schedule asks for that. */
+    bool (*replace_pipeline)(struct node *n, struct ulid run);
 };
 void runs_set_above(struct node *n, const struct runs_above *above);
 /* Sends the record that job_store_change_outbox() has just written to the run's replica nodes. Set
@@ -43,6 +47,11 @@ void runs_outbox_scan(struct node *n, enum job_outbox_level level, runs_outbox_e
 /* Returns a replica node that has a winning record of the run, or is absent and may have one; or 0.
  * Until then neither the run nor the jobs that follow it may start. */
 uint32_t runs_find_awaited_replica(const struct node *n, struct ulid id);
+/* Waits, for a second at most, until a replica has the last change of each of these runs. fn may be
+ * called at once. */
+typedef void runs_confirmed_fn(void *arg, bool in_time);
+void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
+                         runs_confirmed_fn *fn, void *arg);
 
 /* ---- uv_submit.c ---- */
 
@@ -155,6 +164,8 @@ void runs_set_progress(struct node *n, struct ulid id, const struct run_progress
 /* ---- uv_read.c ---- */
 
 void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
+/* Adds to a stored record what only the queue knows, if the run is unfinished and this node's. */
+void runs_refresh_record(struct node *n, struct run *run);
 /* Responds with the run's earlier attempts, oldest first, as far as this node's store has them. */
 void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg);
 /* Searches this node's runs, and the ended runs of absent nodes for which this node is the first

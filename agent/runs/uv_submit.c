@@ -719,7 +719,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
         }
     }
     payload_copy(r, s->payload);
-    if (runs_admits(n, 0, &error) != ANSWER_OK) {
+    if (runs_admits_trigger(n, s->trigger, &error) != ANSWER_OK) {
         request_refuse(r, &error);
         return;
     }

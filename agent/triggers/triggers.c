@@ -14,6 +14,7 @@
 #include "common/map.h"
 #include "common/mem.h"
 
+static const char *const overlap_of_names[] = { "run", "pipeline" };
 static const char *const overlap_names[] = { "allow", "forbid", "replace" };
 static const char *const catch_up_names[] = { "none", "one", "all" };
 static const char *const on_names[] = { "succeeded", "failed", "ended", "missed" };
@@ -76,12 +77,13 @@ void trigger_doc_stranger(struct trigger_doc *d, const struct json *m, const cha
  * suggestions. */
 static const struct {
     const char *name, *is; /* `is`: our name for another tool's `name`; NULL if `name` is ours */
-} members[TRIGGER_KINDS_LEN][16] = {
+} members[TRIGGER_KINDS_LEN][17] = {
     [TRIGGER_SCHEDULES] = { { "name", NULL },
                             { "cron", NULL },
                             { "run_every", NULL },
                             { "time_zone", NULL },
                             { "overlap", NULL },
+                            { "overlap_of", NULL },
                             { "catch_up", NULL },
                             { "jitter", NULL },
                             { "start_deadline", NULL },
@@ -228,6 +230,10 @@ static void schedule_member(struct trigger_doc *d, const struct json *m, struct 
             trigger_doc_problem(d, "time_zone", "is not a time zone's name%s",
                                 is ? buf_cstr(&hint) : ", such as Europe/Berlin");
         }
+    } else if (str_eqs(m->key, "overlap_of")) {
+        s->has_overlap_of = true;
+        s->overlap_of_pipeline =
+            get_choice(d, m, "overlap_of", overlap_of_names, ARRAY_LEN(overlap_of_names)) == 1;
     } else if (str_eqs(m->key, "overlap")) {
         s->overlap = (enum trigger_overlap)get_choice(d, m, "overlap", overlap_names,
                                                       ARRAY_LEN(overlap_names));
@@ -318,6 +324,9 @@ void trigger_read_schedule(struct trigger_doc *d, const struct json *v, void *it
     }
     if (x->s.end_us != 0 && x->s.end_us <= x->s.start_us) {
         trigger_doc_problem(d, "end_at", "is not after start_at");
+    }
+    if (x->s.overlap_of_pipeline && x->s.overlap == TRIGGER_OVERLAP_ALLOW) {
+        trigger_doc_problem(d, "overlap_of", "needs \"overlap\": \"forbid\" or \"replace\"");
     }
 }
 

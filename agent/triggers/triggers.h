@@ -60,6 +60,8 @@ struct trigger_schedule {
     const char *text; /* the expression as written */
     struct trigger_cron cron;
     enum trigger_overlap overlap;
+    bool has_overlap_of;      /* the document has that member, which release 0.4.0 rejects */
+    bool overlap_of_pipeline; /* a run counts as unfinished while its pipeline runs */
     enum trigger_catch_up catch_up;
     uint32_t jitter_ms;   /* maximum delay of a firing; all nodes compute the same delay */
     uint64_t deadline_ms; /* how late a firing may start; 0: TRIGGER_PLAN_LATE_MS */

@@ -1,6 +1,7 @@
 /* Plugs the triggers and the call-backs into the node (struct node_part). */
 #include "agent/runs/uv_runs.h"
 #include "agent/triggers/hooks/uv_deliveries.h"
+#include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/uv_callbacks.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/sys/sys.h"
@@ -21,11 +22,13 @@ static void on_end(void *arg, int status, const struct run *run, const struct jo
     char id[ULID_TEXT_CAP];
 
     if (status == 0 && run->outbox.len != 0) {
+        pipelines_track_run(x->node, run);
         triggers_after_take(x->node, run, false);
         callbacks_take(x->node, run);
     }
     if (status == 0 && run->outbox.len == RUN_OUTBOX_MAX &&
-        run->outbox.entries[0].state == RUN_OUTBOX_WAITING) {
+        run->outbox.entries[run->outbox.entries[0].role == RUN_ROLE_PIPELINE ? 1 : 0].state ==
+            RUN_OUTBOX_WAITING) {
         log_warn("the outbox of run %s is full: what its oldest ends still have to set off may be "
                  "lost when this node stops",
                  base_id_text(run->id, id));
@@ -36,7 +39,7 @@ static void on_end(void *arg, int status, const struct run *run, const struct jo
 static void store_end(struct node *n, struct scope *scope, const struct run *run,
                       job_store_run_fn *fn, void *arg)
 {
-    struct run_outbox_entry entries[RUN_OUTBOX_FOLLOWERS_MAX + 1 + TRIGGER_CALLBACKS_MAX];
+    struct run_outbox_entry entries[TRIGGERS_AFTER_ENTRIES_MAX + TRIGGER_CALLBACKS_MAX];
     struct ending *x = base_alloc(scope, sizeof *x, NULL);
     size_t len = 0;
 
@@ -53,6 +56,7 @@ static void store_end(struct node *n, struct scope *scope, const struct run *run
 
 static void take_outbox(struct node *n, const struct run *run)
 {
+    pipelines_track_run(n, run);
     triggers_after_take(n, run, true);
     callbacks_take(n, run);
 }
@@ -74,7 +78,19 @@ static void let_go(struct node *n, struct ulid run)
 
 /* ---- triggers ---- */
 
+static bool replace_pipeline(struct node *n, struct ulid run)
+{
+    const bool is_covered = triggers_schedule_covers_pipeline(n, run);
+
+    if (is_covered) {
+        pipelines_request_change(n, run, PIPELINES_CANCEL);
+    }
+    return is_covered;
+}
+
 static const struct runs_above above = {
+    .restart_step = triggers_after_restart,
+    .replace_pipeline = replace_pipeline,
     .store_end = store_end,
     .add_callback = callbacks_add,
     .is_output_taken = triggers_after_takes_output,

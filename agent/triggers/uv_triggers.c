@@ -121,6 +121,11 @@ static int check_level(const struct node *n, const struct trigger_set *set, stru
             return runs_level_check(n, &needed, e);
         }
     }
+    for (size_t i = 0; i < set->schedules_len; i++) {
+        if (set->schedules[i].has_overlap_of) {
+            return runs_level_check(n, &(struct job_level){ PROTOCOL_0_5, "overlap_of" }, e);
+        }
+    }
     return 0;
 }
 

@@ -59,6 +59,9 @@ void triggers_schedule_over(struct node *n, struct ulid run, const struct run *e
  * call of a function in this header. */
 const struct trigger_set *triggers_find(const struct node *n, struct str job);
 
+/* Returns the nearest job in whose pipelines this fan-in is a join, or NULL. */
+const char *triggers_find_join_origin(struct node *n, const struct trigger_after *a);
+
 /* ---- for the API ---- */
 
 /* Writes the metrics of each schedule: last firing, next firing and missed count. They describe the

@@ -57,8 +57,9 @@ struct trigger_groups {
 
 /* One job's triggers. */
 struct trigger_entry {
-    struct list behind;     /* link in the work list of the cycle search (uv_after.c) */
-    uint64_t walk;          /* number of the last cycle search that visited this job */
+    struct list behind;     /* link in the work list of a search (uv_graph.c) */
+    uint64_t walk;          /* number of the last search that visited this job */
+    bool is_awaited;        /* during a walk: may the job still get a step in the pipeline? */
     char name[RUN_JOB_CAP]; /* the map's key */
     const char *circle; /* a job after which this one was not started because of a cycle; or NULL */
     struct trigger_set *set;
@@ -74,6 +75,8 @@ struct triggers {
     struct trigger_groups texts[TRIGGER_KINDS_LEN][2];
     void *own[TRIGGER_KINDS_LEN]; /* each kind's per-node state */
     uint64_t walks;
+    struct pipelines *pipelines;
+    bool is_loading_pipelines;            /* those that were running when the node started */
     struct deliveries_adopting *adopting; /* see uv_deliveries_run.c; NULL: idle */
     struct scope_timer timer;             /* retries loading the job documents */
     bool loaded;                          /* all job documents are loaded */
@@ -209,13 +212,24 @@ uint64_t triggers_count_times(const struct node *n, const char *job,
  * ("JOB/SCHEDULE"). The second handles the ended runs that an `after` trigger with several jobs has
  * counted ("JOB/after:…"). */
 table_watch_fn triggers_schedules_row, triggers_after_row;
+enum { TRIGGERS_AFTER_ENTRIES_MAX = RUN_OUTBOX_FOLLOWERS_MAX + 2 };
 /* Fills in the outbox entries for the jobs that follow a run that has just ended. Returns their
  * number. */
 size_t triggers_after_entries(struct node *n, const struct run *run,
-                              struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1]);
+                              struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX]);
 /* Starts the jobs that the run's outbox names. The run's record must be in this node's store.
  * earlier: an earlier agent process or another node may have done part of this work. */
 void triggers_after_take(struct node *n, const struct run *run, bool earlier);
+/* See runs_above.restart_step. */
+void triggers_after_restart(struct node *n, const struct run *step, answer_run_fn *fn, void *arg);
+void triggers_after_list(const struct triggers_one *t, struct json_w *w);
+void triggers_after_test(const struct triggers_one *t, const struct triggers_input *in,
+                         struct json_w *w);
+/* For `overlap_of: pipeline`: count a schedule's run as unfinished between these two calls. */
+void triggers_schedule_hold_pipeline(struct node *n, const struct run *root);
+void triggers_schedule_release_pipeline(struct node *n, struct ulid root);
+/* Does the `overlap` of this run's schedule apply to the run's pipeline? */
+bool triggers_schedule_covers_pipeline(const struct node *n, struct ulid run);
 /* See runs_above.is_output_taken. */
 bool triggers_after_takes_output(const struct node *n, const char *job, bool files);
 /* Writes a row of a fan-in (an `after` trigger that waits for several jobs). Fan-in jobs queued
@@ -265,6 +279,9 @@ bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
 /* The same, for this round or a past one. */
 bool triggers_fan_knows(const struct node *n, const struct trigger_entry *x,
                         const struct triggers_follower *f);
+/* Returns a bit for each of the trigger's jobs that the current round has counted. */
+uint64_t triggers_fan_read_counted(const struct node *n, const struct trigger_entry *x,
+                                   size_t place);
 /* Finds the job and place for a row key "JOB/after:PLACE:…". Returns NULL if the row
  * belongs to no fan-in. */
 const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,

@@ -240,6 +240,8 @@ static void ask(struct exchange *x, struct str what)
         [NODE_ASK_LEASE] = "lease",
         [NODE_ASK_ROOM] = "room",
         [NODE_ASK_LINK] = "link",
+        [NODE_ASK_STEPS] = "steps",
+        [NODE_ASK_PIPELINE] = "pipeline",
     };
 
     list_push_back(&x->to->asked, &x->link);

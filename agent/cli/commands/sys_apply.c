@@ -503,6 +503,11 @@ static void say_lacks(struct apply *a)
         if (lacks == NULL || lacks->type != JSON_ARRAY) {
             continue;
         }
+        struct str note;
+        for (const struct json *v = json_first(json_root(doc), "notes"); json_str(v, &note);
+             v = v->next) {
+            (void)cli_fail(0, "note: job '%.*s': %.*s", STR_ARG(name), STR_ARG(note));
+        }
         JSON_EACH (item, lacks) {
             struct str text = { NULL, 0 };
             (void)json_str(item, &text);

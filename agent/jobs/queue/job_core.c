@@ -242,9 +242,10 @@ static int may_enter(const struct job_core *c, const struct run *r)
 {
     const struct job_queue *q = job_core_queue(c, str_of(r->job));
 
-    /* A draining node refuses new runs. A batch's runs were accepted with the batch, so they still
-     * enter if the drain forwards runs to other nodes. */
-    if (c->draining && !(c->drain_forward && run_is_of_batch(r))) {
+    /* A draining node refuses new runs. A batch's runs and a run's followers continue accepted
+     * work, so they still enter if the drain forwards runs to other nodes. */
+    if (c->draining &&
+        !(c->drain_forward && (run_is_of_batch(r) || r->trigger == RUN_TRIGGER_AFTER))) {
         return -ESHUTDOWN;
     }
     if (job_core_queue_len(c) >= c->cfg.max_queued) {

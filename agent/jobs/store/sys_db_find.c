@@ -5,13 +5,14 @@
 #include "agent/jobs/store/sys_db_internal.h"
 #include "common/cur.h"
 
-enum { SQL_MAX = 8192, TERMS_MAX = 8 + RUN_FILTER_LABELS_MAX };
+enum { SQL_MAX = 8192, TERMS_MAX = 9 + RUN_FILTER_LABELS_MAX };
 
 struct search {
     struct job_db *db;
     const struct run_filter *f;
     const struct job_store_members *members;
     struct ulid before;
+    struct ulid last_parent;       /* zero: the filter has at most one parent */
     struct job_store_found *found; /* holds the newest runs found so far, newest first */
 };
 
@@ -170,7 +171,8 @@ static struct sys_sqlite_use index_rows_of(const struct search *s, uint32_t owne
                                                 : "");
     id_term(&t, "id < ?", before);
     id_term(&t, "id >= ?", &f->from);
-    id_term(&t, "parent = ?", &f->parent);
+    id_term(&t, f->parent_batch_len != 0 ? "parent > ?" : "parent = ?", &f->parent);
+    id_term(&t, "parent <= ?", &s->last_parent);
     id_term(&t, "batch = ?", &f->batch);
     text_term(&t, is_by_prefix(f) ? "job GLOB ?" : "job = ?", f->job);
     text_term(&t, "node = ?", f->node);
@@ -294,6 +296,9 @@ int job_db_find(struct job_db *db, const struct run_filter *f,
     uint32_t owner = JOB_DB_OWN;
     int64_t unindexed = 0;
 
+    if (f->parent_batch_len != 0) {
+        s.last_parent = ulid_plus(f->parent, f->parent_batch_len);
+    }
     if (ulid_is_zero(s.before)) {
         memset(s.before.b, 0xff, sizeof s.before.b);
     }

@@ -208,6 +208,10 @@ static void prepare_then(struct runs_firing *firing)
         .scheduled_us = b->run.scheduled_us,
         .idempotency_key = str_of(key)
     };
+    if (runs_level_reached(b->node, PROTOCOL_0_5)) {
+        s.cause.step.root = run_get_pipeline(&b->run);
+        memcpy(s.cause.step.origin, b->rules.then, sizeof s.cause.step.origin);
+    }
     run_trace_onward(&b->run, &s.cause.trace);
     runs_firing_submit(firing, &s);
 }

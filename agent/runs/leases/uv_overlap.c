@@ -91,7 +91,7 @@ static void on_cancelled(void *arg, const struct answer_error *error, const stru
 
 void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict verdict)
 {
-    if (verdict == LEASE_REPLACED) {
+    if (verdict == LEASE_REPLACED && !n->runs->above->replace_pipeline(n, id.run)) {
         runs_cancel(n, id.run, on_cancelled, n->runs->leases);
         return;
     }

@@ -55,7 +55,7 @@ static void confirm(void *arg)
     x->fn(x->arg, x->len == 0);
 }
 
-void runs_cancel_confirm(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
+void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid *ids, size_t len,
                          runs_confirmed_fn *fn, void *arg)
 {
     struct confirming *x = base_open(scope, sizeof *x + len * sizeof ids[0], NULL);

@@ -73,3 +73,13 @@ bool trigger_after_same(const struct trigger_after *a, const struct trigger_afte
     }
     return same;
 }
+
+enum trigger_after_on trigger_after_classify(const struct run *run,
+                                             const struct run_outbox_entry *end)
+{
+    if (end->end == RUN_SUCCEEDED) {
+        return TRIGGER_AFTER_SUCCEEDED;
+    }
+    return end->user_retries == 0 && run_read_missed(run).count != 0 ? TRIGGER_AFTER_MISSED
+                                                                     : TRIGGER_AFTER_FAILED;
+}

@@ -4,7 +4,8 @@
  * accepted. The new run's idempotency key prevents duplicates.
  *
  *   run ends, is adopted, or is found at startup ─> entry ─┬─ single: the job is submitted ─> mark
- *                                                          └─ fan-in: counted (uv_fan.c)
+ *                                                          ├─ join: the same, if all have ended
+ *                                                          └─ round: counted (uv_fan.c)
  *
  * One entry RUN_OUTBOX_AFTER stands for all jobs without an entry of their own. It is used when
  * there are too many such jobs, or when the run ends before the job documents are loaded.
@@ -16,14 +17,16 @@
 #include "agent/runs/uv_firing.h"
 #include "agent/triggers/after/after.h"
 #include "agent/triggers/after/uv_after_payload.h"
+#include "agent/triggers/after/uv_graph.h"
+#include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/uv_outbox.h"
-#include "agent/triggers/uv_problems.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/sys/sys.h"
 
 enum {
     WAITING_MAX = 100000, /* open entries; further ones stay in the store until half are done */
-    READ_ERRORS_MAX = 15, /* failed tries to make the payload, before the run fails */
+    SUMMARY_MAX = 64 * 1024 * 1024, /* more than the longest Pipeline object */
+    READ_ERRORS_MAX = 15,           /* failed tries to make the payload, before the run fails */
 };
 
 /* The per-node state of `after` triggers. */
@@ -52,7 +55,7 @@ struct open_entry {
     struct node *node;
     struct {
         struct ulid run;
-        uint32_t attempt, place, kind;
+        uint32_t attempt, place, kind, role;
     } key;
     struct run_outbox_entry entry;
     /* references from struct following and from writes; the last release marks the entry */
@@ -67,11 +70,16 @@ struct following {
     struct node *node;
     struct triggers_follower what;
     struct open_entry *entry; /* NULL: the ended run is known only from a fan-in's rows */
-    bool fan_in;
-    uint64_t rows; /* do not submit before rows_durable reaches this value */
+    struct query *retry; /* instead of `entry`: a user's retry of a step that lacked its input */
+    enum run_outbox_role role;
+    struct run_step step; /* of the new run; no root: the run is no step */
+    uint64_t rows;        /* do not submit before rows_durable reaches this value */
     unsigned read_errors;
     uint32_t awaited; /* the missing node that may have a part of the payload; 0: none */
-    struct triggers_payload *payload; /* for the current try; NULL: the job gets no payload */
+    /* for the current try */
+    struct triggers_payload *payload; /* NULL: the job gets no payload */
+    const struct pipeline_view *view; /* NULL: it is not needed */
+    const char *input_error;          /* or NULL */
 };
 
 /* ---- outbox entries ---- */
@@ -122,125 +130,53 @@ static void note_completed(struct open_entry *x)
     }
 }
 
-/* ---- cycles ---- */
-
-/* Returns true if job is `start`. Also queues the job for the search, unless this search has
- * visited it. */
-static bool look_behind(struct triggers *t, const char *job, const char *start, struct list *behind)
-{
-    struct trigger_entry *x = map_get(&t->jobs, str_of(job));
-
-    if (x != NULL && x->walk != t->walks) {
-        x->walk = t->walks;
-        list_push_back(behind, &x->behind);
-    }
-    return strcmp(job, start) == 0;
-}
-
-/* Does a chain of `after` triggers lead from `job` back to `start`? The search visits each job
- * once, however many chains lead to it. */
-static bool leads_back(struct triggers *t, const char *job, const char *start)
-{
-    struct list behind;
-
-    list_init(&behind);
-    bool found = look_behind(t, job, start, &behind);
-    while (!list_empty(&behind)) {
-        struct trigger_entry *x = LIST_ITEM(behind.next, struct trigger_entry, behind);
-        list_remove(&x->behind);
-        for (size_t i = 0; !found && i < x->set->after_len; i++) {
-            const struct trigger_after *a = &x->set->after[i];
-            for (size_t k = 0; !found && k < a->jobs_len; k++) {
-                found = look_behind(t, a->jobs[k], start, &behind);
-            }
-        }
-    }
-    return found;
-}
-
-static void check(struct node *n, const char *job, const struct trigger_set *set,
-                  struct job_problems *problems)
-{
-    n->triggers->walks++;
-    for (size_t i = 0; i < set->after_len; i++) {
-        for (size_t k = 0; k < set->after[i].jobs_len; k++) {
-            if (leads_back(n->triggers, set->after[i].jobs[k], job)) {
-                char field[64];
-                char detail[160];
-                (void)snprintf(field, sizeof field, "triggers.after[%zu].%s", i,
-                               set->after[i].of_pipeline ? "pipeline" : "job");
-                (void)snprintf(detail, sizeof detail,
-                               "'%.60s' runs after this job, in the end: a circle",
-                               set->after[i].jobs[k]);
-                job_problem_add(problems, field, detail);
-                return;
-            }
-        }
-    }
-}
-
-/* Would starting job after prior form a cycle that runs for ever? check() refuses such a document,
- * but two documents can be applied at the same time. */
-static bool is_in_circle(struct node *n, const char *prior, const char *job)
-{
-    n->triggers->walks++;
-    return leads_back(n->triggers, prior, job);
-}
-
-void triggers_report_circles(struct node *n, const struct problem_sink *sink)
-{
-    struct trigger_entry *x;
-
-    for (size_t pos = 0; (x = map_next(&n->triggers->jobs, &pos)) != NULL;) {
-        if (x->circle != NULL && is_in_circle(n, x->circle, x->name)) {
-            problem_report(sink,
-                           (struct problem){ PROBLEM_AFTER_CIRCLE, .subject = str_of(x->name) },
-                           "%s is not started after %s: they come after each other, in a circle",
-                           x->name, x->circle);
-        }
-    }
-}
-
-/* Returns how the run had ended when it got this outbox entry. */
-static enum trigger_after_on classify_end(const struct run *run, const struct run_outbox_entry *end)
-{
-    if (end->end == RUN_SUCCEEDED) {
-        return TRIGGER_AFTER_SUCCEEDED;
-    }
-    return end->user_retries == 0 && run_read_missed(run).count != 0 ? TRIGGER_AFTER_MISSED
-                                                                     : TRIGGER_AFTER_FAILED;
-}
+/* ---- making entries ---- */
 
 /* Does trigger r wait for this end of the run, by the current documents? */
 static bool follows(struct node *n, const struct trigger_ref *r, const struct run *run,
                     const struct run_outbox_entry *end)
 {
-    if (!trigger_after_wants(&r->entry->set->after[r->i], run->job, classify_end(run, end))) {
+    const struct trigger_after *a = &r->entry->set->after[r->i];
+
+    if (a->of_pipeline != (end->role == RUN_ROLE_ENDING) ||
+        !trigger_after_wants(a, run->job, trigger_after_classify(run, end))) {
         return false;
     }
-    if (is_in_circle(n, run->job, r->entry->name)) {
+    if (triggers_is_in_circle(n, run->job, r->entry->name)) {
         r->entry->circle = r->group->text;
         return false;
     }
     return true;
 }
 
-static uint32_t follower_of(const struct trigger_ref *r)
+/* origin: "" if the run is in no pipeline. */
+static enum run_outbox_role choose_role(struct node *n, const char *origin,
+                                        const struct trigger_after *a)
 {
-    return run_outbox_follower(str_of(r->entry->name), r->entry->set->after[r->i].place);
+    if (a->jobs_len == 1) {
+        return RUN_ROLE_SINGLE;
+    }
+    return origin[0] != '\0' && triggers_is_join(n, origin, a) ? RUN_ROLE_JOIN : RUN_ROLE_ROUND;
 }
 
 /* Makes an outbox entry for each job that follows `prior`, and returns their number. If there are
  * too many jobs, `rest` (a RUN_OUTBOX_AFTER entry) stands for the remainder. Fan-ins get their own
  * entries first: they may wait for weeks, and jobs that shared their entry would start again once
- * their idempotency keys have expired. */
+ * their idempotency keys have expired. A root also gets its pipeline's entry. */
 static size_t entries_for(struct node *n, const struct run *prior,
                           const struct run_outbox_entry *rest,
-                          struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
+                          struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
 {
     const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, prior->job);
+    const bool is_root = !run_is_step(prior) && (g != NULL || pipelines_is_tracked(n, prior->id)) &&
+                         runs_level_reached(n, PROTOCOL_0_5);
+    const struct run_step step = run_read_step(prior);
+    size_t followers = 0;
     size_t len = 0;
 
+    if (is_root) {
+        ret[len++] = pipelines_make_entry(n, prior);
+    }
     for (int pass = 0; g != NULL && pass < 2; pass++) {
         LIST_EACH (l, &g->refs) {
             const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
@@ -249,18 +185,20 @@ static size_t entries_for(struct node *n, const struct run *prior,
                 continue;
             }
             ret[len] = *rest;
-            if (len == RUN_OUTBOX_FOLLOWERS_MAX) {
+            if (followers++ == RUN_OUTBOX_FOLLOWERS_MAX) {
                 return len + 1;
             }
             ret[len].kind = RUN_OUTBOX_FOLLOWER;
-            ret[len++].place = follower_of(r);
+            ret[len].role = (uint8_t)choose_role(n, is_root ? prior->job : step.origin,
+                                                 &r->entry->set->after[r->i]);
+            ret[len++].place = triggers_hash_follower(r);
         }
     }
     return len;
 }
 
 size_t triggers_after_entries(struct node *n, const struct run *run,
-                              struct run_outbox_entry ret[RUN_OUTBOX_FOLLOWERS_MAX + 1])
+                              struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
 {
     const struct run_outbox_entry rest = run_outbox_entry_of(run, RUN_OUTBOX_AFTER, 0);
 
@@ -300,14 +238,49 @@ static void settled(struct following *f)
     const struct trigger_entry *x = triggers_entry(f->node, str_of(f->what.job));
 
     following_end(f);
-    if (f->fan_in && x != NULL) {
+    if (f->role == RUN_ROLE_ROUND && x != NULL) {
         fan_sweep(f->node, x, f->what.job, f->what.place);
     }
 }
 
+static void note_outcome(struct following *f, enum pipeline_outcome outcome)
+{
+    if (f->entry != NULL && outcome > f->entry->entry.status) {
+        f->entry->entry.status = (uint16_t)outcome;
+    }
+}
+
+/* Responds to a user's retry with the new run, or with why there is none. */
+static void answer_retry(struct query *q, const struct run *run, const char *why)
+{
+    struct answer_error error = { .code = ANSWER_CONFLICT };
+
+    (void)snprintf(error.detail, sizeof error.detail, "the step cannot be started again: %s", why);
+    if (!q->forgotten) {
+        q->fn.run(q->arg, run == NULL ? &error : NULL, run, false);
+    }
+    query_free(q);
+}
+
+/* Finishes a pending start without a new run. */
+static void skip_start(struct following *f, enum pipeline_outcome outcome, const char *why)
+{
+    if (f->retry != NULL) {
+        answer_retry(f->retry, NULL, why);
+    }
+    note_outcome(f, outcome);
+    settled(f);
+}
+
 static void finish_firing(struct runs_firing *firing, const struct run *run)
 {
-    settled((struct following *)firing);
+    struct following *f = (struct following *)firing;
+
+    if (f->retry != NULL) {
+        answer_retry(f->retry, run, "its job is gone");
+    }
+    note_outcome(f, run != NULL && run_is_step(run) ? PIPELINE_STARTED : PIPELINE_NO_STEP);
+    settled(f);
 }
 
 static void on_refused(struct runs_firing *firing)
@@ -315,7 +288,11 @@ static void on_refused(struct runs_firing *firing)
     struct following *f = (struct following *)firing;
 
     f->payload = NULL;
-    if (f->fan_in) {
+    f->view = NULL;
+    f->input_error = NULL;
+    if (f->retry != NULL) {
+        skip_start(f, PIPELINE_NO_STEP, firing->why);
+    } else if (f->role == RUN_ROLE_ROUND) {
         note_completed(f->entry);
     }
 }
@@ -359,12 +336,30 @@ static bool count_if_paused(const struct following *f)
     return true;
 }
 
+/* Tells a follower of a pipeline how the pipeline has ended. */
+static void give_summary(const struct following *f, struct buf *summary, struct run *end,
+                         struct runs_submit_args *s)
+{
+    *end = *f->view->root;
+    end->state = f->entry->entry.end;
+    end->exit_code = -1;
+    pipelines_describe(f->node, f->view, (enum run_state)end->state,
+                       base_tenant_of(f->node, str_of(f->what.job)), summary);
+    base_asked(buf_error(summary));
+    s->payload = buf_str(summary);
+    s->cause.payload = (struct run_payload){ .content_type = "application/json" };
+    s->cause.end = end;
+}
+
 /* Submits the following run. prior is the preceding run's record, or NULL if that run was retried
  * or deleted. */
 static void submit(struct following *f, const struct run *prior)
 {
     const struct trigger_after *a = after_of(f->node, &f->what);
-    struct runs_submit_args s = { .cause = { .trigger =
+    AUTO_BUF struct buf summary = BUF_INIT(SUMMARY_MAX);
+    struct run end;
+    struct runs_submit_args s = { .cause = { .step = f->step,
+                                             .trigger =
                                                  str_of(a != NULL ? a->common.name : f->what.prior),
                                              .run = f->what.run,
                                              .job = str_of(f->what.prior),
@@ -377,9 +372,25 @@ static void submit(struct following *f, const struct run *prior)
     }
     if (f->payload != NULL) {
         triggers_payload_give(f->payload, &s);
+    } else if (f->input_error != NULL) {
+        s.cause.input_error = str_of(f->input_error);
+    } else if (f->role == RUN_ROLE_ENDING) {
+        give_summary(f, &summary, &end, &s);
     }
     triggers_hash(s.idempotency_key, s.request_hash);
     runs_firing_submit(&f->firing, &s);
+}
+
+static bool hold_if_cancelled(struct following *f)
+{
+    const bool is_held = !ulid_is_zero(f->step.root) && f->retry == NULL &&
+                         (pipelines_is_cancelled(f->node, f->step.root) ||
+                          (f->view != NULL && f->view->is_cancelled));
+
+    if (is_held) {
+        skip_start(f, PIPELINE_HELD, "");
+    }
+    return is_held;
 }
 
 static void on_prior(void *arg, int status, const struct run *run, const struct job *spec)
@@ -389,12 +400,15 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
     const bool is_adopted = status == -ENOENT && f->entry != NULL; /* by another node */
     if (is_adopted || count_if_paused(f)) {
         await_count(f->entry);
-        settled(f);
+        skip_start(f, is_adopted ? PIPELINE_NO_STEP : PIPELINE_PAUSED, "its trigger is paused");
+        return;
+    }
+    if (hold_if_cancelled(f)) {
         return;
     }
     const struct trigger_after *a = after_of(f->node, &f->what);
-    if (a != NULL && triggers_payload_is_needed(a) &&
-        f->payload == NULL) { /* it was resumed during the read */
+    if (a != NULL && triggers_payload_is_needed(a) && f->payload == NULL &&
+        f->input_error == NULL) { /* it was resumed during the read */
         runs_firing_postpone(&f->firing, "");
         return;
     }
@@ -418,7 +432,11 @@ static void on_payload(void *arg)
     const int rc = f->payload->error.code;
 
     if (f->payload->is_skipped) {
-        settled(f);
+        skip_start(f, PIPELINE_FALSE, "its condition is false");
+        return;
+    }
+    if (rc != 0 && f->retry != NULL) {
+        skip_start(f, PIPELINE_NO_STEP, err_text(&f->payload->error));
         return;
     }
     if (rc == 0 || rc == -ENODATA ||
@@ -438,9 +456,80 @@ static void on_key_found(void *arg, enum answer_code code, const struct run *run
     if (code != ANSWER_OK) {
         runs_firing_postpone(&f->firing, "");
     } else if (run != NULL) {
-        settled(f);
+        finish_firing(&f->firing, run);
     } else {
         ask_prior(f);
+    }
+}
+
+static void make_payload(struct following *f, const struct trigger_after *a)
+{
+    struct triggers_payload_args args = { a,
+                                          { { f->what.run, f->what.attempt, NULL } },
+                                          ++own(f->node)->files };
+
+    for (size_t k = 0; f->role == RUN_ROLE_JOIN && k < a->jobs_len; k++) {
+        const struct run *source = &pipeline_find_newest(f->view, a->jobs[k])->run;
+        args.sources[k] = (struct triggers_source){ source->id, source->attempt, source };
+    }
+    f->payload = triggers_payload_make(f->node, f->firing.try_scope, &args, on_payload, f);
+}
+
+/* Continues with a start that its pipeline allows. */
+static void prepare_input(struct following *f, const struct trigger_after *a)
+{
+    struct node *n = f->node;
+
+    if (a->jobs_len > 1 && f->role != RUN_ROLE_JOIN && triggers_payload_is_needed(a)) {
+        f->input_error = "the awaited runs are not steps of one pipeline, so they cannot be joined";
+    }
+    if (a->common.paused && f->entry != NULL && f->entry->earlier) {
+        runs_find_key(n, f->firing.try_scope, str_of(f->what.key), on_key_found, f);
+    } else if (!triggers_payload_is_needed(a) || a->common.paused || f->input_error != NULL) {
+        ask_prior(f);
+    } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
+               roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
+        runs_firing_postpone(&f->firing, NULL);
+    } else if (runs_firing_check_admission(&f->firing)) {
+        make_payload(f, a);
+    }
+}
+
+static void prepare_join(struct following *f, const struct trigger_after *a)
+{
+    const enum pipeline_join join = pipeline_judge_join(f->view, a);
+
+    if (f->retry == NULL &&
+        pipeline_find_follower(f->view, run_outbox_follower(str_of(f->what.job), a->place)) !=
+            NULL) {
+        skip_start(f, PIPELINE_STARTED, "");
+    } else if (join == PIPELINE_JOIN_EARLY) {
+        skip_start(f, PIPELINE_EARLY, "a step before it has not ended as its trigger asks");
+    } else if (join == PIPELINE_JOIN_UNKNOWN) {
+        runs_firing_postpone(&f->firing, "a missing node may have another step of its pipeline");
+    } else if (join == PIPELINE_JOIN_LOST && f->retry != NULL) {
+        skip_start(f, PIPELINE_NO_STEP, pipeline_explain_lack(f->view));
+    } else {
+        f->input_error = join == PIPELINE_JOIN_LOST ? pipeline_explain_lack(f->view) : NULL;
+        prepare_input(f, a);
+    }
+}
+
+/* v is NULL if the start needs no view of its pipeline. */
+static void prepare_start(void *arg, const struct pipeline_view *v)
+{
+    struct following *f = arg;
+    const struct trigger_after *a = after_of(f->node, &f->what);
+
+    f->view = v;
+    if (a == NULL) {
+        skip_start(f, PIPELINE_NO_STEP, "its trigger is gone");
+    } else if (v != NULL && v->root == NULL && !v->is_exhaustive) {
+        runs_firing_postpone(&f->firing, "the first run of its pipeline is on a missing node");
+    } else if (v != NULL && v->root == NULL && f->role == RUN_ROLE_ENDING) {
+        skip_start(f, PIPELINE_NO_STEP, "");
+    } else if (!hold_if_cancelled(f)) {
+        (v != NULL && f->role == RUN_ROLE_JOIN ? prepare_join : prepare_input)(f, a);
     }
 }
 
@@ -448,24 +537,15 @@ static void prepare_firing(struct runs_firing *firing)
 {
     struct following *f = (struct following *)firing;
     struct node *n = f->node;
-    const struct trigger_after *a = after_of(n, &f->what);
+    const struct ulid root = f->role == RUN_ROLE_ENDING ? f->what.run : f->step.root;
 
-    if (a == NULL) {
-        settled(f); /* the trigger was removed in the meantime */
-    } else if (runs_find_awaited_replica(n, f->what.run) != 0) {
+    if (runs_find_awaited_replica(n, f->what.run) != 0) {
         runs_firing_postpone(firing, "a missing node may have started it");
-    } else if (a->common.paused && f->entry != NULL && f->entry->earlier) {
-        runs_find_key(n, firing->try_scope, str_of(f->what.key), on_key_found, f);
-    } else if (!triggers_payload_is_needed(a) || a->common.paused) {
-        ask_prior(f);
-    } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
-               roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
-        runs_firing_postpone(firing, NULL);
-    } else if (runs_firing_check_admission(firing)) {
-        const struct triggers_payload_args args = { a,
-                                                    { { f->what.run, f->what.attempt, NULL } },
-                                                    ++own(n)->files };
-        f->payload = triggers_payload_make(n, firing->try_scope, &args, on_payload, f);
+    } else if (ulid_is_zero(root) ||
+               (f->role == RUN_ROLE_SINGLE && pipelines_is_open_here(n, root))) {
+        prepare_start(f, NULL);
+    } else {
+        pipelines_read_view(n, firing->try_scope, root, prepare_start, f);
     }
 }
 
@@ -528,7 +608,7 @@ static void follow(struct following *f)
 {
     struct triggers_after *a = own(f->node);
 
-    f->rows = f->fan_in ? a->rows_written : 0;
+    f->rows = f->role == RUN_ROLE_ROUND ? a->rows_written : 0;
     list_remove(&f->link);
     list_push_back(&a->waiting, &f->link);
 }
@@ -599,13 +679,26 @@ static void came(struct open_entry *x, const struct run *prior, const struct tri
     struct triggers_follower what = { .run = x->key.run,
                                       .attempt = x->entry.attempt,
                                       .user_retries = x->entry.user_retries,
-                                      .end = classify_end(prior, &x->entry) };
+                                      .end = trigger_after_classify(prior, &x->entry) };
     const struct trigger_after *after = &r->entry->set->after[r->i];
 
     triggers_follower_name(r->entry, after->place, prior->job, &what);
     struct following *f = following_new(n, &what, x);
-    f->fan_in = after->jobs_len > 1;
-    if (!f->fan_in) {
+    const struct run_step step = pipeline_make_step(prior);
+    /* The trigger may have been edited since, and a RUN_OUTBOX_AFTER entry has no role. */
+    const bool keeps_role =
+        after->of_pipeline || (x->entry.role != RUN_ROLE_SINGLE && after->jobs_len > 1);
+    f->role = keeps_role ? (enum run_outbox_role)x->entry.role : choose_role(n, step.origin, after);
+    if (f->role == RUN_ROLE_SINGLE || f->role == RUN_ROLE_JOIN) {
+        f->step = step;
+        f->step.after = after->place;
+    }
+    if (f->role == RUN_ROLE_JOIN) {
+        char root[ULID_TEXT_CAP];
+        (void)snprintf(f->what.key, sizeof f->what.key, "after:%s:%u:%s", what.job, what.place,
+                       base_id_text(step.root, root));
+    }
+    if (f->role != RUN_ROLE_ROUND) {
         follow(f);
     } else if (!list_empty(&a->held) || !fitness_may_work(n)) {
         list_push_back(&a->held, &f->link);
@@ -621,24 +714,7 @@ static bool has_own_entry(const struct run *run, uint32_t attempt, const struct 
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *e = &run->outbox.entries[i];
         if (e->kind == RUN_OUTBOX_FOLLOWER && e->attempt == attempt &&
-            (r == NULL || e->place == follower_of(r))) {
-            return true;
-        }
-    }
-    return false;
-}
-
-bool triggers_after_takes_output(const struct node *n, const char *job, bool files)
-{
-    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, job);
-
-    if (g == NULL) {
-        return false;
-    }
-    LIST_EACH (l, &g->refs) {
-        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
-        const struct trigger_after *after = &r->entry->set->after[r->i];
-        if ((after->payload && after->files == files) || (after->when != NULL && !files)) {
+            (r == NULL || e->place == triggers_hash_follower(r))) {
             return true;
         }
     }
@@ -655,9 +731,9 @@ static void entry_work(struct open_entry *x, const struct run *run)
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const bool is_meant = x->entry.kind == RUN_OUTBOX_FOLLOWER
-                                  ? x->entry.place == follower_of(r)
+                                  ? x->entry.place == triggers_hash_follower(r)
                                   : !has_own_entry(run, x->entry.attempt, r);
-        if (is_meant && follows(x->node, r, run, &x->entry)) {
+        if ((is_meant || x->entry.role == RUN_ROLE_ENDING) && follows(x->node, r, run, &x->entry)) {
             came(x, run, r);
         }
     }
@@ -668,6 +744,7 @@ static void on_named(void *arg, const struct run *run)
     struct open_entry *x = arg;
 
     if (run != NULL) {
+        pipelines_track_run(x->node, run);
         entry_work(x, run);
         triggers_after_take(x->node, run, x->earlier);
     }
@@ -678,12 +755,13 @@ static void entry_take(struct node *n, const struct run *run, const struct run_o
                        bool earlier)
 {
     struct triggers_after *a = own(n);
-    struct run_outbox_entry named[RUN_OUTBOX_FOLLOWERS_MAX + 1];
+    struct run_outbox_entry named[TRIGGERS_AFTER_ENTRIES_MAX];
     struct open_entry *x = base_open(&n->scope, sizeof *x, NULL);
     unsigned hidden = 0;
 
     *x = (struct open_entry){ .node = n,
-                              .key = { run->id, entry->attempt, entry->place, entry->kind },
+                              .key = { run->id, entry->attempt, entry->place, entry->kind,
+                                       entry->role },
                               .entry = *entry,
                               .users = 1,
                               .earlier = earlier };
@@ -696,6 +774,10 @@ static void entry_take(struct node *n, const struct run *run, const struct run_o
         }
         (void)scope_end(scope_of(x));
         return;
+    }
+    if (pipeline_is_step_entry(entry) &&
+        (run_is_step(run) || run_find_pipeline_entry(run) != NULL)) {
+        pipelines_hold_open(n, scope_of(x), run_get_pipeline(run));
     }
     /* A run that ended before the documents were loaded gets its per-job entries now. */
     const size_t len = entry->kind == RUN_OUTBOX_AFTER && !has_own_entry(run, entry->attempt, NULL)
@@ -716,11 +798,35 @@ void triggers_after_take(struct node *n, const struct run *run, bool earlier)
     }
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *entry = &run->outbox.entries[i];
-        if (entry->state == RUN_OUTBOX_WAITING &&
+        if (entry->state == RUN_OUTBOX_WAITING && entry->role != RUN_ROLE_PIPELINE &&
             (entry->kind == RUN_OUTBOX_AFTER || entry->kind == RUN_OUTBOX_FOLLOWER)) {
             entry_take(n, run, entry, earlier);
         }
     }
+    pump(n);
+}
+
+void triggers_after_restart(struct node *n, const struct run *step, answer_run_fn *fn, void *arg)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct run_step place = run_read_step(step);
+    const struct trigger_after *a =
+        trigger_after_find(triggers_find(n, str_of(step->job)), place.after);
+    struct triggers_follower what = { .place = place.after };
+    char id[ULID_TEXT_CAP];
+
+    base_asked(json_parse(step->cause, strlen(step->cause), NULL, &doc, NULL));
+    (void)ulid_parse(json_slice(json_root(doc), "run"), &what.run);
+    run_set_text(what.prior, sizeof what.prior, json_slice(json_root(doc), "job"));
+    memcpy(what.job, step->job, sizeof what.job);
+    what.end = a != NULL && a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
+    (void)snprintf(what.key, sizeof what.key, "after:again:%s", base_id_text(step->id, id));
+    struct following *f = following_new(n, &what, NULL);
+    f->retry = query_new(n, NULL, arg);
+    f->retry->fn.run = fn;
+    f->role = RUN_ROLE_JOIN; /* also after one job: the input comes from the newest steps */
+    f->step = place;
+    follow(f);
     pump(n);
 }
 
@@ -738,7 +844,7 @@ static void fan_start(struct node *n, const struct triggers_follower *start)
         }
     }
     f = f != NULL ? f : following_new(n, start, NULL);
-    f->fan_in = true;
+    f->role = RUN_ROLE_ROUND;
     memcpy(f->what.key, start->key, sizeof f->what.key);
     follow(f);
     pump(n);
@@ -783,49 +889,6 @@ static const char *text(const void *item, size_t k, bool *ret_pattern)
 
     *ret_pattern = false;
     return k < a->jobs_len ? a->jobs[k] : NULL;
-}
-
-/* ---- for the API ---- */
-
-static void list(const struct triggers_one *t, struct json_w *w)
-{
-    const struct trigger_after *a = t->item;
-
-    json_kv_cstr(w, "on", trigger_after_on_name(a->on));
-    json_kv_bool(w, "paused", a->common.paused);
-    triggers_write_skips(t, w);
-    json_kv_arr(w, "jobs");
-    for (size_t i = 0; i < a->jobs_len; i++) {
-        json_w_cstr(w, a->jobs[i]);
-    }
-    json_w_end(w);
-}
-
-static void test(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w)
-{
-    AUTO_JSON struct json_doc *doc = NULL;
-    const struct trigger_after *a = t->item;
-    struct str state = { 0 };
-    struct str job = { 0 };
-    bool named = false;
-
-    if (json_parse(in->body.p, in->body.n, NULL, &doc, NULL) == 0) {
-        (void)json_str(json_get(json_root(doc), "state"), &state);
-        (void)json_str(json_get(json_root(doc), "job"), &job);
-    }
-    for (size_t i = 0; i < a->jobs_len; i++) {
-        named = named || job.n == 0 || str_eqs(job, a->jobs[i]);
-    }
-    const enum trigger_after_on how = str_eqs(state, "succeeded") ? TRIGGER_AFTER_SUCCEEDED
-                                      : str_eqs(state, "missed")  ? TRIGGER_AFTER_MISSED
-                                                                  : TRIGGER_AFTER_FAILED;
-    const bool end = trigger_after_wants(a, a->jobs[0], how);
-    triggers_verdict(w, t, named && end && state.n != 0,
-                     state.n == 0      ? "say how the other job ended: {\"state\": \"succeeded\"}"
-                     : !named          ? "it does not come after that job"
-                     : !end            ? "it does not come after such an end"
-                     : a->jobs_len > 1 ? "it comes when all of its jobs have ended so"
-                                       : "it comes after such an end");
 }
 
 /* ---- startup and shutdown ---- */
@@ -874,13 +937,13 @@ const struct trigger_kind triggers_kind_after = {
     .run = RUN_TRIGGER_AFTER,
     .read = trigger_read_after,
     .forget = trigger_forget_after,
-    .check = check,
+    .check = triggers_check_circles,
     .own_size = sizeof(struct triggers_after),
     .start = start,
     .loaded = take_up,
     .fitness = on_fitness,
     .changed = changed,
     .text = text,
-    .list = list,
-    .test = test,
+    .list = triggers_after_list,
+    .test = triggers_after_test,
 };

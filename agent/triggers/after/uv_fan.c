@@ -1,7 +1,8 @@
 /*
- * Fan-ins: jobs that start after several others have ended. A "round" collects one ended run (an
- * "end") of each of those jobs. Each end is a row of the shared table, so the last end finds the
- * others, whichever nodes own the runs and even if some have died. PLACE is the trigger's id.
+ * Fan-ins that are no joins: jobs that start after several unrelated jobs have ended. A "round"
+ * collects one ended run (an "end") of each of those jobs. Each end is a row of the shared table,
+ * so the last end finds the others, whichever nodes own the runs and even if some have died. PLACE
+ * is the trigger's id.
  *
  *   "JOB/after:PLACE:K"    " RUN NODE": the counted run of the K-th job, and that run's owner
  *   "JOB/after:PLACE:16"   the runs of the last completed round, the latest first
@@ -231,6 +232,15 @@ bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
         }
     }
     return false;
+}
+
+uint64_t triggers_fan_read_counted(const struct node *n, const struct trigger_entry *x,
+                                   size_t place)
+{
+    struct ends e;
+
+    ends_read(n, x, place, &e);
+    return e.count.seen;
 }
 
 bool triggers_fan_knows(const struct node *n, const struct trigger_entry *x,

@@ -171,6 +171,8 @@ static void on_overlap_verdict(void *arg, int status)
 
     if (s == NULL) {
         triggers_due_end(due, TRIGGER_ABANDONED);
+    } else if (status == -EBUSY && due->times.waits_for_pipeline) {
+        runs_firing_postpone(&due->firing, "");
     } else if (status == -EBUSY) {
         triggers_due_end(due, TRIGGER_OVERLAPPED);
     } else if (status != 0) {
@@ -224,6 +226,8 @@ static void prepare_firing(struct runs_firing *firing)
     firing->waits_for_job = f->waits_for_job;
     if (f->overlap == TRIGGER_OVERLAP_ALLOW) {
         p->ops->submit(due, s);
+    } else if (s->overlap_of_pipeline && p->node->triggers->is_loading_pipelines) {
+        runs_firing_postpone(firing, "");
     } else {
         char key[TRIGGER_FIRING_KEY_CAP];
         runs_find_key(p->node, firing->try_scope,

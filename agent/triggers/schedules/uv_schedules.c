@@ -26,6 +26,7 @@ struct active {
     struct ulid id; /* the map's key */
     char job[RUN_JOB_CAP];
     char schedule[TRIGGER_NAME_MAX + 1]; /* its id; "": not identified yet */
+    bool has_pipeline; /* the run's pipeline is running; the run itself may have ended */
 };
 
 struct triggers_schedules {
@@ -112,14 +113,16 @@ static void active_find(struct node *n, struct active *a, const struct trigger_s
     }
 }
 
-static enum trigger_overlap overlap_of(const struct trigger_set *set, const char *schedule)
+/* Returns the run's schedule if that restricts `overlap`, or NULL. */
+static const struct trigger_schedule *find_restriction(const struct trigger_set *set,
+                                                       const struct active *a)
 {
     for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
-        if (strcmp(set->schedules[i].common.id, schedule) == 0) {
-            return set->schedules[i].overlap;
+        if (strcmp(set->schedules[i].common.id, a->schedule) == 0) {
+            return set->schedules[i].overlap != TRIGGER_OVERLAP_ALLOW ? &set->schedules[i] : NULL;
         }
     }
-    return TRIGGER_OVERLAP_ALLOW;
+    return NULL;
 }
 
 /* Reports the run to the job's coordinator, if its schedule restricts `overlap`. */
@@ -128,26 +131,64 @@ static void active_notify(struct node *n, struct active *a, const struct trigger
     if (set != NULL) {
         active_find(n, a, set);
     }
-    if (overlap_of(set, a->schedule) != TRIGGER_OVERLAP_ALLOW) {
+    const struct trigger_schedule *s = find_restriction(set, a);
+    if (s != NULL && (!a->has_pipeline || s->overlap_of_pipeline || runs_is_mine(n, a->id))) {
         runs_overlap_hold(n, a->id, a->job, a->schedule);
     }
 }
 
-void triggers_recovered(struct node *n, const struct run *run)
+static struct active *add_active(struct node *n, const struct run *run)
 {
-    struct triggers_schedules *t = own(n);
-
-    if (run->trigger != RUN_TRIGGER_SCHEDULE || run_is_ended(run) || !runs_is_mine(n, run->id) ||
-        map_get(&t->active, ulid_key(&run->id)) != NULL ||
-        run_read_refusal(run, NULL) != RUN_REASON_NONE) {
-        return;
-    }
     struct active *a = base_new(sizeof *a, "a run of a schedule");
+
     a->id = run->id;
     (void)str_copy(a->job, sizeof a->job, str_of(run->job));
-    base_asked(map_add(&t->active, ulid_key(&a->id), a));
-    list_push_back(&t->actives, &a->link);
-    active_notify(n, a, triggers_find(n, str_of(a->job)));
+    base_asked(map_add(&own(n)->active, ulid_key(&a->id), a));
+    list_push_back(&own(n)->actives, &a->link);
+    return a;
+}
+
+void triggers_recovered(struct node *n, const struct run *run)
+{
+    if (run->trigger == RUN_TRIGGER_SCHEDULE && !run_is_ended(run) && runs_is_mine(n, run->id) &&
+        map_get(&own(n)->active, ulid_key(&run->id)) == NULL &&
+        run_read_refusal(run, NULL) == RUN_REASON_NONE) {
+        active_notify(n, add_active(n, run), triggers_find(n, str_of(run->job)));
+    }
+}
+
+void triggers_schedule_hold_pipeline(struct node *n, const struct run *root)
+{
+    struct active *a = map_get(&own(n)->active, ulid_key(&root->id));
+
+    if (a != NULL) {
+        a->has_pipeline = true;
+    } else if (root->trigger == RUN_TRIGGER_SCHEDULE &&
+               run_read_refusal(root, NULL) == RUN_REASON_NONE) {
+        a = add_active(n, root);
+        a->has_pipeline = true;
+        (void)run_read_trigger_id(root, a->schedule);
+        active_notify(n, a, triggers_find(n, str_of(a->job)));
+    }
+}
+
+void triggers_schedule_release_pipeline(struct node *n, struct ulid root)
+{
+    struct active *a = map_get(&own(n)->active, ulid_key(&root));
+
+    if (a != NULL && a->has_pipeline && !runs_is_mine(n, root)) {
+        runs_overlap_release(n, root, &(const struct run){ .reason = RUN_REASON_EXIT });
+        active_drop(own(n), a);
+    }
+}
+
+bool triggers_schedule_covers_pipeline(const struct node *n, struct ulid run)
+{
+    const struct active *a = map_get(&own(n)->active, ulid_key(&run));
+    const struct trigger_schedule *s =
+        a != NULL ? find_restriction(triggers_find(n, str_of(a->job)), a) : NULL;
+
+    return s != NULL && s->overlap_of_pipeline;
 }
 
 static void submit_due(struct triggers_due *due, const struct trigger_schedule *s)
@@ -179,7 +220,8 @@ void triggers_schedule_over(struct node *n, struct ulid run, const struct run *e
     struct triggers_schedules *t = own(n);
     struct active *a = map_get(&t->active, ulid_key(&run));
 
-    if (a != NULL && !n->closing) {
+    if (a != NULL && !n->closing &&
+        !(end != NULL && a->has_pipeline && triggers_schedule_covers_pipeline(n, run))) {
         runs_overlap_release(n, run, end);
         active_drop(t, a);
     }
@@ -193,11 +235,13 @@ void triggers_let_go(struct node *n, struct ulid run)
 static void overlap_changed(struct node *n, const char *job, const struct trigger_set *set)
 {
     bool has_overlap = false;
+    bool may_have_runs = job_core_has_job(runs_queue(n), job);
 
     for (size_t i = 0; i < set->schedules_len; i++) {
         has_overlap = has_overlap || set->schedules[i].overlap != TRIGGER_OVERLAP_ALLOW;
+        may_have_runs = may_have_runs || set->schedules[i].overlap_of_pipeline;
     }
-    if (!has_overlap || !job_core_has_job(runs_queue(n), job)) {
+    if (!has_overlap || !may_have_runs) {
         return;
     }
     LIST_EACH (l, &own(n)->actives) {

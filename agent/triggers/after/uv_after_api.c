@@ -1,0 +1,57 @@
+/* Lists and tests `after` triggers, for the API. */
+#include "agent/triggers/uv_triggers_internal.h"
+
+void triggers_after_list(const struct triggers_one *t, struct json_w *w)
+{
+    const struct trigger_after *a = t->item;
+
+    json_kv_cstr(w, "on", trigger_after_on_name(a->on));
+    json_kv_bool(w, "paused", a->common.paused);
+    triggers_write_skips(t, w);
+    json_kv_arr(w, "jobs");
+    for (size_t i = 0; i < a->jobs_len; i++) {
+        json_w_cstr(w, a->jobs[i]);
+    }
+    json_w_end(w);
+    if (a->jobs_len == 1) {
+        json_kv_cstr(w, "waits_for", a->of_pipeline ? "pipeline" : "run");
+        return;
+    }
+    json_kv_cstr(w, "waits_for", triggers_find_join_origin(t->node, a) != NULL ? "join" : "round");
+    const uint64_t counted = triggers_fan_read_counted(t->node, t->job, a->place);
+    json_kv_arr(w, "awaited");
+    for (size_t i = 0; i < a->jobs_len; i++) {
+        if ((counted >> i & 1) == 0) {
+            json_w_cstr(w, a->jobs[i]);
+        }
+    }
+    json_w_end(w);
+}
+
+void triggers_after_test(const struct triggers_one *t, const struct triggers_input *in,
+                         struct json_w *w)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct trigger_after *a = t->item;
+    struct str state = { 0 };
+    struct str job = { 0 };
+    bool named = false;
+
+    if (json_parse(in->body.p, in->body.n, NULL, &doc, NULL) == 0) {
+        (void)json_str(json_get(json_root(doc), "state"), &state);
+        (void)json_str(json_get(json_root(doc), "job"), &job);
+    }
+    for (size_t i = 0; i < a->jobs_len; i++) {
+        named = named || job.n == 0 || str_eqs(job, a->jobs[i]);
+    }
+    const enum trigger_after_on how = str_eqs(state, "succeeded") ? TRIGGER_AFTER_SUCCEEDED
+                                      : str_eqs(state, "missed")  ? TRIGGER_AFTER_MISSED
+                                                                  : TRIGGER_AFTER_FAILED;
+    const bool end = trigger_after_wants(a, a->jobs[0], how);
+    triggers_verdict(w, t, named && end && state.n != 0,
+                     state.n == 0      ? "say how the other job ended: {\"state\": \"succeeded\"}"
+                     : !named          ? "it does not come after that job"
+                     : !end            ? "it does not come after such an end"
+                     : a->jobs_len > 1 ? "it comes when all of its jobs have ended so"
+                                       : "it comes after such an end");
+}

@@ -1,0 +1,224 @@
+#include "agent/triggers/after/uv_graph.h"
+
+#include <stdio.h>
+
+#include "agent/triggers/uv_problems.h"
+
+enum { ORIGINS_MAX = 64 }; /* the nearest preceding jobs that are tried as the origin of a join */
+
+/* ---- cycles ---- */
+
+/* Returns true if job is `start`. Also queues the job for the search, unless this search has
+ * visited it. */
+static bool look_behind(struct triggers *t, const char *job, const char *start, struct list *behind)
+{
+    struct trigger_entry *x = map_get(&t->jobs, str_of(job));
+
+    if (x != NULL && x->walk != t->walks) {
+        x->walk = t->walks;
+        list_push_back(behind, &x->behind);
+    }
+    return strcmp(job, start) == 0;
+}
+
+/* Does a chain of `after` triggers lead from `job` back to `start`? The search visits each job
+ * once, however many chains lead to it. */
+static bool leads_back(struct triggers *t, const char *job, const char *start)
+{
+    struct list behind;
+
+    list_init(&behind);
+    bool found = look_behind(t, job, start, &behind);
+    while (!list_empty(&behind)) {
+        struct trigger_entry *x = LIST_ITEM(behind.next, struct trigger_entry, behind);
+        list_remove(&x->behind);
+        for (size_t i = 0; !found && i < x->set->after_len; i++) {
+            const struct trigger_after *a = &x->set->after[i];
+            for (size_t k = 0; !found && k < a->jobs_len; k++) {
+                found = look_behind(t, a->jobs[k], start, &behind);
+            }
+        }
+    }
+    return found;
+}
+
+void triggers_check_circles(struct node *n, const char *job, const struct trigger_set *set,
+                            struct job_problems *problems)
+{
+    n->triggers->walks++;
+    for (size_t i = 0; i < set->after_len; i++) {
+        for (size_t k = 0; k < set->after[i].jobs_len; k++) {
+            if (leads_back(n->triggers, set->after[i].jobs[k], job)) {
+                char field[64];
+                char detail[160];
+                (void)snprintf(field, sizeof field, "triggers.after[%zu].%s", i,
+                               set->after[i].of_pipeline ? "pipeline" : "job");
+                (void)snprintf(detail, sizeof detail,
+                               "'%.60s' runs after this job, in the end: a circle",
+                               set->after[i].jobs[k]);
+                job_problem_add(problems, field, detail);
+                return;
+            }
+        }
+    }
+}
+
+bool triggers_is_in_circle(struct node *n, const char *prior, const char *job)
+{
+    n->triggers->walks++;
+    return leads_back(n->triggers, prior, job);
+}
+
+void triggers_report_circles(struct node *n, const struct problem_sink *sink)
+{
+    struct trigger_entry *x;
+
+    for (size_t pos = 0; (x = map_next(&n->triggers->jobs, &pos)) != NULL;) {
+        if (x->circle != NULL && triggers_is_in_circle(n, x->circle, x->name)) {
+            problem_report(sink,
+                           (struct problem){ PROBLEM_AFTER_CIRCLE, .subject = str_of(x->name) },
+                           "%s is not started after %s: they come after each other, in a circle",
+                           x->name, x->circle);
+        }
+    }
+}
+
+/* ---- the jobs of a pipeline ---- */
+
+static const struct list *get_followers(const struct node *n, const char *job)
+{
+    static struct list none = { &none, &none };
+    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, job);
+
+    return g != NULL ? &g->refs : &none;
+}
+
+static size_t count_triggers(const struct trigger_set *set)
+{
+    size_t len = 0;
+
+    for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
+        len += set->lists[k].len;
+    }
+    return len;
+}
+
+bool triggers_is_reached(const struct node *n, const char *origin, const struct trigger_after *a)
+{
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        const struct trigger_entry *x = triggers_entry(n, str_of(a->jobs[k]));
+        if (strcmp(a->jobs[k], origin) != 0 && (x == NULL || x->walk != n->triggers->walks ||
+                                                (a->jobs_len > 1 && count_triggers(x->set) > 1))) {
+            return false;
+        }
+    }
+    return !a->of_pipeline;
+}
+
+static void reach_followers(struct node *n, const char *origin, const char *job,
+                            struct list *reached)
+{
+    const struct list *followers = get_followers(n, job);
+
+    LIST_EACH (l, followers) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        if (r->entry->walk != n->triggers->walks &&
+            triggers_is_reached(n, origin, &r->entry->set->after[r->i])) {
+            r->entry->walk = n->triggers->walks;
+            r->entry->is_awaited = true;
+            list_push_back(reached, &r->entry->behind);
+        }
+    }
+}
+
+void triggers_walk_followers(struct node *n, const char *origin, triggers_walk_fn *fn, void *arg)
+{
+    struct list reached;
+
+    list_init(&reached);
+    n->triggers->walks++;
+    reach_followers(n, origin, origin, &reached);
+    LIST_EACH (l, &reached) {
+        reach_followers(n, origin, LIST_ITEM(l, struct trigger_entry, behind)->name, &reached);
+    }
+    LIST_EACH_SAFE (l, &reached) {
+        list_remove(l);
+        if (fn != NULL) {
+            fn(arg, LIST_ITEM(l, struct trigger_entry, behind), origin);
+        }
+    }
+}
+
+bool triggers_is_join(struct node *n, const char *origin, const struct trigger_after *a)
+{
+    triggers_walk_followers(n, origin, NULL, NULL);
+    return triggers_is_reached(n, origin, a);
+}
+
+const char *triggers_find_join_origin(struct node *n, const struct trigger_after *a)
+{
+    const char *origins[ORIGINS_MAX] = { a->jobs[0] };
+    size_t len = 1;
+
+    for (size_t at = 0; at < len; at++) {
+        if (triggers_is_join(n, origins[at], a)) {
+            return origins[at];
+        }
+        const struct trigger_entry *x = triggers_entry(n, str_of(origins[at]));
+        for (size_t i = 0; x != NULL && i < x->set->after_len && len < ORIGINS_MAX; i++) {
+            origins[len++] = x->set->after[i].jobs[0];
+        }
+    }
+    return NULL;
+}
+
+/* ---- a job's followers ---- */
+
+uint32_t triggers_hash_follower(const struct trigger_ref *r)
+{
+    return run_outbox_follower(str_of(r->entry->name), r->entry->set->after[r->i].place);
+}
+
+const struct trigger_after *triggers_find_follower(const struct node *n, const char *prior,
+                                                   uint32_t follower)
+{
+    const struct list *followers = get_followers(n, prior);
+
+    LIST_EACH (l, followers) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        if (triggers_hash_follower(r) == follower) {
+            return &r->entry->set->after[r->i];
+        }
+    }
+    return NULL;
+}
+
+bool triggers_has_pipeline_follower(const struct node *n, const char *job)
+{
+    const struct list *followers = get_followers(n, job);
+
+    LIST_EACH (l, followers) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        if (r->entry->set->after[r->i].of_pipeline) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool triggers_after_takes_output(const struct node *n, const char *job, bool files)
+{
+    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, job);
+
+    if (g == NULL) {
+        return false;
+    }
+    LIST_EACH (l, &g->refs) {
+        const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+        const struct trigger_after *after = &r->entry->set->after[r->i];
+        if ((after->payload && after->files == files) || (after->when != NULL && !files)) {
+            return true;
+        }
+    }
+    return false;
+}

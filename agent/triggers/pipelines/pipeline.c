@@ -1,0 +1,278 @@
+#include "agent/triggers/pipelines/pipeline.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "agent/jobs/replica.h"
+#include "agent/triggers/after/after.h"
+#include "common/mem.h"
+
+/* ---- finding steps ---- */
+
+const struct pipeline_step *pipeline_find_run(const struct pipeline_view *v, struct ulid id)
+{
+    for (size_t i = 0; i < v->len; i++) {
+        if (ulid_eq(v->steps[i].run.id, id)) {
+            return &v->steps[i];
+        }
+    }
+    return NULL;
+}
+
+const struct pipeline_step *pipeline_find_newest(const struct pipeline_view *v, const char *job)
+{
+    for (size_t i = v->len; i > 0; i--) {
+        if (strcmp(v->steps[i - 1].run.job, job) == 0) {
+            return &v->steps[i - 1];
+        }
+    }
+    return NULL;
+}
+
+/* parent may be NULL. */
+static const struct pipeline_step *find_child(const struct pipeline_view *v, uint32_t follower,
+                                              const struct ulid *parent)
+{
+    for (size_t i = 0; i < v->len; i++) {
+        const struct pipeline_step *s = &v->steps[i];
+        if (s->follower == follower && (parent == NULL || ulid_eq(s->parent, *parent))) {
+            return s;
+        }
+    }
+    return NULL;
+}
+
+const struct pipeline_step *pipeline_find_follower(const struct pipeline_view *v, uint32_t follower)
+{
+    return find_child(v, follower, NULL);
+}
+
+bool pipeline_is_step_entry(const struct run_outbox_entry *e)
+{
+    return (e->kind == RUN_OUTBOX_FOLLOWER || e->kind == RUN_OUTBOX_AFTER) &&
+           (e->role == RUN_ROLE_SINGLE || e->role == RUN_ROLE_JOIN);
+}
+
+enum pipeline_outcome pipeline_find_outcome(const struct pipeline_view *v, uint32_t follower)
+{
+    unsigned outcome = PIPELINE_NO_STEP;
+
+    for (size_t i = 0; i < v->len; i++) {
+        const struct run *run = &v->steps[i].run;
+        for (size_t k = 0; k < run->outbox.len; k++) {
+            const struct run_outbox_entry *e = &run->outbox.entries[k];
+            if (pipeline_is_step_entry(e) && e->place == follower && e->attempt == run->attempt &&
+                e->status > outcome && e->status <= PIPELINE_HELD) {
+                outcome = e->status;
+            }
+        }
+    }
+    return (enum pipeline_outcome)outcome;
+}
+
+bool pipeline_has_held_entry(const struct run *run)
+{
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *e = &run->outbox.entries[i];
+        if (pipeline_is_step_entry(e) && e->status == PIPELINE_HELD && e->end == RUN_SUCCEEDED) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct run_step pipeline_make_step(const struct run *prior)
+{
+    struct run_step step = run_read_step(prior);
+
+    if (run_find_pipeline_entry(prior) != NULL) {
+        step.root = prior->id;
+        memcpy(step.origin, prior->job, sizeof step.origin);
+    }
+    return step;
+}
+
+/* ---- collecting records ---- */
+
+static void fill_step(struct pipeline_step *s, const struct run *run, bool is_from_owner)
+{
+    AUTO_JSON struct json_doc *cause = NULL;
+
+    *s = (struct pipeline_step){ *run, run_read_step(run), .is_from_owner = is_from_owner };
+    if (run_is_step(run) && json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0) {
+        (void)ulid_parse(json_slice(json_root(cause), "run"), &s->parent);
+        if (strcmp(run->job, s->place.origin) != 0) { /* otherwise `then` has started the step */
+            s->follower = run_outbox_follower(str_of(run->job), s->place.after);
+        }
+    }
+}
+
+int pipeline_add_record(struct pipeline_view *v, const struct run *run, uint32_t from)
+{
+    const struct pipeline_step *known = pipeline_find_run(v, run->id);
+    const bool is_from_owner = run_owner(run) == from;
+
+    if (known != NULL) {
+        /* Within an epoch the state of an unfinished run can go back, so the owner knows best. */
+        const bool owner_decides = run->epoch == known->run.epoch &&
+                                   run_owner(run) == run_owner(&known->run) &&
+                                   (is_from_owner || known->is_from_owner);
+        if (owner_decides ? is_from_owner : job_replica_cmp(run, &known->run) > 0) {
+            fill_step(&v->steps[known - v->steps], run, is_from_owner);
+        }
+        return 0;
+    }
+    if (v->len >= PIPELINE_STEPS_MAX && !ulid_eq(run->id, v->id)) {
+        v->is_over_limit = true;
+        return 0;
+    }
+    if (v->len == v->cap) {
+        const size_t cap = v->cap == 0 ? 4 : 2 * v->cap;
+        struct pipeline_step *steps = mem_realloc(v->steps, cap * sizeof *steps);
+        if (steps == NULL) {
+            return -ENOMEM;
+        }
+        v->steps = steps;
+        v->cap = cap;
+    }
+    fill_step(&v->steps[v->len++], run, is_from_owner);
+    return 0;
+}
+
+void pipeline_release(struct pipeline_view *v)
+{
+    v->steps = mem_free(v->steps);
+    v->len = v->cap = 0;
+}
+
+/* ---- judging ---- */
+
+static int compare_steps(const void *left, const void *right)
+{
+    const struct pipeline_step *a = left;
+    const struct pipeline_step *b = right;
+    const int roots = (int)ulid_is_zero(b->place.root) - (int)ulid_is_zero(a->place.root);
+
+    return roots != 0 ? roots : ulid_cmp(a->run.id, b->run.id);
+}
+
+static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_step *s)
+{
+    for (const struct pipeline_step *newer = s + 1; newer < v->steps + v->len; newer++) {
+        if (newer->follower == s->follower && strcmp(newer->run.job, s->run.job) == 0) {
+            return &s->run != v->root;
+        }
+    }
+    return false;
+}
+
+/* Returns true if the step has work left. */
+static bool judge_step(struct pipeline_view *v, struct pipeline_step *s)
+{
+    const struct run *run = &s->run;
+    bool has_work = !run_is_ended(run);
+
+    s->is_replaced = has_newer_step(v, s);
+    v->retries += run->user_retries + (s->is_replaced ? 1U : 0U);
+    if (v->failed == NULL && !s->is_replaced && !has_work && run->state != RUN_SUCCEEDED) {
+        v->failed = run;
+    }
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *e = &run->outbox.entries[i];
+        if (!pipeline_is_step_entry(e)) {
+            continue;
+        }
+        has_work = has_work || e->state == RUN_OUTBOX_WAITING;
+        if (e->kind == RUN_OUTBOX_FOLLOWER && e->status == PIPELINE_STARTED &&
+            find_child(v, e->place, e->role == RUN_ROLE_JOIN ? NULL : &run->id) == NULL) {
+            v->lacks_step = true;
+        }
+    }
+    return has_work;
+}
+
+/* An end stands until a step is repeated. Records that retention deletes change nothing. */
+static enum run_state choose_state(const struct pipeline_view *v, bool has_owned_work)
+{
+    const struct run_outbox_entry *e = v->entry;
+
+    if (e == NULL) {
+        return v->has_work || v->len > 1 ? RUN_RUNNING : v->outcome;
+    }
+    const bool is_outdated = has_owned_work || v->retries > e->user_retries ||
+                             (v->outcome != e->end && !v->lacks_step && !v->has_work);
+    return e->state == RUN_OUTBOX_WAITING || is_outdated ? RUN_RUNNING : (enum run_state)e->end;
+}
+
+void pipeline_judge(struct pipeline_view *v)
+{
+    bool has_owned_work = false;
+    bool has_held = false;
+
+    if (v->len > 1) {
+        qsort(v->steps, v->len, sizeof v->steps[0], compare_steps);
+    }
+    v->root = v->len != 0 && ulid_eq(v->steps[0].run.id, v->id) ? &v->steps[0].run : NULL;
+    v->entry = v->root != NULL ? run_find_pipeline_entry(v->root) : NULL;
+    v->lacks_step = v->root == NULL || v->is_over_limit;
+    v->failed = NULL;
+    v->retries = 0;
+    v->is_current = true;
+    for (size_t i = 0; i < v->len; i++) {
+        struct pipeline_step *s = &v->steps[i];
+        const bool has_work = judge_step(v, s);
+        has_owned_work = has_owned_work || (has_work && s->is_from_owner);
+        v->is_current = v->is_current && (!has_work || s->is_from_owner);
+        has_held = has_held || (!s->is_replaced && pipeline_has_held_entry(&s->run));
+    }
+    v->retries = v->retries < UINT16_MAX ? v->retries : UINT16_MAX;
+    v->has_work = has_owned_work || !v->is_current;
+    v->is_cancelled =
+        v->entry != NULL && v->entry->tries != 0 &&
+        (v->entry->state == RUN_OUTBOX_WAITING || v->retries <= v->entry->user_retries);
+    v->outcome = v->is_cancelled || has_held          ? RUN_CANCELLED
+                 : v->failed != NULL || v->lacks_step ? RUN_FAILED
+                                                      : RUN_SUCCEEDED;
+    v->state = choose_state(v, has_owned_work);
+}
+
+const char *pipeline_explain_lack(const struct pipeline_view *v)
+{
+    return v->is_over_limit ? "a pipeline has at most 1,000 steps"
+                            : "the record of a step is gone (store.retention, or lost disks)";
+}
+
+/* ---- joins ---- */
+
+bool pipeline_is_fitting_end(const struct trigger_after *a, const struct run *run)
+{
+    const struct run_outbox_entry end = run_outbox_entry_of(run, RUN_OUTBOX_FOLLOWER, 0);
+
+    return run_is_ended(run) && trigger_after_wants(a, run->job, trigger_after_classify(run, &end));
+}
+
+enum pipeline_join pipeline_judge_join(const struct pipeline_view *v, const struct trigger_after *a)
+{
+    bool is_unfit = false;
+    bool is_missing = false;
+
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        const struct pipeline_step *s = pipeline_find_newest(v, a->jobs[k]);
+        if (s == NULL) {
+            is_missing = true;
+        } else if (!pipeline_is_fitting_end(a, &s->run)) {
+            if (s->is_from_owner) {
+                return PIPELINE_JOIN_EARLY;
+            }
+            is_unfit = true;
+        }
+    }
+    if (!is_missing && !is_unfit) {
+        return PIPELINE_JOIN_READY;
+    }
+    if (!v->is_current || (v->lacks_step && !v->is_exhaustive)) {
+        return PIPELINE_JOIN_UNKNOWN;
+    }
+    return v->lacks_step && !is_unfit ? PIPELINE_JOIN_LOST : PIPELINE_JOIN_EARLY;
+}

@@ -1,0 +1,92 @@
+/*
+ * pipeline - what the records of a pipeline's runs say about the whole. Pure.
+ *
+ * The root's outbox entry with RUN_ROLE_PIPELINE is waiting while the pipeline runs. Its members:
+ *
+ *   end, at_us     the state in which the pipeline ended, and when
+ *   tries          1: a cancel was requested
+ *   user_retries   pipeline_view.retries at that end
+ *   status         how often the pipeline was retried as a whole after a cancel
+ */
+#ifndef AGENT_TRIGGERS_PIPELINES_PIPELINE_H
+#define AGENT_TRIGGERS_PIPELINES_PIPELINE_H
+
+#include "agent/jobs/run.h"
+#include "agent/triggers/triggers.h"
+
+enum { PIPELINE_STEPS_MAX = 1000 };
+
+/* What became of a follower: the `status` of its finished outbox entry. Records store the numbers.
+ * An entry that stands for several followers has the highest of their values. */
+enum pipeline_outcome {
+    PIPELINE_NO_STEP, /* the job or its trigger is gone, or its run is not in the pipeline */
+    PIPELINE_STARTED,
+    PIPELINE_EARLY,  /* the join lacked a fitting end of another job */
+    PIPELINE_FALSE,  /* the trigger's `when` was false */
+    PIPELINE_PAUSED, /* the trigger was paused */
+    PIPELINE_HELD,   /* the pipeline was being cancelled */
+};
+
+struct pipeline_step {
+    struct run run;
+    struct run_step place;
+    struct ulid parent;
+    uint32_t follower;  /* run_outbox_follower() of the trigger that started the step */
+    bool is_from_owner; /* otherwise the record is a replica, and may be stale */
+    bool is_replaced;   /* a newer step of the same trigger stands for this step */
+};
+
+/* The winning records of a pipeline's runs. A batch is one step. */
+struct pipeline_view {
+    struct ulid id;
+    struct pipeline_step *steps; /* after pipeline_judge(): the root, then the oldest first */
+    size_t len, cap;
+    bool is_over_limit;
+    bool is_exhaustive; /* no other node can have further records */
+    /* set by pipeline_judge() */
+    const struct run *root;               /* NULL: not found */
+    const struct run_outbox_entry *entry; /* the root's RUN_ROLE_PIPELINE; or NULL */
+    const struct run *failed;             /* the first step that did not succeed; or NULL */
+    bool has_work;                        /* a step is unfinished, or a follower's entry waits */
+    bool is_current;                      /* all records with such work are from their owners */
+    bool lacks_step;                      /* a step was started whose record is not in the view */
+    bool is_cancelled;
+    uint32_t retries;       /* how often users have repeated a step */
+    enum run_state outcome; /* the state in which the pipeline would end now */
+    enum run_state state;   /* as users see it: running, succeeded, failed or cancelled */
+};
+
+/* Adds a record that the node with id `from` has, unless the view has a better record. -ENOMEM. */
+int pipeline_add_record(struct pipeline_view *v, const struct run *run, uint32_t from);
+void pipeline_judge(struct pipeline_view *v);
+void pipeline_release(struct pipeline_view *v);
+
+/* These return NULL if there is no such step. */
+const struct pipeline_step *pipeline_find_run(const struct pipeline_view *v, struct ulid id);
+const struct pipeline_step *pipeline_find_newest(const struct pipeline_view *v, const char *job);
+const struct pipeline_step *pipeline_find_follower(const struct pipeline_view *v,
+                                                   uint32_t follower);
+/* Returns the highest outcome of the entries for that follower. */
+enum pipeline_outcome pipeline_find_outcome(const struct pipeline_view *v, uint32_t follower);
+
+/* May this entry start a step of its run's pipeline? */
+bool pipeline_is_step_entry(const struct run_outbox_entry *e);
+/* Has a cancel held back a follower of this run's success? */
+bool pipeline_has_held_entry(const struct run *run);
+/* Returns the root and origin for a follower of `prior`; all zero if `prior` is in no pipeline. */
+struct run_step pipeline_make_step(const struct run *prior);
+/* Has the run ended in a way that the trigger waits for? */
+bool pipeline_is_fitting_end(const struct trigger_after *a, const struct run *run);
+
+enum pipeline_join {
+    PIPELINE_JOIN_READY,   /* each job's newest step has a fitting end */
+    PIPELINE_JOIN_EARLY,   /* a later end or a retry may complete the join */
+    PIPELINE_JOIN_UNKNOWN, /* a node that may know more has not responded */
+    PIPELINE_JOIN_LOST,    /* a record that the join needs is gone */
+};
+enum pipeline_join pipeline_judge_join(const struct pipeline_view *v,
+                                       const struct trigger_after *a);
+/* Returns why records are missing from the view. */
+const char *pipeline_explain_lack(const struct pipeline_view *v);
+
+#endif

@@ -1,0 +1,287 @@
+/*
+ * Carries out the commands of uv_command.c.
+ *
+ *   cancel: rights ─> the tracker stores the cancel ─> a replica has it ─> response
+ *   retry:  rights ─> the tracker reopens the pipeline ─> commands to the steps' owners ─> response
+ *
+ * A cancel is stored in the root's outbox, so the cancel of an unfinished root is confirmed only
+ * when the root has ended.
+ */
+#include "agent/triggers/pipelines/uv_pipelines_internal.h"
+#include "agent/triggers/uv_outbox.h"
+
+enum { STORE_MS = 25 * 1000, SUBMITTED_PAGE = 64 };
+
+struct control {
+    struct node *node;
+    struct query *query;
+    struct pipelines_command command;
+    struct scope_hook forget;
+    struct scope *wait; /* for the tracker's write */
+    struct scope_timer deadline;
+    const struct pipeline_view *view;
+    struct ulid cursor; /* the last submitted run so far; zero: there are no more */
+    struct pipelines_result result;
+};
+
+static void finish_command(struct control *x, uint64_t changed)
+{
+    x->result.changed += changed;
+    pipelines_send_result(x->query, &x->result);
+}
+
+/* ---- one step ---- */
+
+static void on_step_changed(void *arg, const struct answer_error *error, const struct run *run,
+                            bool replayed)
+{
+    struct control *x = arg;
+
+    if (error != NULL) {
+        query_refuse(x->query, error->code, "%s", error->detail);
+    } else {
+        finish_command(x, 1);
+    }
+}
+
+static void on_entries_reopened(void *arg, const struct run *run)
+{
+    struct control *x = arg;
+
+    if (run != NULL) {
+        triggers_after_take(x->node, run, true);
+    }
+    finish_command(x, run != NULL ? 1 : 0);
+}
+
+static void reopen_entries(void *arg, int status, const struct run *run, const struct job *spec)
+{
+    struct control *x = arg;
+    struct run_outbox_entry entries[RUN_OUTBOX_MAX];
+    size_t len = 0;
+
+    if (status != 0) {
+        query_refuse(x->query, ANSWER_STARTING, "a step cannot be read: %s", err_name(status));
+        return;
+    }
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        struct run_outbox_entry e = run->outbox.entries[i];
+        if (pipeline_is_step_entry(&e) && e.attempt == run->attempt &&
+            (e.status == PIPELINE_HELD || e.status == PIPELINE_EARLY)) {
+            e.state = RUN_OUTBOX_WAITING;
+            e.status = PIPELINE_NO_STEP;
+            entries[len++] = e;
+        }
+    }
+    triggers_outbox_change(x->node, scope_of(x), run->id, JOB_OUTBOX_MARK, entries, len,
+                           on_entries_reopened, x);
+}
+
+/* ---- the runs that a step has submitted ---- */
+
+static void find_submitted(struct control *x);
+
+static void on_page_cancelled(void *arg, const struct pipelines_result *result)
+{
+    struct control *x = arg;
+
+    x->result.changed += result->changed;
+    x->result.error = result->error.code != ANSWER_OK ? result->error : x->result.error;
+    if (ulid_is_zero(x->cursor)) {
+        finish_command(x, 0);
+    } else {
+        find_submitted(x);
+    }
+}
+
+/* Followers, debug runs and repetitions have a parent too. A repetition has its parent's state. */
+static bool is_submitted_by_parent(const struct run *run)
+{
+    return run->trigger == RUN_TRIGGER_API && run->debug == RUN_DEBUG_NONE && !run_is_step(run) &&
+           strstr(run->cause, ",\"state\":\"") == NULL;
+}
+
+static void cancel_page(void *arg, const struct answer_error *error,
+                        const struct job_store_found *found)
+{
+    struct control *x = arg;
+
+    if (error != NULL) {
+        query_refuse(x->query, error->code, "%s", error->detail);
+        return;
+    }
+    struct pipelines_commands *all =
+        pipelines_begin_commands(x->node, scope_of(x), on_page_cancelled, x);
+    for (size_t i = 0; i < found->n; i++) {
+        const struct run *run = &found->runs[i];
+        const struct pipelines_command cancel = { PIPELINES_CANCEL, .run = run->id };
+        if (is_submitted_by_parent(run)) {
+            pipelines_add_command(all, x->node->id32, &cancel);
+        }
+    }
+    x->cursor = found->more ? found->runs[found->n - 1].id : (struct ulid){ { 0 } };
+}
+
+static void find_submitted(struct control *x)
+{
+    const struct run_filter filter = { .parent = x->command.run,
+                                       .parent_batch_len = x->command.batch_len,
+                                       .after = x->cursor,
+                                       .limit = SUBMITTED_PAGE };
+
+    runs_find(x->node, &filter, cancel_page, x);
+}
+
+/* ---- the whole pipeline ---- */
+
+static bool needs_retry(const struct pipeline_step *s)
+{
+    return !s->is_replaced && run_is_ended(&s->run) &&
+           (s->run.state != RUN_SUCCEEDED || pipeline_has_held_entry(&s->run));
+}
+
+static void retry_steps(struct control *x)
+{
+    struct pipelines_commands *all =
+        pipelines_begin_commands(x->node, scope_of(x), pipelines_send_result, x->query);
+    struct pipelines_command command = x->command;
+
+    for (size_t i = 0; i < x->view->len; i++) {
+        const struct run *run = &x->view->steps[i].run;
+        command.run = run->id;
+        command.verb = run->state == RUN_SUCCEEDED ? PIPELINES_REOPEN_STEP : PIPELINES_RETRY_STEP;
+        if (needs_retry(&x->view->steps[i])) {
+            pipelines_add_command(all, run_owner(run), &command);
+        }
+    }
+}
+
+static void on_replicated(void *arg, bool in_time)
+{
+    struct control *x = arg;
+
+    if (x->command.verb == PIPELINES_RETRY) {
+        retry_steps(x);
+    } else {
+        finish_command(x, 1);
+    }
+}
+
+static void on_entry_written(void *arg)
+{
+    struct control *x = arg;
+
+    x->wait = scope_end(x->wait);
+    runs_await_replicas(x->node, scope_of(x), &x->command.run, 1, on_replicated, x);
+}
+
+static void on_deadline(void *arg)
+{
+    struct control *x = arg;
+
+    x->wait = scope_end(x->wait);
+    query_refuse(x->query, ANSWER_STARTING, "%s; send the request again",
+                 run_is_ended(x->view->root) ? "the request is not stored yet"
+                                             : "the pipeline's first run has not stopped yet");
+}
+
+static void change_entry(struct control *x)
+{
+    x->wait = base_scope(scope_of(x));
+    scope_timer_start(x->wait, &x->deadline, STORE_MS, 0, on_deadline, x);
+    pipelines_observe_entry(x->node, x->wait, x->command.run, on_entry_written, x);
+    pipelines_request_change(x->node, x->command.run, x->command.verb);
+}
+
+/* A cancel also reaches what ended steps have submitted, and holds awaited steps back. */
+static bool may_change_steps(const struct control *x)
+{
+    const char *prefix = x->command.caller.prefix;
+    const bool is_cancel = x->command.verb == PIPELINES_CANCEL;
+
+    for (size_t i = 0; i < x->view->len; i++) {
+        const struct pipeline_step *s = &x->view->steps[i];
+        if ((is_cancel || needs_retry(s)) && !str_starts(str_of(s->run.job), prefix)) {
+            return false;
+        }
+    }
+    return !is_cancel || prefix[0] == '\0' || !pipelines_awaits_other_job(x->node, x->view, prefix);
+}
+
+static void begin_retry(struct control *x)
+{
+    const struct pipeline_view *v = x->view;
+    bool has_target = false;
+
+    for (size_t i = 0; i < v->len; i++) {
+        has_target = has_target || needs_retry(&v->steps[i]);
+    }
+    if (v->state == RUN_RUNNING && (v->is_cancelled || pipelines_is_cancelled(x->node, v->id))) {
+        query_refuse(x->query, ANSWER_CONFLICT, "the pipeline is still being cancelled");
+    } else if (!has_target) {
+        finish_command(x, 0);
+    } else {
+        pipelines_hold_open(x->node, scope_of(x), v->id);
+        (v->entry != NULL ? change_entry : retry_steps)(x);
+    }
+}
+
+static void on_view(void *arg, const struct pipeline_view *v)
+{
+    struct control *x = arg;
+    const bool is_cancel = x->command.verb == PIPELINES_CANCEL;
+
+    x->view = v;
+    if (!may_change_steps(x)) {
+        query_refuse(x->query, ANSWER_FORBIDDEN,
+                     "that would change a step whose job does not begin with '%s'",
+                     x->command.caller.prefix);
+    } else if (is_cancel && v->state != RUN_RUNNING) {
+        pipelines_add_cancels_of_submitted(
+            pipelines_begin_commands(x->node, scope_of(x), pipelines_send_result, x->query), v);
+    } else if (v->root == NULL || run_owner(v->root) != x->node->id32) {
+        query_refuse(x->query, ANSWER_STARTING, "the pipeline is just failing over");
+    } else {
+        (is_cancel ? change_entry : begin_retry)(x);
+    }
+}
+
+static void forget_requests(void *arg)
+{
+    query_forget(((struct control *)arg)->node, arg);
+}
+
+void pipelines_serve_command(struct node *n, struct query *q, struct str from, struct str body)
+{
+    struct control *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    const struct pipelines_command *c = &x->command;
+
+    x->node = n;
+    x->query = q;
+    scope_hook_add(scope_of(q), &x->forget, forget_requests, x);
+    switch (pipelines_parse_command(body, &x->command) ? c->verb : PIPELINES_VERBS) {
+    case PIPELINES_WAKE:
+        pipelines_wake_tracker(n, c->run);
+        finish_command(x, 0);
+        break;
+    case PIPELINES_CANCEL:
+    case PIPELINES_RETRY:
+        pipelines_read_view(n, scope_of(x), c->run, on_view, x);
+        break;
+    case PIPELINES_CANCEL_STEP:
+        runs_cancel(n, c->run, on_step_changed, x);
+        break;
+    case PIPELINES_RETRY_STEP:
+        runs_retry(n, &c->caller, c->run, c->current, on_step_changed, x);
+        break;
+    case PIPELINES_REOPEN_STEP:
+        base_asked(job_store_get_record(n->store, scope_of(x), c->run, reopen_entries, x));
+        break;
+    case PIPELINES_CANCEL_SUBMITTED:
+        find_submitted(x);
+        break;
+    case PIPELINES_VERBS:
+        query_refuse(q, ANSWER_BAD_JSON, "this is no command for a pipeline");
+        break;
+    }
+}

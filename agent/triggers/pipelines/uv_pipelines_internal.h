@@ -1,0 +1,83 @@
+/* uv_pipelines_internal - what the files of pipelines share with each other and with `after`. */
+#ifndef AGENT_TRIGGERS_PIPELINES_UV_PIPELINES_INTERNAL_H
+#define AGENT_TRIGGERS_PIPELINES_UV_PIPELINES_INTERNAL_H
+
+#include "agent/triggers/pipelines/pipeline.h"
+#include "agent/triggers/uv_pipelines.h"
+#include "agent/triggers/uv_triggers_internal.h"
+
+/* -- uv_view.c -- */
+
+typedef void pipelines_view_fn(void *arg, const struct pipeline_view *v);
+/* Reads and judges a pipeline's records. The members are asked too, unless this node has owned all
+ * of the runs from their start. The view has its own scope, a child of `scope`. */
+void pipelines_read_view(struct node *n, struct scope *scope, struct ulid root,
+                         pipelines_view_fn *fn, void *arg);
+bool pipelines_may_ask(const struct member *m);
+
+/* -- uv_describe.c -- */
+
+/* Appends the API's Pipeline object, with the steps whose jobs begin with `prefix`. */
+void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_state state,
+                        const char *prefix, struct buf *out);
+/* Is a job without that prefix still awaited? */
+bool pipelines_awaits_other_job(struct node *n, const struct pipeline_view *v, const char *prefix);
+
+/* -- uv_command.c -- */
+
+enum pipelines_verb {
+    PIPELINES_WAKE, /* to a root's owner: a step has changed */
+    PIPELINES_CANCEL,
+    PIPELINES_RETRY,
+    PIPELINES_CANCEL_STEP, /* to a step's owner */
+    PIPELINES_RETRY_STEP,
+    PIPELINES_REOPEN_STEP,      /* process the entries again that were held back or early */
+    PIPELINES_CANCEL_SUBMITTED, /* to all nodes: cancel what the run or its batch has submitted */
+    PIPELINES_VERBS
+};
+struct pipelines_command {
+    enum pipelines_verb verb;
+    struct ulid run;
+    uint32_t batch_len;
+    bool current;
+    struct caller caller;
+};
+struct pipelines_result {
+    uint64_t changed;          /* runs or pipelines */
+    struct answer_error error; /* the first error */
+};
+typedef void pipelines_result_fn(void *arg, const struct pipelines_result *result);
+/* Commands whose results are awaited together. Add them before returning to the loop; fn is called
+ * from the loop, also if there are none. */
+struct pipelines_commands;
+struct pipelines_commands *pipelines_begin_commands(struct node *n, struct scope *scope,
+                                                    pipelines_result_fn *fn, void *arg);
+/* `to` is a member or this node. */
+void pipelines_add_command(struct pipelines_commands *all, uint32_t to,
+                           const struct pipelines_command *command);
+void pipelines_add_cancels_of_submitted(struct pipelines_commands *all,
+                                        const struct pipeline_view *v);
+bool pipelines_parse_command(struct str text, struct pipelines_command *ret);
+pipelines_result_fn pipelines_send_result; /* arg is the command's query */
+
+/* -- uv_tracker.c -- */
+
+/* Returns the entry that makes a run that has just ended the root of a running pipeline. */
+struct run_outbox_entry pipelines_make_entry(const struct node *n, const struct run *root);
+/* Does this node track a pipeline with this root? */
+bool pipelines_is_tracked(const struct node *n, struct ulid root);
+/* Does this node own the root of this running pipeline? Then pipelines_is_cancelled() knows. */
+bool pipelines_is_open_here(const struct node *n, struct ulid root);
+bool pipelines_is_cancelled(const struct node *n, struct ulid root);
+/* Reports a record of this node's own, which has been stored, loaded or adopted. */
+void pipelines_track_run(struct node *n, const struct run *run);
+void pipelines_wake_tracker(struct node *n, struct ulid root);
+/* Keeps the pipeline from ending at this node until the scope ends. */
+void pipelines_hold_open(struct node *n, struct scope *scope, struct ulid root);
+/* Has the tracker store a cancel (PIPELINES_CANCEL), or reopen the pipeline (PIPELINES_RETRY). */
+void pipelines_request_change(struct node *n, struct ulid root, enum pipelines_verb verb);
+/* Calls fn whenever this node has written the pipeline's entry, until the scope ends. */
+void pipelines_observe_entry(struct node *n, struct scope *scope, struct ulid root, scope_fn *fn,
+                             void *arg);
+
+#endif

@@ -1,0 +1,507 @@
+/*
+ * A tracker ends a pipeline. A node has a tracker for each pipeline in which it owns a running root
+ * or a step that has changed. Only the tracker of the root's owner writes the root's entry.
+ *
+ *   a change, or a timer ─ no work is known here ─> check: read the view
+ *     ├─ another node owns the root ─> wake that node's tracker
+ *     ├─ a step was repeated, or a user has asked ─> reopen the entry, or store the cancel
+ *     ├─ work is left ─> cancel it if that was asked
+ *     └─ none ─> cancel what steps have submitted ─> the replicas have the ends ─> close the entry
+ */
+#include "agent/triggers/after/uv_graph.h"
+#include "agent/triggers/pipelines/uv_pipelines_internal.h"
+#include "agent/triggers/uv_outbox.h"
+#include "common/sys/sys.h"
+
+enum {
+    CHECKS_MAX = 32, /* in flight */
+    AGAIN_MS = 1000,
+    IDLE_MS = 10 * 1000,    /* the same while work is known here, whose end wakes the tracker */
+    REPLICA_WAITS_MAX = 30, /* a replica node that confirms nothing delays the end this often */
+};
+
+struct pipelines {
+    /* struct tracker by root. Each needs a stored run, so the store's limits cap their number. */
+    struct map trackers;
+    struct list due;       /* struct tracker */
+    struct list observers; /* struct observer */
+    size_t checks;
+    struct scope_defer begin;
+};
+
+struct tracker {
+    struct node *node;
+    struct ulid root;
+    struct list link; /* in pipelines.due */
+    struct scope_timer again;
+    struct scope *check; /* NULL: none is in flight */
+    const struct pipeline_view *view;
+    struct ulid unfinished; /* a step that was last seen in this node's queue */
+    size_t holds;
+    unsigned replica_waits;
+    enum pipelines_verb request; /* CANCEL or RETRY, until that is stored; else WAKE */
+    enum pipelines_verb writing; /* the request that is being stored */
+    bool is_open, is_cancelled;  /* as in the entry of a root that this node owns */
+    bool is_changed;             /* since the check began */
+};
+
+struct observer {
+    struct list link;
+    struct scope_hook end;
+    struct ulid root;
+    scope_fn *fn;
+    void *arg;
+};
+
+static struct pipelines *get_state(const struct node *n)
+{
+    return n->triggers->pipelines;
+}
+
+static struct tracker *find_tracker(const struct node *n, struct ulid root)
+{
+    return map_get(&get_state(n)->trackers, ulid_key(&root));
+}
+
+static struct tracker *ensure_tracker(struct node *n, struct ulid root)
+{
+    struct tracker *t = find_tracker(n, root);
+
+    if (t == NULL) {
+        t = base_open(&n->scope, sizeof *t, NULL);
+        t->node = n;
+        t->root = root;
+        list_init(&t->link);
+        base_asked(map_add(&get_state(n)->trackers, ulid_key(&t->root), t));
+    }
+    return t;
+}
+
+static void note_root(struct tracker *t, const struct run *root)
+{
+    const struct run_outbox_entry *e = root != NULL ? run_find_pipeline_entry(root) : NULL;
+
+    t->is_open = e != NULL && e->state == RUN_OUTBOX_WAITING;
+    t->is_cancelled = t->is_open && e->tries != 0;
+    if (t->is_open) {
+        triggers_schedule_hold_pipeline(t->node, root);
+    }
+}
+
+/* ---- beginning and ending checks ---- */
+
+static void begin_checks(void *arg);
+
+static void wake_tracker(void *arg)
+{
+    struct tracker *t = arg;
+    struct pipelines *p = get_state(t->node);
+
+    t->is_changed = true;
+    if (t->check == NULL && list_empty(&t->link)) {
+        list_push_back(&p->due, &t->link);
+        scope_defer_post(&t->node->scope, &p->begin, begin_checks, t->node);
+    }
+}
+
+/* is_done: the tracker is not needed any more, unless something has changed meanwhile. */
+static void end_check(struct tracker *t, bool is_done)
+{
+    struct pipelines *p = get_state(t->node);
+
+    t->check = scope_end(t->check);
+    p->checks--;
+    scope_defer_post(&t->node->scope, &p->begin, begin_checks, t->node);
+    if (t->is_changed) {
+        wake_tracker(t);
+    } else if (!is_done) {
+        scope_timer_start(scope_of(t), &t->again, AGAIN_MS, 0, wake_tracker, t);
+    } else if (t->holds == 0) {
+        triggers_schedule_release_pipeline(t->node, t->root);
+        (void)map_remove(&p->trackers, ulid_key(&t->root));
+        (void)scope_end(scope_of(t));
+    }
+}
+
+static void on_commands_done(void *arg, const struct pipelines_result *result)
+{
+    end_check(arg, false);
+}
+
+/* ---- writing the root's entry ---- */
+
+static void on_entry_written(void *arg, const struct run *root)
+{
+    struct tracker *t = arg;
+
+    note_root(t, root);
+    t->request = t->request == t->writing ? PIPELINES_WAKE : t->request;
+    if (root != NULL) {
+        triggers_after_take(t->node, root, false);
+        LIST_EACH_SAFE (l, &get_state(t->node)->observers) {
+            const struct observer *o = LIST_ITEM(l, struct observer, link);
+            if (ulid_eq(o->root, t->root) && t->request == PIPELINES_WAKE) {
+                o->fn(o->arg);
+            }
+        }
+    }
+    t->is_changed = t->is_changed || t->is_open;
+    end_check(t, root != NULL);
+}
+
+static void write_entries(struct tracker *t, const struct run_outbox_entry *entries, size_t len)
+{
+    t->writing = t->request;
+    triggers_outbox_change(t->node, t->check, t->root, JOB_OUTBOX_PUT, entries, len,
+                           on_entry_written, t);
+}
+
+static void open_entry(struct tracker *t)
+{
+    const struct pipeline_view *v = t->view;
+    struct run_outbox_entry e =
+        v->entry != NULL ? *v->entry : pipelines_make_entry(t->node, v->root);
+
+    e.state = RUN_OUTBOX_WAITING;
+    e.tries = t->request == PIPELINES_CANCEL || (t->request == PIPELINES_WAKE && v->is_cancelled);
+    if (t->request == PIPELINES_RETRY && v->state == RUN_CANCELLED) {
+        e.status++;
+    }
+    write_entries(t, &e, 1);
+}
+
+/* The end has a number, which only users' retries increase. It is part of the followers' keys, so
+ * an end that a failover repeats starts them once. */
+static void close_entry(void *arg, bool is_replicated)
+{
+    struct tracker *t = arg;
+    const struct pipeline_view *v = t->view;
+    struct run_outbox_entry e[2] = { *v->entry };
+
+    if (t->is_changed || t->holds != 0 ||
+        (!is_replicated && t->replica_waits++ < REPLICA_WAITS_MAX)) {
+        end_check(t, false);
+        return;
+    }
+    e[0].state = RUN_OUTBOX_DELIVERED;
+    e[0].end = (uint8_t)v->outcome;
+    e[0].at_us = sys_wall_us();
+    e[0].user_retries = (uint16_t)v->retries;
+    const uint16_t number = (uint16_t)(v->retries + e[0].status);
+    e[1] = (struct run_outbox_entry){ .kind = RUN_OUTBOX_FOLLOWER,
+                                      .role = RUN_ROLE_ENDING,
+                                      .place = number,
+                                      .user_retries = number,
+                                      .end = e[0].end,
+                                      .ended_us = e[0].at_us };
+    write_entries(t, e, triggers_has_pipeline_follower(t->node, v->root->job) ? 2 : 1);
+}
+
+/* A step whose end no replica has could run again after a failover, beside the clean-up. */
+static void await_replicas(void *arg, const struct pipelines_result *result)
+{
+    struct tracker *t = arg;
+
+    if (result->error.code != ANSWER_OK) {
+        end_check(t, false);
+        return;
+    }
+    struct ulid *ids = base_alloc(t->check, t->view->len * sizeof *ids, NULL);
+    for (size_t i = 0; i < t->view->len; i++) {
+        ids[i] = t->view->steps[i].run.id;
+    }
+    runs_await_replicas(t->node, t->check, ids, t->view->len, close_entry, t);
+}
+
+/* ---- a check ---- */
+
+static void cancel_steps(struct tracker *t)
+{
+    struct pipelines_commands *all =
+        pipelines_begin_commands(t->node, t->check, on_commands_done, t);
+
+    for (size_t i = 0; i < t->view->len; i++) {
+        const struct run *run = &t->view->steps[i].run;
+        const struct pipelines_command cancel = { PIPELINES_CANCEL_STEP, .run = run->id };
+        if (!run_is_ended(run) && !run->cancel_asked) {
+            pipelines_add_command(all, run_owner(run), &cancel);
+        }
+    }
+}
+
+/* Has this step's entry found a join incomplete that no other entry has started since? That happens
+ * when the join is edited, or when a retry was known only to a missing node. */
+static bool has_missed_join(const struct tracker *t, const struct run *run)
+{
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *e = &run->outbox.entries[i];
+        if (e->role != RUN_ROLE_JOIN || e->attempt != run->attempt || e->status != PIPELINE_EARLY ||
+            pipeline_find_follower(t->view, e->place) != NULL ||
+            pipeline_find_outcome(t->view, e->place) != PIPELINE_EARLY) {
+            continue;
+        }
+        const struct trigger_after *a = triggers_find_follower(t->node, run->job, e->place);
+        if (a != NULL && pipeline_judge_join(t->view, a) == PIPELINE_JOIN_READY) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void end_pipeline(struct tracker *t)
+{
+    for (size_t i = 0; i < t->view->len; i++) {
+        const struct run *run = &t->view->steps[i].run;
+        const struct pipelines_command reopen = { PIPELINES_REOPEN_STEP, .run = run->id };
+        if (has_missed_join(t, run)) {
+            pipelines_add_command(pipelines_begin_commands(t->node, t->check, on_commands_done, t),
+                                  run_owner(run), &reopen);
+            return;
+        }
+    }
+    struct pipelines_commands *all = pipelines_begin_commands(t->node, t->check, await_replicas, t);
+    if (t->is_cancelled) {
+        pipelines_add_cancels_of_submitted(all, t->view);
+    }
+}
+
+static void on_owner_woken(void *arg, const struct pipelines_result *result)
+{
+    struct tracker *t = arg;
+    const struct run_outbox_entry *e = t->view->entry;
+
+    end_check(t, result->error.code == ANSWER_OK && e != NULL && e->state == RUN_OUTBOX_WAITING);
+}
+
+static void check_foreign_root(struct tracker *t)
+{
+    const struct pipeline_view *v = t->view;
+    const struct pipelines_command wake = { PIPELINES_WAKE, .run = t->root };
+
+    note_root(t, NULL);
+    t->request = PIPELINES_WAKE;
+    if (v->root == NULL || v->state != RUN_RUNNING) {
+        end_check(t, v->root != NULL || v->is_exhaustive);
+        return;
+    }
+    if (!v->steps[0].is_from_owner) { /* until the root has failed over too */
+        triggers_schedule_hold_pipeline(t->node, v->root);
+        end_check(t, false);
+        return;
+    }
+    pipelines_add_command(pipelines_begin_commands(t->node, t->check, on_owner_woken, t),
+                          run_owner(v->root), &wake);
+}
+
+static void on_view(void *arg, const struct pipeline_view *v)
+{
+    struct tracker *t = arg;
+
+    t->view = v;
+    if (v->root == NULL || run_owner(v->root) != t->node->id32 || !v->steps[0].is_from_owner) {
+        check_foreign_root(t);
+        return;
+    }
+    note_root(t, v->root);
+    for (size_t i = 0; i < v->len; i++) {
+        if (runs_is_mine(t->node, v->steps[i].run.id)) {
+            t->unfinished = v->steps[i].run.id;
+        }
+    }
+    /* The outbox of an unfinished root is not replicated, so a cancel waits for the root's end. */
+    const bool may_write =
+        run_is_ended(v->root) || (v->entry != NULL && t->request != PIPELINES_CANCEL);
+    if (may_write && (t->request != PIPELINES_WAKE || (!t->is_open && v->state == RUN_RUNNING))) {
+        open_entry(t);
+    } else if (v->has_work && pipelines_is_cancelled(t->node, t->root)) {
+        cancel_steps(t);
+    } else if (!t->is_open || v->has_work || (v->lacks_step && !v->is_exhaustive)) {
+        end_check(t, v->state != RUN_RUNNING);
+    } else {
+        end_pipeline(t);
+    }
+}
+
+static void begin_checks(void *arg)
+{
+    struct node *n = arg;
+    struct pipelines *p = get_state(n);
+
+    while (!list_empty(&p->due) && p->checks < CHECKS_MAX) {
+        struct tracker *t = LIST_ITEM(p->due.next, struct tracker, link);
+        list_remove(&t->link);
+        if (!n->triggers->loaded || !fitness_may_work(n) ||
+            runs_find_awaited_replica(n, t->root) != 0) {
+            scope_timer_start(scope_of(t), &t->again, AGAIN_MS, 0, wake_tracker, t);
+        } else if (t->is_open && !t->is_cancelled && t->request == PIPELINES_WAKE &&
+                   (t->holds != 0 || runs_is_mine(n, t->unfinished))) {
+            scope_timer_start(scope_of(t), &t->again, IDLE_MS, 0, wake_tracker, t);
+        } else {
+            scope_timer_stop(&t->again);
+            t->is_changed = false;
+            t->check = base_scope(scope_of(t));
+            p->checks++;
+            pipelines_read_view(n, t->check, t->root, on_view, t);
+        }
+    }
+}
+
+/* ---- for the other files ---- */
+
+bool pipelines_is_tracked(const struct node *n, struct ulid root)
+{
+    return find_tracker(n, root) != NULL;
+}
+
+bool pipelines_is_open_here(const struct node *n, struct ulid root)
+{
+    const struct tracker *t = find_tracker(n, root);
+
+    return t != NULL && t->is_open;
+}
+
+bool pipelines_is_cancelled(const struct node *n, struct ulid root)
+{
+    const struct tracker *t = find_tracker(n, root);
+
+    return t != NULL && (t->is_cancelled || t->request == PIPELINES_CANCEL);
+}
+
+struct run_outbox_entry pipelines_make_entry(const struct node *n, const struct run *root)
+{
+    return (struct run_outbox_entry){ .kind = RUN_OUTBOX_FOLLOWER,
+                                      .role = RUN_ROLE_PIPELINE,
+                                      .end = RUN_RUNNING,
+                                      .ended_us = root->ended_us,
+                                      .tries = pipelines_is_cancelled(n, root->id) };
+}
+
+void pipelines_wake_tracker(struct node *n, struct ulid root)
+{
+    if (!n->closing) {
+        wake_tracker(ensure_tracker(n, root));
+    }
+}
+
+static struct tracker *note_change(struct node *n, const struct run *run)
+{
+    if (n->closing || run_is_of_batch(run) ||
+        (!run_is_step(run) && run_find_pipeline_entry(run) == NULL)) {
+        return NULL;
+    }
+    struct tracker *t = ensure_tracker(n, run_get_pipeline(run));
+    t->unfinished = run_is_ended(run) ? t->unfinished : run->id;
+    wake_tracker(t);
+    return t;
+}
+
+void pipelines_track_run(struct node *n, const struct run *run)
+{
+    struct tracker *t = note_change(n, run);
+
+    if (t != NULL && ulid_eq(t->root, run->id)) {
+        note_root(t, run);
+    }
+}
+
+void pipelines_request_change(struct node *n, struct ulid root, enum pipelines_verb verb)
+{
+    struct tracker *t = ensure_tracker(n, root);
+
+    t->request = t->request == PIPELINES_CANCEL ? t->request : verb;
+    wake_tracker(t);
+}
+
+static void release_hold(void *arg)
+{
+    struct tracker *t = arg;
+
+    if (--t->holds == 0) {
+        pipelines_wake_tracker(t->node, t->root);
+    }
+}
+
+void pipelines_hold_open(struct node *n, struct scope *scope, struct ulid root)
+{
+    struct tracker *t = ensure_tracker(n, root);
+
+    t->holds++;
+    scope_hook_add(scope, base_alloc(scope, sizeof(struct scope_hook), NULL), release_hold, t);
+}
+
+static void unlink_observer(void *arg)
+{
+    list_remove(&((struct observer *)arg)->link);
+}
+
+void pipelines_observe_entry(struct node *n, struct scope *scope, struct ulid root, scope_fn *fn,
+                             void *arg)
+{
+    struct observer *o = base_alloc(scope, sizeof *o, NULL);
+
+    *o = (struct observer){ .root = root, .fn = fn, .arg = arg };
+    list_push_back(&get_state(n)->observers, &o->link);
+    scope_hook_add(scope, &o->end, unlink_observer, o);
+}
+
+/* ---- the part ---- */
+
+static void on_run_changed(void *n, const struct run *run)
+{
+    if (run->state == RUN_QUEUED || run_is_ended(run)) {
+        (void)note_change(n, run);
+    }
+}
+
+static void on_let_go(struct node *n, struct ulid run)
+{
+    struct tracker *t = n->closing ? NULL : find_tracker(n, run);
+
+    if (t != NULL) {
+        note_root(t, NULL);
+        wake_tracker(t);
+    }
+}
+
+static bool load_run(struct node *n, const struct run *run)
+{
+    pipelines_track_run(n, run);
+    return true;
+}
+
+static void end_loading(struct node *n)
+{
+    n->triggers->is_loading_pipelines = false;
+}
+
+static void load_pipelines(struct node *n)
+{
+    n->triggers->is_loading_pipelines = true;
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, load_run, end_loading);
+}
+
+static void release_state(void *p)
+{
+    map_release(&((struct pipelines *)p)->trackers);
+}
+
+static int start_part(struct node *n, struct err *e)
+{
+    struct pipelines *p = base_alloc(&n->scope, sizeof *p, release_state);
+
+    map_init(&p->trackers, INT32_MAX, n->id32, n->started_ms);
+    list_init(&p->due);
+    list_init(&p->observers);
+    n->triggers->pipelines = p;
+    if (watch_run(n, NULL, on_run_changed, n) == NULL) {
+        base_out_of_memory("the watch of pipelines");
+    }
+    return 0;
+}
+
+const struct node_part pipelines_part = {
+    .start = start_part,
+    .ready = load_pipelines,
+    .run_recovered = pipelines_track_run,
+    .run_let_go = on_let_go,
+};

@@ -1,0 +1,207 @@
+/*
+ * Reads the records of a pipeline.
+ *
+ *   this node's store ─ a run has failed over, or is missing ─> POST /v1/peer/steps to all members
+ *
+ * The nodes read at different times, so a step can be missed although its parent's entry says that
+ * it was started. A record is taken for lost only if a second round lacks it too.
+ */
+#include "agent/cluster/uv_roster.h"
+#include "agent/triggers/pipelines/uv_pipelines_internal.h"
+
+enum { RESPONSE_MS = 3000, PAGE_BYTES = 128 * 1024, REQUEST_MAX = 128 };
+_Static_assert((int)PIPELINE_STEPS_MAX == (int)JOB_STORE_STEPS_MAX, "the store reads a whole view");
+
+struct reading {
+    struct pipeline_view view; /* first, so that scope_of() works for it */
+    struct node *node;
+    pipelines_view_fn *fn;
+    void *arg;
+    size_t pending;
+    size_t former_len; /* view.len after the round before; SIZE_MAX in the first round */
+};
+
+struct asking {
+    struct reading *reading;
+    uint32_t id;
+    char name[RUN_NODE_CAP];
+};
+
+bool pipelines_may_ask(const struct member *m)
+{
+    return m->alive && !m->hidden && m->level >= PROTOCOL_0_5;
+}
+
+static void add_record(struct reading *x, const struct run *run, uint32_t from)
+{
+    if (pipeline_add_record(&x->view, run, from) != 0) {
+        base_out_of_memory("the steps of a pipeline");
+    }
+}
+
+static void read_store(struct reading *x);
+
+static void end_round(struct reading *x)
+{
+    struct pipeline_view *v = &x->view;
+
+    pipeline_judge(v);
+    if (v->lacks_step && v->is_exhaustive && v->len != x->former_len) {
+        x->former_len = v->len;
+        read_store(x);
+    } else {
+        x->fn(x->arg, v);
+    }
+}
+
+static void ask_member(struct asking *a, uint64_t first);
+
+static void on_page(void *arg, const struct peer_call_end *end)
+{
+    struct asking *a = arg;
+    struct reading *x = a->reading;
+    AUTO_JSON struct json_doc *doc = NULL;
+    bool is_good = end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0;
+    const struct json *page = is_good ? json_root(doc) : NULL;
+    struct run run;
+
+    for (const struct json *v = json_first(page, "runs"); is_good && v != NULL; v = v->next) {
+        is_good = run_from_json(v, &run, NULL) == 0 && ulid_eq(run_get_pipeline(&run), x->view.id);
+        if (is_good) {
+            add_record(x, &run, a->id);
+        }
+    }
+    x->view.is_exhaustive = x->view.is_exhaustive && is_good;
+    x->view.is_over_limit = x->view.is_over_limit || json_flag(page, "over_limit");
+    if (is_good && json_count(page, "next") != 0) {
+        ask_member(a, json_count(page, "next"));
+    } else if (--x->pending == 0) {
+        end_round(x);
+    }
+}
+
+static void ask_member(struct asking *a, uint64_t first)
+{
+    AUTO_BUF struct buf body = BUF_INIT(REQUEST_MAX);
+    struct json_w w;
+
+    json_w_begin(&w, &body);
+    json_kv_ulid(&w, "root", a->reading->view.id);
+    json_kv_u64(&w, "first", first);
+    json_w_end(&w);
+    peer_post(a->reading->node, scope_of(a), a->name, "/v1/peer/steps", &body, RESPONSE_MS, on_page,
+              a);
+}
+
+static void ask_members(struct reading *x)
+{
+    struct roster_absent absent;
+
+    for (size_t pos = 0; roster_next_absent(x->node, &pos, &absent);) {
+        x->view.is_exhaustive = x->view.is_exhaustive && !absent.counts;
+    }
+    LIST_EACH (pos, member_list(x->node)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        if (pipelines_may_ask(m)) {
+            struct asking *a = base_alloc(scope_of(x), sizeof *a, NULL);
+            *a = (struct asking){ .reading = x, .id = m->id };
+            memcpy(a->name, m->name, sizeof a->name);
+            x->pending++;
+            ask_member(a, 0);
+        } else if (m->hidden && roster_counts(x->node, m->id)) {
+            x->view.is_exhaustive = false;
+        }
+    }
+    if (x->pending == 0) {
+        end_round(x);
+    }
+}
+
+static void on_stored_steps(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    struct reading *x = arg;
+    const uint32_t self = x->node->id32;
+    bool is_local = status == 0 && x->former_len == SIZE_MAX;
+
+    for (size_t i = 0; status == 0 && i < len; i++) {
+        struct run run = runs[i];
+        runs_refresh_record(x->node, &run);
+        add_record(x, &run, self);
+        is_local = is_local && run.owner == 0 && run_owner(&run) == self;
+    }
+    x->view.is_exhaustive = status == 0;
+    x->view.is_over_limit = x->view.is_over_limit || more;
+    pipeline_judge(&x->view);
+    if (is_local && !x->view.lacks_step) {
+        x->fn(x->arg, &x->view);
+    } else {
+        ask_members(x);
+    }
+}
+
+static void read_store(struct reading *x)
+{
+    base_asked(job_store_read_steps(x->node->store, scope_of(x), x->view.id, on_stored_steps, x));
+}
+
+static void release_reading(void *p)
+{
+    pipeline_release(p);
+}
+
+void pipelines_read_view(struct node *n, struct scope *scope, struct ulid root,
+                         pipelines_view_fn *fn, void *arg)
+{
+    struct reading *x = base_open(scope, sizeof *x, release_reading);
+
+    *x = (struct reading){
+        .view.id = root, .node = n, .fn = fn, .arg = arg, .former_len = SIZE_MAX
+    };
+    read_store(x);
+}
+
+/* ---- the other side ---- */
+
+struct serving {
+    struct query *query;
+    uint64_t first;
+};
+
+static void send_page(void *arg, int status, const struct run *runs, size_t len, bool more)
+{
+    const struct serving *x = arg;
+    struct query *q = x->query;
+    uint64_t i = x->first;
+    struct json_w w;
+
+    if (status != 0) {
+        query_refuse(q, ANSWER_INTERNAL, "the steps cannot be read: %s", err_name(status));
+        return;
+    }
+    json_w_begin(&w, &q->text);
+    json_kv_arr(&w, "runs");
+    for (; i < len && q->text.len < PAGE_BYTES; i++) {
+        struct run run = runs[i];
+        runs_refresh_record(q->node, &run);
+        run_to_record(&w, &run);
+    }
+    json_w_end(&w);
+    json_kv_u64(&w, "next", i < len ? i : 0);
+    json_kv_bool(&w, "over_limit", more);
+    json_w_end(&w);
+    query_answer(q);
+}
+
+void pipelines_serve_steps(struct node *n, struct query *q, struct str from, struct str body)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    if (json_parse(body.p, body.n, NULL, &doc, NULL) != 0 ||
+        ulid_parse(json_slice(json_root(doc), "root"), &q->id) != 0) {
+        query_refuse(q, ANSWER_BAD_JSON, "root: must be a run's id");
+        return;
+    }
+    struct serving *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    *x = (struct serving){ q, json_count(json_root(doc), "first") };
+    base_asked(job_store_read_steps(n->store, scope_of(q), q->id, send_page, x));
+}
