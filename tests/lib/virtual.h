@@ -169,6 +169,10 @@ struct virtual_execution {
     uint64_t prepared_us; /* when it began to wait for its image; began_us if it did not wait */
     bool completed;       /* the program was neither stopped nor lost with its machine */
 };
+/* Stands for every job's program, and returns its exit code. It is called when an attempt begins;
+ * the output appears if the attempt completes. NULL: virtual_jobs decides. */
+extern int (*virtual_program)(const struct virtual_execution *x, struct str payload,
+                              struct buf *output);
 /* An attempt that had begun has ended. May be NULL. */
 extern void (*virtual_box_ended)(const struct virtual_execution *x);
 /* The programs that run on that machine now go on for this time, unless they are stopped. */

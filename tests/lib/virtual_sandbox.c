@@ -22,10 +22,12 @@
 
 enum { MESSAGE_US = 40, SETUP_MAX_US = 20000, STOP_MAX_US = 500000, UNPACK_MAX_US = 2000000 };
 enum { OUTPUT_SMALL = 500, OUTPUT_LARGE = 100000 }; /* the latter goes by a PUT of its own */
+enum { PROGRAM_BYTES_MAX = 1 << 20 };
 
 struct virtual_jobs virtual_jobs = { .run_min_us = 5000, .run_max_us = 400000, .slots = 4 };
 void (*virtual_box_began)(const struct virtual_host *h, struct ulid run, uint32_t attempt);
 void (*virtual_box_ended)(const struct virtual_execution *x);
+int (*virtual_program)(const struct virtual_execution *x, struct str payload, struct buf *output);
 
 struct sandbox_client { /* the agent's end of the socket */
     struct virtual_host *host;
@@ -48,6 +50,7 @@ struct box {
     enum box_state state;
     struct virtual_execution seen;
     struct sandbox_result result;
+    struct buf payload, output; /* only with virtual_program */
 };
 
 /* ---- messages to the agent, which come in their order ---- */
@@ -189,9 +192,8 @@ static void box_file(const struct box *b, const char *file, const void *p, size_
     INSIST(fd >= 0 && sys_write_full(fd, p, n) == 0);
 }
 
-static void box_writes(struct box *b, size_t bytes)
+static void box_writes(struct box *b, const char *text, size_t bytes)
 {
-    static const char text[OUTPUT_LARGE];
     uint8_t record[SANDBOX_RECORD_SIZE];
 
     b->result.stdout_kept = b->result.stdout_bytes = bytes;
@@ -203,13 +205,17 @@ static void box_writes(struct box *b, size_t bytes)
 
 static void box_ends(struct box *b, enum sandbox_reason reason, int exit_code)
 {
+    static const char zeros[OUTPUT_LARGE];
+
     virtual_cancel(&b->ev);
     b->result.reason = reason;
     b->result.exit_code = exit_code;
     b->result.ended_wall_us = sys_wall_us();
     b->result.ended_mono_us = sys_mono_us();
-    if (b->state == BOX_RUNS && virtual_chance(virtual_jobs.write_permille)) {
-        box_writes(b, virtual_chance(500) ? OUTPUT_LARGE : OUTPUT_SMALL);
+    if (reason == SANDBOX_EXIT && b->output.len != 0) {
+        box_writes(b, buf_cstr(&b->output), b->output.len);
+    } else if (b->state == BOX_RUNS && virtual_chance(virtual_jobs.write_permille)) {
+        box_writes(b, zeros, virtual_chance(500) ? OUTPUT_LARGE : OUTPUT_SMALL);
     }
     if (b->state == BOX_RUNS && virtual_box_ended != NULL) {
         b->seen.ended_us = virtual_now_us();
@@ -233,7 +239,7 @@ static void box_done(struct virtual_event *ev)
     struct box *b = CONTAINER_OF(ev, struct box, ev);
 
     (void)virtual_be(b->host);
-    box_ends(b, SANDBOX_EXIT, virtual_chance(virtual_jobs.fail_permille) ? 1 : 0);
+    box_ends(b, SANDBOX_EXIT, virtual_chance(virtual_jobs.fail_permille) ? 1 : b->result.exit_code);
     say_of(b, SAY_ENDED, false);
 }
 
@@ -250,6 +256,9 @@ static void box_starts(struct virtual_event *ev)
     b->result.started_mono_us = sys_mono_us();
     if (virtual_box_began != NULL) {
         virtual_box_began(b->host, b->run, b->attempt);
+    }
+    if (virtual_program != NULL) {
+        b->result.exit_code = virtual_program(&b->seen, buf_str(&b->payload), &b->output);
     }
     say_of(b, SAY_STARTED, false);
     virtual_in(&b->ev, NULL, virtual_chance(virtual_jobs.long_permille) ? 30 * us : us, box_done);
@@ -275,13 +284,20 @@ void virtual_boxes_kill(struct virtual_host *h)
     }
 }
 
+static void box_free(struct box *b)
+{
+    list_remove(&b->link);
+    buf_release(&b->payload);
+    buf_release(&b->output);
+    mem_free(b);
+}
+
 void virtual_boxes_forget(struct virtual_host *h)
 {
     while (!list_empty(&h->boxes)) {
         struct box *b = LIST_ITEM(h->boxes.next, struct box, link);
         virtual_cancel(&b->ev);
-        list_remove(&b->link);
-        mem_free(b);
+        box_free(b);
     }
 }
 
@@ -331,6 +347,17 @@ static void check_payload(const struct virtual_host *h, struct ulid run, const s
                   (unsigned long long)st.st_size);
 }
 
+static void read_payload(struct box *b, const struct body *given)
+{
+    AUTO_BODY struct body file = { .form = BODY_NONE };
+    char path[64] = "spool/";
+
+    ulid_format(b->run, path + strlen(path));
+    (void)body_of_file(b->host->dir, path, &file);
+    virtual_check(body_read(given != NULL ? given : &file, PROGRAM_BYTES_MAX, &b->payload) == 0,
+                  "a run begins on %s without %s", b->host->name, path);
+}
+
 static int64_t find_planned_us(const struct sandbox_spec *spec)
 {
     static const char name[] = "AGENT_SCHEDULED_AT=";
@@ -360,14 +387,18 @@ int sandbox_client_run(struct sandbox_client *c, const struct sandbox_spec *spec
                    .word = SAY_FAILED, .run = spec->run, .attempt = spec->attempt, .rc = -EAGAIN });
         return 0;
     }
-    if (spec->payload) {
-        check_payload(h, spec->run, payload);
-    }
     struct box *b = mem_zalloc(sizeof *b);
     INSIST(b != NULL);
     b->host = h;
     b->run = spec->run;
     b->attempt = spec->attempt;
+    buf_init(&b->payload, PROGRAM_BYTES_MAX);
+    buf_init(&b->output, PROGRAM_BYTES_MAX);
+    if (spec->payload && virtual_program != NULL) {
+        read_payload(b, payload);
+    } else if (spec->payload) {
+        check_payload(h, spec->run, payload);
+    }
     b->seen = (struct virtual_execution){ .host = h, .run = b->run, .attempt = b->attempt };
     (void)snprintf(b->seen.argument, sizeof b->seen.argument, "%s", spec->argv[spec->argv_len - 1]);
     b->seen.prepared_us = virtual_now_us() - h->unpack_us[1] < MESSAGE_US ? h->unpack_us[0] : 0;
@@ -411,8 +442,7 @@ int sandbox_client_remove_run(struct sandbox_client *c, struct ulid run, uint32_
         AUTO_FD int runs = sys_open_dir(h->dir, "runs", false);
         sandbox_dir_name(run, attempt, name);
         INSIST(sys_remove_tree(runs, name, NULL) == 0);
-        list_remove(&b->link);
-        mem_free(b);
+        box_free(b);
     }
     say(h, &(struct message){ .word = SAY_REMOVED, .run = run, .attempt = attempt, .rc = rc });
     return 0;
