@@ -12,7 +12,7 @@
  *   POST /v1/peer/problems                     from the node that sends notifications
  *   POST /v1/peer/replicate                    owner to replica nodes: records, as bytes
  *   PUT  /v1/peer/copy/{run}?attempt=&file=    owner to replica nodes: a file, before its record
- *   POST /v1/peer/link                         instead of that, if the node wrote the payload
+ *   POST /v1/peer/link                         instead of that, if the node has the bytes
  *   POST /v1/peer/copies                       what has become of these replicated runs?
  *   POST /v1/peer/where                        which node has this run?
  *   POST /v1/peer/steps|pipeline               a pipeline's records; commands to their owners

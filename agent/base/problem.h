@@ -34,6 +34,7 @@
     ROW(SETTINGS_CONFLICT, "settings_conflict", NODE, CRITICAL, PROBLEM_HELP_DOCTOR) \
     ROW(SECRETS_KEY, "secrets_key", NODE, CRITICAL, "agent secret ls") \
     ROW(DISK_FULL, "disk_full", NODE, CRITICAL, "agent images prune on {}") \
+    ROW(RETENTION_EXCEEDED, "retention_exceeded", NODE, WARNING, "agent runs") \
     ROW(CERTIFICATE_ENDS, "certificate_ends", NODE, WARNING, "agent ca issue") \
     ROW(CERTIFICATE_ENDED, "certificate_ended", NODE, CRITICAL, "agent ca issue") \
     ROW(BROKER_UNREACHABLE, "broker_unreachable", NODE, WARNING, "agent trigger ls") \

@@ -146,8 +146,24 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e)
 
 /* ---- offer ---- */
 
+#define NEEDED(s, member, ...) FIELD(s, member, #member, __VA_ARGS__, .flags = FIELDS_REQUIRED)
+static const struct fields_row link_fields[] = {
+    NEEDED(peer_link, run, ULID),
+    NEEDED(peer_link, source, ULID),
+    NEEDED(peer_link, attempt, UINT, .max = RUN_ATTEMPT_MAX),
+    NEEDED(peer_link, bytes, UINT, .max = INT64_MAX),
+    NEEDED(peer_link, files, BOOL),
+    FIELDS_END,
+};
+
 void peer_offer_write(struct buf *out, const struct run *run, const struct job *job,
                       struct str payload)
+{
+    peer_offer_write_linked(out, run, job, payload, NULL);
+}
+
+void peer_offer_write_linked(struct buf *out, const struct run *run, const struct job *job,
+                             struct str payload, const struct peer_link *link)
 {
     AUTO_BUF struct buf text = BUF_INIT(JOB_TEXT_MAX);
     struct json_w w;
@@ -160,6 +176,10 @@ void peer_offer_write(struct buf *out, const struct run *run, const struct job *
     json_kv_u64(&w, "revision", job->revision);
     if (payload.p != NULL) {
         bytes_write(&w, "payload", payload.p, payload.n);
+    }
+    if (link != NULL) {
+        json_w_key(&w, "link");
+        fields_write_object(&w, link_fields, link, FIELDS_INTERNAL);
     }
     json_w_end(&w);
     if (buf_error(&text) != 0 && out->error == 0) {
@@ -210,6 +230,9 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
     if (rc == 0 && payload.p != NULL && payload.n != o.run.payload_bytes) {
         rc = err_say(e, -EINVAL, "the payload has %zu bytes, not %llu", payload.n,
                      (unsigned long long)o.run.payload_bytes);
+    }
+    if (rc == 0 && json_get(json_root(doc), "link") != NULL) {
+        rc = fields_read(json_get(json_root(doc), "link"), link_fields, &o.link, true, "", e);
     }
     o.has_payload = payload.p != NULL;
     o.payload = payload.p;
@@ -341,8 +364,6 @@ void peer_report_result(const struct peer_report *r, struct job_result *ret)
 
 /* ---- the `room` message: a run that has waited long reserves capacity on a node ---- */
 
-#define NEEDED(s, member, ...) FIELD(s, member, #member, __VA_ARGS__, .flags = FIELDS_REQUIRED)
-
 static const struct fields_row device_fields[] = {
     NEEDED(needs_device, kind, TEXT),
     NEEDED(needs_device, count, UINT, .max = NEEDS_DEVICES_MAX),
@@ -433,14 +454,6 @@ int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *
     *ret_n = n;
     return 0;
 }
-
-static const struct fields_row link_fields[] = {
-    NEEDED(peer_link, run, ULID),
-    NEEDED(peer_link, source, ULID),
-    NEEDED(peer_link, attempt, UINT, .max = RUN_ATTEMPT_MAX),
-    NEEDED(peer_link, files, BOOL),
-    FIELDS_END,
-};
 
 void peer_link_write(struct buf *out, const struct peer_link *link)
 {

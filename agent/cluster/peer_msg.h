@@ -66,6 +66,17 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e);
 
 /* ---- offer ---- */
 
+/* The payload of `run` is the output, or the result files, of an attempt of `source`. If both
+ * are the same run, that file is meant for the run's own replica. Since PROTOCOL_0_5. */
+struct peer_link {
+    struct ulid run, source;
+    uint64_t bytes;
+    uint32_t attempt;
+    bool files;
+};
+void peer_link_write(struct buf *out, const struct peer_link *link);
+int peer_link_parse(struct str text, struct peer_link *ret, struct err *e);
+
 struct peer_offer {
     struct run run; /* queued; epoch and attempt are set */
     struct job *job;
@@ -74,10 +85,14 @@ struct peer_offer {
     bool has_payload;
     char *payload;
     size_t payload_len;
+    struct peer_link link; /* the output that the payload is; `bytes` is 0 if there is none */
 };
 /* If payload.p is NULL, the offer does not include the payload. */
 void peer_offer_write(struct buf *out, const struct run *run, const struct job *job,
                       struct str payload);
+/* The same with peer_offer.link, which may be NULL. Older releases ignore it. */
+void peer_offer_write_linked(struct buf *out, const struct run *run, const struct job *job,
+                             struct str payload, const struct peer_link *link);
 /* Returns 0, -EINVAL or -ENOMEM. */
 int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e);
 void peer_offer_release(struct peer_offer *o);
@@ -132,15 +147,5 @@ void peer_about_write(struct buf *out, const struct peer_about *v, size_t n);
 /* Parses up to `max` attempts into v. Returns 0, -E2BIG if there are more, or -EINVAL. */
 int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *ret_n,
                      struct err *e);
-
-/* The payload of `run` is the output, or the result files, of an attempt of `source`. Since
- * PROTOCOL_0_5. */
-struct peer_link {
-    struct ulid run, source;
-    uint32_t attempt;
-    bool files;
-};
-void peer_link_write(struct buf *out, const struct peer_link *link);
-int peer_link_parse(struct str text, struct peer_link *ret, struct err *e);
 
 #endif

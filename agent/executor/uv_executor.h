@@ -47,6 +47,8 @@ struct executor_owner {
     void (*remote_attempt_began)(struct node *n, const struct run *run);
     /* Such an attempt has ended, and its files are still here. */
     void (*remote_attempt_ended)(struct node *n, const struct run *run, const char *owner);
+    /* Links an offered run's payload into spool/, if such an attempt has lately written it. */
+    void (*link_payload)(struct node *n, const struct peer_offer *offer, const char *owner);
     /* Returns the total quota that applies to a job; UINT64_MAX in each member without a limit. */
     struct job_amount (*quota)(const struct node *n, const char *job);
 };

@@ -304,15 +304,22 @@ static void on_payload(void *arg, int rc, const char *why)
     due_in(a, (uint64_t)AGAIN_MS << a->tries);
 }
 
+/* A power cut may have truncated the file. */
+static bool has_whole_payload(const struct attempt *a, int dir, const char *id)
+{
+    struct stat st;
+
+    return fstatat(dir, id, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
+           (uint64_t)st.st_size == a->run.payload_bytes;
+}
+
 /* Hard-links the payload from this node's replica of the run into the spool directory, which saves
  * fetching it. Returns false if there is no complete copy here. */
 static bool link_copy(const struct attempt *a, const char *id)
 {
     const struct node_dirs *dirs = &a->node->dirs;
-    struct stat st;
 
-    return fstatat(dirs->copies, id, &st, AT_SYMLINK_NOFOLLOW) == 0 &&
-           (uint64_t)st.st_size == a->run.payload_bytes &&
+    return has_whole_payload(a, dirs->copies, id) &&
            linkat(dirs->copies, id, dirs->spool, id, 0) == 0;
 }
 
@@ -325,7 +332,7 @@ static void go_on(struct attempt *a)
 
     (void)base_id_text(a->run.id, id);
     if (a->run.payload_bytes == 0 || body_exists(&a->payload) ||
-        faccessat(n->dirs.spool, id, F_OK, 0) == 0 || link_copy(a, id)) {
+        has_whole_payload(a, n->dirs.spool, id) || link_copy(a, id)) {
         prepare(a);
         return;
     }
@@ -504,6 +511,9 @@ void executor_offered(struct node *n, struct query *q, struct str from, struct s
     } else {
         enum peer_says says = room_for(n, &o);
         if (says == PEER_SAYS_TAKEN) {
+            if (o.link.bytes != 0) {
+                n->executor->owner->link_payload(n, &o, owner);
+            }
             take(n, q, &o, owner);
         } else {
             executor_say(q, says);

@@ -367,6 +367,7 @@ struct job_store_counters {
     uint64_t lazy_failed; /* failed writes that had no callback to report to */
     uint64_t commit_us;   /* total time spent in COMMIT */
     uint64_t commit_max_us;
+    uint64_t excess_bytes; /* of own runs, which retention last had to keep beyond its limit */
     size_t pending;
 };
 void job_store_counters(const struct job_store *s, struct job_store_counters *ret);

@@ -12,13 +12,15 @@ enum { JOB_PLACEMENTS_MAX = 512 };
  */
 struct job_placement {
     struct ulid id;
-    struct ulid batch; /* the run's own id unless it belongs to a batch */
-    uint32_t owner;    /* 0: this node */
+    struct ulid batch;    /* the run's own id unless it belongs to a batch */
+    struct ulid pipeline; /* as run_get_pipeline() */
+    uint32_t owner;       /* 0: this node */
     uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
     uint8_t replica_nodes_len;
     bool owner_lost_disk; /* a replica whose owner may not have the run any more */
     bool open_outbox;     /* a replica whose outbox still has waiting entries */
-    bool unsent_files;    /* a replica of a former own run, whose owner lacks the large files */
+    bool open_root;    /* a step, or a run of an ended step, whose root's outbox has such entries */
+    bool unsent_files; /* a replica of a former own run, whose owner lacks the large files */
 };
 
 struct job_placements {

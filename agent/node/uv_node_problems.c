@@ -265,6 +265,7 @@ static const struct {
     { node_ends_report, NODE_PROBLEMS_CLUSTER },
     { triggers_report_schedules, NODE_PROBLEMS_CLUSTER },
     { triggers_report_missed, NODE_PROBLEMS_CLUSTER },
+    { runs_retention_report, NODE_PROBLEMS_OWN },
     { runs_firings_report, NODE_PROBLEMS_OWN },
     { triggers_report_circles, NODE_PROBLEMS_OWN },
     { triggers_report_sensors, NODE_PROBLEMS_OWN },

@@ -15,6 +15,7 @@
 #include "agent/base/uv_bodies.h"
 #include "agent/base/uv_feed.h"
 #include "agent/runs/leases/uv_limits.h"
+#include "agent/runs/replicas/uv_replication.h"
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -281,7 +282,9 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
         remote_free(old);
     }
     _Static_assert((int)JOB_BODY_MAX <= PEER_MSG_PAYLOAD_MAX, "a row fits into an offer");
-    peer_offer_write(&body, run, job, payload); /* the peer downloads a large payload itself */
+    /* The peer links or downloads a large payload itself. */
+    const struct runs_replication *c = runs_replication_find(n, run->id);
+    peer_offer_write_linked(&body, run, job, payload, c != NULL ? c->linked : NULL);
     struct runs_remote *r = remote_new(n, run, peer);
     r->placing = p;
     r->state = REMOTE_OFFERED;

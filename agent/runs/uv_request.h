@@ -43,7 +43,7 @@ struct request {
     char cause[RUN_CAUSE_CAP];     /* becomes run.cause */
     char *callback_url;            /* a call-back in addition to the document's; NULL: none */
     char callback_secret[RUN_JOB_CAP];
-    struct runs_linked linked;
+    struct peer_link linked;
     struct payload_job *keeping;
     struct scope_defer later;
     struct run *known;

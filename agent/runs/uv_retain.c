@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include "agent/base/files.h"
+#include "agent/base/problem.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/sys/sys.h"
 
@@ -147,6 +148,20 @@ void runs_retention_go_on(struct node *n)
 {
     if (n->runs->retention->more && !n->runs->retention->asking && !executor_is_removing(n)) {
         retain_ask(n);
+    }
+}
+
+void runs_retention_report(struct node *n, const struct problem_sink *sink)
+{
+    const char *name = n->settings.node.name;
+    struct job_store_counters counters;
+
+    job_store_counters(n->store, &counters);
+    if (counters.excess_bytes != 0) {
+        problem_report(
+            sink, (struct problem){ PROBLEM_RETENTION_EXCEEDED, .subject = str_of(name) },
+            "%s keeps %llu bytes beyond store.retention_bytes, for unfinished batches, pipelines and call-backs",
+            name, (unsigned long long)counters.excess_bytes);
     }
 }
 

@@ -201,6 +201,7 @@ static const struct executor_owner as_owner = {
     .permits = runs_lease_permits,
     .remote_attempt_began = runs_lease_started,
     .remote_attempt_ended = runs_linked_keep,
+    .link_payload = runs_linked_take,
     .quota = runs_quota_most,
 };
 

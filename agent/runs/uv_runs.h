@@ -335,4 +335,8 @@ struct runs_leave_progress {
 };
 void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret);
 
+struct problem_sink;
+/* Reports it if this node keeps more than store.retention_bytes. */
+void runs_retention_report(struct node *n, const struct problem_sink *sink);
+
 #endif

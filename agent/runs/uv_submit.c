@@ -485,14 +485,10 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
         as_batch(&r->run, s);
     }
     r->run.ends_stand = true;
-    runs_replication_choose(n, &r->run);
-    if (r->linked.node != 0) {
-        runs_linked_choose(n, &r->linked, &r->run);
-        r->id = r->run.id;
-    }
     run_set_text(r->run.entry_node, sizeof r->run.entry_node, str_of(n->settings.node.name));
     r->run.trigger = (uint8_t)s->trigger;
     memcpy(r->run.cause, r->cause, sizeof r->run.cause);
+    runs_replication_choose(n, &r->run);
     r->run.scheduled_us = s->scheduled_us;
     if (!put_off(r, now_us)) {
         return;
@@ -507,7 +503,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
             files_remove(n->dirs.spool, r->spool_name);
             r->spool_name[0] = '\0';
         }
-        r->linked.node = 0;
+        r->linked.bytes = 0;
         mem_free(r->inline_payload);
         r->inline_payload = TAKE(r->doc->job->payload);
         r->inline_payload_len = r->doc->job->payload_len;
@@ -707,7 +703,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
     }
     REQUIRE(str_copy(r->key, sizeof r->key, s->idempotency_key) == 0);
     cause_write(r, s);
-    r->linked = runs_linked_find(n, s);
+    r->linked = runs_linked_find(s);
     if (s->callback_url.n != 0) {
         r->callback_url = mem_strndup(s->callback_url.p, s->callback_url.n);
         if (r->callback_url == NULL) {

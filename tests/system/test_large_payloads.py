@@ -47,13 +47,11 @@ def test_an_output_of_any_payloads_size_is_linked(node_with_image):
 def test_a_linked_payload_outlives_the_run_that_wrote_it(node_with_image):
     node = node_with_image(store__retention="1s")
     put(node, "dump", "seq 100000")
-    put(node, "last", f"{faults.PAUSE}; [ $(wc -l < /run/agent/payload) = 100000 ] && exit 7",
-        triggers=after("dump"))
+    put(node, "last", "false", triggers=after("dump"))  # a failed run is kept for longer
     dump = node.submit("dump")
-    wait_until("the second step has begun", lambda: faults.pausing([node]))
+    (last,) = ended_runs(node, "last", 1)
     wait_until("the first step is deleted", lambda: not (node.data / "runs" / f"{dump}.1").exists())
-    faults.go_on([node])
-    assert ended_runs(node, "last", 1)[0]["exit_code"] == 7
+    assert node.http("GET", f"/v1/runs/{last['id']}/payload").body.count(b"\n") == 100000
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="the launcher needs root")
@@ -93,7 +91,7 @@ def put_chain(cluster, form, first, second, **fields):
 
 def test_a_step_gets_its_payload_from_the_node_that_wrote_it(make_cluster):
     cluster = make_cluster()
-    owner, _, executor = cluster
+    owner, other, executor = cluster
     numbers = "seq 500000"
     size = sum(len(f"{i}\n") for i in range(1, 500001))
     put_chain(cluster, "output", numbers, "wc -c")
@@ -101,12 +99,16 @@ def test_a_step_gets_its_payload_from_the_node_that_wrote_it(make_cluster):
     for form in "output", "files":
         for count in 1, 2, 3:
             before = count_written(owner)
-            faults.trigger(owner, f"make-{form}")
+            first = owner.submit(f"make-{form}")
             runs = ended_runs(owner, f"take-{form}", count)
-            assert (count_written(owner) - before) // size == 1  # the output, to its own disk
+            step = max(run["id"] for run in runs)
+            (replica,) = (n for n in (other, executor) if (n.data / "db/copies" / step).exists())
+            # The output goes to the owner's disk, and to a replica node that has not written it.
+            assert (count_written(owner) - before) // size == 1 + (replica is other)
+            assert inode_of(replica, "db/copies", step) == inode_of(
+                replica, "db/outputs", f"{first}.1", "stdout" if form == "output" else "files")
         for run in runs:
             assert int(faults.output(owner, run["id"])) == size
-            assert (executor.data / "db/copies" / run["id"]).stat().st_size == run["payload_bytes"]
 
 
 def test_a_payload_that_cannot_be_linked_is_sent(make_cluster):

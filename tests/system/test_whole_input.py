@@ -38,6 +38,18 @@ def test_retention_spares_a_live_batch(node_with_image, limit):
     assert faults.output(node, run["id"]) == b"2000000\n"
 
 
+def test_data_beyond_the_retention_limit_is_a_problem(node_with_image):
+    node = node_with_image(store__retention_bytes="1MiB")
+
+    def is_listed():
+        return b"retention_exceeded" in node.http("GET", "/v1/problems").body
+    put(node, "map", EVAL)
+    start_map(node, LARGE, f"{faults.PAUSE}; true")
+    wait_until("the problem is listed", is_listed)
+    faults.go_on([node], 1)
+    wait_until("the problem is gone", lambda: not is_listed())
+
+
 def assert_lacks_input(node, why):
     (run,) = ended_runs(node, "reduce", 1)
     assert (run["state"], run["reason"], run["attempt"]) == ("failed", "sandbox", 1)
@@ -97,14 +109,32 @@ def test_a_batch_that_succeeded_hands_on_no_output_of_a_failed_run(node_with_ima
     assert faults.output(node, run["id"]) == output(node, b) == b"2\n"
 
 
+def test_the_parts_that_a_reducer_reads_outlive_their_owner(make_cluster):
+    a, b, owner = c = make_cluster()
+    put(owner, "map", EVAL, require=["node.name=alpha"])
+    put(owner, "reduce", "wc -c", triggers=AFTER_MAP)
+    c.knows("reduce")
+    start_map(owner, LARGE, "echo 1", LARGE, f"{faults.PAUSE}; echo 2")
+    wait_until("the last run has begun", lambda: faults.pausing([a]))
+    c.kill("gamma")
+
+    def has_reducer():
+        faults.go_on([a], 0)
+        return runs_of(a, "reduce")
+    wait_until("the reducer has a run", has_reducer, 60, 0.2)
+    (run,) = ended_runs(b, "reduce", 1)
+    assert faults.output(b, run["id"]) == b"4000004\n"
+
+
 @pytest.mark.parametrize("returns", [True, False])
 def test_a_reducer_waits_for_the_missing_node_that_has_a_part(make_cluster, returns):
     a, b = c = make_cluster(("alpha", "beta"), gossip__profile="local")
     put(b, "map", EVAL, require=["node.name=alpha"])
-    put(b, "reduce", "wc -c", triggers=AFTER_MAP)
-    c.knows("reduce")
+    c.knows("map")
     start_map(b, LARGE, "echo 1", LARGE, f"{faults.PAUSE}; echo 2")
     wait_until("the last run has begun", lambda: faults.pausing([a]))
+    put(b, "reduce", "wc -c", triggers=AFTER_MAP)  # too late for the parts to be replicated
+    c.knows("reduce")
     c.kill("beta")
 
     def is_due():

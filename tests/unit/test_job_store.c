@@ -438,6 +438,40 @@ static void spare_live_batch(struct str tenants)
     unmake(f);
 }
 
+TEST(the_steps_of_a_live_pipeline_are_spared)
+{
+    struct fixture *f = make();
+    struct run root = new_run(f, "j", T0);
+    struct run step = new_run(f, "k", T0);
+
+    assert_int_equal(accept_run(f, &root, ""), 0);
+    finish(&root, RUN_SUCCEEDED, T0 + 1);
+    struct run_outbox_entry entry = run_outbox_entry_of(&root, RUN_OUTBOX_FOLLOWER, 0);
+    assert_true(run_outbox_add(&root.outbox, &entry));
+    assert_int_equal(put(f, &root, NULL), 0);
+    run_cause_text(&(struct run_cause){ .step.root = root.id }, step.cause);
+    step.batch_len = 1;
+    for (uint32_t i = 0; i <= 1; i++) { /* a batch and its run */
+        struct run r = step;
+        r.id = ulid_plus(step.id, i);
+        r.batch_index = i;
+        assert_int_equal(accept_run(f, &r, ""), 0);
+        finish(&r, RUN_SUCCEEDED, T0 + 2 + i);
+        assert_int_equal(put(f, &r, NULL), 0);
+    }
+    keep(f, 0, 0, 1);
+    retain_twice(f, T0 + 100000000, STR(""));
+    assert_int_equal(get(f, step.id), 0);
+    assert_int_equal(get(f, ulid_plus(step.id, 1)), 0);
+    entry.state = RUN_OUTBOX_DELIVERED;
+    assert_true(run_outbox_mark(&root.outbox, &entry));
+    assert_int_equal(put(f, &root, NULL), 0);
+    retain_twice(f, T0 + 200000000, STR(""));
+    assert_int_equal(get(f, step.id), -ENOENT);
+    assert_int_equal(get(f, ulid_plus(step.id, 1)), -ENOENT);
+    unmake(f);
+}
+
 TEST(a_live_batch_is_spared_at_no_cost_to_other_runs)
 {
     spare_live_batch(STR(""));

@@ -233,7 +233,7 @@ TEST(a_refused_run_comes_again_before_its_holder_answers)
     member_set(s.n, &slow);
     run.replica_nodes[0] = member_find(s.n, STR("slow"))->id;
     for (unsigned i = 1; i <= 3; i++) {
-        runs_replication_accept(s.n, &run, i, &(struct runs_linked){ 0 });
+        runs_replication_accept(s.n, &run, i, &(struct peer_link){ .bytes = 0 });
         assert_true(runs_replication_is_accepting(s.n, run.id));
         assert_int_equal(s.runs.copies.pending, 0);
         runs_replication_accepted(s.n, run.id, -ENOSPC);

@@ -102,12 +102,17 @@ static const char beside[] =
     "((j.revision - d.revision NOT BETWEEN 0 AND ? OR j.deleted > 0) AND NOT EXISTS" \
     " (SELECT 1 FROM run_count c WHERE c.job = d.name AND c.revision = d.revision AND c.n > 0))"
 
-/* Does the index row k belong to a batch that has not ended, or whose outbox is open? Retention
- * spares such runs. After a failover, a batch and its runs may be in different tables. */
+/* Is the run with this id unfinished, or is its outbox open? It may be an own run or a replica. */
+#define IS_OPEN(id) \
+    "(EXISTS (SELECT 1 FROM run b WHERE b.id = " id " AND (b.ended = 0 OR b.outbox = 2)) OR " \
+    "EXISTS (SELECT 1 FROM copy b WHERE b.id = " id " AND (b.ended = 0 OR b.outbox = 2)))"
+#define BATCH_IS_OPEN IS_OPEN("k.batch")
+#define ROOT_IS_OPEN IS_OPEN("s.root")
+/* Does the index row k belong to such a batch, or to the pipeline of such a root? Retention spares
+ * those runs. */
 #define IS_SPARED \
-    "(k.batch IS NOT NULL AND (" \
-    "EXISTS (SELECT 1 FROM run b WHERE b.id = k.batch AND (b.ended = 0 OR b.outbox = 2)) OR " \
-    "EXISTS (SELECT 1 FROM copy b WHERE b.id = k.batch AND (b.ended = 0 OR b.outbox = 2))))"
+    "(k.batch IS NOT NULL AND " BATCH_IS_OPEN " OR EXISTS (SELECT 1 FROM step s" \
+    " WHERE s.id = coalesce(k.batch, k.id) AND " ROOT_IS_OPEN "))"
 #define FROM_RUNS " FROM run r LEFT JOIN card k ON k.owner = 0 AND k.id = r.id"
 
 static const char *const statements[JOB_ST_COUNT_] = {
@@ -206,11 +211,13 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_REPLICAS_ALL] = "SELECT record FROM copy WHERE ended = 0 AND (owner, id) > (?, ?)"
                             " ORDER BY owner, id LIMIT ?",
     [JOB_ST_PLACEMENTS] =
-        "SELECT owner, id, state, batch, holders, owner != 0 AND EXISTS (SELECT 1 FROM copy"
+        "SELECT owner, c.id, state, batch, holders, owner != 0 AND EXISTS (SELECT 1 FROM copy"
         " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id),"
-        " owner != 0 AND EXISTS (SELECT 1 FROM large_files WHERE id = c.id AND sent_to != c.owner)"
-        " FROM card c"
-        " WHERE (owner, id) > (?, ?) ORDER BY owner, id",
+        " owner != 0 AND EXISTS (SELECT 1 FROM large_files WHERE id = c.id AND sent_to != c.owner),"
+        " s.root, CASE WHEN s.root IS NOT NULL THEN " ROOT_IS_OPEN
+        " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = s.id AND ended = 0) END"
+        " FROM card c LEFT JOIN step s ON s.id = coalesce(c.batch, c.id)"
+        " WHERE (owner, c.id) > (?, ?) ORDER BY owner, c.id",
     [JOB_ST_REPLICA_NODE_FORGET] =
         "UPDATE card SET holders = x'' WHERE owner = 0 AND instr(holders, ?)",
     [JOB_ST_OWNER_LOST_DISK] = "UPDATE card SET holders = x'00' WHERE owner = ?",

@@ -3,8 +3,8 @@
  * with tenants, these are the oldest runs of the prefix that holds the most bytes. All jobs without
  * a tenant count as one prefix.
  *
- * The runs of a live batch are spared, but count as deleted. Otherwise a large batch would have all
- * other runs deleted as soon as they end.
+ * The runs of a live batch or pipeline are spared, but count as deleted. Otherwise a large batch
+ * would have all other runs deleted as soon as they end.
  *
  * The bytes of each prefix are counted when they are first needed or the tenants have changed, and
  * are then updated with each write. Own runs and replicas are two separate pools.
@@ -18,7 +18,7 @@
 struct share {
     struct str prefix;
     int64_t bytes;
-    int64_t spared_bytes; /* of the runs of live batches up to passed_us */
+    int64_t spared_bytes; /* of the spared runs up to passed_us */
     int64_t passed_us; /* the prefix's runs that ended up to this time are deleted, or must stay */
     bool is_stuck;     /* this job_db_evict() call found no run of the prefix that it may delete */
 };

@@ -172,6 +172,7 @@ struct job_db {
     struct job_db_spared {
         int64_t until_us, bytes;
     } spared[JOB_DB_TOTALS];
+    uint64_t excess_bytes; /* see job_store_counters */
     /* Bytes for each tenant (sys_db_evict.c); NULL: not counted yet. */
     struct job_db_shares *shares[JOB_DB_TOTALS];
 };

@@ -375,10 +375,16 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
     const bool is_over = keep->bytes != 0 && kept > 0 && keep->bytes < (uint64_t)kept;
     old.over = is_over && tenants.n == 0 ? kept - (int64_t)keep->bytes : 0;
     r = r != 0 ? r : find_old(db, &old, gone, limit, &n, &more);
+    const bool applies_limit = n == 0 || !is_over || tenants.n == 0;
     if (r == 0 && n == 0 && is_over && tenants.n != 0) {
         r = job_db_evict(db, JOB_DB_KEPT, tenants, kept, (int64_t)keep->bytes, gone, limit, &n);
     }
     r = r != 0 ? r : delete_runs(db, gone, n);
+    if (r == 0 && applies_limit && n < limit) {
+        r = job_db_total(db, JOB_DB_KEPT, &kept);
+        db->excess_bytes =
+            is_over && kept > (int64_t)keep->bytes ? (uint64_t)kept - keep->bytes : 0;
+    }
     r = r != 0 ? r
                : job_db_retain_replicas(db, old.cutoff, keep->bytes, tenants, gone + n, limit - n,
                                         &copies);

@@ -30,7 +30,8 @@ static bool read_placement(struct sys_sqlite_use *u, struct job_placement *ret)
     *ret = (struct job_placement){ .owner = (uint32_t)sqlite3_column_int64(u->st, 0),
                                    .owner_lost_disk = replica_nodes.n == 1,
                                    .open_outbox = sqlite3_column_int64(u->st, 5) != 0,
-                                   .unsent_files = sqlite3_column_int64(u->st, 6) != 0 };
+                                   .unsent_files = sqlite3_column_int64(u->st, 6) != 0,
+                                   .open_root = sqlite3_column_int64(u->st, 8) != 0 };
     cur_init(&c, replica_nodes.p, replica_nodes.n);
     while (cur_left(&c) >= 4 && ret->replica_nodes_len < RUN_REPLICA_NODES_MAX) {
         ret->replica_nodes[ret->replica_nodes_len++] = cur_le32(&c);
@@ -38,6 +39,9 @@ static bool read_placement(struct sys_sqlite_use *u, struct job_placement *ret)
     const bool has_id = read_id(u, 1, &ret->id);
     if (!read_id(u, 3, &ret->batch)) {
         ret->batch = ret->id;
+    }
+    if (!read_id(u, 7, &ret->pipeline)) {
+        ret->pipeline = ret->batch;
     }
     return has_id && run_state_parse(sys_sqlite_column(u, 2), &state) == 0 &&
            (BIT(state) & RUN_STATES_ENDED) != 0;

@@ -635,6 +635,7 @@ static int retain_work(struct job_db *db, struct store_request *q)
     int r = job_db_retain(db, q->now_us, &q->keep, buf_str(&q->text), q->gone, q->limit, &q->n,
                           &q->more);
 
+    q->excess_bytes = db->excess_bytes;
     return r != 0 ? r : job_db_index_rows_fill(db, &q->more);
 }
 
@@ -645,6 +646,7 @@ static void retain_done(struct job_store *s, struct store_request *q)
     for (size_t i = 0; ok && i < q->n; i++) {
         job_store_forget_bodies(s, q->gone[i].id, q->gone[i].attempts);
     }
+    s->counters.excess_bytes = q->excess_bytes;
     q->fn.gone(q->arg, q->status, q->gone, ok ? q->n : 0, ok && q->more);
 }
 

@@ -91,7 +91,8 @@ static uint32_t successor_of(struct node *n, const struct run *run, const uint32
     for (size_t i = 0; i < run->replica_nodes_len && id == 0; i++) {
         id = runs_ids_have(successors, len, run->replica_nodes[i]) ? run->replica_nodes[i] : 0;
     }
-    if (id == 0 && runs_replicas_of(n, run->id, run_batch(run), successors, len, &id, 1) == 1) {
+    if (id == 0 && runs_replicas_of(n, run->id, run_batch(run), run_get_pipeline(run), successors,
+                                    len, &id, 1) == 1) {
         runs_replication_add_node(n, run->id, id);
     }
     return id != 0 && runs_replication_is_confirmed(n, run->id, id) ? id : 0;

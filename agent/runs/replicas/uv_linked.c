@@ -1,10 +1,11 @@
 /*
- * A payload that is the output of the preceding run is not sent back to the node that wrote it.
+ * An output that becomes the next run's payload is not sent to a node that has it.
  *
  *   executor: an attempt ends, and a job takes its output ─> a link in spool/ for KEEP_MS
- *   owner:    the next run gets an id for which that executor is a replica node
- *             POST /v1/peer/link ─┬─ 200: as if the payload had been sent ahead (uv_ahead.c)
- *                                 └─ anything else: the payload is sent
+ *   owner:    before it sends that output, or that payload, to a replica node
+ *             POST /v1/peer/link ─┬─ 200: as if the file had been sent ahead of its record
+ *                                 └─ anything else: the file is sent
+ *   executor: the next run's offer names the output ─> linked if it is kept, else fetched
  */
 #include <errno.h>
 #include <stdio.h>
@@ -14,12 +15,11 @@
 #include "agent/base/uv_bodies.h"
 #include "agent/runs/replicas/uv_replicas.h"
 #include "agent/runs/replicas/uv_replication.h"
-#include "common/protocol.h"
+#include "common/sys/sys.h"
 
 enum {
     KEEP_MS = 20 * 1000, /* less than the kernel's default delay before it writes a file back */
     KEPT_MAX = 4096,
-    ID_TRIES = 64,
     NAME_CAP = 64,
 };
 
@@ -67,8 +67,8 @@ static void keep_file(struct node *n, const struct run *run, uint32_t owner, boo
     struct removal removal = { .spool = n->dirs.spool };
     char dir[SANDBOX_DIR_CAP];
 
-    if (bytes <= JOB_BODY_MAX || n->closing || n->runs->ahead.kept_outputs >= KEPT_MAX ||
-        !n->runs->above->is_output_taken(n, run->job, files)) {
+    if (bytes <= JOB_BODY_MAX || n->runs->ahead.kept_outputs >= KEPT_MAX ||
+        !runs_is_output_taken(n, run, files)) {
         return;
     }
     sandbox_dir_name(run->id, run->attempt, dir);
@@ -92,68 +92,81 @@ void runs_linked_keep(struct node *n, const struct run *run, const char *owner)
     keep_file(n, run, cluster_id_of(str_of(owner)), true);
 }
 
-/* ---- the owner chooses the executor as a replica node ---- */
-
-struct runs_linked runs_linked_find(const struct node *n, const struct runs_submit_args *s)
+void runs_linked_take(struct node *n, const struct peer_offer *offer, const char *owner)
 {
-    const struct run *source = s->is_output || s->is_files ? s->cause.end : NULL;
-    const struct member *m = source != NULL ? member_find(n, str_of(source->node)) : NULL;
+    char kept[NAME_CAP];
+    char id[ULID_TEXT_CAP];
 
-    if (m == NULL || !m->alive || m->level < PROTOCOL_0_5 || run_is_batch(source) ||
-        s->payload_bytes <= JOB_BODY_MAX) {
-        return (struct runs_linked){ .node = 0 };
+    name_kept(cluster_id_of(str_of(owner)), &offer->link, kept);
+    if (linkat(n->dirs.spool, kept, n->dirs.spool, base_id_text(offer->run.id, id), 0) == 0) {
+        log_debug("the payload of run %s is linked from %s", id, kept);
     }
-    return (struct runs_linked){
-        m->id, { .source = source->id, .attempt = source->attempt, .files = s->is_files }
-    };
 }
 
-/* Drawing ids, instead of naming the node, keeps the run on the nodes that the replica loop and the
- * zones ask for. */
-void runs_linked_choose(struct node *n, struct runs_linked *linked, struct run *run)
+/* ---- the owner ---- */
+
+struct peer_link runs_linked_find(const struct runs_submit_args *s)
 {
-    for (unsigned i = 0; i < ID_TRIES && run->replica_nodes_len != 0 &&
-                         !runs_ids_have(run->replica_nodes, run->replica_nodes_len, linked->node);
-         i++) {
-        run->id = runs_new_id(n, run->created_us);
-        runs_replication_choose(n, run);
+    const struct run *source = s->is_output || s->is_files ? s->cause.end : NULL;
+
+    if (source == NULL || run_is_batch(source) || s->batch_len != 0 ||
+        s->payload_bytes <= JOB_BODY_MAX ||
+        s->payload_bytes != (s->is_files ? source->files_bytes : source->output_bytes)) {
+        return (struct peer_link){ .bytes = 0 };
     }
-    linked->link.run = run->id;
+    return (struct peer_link){ .source = source->id,
+                               .bytes = s->payload_bytes,
+                               .attempt = source->attempt,
+                               .files = s->is_files };
 }
 
 /* ---- POST /v1/peer/link ---- */
 
 struct link_job {
-    int spool;
+    int spool, outputs;
+    struct peer_link link;
     char kept[NAME_CAP];
+    char temporary[NAME_CAP];
     int rc;
 };
 
 struct linking {
     struct query *query;
-    struct ulid run;
     struct link_job *job;
 };
 
-static void sync_kept(void *p)
+/* Links the output that this node has kept as its executor, or else has as a replica. */
+static void link_output(void *p)
 {
     struct link_job *job = p;
+    char dir[SANDBOX_DIR_CAP];
 
-    job->rc = files_sync(job->spool, job->kept);
+    sandbox_dir_name(job->link.source, job->link.attempt, dir);
+    if (linkat(job->spool, job->kept, job->spool, job->temporary, 0) != 0) {
+        job->rc = files_output_link(job->outputs, dir, job->link.files, job->link.bytes, job->spool,
+                                    job->temporary);
+    }
+    job->rc = job->rc != 0 ? job->rc : files_sync(job->spool, job->temporary);
 }
 
-static void on_synced(void *arg)
+static void remove_temporary(void *p)
+{
+    const struct link_job *job = p;
+
+    files_remove(job->spool, job->temporary);
+}
+
+static void on_linked(void *arg)
 {
     const struct linking *x = arg;
-    const struct link_job *job = x->job;
-    static const char temporary[] = "linking";
-    int rc = job->rc;
+    const struct peer_link *link = &x->job->link;
+    const char *output = files_output_names[link->files ? OUTPUT_RESULTS : 0];
+    const char *file = ulid_eq(link->run, link->source) ? output : "payload";
+    int rc = x->job->rc;
 
     if (rc == 0) {
-        rc = linkat(job->spool, job->kept, job->spool, temporary, 0) == 0
-                 ? runs_ahead_put(x->query->node, x->run, temporary)
-                 : -errno;
-        files_remove(job->spool, temporary);
+        rc = runs_peer_replica_put(x->query->node, link->run, link->attempt, str_of(file),
+                                   x->job->temporary);
     }
     if (rc != 0) {
         query_refuse(x->query, ANSWER_CONFLICT, "the output cannot be linked: %s", err_name(rc));
@@ -172,8 +185,10 @@ void runs_asked_to_link(struct node *n, struct query *q, struct str from, struct
         return;
     }
     struct linking *x = base_alloc(scope_of(q), sizeof *x, NULL);
-    *x = (struct linking){ q, link.run, base_alloc(scope_of(q), sizeof *x->job, NULL) };
-    x->job->spool = n->dirs.spool;
+    *x = (struct linking){ q, base_alloc(scope_of(q), sizeof *x->job, remove_temporary) };
+    *x->job = (struct link_job){ .spool = n->dirs.spool, .outputs = n->dirs.outputs, .link = link };
+    (void)snprintf(x->job->temporary, NAME_CAP, "linking-%llx",
+                   (unsigned long long)sys_random_u64());
     name_kept(cluster_id_of(from), &link, x->job->kept);
-    SCOPE_WORK(&x->job, sync_kept, on_synced, x);
+    SCOPE_WORK(&x->job, link_output, on_linked, x);
 }

@@ -253,8 +253,9 @@ static uint64_t bytes_of(const struct node *n, const struct item *x)
 {
     const struct run *r = &x->run;
     const uint64_t output = r->output_bytes + r->log_bytes + r->files_bytes;
-    const uint64_t most =
-        sends_large_files(x) ? UINT64_MAX : n->settings.store.replicate_output_bytes;
+    const bool is_whole = sends_large_files(x) || runs_is_output_taken(n, r, false) ||
+                          runs_is_output_taken(n, r, true);
+    const uint64_t most = is_whole ? UINT64_MAX : n->settings.store.replicate_output_bytes;
 
     return (RECORD_BYTES + r->payload_bytes + (output < most ? output : most)) * x->move.to_len;
 }

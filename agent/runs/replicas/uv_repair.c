@@ -166,7 +166,7 @@ static bool judge_own(struct walk *w, struct view *v, const struct job_placement
         }
     }
     ret->kind = RUNS_MOVE_REPLICATE;
-    ret->to_len = (uint8_t)runs_replicas_of(n, p->id, p->batch, v->ids, len, ret->to,
+    ret->to_len = (uint8_t)runs_replicas_of(n, p->id, p->batch, p->pipeline, v->ids, len, ret->to,
                                             (size_t)n->settings.store.replicas - 1);
     for (size_t i = 0; i < ret->to_len; i++) {
         differs = differs || !runs_ids_have(p->replica_nodes, p->replica_nodes_len, ret->to[i]);
@@ -188,7 +188,8 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
 
 /* Returns true if this node should adopt the ended run of this replica. A missing owner keeps its
  * ended runs while roster_counts() is true for it, except runs that still have call-backs or
- * `after` jobs to deliver, and runs whose unfinished batch has failed over to this node. */
+ * `after` jobs to deliver, steps of such runs, and runs whose unfinished batch has failed over to
+ * this node. */
 static bool judge_replica(struct walk *w, const struct view *v, const struct job_placement *p)
 {
     struct node *n = w->node;
@@ -197,7 +198,7 @@ static bool judge_replica(struct walk *w, const struct view *v, const struct job
     const bool has_batch = is_away && !ulid_eq(p->id, p->batch) && runs_is_mine(n, p->batch);
     const bool is_gone = has_batch || (is_away && (v->leaving || !roster_counts(n, p->owner)));
 
-    if (!is_gone && !p->owner_lost_disk && !(is_away && p->open_outbox)) {
+    if (!is_gone && !p->owner_lost_disk && !(is_away && (p->open_outbox || p->open_root))) {
         return false;
     }
     const bool is_first = has_batch || is_first_replica_node(n, p);
@@ -234,7 +235,8 @@ static bool judge(struct walk *w, struct view *v, const struct job_placement *p,
     w->lacking++;
     w->waiting = w->waiting || v->len == 0;
     ret->kind = RUNS_MOVE_HAND_OVER;
-    ret->to_len = (uint8_t)runs_replicas_of(w->node, p->id, p->batch, v->ids, v->len, ret->to, 1);
+    ret->to_len = (uint8_t)runs_replicas_of(w->node, p->id, p->batch, p->pipeline, v->ids, v->len,
+                                            ret->to, 1);
     return ret->to_len != 0;
 }
 

@@ -106,7 +106,8 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
 }
 
 size_t runs_replicas_of(const struct node *n, struct ulid id, struct ulid batch,
-                        const uint32_t *candidates, size_t len, uint32_t *ret, size_t want)
+                        struct ulid pipeline, const uint32_t *candidates, size_t len, uint32_t *ret,
+                        size_t want)
 {
     uint32_t picked[RUN_REPLICA_NODES_MAX];
     struct run run;
@@ -121,7 +122,7 @@ size_t runs_replicas_of(const struct node *n, struct ulid id, struct ulid batch,
         }
     }
     const size_t more =
-        have < want ? runs_replicas_pick(n, batch, candidates, len, picked, want) : 0;
+        have < want ? runs_replicas_pick(n, pipeline, candidates, len, picked, want) : 0;
     for (size_t i = 0; i < more && have < want; i++) {
         if (!runs_ids_have(ret, have, picked[i])) {
             ret[have++] = picked[i];

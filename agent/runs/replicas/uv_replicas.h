@@ -28,25 +28,33 @@ static inline bool runs_ids_have(const uint32_t *ids, size_t len, uint32_t id)
 /* Gets the members that can take a new replica now: those that are alive and not leaving. Draining
  * members are included only if the others are too few for store.replicas. */
 size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
-/* Picks up to `want` replica nodes from `candidates` for the run (or batch) of this node whose id
- * is `key`. They are taken in the roster's order for that id, nodes in other zones first. Returns
- * how many it picked. */
+/* Picks up to `want` replica nodes from `candidates` for the run (or pipeline) of this node whose
+ * id is `key`. They are taken in the roster's order for that id, nodes in other zones first.
+ * Returns how many it picked. */
 size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t *candidates,
                           size_t len, uint32_t *ret, size_t want);
-/* Like runs_replicas_pick(), but the runs of an unfinished batch get the batch's replica nodes: the
- * node that takes the batch over must know which of its runs have ended. */
+/* Like runs_replicas_pick() with the pipeline's id as the key, so that one node takes over all
+ * steps. But the runs of an unfinished batch get the batch's replica nodes: the node that takes the
+ * batch over must know which of its runs have ended. */
 size_t runs_replicas_of(const struct node *n, struct ulid id, struct ulid batch,
-                        const uint32_t *candidates, size_t len, uint32_t *ret, size_t want);
+                        struct ulid pipeline, const uint32_t *candidates, size_t len, uint32_t *ret,
+                        size_t want);
 /* Returns how many zones this node and the nodes in `ids` cover, up to store.replicas. */
 size_t runs_replicas_zones(const struct node *n, const uint32_t *ids, size_t len);
 /* Gets the members that can take over this node's runs when it leaves. Draining members are
  * included only if there is no other. */
 size_t runs_replicas_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
-/* Has the run ended with more output and results than its replica nodes get? */
+/* Has the run ended with more output and results than every replica includes? */
 static inline bool runs_has_large_files(const struct node *n, const struct run *r)
 {
     return run_is_ended(r) && r->output_bytes + r->log_bytes + r->files_bytes >
                                   n->settings.store.replicate_output_bytes;
+}
+/* Has the run an output (or result files) that a follower reads? */
+static inline bool runs_is_output_taken(const struct node *n, const struct run *r, bool files)
+{
+    return (files ? r->files_bytes : r->output_bytes) != 0 && !n->closing &&
+           n->runs->above->is_output_taken(n, r->job, files);
 }
 static inline bool runs_is_leaving(const struct node *n)
 {

@@ -144,6 +144,9 @@ static void render(struct runs_replication *c, const struct run *run)
     c->files_bytes = run->files_bytes;
     c->epoch = run->epoch;
     c->attempt = run->attempt;
+    c->executor = run_is_ended(run) ? cluster_id_of(str_of(run->node)) : 0;
+    c->is_output_taken = runs_is_output_taken(c->node, run, false);
+    c->are_files_taken = runs_is_output_taken(c->node, run, true);
 }
 
 static void mark_all(struct runs_replication *c, bool soon)
@@ -167,16 +170,17 @@ static bool all_reported(const struct runs_replication *c)
 
 /* Gets up to `want` nodes that could take a replica of the run, in order of preference, with slow
  * nodes last. Returns their number. */
-static size_t order_of(const struct node *n, struct ulid id, uint32_t batch_index, uint32_t *ret,
-                       size_t want)
+static size_t order_of(const struct node *n, const struct run *run, uint32_t *ret, size_t want)
 {
-    const struct ulid batch = ulid_plus(id, -(int64_t)batch_index);
+    const struct ulid batch = run_batch(run);
+    const struct ulid pipeline = run_get_pipeline(run);
     uint32_t live[MEMBER_IDS_MAX];
     size_t all = runs_replicas_takers(n, live);
     size_t quick = runs_send_quick(n, live, all, RUNS_SLOW_MS);
-    size_t len = runs_replicas_of(n, id, batch, live, quick, ret, want);
+    size_t len = runs_replicas_of(n, run->id, batch, pipeline, live, quick, ret, want);
 
-    return len + runs_replicas_of(n, id, batch, live + quick, all - quick, ret + len, want - len);
+    return len + runs_replicas_of(n, run->id, batch, pipeline, live + quick, all - quick, ret + len,
+                                  want - len);
 }
 
 static bool is_replica_node(struct runs_replication *c, uint32_t id)
@@ -190,9 +194,13 @@ uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed)
 {
     struct node *n = c->node;
     uint32_t order[RUN_REPLICA_NODES_MAX];
-    size_t have = order_of(n, c->id, c->batch_index, order, RUN_REPLICA_NODES_MAX);
     uint32_t next = 0;
+    struct run queued;
 
+    if (c->run == NULL && !job_core_run(queue_of(n), c->id, &queued)) {
+        return 0;
+    }
+    const size_t have = order_of(n, c->run != NULL ? c->run : &queued, order, ARRAY_LEN(order));
     for (size_t i = 0; i < have; i++) {
         if (order[i] == failed) {
             next = 0;
@@ -312,7 +320,7 @@ static void accept_settle(struct runs_replication *c)
 }
 
 void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq,
-                             const struct runs_linked *linked)
+                             const struct peer_link *linked)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
 
@@ -328,7 +336,10 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
         base_out_of_memory("a run's copies");
     }
     c->seq = seq;
-    c->linked = linked->node != 0 ? mem_dup(linked, sizeof(*linked)) : NULL;
+    c->linked = linked->bytes != 0 ? mem_dup(linked, sizeof(*linked)) : NULL;
+    if (c->linked != NULL) {
+        c->linked->run = run->id;
+    }
     if (c->n != 0) {
         render(c, run);
         mark_all(c, true);
@@ -421,8 +432,8 @@ void runs_replication_failed(struct runs_replication_at *h)
 
 void runs_replication_choose(const struct node *n, struct run *run)
 {
-    run->replica_nodes_len = (uint8_t)order_of(n, run->id, run->batch_index, run->replica_nodes,
-                                               (size_t)n->settings.store.replicas - 1);
+    run->replica_nodes_len =
+        (uint8_t)order_of(n, run, run->replica_nodes, (size_t)n->settings.store.replicas - 1);
 }
 
 bool runs_replication_enough(const struct node *n)
@@ -486,6 +497,7 @@ void runs_replication_stored(struct node *n, const struct run *run)
     for (unsigned i = 0; i < c->n; i++) {
         /* keep only the payload's bit: output files that were sent belong to another attempt */
         c->to[i].files &= 1;
+        c->to[i].link_asked &= 1;
         c->to[i].whole = c->to[i].whole && ended;
     }
     if (c->n != 0) {

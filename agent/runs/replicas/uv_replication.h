@@ -4,7 +4,7 @@
  *   uv_replication.c   the owner's side: which replica node has what, and what is still to be sent
  *   uv_send.c          one sender per replica node: batched records, large files ahead of them
  *   uv_ahead.c         large payloads that arrived ahead of their records
- *   uv_linked.c        payloads that a replica node already has as outputs
+ *   uv_linked.c        payloads and outputs that a node has already
  *   uv_replica_node.c  the replica node's side: stores replicas, and responds to queries about them
  *   uv_outbox_check.c  a replica node asks the owner about overdue outbox entries
  *   uv_compare.c       a node that was away finds out which runs it still owns
@@ -28,12 +28,6 @@ enum {
     RUNS_ASK_AGAIN_MS = 2000, /* that interval if the owner does not respond: it may be starting */
 };
 
-/* A node that may have a new run's payload already, and the request with which it links that. */
-struct runs_linked {
-    uint32_t node; /* 0: none */
-    struct peer_link link;
-};
-
 /* Has a replica node confirmed that this node, which was away, still owns the run? */
 enum runs_comparison {
     RUNS_COMPARISON_NONE, /* it has, or it is not asked */
@@ -48,8 +42,9 @@ struct runs_replication_at {
     uint32_t id; /* the replica node */
     /* bits of the files that were sent ahead: 1 for the payload, 2 << i for output file i */
     unsigned files;
-    bool has;   /* the node has the run's document and payload */
-    bool dirty; /* the newest record is to be sent */
+    uint8_t link_asked; /* bits as in `files`: the node was asked to link the file */
+    bool has;           /* the node has the run's document and payload */
+    bool dirty;         /* the newest record is to be sent */
     bool sending;
     uint8_t comparison; /* enum runs_comparison */
     bool drop;          /* the node is no longer a replica node, and is told to drop its replica */
@@ -67,12 +62,15 @@ struct runs_replication {
     struct buf record;
     uint64_t payload_bytes, output_bytes, log_bytes, files_bytes;
     uint32_t epoch, attempt;
+    uint32_t executor; /* of an ended run; else 0 */
+    /* a follower reads the ended run's output or results, so they are replicated at any size */
+    bool is_output_taken, are_files_taken;
     bool ended;
     bool gone;   /* the run was refused after all, so its replicas are to be deleted */
     bool asking; /* the run's document is being read from the store */
     /* set only while the run is being accepted, until store and replica nodes have it */
     struct run *run;
-    struct runs_linked *linked; /* NULL: none, or the node has been asked */
+    struct peer_link *linked; /* the output that the payload is; NULL: none */
     bool stored;
     int status;
     uint64_t seq;
@@ -95,7 +93,7 @@ bool runs_replication_enough(const struct node *n);
 /* Sends a new run to its replica nodes while the store writes it. JOB_EV_STORED follows when both
  * are done. */
 void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq,
-                             const struct runs_linked *linked);
+                             const struct peer_link *linked);
 /* Reports the result of the store's write of a run that
  * runs_replication_accept() has sent. */
 void runs_replication_accepted(struct node *n, struct ulid id, int status);
@@ -173,10 +171,10 @@ void runs_send_unmark(struct runs_replication_at *h);
 /* -- uv_linked.c -- */
 /* Keeps the large output of a remote attempt for a while, if a job takes it as its payload. */
 void runs_linked_keep(struct node *n, const struct run *run, const char *owner);
-/* Finds the peer that wrote a submit's payload as its output. */
-struct runs_linked runs_linked_find(const struct node *n, const struct runs_submit_args *s);
-/* Changes a new run's id and replica nodes so that, if possible, linked->node is among them. */
-void runs_linked_choose(struct node *n, struct runs_linked *linked, struct run *run);
+/* Makes such an output the payload of an offered run, if it is still kept. */
+void runs_linked_take(struct node *n, const struct peer_offer *offer, const char *owner);
+/* Names the large output that a submit's payload is. `bytes` is 0 if there is none. */
+struct peer_link runs_linked_find(const struct runs_submit_args *s);
 
 /* -- uv_ahead.c -- */
 void runs_ahead_init(struct node *n);

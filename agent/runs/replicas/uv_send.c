@@ -15,6 +15,7 @@
 #include "common/code_probe.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/protocol.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -122,15 +123,19 @@ static struct runs_replication_at *held_of(struct sender *s, struct ulid id)
 
 static uint64_t output_max(const struct runs_replication_at *h)
 {
-    return h->whole ? UINT64_MAX : h->copy->node->settings.store.replicate_output_bytes;
+    return h->whole || h->copy->is_output_taken
+               ? UINT64_MAX
+               : h->copy->node->settings.store.replicate_output_bytes;
 }
 
-/* Does the replica node also get the archive of the run's result files? Only if that fits into what
- * the run's output and log leave of the size limit. */
+/* Does the replica node also get the archive of the run's result files? Only if a follower reads
+ * it, or if it fits into what the run's output and log leave of the size limit. */
 static bool takes_results(const struct runs_replication_at *h)
 {
     const struct runs_replication *c = h->copy;
-    const uint64_t most = output_max(h);
+    const uint64_t most = h->whole || c->are_files_taken
+                              ? UINT64_MAX
+                              : c->node->settings.store.replicate_output_bytes;
     const uint64_t out = c->output_bytes + c->log_bytes;
 
     return c->ended && c->files_bytes != 0 && c->files_bytes <= (out <= most ? most - out : most);
@@ -184,6 +189,14 @@ static int open_ahead(struct sender *s, const struct runs_replication *c, unsign
     return fd_take(&fd);
 }
 
+/* Goes on with this run's files before those of later runs, whose payloads may be links to them. */
+static void queue_first(struct sender *s, struct runs_replication_at *h)
+{
+    runs_send_mark(h, true);
+    list_remove(&h->link);
+    list_push_front(&s->queue, &h->link);
+}
+
 static void on_put(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct sender *s = arg;
@@ -201,7 +214,7 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
         h->sending = false;
         h->files |= done ? 1u << s->put_bit : 0;
         if (done) {
-            runs_send_mark(h, true);
+            queue_first(s, h);
         } else {
             runs_replication_failed(h);
         }
@@ -217,29 +230,53 @@ static void on_linked(void *arg, const struct peer_call_end *end)
     s->is_putting = false;
     if (h != NULL && h->sending) {
         h->sending = false;
-        h->files |= end->rc == 0 ? 1 : 0;
-        runs_send_mark(h, true);
+        h->files |= end->rc == 0 ? 1u << s->put_bit : 0;
+        queue_first(s, h);
     }
     send_soon(s->node);
 }
 
-/* Asks the replica node, once, to link the payload from an output of its own. */
-static void ask_to_link(struct sender *s, struct runs_replication_at *h, const char *name)
+/* Names the output as which the replica node may have this file. `bytes` is 0 if there is none. */
+static struct peer_link find_link(const struct runs_replication_at *h, unsigned bit)
 {
-    AUTO_BUF struct buf body = BUF_INIT(4096);
-    struct runs_replication *c = h->copy;
-    const uint64_t sync_ms = c->payload_bytes / SLOW_DISK_BYTES_PER_MS;
+    const struct runs_replication *c = h->copy;
+    struct peer_link link = {
+        .run = c->id, .source = c->id, .attempt = c->attempt, .files = bit == 1 + OUTPUT_RESULTS
+    };
 
-    peer_link_write(&body, &c->linked->link);
-    c->linked = mem_free(c->linked);
-    s->putting = c->id;
-    s->is_putting = true;
-    h->sending = true;
-    (void)peer_post(s->node, &s->node->scope, name, "/v1/peer/link", &body,
-                    RUNS_REPLICATION_ANSWER_MS + sync_ms, on_linked, s);
+    if (bit == 0 && c->linked != NULL) {
+        return *c->linked;
+    }
+    if (c->executor == h->id &&
+        (link.files ? c->are_files_taken : bit == 1 && c->is_output_taken)) {
+        link.bytes = link.files ? c->files_bytes : c->output_bytes;
+    }
+    return link;
 }
 
-static void put(struct sender *s, struct runs_replication_at *h, unsigned bits)
+/* Asks the replica node, once, to link a file. Returns false if the file has to be sent. */
+static bool ask_to_link(struct sender *s, struct runs_replication_at *h, const struct member *m,
+                        unsigned bit)
+{
+    AUTO_BUF struct buf body = BUF_INIT(4096);
+    const struct peer_link link = find_link(h, bit);
+
+    if (link.bytes <= JOB_BODY_MAX || (h->link_asked & 1u << bit) != 0 || m->level < PROTOCOL_0_5) {
+        return false;
+    }
+    peer_link_write(&body, &link);
+    h->link_asked |= (uint8_t)(1u << bit);
+    h->sending = true;
+    s->putting = link.run;
+    s->put_bit = bit;
+    s->is_putting = true;
+    (void)peer_post(s->node, &s->node->scope, m->name, "/v1/peer/link", &body,
+                    RUNS_REPLICATION_ANSWER_MS + link.bytes / SLOW_DISK_BYTES_PER_MS, on_linked, s);
+    return true;
+}
+
+static void put(struct sender *s, struct runs_replication_at *h, const struct member *m,
+                unsigned bits)
 {
     struct node *n = s->node;
     char id[ULID_TEXT_CAP];
@@ -250,11 +287,13 @@ static void put(struct sender *s, struct runs_replication_at *h, unsigned bits)
     while ((bits & 1u << bit) == 0) {
         bit++;
     }
+    if (ask_to_link(s, h, m, bit)) {
+        return;
+    }
     AUTO_FD int fd = open_ahead(s, h->copy, bit, &bytes);
-    const char *name = member_name(n, s->id);
-    if (fd < 0 || bytes == 0 || name == NULL) {
+    if (fd < 0 || bytes == 0) {
         h->files |= 1u << bit; /* the file is missing or empty: mark it as sent */
-        runs_send_mark(h, true);
+        queue_first(s, h);
         return;
     }
     (void)snprintf(target, sizeof(target), "/v1/peer/copy/%s?attempt=%u&file=%s",
@@ -264,7 +303,7 @@ static void put(struct sender *s, struct runs_replication_at *h, unsigned bits)
     s->putting = h->copy->id;
     s->put_bit = bit;
     h->sending = true;
-    s->is_putting = peer_put_file(n, name, target, fd_take(&fd), bytes, &events) != NULL;
+    s->is_putting = peer_put_file(n, m->name, target, fd_take(&fd), bytes, &events) != NULL;
 }
 
 /* ---- what goes into a message ---- */
@@ -523,10 +562,8 @@ static void go(struct sender *s)
         list_remove(&h->link);
         if (ahead != 0 && s->is_putting) {
             list_push_back(&later, &h->link);
-        } else if ((ahead & 1) != 0 && h->copy->linked != NULL && h->copy->linked->node == s->id) {
-            ask_to_link(s, h, p->name);
         } else if (ahead != 0) {
-            put(s, h, ahead);
+            put(s, h, p, ahead);
         } else if (add(h, &body)) {
             h->dirty = false;
             h->sending = true;
