@@ -48,6 +48,7 @@ static const struct {
     { "link", NODE_ASK_LINK },
     { "copies", NODE_ASK_COPIES },
     { "where", NODE_ASK_WHERE },
+    { "results", NODE_ASK_RESULTS },
     { "claim", NODE_ASK_CLAIM },
     { "lease", NODE_ASK_LEASE },
     { "room", NODE_ASK_ROOM },

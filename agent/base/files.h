@@ -42,6 +42,8 @@ void files_sweep(int spool_fd);
 int files_new(int dirfd, const char *name);
 /* Creates a file as files_new() does and writes data to it, without syncing it. */
 int files_write(int dirfd, const char *name, const void *data, size_t n);
+/* Like files_write(), with `bytes` bytes at `offset` in the open file `from`. */
+int files_copy_range(int dirfd, int from, uint64_t offset, uint64_t bytes, const char *name);
 /* Writes an attempt's samples (measurements of its resource use) to the file `name`, without
  * syncing it. The file is removed if the write fails. */
 void files_write_samples(int samples_fd, const char *name, const void *data, size_t n);

@@ -352,3 +352,25 @@ int files_each(int dirfd, void (*fn)(void *arg, const char *name, struct str tex
     closedir(dir);
     return 0;
 }
+
+int files_copy_range(int dirfd, int from, uint64_t offset, uint64_t bytes, const char *name)
+{
+    enum { PIECE = 64 * 1024 };
+    AUTO_MEM char *piece = mem_alloc(PIECE);
+
+    if (piece == NULL) {
+        return -ENOMEM;
+    }
+    AUTO_FD int out = files_new(dirfd, name);
+    int rc = out < 0 ? out : 0;
+    for (uint64_t at = 0; rc == 0 && at < bytes; at += PIECE) {
+        const size_t n = bytes - at < PIECE ? (size_t)(bytes - at) : PIECE;
+        rc = sys_pread_full(from, piece, n, offset + at) == (ssize_t)n
+                 ? sys_write_full(out, piece, n)
+                 : -EIO;
+    }
+    if (rc != 0) {
+        files_remove(dirfd, name);
+    }
+    return rc;
+}

@@ -205,6 +205,23 @@ void batch_text_line(struct str text, struct buf *out)
     (void)buf_addc(out, '\n');
 }
 
+void batch_write_file_line(struct str path, uint64_t bytes, struct buf *out)
+{
+    char name[RUN_FILE_NAME_CAP];
+
+    run_make_file_name(path, name);
+    (void)buf_addf(out, "file %llu %s\n", (unsigned long long)bytes, name);
+}
+
+bool batch_parse_file_line(struct str line, struct batch_file *ret)
+{
+    struct str word;
+
+    return str_split(&line, ' ', &word) && str_eqs(word, "file") && str_split(&line, ' ', &word) &&
+           str_u64_in(word, 0, INT64_MAX, &ret->bytes) == 0 &&
+           str_copy(ret->name, sizeof ret->name, line) == 0;
+}
+
 /* Does the line override any option of the job? Payload, delay and size are not overrides. */
 static bool differs(const struct json *line)
 {

@@ -7,6 +7,9 @@
  *
  * Clients may leave the rules out; a stored batch always has them. When the rules have a count,
  * exactly one more line follows, and all runs use that line.
+ *
+ * The batch of `each: file` has lines "file BYTES NAME", each followed by that many bytes: the
+ * payload of one run. Clients cannot send such lines.
  */
 #ifndef AGENT_JOBS_BATCH_H
 #define AGENT_JOBS_BATCH_H
@@ -39,6 +42,16 @@ int batch_rules_are(struct str line, struct batch_rules *ret, struct err *e);
 int batch_one(struct str body, struct batch_rules *ret, struct buf *line, struct err *e);
 /* Converts a line of plain text into a batch line that has the text as its payload. */
 void batch_text_line(struct str text, struct buf *out);
+
+/* A run's payload that is stored behind its line. */
+struct batch_file {
+    uint64_t offset; /* in the batch's payload; 0: the line is not that of a file */
+    uint64_t bytes;
+    char name[RUN_FILE_NAME_CAP];
+};
+void batch_write_file_line(struct str path, uint64_t bytes, struct buf *out);
+/* Returns false for any other line. Leaves ret->offset to the caller. */
+bool batch_parse_file_line(struct str line, struct batch_file *ret);
 
 /* Builds the document of one run from the job and a batch line. *ret_differs: the line overrides
  * options of the job. -ENOTSUP: the line has an option that cannot be passed to the job's worker.

@@ -32,7 +32,7 @@ static const char *const run_reasons[RUN_REASON_COUNT] = {
     [RUN_REASON_CANCELLED] = "cancelled", [RUN_REASON_DEADLINE] = "deadline",
     [RUN_REASON_QUOTA] = "quota",         [RUN_REASON_OUTPUT] = "output",
     [RUN_REASON_SANDBOX] = "sandbox",     [RUN_REASON_SECRET] = "secret",
-    [RUN_REASON_MISSED] = "missed",
+    [RUN_REASON_MISSED] = "missed",       [RUN_REASON_INPUT] = "input",
 };
 
 static const char *const run_triggers[RUN_TRIGGER_COUNT] = {
@@ -72,7 +72,7 @@ bool run_may_move(enum run_state from, enum run_state to)
 
 bool run_is_batch(const struct run *r)
 {
-    return r->batch_len != 0 && r->batch_index == 0;
+    return (r->batch_len != 0 || r->is_empty_batch) && r->batch_index == 0;
 }
 
 bool run_is_of_batch(const struct run *r)
@@ -207,6 +207,7 @@ enum run_state run_state_of(enum run_reason reason, int exit_code)
     case RUN_REASON_SANDBOX:
     case RUN_REASON_SECRET:
     case RUN_REASON_MISSED:
+    case RUN_REASON_INPUT:
         return RUN_FAILED;
     case RUN_REASON_NONE:
     case RUN_REASON_COUNT:

@@ -98,6 +98,7 @@ enum run_reason {
     RUN_REASON_SANDBOX,  /* the run could not be started; see `detail` */
     RUN_REASON_SECRET,   /* a secret of the job is missing or cannot be opened; see `detail` */
     RUN_REASON_MISSED,   /* the run stands for times at which no run could be started */
+    RUN_REASON_INPUT,    /* the payload could not be made from the preceding runs */
     RUN_REASON_COUNT
 };
 
@@ -372,10 +373,12 @@ struct run {
     /* In a merge, an ended record beats a higher epoch (replica.h). Set if no member ran release
      * 0.3.0 when the run was accepted. */
     uint8_t ends_stand;
-    uint8_t state;   /* enum run_state */
-    uint8_t reason;  /* enum run_reason */
-    uint8_t trigger; /* enum run_trigger */
-    uint8_t start;   /* enum run_start */
+    uint8_t is_empty_batch; /* a batch, although batch_len is 0 */
+    uint8_t is_reopened;    /* a batch whose attempt was begun by the retry of one of its runs */
+    uint8_t state;          /* enum run_state */
+    uint8_t reason;         /* enum run_reason */
+    uint8_t trigger;        /* enum run_trigger */
+    uint8_t start;          /* enum run_start */
     uint8_t output_truncated;
     uint8_t log_truncated;
     uint8_t cancel_asked; /* a cancel was requested, and the end is still to come */
@@ -447,7 +450,7 @@ void run_trace_given(const struct run *r, struct run_trace *ret);
 enum { RUN_SPAN_BYTES = 8 };
 void run_trace_span(const struct run *r, uint8_t ret[RUN_SPAN_BYTES]);
 /* run_trace_own_id() gives the trace id of a run whose caller sent no trace. It is computed from
- * the run's id, so nothing needs to be stored. -ENOMEM. */
+ * the id of the run's pipeline, so nothing needs to be stored. -ENOMEM. */
 enum { RUN_TRACE_ID_CAP = 33 };
 int run_trace_own_id(const struct run *r, char ret_hex[RUN_TRACE_ID_CAP]);
 /* Returns the trace headers for runs that r triggers: those of run_trace_of(), or a trace of r's
@@ -470,6 +473,12 @@ void run_payload_read(struct str content_type, struct str disposition, struct ru
 /* Reads the payload's content type and file name from a run's record, with the checks of
  * run_payload_read(). */
 void run_payload_of(const struct run *r, struct run_payload *ret);
+
+/* Makes a payload's file name from the last component of any path. Bytes that the name may not have
+ * become '_'. */
+void run_make_file_name(struct str path, char dst[RUN_FILE_NAME_CAP]);
+/* Adds the payload's file name to a cause that has none. A tracestate gives way if necessary. */
+void run_add_file_name(struct run *r, const char *name);
 
 /* The times that a run with RUN_REASON_MISSED stands for. */
 struct run_missed {

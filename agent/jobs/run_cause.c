@@ -104,6 +104,29 @@ static const struct json *parse_cause(const struct run *r, struct json_doc **doc
     return json_parse(r->cause, strlen(r->cause), NULL, doc, NULL) == 0 ? json_root(*doc) : NULL;
 }
 
+void run_add_file_name(struct run *r, const char *name)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    const struct json *cause = parse_cause(r, &doc);
+    struct json_w w;
+
+    for (int pass = 0; cause != NULL && pass < 2; pass++) {
+        AUTO_BUF struct buf text = BUF_INIT(RUN_CAUSE_CAP - 1);
+        json_w_begin(&w, &text);
+        JSON_EACH (m, cause) {
+            if (pass == 0 || !str_among(m->key, "tracestate refusal")) {
+                json_kv_value(&w, m->key.p, m);
+            }
+        }
+        json_kv_cstr(&w, "file_name", name);
+        json_w_end(&w);
+        if (buf_error(&text) == 0) {
+            (void)str_copy(r->cause, sizeof r->cause, buf_str(&text));
+            return;
+        }
+    }
+}
+
 #define ROOT "{\"root\":\""
 
 static bool parse_root(const struct run *r, struct ulid *ret)
@@ -186,13 +209,14 @@ enum run_reason run_read_refusal(const struct run *r, char *why)
     char unused[RUN_DETAIL_CAP];
 
     why = why != NULL ? why : unused;
-    if (r->trigger == RUN_TRIGGER_API || r->debug != RUN_DEBUG_NONE) {
+    /* The runs of a batch have its cause, but exist only if the batch could start after all. */
+    if (r->trigger == RUN_TRIGGER_API || r->debug != RUN_DEBUG_NONE || run_is_of_batch(r)) {
         return RUN_REASON_NONE;
     }
     if (strstr(r->cause, INPUT_ERROR) != NULL) {
-        (void)snprintf(why, RUN_DETAIL_CAP, "no input: %.180s; submit the preceding job again",
+        (void)snprintf(why, RUN_DETAIL_CAP, "no input: %.180s",
                        json_text(parse_cause(r, &doc), "input_error"));
-        return RUN_REASON_SANDBOX;
+        return RUN_REASON_INPUT;
     }
     if (r->user_retries == 0 && strstr(r->cause, MISSED) != NULL) {
         run_describe_missed(json_get(parse_cause(r, &doc), "missed"), why);
@@ -214,5 +238,7 @@ enum run_reason run_read_refusal(const struct run *r, char *why)
 
 bool run_lacks_input(const struct run *r, char why[RUN_DETAIL_CAP])
 {
-    return run_read_refusal(r, why) == RUN_REASON_SANDBOX;
+    const enum run_reason reason = run_read_refusal(r, why);
+
+    return reason == RUN_REASON_INPUT || reason == RUN_REASON_SANDBOX;
 }

@@ -308,7 +308,7 @@ static bool has_outbox(const void *s)
 
 static bool in_batch(const void *s)
 {
-    return ((const struct run *)s)->batch_len != 0;
+    return ((const struct run *)s)->batch_len != 0 || run_is_batch(s);
 }
 
 static bool has_exit_code(const void *s)
@@ -344,16 +344,17 @@ static void w_stored_trigger(struct json_w *w, const struct fields_row *f, const
     }
 }
 
-/* Writes "reason" for a stored record. Release 0.4.0 rejects "missed", so that is stored as
- * "sandbox", with an extra member. */
+/* Writes "reason" for a stored record. Release 0.4.0 rejects "missed" and "input", so those are
+ * stored as "sandbox", with an extra member. */
 static void write_stored_reason(struct json_w *w, const struct fields_row *f, const void *s)
 {
     const enum run_reason reason = ((const struct run *)s)->reason;
-    const char *name = run_reason_name(reason == RUN_REASON_MISSED ? RUN_REASON_SANDBOX : reason);
+    const bool is_new = reason == RUN_REASON_MISSED || reason == RUN_REASON_INPUT;
+    const char *name = run_reason_name(is_new ? RUN_REASON_SANDBOX : reason);
 
     json_kv_cstr_or_null(w, "reason", reason != RUN_REASON_NONE ? name : "");
-    if (reason == RUN_REASON_MISSED) {
-        json_kv_bool(w, f->name.p, true);
+    if (is_new) {
+        json_kv_bool(w, run_reason_name(reason), true);
     }
 }
 
@@ -511,6 +512,7 @@ const struct fields_row run_fields[] = {
         .flags = FIELDS_INTERNAL),
     RUN(retries, "retries_used", UINT, .flags = FIELDS_INTERNAL),
     RUN(policy, "policy", OBJECT, .rows = policy_fields, .flags = FIELDS_INTERNAL),
+    RUN(is_reopened, "reopened", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(ends_stand, "ends_stand", BOOL, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(user_retries, "user_retries", UINT, .flags = FIELDS_INTERNAL | FIELDS_OMIT),
     RUN(outbox, "outbox", OBJECT, .rows = outbox_fields, .flags = FIELDS_INTERNAL | FIELDS_OMIT,
@@ -582,6 +584,10 @@ int run_from_json(const struct json *v, struct run *ret, struct err *e)
     if (r.reason == RUN_REASON_SANDBOX && json_flag(v, "missed")) {
         r.reason = RUN_REASON_MISSED;
     }
+    if (r.reason == RUN_REASON_SANDBOX && json_flag(v, "input")) {
+        r.reason = RUN_REASON_INPUT;
+    }
+    r.is_empty_batch = r.batch_len == 0 && r.batch_index == 0 && json_given(v, "batch") != NULL;
     if (r.start == RUN_START_WARM && json_flag(v, "start_in_worker")) {
         r.start = RUN_START_WORKER;
     }

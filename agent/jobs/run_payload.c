@@ -171,3 +171,22 @@ void run_payload_of(const struct run *r, struct run_payload *ret)
         (void)name_take(json_slice(json_root(cause), "file_name"), ret->file_name);
     }
 }
+
+void run_make_file_name(struct str path, char dst[RUN_FILE_NAME_CAP])
+{
+    char text[NAME_READ_MAX];
+    struct str name = str_slice(path, (size_t)(str_rfind(path, '/') + 1), sizeof text);
+
+    name.p = memcpy(text, name.p, name.n);
+    for (size_t i = 0; i < name.n; i++) {
+        const size_t width = (unsigned char)text[i] == 0xc2 ? 2 : 1;
+        if (text[i] == '\\' || has_control(str_slice(name, i, width))) {
+            text[i] = '_';
+        }
+    }
+    for (size_t i = 0; (i += str_utf8_span(str_slice(name, i, SIZE_MAX))) < name.n;) {
+        text[i] = '_';
+    }
+    dst[0] = '\0';
+    (void)name_take(name, dst);
+}

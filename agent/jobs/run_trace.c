@@ -72,14 +72,14 @@ void run_trace_of(const struct run *r, struct run_trace *ret)
     }
 }
 
-/* Derives a trace id by hashing the run's id. Trace samplers need ids that look random, and a run's
- * id contains the time and the node. */
+/* Derives a trace id by hashing the pipeline's id. Trace samplers need ids that look random, and a
+ * run's id contains the time and the node. */
 int run_trace_own_id(const struct run *r, char ret_hex[RUN_TRACE_ID_CAP])
 {
     char id[ULID_TEXT_CAP];
     struct digest d;
 
-    ulid_format(r->id, id);
+    ulid_format(run_get_pipeline(r), id);
     const int rc = digest_of(DIGEST_SHA256, id, strlen(id), &d);
     if (rc == 0) {
         str_hex(ret_hex, d.b, TRACE_LEN / 2);

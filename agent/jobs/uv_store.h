@@ -175,14 +175,15 @@ int job_store_find(struct job_store *s, struct scope *scope, const struct run_fi
 /* Receives a page of n runs. more: further runs follow after these. */
 typedef void job_store_runs_fn(void *arg, int status, const struct run *runs, size_t n, bool more);
 /* One run of a batch. job_store_batched() lists this node's own runs of the batch in order, then
- * its replicas in order. */
+ * its replicas in order. With the id of one of those runs as `batch` it lists the `len` runs after
+ * it, and counts from there. */
 struct job_store_batched {
     uint32_t index; /* from 0 */
     uint32_t attempt;
     enum run_state state;
     uint32_t owner; /* of a replica; 0: this node */
     int64_t ended_us;
-    uint64_t output_bytes;
+    uint64_t output_bytes, files_bytes;
 };
 typedef void job_store_batched_fn(void *arg, int status, const struct job_store_batched *v,
                                   size_t n);

@@ -9,6 +9,7 @@
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notify.h"
 #include "agent/otlp/uv_otlp.h"
+#include "agent/runs/uv_results.h"
 #include "agent/triggers/uv_pipelines.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -147,6 +148,7 @@ static const struct {
     [NODE_ASK_LINK] = { runs_asked_to_link, false },
     [NODE_ASK_COPIES] = { runs_asked_what_became, true },
     [NODE_ASK_WHERE] = { runs_asked_where, true },
+    [NODE_ASK_RESULTS] = { runs_asked_for_results, false },
     [NODE_ASK_ADOPT] = { runs_asked_to_adopt, false },
     [NODE_ASK_LACKING] = { runs_asked_what_lacks, false },
     [NODE_ASK_JOB_LOCK] = { node_asked_for_job_lock, true },

@@ -31,7 +31,7 @@ static int span_id(const struct run *r, const char *what, uint32_t number, char 
 }
 
 /* Gets the trace id and span id from the traceparent that the run's submitter sent. If it sent
- * none, uses the run's own trace id and an empty span id. */
+ * none, uses the run's own trace id and its batch's span id, if any. */
 static int caller_ids(const struct run *r, struct run_trace *given, struct otlp_ids *ret)
 {
     struct str fields[4];
@@ -40,6 +40,10 @@ static int caller_ids(const struct run *r, struct run_trace *given, struct otlp_
     run_trace_given(r, given);
     *ret = (struct otlp_ids){ .sampled = true };
     if (given->parent[0] == '\0') {
+        if (run_is_of_batch(r)) { /* the span of the batch's first attempt: see run_trace_span() */
+            const struct ulid batch = run_batch(r);
+            str_hex(ret->span, batch.b + sizeof batch.b - RUN_SPAN_BYTES, RUN_SPAN_BYTES);
+        }
         return run_trace_own_id(r, ret->trace);
     }
     struct str rest = str_of(given->parent); /* version-trace-span-flags */
@@ -295,7 +299,7 @@ int otlp_run_span(const struct run *run, int64_t since_us, struct buf *out, uint
         json_parse(run->cause, strlen(run->cause), NULL, &cause, NULL) == 0) {
         attribute_text(&s.json, "agent.cause.run", json_text(json_root(cause), "run"));
     }
-    if (run->batch_len != 0) {
+    if (run_is_batch(run) || run_is_of_batch(run)) {
         attribute_id(&s.json, "agent.batch.id", run_batch(run));
         attribute_count(&s.json, "agent.batch.runs", run->batch_len);
     }

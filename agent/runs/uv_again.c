@@ -109,6 +109,7 @@ static void submit(struct again *x, struct job *job)
         .spool_name = str_of(name),
         .payload_bytes = run->payload_bytes,
         .trigger = RUN_TRIGGER_API,
+        .is_batch = run_is_batch(run),
         .batch_len = run_is_batch(run) ? run->batch_len : 0,
         .batch_concurrency = run->policy.concurrency,
         .cause = { .run = run->id, .job = str_of(run->job), .end = run_is_ended(run) ? run : NULL },

@@ -101,6 +101,10 @@ void request_fail(struct request *r, enum answer_code code, unsigned retry_after
 
 void request_succeed(struct request *r, const struct run *run)
 {
+    if (r->may_reopen_batch && run_is_of_batch(run)) {
+        runs_retry_reopen_batch(r, run);
+        return;
+    }
     if (r->fn != NULL) {
         r->fn(r->arg, NULL, run, r->replayed);
     }

@@ -3,6 +3,7 @@
 #ifndef AGENT_RUNS_UV_REQUEST_H
 #define AGENT_RUNS_UV_REQUEST_H
 
+#include "agent/jobs/batch.h"
 #include "agent/runs/replicas/uv_replication.h"
 
 enum { RETRY_AFTER_S = 1, RETRY_AFTER_DRAIN_S = 10 };
@@ -39,6 +40,7 @@ struct request {
     char spool_name[64]; /* the payload's file in spool/; "": there is no file to remove */
     char *inline_payload;
     size_t inline_payload_len;
+    uint64_t batch_offset; /* of the payload within that of the run's batch; 0: it is not there */
     char profile[RUN_PROFILE_CAP]; /* the profile value from a request header; "": none */
     char cause[RUN_CAUSE_CAP];     /* becomes run.cause */
     char *callback_url;            /* a call-back in addition to the document's; NULL: none */
@@ -49,6 +51,8 @@ struct request {
     struct run *known;
     /* A retry that changes the run's document: to the job's current revision, or to its batch's. */
     bool current, follows_batch;
+    bool may_reopen_batch; /* a user's retry, whose response waits for runs_retry_reopen_batch() */
+    bool is_reopening;     /* the retry of the batch that this causes */
     uint32_t batch_revision;
     struct digest batch_image;
 };
@@ -83,11 +87,18 @@ void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index,
  * function. The document and the idempotency key in *s are ignored. */
 void runs_submit_document(struct node *n, struct job *job, const struct run *earlier,
                           const struct runs_submit_args *s, answer_run_fn *fn, void *arg);
-/* Submits run number `index` of a batch; the image and the replica nodes are the batch's. `doc` is
- * the run's document, and `differs` says whether it differs from the job's. fn may be called at
- * once. */
+/* Reopens the batch of a run that was just retried, if that batch has failed. Then responds. */
+void runs_retry_reopen_batch(struct request *r, const struct run *run);
+/* What a line of a batch says about its run. */
+struct runs_line {
+    struct doc *doc;
+    bool differs;           /* doc differs from the job's document */
+    struct batch_file file; /* if doc has a payload, that is the file's content */
+};
+/* Submits run number `index` of a batch; the image and the replica nodes are the batch's. fn may be
+ * called at once. */
 void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
-                         struct doc *doc, bool differs, answer_run_fn *fn, void *arg);
+                         const struct runs_line *line, answer_run_fn *fn, void *arg);
 
 /* -- uv_revise.c -- */
 

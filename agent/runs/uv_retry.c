@@ -17,10 +17,12 @@ static void begin(struct request *r);
  * document, and otherwise NULL. */
 static void enqueue(struct request *r, const struct run *run, const struct run *former)
 {
+    struct run next = *run;
     struct job_event ev = {
-        .type = JOB_EV_RETRY, .id = r->id, .token = r->token, .run = run, .former = former
+        .type = JOB_EV_RETRY, .id = r->id, .token = r->token, .run = &next, .former = former
     };
 
+    next.is_reopened = r->is_reopening;
     runs_step_job(r->node, &ev);
 }
 
@@ -242,6 +244,7 @@ void runs_retry(struct node *n, const struct caller *caller, struct ulid id, boo
     r->id = id;
     r->caller = *caller;
     r->current = current;
+    r->may_reopen_batch = true;
     begin(r);
 }
 
@@ -255,4 +258,65 @@ void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index,
     r->batch_revision = batch->revision;
     r->batch_image = batch->image_digest;
     begin(r);
+}
+
+/* ---- reopening the batch of a retried run ---- */
+
+enum { REOPEN_AGAIN_MS = 50, REOPEN_TRIES = 200 };
+
+struct reopening {
+    struct request *request; /* the run's retry */
+    struct scope_timer again;
+    unsigned tries;
+};
+
+static void read_batch(void *arg);
+
+/* The run's retry stands even if its batch's is refused, as it is after retention. */
+static void on_reopened(void *arg, const struct answer_error *error, const struct run *batch,
+                        bool replayed)
+{
+    struct request *r = ((struct reopening *)arg)->request;
+
+    if (error != NULL && error->code != ANSWER_CONFLICT) {
+        log_warn("a batch of '%s' stays failed although a run of it is retried: %s", r->run.job,
+                 error->detail);
+    }
+    request_succeed(r, &r->run);
+}
+
+static void on_batch_read(void *arg, int status, const struct run *batch, const struct job *spec)
+{
+    struct reopening *x = arg;
+    struct node *n = x->request->node;
+
+    if (status == 0 && batch->state == RUN_FAILED) {
+        struct request *r = request_new(n, REQUEST_RETRY, on_reopened, x);
+        r->id = batch->id;
+        r->is_reopening = true;
+        begin(r);
+    } else if (status == 0 && batch->state == RUN_RUNNING && x->tries++ < REOPEN_TRIES &&
+               !job_core_is_active(queue_of(n), batch->id)) { /* its end is being stored */
+        scope_timer_start(scope_of(x), &x->again, REOPEN_AGAIN_MS, 0, read_batch, x);
+    } else {
+        on_reopened(x, NULL, NULL, false);
+    }
+}
+
+static void read_batch(void *arg)
+{
+    struct reopening *x = arg;
+
+    base_asked(job_store_get_record(x->request->node->store, scope_of(x),
+                                    run_batch(&x->request->run), on_batch_read, x));
+}
+
+void runs_retry_reopen_batch(struct request *r, const struct run *run)
+{
+    struct reopening *x = base_alloc(scope_of(r), sizeof *x, NULL);
+
+    r->may_reopen_batch = false;
+    r->run = *run;
+    x->request = r;
+    read_batch(x);
 }

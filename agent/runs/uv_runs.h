@@ -85,6 +85,7 @@ struct runs_submit_args {
      * headers. */
     const struct http1_header *headers;
     size_t headers_len;
+    bool is_batch;
     uint32_t batch_len;         /* for a batch: the number of runs in its payload; otherwise 0 */
     uint32_t batch_concurrency; /* the batch's limit on concurrent runs; 0: only the job's limit */
     struct str then_only;       /* patterns that a batch's `then` has to match; empty: any job */

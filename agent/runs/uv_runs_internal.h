@@ -108,6 +108,7 @@ struct runs {
     } replaced;
     struct { /* uv_batch.c */
         struct list list;
+        struct map *by_id;
         struct watch *watch; /* watches all runs, while any batch is active */
         size_t forgetting;   /* refused lines whose record and payload are still being removed */
     } batches;

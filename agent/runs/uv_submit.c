@@ -16,6 +16,7 @@
 #include <stdio.h>
 
 #include "agent/base/files.h"
+#include "agent/base/uv_bodies.h"
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
 #include "common/mem.h"
@@ -52,6 +53,10 @@ struct payload_job {
     char from[64]; /* the file in spool/; "": the bytes below */
     char *bytes;
     size_t len;
+    /* Unless `offset` is 0, `from` is first made of `len` bytes of this batch's payload. */
+    struct node_dirs dirs;
+    struct ulid batch;
+    uint64_t offset;
     /* The file's permanent name. "" if the file is small and is read into `bytes`, or once the
      * request owns the file. */
     char id[ULID_TEXT_CAP];
@@ -68,11 +73,23 @@ static void payload_release(void *p)
     mem_free(job->bytes);
 }
 
+static int copy_from_batch(const struct payload_job *job)
+{
+    AUTO_BODY struct body lines = { .form = BODY_NONE };
+    const int rc = bodies_open_payload(&job->dirs, job->batch, &lines);
+    AUTO_FD int fd = rc == 0 ? body_open(&lines) : rc;
+
+    return fd < 0 ? fd : files_copy_range(job->spool, fd, job->offset, job->len, job->from);
+}
+
 static void payload_work(void *p)
 {
     struct payload_job *job = p;
     AUTO_BUF struct buf bytes = BUF_INIT(JOB_BODY_MAX);
 
+    if (job->offset != 0 && (job->rc = copy_from_batch(job)) != 0) {
+        return;
+    }
     if (job->id[0] != '\0') {
         job->rc = files_keep(job->spool, job->from, job->bytes, job->len, job->id);
         return;
@@ -117,6 +134,14 @@ static void keep_payload(struct request *r)
     r->spool_name[0] = '\0';
     if (!is_small) {
         ulid_format(r->id, r->keeping->id);
+    }
+    if (r->batch_offset != 0) {
+        r->keeping->dirs = r->node->dirs;
+        r->keeping->batch = run_batch(&r->run);
+        r->keeping->offset = r->batch_offset;
+        r->keeping->len = r->run.payload_bytes;
+        (void)snprintf(r->keeping->from, sizeof r->keeping->from, "item-%llu",
+                       (unsigned long long)r->token);
     }
     SCOPE_WORK(&r->keeping, payload_work, payload_done, r);
 }
@@ -451,6 +476,7 @@ static bool put_off(struct request *r, int64_t now_us)
 static void as_batch(struct run *run, const struct runs_submit_args *s)
 {
     run->batch_len = s->batch_len;
+    run->is_empty_batch = s->batch_len == 0;
     run->policy = (struct run_policy){ .concurrency = s->batch_concurrency,
                                        .priority = run->policy.priority };
     run->limits.timeout_ms = 0;
@@ -481,7 +507,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
 
     r->id = ulid_block(&n->runs->ids, (uint64_t)(now_us / 1000), sys_random_u64(), s->batch_len);
     job_make_run(r->doc->job, r->id, now_us, &r->run);
-    if (s->batch_len != 0) {
+    if (s->is_batch) {
         as_batch(&r->run, s);
     }
     r->run.ends_stand = true;
@@ -509,7 +535,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
         r->inline_payload_len = r->doc->job->payload_len;
         r->run.payload_bytes = r->inline_payload_len;
     }
-    if (s->batch_len == 0) {
+    if (!s->is_batch) {
         choose_profile(r);
     }
     if (s->delivery.n != 0) {
@@ -765,14 +791,14 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
 }
 
 void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index, uint32_t attempt,
-                         struct doc *doc, bool differs, answer_run_fn *fn, void *arg)
+                         const struct runs_line *line, answer_run_fn *fn, void *arg)
 {
     struct request *r = request_new(n, REQUEST_SUBMIT, fn, arg);
-    const struct job *job = doc->job;
+    const struct job *job = line->doc->job;
     int64_t now_us = sys_wall_us();
 
-    r->doc = doc_ref(doc);
-    r->has_spec = differs;
+    r->doc = doc_ref(line->doc);
+    r->has_spec = line->differs;
     r->id = ulid_plus(batch->id, (int64_t)index + 1);
     job_make_run(job, r->id, now_us, &r->run);
     r->run.batch_len = batch->batch_len;
@@ -792,6 +818,11 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     runs_replication_choose(n, &r->run);
     payload_copy(r, (struct str){ job->payload, job->payload_len });
     r->run.payload_bytes = job->payload_len;
+    if (line->file.offset != 0) {
+        r->run.payload_bytes = line->file.bytes;
+        r->batch_offset = line->file.offset;
+        run_add_file_name(&r->run, line->file.name);
+    }
     choose_profile(r);
     learn_size(n, &r->run);
     runs_quota_size(n, &r->run);

@@ -737,11 +737,20 @@ static void check_after(struct trigger_doc *d, const struct json *v, const struc
     }
 }
 
+static const char *const after_variables[] = { "payload", "run", NULL };
+
+struct trigger_when *trigger_after_copy_when(const struct trigger_after *a)
+{
+    struct trigger_when *copy = NULL;
+
+    (void)trigger_when_new(str_of(trigger_when_get_text(a->when)), after_variables, &copy, NULL);
+    return copy;
+}
+
 void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
 {
     static const char *const payloads[] = { "none", "output", "files", "json" };
     static const char *const items[] = { "line", "file" };
-    static const char *const names[] = { "payload", "run", NULL };
     struct trigger_after *a = item;
 
     a->on = TRIGGER_AFTER_SUCCEEDED;
@@ -763,7 +772,7 @@ void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
         } else if (str_eqs(m->key, "batch")) {
             read_after_batch(d, m, a);
         } else if (str_eqs(m->key, "when")) {
-            trigger_doc_when(d, m, "when", names, &a->when);
+            trigger_doc_when(d, m, "when", after_variables, &a->when);
         } else {
             trigger_doc_unknown(d, m);
         }

@@ -204,6 +204,8 @@ struct trigger *trigger_find(const struct trigger_set *s, size_t kind, struct st
 uint64_t trigger_hash(struct str job, struct str name);
 
 const char *trigger_after_on_name(enum trigger_after_on v);
+/* Returns a copy of a->when that outlives the document, or NULL when out of memory. */
+struct trigger_when *trigger_after_copy_when(const struct trigger_after *a);
 /* Returns a part of the trigger that release 0.4.0 rejects, such as "each", or NULL. */
 const char *trigger_after_find_new_member(const struct trigger_after *a);
 

@@ -51,6 +51,20 @@ int sys_lines_next(struct sys_lines *l, struct str *ret)
     }
 }
 
+int sys_lines_skip(struct sys_lines *l, uint64_t bytes, uint64_t *ret_offset)
+{
+    const size_t buffered = l->text.len - l->at;
+    const size_t taken = bytes < buffered ? (size_t)bytes : buffered;
+    const off_t end = lseek(l->fd, (off_t)(bytes - taken), SEEK_CUR);
+
+    if (end < 0) {
+        return -errno;
+    }
+    l->at += taken;
+    *ret_offset = (uint64_t)end - (buffered - taken) - bytes;
+    return 0;
+}
+
 int sys_lines_rewind(struct sys_lines *l)
 {
     buf_reset(&l->text);

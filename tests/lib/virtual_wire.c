@@ -232,6 +232,7 @@ static void ask(struct exchange *x, struct str what)
         [NODE_ASK_REPLICATE] = "replicate",
         [NODE_ASK_COPIES] = "copies",
         [NODE_ASK_WHERE] = "where",
+        [NODE_ASK_RESULTS] = "results",
         [NODE_ASK_ADOPT] = "adopt",
         [NODE_ASK_LACKING] = "lacking",
         [NODE_ASK_JOB_LOCK] = "job-lock",

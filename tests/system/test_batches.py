@@ -85,7 +85,7 @@ def test_one_payload_for_all(node):
     (b'{"payload": "a"}\n{"payload": ', None, 400, "line 2: "),
     ([{"batch": {"concurency": 1}}, {}], None, 400, "line 1: batch: there is no 'concurency'"),
     ([{"batch": {"stop_after": {"failed": 0}}}, {}], None, 400, "batch.stop_after.failed"),
-    ([{"batch": {}}], None, 400, "a batch has at least one run"),
+    (b"\n", None, 400, "a batch has at least one run"),
     (b"", None, 400, "a batch has at least one run"),
     (b"x", "image/png", 415, "text/plain"),
     (b'{"count": 0}', "application/json", 400, "count"),

@@ -202,7 +202,7 @@ def test_a_job_after_it_gets_them(node):
     assert node.cli("payload", followed(node, "takes", 2)["id"]).stdout == bytes(1024)
     node.cli("submit", "makes", "--count", "2")
     run = followed(node, "takes", 3)
-    assert run["state"] == "failed" and "a batch has no files to hand on" in run["detail"]
+    assert node.cli("payload", run["id"]).stdout.startswith(b"00000/\0")
 
 
 def test_what_cannot_be_handed_on(node):

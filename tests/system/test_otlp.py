@@ -124,6 +124,9 @@ def test_other_kinds_of_runs(node_with_image, receiver):
     assert sorted(s["name"] for s in records(collector, "traces")
                   if s["has"].get("agent.batch.id") == many["id"]) == \
         ["batch good", "run good", "run good"]
+    spans = [s for s in records(collector, "traces")
+             if s["has"].get("agent.batch.id") == many["id"]]
+    assert len({(s["traceId"], s.get("parentSpanId") or s["spanId"]) for s in spans}) == 1
     of_run(collector, "traces", unsampled, 0)
     assert node.stop() == 0 and not records(collector, "logs")
 

@@ -52,7 +52,7 @@ def test_data_beyond_the_retention_limit_is_a_problem(node_with_image):
 
 def assert_lacks_input(node, why):
     (run,) = ended_runs(node, "reduce", 1)
-    assert (run["state"], run["reason"], run["attempt"]) == ("failed", "sandbox", 1)
+    assert (run["state"], run["reason"], run["attempt"]) == ("failed", "input", 1)
     assert why in run["detail"] and run["started_at"] is None
     return run["id"]
 
@@ -71,7 +71,7 @@ def test_a_damaged_output_is_an_error(node_with_image, damage):
     run = assert_lacks_input(node, f"run {part}: its output is lost")
     assert ended_runs(node, "alarm", 1)[0]["state"] == "succeeded"
     for flags in [], ["--new"], ["--current"]:
-        assert b"no input" in node.cli("retry", *flags, run, check=False).stderr
+        assert b"output is lost" in node.cli("retry", *flags, run, check=False).stderr
     for flags in [], ["-f"]:
         assert node.cli("output", *flags, b["id"], check=False).returncode != 0
 

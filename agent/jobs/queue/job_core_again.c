@@ -80,6 +80,7 @@ static enum job_again may_again(const struct job_core *c, const struct job_entry
     case RUN_REASON_OUTPUT:
     case RUN_REASON_SECRET:
     case RUN_REASON_MISSED:
+    case RUN_REASON_INPUT:
     case RUN_REASON_COUNT:
         return JOB_AGAIN_NO;
     }

@@ -36,7 +36,8 @@ static int own(struct job_db *db, const struct ulid *batch, const struct ulid *l
         *x = (struct job_store_batched){ .index = index_of(batch, sys_sqlite_column(&u, 0)),
                                          .attempt = (uint32_t)sqlite3_column_int64(u.st, 1),
                                          .ended_us = sqlite3_column_int64(u.st, 3),
-                                         .output_bytes = (uint64_t)sqlite3_column_int64(u.st, 4) };
+                                         .output_bytes = (uint64_t)sqlite3_column_int64(u.st, 4),
+                                         .files_bytes = (uint64_t)sqlite3_column_int64(u.st, 5) };
         r = x->index >= len || run_state_parse(sys_sqlite_column(&u, 2), &x->state) != 0
                 ? err_say(&db->sql.error, -EBADMSG, "store: a run's row")
                 : 0;
@@ -57,13 +58,15 @@ static int copies(struct job_db *db, const struct ulid *batch, const struct ulid
     while (r == 0 && *n < len && sys_sqlite_row(&u)) {
         struct run run;
         r = job_db_read_run(&u, 0, &run);
-        if (r == 0 && run_is_of_batch(&run) && run.batch_index <= len) {
-            v[(*n)++] = (struct job_store_batched){ .index = run.batch_index - 1,
-                                                    .attempt = run.attempt,
-                                                    .state = (enum run_state)run.state,
-                                                    .owner = run_owner(&run),
-                                                    .ended_us = run.ended_us,
-                                                    .output_bytes = run.output_bytes };
+        if (r == 0 && run_is_of_batch(&run) && ulid_behind(*batch, run.id) - 1 < len) {
+            v[(*n)++] =
+                (struct job_store_batched){ .index = (uint32_t)(ulid_behind(*batch, run.id) - 1),
+                                            .attempt = run.attempt,
+                                            .state = (enum run_state)run.state,
+                                            .owner = run_owner(&run),
+                                            .ended_us = run.ended_us,
+                                            .output_bytes = run.output_bytes,
+                                            .files_bytes = run.files_bytes };
         }
     }
     int end = sys_sqlite_end(&u);

@@ -20,7 +20,8 @@ static void bind_id_or_null(struct sys_sqlite_use *u, const struct ulid *id)
 int job_db_index_row_put(struct job_db *db, uint32_t owner, const struct run *run)
 {
     AUTO_JSON struct json_doc *cause = NULL;
-    const struct ulid batch = run->batch_len != 0 ? run_batch(run) : (struct ulid){ { 0 } };
+    const struct ulid batch =
+        run_is_batch(run) || run_is_of_batch(run) ? run_batch(run) : (struct ulid){ { 0 } };
     struct ulid parent = { { 0 } };
     struct str name = STR("");
     struct str text;

@@ -17,17 +17,13 @@
 #include "agent/runs/uv_request.h"
 #include "common/insist.h"
 #include "common/mem.h"
+#include "common/sys/sys.h"
 #include "common/sys/sys_lines.h"
 
 enum {
     CHUNK = 64,       /* lines that are read at a time */
     REFUSED_MS = 250, /* pause after the queue has refused a run */
     CHECK_MS = 1000,
-};
-
-struct line_run {
-    struct doc *doc;
-    bool differs; /* doc differs from the job's document */
 };
 
 /* The pool job that reads the batch's file: first its rules, then its lines in chunks. */
@@ -42,6 +38,7 @@ struct reading {
     uint32_t len;
     struct job *jobs[CHUNK];
     bool differs[CHUNK];
+    struct batch_file files[CHUNK];
     int status;
     struct err why;
 };
@@ -74,20 +71,14 @@ struct runs_batch {
     bool differs;    /* doc differs from the job's document */
     uint32_t first;  /* index of the line in v[0] */
     uint32_t len;
-    struct line_run v[CHUNK];
+    struct runs_line v[CHUNK];
     struct batch_rules rules;
     struct reading *reading;
 };
 
 static struct runs_batch *find(const struct node *n, struct ulid id)
 {
-    LIST_EACH (l, &n->runs->batches.list) {
-        struct runs_batch *b = LIST_ITEM(l, struct runs_batch, link);
-        if (ulid_eq(b->run.id, id)) {
-            return b;
-        }
-    }
-    return NULL;
+    return map_get(n->runs->batches.by_id, ulid_key(&id));
 }
 
 static void lines_forget(struct runs_batch *b)
@@ -124,6 +115,7 @@ static void batch_unlink(void *arg)
     struct node *n = b->node;
 
     list_remove(&b->link);
+    (void)map_remove(n->runs->batches.by_id, ulid_key(&b->run.id));
     if (list_empty(&n->runs->batches.list)) {
         n->runs->batches.watch = watch_end(n->runs->batches.watch);
     }
@@ -235,6 +227,49 @@ static void over(struct runs_batch *b)
 
 /* ---- reading the batch's lines, each of which describes one run ---- */
 
+/* Like sys_lines_next(). A file's line goes to r->files, and reads as a line without options. */
+static int read_line(struct reading *r, struct str *ret)
+{
+    struct batch_file *file = &r->files[r->len];
+    int rc = sys_lines_next(&r->lines, ret);
+
+    file->offset = 0;
+    if (rc != 1 || !batch_parse_file_line(*ret, file)) {
+        return rc;
+    }
+    *ret = STR("{}");
+    rc = sys_lines_skip(&r->lines, file->bytes, &file->offset);
+    return rc == 0 ? 1 : rc;
+}
+
+/* Builds the next run's document. A small file becomes its payload; the submit copies a large one.
+ */
+static int parse_line(struct reading *r, struct str line)
+{
+    const struct batch_file *file = &r->files[r->len];
+    const size_t small = file->offset != 0 && file->bytes <= JOB_BODY_MAX ? (size_t)file->bytes : 0;
+    AUTO_MEM char *content = small != 0 ? mem_alloc(small) : NULL;
+    char last;
+
+    if (file->offset != 0 &&
+        sys_pread_full(r->lines.fd, &last, 1, file->offset + file->bytes - 1) != 1) {
+        return err_say(&r->why, -EIO, "its file is incomplete");
+    }
+    if (small != 0 && (content == NULL || sys_pread_full(r->lines.fd, content, small,
+                                                         file->offset) != (ssize_t)small)) {
+        return err_set(&r->why, content == NULL ? -ENOMEM : -EIO, "read its file");
+    }
+    const int rc =
+        batch_run(line, r->doc->job, &r->settings, &r->jobs[r->len], &r->differs[r->len], &r->why);
+    if (rc == 0 && small != 0) {
+        struct job *job = r->jobs[r->len];
+        mem_free(job->payload);
+        job->payload = TAKE(content);
+        job->payload_len = small;
+    }
+    return rc;
+}
+
 static void lines_read(void *p)
 {
     struct reading *r = p;
@@ -244,17 +279,16 @@ static void lines_read(void *p)
 
     r->status = r->lines.line > before ? sys_lines_rewind(&r->lines) : 0;
     while (r->status == 0 && r->lines.line < before) {
-        int rc = sys_lines_next(&r->lines, &line);
+        int rc = read_line(r, &line);
         r->status = rc == 1 ? 0 : rc == 0 ? -ENODATA : rc;
     }
     while (r->status == 0 && r->len < (one ? 1 : CHUNK)) {
-        int rc = sys_lines_next(&r->lines, &line);
+        int rc = read_line(r, &line);
         if (rc != 1) {
             r->status = r->len == 0 ? rc == 0 ? -ENODATA : rc : 0;
             break;
         }
-        r->status = batch_run(line, r->doc->job, &r->settings, &r->jobs[r->len],
-                              &r->differs[r->len], &r->why);
+        r->status = parse_line(r, line);
         r->len += r->status == 0 ? 1 : 0;
     }
 }
@@ -266,8 +300,8 @@ static void on_lines(void *arg)
     char detail[ERR_TEXT_MAX];
 
     for (b->len = 0; b->len < r->len; b->len++) {
-        b->v[b->len] =
-            (struct line_run){ doc_new(r->jobs[b->len]), r->differs[b->len] || b->differs };
+        b->v[b->len] = (struct runs_line){ doc_new(r->jobs[b->len]),
+                                           r->differs[b->len] || b->differs, r->files[b->len] };
         if (b->v[b->len].doc == NULL) {
             base_out_of_memory("the lines of a batch");
         }
@@ -284,7 +318,7 @@ static void on_lines(void *arg)
 }
 
 /* Returns the parsed line, or NULL while it is being read. */
-static const struct line_run *line_of(struct runs_batch *b, uint32_t index)
+static const struct runs_line *line_of(struct runs_batch *b, uint32_t index)
 {
     if (b->rules.count != 0 && b->len != 0) {
         return &b->v[0];
@@ -342,7 +376,7 @@ static void asked_forget(void *arg)
     runs_requests_forget(((struct asked *)arg)->batch->node, arg);
 }
 
-static void make(struct runs_batch *b, uint32_t index, const struct line_run *line)
+static void make(struct runs_batch *b, uint32_t index, const struct runs_line *line)
 {
     struct asked *a = base_alloc(scope_of(b), sizeof *a, NULL);
 
@@ -355,7 +389,7 @@ static void make(struct runs_batch *b, uint32_t index, const struct line_run *li
     } else {
         INSIST(line != NULL);
         uint32_t attempt = index < b->anew && b->tried < RUN_ATTEMPT_MAX ? b->tried + 1 : 1;
-        runs_submit_batched(b->node, &b->run, index, attempt, line->doc, line->differs, on_made, a);
+        runs_submit_batched(b->node, &b->run, index, attempt, line, on_made, a);
     }
 }
 
@@ -405,7 +439,7 @@ static void feed(struct runs_batch *b)
     }
     for (uint32_t capacity = progress_room(p); capacity > 0 && !is_paused(b); capacity--) {
         uint32_t i = progress_next(p);
-        const struct line_run *line = NULL;
+        const struct runs_line *line = NULL;
         if (i == p->len || (p->states[i] == PROGRESS_MISSING && (line = line_of(b, i)) == NULL)) {
             break;
         }
@@ -487,9 +521,16 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
     for (size_t i = 0; i < len; i++) {
         bool failed = (BIT(v[i].state) & RUN_STATES_ENDED) != 0 && v[i].state != RUN_SUCCEEDED;
         b->tried = failed && v[i].attempt > b->tried ? v[i].attempt : b->tried;
-        progress_set(&b->progress, v[i].index,
-                     failed && v[i].ended_us < b->run.queued_us ? PROGRESS_AGAIN
-                                                                : (uint8_t)v[i].state);
+        struct run now;
+        uint8_t state = (uint8_t)v[i].state;
+        if (failed &&
+            job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)v[i].index + 1), &now) &&
+            now.attempt > v[i].attempt) {
+            state = RUN_QUEUED; /* a user has retried it during the read */
+        } else if (failed && !b->run.is_reopened && v[i].ended_us < b->run.queued_us) {
+            state = PROGRESS_AGAIN;
+        }
+        progress_set(&b->progress, v[i].index, state);
     }
     b->ready = true;
     soon(b);
@@ -603,6 +644,7 @@ static void go(void *arg)
 
 static struct runs_batch *batch_new(struct node *n, const struct run *run)
 {
+    runs_batch_let_go(n, run->id); /* an earlier attempt that was cancelled before it began */
     struct runs_batch *b = base_open(&n->scope, sizeof *b, batch_release);
 
     b->node = n;
@@ -613,7 +655,8 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
     if (n->runs->batches.watch == NULL) {
         n->runs->batches.watch = watch_run(n, NULL, on_changed, n);
     }
-    if (n->runs->batches.watch == NULL) {
+    if (n->runs->batches.watch == NULL ||
+        map_add(n->runs->batches.by_id, ulid_key(&b->run.id), b) != 0) {
         base_out_of_memory("the watch of batches");
     }
     return b;
@@ -735,8 +778,16 @@ void runs_batches_demand(struct node *n, struct job_demand *d)
 
 /* ---- start and end ---- */
 
+static void release_map(void *p)
+{
+    map_release(p);
+}
+
 void runs_batches_init(struct node *n)
 {
+    /* The queue limits the number of batches, and no client chooses their ids. */
+    n->runs->batches.by_id = base_alloc(&n->scope, sizeof(struct map), release_map);
+    map_init(n->runs->batches.by_id, SIZE_MAX, 0, 0);
     list_init(&n->runs->batches.list);
 }
 

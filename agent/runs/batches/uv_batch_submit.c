@@ -65,7 +65,17 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
 {
     struct batch_submit *b = arg;
     struct query *q = b->query;
+    const char *then = b->taking->rules.then;
+    struct run warned;
 
+    if (run != NULL && !run_is_ended(run) && then[0] != '\0' &&
+        !table_get(table_core(q->node->table), TABLE_JOB, STR(""), str_of(then), NULL)) {
+        warned = *run;
+        (void)snprintf(warned.detail, sizeof warned.detail,
+                       "then: there is no job '%s' yet; without it the batch fails at its end",
+                       then);
+        run = &warned;
+    }
     b->taking = scope_free(b->taking);
     if (!q->forgotten) {
         q->fn.run(q->arg, error, run, replayed);
@@ -213,7 +223,10 @@ static void take_work(void *p)
         t->status = take_lines(t, &in);
         sys_lines_close(&in);
     }
-    if (t->status == 0 && t->runs == 0) {
+    if (t->status == 0 && t->runs == 0 && t->has_rules) {
+        t->level = (struct job_level){ PROTOCOL_0_5, "a batch without runs" };
+        batch_rules_line(&t->rules, &t->out);
+    } else if (t->status == 0 && t->runs == 0) {
         t->status = err_say(&t->why, -EINVAL, "a batch has at least one run");
     }
     t->status = t->status == 0 ? flush(t, 0) : t->status;
@@ -279,6 +292,7 @@ static void on_taken(void *arg)
     }
     s->spool_name = str_of(t->kept);
     s->payload_bytes = t->bytes;
+    s->is_batch = true;
     s->batch_len = t->runs;
     s->batch_concurrency = t->rules.concurrency;
     runs_submit(b->query->node, s, on_submitted, b);

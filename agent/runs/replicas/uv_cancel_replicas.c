@@ -117,7 +117,7 @@ static void await_failovers(void *arg)
         const struct run *run = &x->v[i].run;
         if (!job_core_run(queue_of(x->node), run->id, &now) || now.cancel_asked) {
             count.batches += run_is_batch(run) ? 1 : 0;
-            count.runs += run->batch_len == 0 ? 1 : 0;
+            count.runs += !run_is_batch(run) && !run_is_of_batch(run) ? 1 : 0;
         }
     }
     (void)scope_end(scope_of(x));

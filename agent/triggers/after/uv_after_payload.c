@@ -3,7 +3,8 @@
  *                                 ^          └─ a part is not here ─┬─ no node has it, or its node
  *                                 └──────── fetch it from a peer <──┘  is missing
  *
- * A large payload of a single part is not copied, but linked.
+ * input.h converts the parts while they are copied. A condition that reads the outputs has a pass
+ * of its own first, into memory. A large payload that is one part unchanged is linked, not copied.
  */
 #include "agent/triggers/after/uv_after_payload.h"
 
@@ -14,49 +15,75 @@
 
 #include "agent/base/files.h"
 #include "agent/base/uv_bodies.h"
-#include "agent/cluster/uv_cluster.h"
-#include "agent/cluster/uv_roster.h"
-#include "agent/runs/uv_runs.h"
+#include "agent/runs/uv_results.h"
+#include "agent/triggers/after/input.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
-#include "common/ustar.h"
 
-enum { CHUNK = 64 * 1024 };
+enum { RECORDS_MAX = 1024 * 1024, WHEN_PAYLOAD = 0 /* index of the condition's variable */ };
 
-/* The output or the result files of one attempt. */
-struct part {
-    struct ulid run;
+/* A preceding run, which has one part, or a batch, which has one for each of its runs. */
+struct source {
+    struct run record; /* only its id, until has_record */
+    bool has_record;
     uint32_t attempt;
-    uint32_t owner; /* as in the run's record; 0: this node or the entry node */
-    uint64_t bytes;
+    uint32_t parts_len;
+    struct runs_result *parts;
 };
 
 /* The pool job that appends parts to the payload, until a part is not here. */
 struct copying {
     struct node_dirs dirs;
     char spool[32];
-    char fetched[40]; /* the file in spool/ that has parts[next]; "": none */
-    bool files;
-    int fd; /* of the payload; -1 before the first part */
+    char fetched[40]; /* the file in spool/ that has the current part; "": none */
+    bool files;       /* this pass reads result files, not outputs */
+    int fd;           /* of the payload; -1 before the first write */
     int rc;
-    uint32_t next, len;
-    struct part parts[];
+    uint64_t bytes, bytes_max; /* bytes beyond the limit are only counted */
+    struct trigger_input input;
+    struct trigger_when *when;
+    bool holds;            /* the result of `when` */
+    uint32_t source, part; /* the current ones */
+    bool is_source_open;
+    uint32_t sources_len;
+    struct source sources[];
 };
 
 struct making {
     struct triggers_payload result; /* first, so that scope_of() works for it */
     struct node *node;
     int spool_dir;
-    struct ulid run;
-    uint32_t attempt;
-    bool only_succeeded; /* of a batch's runs */
-    uint64_t expected;   /* the least number of a batch's runs that the payload consists of */
-    unsigned asked;      /* nodes that were considered for the part that is not here */
-    bool is_given;       /* a submit owns the file */
+    bool wants_payload;
+    enum trigger_input_form form; /* of the payload */
+    struct batch_rules rules;
+    struct runs_holders holders; /* of the part that is not here */
+    struct err fetch_error;      /* of a member that may have that part */
+    bool is_given;               /* a submit owns the file */
     struct copying *job;
     void (*fn)(void *arg);
     void *arg;
 };
+
+static struct source *get_source(struct copying *job)
+{
+    return &job->sources[job->source];
+}
+
+/* The current part, as the files of runs are addressed. */
+struct part {
+    struct ulid run;
+    uint32_t attempt;
+    uint64_t bytes;
+};
+
+static struct part get_part(struct copying *job)
+{
+    const struct source *s = get_source(job);
+    const struct runs_result *r = &s->parts[job->part];
+
+    return (struct part){ ulid_plus(s->record.id, run_is_batch(&s->record) ? job->part + 1 : 0),
+                          r->attempt, job->files ? r->files_bytes : r->output_bytes };
+}
 
 /* ---- on a pool thread ---- */
 
@@ -70,25 +97,48 @@ static int open_part(const struct copying *job, const struct part *part)
                                                                  part->attempt, part->bytes);
 }
 
-static int copy_part(const struct copying *job, const struct part *part)
+/* Moves the converted bytes to the payload's file, if there are at least `least`. */
+static int flush_input(struct copying *job, size_t least)
 {
-    static const char empty_tar[USTAR_END] = { 0 };
+    struct buf *out = &job->input.out;
+    int rc = job->input.error.code;
 
-    if (part->bytes == 0) {
-        return job->files ? sys_write_full(job->fd, empty_tar, sizeof empty_tar) : 0;
+    if (rc != 0 || out->len < least || job->input.form == TRIGGER_INPUT_VALUES) {
+        return rc;
     }
-    AUTO_FD int from = open_part(job, part);
-    if (from < 0) {
+    job->bytes += out->len;
+    if (job->bytes <= job->bytes_max) {
+        job->fd = job->fd >= 0 ? job->fd : files_new(job->dirs.spool, job->spool);
+        rc = job->fd < 0 ? job->fd : sys_write_full(job->fd, out->data, out->len);
+    }
+    buf_reset(out);
+    return rc == -ENOENT ? -EIO : rc;
+}
+
+/* Returns -ENOENT, before anything is written, if the part is not here. */
+static int copy_part(struct copying *job, char piece[TRIGGER_INPUT_PIECE])
+{
+    const struct part part = get_part(job);
+    AUTO_FD int from = part.bytes != 0 ? open_part(job, &part) : -1;
+
+    if (part.bytes != 0 && from < 0) {
         return from;
     }
-    AUTO_MEM char *piece = mem_alloc(CHUNK);
-    int rc = piece == NULL ? -ENOMEM : 0;
-    for (uint64_t at = 0; rc == 0 && at < part->bytes; at += CHUNK) {
-        const size_t n = part->bytes - at < CHUNK ? (size_t)(part->bytes - at) : CHUNK;
-        rc = sys_pread_full(from, piece, n, at) == (ssize_t)n ? sys_write_full(job->fd, piece, n)
-                                                              : -EIO;
+    trigger_input_begin_part(&job->input, job->part);
+    for (uint64_t left = part.bytes; left != 0;) {
+        const size_t n = left < TRIGGER_INPUT_PIECE ? (size_t)left : TRIGGER_INPUT_PIECE;
+        if (sys_pread_full(from, piece, n, part.bytes - left) != (ssize_t)n) {
+            return -EIO;
+        }
+        trigger_input_feed(&job->input, (struct str){ piece, n });
+        const int rc = flush_input(job, TRIGGER_INPUT_PIECE);
+        if (rc != 0) {
+            return rc;
+        }
+        left -= n;
     }
-    return rc;
+    trigger_input_end_part(&job->input, get_source(job)->parts[job->part].state == RUN_SUCCEEDED);
+    return flush_input(job, TRIGGER_INPUT_PIECE);
 }
 
 static void remove_fetched(struct copying *job)
@@ -99,22 +149,45 @@ static void remove_fetched(struct copying *job)
     }
 }
 
-static bool link_only_part(const struct copying *job)
+static int copy_source(struct copying *job, char piece[TRIGGER_INPUT_PIECE])
+{
+    const struct source *s = get_source(job);
+
+    if (!job->is_source_open) {
+        trigger_input_begin_source(&job->input, s->record.job, run_is_batch(&s->record),
+                                   s->record.ended_us);
+        job->is_source_open = true;
+    }
+    for (; job->part < s->parts_len; job->part++) {
+        const int rc = s->parts[job->part].attempt != 0 ? copy_part(job, piece) : 0;
+        remove_fetched(job);
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    trigger_input_end_source(&job->input);
+    job->is_source_open = false;
+    job->part = 0;
+    job->source++;
+    return 0;
+}
+
+static bool link_only_part(struct copying *job)
 {
     const int dirs[] = { job->dirs.runs, job->dirs.answers, job->dirs.outputs };
-    const struct part *part = &job->parts[0];
+    const struct part part = get_part(job);
     char dir[SANDBOX_DIR_CAP];
     int rc = -ENOENT;
 
-    if (job->len != 1 || part->bytes <= JOB_BODY_MAX) {
+    if (part.bytes <= JOB_BODY_MAX) {
         return false;
     }
     if (job->fetched[0] != '\0') {
         return renameat(job->dirs.spool, job->fetched, job->dirs.spool, job->spool) == 0;
     }
-    sandbox_dir_name(part->run, part->attempt, dir);
+    sandbox_dir_name(part.run, part.attempt, dir);
     for (size_t i = 0; rc == -ENOENT && i < ARRAY_LEN(dirs); i++) {
-        rc = files_output_link(dirs[i], dir, job->files, part->bytes, job->dirs.spool, job->spool);
+        rc = files_output_link(dirs[i], dir, job->files, part.bytes, job->dirs.spool, job->spool);
     }
     return rc == 0;
 }
@@ -123,16 +196,59 @@ static void copy_parts(void *p)
 {
     struct copying *job = p;
 
-    if (link_only_part(job)) {
+    if (job->input.form == TRIGGER_INPUT_BYTES && job->sources[0].parts_len == 1 &&
+        link_only_part(job)) {
+        job->bytes = get_part(job).bytes;
         job->rc = 0;
         return;
     }
-    job->fd = job->fd >= 0 ? job->fd : files_new(job->dirs.spool, job->spool);
-    job->rc = job->fd < 0 ? job->fd : 0;
-    while (job->rc == 0 && job->next < job->len) {
-        job->rc = copy_part(job, &job->parts[job->next]);
-        job->next += job->rc == 0 ? 1 : 0;
-        remove_fetched(job);
+    AUTO_MEM char *piece = mem_alloc(TRIGGER_INPUT_PIECE);
+    job->rc = piece == NULL ? -ENOMEM : 0;
+    while (job->rc == 0 && job->source < job->sources_len) {
+        job->rc = copy_source(job, piece);
+    }
+    if (job->rc == 0) {
+        trigger_input_finish(&job->input);
+        job->rc = flush_input(job, 1);
+    }
+}
+
+/* Writes the condition's variable `run`. */
+static void write_records(const struct copying *job, struct buf *out)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    if (job->sources_len == 1) {
+        run_to_json(&w, &job->sources[0].record);
+        return;
+    }
+    json_w_obj(&w);
+    for (uint32_t i = 0; i < job->sources_len; i++) {
+        json_w_key(&w, job->sources[i].record.job);
+        run_to_json(&w, &job->sources[i].record);
+    }
+    json_w_end(&w);
+}
+
+static void evaluate_condition(void *p)
+{
+    static const struct json_limits limits = { .big_numbers = true,
+                                               .nodes_max = TRIGGER_INPUT_VALUES_MAX };
+    struct copying *job = p;
+    const struct str outputs = job->input.out.len != 0 ? buf_str(&job->input.out) : STR("null");
+    AUTO_BUF struct buf records = BUF_INIT(RECORDS_MAX);
+    AUTO_JSON struct json_doc *payload = NULL;
+    AUTO_JSON struct json_doc *run = NULL;
+
+    write_records(job, &records);
+    job->rc = json_parse(outputs.p, outputs.n, &limits, &payload, &job->input.error);
+    if (job->rc == 0 && json_parse(records.data, records.len, &limits, &run, NULL) != 0) {
+        job->rc = err_set(&job->input.error, -ENOMEM, "read the records");
+    }
+    if (job->rc == 0) {
+        const struct json *const values[] = { json_root(payload), json_root(run) };
+        job->holds = trigger_when_holds(job->when, values, NULL);
     }
 }
 
@@ -142,6 +258,11 @@ static void copying_release(void *p)
 
     remove_fetched(job);
     fd_close(job->fd);
+    trigger_input_release(&job->input);
+    trigger_when_free(job->when);
+    for (uint32_t i = 0; i < job->sources_len; i++) {
+        mem_free(job->sources[i].parts);
+    }
 }
 
 /* ---- copying and fetching ---- */
@@ -160,18 +281,44 @@ static void report_lack(struct making *m, int rc, struct ulid run, const char *w
     m->fn(m->arg);
 }
 
+static void report_limit(struct making *m, uint64_t number, const char *what, uint64_t limit)
+{
+    (void)err_say(&m->result.error, -ENODATA, "%" PRIu64 " %s: the limit is %" PRIu64, number, what,
+                  limit);
+    m->fn(m->arg);
+}
+
+static void report_size(struct making *m, uint64_t bytes)
+{
+    report_limit(m, bytes, "bytes are more than a payload may have (http.max_body_bytes)",
+                 m->job->bytes_max);
+}
+
 static void fetch_part(struct making *m);
+static void on_evaluated(void *arg);
 
 static void on_copied(void *arg)
 {
     struct making *m = arg;
+    struct copying *job = m->job;
 
-    if (m->job->rc == -ENOENT) {
-        m->asked = 0;
+    if (job->rc == -ENOENT) {
+        const struct source *s = get_source(job);
+        runs_holders_init(&m->holders, &s->record, s->parts[job->part].node);
+        m->fetch_error.code = 0;
         fetch_part(m);
-    } else if (m->job->rc != 0) {
-        report_error(m, m->job->rc, "copy the payload");
+    } else if (job->input.error.code == -ENODATA) {
+        report_lack(m, -ENODATA, get_part(job).run, err_text(&job->input.error));
+    } else if (job->rc != 0) {
+        report_error(m, job->rc, "copy the payload");
+    } else if (job->input.form == TRIGGER_INPUT_VALUES) {
+        SCOPE_WORK(&m->job, evaluate_condition, on_evaluated, m);
+    } else if (job->input.items > RUN_BATCH_MAX) {
+        report_limit(m, job->input.items, "items are more than a batch may have", RUN_BATCH_MAX);
+    } else if (job->bytes > job->bytes_max) {
+        report_size(m, job->bytes);
     } else {
+        m->result.bytes = job->bytes;
         m->fn(m->arg);
     }
 }
@@ -181,174 +328,220 @@ static void on_fetched(void *arg, int rc, const char *why)
     struct making *m = arg;
 
     if (rc == 0) {
-        m->result.awaited = 0;
         SCOPE_WORK(&m->job, copy_parts, on_copied, m);
-    } else if (rc == -ENOENT) {
-        fetch_part(m);
-    } else {
-        /* A node that does not respond is about to be missing, or to respond again. */
-        report_lack(m, rc == -EPROTO ? rc : -EAGAIN, m->job->parts[m->job->next].run, why);
+        return;
     }
+    if (rc != -ENOENT && m->fetch_error.code != -EAGAIN) {
+        /* A node that does not respond is about to be missing, or to respond again. */
+        (void)err_say(&m->fetch_error, rc == -EPROTO ? rc : -EAGAIN, "%s", why);
+    }
+    fetch_part(m);
 }
 
-/* Asks the next node that may have the part: the run's owner, then its first owner. */
+/* Asks the next node that may have the current part. */
 static void fetch_part(struct making *m)
 {
     struct copying *job = m->job;
-    const struct part *part = &job->parts[job->next];
-    const uint32_t nodes[] = { part->owner, ulid_node(part->run) };
+    const struct part part = get_part(job);
+    const struct member *peer = runs_holders_next(m->node, &m->holders);
     char id[ULID_TEXT_CAP];
     char target[128];
 
-    while (m->asked < ARRAY_LEN(nodes)) {
-        const uint32_t node = nodes[m->asked++];
-        if (node == 0 || node == m->node->id32) {
-            continue;
-        }
-        const struct member *peer = member_by_id(m->node, node);
-        if (peer != NULL) {
-            (void)snprintf(job->fetched, sizeof job->fetched, "%s-part", m->result.spool);
-            (void)snprintf(target, sizeof target, "/v1/peer/%s/%s?attempt=%u&bytes=%" PRIu64,
-                           m->result.is_files ? "files" : "stdout", base_id_text(part->run, id),
-                           part->attempt, part->bytes);
-            (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, m->spool_dir,
-                                   job->fetched, part->bytes, on_fetched, m);
-            return;
-        }
-        if (roster_state_of(m->node, node) != ROSTER_REMOVED) {
-            m->result.awaited = node;
-        }
-    }
-    if (m->result.awaited != 0) {
-        report_lack(m, -EAGAIN, part->run, "its result is on a node that is missing");
+    if (peer != NULL) {
+        (void)snprintf(job->fetched, sizeof job->fetched, "%s-part", m->result.spool);
+        (void)snprintf(target, sizeof target, "/v1/peer/%s/%s?attempt=%u&bytes=%" PRIu64,
+                       job->files ? "files" : "stdout", base_id_text(part.run, id), part.attempt,
+                       part.bytes);
+        (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, m->spool_dir, job->fetched,
+                               part.bytes, on_fetched, m);
+    } else if (m->holders.missing != 0) {
+        m->result.awaited = m->fetch_error.code == 0 ? m->holders.awaited : 0;
+        report_lack(m, -EAGAIN, part.run, "its result is on a node that is missing");
+    } else if (m->fetch_error.code != 0) {
+        report_lack(m, m->fetch_error.code, part.run, err_text(&m->fetch_error));
     } else {
-        report_lack(m, -ENODATA, part->run,
-                    m->result.is_files ? "its files are lost or incomplete"
-                                       : "its output is lost or incomplete");
+        report_lack(m, -ENODATA, part.run,
+                    job->files ? "its files are lost or incomplete"
+                               : "its output is lost or incomplete");
     }
 }
 
-static void begin_copying(struct making *m)
+/* ---- the passes ---- */
+
+static uint64_t sum_bytes(const struct copying *job)
 {
     uint64_t bytes = 0;
 
-    for (uint32_t i = 0; i < m->job->len; i++) {
-        bytes += m->job->parts[i].bytes;
+    for (const struct source *s = job->sources; s < job->sources + job->sources_len; s++) {
+        for (uint32_t i = 0; i < s->parts_len; i++) {
+            bytes += job->files ? s->parts[i].files_bytes : s->parts[i].output_bytes;
+        }
     }
-    m->result.bytes = m->result.is_files && bytes == 0 ? USTAR_END : bytes;
-    if (bytes > m->node->settings.http.max_body_bytes) {
-        report_lack(m, -ENODATA, m->run,
-                    m->result.is_files
-                        ? "its files are more than a payload may be (http.max_body_bytes)"
-                        : "its output is more than a payload may be (http.max_body_bytes)");
-    } else if (m->result.bytes == 0) {
+    return bytes;
+}
+
+static void begin_pass(struct making *m, enum trigger_input_form form)
+{
+    trigger_input_release(&m->job->input);
+    trigger_input_init(&m->job->input, form, m->job->sources_len > 1, &m->rules);
+    m->job->source = 0;
+    SCOPE_WORK(&m->job, copy_parts, on_copied, m);
+}
+
+static void begin_payload(struct making *m)
+{
+    struct copying *job = m->job;
+
+    job->files = m->result.is_files;
+    const uint64_t bytes = sum_bytes(job);
+    if (m->form == TRIGGER_INPUT_TAR && job->sources_len == 1 &&
+        !run_is_batch(&job->sources[0].record) && bytes != 0) {
+        m->form = TRIGGER_INPUT_BYTES;
+    }
+    if (!m->wants_payload || (m->form == TRIGGER_INPUT_BYTES && bytes == 0)) {
         m->result.spool[0] = '\0';
         m->fn(m->arg);
+    } else if (m->form == TRIGGER_INPUT_BYTES && bytes > job->bytes_max) {
+        report_size(m, bytes);
     } else {
-        SCOPE_WORK(&m->job, copy_parts, on_copied, m);
+        begin_pass(m, m->form);
+    }
+}
+
+static void on_evaluated(void *arg)
+{
+    struct making *m = arg;
+
+    if (m->job->rc != 0) {
+        (void)err_say(&m->result.error, m->job->rc == -ENOMEM ? -ENOMEM : -ENODATA,
+                      "\"when\" cannot read the output: %s", err_text(&m->job->input.error));
+        m->fn(m->arg);
+    } else if (m->job->holds) {
+        begin_payload(m);
+    } else {
+        m->result.is_skipped = true;
+        m->fn(m->arg);
+    }
+}
+
+static void begin_condition(struct making *m)
+{
+    if (m->job->when == NULL) {
+        begin_payload(m);
+    } else if (!trigger_when_reads(m->job->when, WHEN_PAYLOAD)) {
+        SCOPE_WORK(&m->job, evaluate_condition, on_evaluated, m);
+    } else if (sum_bytes(m->job) > TRIGGER_INPUT_VALUES_MAX) {
+        report_limit(m, sum_bytes(m->job), "bytes of output are more than \"when\" may read",
+                     TRIGGER_INPUT_VALUES_MAX);
+    } else {
+        begin_pass(m, TRIGGER_INPUT_VALUES);
     }
 }
 
 /* ---- listing the parts ---- */
 
-static void allocate_parts(struct making *m, uint32_t len)
+static void read_source(struct making *m);
+
+static void continue_with_next_source(struct making *m)
 {
-    m->job = base_alloc(scope_of(m), sizeof *m->job + len * sizeof(struct part), copying_release);
-    m->job->dirs = m->node->dirs;
-    m->job->files = m->result.is_files;
-    m->job->fd = -1;
-    m->job->len = len;
-    memcpy(m->job->spool, m->result.spool, sizeof m->job->spool);
+    if (++m->job->source < m->job->sources_len) {
+        read_source(m);
+    } else {
+        begin_condition(m);
+    }
 }
 
-static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t len)
+static void on_batch_listed(void *arg, const struct err *e, uint32_t awaited)
 {
     struct making *m = arg;
-    uint64_t found = 0;
-    bool is_live = false;
 
-    for (size_t i = 0; i < len; i++) {
-        if ((BIT(v[i].state) & RUN_STATES_LIVE) != 0) {
-            is_live = true;
-        } else if (v[i].state == RUN_SUCCEEDED || !m->only_succeeded) {
-            m->job->parts[v[i].index] =
-                (struct part){ ulid_plus(m->run, (int64_t)v[i].index + 1), v[i].attempt, v[i].owner,
-                               v[i].output_bytes };
-            found += v[i].state != RUN_CANCELLED ? 1 : 0;
-        }
-    }
-    if (status != 0) {
-        report_error(m, status, "read the batch's runs");
-    } else if (found >= m->expected) {
-        begin_copying(m);
-    } else if (is_live) {
-        report_lack(m, -EAGAIN, m->run, "a run of this batch is being repeated");
+    m->result.awaited = awaited;
+    if (e->code != 0) {
+        report_lack(m, e->code, get_source(m->job)->record.id, err_text(e));
     } else {
-        report_lack(m, -ENODATA, m->run, "records of this batch's runs are gone");
+        continue_with_next_source(m);
+    }
+}
+
+static void list_parts(struct making *m)
+{
+    struct source *s = get_source(m->job);
+    const struct run *r = &s->record;
+
+    s->parts_len = run_is_batch(r) ? r->batch_len : 1;
+    s->parts = mem_calloc(s->parts_len, sizeof *s->parts);
+    if (s->parts == NULL) {
+        report_error(m, -ENOMEM, "list the payload's parts");
+    } else if (run_is_batch(r)) {
+        runs_list_results(m->node, scope_of(m), r, s->parts, on_batch_listed, m);
+    } else {
+        s->parts[0] = (struct runs_result){ r->output_bytes, r->files_bytes, 0,
+                                            (uint16_t)r->attempt, r->state };
+        continue_with_next_source(m);
     }
 }
 
 static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct making *m = arg;
+    struct source *s = get_source(m->job);
 
     if (status != 0 && status != -ENOENT) {
         report_error(m, status, "read the preceding run");
         return;
     }
     for (size_t i = 0; i < len; i++) {
-        if (runs[i].attempt == m->attempt) {
-            allocate_parts(m, 1);
-            m->job->parts[0] =
-                (struct part){ m->run, m->attempt, runs[i].owner,
-                               m->result.is_files ? runs[i].files_bytes : runs[i].output_bytes };
-            begin_copying(m);
+        if (runs[i].attempt == s->attempt) {
+            s->record = runs[i];
+            list_parts(m);
             return;
         }
     }
-    report_lack(m, -ENODATA, m->run, "its record is gone");
+    report_lack(m, -ENODATA, s->record.id, "its record is gone");
 }
 
-static void list_batch(struct making *m, const struct run *batch)
+/* Continues with the source's record. `spec` is its document, or NULL. */
+static void on_document(void *arg, int status, const struct job *spec, bool created, bool changed)
 {
-    if (m->result.is_files) {
-        report_lack(m, -ENODATA, m->run,
-                    "a batch has no files to hand on; \"payload\": \"output\" works for one");
-    } else if (batch->attempt != m->attempt) {
-        report_lack(m, -ENODATA, m->run, "this batch was retried before its output was read");
-    } else {
-        m->only_succeeded = batch->state == RUN_SUCCEEDED;
-        m->expected =
-            run_batch_sum(batch, BIT(RUN_SUCCEEDED) | (m->only_succeeded ? 0 : RUN_STATES_FAILED));
-        allocate_parts(m, batch->batch_len);
-        base_asked(job_store_batched(m->node->store, scope_of(m), m->run, batch->batch_len,
-                                     on_batched, m));
+    struct making *m = arg;
+    const struct source *s = get_source(m->job);
+
+    if (status == 0 && spec != NULL && m->wants_payload && m->form == TRIGGER_INPUT_BYTES &&
+        !run_is_batch(&s->record)) {
+        run_payload_read(str_of(spec->output_type), STR(""), &m->result.said);
+    }
+    if (s->record.attempt == s->attempt) {
+        list_parts(m);
+    } else if (run_is_batch(&s->record)) {
+        report_lack(m, -ENODATA, s->record.id, "this batch was retried before its output was read");
+    } else { /* a user has retried the run since it ended */
+        base_asked(job_store_attempts(m->node->store, scope_of(m), s->record.id, on_attempts, m));
     }
 }
 
 static void on_source(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct making *m = arg;
+    struct source *s = get_source(m->job);
 
-    if (status != 0) {
+    if (status == 0) {
+        s->record = s->has_record ? s->record : *run;
+        on_document(m, 0, spec, false, false);
+    } else if (s->has_record) {
+        base_asked(job_store_get_job(m->node->store, scope_of(m), str_of(s->record.job),
+                                     s->record.revision, on_document, m));
+    } else {
         on_attempts(m, status, NULL, 0, false);
-        return;
-    }
-    if (run_is_batch(run)) {
-        list_batch(m, run);
-        return;
-    }
-    if (m->result.is_files) {
-        m->result.said = (struct run_payload){ "application/x-tar", "files.tar" };
-    } else if (spec != NULL) {
-        run_payload_read(str_of(spec->output_type), STR(""), &m->result.said);
-    }
-    if (run->attempt == m->attempt) {
-        on_attempts(m, 0, run, 1, false);
-    } else { /* a user has retried the run since it ended */
-        base_asked(job_store_attempts(m->node->store, scope_of(m), m->run, on_attempts, m));
     }
 }
+
+static void read_source(struct making *m)
+{
+    base_asked(job_store_get_run(m->node->store, scope_of(m), get_source(m->job)->record.id,
+                                 on_source, m));
+}
+
+/* ---- functions for uv_after.c ---- */
 
 static void making_release(void *p)
 {
@@ -359,39 +552,82 @@ static void making_release(void *p)
     }
 }
 
+static void choose_form(struct making *m, const struct trigger_after *a)
+{
+    if (a->each) {
+        m->form = a->files ? TRIGGER_INPUT_FILES : TRIGGER_INPUT_LINES;
+        m->rules = a->batch != NULL ? *a->batch : m->rules;
+    } else if (a->files) {
+        m->form = TRIGGER_INPUT_TAR;
+        m->result.said = (struct run_payload){ "application/x-tar", "files.tar" };
+    } else if (a->json) {
+        m->form = TRIGGER_INPUT_JSON;
+        run_payload_read(STR("application/json"), STR(""), &m->result.said);
+    }
+}
+
 struct triggers_payload *triggers_payload_make(struct node *n, struct scope *scope,
                                                const struct triggers_payload_args *args,
                                                void (*fn)(void *arg), void *arg)
 {
+    const struct trigger_after *a = args->after;
     struct making *m = base_open(scope, sizeof *m, making_release);
+    struct copying *job =
+        base_alloc(scope_of(m), sizeof *job + a->jobs_len * sizeof(struct source), copying_release);
 
     *m = (struct making){ .node = n,
                           .spool_dir = n->dirs.spool,
-                          .run = args->sources[0].run,
-                          .attempt = args->sources[0].attempt,
-                          .result.is_files = args->after->files,
+                          .wants_payload = a->payload,
+                          .result.is_files = a->files,
+                          .job = job,
                           .fn = fn,
                           .arg = arg };
+    choose_form(m, a);
     (void)snprintf(m->result.spool, sizeof m->result.spool, "after-%" PRIu64, args->number);
-    base_asked(job_store_get_run(n->store, scope_of(m), m->run, on_source, m));
+    memcpy(job->spool, m->result.spool, sizeof job->spool);
+    job->dirs = n->dirs;
+    job->fd = -1;
+    job->bytes_max = n->settings.http.max_body_bytes;
+    if (a->when != NULL && (job->when = trigger_after_copy_when(a)) == NULL) {
+        base_out_of_memory("a condition");
+    }
+    for (; job->sources_len < a->jobs_len; job->sources_len++) {
+        const struct triggers_source *from = &args->sources[job->sources_len];
+        struct source *s = &job->sources[job->sources_len];
+        if (from->record != NULL) {
+            s->record = *from->record;
+            s->has_record = true;
+        }
+        s->record.id = from->run;
+        s->attempt = from->attempt;
+    }
+    read_source(m);
     return &m->result;
 }
 
 bool triggers_payload_is_needed(const struct trigger_after *after)
 {
-    return after->payload;
+    return after->payload || after->when != NULL;
 }
 
 void triggers_payload_give(struct triggers_payload *payload, struct runs_submit_args *submit)
 {
+    struct making *m = (struct making *)payload;
+
     if (payload->error.code != 0) {
         submit->cause.input_error = str_of(err_text(&payload->error));
         return;
     }
-    ((struct making *)payload)->is_given = true;
+    m->is_given = true;
     submit->spool_name = str_of(payload->spool);
     submit->payload_bytes = payload->bytes;
     submit->cause.payload = payload->said;
-    submit->is_files = payload->is_files;
-    submit->is_output = !payload->is_files;
+    if (m->form == TRIGGER_INPUT_LINES || m->form == TRIGGER_INPUT_FILES) {
+        submit->is_batch = true;
+        submit->batch_len = (uint32_t)m->job->input.items;
+        submit->batch_concurrency = m->rules.concurrency;
+    } else if (m->form == TRIGGER_INPUT_BYTES) {
+        submit->is_files = payload->is_files;
+        submit->is_output = !payload->is_files;
+    }
 }

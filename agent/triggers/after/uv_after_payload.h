@@ -1,7 +1,8 @@
 /*
- * uv_after_payload - turns a run's output or result files into the payload of the job that follows
- * it. The payload has every byte that the records name, or is an error. The data is linked, or
- * copied from file to file, never into memory as a whole. Used by uv_after.c.
+ * uv_after_payload - turns the outputs or result files of runs into the payload of the job that
+ * follows them, or into its batch, and evaluates the trigger's condition. The payload has every
+ * byte that the records name, or is an error. The data is linked, or copied from file to file,
+ * never into memory as a whole. Used by uv_after.c.
  */
 #ifndef AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H
 #define AGENT_TRIGGERS_AFTER_UV_AFTER_PAYLOAD_H

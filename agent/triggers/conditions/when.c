@@ -527,3 +527,18 @@ struct trigger_when *trigger_when_free(struct trigger_when *w)
     }
     return mem_free(w);
 }
+
+const char *trigger_when_get_text(const struct trigger_when *w)
+{
+    return w->text;
+}
+
+bool trigger_when_reads(const struct trigger_when *w, size_t variable)
+{
+    for (size_t i = 0; i < w->n; i++) {
+        if (w->nodes[i].op == OP_PATH && w->nodes[i].a == variable) {
+            return true;
+        }
+    }
+    return false;
+}

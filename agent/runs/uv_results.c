@@ -1,0 +1,270 @@
+/*
+ * A batch's record counts its runs by state. Their records are read in pages, from this node's
+ * store and then from one member after the other, until they account for those counts.
+ */
+#include "agent/runs/uv_results.h"
+
+#include <errno.h>
+#include <inttypes.h>
+
+#include "agent/cluster/uv_roster.h"
+#include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/replicas/uv_replication.h"
+
+enum { PAGE = 2000, ANSWER_MS = 5000 };
+
+/* ---- whom to ask ---- */
+
+static void add_holder(struct runs_holders *h, uint32_t node)
+{
+    if (node != 0 && !runs_ids_have(h->named, h->named_len, node)) {
+        h->named[h->named_len++] = node;
+    }
+}
+
+void runs_holders_init(struct runs_holders *h, const struct run *run, uint32_t first)
+{
+    *h = (struct runs_holders){ .named_len = 0 };
+    add_holder(h, first);
+    add_holder(h, run_owner(run));
+    add_holder(h, ulid_node(run->id));
+    for (size_t i = 0; i < run->replica_nodes_len; i++) {
+        add_holder(h, run->replica_nodes[i]);
+    }
+}
+
+const struct member *runs_holders_next(const struct node *n, struct runs_holders *h)
+{
+    const struct member *next = NULL;
+
+    while (h->next < h->named_len) {
+        const uint32_t node = h->named[h->next++];
+        const struct member *m = member_by_id(n, node);
+        if (m != NULL) {
+            return m;
+        }
+        if (node != n->id32 && roster_state_of(n, node) != ROSTER_REMOVED) {
+            h->awaited = h->missing++ == 0 ? node : 0;
+        }
+    }
+    LIST_EACH (l, member_list(n)) {
+        const struct member *m = LIST_ITEM(l, struct member, link);
+        if (m->alive && !m->hidden && m->id > h->last_other && (next == NULL || m->id < next->id) &&
+            !runs_ids_have(h->named, h->named_len, m->id)) {
+            next = m;
+        }
+    }
+    h->last_other = next != NULL ? next->id : UINT32_MAX;
+    return next;
+}
+
+/* ---- listing a batch's runs ---- */
+
+struct listing {
+    struct node *node;
+    const struct run *batch;
+    struct runs_result *v;
+    struct runs_holders holders;
+    char peer[RUN_NODE_CAP]; /* the member that is being read; "": this node */
+    uint32_t from, count;    /* the current page */
+    bool lacks_answer;
+    runs_results_fn *fn;
+    void *arg;
+};
+
+static bool is_live(const struct runs_result *r)
+{
+    return r->attempt != 0 && (BIT(r->state) & RUN_STATES_LIVE) != 0;
+}
+
+/* A replica may be out of date, so the record that has come furthest counts. */
+static void merge_result(struct runs_result *known, struct runs_result r)
+{
+    if (known->state != RUN_SUCCEEDED && (r.state == RUN_SUCCEEDED || r.attempt > known->attempt ||
+                                          (r.attempt == known->attempt && is_live(known)))) {
+        *known = r;
+    }
+}
+
+/* Returns how many runs in these states the batch counts beyond those that were found. */
+static uint64_t count_lacking(const struct listing *x, uint32_t states)
+{
+    uint64_t lacking = run_batch_sum(x->batch, states);
+
+    for (uint32_t i = 0; i < x->batch->batch_len && lacking != 0; i++) {
+        lacking -= (BIT(x->v[i].state) & states) != 0 ? 1 : 0;
+    }
+    return lacking;
+}
+
+static void finish_listing(struct listing *x, uint64_t lacking)
+{
+    struct err e = { 0 };
+    uint32_t awaited = 0;
+    bool has_live = false;
+
+    for (uint32_t i = 0; i < x->batch->batch_len; i++) {
+        struct runs_result *r = &x->v[i];
+        has_live = has_live || is_live(r);
+        if (is_live(r) || (x->batch->state == RUN_SUCCEEDED && r->state != RUN_SUCCEEDED)) {
+            *r = (struct runs_result){ .attempt = 0 };
+        }
+    }
+    if (lacking != 0 && has_live) {
+        (void)err_say(&e, -EAGAIN, "a run of this batch is being repeated");
+    } else if (lacking != 0 && (x->lacks_answer || x->holders.missing != 0)) {
+        (void)err_say(&e, -EAGAIN, "records of this batch's runs are on a node that is missing");
+        awaited = x->lacks_answer ? 0 : x->holders.awaited;
+    } else if (lacking != 0) {
+        (void)err_say(&e, -ENODATA, "the records of %" PRIu64 " of this batch's runs are gone",
+                      lacking);
+    }
+    x->fn(x->arg, &e, awaited);
+}
+
+static void read_page(struct listing *x);
+
+static void continue_listing(struct listing *x)
+{
+    x->from += x->count;
+    if (x->from < x->batch->batch_len) {
+        read_page(x);
+        return;
+    }
+    uint64_t lacking = count_lacking(x, BIT(RUN_SUCCEEDED));
+    if (lacking == 0 && x->batch->state != RUN_SUCCEEDED) {
+        lacking = count_lacking(x, BIT(RUN_SUCCEEDED) | RUN_STATES_FAILED);
+    }
+    for (const struct member *m;
+         lacking != 0 && (m = runs_holders_next(x->node, &x->holders)) != NULL;) {
+        if (m->level >= PROTOCOL_0_5) {
+            memcpy(x->peer, m->name, sizeof x->peer);
+            x->from = 0;
+            read_page(x);
+            return;
+        }
+    }
+    finish_listing(x, lacking);
+}
+
+static void on_own_page(void *arg, int status, const struct job_store_batched *v, size_t len)
+{
+    struct listing *x = arg;
+    struct err e = { 0 };
+
+    if (status != 0) {
+        (void)err_set(&e, status, "read the batch's runs");
+        x->fn(x->arg, &e, 0);
+        return;
+    }
+    for (size_t i = 0; i < len; i++) {
+        merge_result(&x->v[x->from + v[i].index],
+                     (struct runs_result){ v[i].output_bytes, v[i].files_bytes, v[i].owner,
+                                           (uint16_t)v[i].attempt, (uint8_t)v[i].state });
+    }
+    continue_listing(x);
+}
+
+/* Returns false if the response is malformed. */
+static bool merge_page(struct listing *x, struct str text)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct runs_result r = { .node = cluster_id_of(str_of(x->peer)) };
+
+    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
+        return false;
+    }
+    for (const struct json *row = json_first(json_root(doc), "runs"); row != NULL;
+         row = row->next) {
+        uint64_t index;
+        uint64_t attempt;
+        struct str name;
+        enum run_state state;
+        if (!json_uint(json_at(row, 0), x->count - 1, &index) ||
+            !json_uint(json_at(row, 1), RUN_ATTEMPT_MAX, &attempt) || attempt == 0 ||
+            !json_str(json_at(row, 2), &name) || run_state_parse(name, &state) != 0 ||
+            !json_uint(json_at(row, 3), INT64_MAX, &r.output_bytes) ||
+            !json_uint(json_at(row, 4), INT64_MAX, &r.files_bytes)) {
+            return false;
+        }
+        r.attempt = (uint16_t)attempt;
+        r.state = (uint8_t)state;
+        merge_result(&x->v[x->from + index], r);
+    }
+    return true;
+}
+
+static void on_peer_page(void *arg, const struct peer_call_end *end)
+{
+    struct listing *x = arg;
+
+    if (end->rc != 0 || !merge_page(x, end->text)) {
+        x->lacks_answer = true;
+        x->from = x->batch->batch_len;
+    }
+    continue_listing(x);
+}
+
+static void read_page(struct listing *x)
+{
+    AUTO_BUF struct buf body = BUF_INIT(128);
+    const struct ulid after = ulid_plus(x->batch->id, x->from);
+    struct json_w w;
+
+    x->count = x->batch->batch_len - x->from < PAGE ? x->batch->batch_len - x->from : PAGE;
+    if (x->peer[0] == '\0') {
+        base_asked(job_store_batched(x->node->store, scope_of(x), after, x->count, on_own_page, x));
+        return;
+    }
+    json_w_begin(&w, &body);
+    json_kv_ulid(&w, "after", after);
+    json_kv_u64(&w, "count", x->count);
+    json_w_end(&w);
+    (void)peer_post(x->node, scope_of(x), x->peer, "/v1/peer/results", &body, ANSWER_MS,
+                    on_peer_page, x);
+}
+
+void runs_list_results(struct node *n, struct scope *scope, const struct run *batch,
+                       struct runs_result *v, runs_results_fn *fn, void *arg)
+{
+    struct listing *x = base_alloc(scope, sizeof *x, NULL);
+
+    *x = (struct listing){ .node = n, .batch = batch, .v = v, .fn = fn, .arg = arg };
+    runs_holders_init(&x->holders, batch, 0);
+    read_page(x);
+}
+
+/* ---- POST /v1/peer/results ---- */
+
+static void send_page(void *arg, int status, const struct job_store_batched *v, size_t len)
+{
+    struct query *q = arg;
+
+    if (status != 0) {
+        query_refuse(q, ANSWER_INTERNAL, "the store cannot be read: %s", err_name(status));
+        return;
+    }
+    (void)buf_adds(&q->text, "{\"runs\":[");
+    for (size_t i = 0; i < len; i++) {
+        (void)buf_addf(&q->text, "%s[%u,%u,\"%s\",%" PRIu64 ",%" PRIu64 "]", i != 0 ? "," : "",
+                       v[i].index, v[i].attempt, run_state_name(v[i].state), v[i].output_bytes,
+                       v[i].files_bytes);
+    }
+    (void)buf_adds(&q->text, "]}");
+    query_text(q);
+}
+
+void runs_asked_for_results(struct node *n, struct query *q, struct str from, struct str body)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct ulid after;
+    uint64_t count;
+
+    if (json_parse(body.p, body.n, NULL, &doc, NULL) != 0 ||
+        ulid_parse(json_slice(json_root(doc), "after"), &after) != 0 ||
+        !json_uint(json_get(json_root(doc), "count"), PAGE, &count)) {
+        query_refuse(q, ANSWER_BAD_JSON, "after and count are needed");
+        return;
+    }
+    base_asked(job_store_batched(n->store, scope_of(q), after, (uint32_t)count, send_page, q));
+}

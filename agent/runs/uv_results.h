@@ -1,0 +1,44 @@
+/*
+ * uv_results - finds out what a run, or each run of a batch, has left, and which members to ask
+ * for it. The run may be another node's.
+ */
+#ifndef AGENT_RUNS_UV_RESULTS_H
+#define AGENT_RUNS_UV_RESULTS_H
+
+#include "agent/cluster/uv_cluster.h"
+
+/* A walk over the members that may have something of a run: the nodes that its record names, and
+ * then all others, because a failover may have replaced those. Embedded in its user. */
+struct runs_holders {
+    uint32_t named[RUN_REPLICA_NODES_MAX + 3];
+    size_t named_len, next;
+    uint32_t last_other;
+    unsigned missing; /* named nodes so far that are away, but may return */
+    uint32_t awaited; /* that node, if there is exactly one; else 0 */
+};
+/* `first` is a node to ask before all others, or 0. */
+void runs_holders_init(struct runs_holders *h, const struct run *run, uint32_t first);
+/* Returns the next live member, or NULL. */
+const struct member *runs_holders_next(const struct node *n, struct runs_holders *h);
+
+/* What one ended attempt has left. */
+struct runs_result {
+    uint64_t output_bytes, files_bytes;
+    uint32_t node;    /* a member that has its record; 0: this node */
+    uint16_t attempt; /* 0: the run hands nothing on */
+    uint8_t state;    /* enum run_state */
+};
+/* e->code is 0, -ENODATA (records are gone for good), -EAGAIN (they may still come, from the node
+ * `awaited` if that is not 0), or an error of the store. */
+typedef void runs_results_fn(void *arg, const struct err *e, uint32_t awaited);
+/* Fills the zeroed array v with an entry for each run of an ended batch. A batch that succeeded
+ * hands on only its runs that succeeded. `batch` and v must live as long as the scope. */
+void runs_list_results(struct node *n, struct scope *scope, const struct run *batch,
+                       struct runs_result *v, runs_results_fn *fn, void *arg);
+
+/* Serves POST /v1/peer/results, since PROTOCOL_0_5. {"after": ID, "count": N} asks for the N ids
+ * that follow ID. The response is {"runs": [[index, attempt, state, output bytes, files bytes]]}.
+ */
+void runs_asked_for_results(struct node *n, struct query *q, struct str from, struct str body);
+
+#endif

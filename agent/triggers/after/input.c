@@ -1,0 +1,287 @@
+#include "agent/triggers/after/input.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "agent/image/tar.h"
+#include "common/text.h"
+#include "common/ustar.h"
+
+/* Enough for TRIGGER_INPUT_VALUES, where an escaped byte takes six. */
+enum { OUT_MAX = 16 * TRIGGER_INPUT_VALUES_MAX };
+
+static bool is_json(const struct trigger_input *in)
+{
+    return in->form == TRIGGER_INPUT_JSON || in->form == TRIGGER_INPUT_VALUES;
+}
+
+static void check_memory(struct trigger_input *in, const struct buf *b)
+{
+    if (buf_error(b) != 0 && in->error.code == 0) {
+        (void)err_set(&in->error, -ENOMEM, "make the payload");
+    }
+}
+
+/* ---- tar files ---- */
+
+static void write_zeros(struct trigger_input *in, size_t n)
+{
+    static const char zeros[USTAR_END];
+
+    (void)buf_add(&in->out, zeros, n);
+}
+
+static void write_folder(struct trigger_input *in)
+{
+    const struct ustar_entry folder = {
+        .type = USTAR_DIR, .name = str_of(in->folder), .mode = 0755, .mtime_s = in->mtime_s
+    };
+
+    ustar_head(&folder, &in->out);
+}
+
+static void write_entry(struct trigger_input *in, const struct image_tar_entry *from)
+{
+    struct ustar_entry to = { .type = USTAR_FILE,
+                              .link = from->link,
+                              .mode = from->mode,
+                              .size = from->size,
+                              .mtime_s = (uint64_t)from->mtime_s };
+
+    if (from->type == IMAGE_TAR_DIR || from->type == IMAGE_TAR_SYMLINK) {
+        to.type = from->type == IMAGE_TAR_DIR ? USTAR_DIR : USTAR_LINK;
+    } else if (from->type != IMAGE_TAR_FILE || from->stored != from->size) {
+        (void)err_say(&in->error, -ENODATA, "its files are damaged"); /* no sandbox writes this */
+        return;
+    }
+    if (in->form == TRIGGER_INPUT_TAR) {
+        buf_reset(&in->text);
+        (void)buf_addf(&in->text, "%s%s", in->folder, from->path.p);
+        check_memory(in, &in->text);
+        to.name = buf_str(&in->text);
+        ustar_head(&to, &in->out);
+    } else if (to.type == USTAR_FILE) {
+        batch_write_file_line(from->path, from->size, &in->out);
+        in->items++;
+    }
+}
+
+static void feed_tar(struct trigger_input *in, struct str piece, bool is_first)
+{
+    struct err e = { 0 };
+    int rc = is_first ? image_tar_new(&in->tar) : 0;
+
+    while (rc >= 0 && in->tar != NULL && piece.n != 0 && in->error.code == 0) {
+        struct str data;
+        size_t used = 0;
+        rc = image_tar_feed(in->tar, piece.p, piece.n, &used, &data, &e);
+        piece = str_slice(piece, used, SIZE_MAX);
+        if (rc == IMAGE_TAR_ENTRY) {
+            write_entry(in, image_tar_entry(in->tar));
+        } else if (rc == IMAGE_TAR_DATA) {
+            const struct image_tar_entry *entry = image_tar_entry(in->tar);
+            (void)buf_addstr(&in->out, data);
+            if (in->form == TRIGGER_INPUT_TAR && entry->at + data.n == entry->size) {
+                write_zeros(in, ustar_padding(entry->size));
+            }
+        } else if (rc == IMAGE_TAR_END) {
+            in->tar = image_tar_free(in->tar);
+        }
+    }
+    if (rc < 0) {
+        (void)err_say(&in->error, rc == -ENOMEM ? rc : -ENODATA, "its files cannot be read: %s",
+                      err_text(&e));
+    }
+}
+
+/* ---- lines ---- */
+
+static void end_line(struct trigger_input *in)
+{
+    struct str line = buf_str(&in->text);
+    const size_t cr = str_ends(line, "\r") ? 1 : 0;
+
+    in->line++;
+    line.n -= cr;
+    if (in->line_bytes - cr > JOB_PAYLOAD_MAX) {
+        (void)err_say(&in->error, -ENODATA,
+                      "line %" PRIu64 " of its output has %" PRIu64
+                      " bytes; the limit is %d (use each: file)",
+                      in->line, in->line_bytes, JOB_PAYLOAD_MAX);
+    } else if (str_trim(line).n != 0 && ++in->items <= RUN_BATCH_MAX) {
+        batch_text_line(line, &in->out);
+    }
+    check_memory(in, &in->text);
+    buf_reset(&in->text);
+    in->line_bytes = 0;
+}
+
+static void feed_lines(struct trigger_input *in, struct str piece)
+{
+    while (piece.n != 0 && in->error.code == 0) {
+        const ptrdiff_t newline = str_find(piece, '\n');
+        const size_t n = newline >= 0 ? (size_t)newline : piece.n;
+        if (in->line_bytes <= JOB_PAYLOAD_MAX) {
+            (void)buf_add(&in->text, piece.p, n);
+        }
+        in->line_bytes += n;
+        if (newline >= 0) {
+            end_line(in);
+        }
+        piece = str_slice(piece, n + 1, SIZE_MAX);
+    }
+}
+
+/* ---- JSON ---- */
+
+static void refuse_json(struct trigger_input *in)
+{
+    (void)err_say(&in->error, -ENODATA, "its output is not one JSON value: see byte %" PRIu64,
+                  in->json.offset + 1);
+}
+
+static void end_json(struct trigger_input *in, bool has_succeeded)
+{
+    if (in->part_bytes == 0 && !has_succeeded) {
+        (void)buf_adds(&in->out, "null");
+    } else if (in->part_bytes == 0) {
+        (void)err_say(&in->error, -ENODATA, "its output is empty, which is not JSON");
+    } else if (!json_check_finish(&in->json)) {
+        refuse_json(in);
+    }
+}
+
+static void end_value(struct trigger_input *in)
+{
+    struct json_w w;
+
+    check_memory(in, &in->text);
+    if (json_check_feed(&in->json, buf_str(&in->text)) && json_check_finish(&in->json)) {
+        (void)buf_addstr(&in->out, buf_str(&in->text));
+        return;
+    }
+    for (size_t i = 0; i < in->text.len; i++) {
+        if (in->text.data[i] == '\0') { /* json_parse() refuses a string with NUL */
+            in->text.data[i] = ' ';
+        }
+    }
+    json_w_init(&w, &in->out, false);
+    json_w_str(&w, str_trim(buf_str(&in->text)));
+}
+
+/* ---- sources and parts ---- */
+
+void trigger_input_init(struct trigger_input *in, enum trigger_input_form form, bool is_join,
+                        const struct batch_rules *rules)
+{
+    *in = (struct trigger_input){ .form = form, .is_join = is_join };
+    buf_init(&in->out, OUT_MAX);
+    buf_init(&in->text, TRIGGER_INPUT_VALUES_MAX);
+    if (form == TRIGGER_INPUT_LINES || form == TRIGGER_INPUT_FILES) {
+        batch_rules_line(rules, &in->out);
+    } else if (is_json(in) && is_join) {
+        (void)buf_addc(&in->out, '{');
+    }
+}
+
+void trigger_input_release(struct trigger_input *in)
+{
+    buf_release(&in->out);
+    buf_release(&in->text);
+    in->tar = image_tar_free(in->tar);
+}
+
+void trigger_input_begin_source(struct trigger_input *in, const char *job, bool is_batch,
+                                int64_t ended_us)
+{
+    in->is_batch = is_batch;
+    in->mtime_s = (uint64_t)ended_us / 1000000;
+    if (in->is_join && is_json(in)) { /* a job's name needs no escapes */
+        (void)buf_addf(&in->out, "%s\"%s\":", in->needs_comma ? "," : "", job);
+    } else if (in->is_join && in->form == TRIGGER_INPUT_TAR) {
+        in->job_folder_len = (size_t)snprintf(in->folder, sizeof in->folder, "%.63s/", job);
+        write_folder(in);
+    }
+    if (is_batch && is_json(in)) {
+        (void)buf_addc(&in->out, '[');
+    }
+    in->needs_comma = false;
+}
+
+void trigger_input_begin_part(struct trigger_input *in, uint32_t index)
+{
+    in->part_bytes = in->line = 0;
+    in->json = (struct json_check){ 0 };
+    buf_reset(&in->text);
+    if (is_json(in) && in->needs_comma) {
+        (void)buf_addc(&in->out, ',');
+    } else if (in->is_batch && in->form == TRIGGER_INPUT_TAR) {
+        (void)snprintf(in->folder + in->job_folder_len, sizeof in->folder - in->job_folder_len,
+                       "%05u/", index);
+        write_folder(in);
+    }
+    in->needs_comma = true;
+}
+
+void trigger_input_feed(struct trigger_input *in, struct str piece)
+{
+    const bool is_first = in->part_bytes == 0;
+    const struct str text = is_first ? text_unmarked(piece) : piece;
+
+    if (in->error.code != 0 || piece.n == 0) {
+        return;
+    }
+    in->part_bytes += piece.n;
+    if (in->form == TRIGGER_INPUT_BYTES) {
+        (void)buf_addstr(&in->out, piece);
+    } else if (in->form == TRIGGER_INPUT_TAR || in->form == TRIGGER_INPUT_FILES) {
+        feed_tar(in, piece, is_first);
+    } else if (is_first && text_is_utf16(piece)) {
+        (void)err_say(&in->error, -ENODATA, "its output is UTF-16; write UTF-8");
+    } else if (in->form == TRIGGER_INPUT_LINES) {
+        feed_lines(in, text);
+    } else if (in->form == TRIGGER_INPUT_VALUES) {
+        (void)buf_addstr(&in->text, text);
+    } else if (json_check_feed(&in->json, text)) {
+        (void)buf_addstr(&in->out, text);
+    } else {
+        refuse_json(in);
+    }
+    check_memory(in, &in->out);
+}
+
+void trigger_input_end_part(struct trigger_input *in, bool has_succeeded)
+{
+    if (in->error.code != 0) {
+        return;
+    }
+    if (in->tar != NULL) {
+        (void)err_say(&in->error, -ENODATA, "its files are incomplete");
+    } else if (in->form == TRIGGER_INPUT_LINES) {
+        end_line(in);
+    } else if (in->form == TRIGGER_INPUT_JSON) {
+        end_json(in, has_succeeded);
+    } else if (in->form == TRIGGER_INPUT_VALUES) {
+        end_value(in);
+    }
+    check_memory(in, &in->out);
+}
+
+void trigger_input_end_source(struct trigger_input *in)
+{
+    if (in->is_batch && is_json(in)) {
+        (void)buf_addc(&in->out, ']');
+    }
+    in->needs_comma = true;
+}
+
+void trigger_input_finish(struct trigger_input *in)
+{
+    if (in->is_join && is_json(in)) {
+        (void)buf_addc(&in->out, '}');
+    } else if (in->form == TRIGGER_INPUT_TAR) {
+        write_zeros(in, USTAR_END);
+    }
+    check_memory(in, &in->out);
+}
