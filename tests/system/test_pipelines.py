@@ -4,6 +4,7 @@ import json
 import pytest
 from conftest import wait_until
 from faults import PAUSE, go_on, open_outboxes, output, pausing, trigger
+from tenants import Cluster
 from test_triggers import ended_runs, put, runs_of
 
 
@@ -194,3 +195,22 @@ def test_overlap_of_pipeline(node):
     step = runs_of(node, "second")[0]["id"]
     put_schedule("replace")
     assert await_end(node, step)["state"] == "cancelled"
+
+
+def test_a_tenant_neither_sees_nor_changes_the_steps_of_others(tmp_path):
+    with Cluster(tmp_path, 1) as world:
+        red = world.tenant("red-")
+        red.push(tmp_path, "red-image:1")
+        for caller, name, command, after in (
+                (red, "red-first", "true", []),
+                (world.admin, "audit", "false", [{"job": "red-first"}]),
+                (red, "red-tidy", "cat", [{"pipeline": "red-first", "on": "ended"}])):
+            caller.apply(name, image="red-image:1", command=[command], triggers={"after": after})
+        root = red.submit("red-first")
+        pipeline = await_end(red, root)
+        assert pipeline["state"] == "failed" and "audit" not in str(pipeline)
+        (tidy,) = ended_runs(red, "red-tidy", 1)
+        assert red.ok("GET", f"/v1/runs/{tidy['id']}/output") == pipeline
+        for verb in ("/retry", "/cancel"):
+            ask(red, root, verb, 403)
+        assert ask(world.admin, root)["detail"] == "audit failed"

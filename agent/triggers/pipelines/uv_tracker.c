@@ -162,12 +162,27 @@ static void open_entry(struct tracker *t)
     struct run_outbox_entry e =
         v->entry != NULL ? *v->entry : pipelines_make_entry(t->node, v->root);
 
+    if (t->request == PIPELINES_CANCEL && v->entry != NULL && v->state != RUN_RUNNING) {
+        write_entries(t, &e, 0); /* the end came first, and its followers may have started */
+        return;
+    }
     e.state = RUN_OUTBOX_WAITING;
     e.tries = t->request == PIPELINES_CANCEL || (t->request == PIPELINES_WAKE && v->is_cancelled);
     if (t->request == PIPELINES_RETRY && v->state == RUN_CANCELLED) {
         e.status++;
     }
     write_entries(t, &e, 1);
+}
+
+static bool has_ending(const struct run *root, const struct run_outbox_entry *ending)
+{
+    for (size_t i = 0; i < root->outbox.len; i++) {
+        const struct run_outbox_entry *e = &root->outbox.entries[i];
+        if (e->role == RUN_ROLE_ENDING && e->place == ending->place && e->end == ending->end) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* The end has a number, which only users' retries increase. It is part of the followers' keys, so
@@ -194,7 +209,8 @@ static void close_entry(void *arg, bool is_replicated)
                                       .user_retries = number,
                                       .end = e[0].end,
                                       .ended_us = e[0].at_us };
-    write_entries(t, e, triggers_has_pipeline_follower(t->node, v->root->job) ? 2 : 1);
+    const bool is_followed = triggers_has_pipeline_follower(t->node, v->root->job);
+    write_entries(t, e, is_followed && !has_ending(v->root, &e[1]) ? 2 : 1);
 }
 
 /* A step whose end no replica has could run again after a failover, beside the clean-up. */

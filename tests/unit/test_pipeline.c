@@ -1,0 +1,136 @@
+/* What the records of a pipeline say: a diamond whose root is `a`, with the branches b and c. */
+#include <string.h>
+
+#include "agent/triggers/pipelines/pipeline.h"
+#include "tests/lib/cases.h"
+
+enum { OWNER = 7, OTHER = 8 };
+#define AUTO_VIEW __attribute__((cleanup(pipeline_release)))
+
+static const struct ulid root_id = { { 1, 2, 3, 4, 5, 6, 0, 0, 0, OWNER } };
+static const struct trigger_after join = { .jobs = { "b", "c" },
+                                           .jobs_len = 2,
+                                           .on = TRIGGER_AFTER_SUCCEEDED };
+
+static struct run make_run(const char *job, int number, enum run_state state)
+{
+    const struct run_cause cause = { .step = { root_id, "a", 0 }, .run = root_id };
+    struct run run;
+
+    run_init(&run, ulid_plus(root_id, number), 1000);
+    run_set_text(run.job, sizeof run.job, str_of(job));
+    run.state = (uint8_t)state;
+    run.owner = OWNER;
+    run.ends_stand = true;
+    if (number != 0) {
+        run_cause_text(&cause, run.cause);
+    }
+    return run;
+}
+
+static void add_run(struct pipeline_view *v, const struct run *run, uint32_t from)
+{
+    assert_int_equal(pipeline_add_record(v, run, from), 0);
+    pipeline_judge(v);
+}
+
+static void add_step(struct pipeline_view *v, const char *job, int number, enum run_state state,
+                     uint32_t from)
+{
+    const struct run run = make_run(job, number, state);
+
+    add_run(v, &run, from);
+}
+
+/* The root has started both branches, and b has succeeded. */
+static struct pipeline_view make_view(enum run_state end)
+{
+    struct pipeline_view v = { .id = root_id };
+    struct run root = make_run("a", 0, RUN_SUCCEEDED);
+    struct run_outbox_entry e = { .role = RUN_ROLE_PIPELINE,
+                                  .end = (uint8_t)end,
+                                  .state = end == RUN_RUNNING ? RUN_OUTBOX_WAITING
+                                                              : RUN_OUTBOX_DELIVERED };
+
+    assert_true(run_outbox_add(&root.outbox, &e));
+    for (size_t k = 0; k < join.jobs_len; k++) {
+        e = run_outbox_entry_of(&root, RUN_OUTBOX_FOLLOWER,
+                                run_outbox_follower(str_of(join.jobs[k]), 0));
+        e.state = RUN_OUTBOX_DELIVERED;
+        e.status = PIPELINE_STARTED;
+        assert_true(run_outbox_add(&root.outbox, &e));
+    }
+    add_step(&v, "b", 1, RUN_SUCCEEDED, OWNER);
+    add_run(&v, &root, OWNER);
+    return v;
+}
+
+TEST(a_missing_record_is_awaited_and_then_fails_the_pipeline)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
+
+    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_UNKNOWN);
+    v.is_exhaustive = true;
+    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_LOST);
+    assert_int_equal(v.outcome, RUN_FAILED);
+}
+
+TEST(only_its_owner_can_say_that_a_branch_is_unfinished)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
+
+    add_step(&v, "c", 2, RUN_RUNNING, OTHER);
+    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_UNKNOWN);
+    add_step(&v, "c", 2, RUN_QUEUED, OWNER);
+    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_EARLY);
+    add_step(&v, "c", 2, RUN_SUCCEEDED, OWNER);
+    add_step(&v, "c", 2, RUN_RUNNING, OTHER);
+    assert_int_equal(pipeline_judge_join(&v, &join), PIPELINE_JOIN_READY);
+}
+
+TEST(an_end_outlasts_deleted_records_and_stale_replicas)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_SUCCEEDED);
+
+    assert_int_equal(v.state, RUN_SUCCEEDED);
+    add_step(&v, "c", 2, RUN_RUNNING, OTHER);
+    assert_int_equal(v.state, RUN_SUCCEEDED);
+}
+
+TEST(a_newer_step_stands_for_a_failed_step_and_outdates_the_end)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_FAILED);
+
+    add_step(&v, "c", 2, RUN_FAILED, OWNER);
+    assert_int_equal(v.state, RUN_FAILED);
+    add_step(&v, "c", 3, RUN_SUCCEEDED, OWNER);
+    assert_int_equal(v.state, RUN_RUNNING);
+    assert_int_equal(v.outcome, RUN_SUCCEEDED);
+}
+
+TEST(too_many_steps_fail_the_pipeline)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
+
+    for (int i = 2; i < PIPELINE_STEPS_MAX; i++) {
+        const struct run run = make_run("c", i, RUN_SUCCEEDED);
+        assert_int_equal(pipeline_add_record(&v, &run, OWNER), 0);
+    }
+    pipeline_judge(&v);
+    assert_int_equal(v.outcome, RUN_SUCCEEDED);
+    add_step(&v, "c", PIPELINE_STEPS_MAX, RUN_SUCCEEDED, OWNER);
+    assert_int_equal(v.outcome, RUN_FAILED);
+    assert_non_null(strstr(pipeline_explain_lack(&v), "1,000"));
+}
+
+TEST(a_full_outbox_keeps_the_entry_of_its_pipeline)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_FAILED);
+    struct run root = *v.root;
+
+    for (uint32_t i = 0; i < 2 * RUN_OUTBOX_MAX; i++) {
+        const struct run_outbox_entry e = run_outbox_entry_of(&root, RUN_OUTBOX_CALLBACK, i);
+        assert_true(run_outbox_add(&root.outbox, &e));
+    }
+    assert_non_null(run_find_pipeline_entry(&root));
+}
