@@ -231,7 +231,7 @@ def test_followers_that_are_paused_while_they_wait(node_with_image):
         put(node, job, f"{PAUSE}; true")
     for n in range(3):
         put(node, f"then-{n}", "true", triggers={"after": [{"job": "first"}]})
-    trigger(node, "first")
+    pipeline = f"/v1/runs/{trigger(node, 'first')}/pipeline"
     wait_for(lambda: pausing([node]))  # it has left the queue
     for _ in range(2):
         trigger(node, "block")
@@ -240,11 +240,11 @@ def test_followers_that_are_paused_while_they_wait(node_with_image):
     wait_for(lambda: any(runs_of(node, f"then-{n}") for n in range(3)))  # at once, or at a retry
     for n in range(3):
         node.cli("trigger", "pause", f"then-{n}")
-    wait_for(lambda: open_outboxes(node) == [])
+    wait_for(lambda: node.http("GET", pipeline).body.count(b"its trigger was paused") == 2)
     for _ in range(2):
         go_on([node])
     ended_runs(node, "block", 2)
-    time.sleep(0.5)
+    wait_for(lambda: open_outboxes(node) == [])
     assert sum(len(runs_of(node, f"then-{n}")) for n in range(3)) == 1  # it had found room
 
 

@@ -40,7 +40,7 @@ def test_a_replica_works_off_the_outbox_of_a_dead_owner(cluster):
     first_try(g, record)
     wait_for(lambda: sorted(entries(a, record["id"])) == [
         ("callback", "waiting", 1), ("follower", "delivered", 0), ("follower", "waiting", 0),
-        ("follower", "waiting", 0)])
+        ("follower", "waiting", 0), ("follower", "waiting", 0)])  # the last is the pipeline's
     c.kill("gamma")
 
     wait_for(lambda: open_outboxes(a) == [record["id"]], 60)
