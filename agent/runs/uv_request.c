@@ -101,8 +101,11 @@ void request_fail(struct request *r, enum answer_code code, unsigned retry_after
 
 void request_succeed(struct request *r, const struct run *run)
 {
-    if (r->may_reopen_batch && run_is_of_batch(run)) {
-        runs_retry_reopen_batch(r, run);
+    void (*step)(struct request *, const struct run *) = r->before_response;
+
+    if (step != NULL) {
+        r->before_response = NULL;
+        step(r, run);
         return;
     }
     if (r->fn != NULL) {

@@ -51,8 +51,9 @@ struct request {
     struct run *known;
     /* A retry that changes the run's document: to the job's current revision, or to its batch's. */
     bool current, follows_batch;
-    bool may_reopen_batch; /* a user's retry, whose response waits for runs_retry_reopen_batch() */
-    bool is_reopening;     /* the retry of the batch that this causes */
+    bool is_reopening; /* the retry of a batch, caused by that of one of its runs */
+    /* A last step, which the first request_succeed() calls instead of responding; may be NULL. */
+    void (*before_response)(struct request *r, const struct run *run);
     uint32_t batch_revision;
     struct digest batch_image;
 };
@@ -87,8 +88,6 @@ void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index,
  * function. The document and the idempotency key in *s are ignored. */
 void runs_submit_document(struct node *n, struct job *job, const struct run *earlier,
                           const struct runs_submit_args *s, answer_run_fn *fn, void *arg);
-/* Reopens the batch of a run that was just retried, if that batch has failed. Then responds. */
-void runs_retry_reopen_batch(struct request *r, const struct run *run);
 /* What a line of a batch says about its run. */
 struct runs_line {
     struct doc *doc;

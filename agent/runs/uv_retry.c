@@ -12,6 +12,7 @@
 #include "agent/runs/uv_request.h"
 
 static void begin(struct request *r);
+static void reopen_batch(struct request *r, const struct run *run);
 
 /* Gives the retry to the queue. `former` is the record of the ended attempt if `run` has a new
  * document, and otherwise NULL. */
@@ -244,7 +245,7 @@ void runs_retry(struct node *n, const struct caller *caller, struct ulid id, boo
     r->id = id;
     r->caller = *caller;
     r->current = current;
-    r->may_reopen_batch = true;
+    r->before_response = reopen_batch;
     begin(r);
 }
 
@@ -311,11 +312,15 @@ static void read_batch(void *arg)
                                     run_batch(&x->request->run), on_batch_read, x));
 }
 
-void runs_retry_reopen_batch(struct request *r, const struct run *run)
+/* Reopens the batch of a run that was just retried, if that batch has failed. Then responds. */
+static void reopen_batch(struct request *r, const struct run *run)
 {
+    if (!run_is_of_batch(run)) {
+        request_succeed(r, run);
+        return;
+    }
     struct reopening *x = base_alloc(scope_of(r), sizeof *x, NULL);
 
-    r->may_reopen_batch = false;
     r->run = *run;
     x->request = r;
     read_batch(x);

@@ -64,11 +64,3 @@ int sys_lines_skip(struct sys_lines *l, uint64_t bytes, uint64_t *ret_offset)
     *ret_offset = (uint64_t)end - (buffered - taken) - bytes;
     return 0;
 }
-
-int sys_lines_rewind(struct sys_lines *l)
-{
-    buf_reset(&l->text);
-    l->at = l->line = 0;
-    l->ended = false;
-    return lseek(l->fd, 0, SEEK_SET) == 0 ? 0 : -errno;
-}

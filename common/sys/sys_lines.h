@@ -25,6 +25,5 @@ void sys_lines_close(struct sys_lines *l);
 int sys_lines_next(struct sys_lines *l, struct str *ret);
 /* Passes over the next bytes, whose offset in the file goes to *ret_offset. Returns 0 or -Exxx. */
 int sys_lines_skip(struct sys_lines *l, uint64_t bytes, uint64_t *ret_offset);
-int sys_lines_rewind(struct sys_lines *l);
 
 #endif

@@ -18,7 +18,8 @@ def list_revisions(node):
 
 def test_a_circle_changes_no_job(node):
     apply(node, [job("stays", "a")])
-    for last in job("b", "a"), job("b", ["absent", "stays"]):
+    tidy = {**job("b"), "triggers": {"after": [{"pipeline": "a"}]}}
+    for last in job("b", "a"), job("b", ["absent", "stays"]), tidy:
         for options in ("--dry-run",), ():
             code, said = apply(node, [job("a", "b"), last], *options)
             assert code == 1 and "a circle; no job was changed" in said

@@ -1,6 +1,8 @@
 """What a job gets from the jobs before it: payloads of batches and joins, `each` and `when`."""
+import contextlib
 import io
 import json
+import sqlite3
 import tarfile
 
 import pytest
@@ -75,6 +77,9 @@ def test_a_join_gets_each_job_by_name(node):
     assert unpack(read(node, newest(node, "tar"))) == {
         "split": "", "map": "", "map/00000": "", "map/00000/x": b"1", "map/00001": "",
         "map/00001/x": b"2", "count": "", "count/x": b"2\n"}
+    runs = node.http("GET", f"/v1/runs?batch={newest(node, 'map')['id']}").json()["runs"]
+    runs += [newest(node, job) for job in ("map", "count", "object", "tar")]
+    assert len({run["cause"]["traceparent"].split("-")[1] for run in runs}) == 1
 
 
 def test_no_items_is_a_success(node):
@@ -116,6 +121,18 @@ def test_an_input_past_a_limit_fails_its_step(node):
     assert read(node, newest(node, "always")) == b""
     assert_no_input(run_step(node, "split", "seq 100001", "map"), "100001", "100000")
     assert len(node.http("GET", "/v1/runs?reason=input").json()["runs"]) == 4
+
+
+def test_a_step_that_cannot_start_is_a_failed_run(node):
+    put(node, "first", "echo text")
+    follow(node, "image", more={"image": IMAGE + "-gone"}, job="first")
+    follow(node, "no_match", more={"require": ["zone=none"]}, job="first", each="line")
+    follow(node, "input", job="first", payload="json")
+    reasons = ["image", "no_match", "input"]
+    follow(node, "alarm", job=reasons, on="failed", payload="json")
+    assert json.loads(read(node, run_step(node, "first", "", "alarm"))) == {
+        "image": None, "no_match": [], "input": None}
+    assert [newest(node, job)["reason"] for job in reasons] == reasons
 
 
 def test_when(node):
@@ -163,6 +180,27 @@ def test_each_file_survives_its_owner(make_cluster):
         return runs_of(a, "reduce")
     wait_until("the reducer starts", is_reduced, 60, 0.2)
     assert read(a, newest(a, "reduce")) == SHOWN
+
+
+def test_records_and_files_come_from_other_members(make_cluster):
+    a, b = c = make_cluster(("alpha", "beta"))
+    put(a, "map", EVAL, files="/out")
+    follow(a, "tar", job="map", payload="files")
+    c.knows("tar")
+    first = start_map(a, "echo 1 > /out/x", f"{faults.PAUSE}; true")["first_run"]
+    wait_until("the last run has begun", lambda: faults.pausing([a, b]))
+
+    def has_replica():
+        with contextlib.closing(sqlite3.connect(b.data / "db/agent.db")) as db:
+            return db.execute("SELECT 1 FROM copy WHERE json_extract(record, '$.state') = "
+                              "'succeeded' AND instr(record, ?)", (first,)).fetchone()
+    wait_until("beta has the first run's end", has_replica)
+    with contextlib.closing(sqlite3.connect(a.data / "db/agent.db")) as db, db:
+        assert db.execute("DELETE FROM run WHERE job = 'map' AND ended != 0").rowcount == 1
+    (tar,) = a.data.glob(f"*/{first}.1/files")
+    tar.unlink()
+    faults.go_on([a, b])
+    assert unpack(read(a, newest(a, "tar"))) == {"00000": "", "00000/x": b"1\n", "00001": ""}
 
 
 def test_retrying_a_run_reopens_its_batch(node):

@@ -231,6 +231,7 @@ def test_events_go_to_its_own_jobs_and_it_hears_of_its_own(world):
     ("triggers.hooks[0].secret", {"triggers": {"hooks": [{"verify": "bearer", "secret": "s"}]}}),
     ("triggers.after[0].job", {"triggers": {"after": [{"job": "blue-job", "payload": "output"}]}}),
     ("triggers.after[0].job", {"triggers": {"after": [{"jobs": ["red-job", "blue-job"]}]}}),
+    ("triggers.after[0].pipeline", {"triggers": {"after": [{"pipeline": "blue-job"}]}}),
     ("triggers.events[0].type", {"triggers": {"events": [{"type": "*"}]}}),
     ("triggers.events[0].type", {"triggers": {"events": [{"source": "/red*"}]}}),
     ("triggers.sensors[0].mqtt", {"triggers": {"sensors": [{"mqtt": "#"}]}}),

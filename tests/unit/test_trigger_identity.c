@@ -95,6 +95,7 @@ TEST(a_schedule_keeps_its_id_and_times_through_edits)
 
 TEST(sensors_and_fan_ins_keep_their_ids)
 {
+    check_edit("after", "{'job':'a'}", "{'pipeline':'a'},{'job':'a','on':'ended'}", false, "64 0");
     check_edit("after", "{'job':['a','b']}", "{'job':'c'},{'jobs':['a','b']}", false, "64 0");
     check_edit("sensors", "{'mqtt':'a','when':'value>1'},{'mqtt':'b','when':'value>1'}",
                "{'mqtt':'b','when':'value>2'}", false, "1");

@@ -26,13 +26,21 @@ enum {
     CHECK_MS = 1000,
 };
 
-/* The pool job that reads the batch's file: first its rules, then its lines in chunks. */
+/* The start of a line in the batch's file. */
+struct position {
+    uint64_t offset;
+    size_t line; /* lines before it */
+};
+
+/* The pool job that reads the batch's rules, or a chunk of its lines. Between two reads a batch
+ * keeps neither this nor the open file, because a node may have thousands of batches. */
 struct reading {
     struct node_dirs dirs;
     struct ulid id;
     struct doc *doc; /* the pool job's own reference to the document, which is immutable */
     struct settings settings;
     struct sys_lines lines;
+    struct position position;
     struct batch_rules rules;
     uint32_t wanted; /* the first line that is to be read */
     uint32_t len;
@@ -71,7 +79,9 @@ struct runs_batch {
     bool differs;    /* doc differs from the job's document */
     uint32_t first;  /* index of the line in v[0] */
     uint32_t len;
-    struct runs_line v[CHUNK];
+    struct runs_line *v;
+    struct position position; /* where the last read has ended */
+    bool is_reading;
     struct batch_rules rules;
     struct reading *reading;
 };
@@ -87,6 +97,7 @@ static void lines_forget(struct runs_batch *b)
         b->v[i].doc = doc_unref(b->v[i].doc);
     }
     b->len = 0;
+    b->v = mem_free(b->v);
 }
 
 static void reading_release(void *p)
@@ -97,7 +108,6 @@ static void reading_release(void *p)
         job_free(r->jobs[i]);
     }
     doc_unref(r->doc);
-    sys_lines_close(&r->lines);
 }
 
 static void batch_release(void *p)
@@ -227,6 +237,44 @@ static void over(struct runs_batch *b)
 
 /* ---- reading the batch's lines, each of which describes one run ---- */
 
+static void start_reading(struct runs_batch *b, uint32_t wanted, void (*work)(void *p),
+                          void (*done)(void *arg))
+{
+    struct reading *r = base_alloc(scope_of(b), sizeof *r, reading_release);
+
+    r->dirs = b->node->dirs;
+    r->id = b->run.id;
+    r->doc = doc_ref(b->doc);
+    r->settings = b->node->settings;
+    r->lines.fd = -1;
+    r->rules = b->rules;
+    r->wanted = wanted;
+    r->position = b->position;
+    b->reading = r;
+    b->is_reading = true;
+    SCOPE_WORK(&b->reading, work, done, b);
+}
+
+static void end_reading(struct runs_batch *b)
+{
+    b->reading = scope_free(b->reading);
+    b->is_reading = false;
+}
+
+static int open_lines(struct reading *r, struct position at)
+{
+    AUTO_BODY struct body lines = { .form = BODY_NONE };
+    const int rc = bodies_open_payload(&r->dirs, r->id, &lines);
+    const int fd = rc == 0 ? body_open(&lines) : rc;
+
+    if (fd < 0) {
+        return err_set(&r->why, fd, "its lines");
+    }
+    sys_lines_open(&r->lines, fd, BATCH_LINE_MAX);
+    r->lines.line = at.line;
+    return sys_lines_skip(&r->lines, at.offset, &at.offset);
+}
+
 /* Like sys_lines_next(). A file's line goes to r->files, and reads as a line without options. */
 static int read_line(struct reading *r, struct str *ret)
 {
@@ -277,7 +325,7 @@ static void lines_read(void *p)
     bool one = r->rules.count != 0;
     size_t before = (one ? 0 : r->wanted) + 1; /* lines to skip: the rules, and earlier runs */
 
-    r->status = r->lines.line > before ? sys_lines_rewind(&r->lines) : 0;
+    r->status = open_lines(r, r->position.line <= before ? r->position : (struct position){ 0 });
     while (r->status == 0 && r->lines.line < before) {
         int rc = read_line(r, &line);
         r->status = rc == 1 ? 0 : rc == 0 ? -ENODATA : rc;
@@ -291,6 +339,10 @@ static void lines_read(void *p)
         r->status = parse_line(r, line);
         r->len += r->status == 0 ? 1 : 0;
     }
+    if (r->status == 0 && sys_lines_skip(&r->lines, 0, &r->position.offset) == 0) {
+        r->position.line = r->lines.line;
+    }
+    sys_lines_close(&r->lines);
 }
 
 static void on_lines(void *arg)
@@ -299,6 +351,7 @@ static void on_lines(void *arg)
     struct reading *r = b->reading;
     char detail[ERR_TEXT_MAX];
 
+    b->v = r->len != 0 ? base_new(r->len * sizeof *b->v, "the lines of a batch") : NULL;
     for (b->len = 0; b->len < r->len; b->len++) {
         b->v[b->len] = (struct runs_line){ doc_new(r->jobs[b->len]),
                                            r->differs[b->len] || b->differs, r->files[b->len] };
@@ -308,12 +361,16 @@ static void on_lines(void *arg)
     }
     r->len = 0;
     b->first = b->rules.count != 0 ? 0 : r->wanted;
-    if (b->len == 0) {
+    b->position = r->position;
+    if (r->status == -EMFILE || r->status == -ENFILE) {
+        b->pause_ms = loop_now_ms(b->node->loop) + REFUSED_MS;
+    } else if (b->len == 0) {
         (void)snprintf(detail, sizeof detail, "line %u cannot be read: %.300s", r->wanted + 1,
                        r->status == -ENODATA ? "it is missing" : err_text(&r->why));
         report(b, RUN_REASON_SANDBOX, detail);
         return;
     }
+    end_reading(b);
     soon(b);
 }
 
@@ -326,10 +383,9 @@ static const struct runs_line *line_of(struct runs_batch *b, uint32_t index)
     if (index >= b->first && index - b->first < b->len) {
         return &b->v[index - b->first];
     }
-    if (b->reading != NULL) {
+    if (!b->is_reading) {
         lines_forget(b);
-        b->reading->wanted = index;
-        SCOPE_WORK(&b->reading, lines_read, on_lines, b);
+        start_reading(b, index, lines_read, on_lines);
     }
     return NULL;
 }
@@ -539,19 +595,13 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
 static void rules_read(void *p)
 {
     struct reading *r = p;
-    AUTO_BODY struct body lines = { .form = BODY_NONE };
-    struct str line;
-    int rc = bodies_open_payload(&r->dirs, r->id, &lines);
-    const int fd = rc == 0 ? body_open(&lines) : rc;
+    struct str line = { 0 };
+    int rc = open_lines(r, (struct position){ 0 });
 
-    if (fd < 0) {
-        r->status = err_set(&r->why, fd, "its lines");
-        return;
-    }
-    sys_lines_open(&r->lines, fd, BATCH_LINE_MAX);
-    rc = sys_lines_next(&r->lines, &line);
+    rc = rc == 0 ? sys_lines_next(&r->lines, &line) : rc;
     rc = rc == 1 ? batch_rules_are(line, &r->rules, &r->why) : rc;
     r->status = rc == 1 ? 0 : rc == 0 ? err_say(&r->why, -EBADMSG, "it has no rules") : rc;
+    sys_lines_close(&r->lines);
 }
 
 static void on_rules(void *arg)
@@ -563,6 +613,7 @@ static void on_rules(void *arg)
         return;
     }
     b->rules = b->reading->rules;
+    end_reading(b);
     base_asked(
         job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len, on_batched, b));
 }
@@ -578,14 +629,7 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
         job_to_text(job, &jobs);
     }
     b->differs = !str_eq(buf_str(&own), buf_str(&jobs));
-    (void)scope_free(b->reading); /* left from an earlier try */
-    b->reading = base_alloc(scope_of(b), sizeof *b->reading, reading_release);
-    b->reading->dirs = b->node->dirs;
-    b->reading->id = b->run.id;
-    b->reading->doc = doc_ref(b->doc);
-    b->reading->settings = b->node->settings;
-    b->reading->lines.fd = -1;
-    SCOPE_WORK(&b->reading, rules_read, on_rules, b);
+    start_reading(b, 0, rules_read, on_rules);
 }
 
 static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
