@@ -185,7 +185,8 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .usage = "RUN|JOB|WORKER",
                       .summary = "show one run, job or worker in full",
                       .text =
-                          "A run: state and reason, times, limits, what it used. A job: its "
+                          "A run: state and reason, times, limits, what it used, and the steps "
+                          "of its pipeline. A job: its "
                           "document, as the node understands it. A worker: its state, runs and memory, or why it ended.",
                       .groups = TABLE,
                       .args_min = 1,
@@ -245,8 +246,24 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       OPTIONS(history_options),
                       .groups = TABLE,
                       EXAMPLES(history_examples) },
+    [CLI_WAIT] = { .name = "wait",
+                   .usage = "[--pipeline] RUN",
+                   .summary = "wait for the end of a run, a batch or a pipeline",
+                   .text =
+                       "Prints and exits as 'agent submit --wait' does, but Ctrl-C cancels "
+                       "nothing.\n"
+                       "A pipeline is a run and the steps that follow it by \"after\" or "
+                       "--then; RUN may be any of them. If it succeeds, the outputs of its "
+                       "last steps are printed, ordered by job name. Otherwise the exit code "
+                       "is that of the first failed step, 1 for a batch, or 130 after a cancel.",
+                   OPTIONS(wait_options),
+                   .groups = CLI_HAS_NODE,
+                   .args_min = 1,
+                   .args_max = 1,
+                   .words = CLI_WORD_RUN,
+                   EXAMPLES(wait_examples) },
     [CLI_CANCEL] = { .name = "cancel",
-                     .usage = "RUN ... | --all -j JOB",
+                     .usage = "[--pipeline] RUN ... | --all -j JOB",
                      .summary = "stop runs",
                      .text =
                          "A waiting run is cancelled at once; a running one gets its stop signal, "
@@ -257,11 +274,12 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .words = CLI_WORD_RUN,
                      EXAMPLES(cancel_examples) },
     [CLI_RETRY] = { .name = "retry",
-                    .usage = "[--current] [--new] RUN ...",
+                    .usage = "[--current] [--new | --pipeline] RUN ...",
                     .summary = "run finished runs again",
                     .text = "A run can be retried if it has ended and did not succeed. --new "
                             "creates a new run with the same payload and document instead, which "
-                            "also works for a run that succeeded.\n"
+                            "also works for a run that succeeded. A step that failed for its "
+                            "input is always retried as a new run, whose id is printed.\n"
                             "A retry keeps the run's revision and image. With --current it uses "
                             "the job's current document, and keeps its payload and its own "
                             "options.",

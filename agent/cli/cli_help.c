@@ -18,6 +18,7 @@ static const struct {
     { NULL, CLI_FILES },
     { NULL, CLI_PAYLOAD },
     { NULL, CLI_INSPECT },
+    { NULL, CLI_WAIT },
     { NULL, CLI_CANCEL },
     { NULL, CLI_RETRY },
     { NULL, CLI_DEBUG },

@@ -36,6 +36,7 @@ enum cli_id {
     CLI_ADVISE,
     CLI_TOP,
     CLI_HISTORY,
+    CLI_WAIT,
     CLI_CANCEL,
     CLI_RETRY,
     CLI_DEBUG,
@@ -286,6 +287,9 @@ int cli_table_render(const struct cli_table *t, const struct cli_view *v);
 /* Iterates over a JSON array in the order of the elements' "name". Returns the element after `last`
  * (the first if last is NULL), or NULL at the end. */
 const struct json *cli_next_by_name(const struct json *array, const struct json *last);
+/* The same in the order of another member. */
+const struct json *cli_next_by_text(const struct json *array, const struct json *last,
+                                    const char *key);
 /* The same in the ascending order of rank(element). */
 const struct json *cli_next_by_rank(const struct json *array, const struct json *last,
                                     double (*rank)(const struct json *));
@@ -372,10 +376,37 @@ bool cli_run_progress(struct buf *out, const struct json *run);
 /* Returns the time until which a queued run is delayed or waits for its retry; 0: none. */
 int64_t cli_run_due_us(const struct json *run, int64_t now_us);
 enum cli_colour cli_state_colour(struct str state);
+/* Add the cells RESULT and TIME of a run, which may be NULL. */
+void cli_add_result_cell(struct cli_view *v, struct cli_table *t, const struct json *run);
+void cli_add_time_cell(struct cli_view *v, struct cli_table *t, const struct json *run);
+/* Fills an empty buffer with the node's processor features that matter for placement: "aes,sha". */
+void cli_text_features(struct buf *out, const struct json *node);
 
 /* Prints the quotas in the response's member "quotas", with their current use (cli_view_quotas.c).
  */
 void cli_view_quotas(struct cli_view *v, const struct json *root);
+
+/* ---- pipelines, as GET /v1/runs/ID/pipeline describes them (cli_view_pipeline.c) ---- */
+
+/* Adds a step to a table with cli_step_heads. items is a list of a batch's runs and nodes the list
+ * of nodes; both may be NULL. */
+extern const char *const cli_step_heads[];
+void cli_view_step_row(struct cli_view *v, struct cli_table *t, const struct json *step,
+                       const struct json *items, const struct json *nodes);
+/* Has this step a run that no other step's run follows or replaces? */
+bool cli_step_is_last(const struct json *step);
+/* Returns the run of the first step that failed, or NULL. */
+const struct json *cli_pipeline_find_failure(const struct json *pipeline);
+/* Appends "pipeline ID failed: encode failed". */
+void cli_pipeline_describe(struct buf *out, const struct json *pipeline);
+/* Appends lines that say why steps failed or were skipped, and which commands help. */
+void cli_pipeline_advise(struct buf *out, const struct json *pipeline);
+/* Fills an empty buffer with "1 of 4 steps, 9s: encode 3 of 8". Returns the percentage done. */
+unsigned cli_pipeline_add_progress(struct buf *out, const struct json *pipeline, int64_t now_us);
+/* Returns a batch's counts by state, or NULL if the record is not a batch. */
+const struct json *cli_batch_counts(const struct json *run);
+/* Appends the strings of a JSON array, unescaped. */
+void cli_text_join(struct buf *out, const struct json *words, const char *between);
 
 /* ---- disks, volumes and devices as text; the caller escapes it (cli_view_data.c) ---- */
 

@@ -31,6 +31,8 @@ static const struct cli_example status_examples[] = {
 static const struct cli_option submit_options[] = {
     { "wait", 'w', NULL, false,
       "wait for the end: stdin is the payload, stdout and stderr are the run's" },
+    { "pipeline", 0, NULL, false,
+      "with --wait: also wait for the steps that follow, and print the last ones' outputs" },
     { "detach", 0, NULL, false, "print the run's id at once (the default)" },
     { "payload", 'p', "FILE", false, "send FILE as the payload ('-': stdin)" },
     { "data", 'd', "TEXT|@FILE", false, "send TEXT, or FILE's content, as the payload" },
@@ -102,6 +104,7 @@ static const struct cli_option runs_options[] = {
     { "reason", 0, "REASON", false, "ended by exit, signal, oom, timeout, image, node_lost, ..." },
     { "label", 'l', "KEY[=VALUE]", true, "only runs with this label" },
     { "parent", 0, "RUN", false, "only runs that this one caused" },
+    { "pipeline", 0, "RUN", false, "only the steps of this run's pipeline" },
     { "id", 0, "START", false, "only runs whose id begins with START" },
     { "count", 0, NULL, false, "count them by state instead; with -q: one number" },
     { "limit", 'n', "N", false, "at most N, newest first (default 20; 0: all)" },
@@ -232,6 +235,8 @@ static const struct cli_example top_examples[] = {
 static const struct cli_option retry_options[] = {
     { "current", 0, NULL, false, "with the job's current revision and image" },
     { "new", 0, NULL, false, "create a new run; also works for a run that succeeded" },
+    { "pipeline", 0, NULL, false,
+      "continue the run's pipeline from the steps that did not succeed" },
 };
 static const struct cli_option debug_options[] = {
     { "current", 0, NULL, false, "with the job's current revision and image" },
@@ -250,7 +255,17 @@ static const struct cli_example pause_examples[] = {
 static const struct cli_example resume_examples[] = {
     { "agent resume resize", "queued runs start now" },
 };
+static const struct cli_option wait_options[] = {
+    { "pipeline", 0, NULL, false, "wait for all steps of the run's pipeline" },
+    { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
+};
+static const struct cli_example wait_examples[] = {
+    { "agent wait 7QK2 > file.enc", "the output and the exit code of a run" },
+    { "agent wait --pipeline split", "the pipeline of the job's newest run" },
+};
 static const struct cli_option cancel_options[] = {
+    { "pipeline", 0, NULL, false,
+      "all steps of the run's pipeline, and the runs that they submitted" },
     { "all", 0, NULL, false, "all runs and batches of a job, on all nodes" },
     { "job", 'j', "JOB", false, "with --all: the job whose runs are cancelled" },
     { "state", 's', "queued", false,

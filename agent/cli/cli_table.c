@@ -202,14 +202,20 @@ const struct json *cli_next_by_rank(const struct json *array, const struct json 
 
 const struct json *cli_next_by_name(const struct json *array, const struct json *last)
 {
+    return cli_next_by_text(array, last, "name");
+}
+
+const struct json *cli_next_by_text(const struct json *array, const struct json *last,
+                                    const char *key)
+{
     const struct json *best = NULL;
     bool behind_last = false; /* `last` was passed: an equal name now counts as after it */
 
     JSON_EACH (v, array) {
-        const struct str name = json_slice(v, "name");
-        const int order = last != NULL ? str_cmp(name, json_slice(last, "name")) : 1;
+        const struct str name = json_slice(v, key);
+        const int order = last != NULL ? str_cmp(name, json_slice(last, key)) : 1;
         if ((order > 0 || (order == 0 && behind_last)) &&
-            (best == NULL || str_cmp(name, json_slice(best, "name")) < 0)) {
+            (best == NULL || str_cmp(name, json_slice(best, key)) < 0)) {
             best = v;
         }
         behind_last = behind_last || v == last;

@@ -317,6 +317,12 @@ void cli_warn_of_partial(const struct json *root);
 /* POSTs to /v1/runs/RUN/VERB (plus /current with --current) and prints the run. Returns false after
  * it has printed the error, in which the run is called `shown`. */
 bool cli_run_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb);
+/* The same for the run's pipeline (sys_pipeline.c). */
+bool cli_pipeline_post(struct cli_ctx *ctx, const char *run, const char *shown, const char *verb);
+int cli_get_pipeline(struct cli_ctx *ctx, struct str run, struct json_doc **ret, struct err *e);
+/* Appends the run's pipeline to ctx->out, if it has several steps. Returns how many runs it shows.
+ */
+size_t cli_show_pipeline(struct cli_ctx *ctx, struct str run);
 /* Warns, once per command, if the node's response about a run has "outdated": the run keeps an
  * older revision or image than its job now has. */
 void cli_warn_of_outdated(struct cli_ctx *ctx, const struct json *run);
@@ -343,6 +349,7 @@ int cli_cmd_profile(struct cli_ctx *ctx);
 int cli_cmd_history(struct cli_ctx *ctx);
 int cli_cmd_advise(struct cli_ctx *ctx);
 int cli_cmd_top(struct cli_ctx *ctx);
+int cli_cmd_wait(struct cli_ctx *ctx);
 int cli_cmd_cancel(struct cli_ctx *ctx);
 int cli_cmd_retry(struct cli_ctx *ctx);
 int cli_cmd_debug(struct cli_ctx *ctx);
@@ -384,9 +391,18 @@ int cli_cmd_config(struct cli_ctx *ctx);
 /* Calls fn with the name and version of each linked library (sys_dependencies.c). */
 void cli_dependencies(void (*fn)(void *arg, const char *name, const char *version), void *arg);
 
+/* Blocks SIGINT and SIGTERM, and ignores SIGPIPE. Returns a signalfd for the first two, or -Exxx.
+ * The cli_wait_ functions take it as `signals`, and then cancel what they wait for on a signal or a
+ * closed stdout. With -1 they cancel nothing. */
+int cli_catch_signals(struct err *e);
+void cli_unblock_signals(void);
+/* Waits for the end of the run's pipeline, and prints the outputs of its last steps
+ * (sys_pipeline.c). Returns the exit code. */
+int cli_wait_pipeline(struct cli_ctx *ctx, const char *id, int signals,
+                      struct cli_progress *progress);
 /* Waits for a submitted run to end, and copies its stdout and stderr to ours (sys_wait.c). Returns
  * the run's exit code. */
-int cli_wait_run(struct cli_ctx *ctx, const char *id, struct cli_progress *progress);
+int cli_wait_run(struct cli_ctx *ctx, const char *id, int signals, struct cli_progress *progress);
 /* Appends the HTTP headers for a request that submits runs: the idempotency key, the parent run and
  * the trace context. nth counts this command's requests from 0, so that each gets its own key. */
 int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *headers, struct err *e);

@@ -12,7 +12,7 @@
 #include "common/mem.h"
 
 /* What the agent itself puts into a run's environment. */
-enum { OWN_ENV_MAX = 40 + RUN_WILDCARDS_MAX, OWN_ENV_TEXT_MAX = 1024 };
+enum { OWN_ENV_MAX = 41 + RUN_WILDCARDS_MAX, OWN_ENV_TEXT_MAX = 1024 };
 
 struct own_env {
     char text[OWN_ENV_MAX][OWN_ENV_TEXT_MAX];
@@ -112,6 +112,8 @@ static int own_env_run(const struct run *r, struct own_env *o)
 
     ulid_format(r->id, id);
     own(o, "AGENT_RUN_ID=%s", id);
+    ulid_format(run_get_pipeline(r), id);
+    own(o, "AGENT_PIPELINE_ID=%s", id);
     own(o, "AGENT_ATTEMPT=%" PRIu32, r->attempt);
     own(o, "AGENT_TRIGGER=%s", run_trigger_name((enum run_trigger)r->trigger));
     if (run_is_of_batch(r)) {

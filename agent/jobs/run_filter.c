@@ -143,6 +143,9 @@ int run_filter_set(struct run_filter *f, const char *name, struct str value, int
     } else if (str_eqs(key, "parent")) {
         ok = ulid_parse_any(value, &f->parent) == 0;
         wanted = "a run's id";
+    } else if (str_eqs(key, "pipeline")) {
+        ok = ulid_parse_any(value, &f->pipeline) == 0;
+        wanted = "a pipeline's id";
     } else if (str_eqs(key, "batch")) {
         ok = set_batch(f, value);
         wanted = "a batch's id, or any";

@@ -24,6 +24,7 @@ struct run_filter {
     struct ulid batch;
     struct ulid parent;        /* the run that triggered the wanted runs */
     uint32_t parent_batch_len; /* `parent` is a batch, and stands for its runs */
+    struct ulid pipeline;      /* a root: it and its steps match */
     char node[RUN_NODE_CAP];
     char reason[RUN_FILTER_WORD_CAP];
     char trigger[RUN_FILTER_WORD_CAP]; /* the trigger's kind or its name */
@@ -46,7 +47,7 @@ struct str run_filter_before_jobs(struct str wanted, char dst[RUN_JOB_CAP + 1]);
 /* The parameter names that run_filter_set() accepts, for use in an array initialiser. */
 #define RUN_FILTER_NAMES \
     "job", "state", "after", "batch", "node", "trigger", "reason", "label", "parent", "since", \
-        "until", "id"
+        "until", "id", "pipeline"
 
 /* Narrows the filter by one query parameter. Only `label` is meant to be given more than once.
  * -EINVAL: e names the parameter and the values that it accepts. */

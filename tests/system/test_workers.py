@@ -641,6 +641,7 @@ def test_a_batch_flows_through_workers(job):
     assert [a["n"] for a in answers] == list(range(300))
     assert [[custom(a)[k] for k in ("AGENT_BATCH_ID", "AGENT_INDEX", "AGENT_COUNT")]
             for a in answers] == [[batch, str(n), "300"] for n in range(300)]
+    assert {custom(a)["AGENT_PIPELINE_ID"] for a in answers} == {batch}
     assert len(j.workers(ended=True)) <= 2 * SLOTS
 
 

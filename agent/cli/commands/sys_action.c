@@ -54,11 +54,13 @@ static int each_run(struct cli_ctx *ctx, const char *verb)
 {
     struct err e;
     int code = CLI_EXIT_OK;
+    const bool is_pipeline = cli_args_has(&ctx->args, "pipeline");
     for (size_t i = 0; i < ctx->args.pos_len; i++) {
         char run[64];
         if (cli_resolve_run(ctx, ctx->args.pos[i], run, sizeof(run), &e) != 0) {
             code = cli_fail(CLI_EXIT_FAILED, "%s: %s", ctx->args.pos[i], e.text);
-        } else if (!cli_run_post(ctx, run, ctx->args.pos[i], verb)) {
+        } else if (!(is_pipeline ? cli_pipeline_post : cli_run_post)(ctx, run, ctx->args.pos[i],
+                                                                     verb)) {
             code = CLI_EXIT_FAILED;
         }
     }
@@ -138,7 +140,7 @@ int cli_cmd_cancel(struct cli_ctx *ctx)
     const char *job = cli_args_value(a, "job");
     const bool all = cli_args_has(a, "all");
 
-    if (all && job != NULL && job[0] != '\0' && a->pos_len == 0) {
+    if (all && job != NULL && job[0] != '\0' && a->pos_len == 0 && !cli_args_has(a, "pipeline")) {
         return cancel_all(ctx, job);
     }
     if (all || job != NULL || cli_args_has(a, "state") || a->pos_len == 0) {
@@ -149,6 +151,9 @@ int cli_cmd_cancel(struct cli_ctx *ctx)
 
 int cli_cmd_retry(struct cli_ctx *ctx)
 {
+    if (cli_args_has(&ctx->args, "new") && cli_args_has(&ctx->args, "pipeline")) {
+        return cli_fail(CLI_EXIT_USAGE, "'--new' and '--pipeline' exclude each other");
+    }
     return each_run(ctx, cli_args_has(&ctx->args, "new") ? "again" : "retry");
 }
 

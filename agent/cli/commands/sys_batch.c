@@ -5,9 +5,7 @@
  * --wait the outputs are printed in the order of the lines.
  */
 #include <errno.h>
-#include <signal.h>
 #include <string.h>
-#include <sys/signalfd.h>
 #include <unistd.h>
 
 #include "agent/cli/sys_cli.h"
@@ -225,19 +223,15 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
  * ends the command. */
 static int post_and_wait(struct batch *b, struct buf *body, const char *type, struct err *e)
 {
-    sigset_t set;
+    AUTO_FD int signals = cli_catch_signals(e);
+    int rc = signals < 0 ? signals : post(b, body, type, e);
 
-    (void)sigemptyset(&set);
-    (void)sigaddset(&set, SIGINT);
-    (void)sigaddset(&set, SIGTERM);
-    AUTO_FD int signals = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
-    if (signals < 0 || sigprocmask(SIG_BLOCK, &set, NULL) != 0 ||
-        signal(SIGPIPE, SIG_IGN) == SIG_ERR) {
-        return err_set(e, -errno, "block signals");
+    if (rc == 0) {
+        rc = cli_args_has(&b->ctx->args, "pipeline")
+                 ? cli_wait_pipeline(b->ctx, b->id, signals, b->progress)
+                 : cli_wait_batch(b->ctx, b->id, b->lines, signals, b->progress);
     }
-    int rc = post(b, body, type, e);
-    rc = rc == 0 ? cli_wait_batch(b->ctx, b->id, b->lines, signals, b->progress) : rc;
-    (void)sigprocmask(SIG_UNBLOCK, &set, NULL);
+    cli_unblock_signals();
     return rc;
 }
 

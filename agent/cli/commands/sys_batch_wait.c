@@ -208,6 +208,9 @@ static void cancel(struct batch *b)
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct err e;
 
+    if (b->signals < 0) {
+        return;
+    }
     cli_http_stop_on(b->ctx->http, -1);
     cli_target(&target, "/v1/batches/", str_of(b->id), "/cancel");
     cli_progress_clear(b->progress);

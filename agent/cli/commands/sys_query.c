@@ -168,6 +168,12 @@ static int target_run(struct cli_ctx *ctx, struct buf *target, const char *optio
         return 0;
     }
     int rc = cli_resolve_run(ctx, word, id, sizeof id, e);
+    if (rc == 0 && strcmp(option, "pipeline") == 0) { /* the user may name any step */
+        AUTO_JSON struct json_doc *doc = NULL;
+        rc = cli_get_pipeline(ctx, str_of(id), &doc, e);
+        cli_target_add(target, option, rc == 0 ? json_text(json_root(doc), "id") : NULL);
+        return rc;
+    }
     cli_target_add(target, option, rc == 0 ? id : NULL);
     return rc;
 }
@@ -198,7 +204,8 @@ int cli_cmd_runs(struct cli_ctx *ctx)
         cli_target_add(&target, "label", label);
     }
     cli_target_add(&target, "node", cli_args_value(&ctx->args, "on"));
-    if (target_run(ctx, &target, "batch", &e) != 0 || target_run(ctx, &target, "parent", &e) != 0) {
+    if (target_run(ctx, &target, "batch", &e) != 0 || target_run(ctx, &target, "parent", &e) != 0 ||
+        target_run(ctx, &target, "pipeline", &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     if (cli_args_has(&ctx->args, "count")) {
@@ -576,8 +583,8 @@ static bool get_job(struct cli_ctx *ctx, struct str name, struct json_doc **ret_
     return cli_call(ctx, "GET", buf_cstr(&target), STR(""), ret_doc, &status, e) == 0;
 }
 
-/* Prints a run, and below it the tree of the runs that caused it or that it caused, if there are
- * any. --tree prints only that tree. */
+/* Prints a run and its pipeline. The tree of the runs that caused it or that it caused follows, if
+ * it has further runs. --tree prints only that tree. */
 static int show_run(struct cli_ctx *ctx, const struct json *run)
 {
     AUTO_JSON struct json_doc *chain = NULL;
@@ -590,8 +597,12 @@ static int show_run(struct cli_ctx *ctx, const struct json *run)
         return cli_print(ctx, CLI_EXIT_OK);
     }
     cli_view_run(&ctx->view, run);
-    if (ctx->view.format == CLI_FORMAT_TABLE && cli_chain(ctx, run, &chain, &e) == 0 &&
-        json_at(json_get(json_root(chain), "runs"), 1) != NULL) {
+    if (ctx->view.format != CLI_FORMAT_TABLE) {
+        return cli_print(ctx, CLI_EXIT_OK);
+    }
+    const size_t shown = cli_show_pipeline(ctx, cli_json_str(run, "id"));
+    if (cli_chain(ctx, run, &chain, &e) == 0 &&
+        cli_json_list(json_root(chain), "runs")->count > (shown != 0 ? shown : 1)) {
         (void)buf_addc(&ctx->out, '\n');
         cli_view_runs(&ctx->view, json_root(chain));
     }

@@ -294,6 +294,12 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     if (wait && cli_args_has(&ctx->args, "detach")) {
         return cli_fail(CLI_EXIT_USAGE, "'--wait' and '--detach' exclude each other");
     }
+    const bool is_pipeline = cli_args_has(&ctx->args, "pipeline");
+    if (is_pipeline &&
+        (!wait || cli_args_has(&ctx->args, "tag") || cli_args_has(&ctx->args, "as-ended"))) {
+        return cli_fail(CLI_EXIT_USAGE,
+                        "'--pipeline' needs '--wait', and excludes '--tag' and '--as-ended'");
+    }
     if (cli_wants_progress(ctx, &shown, &e) != 0) {
         return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
     }
@@ -322,7 +328,11 @@ int cli_cmd_submit(struct cli_ctx *ctx)
         return cli_fail(wait ? CLI_EXIT_AGENT : CLI_EXIT_FAILED, "the node's answer names no run");
     }
     if (wait) {
-        return cli_wait_run(ctx, id, &progress);
+        AUTO_FD int signals = cli_catch_signals(&e);
+        if (signals < 0) {
+            return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
+        }
+        return (is_pipeline ? cli_wait_pipeline : cli_wait_run)(ctx, id, signals, &progress);
     }
     if (!cli_args_has(&ctx->args, "payload") && !cli_args_has(&ctx->args, "data") &&
         cli_stdin_is_ignored()) {

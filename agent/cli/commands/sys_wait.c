@@ -1,5 +1,5 @@
 /*
- * submit --wait: follows a run to its end.
+ * submit --wait and wait: follow a run to its end.
  *
  * Two connections stream the run's stdout and stderr. A third one polls its state, for the progress
  * line and at the end. A broken stream resumes where it stopped, so the command survives a restart
@@ -346,11 +346,15 @@ static int leave(struct wait *w)
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     struct err ignored;
     (void)buf_addf(&target, "/v1/runs/%s/cancel", w->id);
-    (void)cli_call(w->ctx, "POST", buf_cstr(&target), STR(""), NULL, NULL, &ignored);
+    const bool cancels = w->signals >= 0;
+    if (cancels) {
+        (void)cli_call(w->ctx, "POST", buf_cstr(&target), STR(""), NULL, NULL, &ignored);
+    }
     if (w->broken == -EPIPE) {
         return 128 + SIGPIPE; /* like any filter whose reader has gone */
     }
-    return cli_fail(CLI_EXIT_AGENT, "%s; run %s is cancelled", e.text, w->id);
+    return cli_fail(CLI_EXIT_AGENT, "%s; run %s is %scancelled", e.text, w->id,
+                    cancels ? "" : "not ");
 }
 
 static int follow_to_end(struct wait *w)
@@ -397,20 +401,37 @@ static int follow_to_end(struct wait *w)
     return code;
 }
 
-static int prepare(struct wait *w, struct err *e)
+static sigset_t get_stop_signals(void)
 {
-    static const char *const paths[] = { "output?follow=1", "logs?follow=1&stream=stderr" };
     sigset_t set;
+
     (void)sigemptyset(&set);
     (void)sigaddset(&set, SIGINT);
     (void)sigaddset(&set, SIGTERM);
+    return set;
+}
+
+int cli_catch_signals(struct err *e)
+{
+    const sigset_t set = get_stop_signals();
+
     if (sigprocmask(SIG_BLOCK, &set, NULL) != 0 || signal(SIGPIPE, SIG_IGN) == SIG_ERR) {
         return err_set(e, -errno, "block signals");
     }
-    w->signals = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
-    if (w->signals < 0) {
-        return err_set(e, -errno, "signalfd");
-    }
+    const int fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
+    return fd >= 0 ? fd : err_set(e, -errno, "signalfd");
+}
+
+void cli_unblock_signals(void)
+{
+    const sigset_t set = get_stop_signals();
+
+    (void)sigprocmask(SIG_UNBLOCK, &set, NULL);
+}
+
+static int prepare(struct wait *w, struct err *e)
+{
+    static const char *const paths[] = { "output?follow=1", "logs?follow=1&stream=stderr" };
     struct stat st;
     int flags = fcntl(STDOUT_FILENO, F_GETFL);
     if (fstat(STDOUT_FILENO, &st) == 0 && S_ISREG(st.st_mode) && (flags & O_APPEND) == 0) {
@@ -428,14 +449,14 @@ static int prepare(struct wait *w, struct err *e)
     return rc;
 }
 
-int cli_wait_run(struct cli_ctx *ctx, const char *id, struct cli_progress *progress)
+int cli_wait_run(struct cli_ctx *ctx, const char *id, int signals, struct cli_progress *progress)
 {
     struct err e;
     struct wait w = { .ctx = ctx,
                       .id = id,
                       .progress = progress,
                       .streams = { { .w = &w }, { .w = &w } },
-                      .signals = -1,
+                      .signals = signals,
                       .stdout_start = -1,
                       .contact_ms = sys_mono_ms(),
                       .end_pause_ms = 1 };
@@ -446,6 +467,36 @@ int cli_wait_run(struct cli_ctx *ctx, const char *id, struct cli_progress *progr
     }
     cli_http_stop_on(ctx->http, -1);
     w.run = json_free(w.run);
-    w.signals = fd_close(w.signals);
     return code;
+}
+
+int cli_cmd_wait(struct cli_ctx *ctx)
+{
+    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+    AUTO_JSON struct json_doc *run = NULL;
+    struct cli_progress progress;
+    struct err e;
+    char id[64];
+    bool shown = false;
+
+    if (cli_wants_progress(ctx, &shown, &e) != 0) {
+        return cli_fail(CLI_EXIT_USAGE, "%s", e.text);
+    }
+    cli_progress_init(&progress, shown);
+    if (cli_resolve_run(ctx, ctx->args.pos[0], id, sizeof id, &e) != 0) {
+        return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
+    }
+    cli_target(&target, "/v1/runs/", str_of(id), "");
+    int status = 0;
+    const int rc = cli_call(ctx, "GET", buf_cstr(&target), STR(""), &run, &status, &e);
+    /* A 5xx may come while another node takes over, which cli_wait_pipeline() waits for. */
+    if (cli_args_has(&ctx->args, "pipeline") && (rc == 0 || status >= 500)) {
+        return cli_wait_pipeline(ctx, id, -1, &progress);
+    }
+    if (rc != 0) {
+        return cli_fail(CLI_EXIT_AGENT, "%s", e.text);
+    }
+    return cli_batch_counts(json_root(run)) != NULL
+               ? cli_wait_batch(ctx, id, STR(""), -1, &progress)
+               : cli_wait_run(ctx, id, -1, &progress);
 }

@@ -133,7 +133,7 @@ static void finish(struct cli_view *v, struct cli_table *t)
 }
 
 /* Adds a cell that says how long the run took, or has been running. */
-static void time_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
+void cli_add_time_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
 {
     AUTO_BUF struct buf b = BUF_INIT(64);
     int64_t started = cli_json_time(run, "started_at");
@@ -152,7 +152,7 @@ static void time_cell(struct cli_view *v, struct cli_table *t, const struct json
 
 /* Adds the RESULT cell of a run: how it ended ("exit 3", "signal 9", or its reason), its progress,
  * or what a queued run waits for ("in 10m", "for rate"). */
-static void result_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
+void cli_add_result_cell(struct cli_view *v, struct cli_table *t, const struct json *run)
 {
     struct str reason = cli_json_str(run, "reason");
     const struct json *batch = json_get(run, "batch");
@@ -225,9 +225,9 @@ static void runs_table(struct cli_view *v, const struct json *runs)
         id_cell(&t, run);
         text_cell(&t, job_or_image(run));
         cli_table_cell(&t, cli_state_colour(state), state);
-        result_cell(v, &t, run);
+        cli_add_result_cell(v, &t, run);
         text_cell(&t, cli_json_str(run, "node"));
-        time_cell(v, &t, run);
+        cli_add_time_cell(v, &t, run);
         known_bytes_cell(&t, used, "memory_peak_bytes");
         known_bytes_cell(&t, run, "output_bytes");
         age_cell(v, &t, cli_json_time(run, "created_at"));
@@ -354,8 +354,7 @@ void cli_view_jobs(struct cli_view *v, const struct json *list)
     finish(v, &t);
 }
 
-/* Adds a cell with short names of the node's processor capabilities that matter for placement. */
-static void caps_cell(struct cli_table *t, const struct json *node)
+void cli_text_features(struct buf *out, const struct json *node)
 {
     static const struct {
         const char *nfd, *word;
@@ -363,7 +362,6 @@ static void caps_cell(struct cli_table *t, const struct json *node)
         { "cpu-cpuid.AESNI", "aes" }, { "cpu-cpuid.AES", "aes" },        { "cpu-cpuid.SHA", "sha" },
         { "cpu-cpuid.AVX2", "avx2" }, { "cpu-cpuid.AVX512F", "avx512" }, { "cpu-rdt.", "rdt" },
     };
-    AUTO_BUF struct buf b = BUF_INIT(256);
     const char *last = "";
     for (size_t i = 0; i < ARRAY_LEN(wanted); i++) {
         size_t n = strlen(wanted[i].nfd);
@@ -373,10 +371,16 @@ static void caps_cell(struct cli_table *t, const struct json *node)
             if (json_str(cap, &name) && strcmp(last, wanted[i].word) != 0 &&
                 (family ? str_starts(name, wanted[i].nfd) : str_eqs(name, wanted[i].nfd))) {
                 last = wanted[i].word;
-                (void)buf_addf(&b, "%s%s", b.len > 0 ? "," : "", last);
+                (void)buf_addf(out, "%s%s", out->len > 0 ? "," : "", last);
             }
         }
     }
+}
+
+static void caps_cell(struct cli_table *t, const struct json *node)
+{
+    AUTO_BUF struct buf b = BUF_INIT(256);
+    cli_text_features(&b, node);
     text_cell(t, buf_str(&b));
 }
 
@@ -612,18 +616,24 @@ static struct str trigger_when(const struct json *t)
     return STR("-");
 }
 
-/* A fan-in also names its jobs: "a and b succeeded". */
+/* A fan-in also names its jobs and its kind: "a and b succeeded (round, awaits b)". */
 static void add_when_cell(struct cli_table *t, const struct json *trigger)
 {
     AUTO_BUF struct buf text = BUF_INIT(4096);
     const struct json *jobs = members_of(trigger, "jobs");
-    struct str name;
+    const struct str kind = cli_json_str(trigger, "waits_for");
+    const struct json *awaited = members_of(str_eqs(kind, "round") ? trigger : NULL, "awaited");
 
-    for (const struct json *v = jobs->child; v != NULL && jobs->count > 1 && json_str(v, &name);
-         v = v->next) {
-        (void)buf_addf(&text, "%.*s %s", STR_ARG(name), v->next != NULL ? "and " : "");
+    if (jobs->count > 1) {
+        cli_text_join(&text, jobs, " and ");
+        (void)buf_addc(&text, ' ');
     }
     (void)buf_addstr(&text, trigger_when(trigger));
+    if (str_among(kind, "join round pipeline")) {
+        (void)buf_addf(&text, " (%.*s%s", STR_ARG(kind), awaited->count != 0 ? ", awaits " : "");
+        cli_text_join(&text, awaited, " and ");
+        (void)buf_addc(&text, ')');
+    }
     text_cell(t, buf_str(&text));
 }
 

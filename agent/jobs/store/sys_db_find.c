@@ -5,7 +5,7 @@
 #include "agent/jobs/store/sys_db_internal.h"
 #include "common/cur.h"
 
-enum { SQL_MAX = 8192, TERMS_MAX = 9 + RUN_FILTER_LABELS_MAX };
+enum { SQL_MAX = 8192, TERMS_MAX = 10 + RUN_FILTER_LABELS_MAX };
 
 struct search {
     struct job_db *db;
@@ -66,7 +66,7 @@ static bool needs_index_rows(const struct run_filter *f)
 {
     return f->node[0] != '\0' || f->reason[0] != '\0' || f->trigger[0] != '\0' ||
            f->labels_len != 0 || !ulid_is_zero(f->parent) || f->batched == RUN_FILTER_BATCHES ||
-           is_by_prefix(f);
+           is_by_prefix(f) || !ulid_is_zero(f->pipeline);
 }
 
 /* Builds the SQL that lists the matching records, newest first. It has one index scan per state,
@@ -130,6 +130,8 @@ static int list_records(const struct search *s)
 
 /* ---- using the index rows ---- */
 
+#define IN_PIPELINE " IN (SELECT :root UNION ALL SELECT id FROM step WHERE root = :root)"
+
 struct terms {
     struct buf *sql;
     size_t n;
@@ -174,6 +176,10 @@ static struct sys_sqlite_use index_rows_of(const struct search *s, uint32_t owne
     id_term(&t, f->parent_batch_len != 0 ? "parent > ?" : "parent = ?", &f->parent);
     id_term(&t, "parent <= ?", &s->last_parent);
     id_term(&t, "batch = ?", &f->batch);
+    id_term(&t,
+            f->batched == RUN_FILTER_NO_BATCHED ? "id" IN_PIPELINE
+                                                : "coalesce(batch, id)" IN_PIPELINE,
+            &f->pipeline);
     text_term(&t, is_by_prefix(f) ? "job GLOB ?" : "job = ?", f->job);
     text_term(&t, "node = ?", f->node);
     text_term(&t, "reason = ?", f->reason);
