@@ -103,6 +103,7 @@ onhashchange = () => {
 	if (answers.size > 500) answers.clear();
 	update();
 };
+onresize = () => view && draw(); // the graph of a pipeline is laid out for the width
 onpointermove = onkeyup = () => input = Date.now();
 document.onvisibilitychange = update;
 setInterval(() => app.trouble && draw(), 1000);

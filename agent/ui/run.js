@@ -1,10 +1,11 @@
 // One run, or one batch.
-import {action, among, axis, bytes, capital, choice, clock, copy, count, curve, enc, facts, FAILED, failed,
+import {$, action, among, axis, bytes, capital, choice, clock, copy, count, curve, enc, facts, FAILED, failed,
 	fate, get, h, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, nameOf, nodeLink, note, now,
 	of, openRun, outcome, query, save, section, send, short, since, span, spoken, time, title, took}
 	from './kit.js';
 import {pathOf, retry, runsTable} from './runs.js';
 import log from './log.js';
+import pipeline from './pipeline.js';
 import why from './why.js';
 
 const quoted = word => /^[\w%+,./:=@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
@@ -62,16 +63,25 @@ function used(run, a, samples, length) {
 }
 
 async function batch(run) {
-	const [b, {runs}] = await Promise.all([get(pathOf(run)), get(`runs?batch=${run.id}&state=${FAILED}&limit=20`)]);
+	const [b, {runs}, graph] = await Promise.all([get(pathOf(run)), get(`runs?batch=${run.id}&state=${FAILED}&limit=20`),
+		pipeline(run)]);
 	const good = b.counts.succeeded / b.count, verb = b.paused ? 'resume' : 'pause';
 	return () => [head(run, run.ended_at ? ['It ended at ', time(run.ended_at, 8), '.']
 		: `${list([`${b.counts.running} running`, `${b.counts.queued} waiting`, b.paused ? 'paused'
 			: b.remaining_seconds && `about ${span(b.remaining_seconds)} to go`])}.`,
 	!run.ended_at && action('hold', capital(verb),
 		{right: 'submit', busy: 'Telling its node', run: () => send(`${pathOf(run)}/${verb}`)})),
-	h('.meter.tall', mark('', good), mark('bad', among(b.counts, FAILED) / b.count, good)),
+	h('.meter.tall', mark('', good), mark('bad', among(b.counts, FAILED) / b.count, good)), graph(),
 	section('Failures', runs[0] ? `the newest ${of(runs.length, among(b.counts, FAILED))}` : 'none',
 		link(`runs?batch=${run.id}`, `All ${count(b.count, 'run')}`), runsTable(runs))];
+}
+
+// Scrolls to the log, once for each visit of an address that asks for it.
+let revealed;
+addEventListener('hashchange', () => revealed = false);
+function revealLog() {
+	if (!revealed) $('#log')?.scrollIntoView({block: 'nearest'});
+	revealed = true;
 }
 
 export default async function (id, q) {
@@ -80,7 +90,7 @@ export default async function (id, q) {
 	const attempts = run.attempts ?? [run], last = !q.attempt || +q.attempt === run.attempt;
 	const a = !last && attempts.find(x => x.attempt === +q.attempt) || run, age = a.ended_at ? 30 : 0;
 	const which = `?attempt=${a.attempt}`;
-	const [placement, {samples = []}, {nodes}, {runs: [good] = []}] = await Promise.all([
+	const [graph, placement, {samples = []}, {nodes}, {runs: [good] = []}] = await Promise.all([pipeline(run),
 		maybe(`${path}/placement${which}`, age), a.started_at ? maybe(`${path}/samples${which}`, age) : {},
 			maybe('nodes', 30),
 		failed(run) && run.job ? maybe(`runs?job=${enc(run.job)}&state=succeeded&limit=1`, 30) : {}]);
@@ -91,6 +101,7 @@ export default async function (id, q) {
 		const [box, follows] = log(`${path}/logs${which}&stream=${enc(stream)}`, !a.ended_at,
 			failed(a) && capital(outcome(a)));
 		const s = took(run), p = run.progress;
+		if (q.show === 'log') requestAnimationFrame(revealLog);
 		return [head(run, run.ended_at ? ['At ', time(run.ended_at, 8), run.node && [' on ', nodeLink(run.node)],
 			s != null && `, after ${span(s)}`, run.attempt > 1 && `, in attempt ${run.attempt}`, '.']
 			: live ? ['On ', nodeLink(run.node), ` for ${span(s)}.`, usual && ` It usually takes ${span(usual)} there.`]
@@ -99,7 +110,7 @@ export default async function (id, q) {
 		live && (p || usual) && h('section', meter(p ? p.percent / 100 : s / usual, 'tall'),
 			axis([p ? `${p.percent} % ${p.text}` : '',
 				usual > s && `ends at about ${clock(now() + (usual - s) * 1000, 8)}`])),
-		h('.two.uneven', section('Log', h('span.tabs', ['both', 'stderr', 'stdout'].map(name =>
+		graph(), h('.two.uneven', section('Log', h('span.tabs', ['both', 'stderr', 'stdout'].map(name =>
 			choice(to({stream: name}), name === stream, name))),
 				[follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], box),
 		used(run, a, samples, Math.max(samples.at(-1)?.t ?? 0, !a.ended_at && usual))),

@@ -1,6 +1,6 @@
 // The list of runs, with failures first. A batch is one line.
 import {action, among, bytes, choice, count, FAILED, failed, fate, get, groups, h, icon, KINDS, link, maybe,
-	more, nameOf, note, number, outcome, query, quiet, section, select, send, span, sum, table, time, title,
+	more, nameOf, note, number, openRun, outcome, query, quiet, section, select, send, span, sum, table, time, title,
 	todo, took, WAITING, without} from './kit.js';
 
 const STATES = {failed: FAILED, running: 'running', waiting: WAITING};
@@ -13,7 +13,11 @@ export function retry(runs, options) {
 	return action(`retry ${runs[0].id}`, label, {...options, right: 'submit', busy: 'Retrying',
 		ask: n > 1 && `${label} of ${nameOf(runs[0])}?`, async run() {
 			const refused = [];
-			for (const run of runs) await send(`runs/${run.id}/retry/current`).catch(e => refused.push(e.message));
+			for (const run of runs) {
+				const {id} = await send(`runs/${run.id}/retry/current`).catch(e => refused.push(e.message));
+				// A step that lacked its input is retried as a new run.
+				if (id && id !== run.id && location.hash.startsWith(`#/runs/${run.id}`)) openRun({id});
+			}
 			return refused[0] && (runs[1] ? `${refused.length} not retried: ` : '') + refused[0];
 		}});
 }

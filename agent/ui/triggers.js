@@ -30,9 +30,15 @@ function describePast({result, last, missed, last_missed: gap, skipped, problem,
 		(problem || refused) && h('small.bad', problem ?? ['Refused at ', time(refused.at), `: ${refused.detail}`])];
 }
 
+function describeAfter({name, jobs = [name], on, waits_for: kind, awaited}) {
+	const ends = `${kind === 'pipeline' ? 'the pipeline of ' : ''}${jobs.join(' and ')} ${jobs[1] ? 'have' : 'has'} ${on}`;
+	return ends + ({join: ' in one pipeline',
+		round: awaited?.[0] && `; this round awaits ${awaited.join(' and ')}`}[kind] ?? '');
+}
+
 const what = t => [t.kind === 'after' ? 'After' : capital(KINDS[t.kind]), ' ', quiet({schedule: schedule(t),
 	hook: `${t.name}, ${t.verify === 'none' ? 'not signed' : `signed as ${t.verify}`}`, sensor: t.mqtt ?? t.node,
-	event: t.type, after: `${t.jobs?.[1] ? `${t.jobs.join(' and ')} have` : `${t.name} has`} ${t.on}`}[t.kind]),
+	event: t.type, after: describeAfter(t)}[t.kind]),
 describePast(t)];
 const when = t => quiet(t.paused ? 'paused' : t.next?.[0] ? ['next ', time(t.next[0].at)]
 	: t.last ? link(`runs/${t.last.run}`, 'last ', time(t.last.at)) : 'never');

@@ -62,7 +62,7 @@ export function fate(run) {
 		exit: `ended with exit code ${run.exit_code}`, signal: `was ended by signal ${run.signal}`,
 		node_lost: 'was lost with its node', no_match: 'found no node', deadline: 'waited too long',
 		output: 'wrote too much output', secret: 'lacks a secret', sandbox: 'could not start',
-		missed: 'was missed',
+		missed: 'was missed', input: 'did not get its input',
 	}[run.reason] ?? 'failed' : {succeeded: 'succeeded', cancelled: 'was cancelled',
 		running: 'is running', queued: list(['is waiting', run.waits_for])}[run.state] ?? 'is starting';
 }

@@ -107,6 +107,22 @@ def test_with_a_token(node_modules, closed, scenario):
 
 
 @needs_browser
+def test_the_graph_of_a_pipeline(node_modules, closed):
+    def follow(job, script, **after):
+        return shell(script, grace="0s", triggers={"after": [{"job": job, **after}]})
+    jobs = {"split": shell("seq 4"),
+            "encode": follow("split", f"[ $AGENT_INDEX != 3 ] || {PAUSE}; true", each="line"),
+            "subtitles": follow("split", "echo no audio >&2; [ $AGENT_ATTEMPT != 1 ]"),
+            "publish": follow(["split", "encode", "subtitles"],
+                              f"[ $AGENT_ATTEMPT != 1 ] || {PAUSE}")}
+    for name, document in jobs.items():
+        closed.api("PUT", f"jobs/{name}", document)
+    visit(node_modules, "a_pipeline", f"https://{closed.nodes['alpha'].addr}", closed, closed.admin)
+    for name in reversed(jobs):
+        closed.api("DELETE", f"jobs/{name}")
+
+
+@needs_browser
 def test_a_token_that_may_only_read(node_modules, closed):
     token = closed.api("POST", "tokens", {"name": "guest", "scopes": ["read"]})["token"]
     visit(node_modules, "a_reader", f"https://{closed.nodes['alpha'].addr}", closed, token)

@@ -77,6 +77,52 @@ export async function a_long_log({ api, ask, page, sees, signIn, until }) {
   assert.equal((await readFile(await file.path(), "utf8")).split("\n").length, 5401);
 }
 
+// Counts the pairs of boxes that overlap, and the edges that pass behind a box.
+const countCollisions = (page) => page.locator(".graph").evaluate((graph) => {
+  const boxes = [...graph.querySelectorAll("li")];
+  const covers = (b, { x, y }) => x > b.offsetLeft + 1 && x < b.offsetLeft + b.offsetWidth - 1 &&
+    y > b.offsetTop + 1 && y < b.offsetTop + b.offsetHeight - 1;
+  return boxes.filter((a) => boxes.some((b) =>
+    a !== b && covers(b, { x: a.offsetLeft + 2, y: a.offsetTop + 2 }))).length +
+    [...graph.querySelectorAll(":scope > svg path")].filter((edge) =>
+      boxes.some((b) => covers(b, edge.getPointAtLength(edge.getTotalLength() / 2)))).length;
+});
+
+export async function a_pipeline({ api, ask, audit, heading, page, sees, signIn, until }) {
+  const box = (job) => page.locator(".graph li").filter({ has: page.getByText(job, { exact: true }) });
+  const shows = (job, text) => box(job).getByText(text).waitFor();
+  const press = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
+  const { id } = await api("POST", "jobs/split/runs");
+  await signIn(`/runs/${id}`, "split");
+  await sees("The pipeline is running");
+  await shows("encode", "3 of 4 done, 1 running");
+  await shows("subtitles", "Exit code 1");
+  for (const job of ["split", "encode"]) await shows(job, /(alpha|beta|gamma): \w/);
+  await shows("split", /\d m?s$/);
+  assert.deepEqual([await page.locator(".graph li").count(), await countCollisions(page)], [4, 0]);
+  await audit("a pipeline");
+  await ask("go_on");
+  await sees("The pipeline failed");
+  await shows("publish", "Skipped");
+
+  await page.setViewportSize({ width: 390, height: 700 });
+  await box("subtitles").getByRole("link", { name: "Log" }).click();
+  await heading("subtitles");
+  await until("the log is in view", async () =>
+    (await page.locator("#log").getByText("no audio").boundingBox()).y < 600);
+  assert.equal(await countCollisions(page), 0);
+  await press("Retry", box("subtitles"));
+  await shows("publish", "Running");
+  await press("Cancel pipeline");
+  await press("Cancel pipeline", page.locator("dialog"));
+  await sees("The pipeline was cancelled");
+  await press("Retry pipeline");
+  await sees("The pipeline succeeded");
+  await box("encode").click();
+  await heading("encode");
+  assert.equal(await box("encode").getAttribute("aria-current"), "step");
+}
+
 export async function an_empty_log({ api, open, page, sees, signIn }) {
   const silent = await api("POST", "jobs/echo/runs");
   await signIn(`/runs/${silent.id}`, "echo");
