@@ -56,6 +56,7 @@ def test_the_readme_can_be_pasted(node, paste, tmp_path):
     assert out.count(digest + "  -\ndone\n") == 1, out  # after the edit
     assert "job/sum created" in out and "revision 3" in out and '"accepted":true' in out, out
     assert re.search(r"^sum +schedule .*Europe/Berlin", out, re.M), out
+    assert json.loads(out[out.rindex("["):]) == [5, 3, 4], out
 
 
 def test_the_login_timer_of_the_manual_sets_the_secret(node, paste, tmp_path):
@@ -109,6 +110,21 @@ def test_the_tutorial_can_be_pasted(node, paste):
     assert fixed.endswith("\ndone\n") and hooked.endswith("\ndone\n")
     assert scheduled.count("Europe/Berlin") == 5 and "words" in learned
     assert node.cli("jobs", "-q").stdout == b""
+
+
+def test_the_page_on_pipelines_runs(node, paste):
+    lines = "\necho ====\n".join(blocks("packaging/manual/pipelines.md"))
+    p = paste(lines, AGENT_ADDR=with_the_readmes_image(node, paste).addr)
+    assert p.returncode == 0, p
+    whole, retried = p.stdout.decode().split("====\n")
+    assert whole.endswith("\nONE\nTWO\nTHREE\nFOUR\nFIVE\n5\n"), whole
+    assert "exit code 130\n" in retried and "\nSIX\n1\n" in retried, retried
+    assert re.search(r"^upper +split +succeeded +1 of 1 ", retried, re.M), retried
+
+    def tidied():
+        """each of the three ends has started the clean-up"""
+        return node.cli("runs", "-j", "tidy", "-s", "succeeded", "--count", "-q").stdout == b"3\n"
+    wait_for(tidied, every=0.2)
 
 
 def test_the_line_of_a_crontab_becomes_a_job(node, paste):
