@@ -496,6 +496,11 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
         for method, path in ("PUT", "/v1/jobs/chat"), ("POST", "/v1/runs"):
             assert new.http(method, path, shell("true", callbacks=[callback])).status == 409
     assert new.http("PUT", "/v1/notify", url.encode()).status == 409
+    for after in ({"pipeline": "j"}, {"job": "j", "each": "line"}, {"job": "j", "when": "payload"},
+                  {"job": "j", "payload": "json"}, {"job": ["j", "k"], "payload": "files"}):
+        put(new, "step", status=[409], triggers={"after": [after]})
+    assert new.http("POST", "/v1/jobs/j/batches", b'{"batch": {}}',
+                    {"Content-Type": "application/x-ndjson"}).status == 409
     for writer, reader in (new, old), (old, new):
         name = f"from-{writer.settings['node.name']}"
         faults.put_job(writer, name, shell(
