@@ -52,6 +52,7 @@ void triggers_after_test(const struct triggers_one *t, const struct triggers_inp
                      state.n == 0      ? "say how the other job ended: {\"state\": \"succeeded\"}"
                      : !named          ? "it does not come after that job"
                      : !end            ? "it does not come after such an end"
+                     : a->when != NULL ? "it comes if its condition holds, which is not tested here"
                      : a->jobs_len > 1 ? "it comes when all of its jobs have ended so"
                                        : "it comes after such an end");
 }
