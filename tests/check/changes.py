@@ -30,7 +30,7 @@ TESTS = {
     "agent/supply": "images pull tags clean",
     "agent/table": "table*",
     "agent/telemetry": "telemetry metrics unmeasured rdt",
-    "agent/triggers": "trigger* deliveries hooks callbacks events chains sensors outbox*",
+    "agent/triggers": "trigger* deliveries hooks callbacks events chains sensors outbox* pipeline*",
     "agent/ui": "dashboard",
     "common": "api",
     "common/loop": "loop http* tls",

@@ -31,7 +31,7 @@ PREFIX["executor"] = ["executor_", "attempt_", "remote_attempt", "learn_", "repo
                       "spec_", "inventory_", "invocation_", "invoke_", "journal_", "lambda_",
                       "dial_", "worker_", "workers_"]
 PREFIX["runs"] = ["runs_", "history_", "progress_", "quota_", "request_"]
-PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_"]
+PREFIX["triggers"] = ["trigger_", "triggers_", "callback_", "callbacks_", "pipeline_", "pipelines_"]
 PREFIX["node"] = ["node_", "jobs_part", "status_part"]
 PREFIX_MAIN = ["main"]
 PREFIX_COMMON = {

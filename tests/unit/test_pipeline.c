@@ -108,6 +108,18 @@ TEST(a_newer_step_stands_for_a_failed_step_and_outdates_the_end)
     assert_int_equal(v.outcome, RUN_SUCCEEDED);
 }
 
+TEST(a_step_after_another_run_hides_no_failure)
+{
+    AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);
+    const struct run_cause cause = { .step = { root_id, "a", 0 }, .run = ulid_plus(root_id, 1) };
+    struct run second = make_run("c", 3, RUN_SUCCEEDED);
+
+    add_step(&v, "c", 2, RUN_FAILED, OWNER);
+    run_cause_text(&cause, second.cause);
+    add_run(&v, &second, OWNER);
+    assert_int_equal(v.outcome, RUN_FAILED);
+}
+
 TEST(too_many_steps_fail_the_pipeline)
 {
     AUTO_VIEW struct pipeline_view v = make_view(RUN_RUNNING);

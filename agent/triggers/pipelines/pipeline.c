@@ -157,10 +157,15 @@ static int compare_steps(const void *left, const void *right)
     return roots != 0 ? roots : ulid_cmp(a->run.id, b->run.id);
 }
 
+/* A job with two triggers can run twice, and so can its followers. Those steps all count. */
 static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_step *s)
 {
+    const struct pipeline_step *parent = pipeline_find_run(v, s->parent);
+
     for (const struct pipeline_step *newer = s + 1; newer < v->steps + v->len; newer++) {
-        if (newer->follower == s->follower && strcmp(newer->run.job, s->run.job) == 0) {
+        if (newer->follower == s->follower && strcmp(newer->run.job, s->run.job) == 0 &&
+            (ulid_eq(newer->parent, s->parent) || ulid_eq(newer->parent, s->run.id) ||
+             (parent != NULL && parent->is_replaced))) {
             return &s->run != v->root;
         }
     }

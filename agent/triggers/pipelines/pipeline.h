@@ -33,7 +33,7 @@ struct pipeline_step {
     struct ulid parent;
     uint32_t follower;  /* run_outbox_follower() of the trigger that started the step */
     bool is_from_owner; /* otherwise the record is a replica, and may be stale */
-    bool is_replaced;   /* a newer step of the same trigger stands for this step */
+    bool is_replaced;   /* a newer step repeats this step */
 };
 
 /* The winning records of a pipeline's runs. A batch is one step. */
