@@ -70,7 +70,7 @@ static const struct table_type_info infos[TABLE_TYPES] = {
     [TABLE_SENSOR] = { .name = "sensor",
                        .ownership = TABLE_OF_CLUSTER,
                        .value_max = 2 * KIB,
-                       .rows_bytes = 4 * MIB },
+                       .rows_bytes = 5 * MIB }, /* 0.4.0 accepts up to 8 MiB */
     [TABLE_NOTICE] = { .name = "notice",
                        .ownership = TABLE_OF_CLUSTER,
                        .value_max = 2 * KIB,

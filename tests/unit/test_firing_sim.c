@@ -292,3 +292,21 @@ SCENARIO(a_node_that_stops_hands_on_what_its_sensors_have_fired)
         assert_int_equal(firing_end().runs, 3);
     }
 }
+
+SCENARIO(a_new_sensor_does_not_fire_for_the_reading_of_a_deleted_one)
+{
+    for (unsigned restarts = 0; restarts < 2; restarts++) {
+        firing_begin(test_seed("firing"), 1, 0);
+        firing_publish(apply_trigger(
+            &(struct due_spec){ .kind = DUE_SENSOR, .job = "a", .threshold = 1, .for_s = 20 }));
+        virtual_run(virtual_now_us() / DUE_SECOND_US * DUE_SECOND_US + 2 * DUE_SECOND_US + 100);
+        firing_delete_job("a");
+        (void)firing_add(&sensor);
+        firing_apply("a");
+        if (restarts != 0) {
+            play_fault(FIRING_CRASH, FIRING_ALL_HOSTS);
+        }
+        script_pass(5);
+        assert_int_equal(firing_end().runs, 0);
+    }
+}

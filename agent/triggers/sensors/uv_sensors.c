@@ -146,6 +146,7 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
                   "a message was dropped, because its node tracks 100,000 topics already");
         return;
     }
+    trigger_stream_reset_stale(x, &def->common);
     bool holds = trigger_when_holds(def->when, p->values, &missing);
     bool rearm = def->rearm != NULL && trigger_when_holds(def->rearm, p->values, &unused);
     x->heard = true;
@@ -191,6 +192,9 @@ static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
     uint64_t now = trigger_streams_now_ms(&s->streams);
     bool reported = false;
 
+    if (def != NULL) {
+        trigger_stream_reset_stale(x, &def->common);
+    }
     if (def != NULL && !is_ours(s, def, x->place)) {
         trigger_stream_free(&s->streams, x);
     } else if (def == NULL || trigger_sensor_is_new(&x->state, &def->rule, now)) {
@@ -238,7 +242,11 @@ static void learn(struct triggers_sensors *s, struct str key, const struct table
         return;
     }
     x = trigger_stream_get(&s->streams, name.job, name.sensor, name.place);
-    if (x != NULL && !x->heard) {
+    if (x == NULL) {
+        return;
+    }
+    trigger_stream_reset_stale(x, &def->common);
+    if (!x->heard) {
         trigger_stream_learn(&s->streams, x, row);
     }
 }

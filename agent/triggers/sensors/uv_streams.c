@@ -90,6 +90,16 @@ struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str
     return x;
 }
 
+void trigger_stream_reset_stale(struct trigger_stream *x, const struct trigger *sensor)
+{
+    if (x->created_us < sensor->created_us) {
+        x->created_us = sensor->created_us;
+        x->state = x->reported = (struct trigger_sensor){ 0 };
+        x->heard = false;
+        buf_release(&x->last);
+    }
+}
+
 /* ---- rows ---- */
 
 static int64_t wall_of(const struct trigger_streams *ss, uint64_t ms)
@@ -114,6 +124,7 @@ static void row_write(const struct trigger_streams *ss, const struct trigger_str
 
     json_w_begin(&w, out);
     json_kv_cstr(&w, "state", states[x->state.state]);
+    json_kv_int(&w, "created_us", x->created_us);
     if (rule->every_ms != 0 && x->state.fired) {
         json_kv_int(&w, "fired_us", wall_of(ss, x->state.fired_ms));
     }
@@ -191,6 +202,7 @@ void trigger_stream_learn(struct trigger_streams *ss, struct trigger_stream *x,
             s->state = str_eqs(text, states[i]) ? (enum trigger_sensor_state)i : s->state;
         }
         s->pending_ms = json_int(json_get(root, "since_us"), &us) ? time_of(ss, us) : 0;
+        (void)json_int(json_get(root, "created_us"), &x->created_us); /* 0.4.0 writes none */
         x->crossing = json_count(root, "crossing");
         s->fired = json_int(json_get(root, "fired_us"), &us);
         s->fired_ms = s->fired ? time_of(ss, us) : 0;

@@ -33,6 +33,7 @@ struct trigger_stream {
     struct str place; /* points into key */
     char job[TRIGGER_NAME_MAX + 1];
     char sensor[TRIGGER_NAME_MAX + 1]; /* its id */
+    int64_t created_us;                /* of the sensor that the state belongs to */
     struct trigger_sensor state;
     struct trigger_sensor reported; /* the state last published in the row */
     /* While pending: a random number for the firing's key, which all owners share. */
@@ -51,6 +52,8 @@ uint64_t trigger_streams_now_ms(const struct trigger_streams *ss);
 /* Finds or creates a stream. Returns NULL if this node has too many streams. */
 struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str job,
                                           struct str sensor, struct str place);
+/* Resets the state if it is that of a deleted sensor, whose id `sensor` has now. */
+void trigger_stream_reset_stale(struct trigger_stream *x, const struct trigger *sensor);
 /* Frees the stream, but leaves its row in the table. */
 void trigger_stream_free(struct trigger_streams *ss, struct trigger_stream *x);
 /* Writes the stream's row if the state has changed. With rule NULL (the sensor is gone) it removes
