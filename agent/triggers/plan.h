@@ -113,6 +113,8 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
 
 /* Returns the schedule's tally, with the times of a pause that no firing has followed yet. */
 struct trigger_tally trigger_plan_count(struct trigger_plan *p, struct str job, struct str id);
+/* Returns when a schedule was created, or 0 if that is unknown. */
+int64_t trigger_plan_created_us(const struct trigger_plan *p, struct str job, struct str id);
 /* Returns the next planned time of a schedule, or 0 if there is none. */
 int64_t trigger_plan_next_us(const struct trigger_plan *p, struct str job, struct str id);
 /* Returns how many firings the schedule's run_times still allows; UINT64_MAX if it has no such

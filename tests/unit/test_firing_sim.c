@@ -310,3 +310,22 @@ SCENARIO(a_new_sensor_does_not_fire_for_the_reading_of_a_deleted_one)
         assert_int_equal(firing_end().runs, 0);
     }
 }
+
+SCENARIO(a_new_schedule_ignores_the_tally_that_a_crashed_node_had_for_a_deleted_one)
+{
+    for (unsigned host = 0; host < 2; host++) {
+        firing_begin(test_seed("firing"), 2, 60);
+        (void)apply_trigger(&(struct due_spec){ .kind = DUE_SCHEDULE, .job = "a", .period_s = 20 });
+        while (firing_count_changes() == 0) {
+            virtual_run(virtual_now_us() + 100);
+        }
+        virtual_hosts[host].firewall.out = VIRTUAL_GOSSIP_UDP | VIRTUAL_GOSSIP_TCP;
+        script_pass(1);
+        firing_begin_fault(FIRING_POWER, BIT(host));
+        virtual_hosts[host].firewall.out = 0;
+        firing_delete_job("a");
+        (void)apply_trigger(&(struct due_spec){ .kind = DUE_SCHEDULE, .job = "a", .period_s = 20 });
+        recover_cluster();
+        (void)firing_end();
+    }
+}

@@ -588,6 +588,13 @@ int64_t trigger_plan_deadline_us(const struct trigger_plan *p)
     return n == NULL ? INT64_MAX : time_of(n->key);
 }
 
+int64_t trigger_plan_created_us(const struct trigger_plan *p, struct str job, struct str id)
+{
+    const struct entry *e = find(p, job, id);
+
+    return e != NULL ? e->s->common.created_us : 0;
+}
+
 int64_t trigger_plan_next_us(const struct trigger_plan *p, struct str job, struct str id)
 {
     const struct entry *e = find(p, job, id);

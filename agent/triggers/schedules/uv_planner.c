@@ -59,6 +59,12 @@ struct triggers_tally_row triggers_planner_read(const struct triggers_planner *p
     const struct json *v = json_root(doc);
     const uint64_t unfired = json_count(v, "missed");
     (void)json_int(json_get(v, "planned_us"), &r.tally.last_us);
+    /* A node that has missed a deletion can bring back the row of the deleted schedule. */
+    int64_t existed_us = r.tally.last_us;
+    (void)json_int(json_get(v, "created_us"), &existed_us);
+    if (existed_us != 0 && existed_us < trigger_plan_created_us(p->plan, job, id)) {
+        return (struct triggers_tally_row){ .fired_us = 0 };
+    }
     (void)json_int(json_get(v, "fired_us"), &r.fired_us);
     r.written_us = row.written_ms * 1000;
     r.tally.fired = json_count(v, "count");
@@ -85,6 +91,10 @@ int triggers_planner_write(struct triggers_planner *p, struct str job, struct st
 
     json_w_begin(&w, &text);
     json_kv_int(&w, "planned_us", tally->last_us);
+    const int64_t created_us = trigger_plan_created_us(p->plan, job, id);
+    if (tally->last_us < created_us) { /* as when a clock that was ahead has dated the schedule */
+        json_kv_int(&w, "created_us", created_us);
+    }
     json_kv_u64(&w, "count", tally->fired);
     json_kv_u64(&w, "missed", tally->missed + tally->overlapped);
     write_nonzero(&w, "paused", tally->paused);
