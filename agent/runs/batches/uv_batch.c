@@ -57,13 +57,14 @@ struct runs_batch {
     struct node *node;
     struct run run;
     struct scope_defer go;
-    unsigned making; /* submits and retries in flight */
-    bool placed;     /* the queue knows that the batch is running */
-    bool asked;      /* loading of the document, the rules and the existing runs has begun */
-    bool ready;      /* that loading is complete */
-    bool cancelled;  /* the batch was cancelled, so its runs have to end */
-    bool swept;      /* its live runs were sent a cancel */
-    bool ended;      /* all its runs have ended */
+    unsigned making;   /* submits and retries in flight */
+    bool placed;       /* the queue knows that the batch is running */
+    bool is_new_retry; /* a user's retry, which begins in this process */
+    bool asked;        /* loading of the document, the rules and the existing runs has begun */
+    bool ready;        /* that loading is complete */
+    bool cancelled;    /* the batch was cancelled, so its runs have to end */
+    bool swept;        /* its live runs were sent a cancel */
+    bool ended;        /* all its runs have ended */
     /* the job that the batch's rule `then` names has been submitted, or was refused for good */
     bool followed;
     bool lacks_then; /* the job in the rule `then` does not exist */
@@ -71,6 +72,7 @@ struct runs_batch {
     /* A run below this index that is PROGRESS_MISSING is a retry, and has to be created from its
      * line again. */
     uint32_t anew;
+    int64_t last_end_us; /* of its runs, by their executors' clocks */
     uint64_t pause_ms;
     uint64_t check_ms; /* when to check next for runs that have left the queue unnoticed */
     bool checking;
@@ -152,6 +154,8 @@ static void report(struct runs_batch *b, enum run_reason why, const char *detail
     if (why == RUN_REASON_EXIT) {
         result.exit_code = progress_is_good(&b->progress) ? 0 : 1;
     }
+    /* A retry compares these times, so the batch must not end before its runs. */
+    result.ended_us = b->last_end_us > sys_wall_us() ? b->last_end_us : 0;
     if (b->ready) {
         progress_report(&b->progress, &reported);
         result.usage = reported.usage;
@@ -508,13 +512,19 @@ static void feed(struct runs_batch *b)
     }
 }
 
+static void note_state(struct runs_batch *b, uint32_t index, uint8_t state, int64_t ended_us)
+{
+    progress_set(&b->progress, index, state);
+    b->last_end_us = ended_us > b->last_end_us ? ended_us : b->last_end_us;
+}
+
 static void on_changed(void *arg, const struct run *run)
 {
     struct node *n = arg;
     struct runs_batch *b = run_is_of_batch(run) ? find(n, run_batch(run)) : NULL;
 
     if (b != NULL && b->ready && run->batch_index <= b->progress.len) {
-        progress_set(&b->progress, run->batch_index - 1, run->state);
+        note_state(b, run->batch_index - 1, run->state, run->ended_us);
         soon(b);
     }
 }
@@ -541,7 +551,7 @@ static void on_checked(void *arg, int status, const struct job_store_batched *v,
     b->swept = false; /* cancel again: the first cancel misses a run that is still failing over */
     for (size_t i = 0; status == 0 && i < len; i++) {
         if ((BIT(v[i].state) & RUN_STATES_ENDED) != 0 && is_lost(b, v[i].index)) {
-            progress_set(&b->progress, v[i].index, (uint8_t)v[i].state);
+            note_state(b, v[i].index, (uint8_t)v[i].state, v[i].ended_us);
         }
     }
     soon(b);
@@ -583,10 +593,12 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
             job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)v[i].index + 1), &now) &&
             now.attempt > v[i].attempt) {
             state = RUN_QUEUED; /* a user has retried it during the read */
-        } else if (failed && !b->run.is_reopened && v[i].ended_us < b->run.queued_us) {
+        } else if (failed && !b->run.is_reopened &&
+                   (b->is_new_retry || v[i].ended_us < b->run.queued_us)) {
+            /* The times alone would not do: an end has the clock of its executor. */
             state = PROGRESS_AGAIN;
         }
-        progress_set(&b->progress, v[i].index, state);
+        note_state(b, v[i].index, state, v[i].ended_us);
     }
     b->ready = true;
     soon(b);
@@ -693,6 +705,7 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
 
     b->node = n;
     b->run = *run;
+    b->is_new_retry = run->user_retries != 0 && run->state == RUN_QUEUED;
     b->cancelled = run->cancel_asked != 0;
     scope_hook_add(scope_of(b), &b->unlink, batch_unlink, b);
     list_push_back(&n->runs->batches.list, &b->link);
