@@ -152,6 +152,7 @@ static const struct fields_row link_fields[] = {
     NEEDED(peer_link, source, ULID),
     NEEDED(peer_link, attempt, UINT, .max = RUN_ATTEMPT_MAX),
     NEEDED(peer_link, bytes, UINT, .max = INT64_MAX),
+    NEEDED(peer_link, ended_us, UINT, .max = INT64_MAX),
     NEEDED(peer_link, files, BOOL),
     FIELDS_END,
 };
@@ -411,6 +412,7 @@ static const struct fields_row about_fields[] = {
     NEEDED(peer_about, epoch, UINT),
     NEEDED(peer_about, attempt, UINT, .max = RUN_ATTEMPT_MAX),
     FIELD(peer_about, known, "known", BOOL),
+    FIELD(peer_about, outbox, "outbox", UINT, .flags = FIELDS_OMIT),
     FIELDS_END,
 };
 

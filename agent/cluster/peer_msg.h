@@ -71,6 +71,7 @@ int peer_answer_parse(struct str text, struct peer_answer *ret, struct err *e);
 struct peer_link {
     struct ulid run, source;
     uint64_t bytes;
+    uint64_t ended_us; /* of the attempt, if both are the same run */
     uint32_t attempt;
     bool files;
 };
@@ -142,6 +143,9 @@ struct peer_about {
     uint32_t epoch;
     uint32_t attempt;
     bool known; /* in the response to a check: the node knows this attempt */
+    /* Before an adoption: the version of the replica's outbox. A record of the preceding epoch
+     * counts as known if its outbox is newer. 0: not compared. Since PROTOCOL_0_5. */
+    uint32_t outbox;
 };
 void peer_about_write(struct buf *out, const struct peer_about *v, size_t n);
 /* Parses up to `max` attempts into v. Returns 0, -E2BIG if there are more, or -EINVAL. */

@@ -668,7 +668,7 @@ static void check(struct node *n, const char *peer)
         struct runs_remote *r = LIST_ITEM(pos, struct runs_remote, link);
         if (len < PEER_MSG_CHECK_MAX && r->state == REMOTE_TAKEN && !r->ending &&
             strcmp(r->peer, peer) == 0 && now - r->heard_ms >= CHECK_MS) {
-            v[len++] = (struct peer_about){ r->id, r->epoch, r->attempt, false };
+            v[len++] = (struct peer_about){ r->id, r->epoch, r->attempt, .known = false };
             r->heard_ms = now; /* so that only one check is in flight */
         }
     }

@@ -80,7 +80,7 @@ SCENARIO(a_hand_over_that_overtakes_the_news_of_the_leave_skips_no_attempt)
     begin_cluster(2, 2, ONLY_ON("n0") ",\"concurrency\":1");
     (void)start_run();
     const struct run run = script_accept(0, "");
-    const struct peer_about about = { run.id, run.epoch, run.attempt, false };
+    const struct peer_about about = { run.id, run.epoch, run.attempt, .known = false };
     struct node *owner = virtual_hosts[0].node;
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
     runs_adopt_ask(owner, &owner->scope, run.replica_nodes[0], &about, 1, on_adopt_answered,

@@ -152,8 +152,8 @@ TEST(answers_and_questions_come_through)
     const struct peer_answer a = {
         .says = PEER_SAYS_BUSY, .slots_free = 3, .memory_free_bytes = 1000, .wait_us = 50
     };
-    const struct peer_about v[2] = { { { .b = { 1 } }, 1, 2, true },
-                                     { { .b = { 2 } }, 3, 4, false } };
+    const struct peer_about v[2] = { { { .b = { 1 } }, 1, 2, true, 0 },
+                                     { { .b = { 2 } }, 3, 4, false, 5 } };
     struct peer_answer got;
     struct peer_about back[2];
     size_t n = 0;

@@ -103,6 +103,7 @@ static void check_with(struct adopting *a, const struct member *m)
     for (size_t i = 0; i < a->len; i++) {
         asked[i] = a->v[i];
         asked[i].epoch += m->id == a->owners[i] || m->id == a->defers_to[i] ? 0 : 1;
+        asked[i].outbox = asked[i].epoch != a->v[i].epoch ? asked[i].outbox : 0;
     }
     peer_about_write(&body, asked, a->len);
     a->pending++;
@@ -148,9 +149,10 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
     REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
     a->len = len;
     for (size_t i = 0; i < len; i++) {
-        a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, false };
+        a->v[i] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, .known = false };
         a->owners[i] = run_owner(&runs[i]);
         a->ended[i] = run_is_ended(&runs[i]);
+        a->v[i].outbox = a->ended[i] ? runs[i].outbox.version : 0;
         CODE_PROBE_IF(
             failover_from_surplus_replica_in_leave,
             runs_is_leaving(n) && a->ended[i] &&

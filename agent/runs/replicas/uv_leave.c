@@ -132,7 +132,7 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (len < HAND_OVERS_MAX && !c->ended && c->run == NULL &&
             job_core_run(queue_of(n), c->id, &run) && may_go(n, &run, batches)) {
-            runs[len++] = (struct peer_about){ run.id, run.epoch, run.attempt, false };
+            runs[len++] = (struct peer_about){ run.id, run.epoch, run.attempt, .known = false };
         }
     }
     for (size_t i = 0; i < len; i++) {

@@ -125,6 +125,7 @@ struct peer_link runs_linked_find(const struct runs_submit_args *s)
 struct link_job {
     int spool, outputs;
     struct peer_link link;
+    bool may_use_replica;
     char kept[NAME_CAP];
     char temporary[NAME_CAP];
     int rc;
@@ -143,8 +144,10 @@ static void link_output(void *p)
 
     sandbox_dir_name(job->link.source, job->link.attempt, dir);
     if (linkat(job->spool, job->kept, job->spool, job->temporary, 0) != 0) {
-        job->rc = files_output_link(job->outputs, dir, job->link.files, job->link.bytes, job->spool,
-                                    job->temporary);
+        job->rc = job->may_use_replica
+                      ? files_output_link(job->outputs, dir, job->link.files, job->link.bytes,
+                                          job->spool, job->temporary)
+                      : -ENOENT;
     }
     job->rc = job->rc != 0 ? job->rc : files_sync(job->spool, job->temporary);
 }
@@ -175,6 +178,18 @@ static void on_linked(void *arg)
     }
 }
 
+/* After a split, the file here may be from another execution with the same attempt number. So it
+ * stands in for an output only if the ends are the same. A payload follows its source's file. */
+static void on_source_record(void *arg, int status, const struct run *run, bool own)
+{
+    struct linking *x = arg;
+    const struct peer_link *link = &x->job->link;
+
+    x->job->may_use_replica = !ulid_eq(link->run, link->source) ||
+                              (status == 0 && (uint64_t)run->ended_us == link->ended_us);
+    SCOPE_WORK(&x->job, link_output, on_linked, x);
+}
+
 void runs_asked_to_link(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_link link;
@@ -190,5 +205,5 @@ void runs_asked_to_link(struct node *n, struct query *q, struct str from, struct
     (void)snprintf(x->job->temporary, NAME_CAP, "linking-%llx",
                    (unsigned long long)sys_random_u64());
     name_kept(cluster_id_of(from), &link, x->job->kept);
-    SCOPE_WORK(&x->job, link_output, on_linked, x);
+    base_asked(job_store_get_known(n->store, scope_of(x), link.source, on_source_record, x));
 }

@@ -182,7 +182,8 @@ static void hand_over(struct moving *m, size_t first)
     for (size_t i = first; i < m->len; i++) {
         struct item *x = &m->v[i];
         if (x->active && x->move.kind == RUNS_MOVE_HAND_OVER && x->move.to[0] == h->successor) {
-            about[h->len++] = (struct peer_about){ x->run.id, x->run.epoch, x->run.attempt, false };
+            about[h->len++] =
+                (struct peer_about){ x->run.id, x->run.epoch, x->run.attempt, .known = false };
             runs_replication_move_end(m->node, x->run.id);
             x->active = false;
         }

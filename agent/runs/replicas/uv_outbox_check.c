@@ -88,7 +88,8 @@ static void on_page(void *arg, int status, const struct run *runs, size_t len, b
         x->last = run->id;
         if (run_is_ended(run) && is_overdue(run, now_us)) {
             x->is_old[x->len] = run->ended_us < now_us - GIVE_UP_US - (int64_t)keep_ms * 1000;
-            x->v[x->len++] = (struct peer_about){ run->id, run->epoch, run->attempt, false };
+            x->v[x->len++] =
+                (struct peer_about){ run->id, run->epoch, run->attempt, .known = false };
         }
     }
     if (x->len == 0) {

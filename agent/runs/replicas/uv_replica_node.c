@@ -250,6 +250,13 @@ static void check_answered(struct checking *x)
     }
 }
 
+/* An adoption from the asking node's replica would undo changes, such as a pipeline's cancel. */
+static bool has_newer_outbox(const struct run *run, const struct peer_about *asked)
+{
+    return asked->outbox != 0 && run_is_ended(run) && run->epoch + 1 == asked->epoch &&
+           run->attempt == asked->attempt && run->outbox.version > asked->outbox;
+}
+
 static void check_said(void *arg, int status, const struct run *run, bool own)
 {
     struct check_one *one = arg;
@@ -258,7 +265,8 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
     /* A read error, or a record that is still being written, must not be reported as unknown. But
      * after a lost or restored disk this node's record may be older than the replica. That is
      * reported as unknown, so that the replica node takes the run over. */
-    bool older = status == 0 && run->epoch < x->v[one->at].epoch;
+    bool older =
+        status == 0 && run->epoch < x->v[one->at].epoch && !has_newer_outbox(run, &x->v[one->at]);
     /* Two owners with the same epoch may each have given the run up to the other. Report it as
      * unknown, so that the asking node takes it over. */
     older = older || (status == 0 && !own && !run_is_ended(run) &&
@@ -376,7 +384,8 @@ static void ask_about(struct asked *a, const struct run *runs, size_t len,
     a->successor = failovers != NULL;
     for (size_t i = 0; i < len; i++) {
         if (failovers == NULL || failovers[i] == successor) {
-            v[n++] = (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, false };
+            v[n++] =
+                (struct peer_about){ runs[i].id, runs[i].epoch, runs[i].attempt, .known = false };
         }
     }
     peer_about_write(&body, v, n);

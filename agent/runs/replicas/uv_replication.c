@@ -144,7 +144,7 @@ static void render(struct runs_replication *c, const struct run *run)
     c->files_bytes = run->files_bytes;
     c->epoch = run->epoch;
     c->attempt = run->attempt;
-    c->executor = run_is_ended(run) ? cluster_id_of(str_of(run->node)) : 0;
+    c->ended_us = run->ended_us;
     c->is_output_taken = runs_is_output_taken(c->node, run, false);
     c->are_files_taken = runs_is_output_taken(c->node, run, true);
 }

@@ -62,7 +62,7 @@ struct runs_replication {
     struct buf record;
     uint64_t payload_bytes, output_bytes, log_bytes, files_bytes;
     uint32_t epoch, attempt;
-    uint32_t executor; /* of an ended run; else 0 */
+    int64_t ended_us;
     /* a follower reads the ended run's output or results, so they are replicated at any size */
     bool is_output_taken, are_files_taken;
     bool ended;

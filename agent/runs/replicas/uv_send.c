@@ -247,8 +247,8 @@ static struct peer_link find_link(const struct runs_replication_at *h, unsigned 
     if (bit == 0 && c->linked != NULL) {
         return *c->linked;
     }
-    if (c->executor == h->id &&
-        (link.files ? c->are_files_taken : bit == 1 && c->is_output_taken)) {
+    if (link.files ? c->are_files_taken : bit == 1 && c->is_output_taken) {
+        link.ended_us = (uint64_t)c->ended_us;
         link.bytes = link.files ? c->files_bytes : c->output_bytes;
     }
     return link;
