@@ -210,6 +210,15 @@ static enum run_state choose_state(const struct pipeline_view *v, bool has_owned
     return e->state == RUN_OUTBOX_WAITING || is_outdated ? RUN_RUNNING : (enum run_state)e->end;
 }
 
+/* A retry reopens the pipeline first, and may then be refused or interrupted. */
+static bool is_unchanged_since_cancel(const struct pipeline_view *v)
+{
+    const struct run_outbox_entry *e = v->entry;
+
+    return e != NULL && e->state == RUN_OUTBOX_WAITING && e->end == RUN_CANCELLED &&
+           v->retries == e->user_retries && v->steps[v->len - 1].run.created_us <= e->at_us;
+}
+
 void pipeline_judge(struct pipeline_view *v)
 {
     bool has_owned_work = false;
@@ -236,9 +245,11 @@ void pipeline_judge(struct pipeline_view *v)
     v->is_cancelled =
         v->entry != NULL && v->entry->tries != 0 &&
         (v->entry->state == RUN_OUTBOX_WAITING || v->retries <= v->entry->user_retries);
-    v->outcome = v->is_cancelled || has_held          ? RUN_CANCELLED
-                 : v->failed != NULL || v->lacks_step ? RUN_FAILED
-                                                      : RUN_SUCCEEDED;
+    v->keeps_cancel =
+        is_unchanged_since_cancel(v) && (v->is_cancelled || has_held || v->failed != NULL);
+    v->outcome = v->is_cancelled || v->keeps_cancel || has_held ? RUN_CANCELLED
+                 : v->failed != NULL || v->lacks_step           ? RUN_FAILED
+                                                                : RUN_SUCCEEDED;
     v->state = choose_state(v, has_owned_work);
 }
 

@@ -51,6 +51,7 @@ struct pipeline_view {
     bool is_current;                      /* all records with such work are from their owners */
     bool lacks_step;                      /* a step was started whose record is not in the view */
     bool is_cancelled;
+    bool keeps_cancel;      /* it was reopened after a cancel, but no step was repeated or added */
     uint32_t retries;       /* how often users have repeated a step */
     enum run_state outcome; /* the state in which the pipeline would end now */
     enum run_state state;   /* as users see it: running, succeeded, failed or cancelled */

@@ -32,6 +32,17 @@ static void finish_command(struct control *x, uint64_t changed)
 
 /* ---- one step ---- */
 
+static void on_step_replicated(void *arg, bool in_time)
+{
+    finish_command(arg, 1);
+}
+
+/* A failover would lose a retry that no replica has. */
+static void await_step_replica(struct control *x)
+{
+    runs_await_replicas(x->node, scope_of(x), &x->command.run, 1, on_step_replicated, x);
+}
+
 static void on_step_changed(void *arg, const struct answer_error *error, const struct run *run,
                             bool replayed)
 {
@@ -40,7 +51,7 @@ static void on_step_changed(void *arg, const struct answer_error *error, const s
     if (error != NULL) {
         query_refuse(x->query, error->code, "%s", error->detail);
     } else {
-        finish_command(x, 1);
+        await_step_replica(x);
     }
 }
 
@@ -48,10 +59,12 @@ static void on_entries_reopened(void *arg, const struct run *run)
 {
     struct control *x = arg;
 
-    if (run != NULL) {
-        triggers_after_take(x->node, run, true);
+    if (run == NULL) {
+        query_refuse(x->query, ANSWER_STARTING, "a step is just failing over");
+        return;
     }
-    finish_command(x, run != NULL ? 1 : 0);
+    triggers_after_take(x->node, run, true);
+    await_step_replica(x);
 }
 
 static void reopen_entries(void *arg, int status, const struct run *run, const struct job *spec)
@@ -140,6 +153,16 @@ static bool needs_retry(const struct pipeline_step *s)
            (s->run.state != RUN_SUCCEEDED || pipeline_has_held_entry(&s->run));
 }
 
+static bool has_step_to_retry(const struct pipeline_view *v)
+{
+    for (size_t i = 0; i < v->len; i++) {
+        if (needs_retry(&v->steps[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void retry_steps(struct control *x)
 {
     struct pipelines_commands *all =
@@ -160,11 +183,17 @@ static void on_replicated(void *arg, bool in_time)
 {
     struct control *x = arg;
 
-    if (x->command.verb == PIPELINES_RETRY) {
+    if (x->command.verb == PIPELINES_RETRY && has_step_to_retry(x->view)) {
         retry_steps(x);
     } else {
         finish_command(x, 1);
     }
+}
+
+static void cancel_after_end(struct control *x)
+{
+    pipelines_add_cancels_of_submitted(
+        pipelines_begin_commands(x->node, scope_of(x), pipelines_send_result, x->query), x->view);
 }
 
 static void on_entry_written(void *arg)
@@ -172,6 +201,10 @@ static void on_entry_written(void *arg)
     struct control *x = arg;
 
     x->wait = scope_end(x->wait);
+    if (x->command.verb == PIPELINES_CANCEL && !pipelines_is_cancelled(x->node, x->command.run)) {
+        cancel_after_end(x);
+        return;
+    }
     runs_await_replicas(x->node, scope_of(x), &x->command.run, 1, on_replicated, x);
 }
 
@@ -211,11 +244,9 @@ static bool may_change_steps(const struct control *x)
 static void begin_retry(struct control *x)
 {
     const struct pipeline_view *v = x->view;
-    bool has_target = false;
+    /* A cancel may have come when all steps had succeeded. Then the retry only takes it back. */
+    const bool has_target = has_step_to_retry(v) || (v->is_cancelled && !v->lacks_step);
 
-    for (size_t i = 0; i < v->len; i++) {
-        has_target = has_target || needs_retry(&v->steps[i]);
-    }
     if (v->state == RUN_RUNNING && (v->is_cancelled || pipelines_is_cancelled(x->node, v->id))) {
         query_refuse(x->query, ANSWER_CONFLICT, "the pipeline is still being cancelled");
     } else if (!has_target) {
@@ -237,8 +268,7 @@ static void on_view(void *arg, const struct pipeline_view *v)
                      "that would change a step whose job does not begin with '%s'",
                      x->command.caller.prefix);
     } else if (is_cancel && v->state != RUN_RUNNING) {
-        pipelines_add_cancels_of_submitted(
-            pipelines_begin_commands(x->node, scope_of(x), pipelines_send_result, x->query), v);
+        cancel_after_end(x);
     } else if (v->root == NULL || run_owner(v->root) != x->node->id32) {
         query_refuse(x->query, ANSWER_STARTING, "the pipeline is just failing over");
     } else {

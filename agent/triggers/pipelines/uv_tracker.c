@@ -200,7 +200,8 @@ static void close_entry(void *arg, bool is_replicated)
     }
     e[0].state = RUN_OUTBOX_DELIVERED;
     e[0].end = (uint8_t)v->outcome;
-    e[0].at_us = sys_wall_us();
+    e[0].tries = e[0].tries != 0 || v->keeps_cancel;
+    e[0].at_us = v->keeps_cancel ? e[0].at_us : sys_wall_us();
     e[0].user_retries = (uint16_t)v->retries;
     const uint16_t number = (uint16_t)(v->retries + e[0].status);
     e[1] = (struct run_outbox_entry){ .kind = RUN_OUTBOX_FOLLOWER,
@@ -209,7 +210,8 @@ static void close_entry(void *arg, bool is_replicated)
                                       .user_retries = number,
                                       .end = e[0].end,
                                       .ended_us = e[0].at_us };
-    const bool is_followed = triggers_has_pipeline_follower(t->node, v->root->job);
+    const bool is_followed =
+        !v->keeps_cancel && triggers_has_pipeline_follower(t->node, v->root->job);
     write_entries(t, e, is_followed && !has_ending(v->root, &e[1]) ? 2 : 1);
 }
 
