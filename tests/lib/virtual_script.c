@@ -168,13 +168,18 @@ static void on_applied(void *arg, const struct answer_error *error, const struct
 
 void script_apply(size_t host, const char *more)
 {
+    script_apply_named(host, "job", more);
+}
+
+void script_apply_named(size_t host, const char *name, const char *more)
+{
     struct virtual_host *was = virtual_be(&virtual_hosts[host]);
     struct script_answer answer = { .came = false };
     char text[4096];
 
     (void)snprintf(text, sizeof text, "{\"image\":\"" VIRTUAL_IMAGE "\",\"command\":[\"/job\"]%s}",
                    more);
-    node_job_put(virtual_hosts[host].node, CALLER_NODE, STR("job"), str_of(text), 0, on_applied,
+    node_job_put(virtual_hosts[host].node, CALLER_NODE, str_of(name), str_of(text), 0, on_applied,
                  &answer);
     (void)virtual_be(was);
     SCRIPT_AWAIT(answer.came);

@@ -18,6 +18,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "agent/base/uv_bodies.h"
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
@@ -256,13 +257,29 @@ static void ask(struct exchange *x, struct str what)
     INSIST(false);
 }
 
-static void payload(struct exchange *x, struct str run)
+/* Opens payload/ID or stdout/ID?attempt=N&bytes=N. */
+static int open_file(const struct exchange *x, struct str rest, uint64_t *ret_bytes)
 {
+    struct str kind;
+    struct str piece;
     struct ulid id;
-    uint64_t bytes = 0;
+    uint64_t attempt = 0;
 
-    INSIST(ulid_parse(run, &id) == 0);
-    AUTO_FD int fd = runs_peer_payload(x->to->node, str_of(x->from->name), id, &bytes);
+    INSIST(str_split(&rest, '/', &kind) && str_split(&rest, '?', &piece) &&
+           ulid_parse(piece, &id) == 0);
+    if (str_eqs(kind, "payload")) {
+        return runs_peer_payload(x->to->node, str_of(x->from->name), id, ret_bytes);
+    }
+    INSIST(str_eqs(kind, "stdout") && str_split(&rest, '&', &piece) &&
+           str_u64(str_slice(piece, strlen("attempt="), SIZE_MAX), &attempt) == 0 &&
+           str_u64(str_slice(rest, strlen("bytes="), SIZE_MAX), ret_bytes) == 0);
+    return bodies_open_stdout(&x->to->node->dirs, id, (uint32_t)attempt, *ret_bytes);
+}
+
+static void send_file(struct exchange *x, struct str rest)
+{
+    uint64_t bytes = 0;
+    AUTO_FD int fd = open_file(x, rest, &bytes);
     void *at = fd >= 0 ? buf_reserve(&x->answer, bytes) : NULL;
     if (at != NULL) {
         INSIST(sys_pread_full(fd, at, bytes, 0) == (ssize_t)bytes);
@@ -324,7 +341,7 @@ static void arrives(struct virtual_event *ev)
     if (x->post) {
         ask(x, rest);
     } else if (x->get) {
-        payload(x, str_slice(rest, strlen("payload/"), SIZE_MAX));
+        send_file(x, rest);
     } else {
         bool copy = str_starts(rest, "copy/");
         put(x, str_slice(rest, copy ? 5 : strlen("output/"), SIZE_MAX), copy);

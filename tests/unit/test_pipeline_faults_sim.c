@@ -1,0 +1,189 @@
+/* The rare ways of pipelines, on whole nodes (tests/lib/virtual_script.h). */
+#include <string.h>
+
+#include "agent/runs/replicas/uv_replication.h"
+#include "agent/triggers/uv_pipelines.h"
+#include "tests/lib/scenario.h"
+#include "tests/lib/seed.h"
+#include "tests/lib/virtual_script.h"
+
+#define ONLY_ON(node) ",\"require\":[\"node.name=" node "\"]"
+#define AFTER_JOB(more) ",\"triggers\":{\"after\":[{\"job\":\"job\"" more "}]}"
+
+static unsigned uploads; /* of outputs to replica nodes */
+
+static void begin_cluster(uint32_t nodes, const char *job, const char *step)
+{
+    script_begin(&(struct script_cluster){
+        .seed = test_seed("pipeline"), .nodes = nodes, .replicas = nodes });
+    virtual_program = NULL;
+    script_apply(0, job);
+    script_apply_named(0, "step", step);
+}
+
+/* Submits a root at n0, and waits until its step runs. */
+static struct ulid start_step(void)
+{
+    const unsigned starts = script_seen.starts;
+    const struct ulid root = script_accept(0, "").id;
+
+    SCRIPT_AWAIT(script_seen.starts == starts + 1);
+    script_finish(0);
+    SCRIPT_AWAIT(script_seen.starts == starts + 2);
+    return root;
+}
+
+static void on_response(void *arg, const struct answer_error *error, struct str text)
+{
+    struct script_answer *answer = arg;
+
+    answer->came = true;
+    answer->code = error != NULL ? error->code : ANSWER_OK;
+}
+
+static enum answer_code cancel_pipeline(struct ulid root)
+{
+    struct script_answer answer = { .came = false };
+
+    (void)virtual_be(&virtual_hosts[0]);
+    pipelines_cancel(virtual_hosts[0].node, CALLER_NODE, root, on_response, &answer);
+    SCRIPT_AWAIT(answer.came);
+    return answer.code;
+}
+
+static enum answer_code retry_pipeline(struct ulid root)
+{
+    struct script_answer answer = { .came = false };
+
+    (void)virtual_be(&virtual_hosts[0]);
+    pipelines_retry(virtual_hosts[0].node, CALLER_NODE, root, false, on_response, &answer);
+    SCRIPT_AWAIT(answer.came);
+    return answer.code;
+}
+
+static enum run_state read_state(size_t host, struct ulid root)
+{
+    const struct run run = script_record(host, root);
+    const struct run_outbox_entry *e = run_find_pipeline_entry(&run);
+
+    return e == NULL || e->state == RUN_OUTBOX_WAITING ? RUN_RUNNING : (enum run_state)e->end;
+}
+
+static enum run_state await_end(size_t host, struct ulid root)
+{
+    SCRIPT_AWAIT(read_state(host, root) != RUN_RUNNING);
+    return read_state(host, root);
+}
+
+/* ---- cancels and retries ---- */
+
+SCENARIO(a_cancel_that_meets_the_end_is_confirmed_only_if_it_holds)
+{
+    unsigned refused = 0;
+
+    begin_cluster(1, "", AFTER_JOB(""));
+    for (uint64_t us = 0; us < 3000; us += 50) {
+        const struct ulid root = start_step();
+        script_finish(0);
+        virtual_run(virtual_now_us() + us);
+        if (cancel_pipeline(root) == ANSWER_OK) {
+            assert_int_equal(await_end(0, root), RUN_CANCELLED);
+        } else {
+            refused++;
+            assert_int_equal(await_end(0, root), RUN_SUCCEEDED);
+        }
+    }
+    assert_true(refused != 0);
+    virtual_cluster_stop();
+}
+
+SCENARIO(a_retry_takes_back_a_cancel_that_stopped_no_step)
+{
+    begin_cluster(2, ONLY_ON("n0"), ONLY_ON("n0") AFTER_JOB(""));
+    const struct ulid root = start_step();
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD); /* the end waits for the replica */
+    script_finish(0);
+    script_pass(1);
+    assert_int_equal(cancel_pipeline(root), ANSWER_OK);
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    assert_int_equal(await_end(0, root), RUN_CANCELLED);
+    assert_int_equal(retry_pipeline(root), ANSWER_OK);
+    assert_int_equal(await_end(0, root), RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
+static void on_drained(void *arg)
+{
+}
+
+SCENARIO(a_refused_retry_leaves_the_pipeline_cancelled)
+{
+    begin_cluster(1, "", AFTER_JOB(""));
+    const struct ulid root = start_step();
+    assert_int_equal(cancel_pipeline(root), ANSWER_OK);
+    assert_int_equal(await_end(0, root), RUN_CANCELLED);
+    (void)virtual_be(&virtual_hosts[0]);
+    runs_drain(virtual_hosts[0].node, 0, on_drained, NULL);
+    assert_int_not_equal(retry_pipeline(root), ANSWER_OK);
+    assert_int_equal(await_end(0, root), RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
+/* The first run of a batch succeeds at its second attempt, and the second run at its third. */
+static int fail_at_first(const struct virtual_execution *x, struct str payload, struct buf *output)
+{
+    return script_seen.starts == 2 || script_seen.starts >= 5 ? 0 : 1;
+}
+
+SCENARIO(a_batch_is_retried_although_its_executors_clock_is_ahead)
+{
+    begin_cluster(2, ONLY_ON("n1") ",\"retries\":{\"max\":1,\"delay\":\"0s\"}", AFTER_JOB(""));
+    virtual_hosts[1].wall_off_us = 2000000;
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000;
+    virtual_program = fail_at_first;
+    const struct ulid root =
+        script_accept_batch(0, "{\"count\":2,\"batch\":{\"concurrency\":1}}").id;
+    assert_int_equal(await_end(0, root), RUN_FAILED);
+    assert_int_equal(retry_pipeline(root), ANSWER_OK);
+    assert_int_equal(await_end(0, root), RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
+/* ---- replicas ---- */
+
+SCENARIO(a_successor_that_has_missed_the_cancel_gets_it_from_another_replica)
+{
+    begin_cluster(3, ONLY_ON("n0"), ONLY_ON("n0") AFTER_JOB(""));
+    const struct ulid root = start_step();
+    const size_t successor = script_host_of(script_record(0, root).replica_nodes[0]);
+    script_intercept(0, successor, "replicate", VIRTUAL_RESET);
+    assert_int_equal(cancel_pipeline(root), ANSWER_OK);
+    script_power_off(0);
+    assert_int_equal(await_end(successor, root), RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
+static int write_much(const struct virtual_execution *x, struct str payload, struct buf *output)
+{
+    static const char zeros[VIRTUAL_PAYLOAD_LARGE];
+
+    return buf_add(output, zeros, sizeof zeros);
+}
+
+static void count_upload(const struct virtual_host *from, const struct virtual_host *to,
+                         const char *target, struct str body)
+{
+    uploads += strstr(target, "file=stdout") != NULL || strstr(target, "file=payload") != NULL;
+}
+
+/* A replica node asks for the record of an open root once a minute. */
+SCENARIO(the_output_of_a_root_is_sent_once_however_long_its_step_runs)
+{
+    begin_cluster(2, ONLY_ON("n0"), ONLY_ON("n0") AFTER_JOB(",\"payload\":\"output\""));
+    virtual_program = write_much;
+    virtual_sent = count_upload;
+    (void)start_step();
+    script_pass(3ULL * RUNS_ASK_MS / 1000);
+    assert_int_equal(uploads, 1);
+    virtual_cluster_stop();
+}
