@@ -8,6 +8,7 @@
 #   make bench-workers [QUICK=1]      handlers in workers and as plain runs, beside podman
 #   make bench-floor [QUICK=1] [AGENT=program]    of that, only a warm call beside its floor
 #   make bench-payloads [QUICK=1] [AGENT=program] what moving a payload costs, beside its floor
+#   make bench-pipelines [QUICK=1] [BESIDE=program]   a step beside a run; ten times the size
 #   make bench-peers [QUICK=1] [NOMAD=program] [SLURM=dir]   jobs beside Nomad, Slurm, podman, BullMQ
 #   make bench-bullmq [TASKS=n] [AGENT=program]   of that, only a batch beside BullMQ
 #   make bench-edit [QUICK=1] [AGENT=program]     from saving a Python file to its result
@@ -50,7 +51,7 @@ bench_floor = $(call bench_part,floor,$1) --out $(B)/bench/floor.json
 bench_bullmq = $(call bench_part,bullmq,$1) $(TASKS:%=--tasks %) --out $(B)/bench/bullmq.json
 bench_queued = $(call bench_part,queued,$1) $(RUNS:%=--runs %)
 
-.PHONY: bench-edit bench-floor bench-bullmq bench-queued bench-limits bench-payloads
+.PHONY: bench-edit bench-floor bench-bullmq bench-queued bench-limits bench-payloads bench-pipelines
 bench-floor: $(MEASURED) $(B)/bench/submit $(B)/bench/floor $(B)/bench/echo
 	$(call bench_floor,$<)
 
@@ -61,6 +62,9 @@ bench-bullmq: $(MEASURED) $(B)/bench/echo
 bench-payloads: $(MEASURED)
 	$(PYTHON) tests/bench/payloads.py --agent $(abspath $<) --out $(B)/bench/payloads.json \
 		$(if $(QUICK),--quick)
+
+bench-pipelines: $(MEASURED) $(B)/bench/echo
+	$(call bench_part,pipelines,$<) $(BESIDE:%=--beside %) --out $(B)/bench/pipelines.json
 
 bench-edit: $(MEASURED)
 	$(PYTHON) tests/bench/edit.py $(abspath $<) $(if $(QUICK),--quick)

@@ -494,6 +494,8 @@ def main():
     result["floor"] = floor.bench_floor(args)
     import payloads
     result["payloads"] = payloads.bench_payloads(args.agent, args.quick)
+    import pipelines
+    result["pipelines"] = pipelines.bench_pipelines(args)
     import peers
     result["peers"] = peers.bench_peers(args.agent, args.quick)
     import bullmq
