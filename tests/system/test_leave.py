@@ -46,6 +46,8 @@ def test_two_of_three_leave_and_nothing_is_lost(cluster):  # noqa: F811
     assert alpha.http("GET", "/v1/nodes/beta/leave").json()["state"] == "none"
     assert alpha.http("POST", "/v1/nodes/beta/leave").status == 202
     assert b"gamma has left: nothing depends on it" in alpha.cli("leave", "gamma", "--wait").stdout
+    states = {m["name"]: m["state"] for m in alpha.http("GET", "/v1/members").json()["members"]}
+    assert states["gamma"] == "left", "its machine may be switched off now"
     gone(c, "beta")
     gone(c, "gamma")
 

@@ -21,6 +21,21 @@ static void describe(const struct json *root, char dst[LEFT_CAP])
                    cli_json_num(root, "replicas"), cli_json_num(root, "images"));
 }
 
+/* The node tells the members of its stop before it closes its API. A machine that is switched off
+ * earlier would be listed as missing. */
+static void await_stop(struct cli_ctx *ctx, const char *target, uint64_t deadline_ms)
+{
+    const uint64_t until_ms = sys_mono_ms() + SILENT_MS;
+    struct err e = { .code = 0 };
+
+    for (; sys_mono_ms() < until_ms && sys_mono_ms() < deadline_ms; sys_sleep_ms(POLL_MS)) {
+        AUTO_JSON struct json_doc *doc = NULL;
+        if (cli_get(ctx, target, &doc, &e) != 0) {
+            return;
+        }
+    }
+}
+
 static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -43,6 +58,7 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
         heard_ms = now;
         describe(json_root(doc), left);
         if (str_eqs(state, "safe")) {
+            await_stop(ctx, buf_cstr(&target), deadline_ms);
             cli_text_safe(&ctx->out, node);
             (void)buf_adds(&ctx->out, " has left: nothing depends on it\n");
             return cli_print(ctx, CLI_EXIT_OK);
