@@ -163,3 +163,27 @@ void runs_ahead_init(struct node *n)
     list_init(&n->runs->ahead.list);
     files_names(n->dirs.ahead, left_over, n);
 }
+
+int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,
+                          const char *spool_name)
+{
+    char dir[SANDBOX_DIR_CAP];
+    int rc = str_eqs(file, "payload") ? runs_ahead_put(n, id, spool_name) : -EINVAL;
+
+    for (size_t i = 0; i < OUTPUT_FILES && rc == -EINVAL; i++) {
+        if (str_eqs(file, files_output_names[i])) {
+            sandbox_dir_name(id, attempt, dir);
+            /* The sender uploads the output files in the order of files_output_names, and skips
+             * empty ones. So create those that come before this file as empty files, if they are
+             * missing. */
+            rc = files_output_touch(n->dirs.outputs, dir, i < OUTPUT_INSIDE ? i : 0);
+            rc = rc != 0 ? rc
+                         : files_output_move(n->dirs.outputs, dir, files_output_names[i],
+                                             n->dirs.spool, spool_name);
+        }
+    }
+    if (rc != 0) {
+        files_remove(n->dirs.spool, spool_name);
+    }
+    return rc;
+}
