@@ -51,6 +51,7 @@
     ROW(SCHEDULE_SKIPPED, "schedule_skipped", JOB, WARNING, "agent trigger fire {}") \
     ROW(SCHEDULE_MISSED, "schedule_missed", JOB, WARNING, "agent retry {}") \
     ROW(FIRING_WAITS, "firing_waits", JOB, WARNING, "agent nodes, or agent quota ls") \
+    ROW(AFTER_UNKNOWN, "after_unknown", JOB, WARNING, "agent trigger ls") \
     ROW(AFTER_CIRCLE, "after_circle", JOB, WARNING, "agent trigger ls") \
     ROW(SENSOR_BLOCKED, "sensor_blocked", JOB, WARNING, "agent trigger ls") \
     ROW(CALLBACK_REFUSED, "callback_refused", JOB, WARNING, "agent callback retry {}")

@@ -264,6 +264,7 @@ static const struct {
     { report_members, NODE_PROBLEMS_CLUSTER },
     { node_ends_report, NODE_PROBLEMS_CLUSTER },
     { triggers_report_schedules, NODE_PROBLEMS_CLUSTER },
+    { triggers_report_unknown_jobs, NODE_PROBLEMS_CLUSTER },
     { triggers_report_missed, NODE_PROBLEMS_CLUSTER },
     { runs_retention_report, NODE_PROBLEMS_OWN },
     { runs_firings_report, NODE_PROBLEMS_OWN },

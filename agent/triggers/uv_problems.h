@@ -9,6 +9,8 @@
 void triggers_report_schedules(struct node *n, const struct problem_sink *sink);
 /* Reports the jobs of the whole cluster that have had a missed run. */
 void triggers_report_missed(struct node *n, const struct problem_sink *sink);
+/* Reports the `after` triggers that name a job which does not exist. */
+void triggers_report_unknown_jobs(struct node *n, const struct problem_sink *sink);
 /* Reports the jobs that this node has not started because they come after each other. */
 void triggers_report_circles(struct node *n, const struct problem_sink *sink);
 /* Reports the sensors that this node knows cannot fire. */

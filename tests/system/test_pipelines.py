@@ -214,3 +214,52 @@ def test_a_tenant_neither_sees_nor_changes_the_steps_of_others(tmp_path):
         for verb in ("/retry", "/cancel"):
             ask(red, root, verb, 403)
         assert ask(world.admin, root)["detail"] == "audit failed"
+
+
+def put_json_diamond(node, **join):
+    put(node, "a", "echo 1")
+    for name in "bc":
+        follow(node, name, job="a", payload="output")
+    follow(node, "d", job=["b", "c"], payload="json", **join)
+
+
+def read_join(node, root):
+    pipeline = await_end(node, root)
+    return pipeline["state"], json.loads(output(node, get_runs(pipeline)["d"]["id"]))
+
+
+def test_a_running_pipeline_gets_the_new_branch_of_its_join(node):
+    put_json_diamond(node)
+    node.cli("pause", "c")
+    root = trigger(node, "a")
+    ended_runs(node, "b", 1)
+    follow(node, "new", job="b", payload="output")
+    put(node, "newer", triggers={"after": [{"job": "new", "payload": "output"}],
+                                 "schedules": [{"run_every": "24h"}]})
+    follow(node, "d", job=["newer", "c"], payload="json")
+    node.cli("resume", "c")
+    assert read_join(node, root) == ("succeeded", {"newer": 1, "c": 1})
+    node.cli("jobs", "rm", "c")
+    assert b"d waits for the job c, which" in node.cli("status", check=False).stdout
+
+
+def test_a_join_follows_a_repeated_branch(node):
+    put_json_diamond(node, on="ended")
+    follow(node, "c", "false", job="a")
+    root = trigger(node, "a")
+    assert read_join(node, root) == ("failed", {"b": 1, "c": None})
+    follow(node, "c", "echo oops", job="a")
+    ask(node, root, "/retry?current=true")
+    runs = get_runs(await_end(node, root))
+    assert runs["d"]["reason"] == "input"
+    follow(node, "c", "echo 2", job="a")
+    node.cli("retry", "--new", "--current", runs["c"]["id"])
+    assert read_join(node, root) == ("succeeded", {"b": 1, "c": 2})
+
+
+def test_broken_json_is_no_false_condition(node):
+    put(node, "a")
+    follow(node, "b", job="a", when="payload.changed > 0")
+    ends = [await_end(node, trigger(node, "a", text)) for text in (b"{}", b'hello\n{"changed":1}')]
+    assert [list_states(p) for p in ends] == [
+        ("succeeded", "a:succ b:skip"), ("failed", "a:succ b:fail")]

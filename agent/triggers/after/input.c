@@ -166,6 +166,7 @@ static void end_value(struct trigger_input *in)
             in->text.data[i] = ' ';
         }
     }
+    in->has_text = in->has_text || str_trim(buf_str(&in->text)).n != 0;
     json_w_init(&w, &in->out, false);
     json_w_str(&w, str_trim(buf_str(&in->text)));
 }

@@ -27,11 +27,12 @@ enum trigger_input_form {
     TRIGGER_INPUT_FILES,  /* a stored batch with a run for each regular file */
 };
 
-/* Embedded in a pool job. Callers use only the first four members. */
+/* Embedded in a pool job. Callers use only the first five members. */
 struct trigger_input {
     struct buf out;
     struct err error; /* -ENODATA: the current part does not suit the form; or -ENOMEM */
     uint64_t items;   /* runs of the batch, for TRIGGER_INPUT_LINES and TRIGGER_INPUT_FILES */
+    bool has_text;    /* TRIGGER_INPUT_VALUES: an output was neither JSON nor empty */
     enum trigger_input_form form;
     bool is_join, is_batch;
     bool needs_comma;

@@ -255,7 +255,9 @@ static void answer_retry(struct query *q, const struct run *run, const char *why
 {
     struct answer_error error = { .code = ANSWER_CONFLICT };
 
-    (void)snprintf(error.detail, sizeof error.detail, "the step cannot be started again: %s", why);
+    (void)snprintf(
+        error.detail, sizeof error.detail,
+        "the step cannot be started again: %s; `agent retry --new` repeats a step before it", why);
     if (!q->forgotten) {
         q->fn.run(q->arg, run == NULL ? &error : NULL, run, false);
     }
@@ -495,13 +497,27 @@ static void prepare_input(struct following *f, const struct trigger_after *a)
     }
 }
 
+/* A join starts once in a pipeline, and again after a user has repeated a step that it waits for.
+ */
+static void name_join(struct following *f, const struct trigger_after *a)
+{
+    struct triggers_follower join = { .run = f->step.root,
+                                      .user_retries = pipeline_count_repeats(f->view, a) };
+
+    triggers_follower_name(triggers_entry(f->node, str_of(f->what.job)), a->place, "", &join);
+    memcpy(f->what.key, join.key, sizeof f->what.key);
+}
+
 static void prepare_join(struct following *f, const struct trigger_after *a)
 {
     const enum pipeline_join join = pipeline_judge_join(f->view, a);
+    uint8_t hash[32];
 
-    if (f->retry == NULL &&
-        pipeline_find_follower(f->view, run_outbox_follower(str_of(f->what.job), a->place)) !=
-            NULL) {
+    if (f->retry == NULL) {
+        name_join(f, a);
+    }
+    triggers_hash(str_of(f->what.key), hash);
+    if (f->retry == NULL && pipeline_has_request(f->view, hash)) {
         skip_start(f, PIPELINE_STARTED, "");
     } else if (join == PIPELINE_JOIN_EARLY) {
         skip_start(f, PIPELINE_EARLY, "a step before it has not ended as its trigger asks");
@@ -692,11 +708,6 @@ static void came(struct open_entry *x, const struct run *prior, const struct tri
     if (f->role == RUN_ROLE_SINGLE || f->role == RUN_ROLE_JOIN) {
         f->step = step;
         f->step.after = after->place;
-    }
-    if (f->role == RUN_ROLE_JOIN) {
-        char root[ULID_TEXT_CAP];
-        (void)snprintf(f->what.key, sizeof f->what.key, "after:%s:%u:%s", what.job, what.place,
-                       base_id_text(step.root, root));
     }
     if (f->role != RUN_ROLE_ROUND) {
         follow(f);

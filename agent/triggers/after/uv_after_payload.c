@@ -249,6 +249,10 @@ static void evaluate_condition(void *p)
     if (job->rc == 0) {
         const struct json *const values[] = { json_root(payload), json_root(run) };
         job->holds = trigger_when_holds(job->when, values, NULL);
+        struct trigger_when_part part;
+        if (!job->holds && job->input.has_text && !trigger_when_judges(job->when, values, &part)) {
+            job->rc = err_say(&job->input.error, -ENODATA, "it is not JSON");
+        }
     }
 }
 

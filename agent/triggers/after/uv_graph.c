@@ -83,6 +83,25 @@ void triggers_report_circles(struct node *n, const struct problem_sink *sink)
     }
 }
 
+void triggers_report_unknown_jobs(struct node *n, const struct problem_sink *sink)
+{
+    LIST_EACH (pos, &n->triggers->texts[TRIGGER_AFTER][false].all) {
+        const struct trigger_group *g = LIST_ITEM(pos, struct trigger_group, link);
+        if (table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(g->text), NULL)) {
+            continue;
+        }
+        LIST_EACH (l, &g->refs) {
+            const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
+            const struct problem p = { PROBLEM_AFTER_UNKNOWN, .subject = str_of(r->entry->name),
+                                       .part = str_of(g->text) };
+            if (!r->entry->set->after[r->i].common.paused) {
+                problem_report(sink, p, "%s waits for the job %s, which does not exist",
+                               r->entry->name, g->text);
+            }
+        }
+    }
+}
+
 /* ---- the jobs of a pipeline ---- */
 
 static const struct list *get_followers(const struct node *n, const char *job)
@@ -105,10 +124,12 @@ static size_t count_triggers(const struct trigger_set *set)
 
 bool triggers_is_reached(const struct node *n, const char *origin, const struct trigger_after *a)
 {
+    const bool may_be_round = a->jobs_len > 1 && !a->payload && a->when == NULL;
+
     for (size_t k = 0; k < a->jobs_len; k++) {
         const struct trigger_entry *x = triggers_entry(n, str_of(a->jobs[k]));
         if (strcmp(a->jobs[k], origin) != 0 && (x == NULL || x->walk != n->triggers->walks ||
-                                                (a->jobs_len > 1 && count_triggers(x->set) > 1))) {
+                                                (may_be_round && count_triggers(x->set) > 1))) {
             return false;
         }
     }

@@ -15,7 +15,7 @@ bool triggers_is_in_circle(struct node *n, const char *prior, const char *job);
 typedef void triggers_walk_fn(void *arg, struct trigger_entry *job, const char *origin);
 void triggers_walk_followers(struct node *n, const char *origin, triggers_walk_fn *fn, void *arg);
 /* Has the last walk reached this trigger? A fan-in is reached, and is then a join, if all its jobs
- * are reached and none of them but the origin has a second trigger. */
+ * are reached. Unless it reads their results, none but the origin may have a second trigger. */
 bool triggers_is_reached(const struct node *n, const char *origin, const struct trigger_after *a);
 bool triggers_is_join(struct node *n, const char *origin, const struct trigger_after *a);
 

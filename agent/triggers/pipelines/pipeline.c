@@ -71,6 +71,17 @@ enum pipeline_outcome pipeline_find_outcome(const struct pipeline_view *v, uint3
     return (enum pipeline_outcome)outcome;
 }
 
+const struct run_outbox_entry *pipeline_find_entry(const struct run *run, uint32_t follower)
+{
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *e = &run->outbox.entries[i];
+        if (e->kind == RUN_OUTBOX_FOLLOWER && e->attempt != 0 && e->place == follower) {
+            return e;
+        }
+    }
+    return NULL;
+}
+
 bool pipeline_has_held_entry(const struct run *run)
 {
     for (size_t i = 0; i < run->outbox.len; i++) {
@@ -161,15 +172,24 @@ static int compare_steps(const void *left, const void *right)
 static bool has_newer_step(const struct pipeline_view *v, const struct pipeline_step *s)
 {
     const struct pipeline_step *parent = pipeline_find_run(v, s->parent);
+    const struct run_outbox_entry *e =
+        parent != NULL ? pipeline_find_entry(&parent->run, s->follower) : NULL;
+    const bool ignores_parent =
+        (e != NULL && e->role == RUN_ROLE_JOIN) || (parent != NULL && parent->is_replaced);
 
     for (const struct pipeline_step *newer = s + 1; newer < v->steps + v->len; newer++) {
         if (newer->follower == s->follower && strcmp(newer->run.job, s->run.job) == 0 &&
             (ulid_eq(newer->parent, s->parent) || ulid_eq(newer->parent, s->run.id) ||
-             (parent != NULL && parent->is_replaced))) {
+             ignores_parent)) {
             return &s->run != v->root;
         }
     }
     return false;
+}
+
+static uint32_t count_repeats(const struct pipeline_step *s)
+{
+    return s->run.user_retries + (s->is_replaced ? 1U : 0U);
 }
 
 /* Returns true if the step has work left. */
@@ -179,7 +199,7 @@ static bool judge_step(struct pipeline_view *v, struct pipeline_step *s)
     bool has_work = !run_is_ended(run);
 
     s->is_replaced = has_newer_step(v, s);
-    v->retries += run->user_retries + (s->is_replaced ? 1U : 0U);
+    v->retries += count_repeats(s);
     if (v->failed == NULL && !s->is_replaced && !has_work && run->state != RUN_SUCCEEDED) {
         v->failed = run;
     }
@@ -291,4 +311,27 @@ enum pipeline_join pipeline_judge_join(const struct pipeline_view *v, const stru
         return PIPELINE_JOIN_UNKNOWN;
     }
     return v->lacks_step && !is_unfit ? PIPELINE_JOIN_LOST : PIPELINE_JOIN_EARLY;
+}
+
+uint32_t pipeline_count_repeats(const struct pipeline_view *v, const struct trigger_after *a)
+{
+    uint32_t repeats = 0;
+
+    for (size_t i = 0; i < v->len; i++) {
+        for (size_t k = 0; k < a->jobs_len; k++) {
+            repeats +=
+                strcmp(v->steps[i].run.job, a->jobs[k]) == 0 ? count_repeats(&v->steps[i]) : 0;
+        }
+    }
+    return repeats;
+}
+
+bool pipeline_has_request(const struct pipeline_view *v, const uint8_t hash[32])
+{
+    for (size_t i = 0; i < v->len; i++) {
+        if (memcmp(v->steps[i].run.request_hash, hash, sizeof v->steps[i].run.request_hash) == 0) {
+            return true;
+        }
+    }
+    return false;
 }

@@ -72,6 +72,8 @@ enum pipeline_outcome pipeline_find_outcome(const struct pipeline_view *v, uint3
 
 /* May this entry start a step of its run's pipeline? */
 bool pipeline_is_step_entry(const struct run_outbox_entry *e);
+/* Returns the run's first entry for that follower, or NULL. */
+const struct run_outbox_entry *pipeline_find_entry(const struct run *run, uint32_t follower);
 /* Has a cancel held back a follower of this run's success? */
 bool pipeline_has_held_entry(const struct run *run);
 /* Returns the root and origin for a follower of `prior`; all zero if `prior` is in no pipeline. */
@@ -87,6 +89,10 @@ enum pipeline_join {
 };
 enum pipeline_join pipeline_judge_join(const struct pipeline_view *v,
                                        const struct trigger_after *a);
+/* Returns how often users have repeated the steps that a join waits for. */
+uint32_t pipeline_count_repeats(const struct pipeline_view *v, const struct trigger_after *a);
+/* Has a step been submitted with this runs_submit_args.request_hash? */
+bool pipeline_has_request(const struct pipeline_view *v, const uint8_t hash[32]);
 /* Returns why records are missing from the view. */
 const char *pipeline_explain_lack(const struct pipeline_view *v);
 

@@ -38,6 +38,7 @@ static void write_command(const struct pipelines_command *c, struct buf *out)
     json_kv_cstr(&w, "verb", verbs[c->verb]);
     json_kv_ulid(&w, "run", c->run);
     json_kv_u64(&w, "batch_len", c->batch_len);
+    json_kv_u64(&w, "follower", c->follower);
     json_kv_bool(&w, "current", c->current);
     json_kv_cstr(&w, "token", c->caller.name);
     json_kv_cstr(&w, "prefix", c->caller.prefix);
@@ -55,6 +56,7 @@ bool pipelines_parse_command(struct str text, struct pipelines_command *ret)
     }
     const struct json *v = json_root(doc);
     *ret = (struct pipelines_command){ .batch_len = (uint32_t)json_count(v, "batch_len"),
+                                       .follower = (uint32_t)json_count(v, "follower"),
                                        .current = json_flag(v, "current"),
                                        .caller.lacks = (unsigned)json_count(v, "lacks"),
                                        .caller.tenant = json_flag(v, "tenant") };

@@ -7,6 +7,7 @@
  * A cancel is stored in the root's outbox, so the cancel of an unfinished root is confirmed only
  * when the root has ended.
  */
+#include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/uv_outbox.h"
 
@@ -86,7 +87,14 @@ static void reopen_entries(void *arg, int status, const struct run *run, const s
             entries[len++] = e;
         }
     }
-    triggers_outbox_change(x->node, scope_of(x), run->id, JOB_OUTBOX_MARK, entries, len,
+    if (x->command.follower != 0 && run_is_ended(run) && len < ARRAY_LEN(entries) &&
+        pipeline_find_entry(run, x->command.follower) == NULL) {
+        entries[len] = run_outbox_entry_of(run, RUN_OUTBOX_FOLLOWER, x->command.follower);
+        const struct trigger_after *a =
+            triggers_find_follower(x->node, run->job, x->command.follower);
+        entries[len++].role = a != NULL && a->jobs_len > 1 ? RUN_ROLE_JOIN : RUN_ROLE_SINGLE;
+    }
+    triggers_outbox_change(x->node, scope_of(x), run->id, JOB_OUTBOX_PUT, entries, len,
                            on_entries_reopened, x);
 }
 

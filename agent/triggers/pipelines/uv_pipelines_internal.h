@@ -23,6 +23,13 @@ void pipelines_describe(struct node *n, const struct pipeline_view *v, enum run_
 /* Is a job without that prefix still awaited? */
 bool pipelines_awaits_other_job(struct node *n, const struct pipeline_view *v, const char *prefix);
 
+/* -- uv_missed_start.c -- */
+
+/* For a pipeline without work: returns a step after which a join, or a job that a join needs, has
+ * still to be started; or NULL. */
+const struct run *pipelines_find_missed_start(struct node *n, const struct pipeline_view *v,
+                                              uint32_t *ret_follower);
+
 /* -- uv_command.c -- */
 
 enum pipelines_verb {
@@ -39,6 +46,7 @@ struct pipelines_command {
     enum pipelines_verb verb;
     struct ulid run;
     uint32_t batch_len;
+    uint32_t follower; /* PIPELINES_REOPEN_STEP: add an entry for it if there is none; or 0 */
     bool current;
     struct caller caller;
 };

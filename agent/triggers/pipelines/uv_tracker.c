@@ -247,35 +247,16 @@ static void cancel_steps(struct tracker *t)
     }
 }
 
-/* Has this step's entry found a join incomplete that no other entry has started since? That happens
- * when the join is edited, or when a retry was known only to a missing node. */
-static bool has_missed_join(const struct tracker *t, const struct run *run)
-{
-    for (size_t i = 0; i < run->outbox.len; i++) {
-        const struct run_outbox_entry *e = &run->outbox.entries[i];
-        if (e->role != RUN_ROLE_JOIN || e->attempt != run->attempt || e->status != PIPELINE_EARLY ||
-            pipeline_find_follower(t->view, e->place) != NULL ||
-            pipeline_find_outcome(t->view, e->place) != PIPELINE_EARLY) {
-            continue;
-        }
-        const struct trigger_after *a = triggers_find_follower(t->node, run->job, e->place);
-        if (a != NULL && pipeline_judge_join(t->view, a) == PIPELINE_JOIN_READY) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static void end_pipeline(struct tracker *t)
 {
-    for (size_t i = 0; i < t->view->len; i++) {
-        const struct run *run = &t->view->steps[i].run;
-        const struct pipelines_command reopen = { PIPELINES_REOPEN_STEP, .run = run->id };
-        if (has_missed_join(t, run)) {
-            pipelines_add_command(pipelines_begin_commands(t->node, t->check, on_commands_done, t),
-                                  run_owner(run), &reopen);
-            return;
-        }
+    struct pipelines_command reopen = { .verb = PIPELINES_REOPEN_STEP };
+    const struct run *prior = pipelines_find_missed_start(t->node, t->view, &reopen.follower);
+
+    if (prior != NULL) {
+        reopen.run = prior->id;
+        pipelines_add_command(pipelines_begin_commands(t->node, t->check, on_commands_done, t),
+                              run_owner(prior), &reopen);
+        return;
     }
     struct pipelines_commands *all = pipelines_begin_commands(t->node, t->check, await_replicas, t);
     if (t->is_cancelled) {

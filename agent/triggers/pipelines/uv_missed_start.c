@@ -1,0 +1,81 @@
+/*
+ * A run gets its outbox entries when it ends. So a join can wait for a start that no entry will
+ * cause: the join or a branch was edited since, or a retry was known only to a missing node.
+ */
+#include "agent/triggers/after/uv_graph.h"
+#include "agent/triggers/pipelines/uv_pipelines_internal.h"
+
+struct search {
+    struct node *node;
+    const struct pipeline_view *view;
+    struct list needed;      /* struct trigger_entry: jobs without a step that a join waits for */
+    const struct run *prior; /* the result; NULL: none yet */
+    uint32_t follower;
+};
+
+/* Returns true if the trigger has all its ends. Otherwise notes the jobs that it lacks. */
+static bool check_trigger(struct search *x, const struct trigger_after *a)
+{
+    for (size_t k = 0; k < a->jobs_len; k++) {
+        struct trigger_entry *job = triggers_entry(x->node, str_of(a->jobs[k]));
+        if (job != NULL && job->walk != x->node->triggers->walks &&
+            pipeline_find_newest(x->view, job->name) == NULL) {
+            job->walk = x->node->triggers->walks;
+            list_push_back(&x->needed, &job->behind);
+        }
+    }
+    return pipeline_judge_join(x->view, a) == PIPELINE_JOIN_READY;
+}
+
+static void check_early_joins(struct search *x, const struct run *run)
+{
+    for (size_t i = 0; i < run->outbox.len; i++) {
+        const struct run_outbox_entry *e = &run->outbox.entries[i];
+        if (e->role != RUN_ROLE_JOIN || e->attempt != run->attempt || e->status != PIPELINE_EARLY ||
+            pipeline_find_follower(x->view, e->place) != NULL ||
+            pipeline_find_outcome(x->view, e->place) != PIPELINE_EARLY) {
+            continue;
+        }
+        const struct trigger_after *a = triggers_find_follower(x->node, run->job, e->place);
+        if (a != NULL && check_trigger(x, a)) {
+            x->prior = run;
+            x->follower = e->place;
+        }
+    }
+}
+
+static void check_needed_job(struct search *x, const struct trigger_entry *job)
+{
+    for (size_t i = 0; i < job->set->after_len; i++) {
+        const struct trigger_after *a = &job->set->after[i];
+        const uint32_t follower = run_outbox_follower(str_of(job->name), a->place);
+        if (a->of_pipeline || !check_trigger(x, a)) {
+            continue;
+        }
+        /* A full outbox may have dropped the entry. */
+        const struct run *prior = &pipeline_find_newest(x->view, a->jobs[0])->run;
+        if (pipeline_find_entry(prior, follower) == NULL && prior->outbox.len < RUN_OUTBOX_MAX) {
+            x->prior = prior;
+            x->follower = follower;
+        }
+    }
+}
+
+const struct run *pipelines_find_missed_start(struct node *n, const struct pipeline_view *v,
+                                              uint32_t *ret_follower)
+{
+    struct search x = { .node = n, .view = v };
+
+    list_init(&x.needed);
+    n->triggers->walks++;
+    for (size_t i = 0; !v->lacks_step && i < v->len; i++) {
+        check_early_joins(&x, &v->steps[i].run);
+    }
+    while (!list_empty(&x.needed)) {
+        struct trigger_entry *job = LIST_ITEM(x.needed.next, struct trigger_entry, behind);
+        list_remove(&job->behind);
+        check_needed_job(&x, job);
+    }
+    *ret_follower = x.follower;
+    return x.prior;
+}
