@@ -18,6 +18,7 @@
 #   make bench-routing [QUICK=1] [DATA=dir]   placement and sizes in a simulated cluster, against goals
 #   make bench-short-runs              real agents, and runs too short for placement to gain (root)
 #   make demo-routing                  a cluster of real agents that differ; who runs what (root)
+#   make demo-pipeline                 a video on three agents, one of which is killed (root)
 #   make demo-dashboard                such a cluster at work, to look at in a browser (root)
 #   make demo-triggers                 all that sets a job off; owners killed, a split, counted (root)
 
@@ -162,6 +163,12 @@ bench-short-runs:
 	packaging/deps bench
 	$(MAKE) -j$(JOBS) B=$(B) all $(B)/demo/crypt
 	$(PYTHON) tests/demo/routing.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt $(DEMO_ARGS)
+
+.PHONY: demo-pipeline
+demo-pipeline:
+	packaging/deps demo-pipeline
+	$(MAKE) -j$(JOBS) B=$(B) all
+	$(PYTHON) tests/demo/pipeline.py --agent $(abspath $(B)/agent) $(DEMO_ARGS)
 
 .PHONY: demo-dashboard
 demo-dashboard:

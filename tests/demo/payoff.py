@@ -54,13 +54,15 @@ def calibrate_script(script: str) -> str:
 
 
 class Cluster(routing.Cluster):
+    programs = [OPENSSL]
+
     def push(self) -> None:
-        """The image has this machine's busybox and openssl, and openssl's libraries."""
+        """The image has this machine's busybox, the programs and their libraries."""
         path = self.dir / "image.tar"
         path.write_bytes(routing.tiny_image.busybox_layer("/bin/busybox"))
-        libraries = re.findall(r"/\S+", subprocess.check_output(["ldd", OPENSSL], text=True))
+        listed = subprocess.check_output(["ldd", *self.programs], text=True)
         with tarfile.open(path, "a", dereference=True) as tar:
-            for name in OPENSSL, *libraries:
+            for name in sorted({*self.programs, *re.findall(r"/[^\s:]+", listed)}):
                 tar.add(name)
         self.command("push", path, routing.IMAGE)
 
