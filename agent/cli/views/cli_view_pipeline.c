@@ -15,7 +15,7 @@ void cli_text_join(struct buf *out, const struct json *words, const char *betwee
 {
     struct str word;
 
-    for (const struct json *v = json_at(words, 0); json_str(v, &word); v = v->next) {
+    for (const struct json *v = json_at(words, 0); v != NULL && json_str(v, &word); v = v->next) {
         (void)buf_addf(out, "%.*s%s", STR_ARG(word), v->next != NULL ? between : "");
     }
 }
