@@ -22,5 +22,8 @@ enum job_store_keys { JOB_STORE_CLAIMS, JOB_STORE_RUN_KEYS };
 typedef void job_store_keys_fn(void *arg, int status, const struct job_store_key *keys, size_t n);
 int job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys which,
                    struct str after, int64_t now_us, job_store_keys_fn *fn, void *arg);
+/* Reads the key of one of this node's runs, if it has one. */
+int job_store_read_key(struct job_store *s, struct scope *scope, const struct run *run,
+                       job_store_keys_fn *fn, void *arg);
 
 #endif

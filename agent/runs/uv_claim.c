@@ -602,6 +602,15 @@ void runs_find_key(struct node *n, struct scope *scope, struct str key, runs_cla
     begin_round(open_claim(n, scope, key, fn, arg));
 }
 
+void runs_find_other_key_holder(struct node *n, struct scope *scope, struct str key,
+                                struct ulid run, runs_claim_fn *fn, void *arg)
+{
+    struct claiming *x = open_claim(n, scope, key, fn, arg);
+
+    x->claim.instead_of = run;
+    begin_round(x);
+}
+
 bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
                 const uint8_t hash[32], runs_claim_fn *fn, void *arg)
 {

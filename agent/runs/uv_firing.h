@@ -62,6 +62,10 @@ bool runs_firing_is_overdue(const struct runs_firing *f);
  * gets ANSWER_OK with the run or NULL, or ANSWER_KEY_IN_FLIGHT. */
 void runs_find_key(struct node *n, struct scope *scope, struct str key,
                    void (*fn)(void *arg, enum answer_code code, const struct run *run), void *arg);
+/* The same, but the claims of `run` do not count. */
+void runs_find_other_key_holder(
+    struct node *n, struct scope *scope, struct str key, struct ulid run,
+    void (*fn)(void *arg, enum answer_code code, const struct run *other), void *arg);
 
 /* Reports each trigger whose firings wait on this node. */
 void runs_firings_report(struct node *n, const struct problem_sink *sink);

@@ -262,6 +262,7 @@ static int start(struct node *n, struct err *e)
     list_init(&r->copies.list);
     r->copies.on_event = runs_step_job;
     r->copies.on_refused = runs_failover_refused;
+    r->copies.on_missing = runs_duplicate_check;
     r->copies.take_over = runs_failover_take_id;
     r->copies.is_taking_over = runs_failover_takes;
     r->report_claims = runs_capacity_publish;

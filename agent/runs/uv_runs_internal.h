@@ -81,6 +81,8 @@ struct runs {
         void (*on_event)(struct node *n, struct job_event *ev);
         /* a replica node has refused a record, because its record `stands` wins */
         void (*on_refused)(struct node *n, const struct run *stands);
+        /* a replica node lacks a run from before this node was away */
+        void (*on_missing)(struct node *n, struct ulid id, uint32_t replica_node);
         /* uv_failover.c depends on the code that handles cancels, so that code calls uv_failover.c
          * through these two hooks: */
         void (*take_over)(struct node *n, struct ulid id);

@@ -191,6 +191,9 @@ static bool is_true_end(const struct pipeline *p, enum run_state state)
     if (p->retry == UNSENT && (p->cancel == CONFIRMED || state == RUN_CANCELLED)) {
         return p->cancel != UNSENT && state == RUN_CANCELLED;
     }
+    if (p->retry == UNSENT && p->cancel == IN_DOUBT && ulid_is_zero(p->steps[CAPTION].run)) {
+        return state == RUN_FAILED; /* a cancel stops an unfinished root before it is stored */
+    }
     if (p->retry == UNSENT && p->failing != STEPS) {
         return state == RUN_FAILED;
     }

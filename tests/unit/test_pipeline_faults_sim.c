@@ -163,6 +163,27 @@ SCENARIO(a_successor_that_has_missed_the_cancel_gets_it_from_another_replica)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_step_that_reached_no_replica_does_not_run_beside_its_replacement)
+{
+    begin_cluster(2, "", AFTER_JOB(""));
+    const struct ulid root = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(1, root).state == RUN_RUNNING);
+    script_intercept(0, 1, "replicate", VIRTUAL_HELD);
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000;
+    script_finish(0);
+    script_finish(1);
+    script_pass(1);
+    script_power_off(0);
+    script_intercept(0, 1, "replicate", VIRTUAL_DELIVERED);
+    assert_int_equal(await_end(1, root), RUN_SUCCEEDED);
+    const unsigned starts = script_seen.starts;
+    virtual_node_start(&virtual_hosts[0]);
+    script_pass(2ULL * RUNS_ASK_MS / 1000);
+    assert_int_equal(script_seen.starts, starts);
+    assert_int_equal(read_state(1, root), RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
 static int write_much(const struct virtual_execution *x, struct str payload, struct buf *output)
 {
     static const char zeros[VIRTUAL_PAYLOAD_LARGE];

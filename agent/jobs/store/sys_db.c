@@ -162,6 +162,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
                        " WHERE k.key = ? AND k.created > ?",
     [JOB_ST_KEY_PUT] =
         "INSERT OR REPLACE INTO request_key(key, hash, run, created) VALUES(?,?,?,?)",
+    [JOB_ST_KEY_OF_RUN] =
+        "SELECT key, hash, run, created FROM request_key WHERE created = ? AND run = ?",
     [JOB_ST_KEY_OLD] = "DELETE FROM request_key WHERE key IN (SELECT key FROM request_key"
                        " WHERE created <= ? LIMIT ?)",
     [JOB_ST_JOB_HEAD] = "SELECT revision, created, updated, deleted FROM job WHERE name = ?",

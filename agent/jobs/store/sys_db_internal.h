@@ -63,6 +63,7 @@ enum job_db_statement {
     JOB_ST_TOTAL_ADD,
     JOB_ST_KEY_GET,
     JOB_ST_KEY_PUT,
+    JOB_ST_KEY_OF_RUN,
     JOB_ST_KEY_OLD,
     JOB_ST_JOB_HEAD,
     JOB_ST_JOB_PUT,
@@ -332,6 +333,7 @@ int job_db_claim(struct job_db *db, struct str key, struct job_claim *c);
 /* Appends a page of struct job_store_key. which: JOB_ST_CLAIMS or JOB_ST_RUN_KEYS. */
 int job_db_keys(struct job_db *db, enum job_db_statement which, struct str after, int64_t now_us,
                 struct buf *out);
+int job_db_read_key(struct job_db *db, const struct ulid *run, int64_t created_us, struct buf *out);
 int job_db_retain_replicas(struct job_db *db, int64_t cutoff_us, uint64_t bytes, struct str tenants,
                            struct job_store_gone *gone, size_t limit, size_t *ret_n);
 

@@ -37,3 +37,24 @@ int job_store_keys(struct job_store *s, struct scope *scope, enum job_store_keys
     job_store_send(s, &s->lanes[STORE_READER], q);
     return 0;
 }
+
+static int read_key(struct job_db *db, struct store_request *q)
+{
+    buf_reset(&q->text);
+    return job_db_read_key(db, &q->id, q->now_us, &q->text);
+}
+
+int job_store_read_key(struct job_store *s, struct scope *scope, const struct run *run,
+                       job_store_keys_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, read_key, keys_done, arg);
+
+    if (q == NULL) {
+        return -ENOMEM;
+    }
+    q->id = run->id;
+    q->now_us = run->created_us;
+    q->fn.keys = fn;
+    job_store_send(s, &s->lanes[STORE_READER], q);
+    return 0;
+}

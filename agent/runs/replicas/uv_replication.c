@@ -256,6 +256,19 @@ static void forget(struct runs_replication *c)
     }
 }
 
+void runs_replication_delete(struct runs_replication *c, const struct run *run)
+{
+    render(c, run);
+    forget(c);
+    c->run = mem_free(c->run);
+    c->gone = c->ended = true;
+    c->node->runs->copies.pending++;
+    mark_all(c, true);
+    if (c->n == 0) {
+        runs_replication_free(c);
+    }
+}
+
 /* Refuses a run that is being accepted, and deletes it everywhere. No client was told that it is
  * accepted. */
 static void give_up(struct runs_replication *c, int status)
@@ -263,14 +276,7 @@ static void give_up(struct runs_replication *c, int status)
     struct node *n = c->node;
     struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq, .status = status };
 
-    forget(c);
-    c->run = mem_free(c->run);
-    c->gone = c->ended = true;
-    n->runs->copies.pending++;
-    mark_all(c, true);
-    if (c->n == 0) {
-        runs_replication_free(c);
-    }
+    runs_replication_delete(c, c->run);
     n->runs->copies.on_event(n, &ev);
 }
 

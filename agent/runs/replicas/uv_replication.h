@@ -8,6 +8,7 @@
  *   uv_replica_node.c  the replica node's side: stores replicas, and responds to queries about them
  *   uv_outbox_check.c  a replica node asks the owner about overdue outbox entries
  *   uv_compare.c       a node that was away finds out which runs it still owns
+ *   uv_duplicate.c     such a node deletes a follower that another node has started in its place
  *   uv_failover.c      takes over the runs of a dead owner; gives up runs that another node took
  */
 #ifndef AGENT_RUNS_REPLICAS_UV_REPLICATION_H
@@ -152,6 +153,8 @@ struct runs_replication_at *runs_replication_at_node(struct runs_replication *c,
 void runs_replication_acked(struct runs_replication_at *h);
 /* Call when the replica node could not be reached, or has responded with an error. */
 void runs_replication_failed(struct runs_replication_at *h);
+/* Deletes a run that has not started from the store and the replica nodes. May free c. */
+void runs_replication_delete(struct runs_replication *c, const struct run *run);
 void runs_replication_free(struct runs_replication *c);
 
 /* -- uv_send.c -- */
@@ -207,6 +210,10 @@ void runs_outbox_check(struct node *n, uint32_t owner);
 /* -- uv_compare.c -- */
 void runs_compare_begin(struct node *n);
 bool runs_compare_is_done(struct node *n);
+
+/* -- uv_duplicate.c -- */
+/* Call when this node was away, and a replica node turns out not to have the run. */
+void runs_duplicate_check(struct node *n, struct ulid id, uint32_t replica_node);
 
 /* -- uv_find_executor.c -- */
 

@@ -464,6 +464,9 @@ static void answered(struct sender *s, struct runs_replication_at *h,
         (run_owner(&a->stands) != n->id32 || runs_replication_lacks_end(n, &a->stands));
 
     h->sending = false;
+    if (a != NULL && a->said == JOB_REPLICA_WANTED && h->comparison != RUNS_COMPARISON_NONE) {
+        n->runs->copies.on_missing(n, a->id, s->id);
+    }
     note_comparison(h, !has_lost);
     if (a != NULL && a->said == JOB_REPLICA_WANTED && !h->copy->gone) {
         /* The node already got the full entry and still wants it: the payload is missing there, and

@@ -1,0 +1,75 @@
+/*
+ * An owner can die when its store has a new follower's run, but no replica node has. Its successor
+ * then starts the follower under the same key. When the owner returns, its run is a duplicate.
+ *
+ *   a replica node lacks a queued run ─> read its key ─> a later run has that key ─> delete the run
+ */
+#include "agent/jobs/uv_store_claims.h"
+#include "agent/runs/replicas/uv_replication.h"
+#include "agent/runs/uv_firing.h"
+#include "common/code_probe.h"
+
+struct check {
+    struct node *node;
+    struct ulid id;
+};
+
+static bool find_unstarted_follower(const struct node *n, struct ulid id, struct run *ret)
+{
+    return job_core_run(queue_of(n), id, ret) && ret->trigger == RUN_TRIGGER_AFTER &&
+           ret->state == RUN_QUEUED && ret->attempt == 1 && ret->epoch == 1 &&
+           !run_is_of_batch(ret);
+}
+
+static void end_check(void *arg, enum answer_code code, const struct run *other)
+{
+    const struct check x = *(struct check *)arg;
+    struct runs_replication *c = runs_replication_find(x.node, x.id);
+    struct job_event fenced = { .type = JOB_EV_FENCED, .id = x.id };
+    char ids[2][ULID_TEXT_CAP];
+    struct run run;
+
+    (void)scope_end(scope_of(arg));
+    x.node->runs->copies.yielding--;
+    if (c == NULL) {
+        return;
+    }
+    c->refused_by = 0;
+    if (other != NULL && ulid_cmp(other->id, x.id) > 0 &&
+        find_unstarted_follower(x.node, x.id, &run)) {
+        CODE_PROBE(duplicate_follower_deleted);
+        log_warn("run %s is deleted: run %s was started in its place while this node was away",
+                 base_id_text(x.id, ids[0]), base_id_text(other->id, ids[1]));
+        runs_replication_delete(c, &run);
+        runs_step_job(x.node, &fenced);
+        runs_place_let_go(x.node, x.id);
+        runs_batch_let_go(x.node, x.id);
+        BASE_NOTIFY(x.node, run_let_go, x.node, x.id);
+    }
+}
+
+static void on_key_read(void *arg, int status, const struct job_store_key *keys, size_t len)
+{
+    struct check *x = arg;
+
+    if (len == 0) {
+        end_check(x, ANSWER_OK, NULL);
+    } else {
+        runs_find_other_key_holder(x->node, scope_of(x), str_of(keys[0].key), x->id, end_check, x);
+    }
+}
+
+void runs_duplicate_check(struct node *n, struct ulid id, uint32_t replica_node)
+{
+    struct runs_replication *c = runs_replication_find(n, id);
+    struct run run;
+
+    if (c->refused_by == 0 && find_unstarted_follower(n, id, &run)) {
+        struct check *x = base_open(&n->scope, sizeof *x, NULL);
+        *x = (struct check){ n, id };
+        /* The run does not start meanwhile, as after a refusal. */
+        c->refused_by = replica_node;
+        n->runs->copies.yielding++;
+        base_asked(job_store_read_key(n->store, scope_of(x), &run, on_key_read, x));
+    }
+}
