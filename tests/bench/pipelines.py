@@ -14,7 +14,6 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 
-import bench
 import floor
 import lab_image
 import workers
