@@ -522,8 +522,12 @@ static void on_changed(void *arg, const struct run *run)
 {
     struct node *n = arg;
     struct runs_batch *b = run_is_of_batch(run) ? find(n, run_batch(run)) : NULL;
+    struct run attempt;
 
-    if (b != NULL && b->ready && run->batch_index <= b->progress.len) {
+    if (b == NULL || (run_owner(run) != n->id32 && executor_remote_attempt(n, run->id, &attempt))) {
+        return; /* only a run's owner knows whether another attempt follows */
+    }
+    if (b->ready && run->batch_index <= b->progress.len) {
         note_state(b, run->batch_index - 1, run->state, run->ended_us);
         soon(b);
     }
