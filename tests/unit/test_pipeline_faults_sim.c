@@ -184,6 +184,39 @@ SCENARIO(a_step_that_reached_no_replica_does_not_run_beside_its_replacement)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_leaving_owner_confirms_no_cancel_that_its_successor_lacks)
+{
+    begin_cluster(2, ONLY_ON("n0"), ONLY_ON("n0") AFTER_JOB(""));
+    const struct ulid root = start_step();
+    script_intercept(1, 0, "replicate", VIRTUAL_HELD);
+    virtual_node_hand_over(&virtual_hosts[0]);
+    SCRIPT_AWAIT(script_owns_run(1, root));
+    SCRIPT_AWAIT(cancel_pipeline(root) == ANSWER_OK);
+    script_intercept(1, 0, "replicate", VIRTUAL_DELIVERED);
+    assert_int_equal(await_end(1, root), RUN_CANCELLED);
+    virtual_cluster_stop();
+}
+
+static int fail_twice(const struct virtual_execution *x, struct str payload, struct buf *output)
+{
+    return x->attempt <= 2 ? 1 : 0;
+}
+
+SCENARIO(a_batch_awaits_all_attempts_of_a_run_that_another_node_owns)
+{
+    begin_cluster(2, ONLY_ON("n0") ",\"retries\":{\"max\":3,\"delay\":\"0s\"}", AFTER_JOB(""));
+    virtual_program = fail_twice;
+    const struct ulid root = script_accept_batch(0, "{\"count\":1}").id;
+    SCRIPT_AWAIT(script_record(1, ulid_plus(root, 1)).state == RUN_RUNNING);
+    virtual_jobs.run_min_us = virtual_jobs.run_max_us = 1000;
+    script_take_over(1, ulid_plus(root, 1));
+    script_pass(1);
+    script_finish(0);
+    (void)await_end(0, root);
+    assert_int_equal(script_record(0, root).state, RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
 static int write_much(const struct virtual_execution *x, struct str payload, struct buf *output)
 {
     static const char zeros[VIRTUAL_PAYLOAD_LARGE];

@@ -7,6 +7,7 @@
  * A cancel is stored in the root's outbox, so the cancel of an unfinished root is confirmed only
  * when the root has ended.
  */
+#include "agent/cluster/uv_roster.h"
 #include "agent/triggers/after/uv_graph.h"
 #include "agent/triggers/pipelines/uv_pipelines_internal.h"
 #include "agent/triggers/uv_outbox.h"
@@ -193,6 +194,11 @@ static void on_replicated(void *arg, bool in_time)
 
     if (x->command.verb == PIPELINES_RETRY && has_step_to_retry(x->view)) {
         retry_steps(x);
+    } else if (run_is_ended(x->view->root) &&
+               roster_state_of(x->node, x->node->id32) == ROSTER_LEAVING) {
+        /* The successor may have adopted the root before this change. */
+        query_refuse(x->query, ANSWER_STARTING,
+                     "the pipeline is being handed over; send the request again");
     } else {
         finish_command(x, 1);
     }
