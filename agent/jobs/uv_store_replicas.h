@@ -15,6 +15,7 @@ struct job_placement {
     struct ulid batch;    /* the run's own id unless it belongs to a batch */
     struct ulid pipeline; /* as run_get_pipeline() */
     uint32_t owner;       /* 0: this node */
+    uint32_t batch_owner; /* if the run's batch is a replica here; else 0 */
     uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
     uint8_t replica_nodes_len;
     bool owner_lost_disk; /* a replica whose owner may not have the run any more */

@@ -217,6 +217,23 @@ SCENARIO(a_batch_awaits_all_attempts_of_a_run_that_another_node_owns)
     virtual_cluster_stop();
 }
 
+SCENARIO(the_owner_of_a_batch_keeps_the_replicas_of_its_runs)
+{
+    begin_cluster(2, ONLY_ON("n0"), AFTER_JOB(""));
+    const struct ulid batch =
+        script_accept_batch(0, "{\"count\":2,\"batch\":{\"concurrency\":1}}").id;
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    script_finish(0);
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    script_take_over(1, batch);
+    for (size_t host = 2; host < SCRIPT_HOSTS; host++) {
+        virtual_node_start(&virtual_hosts[host]);
+    }
+    script_pass(30);
+    assert_int_equal(script_record(1, ulid_plus(batch, 1)).state, RUN_SUCCEEDED);
+    virtual_cluster_stop();
+}
+
 static int write_much(const struct virtual_execution *x, struct str payload, struct buf *output)
 {
     static const char zeros[VIRTUAL_PAYLOAD_LARGE];

@@ -218,7 +218,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " INDEXED BY copy_outbox WHERE outbox = 2 AND owner = c.owner AND id = c.id),"
         " owner != 0 AND EXISTS (SELECT 1 FROM large_files WHERE id = c.id AND sent_to != c.owner),"
         " s.root, CASE WHEN s.root IS NOT NULL THEN " ROOT_IS_OPEN
-        " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = s.id AND ended = 0) END"
+        " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = s.id AND ended = 0) END,"
+        " (SELECT owner FROM copy WHERE id = c.batch)"
         " FROM card c LEFT JOIN step s ON s.id = coalesce(c.batch, c.id)"
         " WHERE (owner, c.id) > (?, ?) ORDER BY owner, c.id",
     [JOB_ST_REPLICA_NODE_FORGET] =

@@ -31,7 +31,8 @@ static bool read_placement(struct sys_sqlite_use *u, struct job_placement *ret)
                                    .owner_lost_disk = replica_nodes.n == 1,
                                    .open_outbox = sqlite3_column_int64(u->st, 5) != 0,
                                    .unsent_files = sqlite3_column_int64(u->st, 6) != 0,
-                                   .open_root = sqlite3_column_int64(u->st, 8) != 0 };
+                                   .open_root = sqlite3_column_int64(u->st, 8) != 0,
+                                   .batch_owner = (uint32_t)sqlite3_column_int64(u->st, 9) };
     cur_init(&c, replica_nodes.p, replica_nodes.n);
     while (cur_left(&c) >= 4 && ret->replica_nodes_len < RUN_REPLICA_NODES_MAX) {
         ret->replica_nodes[ret->replica_nodes_len++] = cur_le32(&c);

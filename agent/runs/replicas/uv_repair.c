@@ -168,6 +168,11 @@ static bool judge_own(struct walk *w, struct view *v, const struct job_placement
     ret->kind = RUNS_MOVE_REPLICATE;
     ret->to_len = (uint8_t)runs_replicas_of(n, p->id, p->batch, p->pipeline, v->ids, len, ret->to,
                                             (size_t)n->settings.store.replicas - 1);
+    /* A batch that has failed over without this run looks it up in its new owner's store. */
+    if (runs_ids_have(v->ids, len, p->batch_owner) && ret->to_len < RUN_REPLICA_NODES_MAX &&
+        !runs_ids_have(ret->to, ret->to_len, p->batch_owner)) {
+        ret->to[ret->to_len++] = p->batch_owner;
+    }
     for (size_t i = 0; i < ret->to_len; i++) {
         differs = differs || !runs_ids_have(p->replica_nodes, p->replica_nodes_len, ret->to[i]);
     }
