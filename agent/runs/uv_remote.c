@@ -136,7 +136,7 @@ bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt)
         return false;
     }
     r->stop = true;
-    if (r->state == REMOTE_TAKEN && !r->ending) {
+    if (r->state == REMOTE_TAKEN && !r->ending && !r->is_adopting) {
         recall(n, r->peer, r->id, r->epoch, r->attempt);
     }
     return true;
@@ -590,6 +590,7 @@ void runs_remote_adopt(struct node *n, const struct run *run)
         r->started = run->state == RUN_RUNNING;
         r->stop = run->cancel_asked != 0;
         r->heard_ms = 0;
+        r->is_adopting = true;
         n->runs->remotes.check_ms = 0;
     }
 }
@@ -648,6 +649,11 @@ static void on_checked(void *arg, const struct peer_call_end *end)
         r->heard_ms = loop_now_ms(n->loop);
         if (!v[i].known) {
             give_up_attempt(r, "the node does not know it any more", 0);
+        } else if (r->is_adopting) {
+            r->is_adopting = false;
+            if (r->stop) {
+                recall(n, r->peer, r->id, r->epoch, r->attempt);
+            }
         }
     }
     mem_free(v);
@@ -698,7 +704,7 @@ void runs_remote_tick(struct node *n)
         }
         if (p != NULL && p->alive && !p->is_cut_off) {
             r->missing_ms = 0;
-            if (r->stop) {
+            if (r->stop && !r->is_adopting) {
                 recall(n, r->peer, r->id, r->epoch, r->attempt);
             }
         } else if (r->missing_ms == 0) {

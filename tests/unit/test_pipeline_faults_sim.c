@@ -112,6 +112,26 @@ SCENARIO(a_retry_takes_back_a_cancel_that_stopped_no_step)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_successors_cancel_ends_the_run_only_with_its_program)
+{
+    struct script_answer answer = { .came = false };
+
+    begin_cluster(3, ONLY_ON("n2"), AFTER_JOB(""));
+    const struct ulid root = script_accept(0, "").id;
+    SCRIPT_AWAIT(script_record(1, root).state == RUN_RUNNING);
+    script_power_off(0);
+    script_intercept(1, 2, "check", VIRTUAL_HELD);
+    script_take_over(1, root);
+    SCRIPT_AWAIT(script_owns_run(1, root));
+    script_cancel(1, root, &answer);
+    script_pass(1);
+    script_intercept(1, 2, "check", VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(script_record(1, root).state == RUN_CANCELLED);
+    const struct run end = script_record(1, root);
+    assert_null(strstr(end.detail, "does not know"));
+    virtual_cluster_stop();
+}
+
 static void on_drained(void *arg)
 {
 }
