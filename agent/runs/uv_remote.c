@@ -339,6 +339,7 @@ static struct runs_remote *heard_of(struct node *n, struct str from, const struc
     }
     if (r != NULL) {
         r->heard_ms = loop_now_ms(n->loop);
+        r->is_adopting = false;
     }
     return r;
 }
