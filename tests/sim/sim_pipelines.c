@@ -312,6 +312,10 @@ static void on_cancelled(void *arg, const struct answer_error *error, struct str
     if (is_confirmation(p, "cancel", error)) {
         p->cancel = CONFIRMED;
         p->cancelled_us = virtual_now_us();
+        if (p->retry == CONFIRMED) { /* a slow cancel has met the retried pipeline */
+            p->retry = IN_DOUBT;
+            p->has_progress = true;
+        }
     }
 }
 
