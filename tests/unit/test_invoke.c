@@ -159,6 +159,7 @@ TEST(a_callers_text_never_frames_the_request_to_a_worker)
     assert_string_equal(buf_cstr(&head),
                         "POST / HTTP/1.1\r\nHost: 127.0.0.1:8080\r\nConnection: close\r\n"
                         "Content-Length: 5\r\nX-Agent-Run-Id: 00000000000000000000000000\r\n"
+                        "X-Agent-Pipeline-Id: 00000000000000000000000000\r\n"
                         "X-Agent-Attempt: 1\r\nX-Agent-Trigger: api\r\nCe-Type: a.b\r\n"
                         "Ce-X: 1%0D%0AEvil:%201\r\n"
                         "A--B: c\r\nContent-Type: text/csv\r\n\r\n");
