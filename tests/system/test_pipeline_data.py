@@ -220,3 +220,5 @@ def test_an_unknown_then_warns(node):
     for then, warns in ("jion", True), ("map", False):
         said = node.cli("submit", "map", "--count", "1", "--then", then).stderr
         assert (b"there is no job" in said) == warns
+        waited = node.cli("submit", "map", "--count", "1", "--then", then, "--wait", check=False)
+        assert waited.returncode == int(warns)

@@ -297,7 +297,13 @@ static int wait(struct batch *b)
         }
     }
     if (rc == 1 && is_over(b)) {
+        const struct json *end = json_root(b->state);
         double failed = failed_of(b);
+        if (failed < 1 && !str_eqs(cli_json_str(end, "state"), "succeeded")) {
+            const char *detail = json_text(end, "detail");
+            return cli_fail(CLI_EXIT_FAILED, "batch %s did not succeed: %s", b->id,
+                            detail[0] != '\0' ? detail : json_text(end, "state"));
+        }
         return failed > CLI_BATCH_FAILED_MAX ? CLI_BATCH_FAILED_MAX : (int)failed;
     }
     if (rc == -EINTR || b->broken != 0) {
