@@ -52,6 +52,11 @@ struct member {
 /* Is the member a running node of this cluster? That includes a member that is hidden only for its
  * certificate, its release or its state. m may be NULL. */
 bool member_is_alive(const struct member *m);
+/* May the member be sent a request that needs this enum protocol_level? */
+static inline bool member_takes_requests(const struct member *m, unsigned level)
+{
+    return m->alive && !m->hidden && m->level >= level;
+}
 /* May schedules, coordination and runs be given to that member, or for NULL to this node? All nodes
  * must choose alike, so the announced state counts only when every member can read it. */
 bool member_takes_duties(const struct node *n, const struct member *m);

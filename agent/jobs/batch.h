@@ -50,7 +50,7 @@ struct batch_file {
     char name[RUN_FILE_NAME_CAP];
 };
 void batch_write_file_line(struct str path, uint64_t bytes, struct buf *out);
-/* Returns false for any other line. Leaves ret->offset to the caller. */
+/* Parses a line "file BYTES NAME", or returns false. The caller sets ret->offset. */
 bool batch_parse_file_line(struct str line, struct batch_file *ret);
 
 /* Builds the document of one run from the job and a batch line. *ret_differs: the line overrides

@@ -67,7 +67,7 @@ void runs_duplicate_check(struct node *n, struct ulid id, uint32_t replica_node)
     if (c->refused_by == 0 && find_unstarted_follower(n, id, &run)) {
         struct check *x = base_open(&n->scope, sizeof *x, NULL);
         *x = (struct check){ n, id };
-        /* The run does not start meanwhile, as after a refusal. */
+        /* This keeps the run from starting during the check: see runs_find_awaited_replica(). */
         c->refused_by = replica_node;
         n->runs->copies.yielding++;
         base_asked(job_store_read_key(n->store, scope_of(x), &run, on_key_read, x));

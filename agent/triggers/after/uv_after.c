@@ -410,7 +410,7 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
     }
     const struct trigger_after *a = after_of(f->node, &f->what);
     if (a != NULL && triggers_payload_is_needed(a) && f->payload == NULL &&
-        f->input_error == NULL) { /* it was resumed during the read */
+        f->input_error == NULL) { /* the trigger was resumed during the read */
         runs_firing_postpone(&f->firing, "");
         return;
     }

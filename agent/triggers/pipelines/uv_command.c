@@ -195,7 +195,7 @@ void pipelines_add_cancels_of_submitted(struct pipelines_commands *all,
         pipelines_add_command(all, all->node->id32, &command);
         LIST_EACH (pos, member_list(all->node)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
-            if (pipelines_may_ask(m)) {
+            if (member_takes_requests(m, PROTOCOL_0_5)) {
                 pipelines_add_command(all, m->id, &command);
             }
         }

@@ -13,7 +13,6 @@ typedef void pipelines_view_fn(void *arg, const struct pipeline_view *v);
  * of the runs from their start. The view has its own scope, a child of `scope`. */
 void pipelines_read_view(struct node *n, struct scope *scope, struct ulid root,
                          pipelines_view_fn *fn, void *arg);
-bool pipelines_may_ask(const struct member *m);
 
 /* -- uv_describe.c -- */
 

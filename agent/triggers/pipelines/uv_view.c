@@ -27,11 +27,6 @@ struct asking {
     char name[RUN_NODE_CAP];
 };
 
-bool pipelines_may_ask(const struct member *m)
-{
-    return m->alive && !m->hidden && m->level >= PROTOCOL_0_5;
-}
-
 static void add_record(struct reading *x, const struct run *run, uint32_t from)
 {
     if (pipeline_add_record(&x->view, run, from) != 0) {
@@ -102,7 +97,7 @@ static void ask_members(struct reading *x)
     }
     LIST_EACH (pos, member_list(x->node)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (pipelines_may_ask(m)) {
+        if (member_takes_requests(m, PROTOCOL_0_5)) {
             struct asking *a = base_alloc(scope_of(x), sizeof *a, NULL);
             *a = (struct asking){ .reading = x, .id = m->id };
             memcpy(a->name, m->name, sizeof a->name);
