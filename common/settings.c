@@ -234,9 +234,23 @@ static int check_pool(const char *key, const char *text, uint8_t kind, unsigned 
     return 0;
 }
 
+static int check_address_list(const char *key, const char *list, struct err *e)
+{
+    struct egress_net net;
+
+    for (struct str rest = str_of(list), piece; str_split(&rest, ',', &piece);) {
+        const int r = egress_net_parse(piece, &net, e);
+        if (r != 0) {
+            (void)err_prefix(e, "%s: '%.*s'", key, STR_ARG(piece));
+            return r;
+        }
+    }
+    return 0;
+}
+
 static int check_network(const struct settings_sandbox *b, struct err *e)
 {
-    struct str rest = str_of(b->nat_closed);
+    struct str rest = str_of(b->nat_resolvers);
     struct str piece;
     struct egress_rule rule;
     int r = check_pool("nat_pool4", b->nat_pool4, EGRESS_IP4, 8, 31, e);
@@ -247,13 +261,7 @@ static int check_network(const struct settings_sandbox *b, struct err *e)
     if (r == 0 && b->network == SETTINGS_NETWORK_NAT && !b->allow_nat) {
         r = err_say(e, -EINVAL, "sandbox.network = nat needs sandbox.allow_nat = yes");
     }
-    while (r == 0 && str_split(&rest, ',', &piece)) {
-        r = egress_net_parse(piece, &rule.net, e);
-        if (r != 0) {
-            (void)err_prefix(e, "sandbox.nat_closed: '%.*s'", STR_ARG(piece));
-        }
-    }
-    rest = str_of(b->nat_resolvers);
+    r = r == 0 ? check_address_list("sandbox.nat_closed", b->nat_closed, e) : r;
     while (r == 0 && str_split(&rest, ',', &piece)) {
         uint8_t addr[16];
         if (egress_ip4_parse(piece, addr) != 0 && egress_ip6_parse(piece, addr) != 0) {
@@ -307,6 +315,9 @@ int settings_check(const struct settings *s, struct err *e)
     }
     if (r == 0) {
         r = check_services(s, e);
+    }
+    if (r == 0) {
+        r = check_address_list("http.trusted_proxies", s->http.trusted_proxies, e);
     }
     return r == 0 ? check_limits(s, e) : r;
 }

@@ -49,8 +49,9 @@ struct settings_node {
 
 struct settings_http {
     char listen[SETTINGS_TEXT_MAX];
-    char advertise[SETTINGS_TEXT_MAX]; /* "": listen */
-    char names[SETTINGS_LIST_MAX];     /* other names of the cluster, "a,b" */
+    char advertise[SETTINGS_TEXT_MAX];       /* "": listen */
+    char names[SETTINGS_LIST_MAX];           /* other names of the cluster, "a,b" */
+    char trusted_proxies[SETTINGS_LIST_MAX]; /* networks whose X-Forwarded-For counts */
     char tls_cert[SETTINGS_PATH_MAX];
     char tls_key[SETTINGS_PATH_MAX];
     char tls_client_ca[SETTINGS_PATH_MAX];

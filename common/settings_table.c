@@ -102,6 +102,11 @@ static const struct conf_key keys[] = {
       .help =
           "Other host names that reach this cluster, such as hooks.example.com: requests and images may\n"
           "name them. Signed web hooks arrive at any name." },
+    { AT(http, trusted_proxies), .key = "trusted_proxies", .type = CONF_LIST, .def = "",
+      .reloadable = true,
+      .help =
+          "Addresses or networks of reverse proxies, such as 10.0.0.0/24. A function URL takes its\n"
+          "caller's address from their X-Forwarded-For, and ignores that header from anyone else." },
     { AT(http, tls_cert), .key = "tls_cert", .type = CONF_PATH, .def = "",
       .help =
           "PEM file with this node's certificate chain; its first name is the node's. Switches TLS on.\n"

@@ -108,7 +108,8 @@ struct api_call {
     struct str second;                   /* the path's second parameter, not decoded */
     char request_id[API_REQUEST_ID_CAP];
     struct caller caller;
-    bool failed; /* the response is an error */
+    bool failed;            /* the response is an error */
+    bool has_listed_origin; /* the Origin of a call to a web hook is among its "origins" */
     struct share_claim as_request, as_event_client, as_follower;
     /* For a web hook, which has no token: the tenant of its job, against whose limits the request
      * counts. */
@@ -228,6 +229,15 @@ bool api_auth_may(struct api_call *c);
 /* Checks only Host and Origin, for requests without a token. Returns false after sending a 403. */
 bool api_page_may(struct api_call *c);
 bool api_origin_may(struct api_call *c); /* checks only Origin */
+bool api_host_may(struct api_call *c);   /* checks only Host */
+
+/* -- routes/uv_api_triggers.c: CORS for web hooks -- */
+
+/* If the hook lists the request's Origin, adds the CORS headers to the response and returns true.
+ */
+bool api_hook_admit_origin(struct api_call *c);
+/* Has api_hook_admit_origin() decided this response header, so that a handler's is left out? */
+bool api_hook_owns_header(const struct api_call *c, struct str name);
 
 /* -- uv_api_audit.c -- */
 

@@ -71,7 +71,7 @@ struct api_match {
 
 /* Finds the route for a path, which is percent-encoded as it was sent. HEAD finds GET's route. A
  * "." or ".." segment, an empty segment, a bad escape or an encoded '/' in a one-segment parameter
- * gives API_BAD_PATH. */
+ * gives API_BAD_PATH. A web hook's POST route takes all other methods too. */
 enum api_found api_route_find(struct str method, struct str path, struct api_match *ret);
 
 /* -- Host, Origin and registry access -- */

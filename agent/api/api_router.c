@@ -87,9 +87,39 @@ static bool param_decode(const struct api_route *r, struct str raw, struct api_m
     return rest || memchr(m->param, '/', n) == NULL;
 }
 
+/* Decodes "JOB/HOOK" into m->param. What follows is a function URL's own path. It may have empty
+ * segments, but no "." or "..": a proxy might take such a path for that of another hook. */
+static bool decode_hook(const struct api_route *r, struct str raw, struct api_match *m)
+{
+    char text[HTTP1_TARGET_MAX + 1];
+    struct str rest = raw;
+    struct str piece;
+    size_t len = 0;
+
+    (void)str_split(&rest, '/', &piece);
+    (void)str_split(&rest, '/', &piece);
+    if (!param_decode(r, str_slice(raw, 0, raw.n - rest.n), m) ||
+        http1_unescape(rest, text, sizeof text, &len) != 0) {
+        return false;
+    }
+    for (rest = (struct str){ text, len }; str_split(&rest, '/', &piece);) {
+        if (str_among(piece, ". ..")) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool takes_method(const struct api_route *r, struct str method)
+{
+    if (str_among(method, "GET HEAD")) {
+        return strcmp(r->method, "GET") == 0;
+    }
+    return str_eqs(r->is_hook ? STR("POST") : method, r->method);
+}
+
 enum api_found api_route_find(struct str method, struct str path, struct api_match *ret)
 {
-    const char *wanted = str_eqs(method, "HEAD") ? "GET" : NULL;
     enum api_found found = API_NO_PATH;
     struct str params[2];
     memset(ret, 0, sizeof(*ret));
@@ -101,9 +131,12 @@ enum api_found api_route_find(struct str method, struct str path, struct api_mat
         if (!pattern_fits(r->pattern, path, params)) {
             continue;
         }
-        if (wanted != NULL ? strcmp(r->method, wanted) == 0 : str_eqs(method, r->method)) {
+        if (takes_method(r, method)) {
             ret->route = r;
             ret->second = params[1];
+            if (r->is_hook) {
+                return decode_hook(r, params[0], ret) ? API_FOUND : API_BAD_PATH;
+            }
             return params[0].n == 0 || param_decode(r, params[0], ret) ? API_FOUND : API_BAD_PATH;
         }
         found = API_NO_METHOD;

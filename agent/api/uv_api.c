@@ -195,6 +195,8 @@ void api_request(struct api *a, struct http_req *req, const struct api_socket *s
         if (api_invoke_is_path(c->head->path)) {
             api_invoke_aim(c);
         }
+    } else if (m.route != NULL && m.route->is_hook) {
+        c->route = m.route; /* a hook's caller has no token, and gets 400 instead of 401 */
     }
     api_audit_begin(c);
     if ((socket == NULL && api_handshake(c)) || !api_auth_may(c) || !request_admit(c)) {

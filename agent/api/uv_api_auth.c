@@ -5,7 +5,8 @@
  *                 └─ otherwise ─> token (401) ─> scope (403) ─> prefix (403, 404) ┘
  *
  * Web hooks are sent to host names that a node does not know. So api_hook() checks Host only for
- * hooks without a signature: a page in a browser cannot sign.
+ * hooks without a signature: a page in a browser cannot sign. A hook's "origins" pass the check of
+ * Origin.
  *
  * AWS's SDKs put a signature in Authorization, which a node cannot verify because it stores only
  * the hashes of tokens. On Lambda's paths the token is therefore sent as the session token.
@@ -70,7 +71,7 @@ static void refuse_token(struct api_call *c, bool given, const char *why)
 
 /* Checks the Host header, and returns false after sending a 403. This guards against DNS rebinding:
  * a web page must not reach a local node through a name of its own that resolves to our address. */
-static bool host_may(struct api_call *c)
+bool api_host_may(struct api_call *c)
 {
     struct str host = http1_header(c->head, "Host");
     if (host.n > 0 && !api_host_ok(&c->api->hosts, host) &&
@@ -98,7 +99,7 @@ bool api_origin_may(struct api_call *c)
 
 bool api_page_may(struct api_call *c)
 {
-    return api_origin_may(c) && host_may(c);
+    return api_origin_may(c) && api_host_may(c);
 }
 
 /* -- tokens -- */
@@ -287,7 +288,8 @@ bool api_auth_may(struct api_call *c)
     if (c->socket != NULL) {
         return socket_may(c);
     }
-    if (!api_origin_may(c)) {
+    const bool is_hook = open && c->route->is_hook;
+    if (!(is_hook && api_hook_admit_origin(c)) && !api_origin_may(c)) {
         return false;
     }
     if (api_is_inner(c) && (api_inner_token(c) == NULL || !api_peer_is_member(c))) {
@@ -299,11 +301,11 @@ bool api_auth_may(struct api_call *c)
         http_req_set_user(c->req, "peer");
         return api_peer_is_member(c);
     }
-    if (open && c->route->is_hook) {
+    if (is_hook) {
         return true;
     }
     if (a->tokens == NULL || open) {
-        return host_may(c);
+        return api_host_may(c);
     }
     if (c->route != NULL && c->route->scopes == TOKEN_JOIN && !api_join_may(c)) {
         return false;

@@ -274,6 +274,7 @@ static void on_reply_head(void *arg, struct http_call *up, const struct http1_he
     p->call->on_stop = api_abort;
     for (size_t i = 0; i < head->headers_len; i++) {
         if (!is_hop_header(head->headers[i].name) &&
+            !api_hook_owns_header(p->call, head->headers[i].name) &&
             str_copy(name, sizeof name, head->headers[i].name) == 0) {
             http_res_headerf(p->call->req, name, "%.*s", STR_ARG(head->headers[i].value));
         }

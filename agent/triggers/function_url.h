@@ -16,16 +16,22 @@ struct trigger_url_args {
     const struct trigger_hook_request *req;
     bool with_secrets; /* include headers such as Authorization and Cookie */
     struct str method;
-    struct str path;  /* what follows the hook's own path, still encoded; empty means "/" */
-    struct str query; /* with secret parameters removed */
-    struct str from;  /* the sender's address: "192.0.2.1:40312" */
+    struct str path; /* what follows the hook's own path, still encoded; empty means "/" */
+    struct str query;
+    struct str from;   /* the sender's address: "192.0.2.1:40312" */
+    struct str client; /* from trigger_url_find_client() */
+    bool is_tls;
     struct str id;
     int64_t at_us;
 };
+/* If the sender `from` is in one of the comma-separated networks `proxies`, returns the caller's IP
+ * address: the last one in X-Forwarded-For that is no proxy's. Otherwise returns an empty slice. */
+struct str trigger_url_find_client(const struct trigger_hook_request *req, struct str from,
+                                   const char *proxies);
 /* Appends the JSON event for a request. Check buf_error(out) for errors. */
 void trigger_url_event(const struct trigger_url_args *a, struct buf *out);
 /* Appends bytes that are equal for two requests with the same method, path, query and credentials,
- * in any order of the headers. Here a->query is the whole query. Returns 0, -ENOMEM or -ENOBUFS. */
+ * in any order of the headers. Returns 0, -ENOMEM or -ENOBUFS. */
 int trigger_url_identity(const struct trigger_url_args *a, struct buf *out);
 /* Extracts the request body from an event made by trigger_url_event(), and appends it. Returns 0,
  * -EINVAL or the buffer's error. */

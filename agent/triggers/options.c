@@ -6,9 +6,10 @@
 #include "agent/triggers/kind.h"
 #include "agent/triggers/triggers_internal.h"
 #include "common/insist.h"
+#include "common/json_pointer.h"
 #include "common/mem.h"
 
-enum { REPLY_MS = 3000, REPLY_MAX_MS = 30000 };
+enum { REPLY_MS = 3000, REPLY_MAX_MS = 30000, LIST_MAX = 32, ORIGIN_MAX = 280 };
 
 static void read_payload(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
 {
@@ -38,20 +39,100 @@ static void read_wait(struct trigger_doc *d, const struct json *v, struct trigge
     trigger_doc_duration(d, v, "wait", 1000, REPLY_MAX_MS, &o->wait_ms);
 }
 
+/* Returns the strings of a list, or a single string, joined by the separator. Returns NULL unless
+ * there are 1 to LIST_MAX of them and all are valid. */
+static char *join_strings(struct trigger_doc *d, const struct json *v, const char *separator,
+                          bool (*is_valid)(struct str s))
+{
+    AUTO_BUF struct buf all = BUF_INIT(SIZE_MAX / 2);
+    const bool is_list = v->type == JSON_ARRAY;
+
+    if (is_list && (v->count == 0 || v->count > LIST_MAX)) {
+        return NULL;
+    }
+    for (const struct json *m = is_list ? v->child : v; m != NULL; m = is_list ? m->next : NULL) {
+        struct str s;
+        if (!json_str(m, &s) || !is_valid(s)) {
+            return NULL;
+        }
+        (void)buf_addf(&all, "%s%.*s", all.len != 0 ? separator : "", STR_ARG(s));
+    }
+    char *text = buf_error(&all) == 0 ? buf_take(&all) : NULL;
+    d->no_memory = d->no_memory || text == NULL;
+    return text;
+}
+
+static bool is_method(struct str s)
+{
+    return str_among(s, "GET HEAD POST PUT PATCH DELETE OPTIONS *");
+}
+
 static void read_methods(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
 {
-    bool sound = v->type == JSON_ARRAY && v->count != 0;
-
-    o->refuses_post = true;
-    for (const struct json *m = sound ? v->child : NULL; m != NULL; m = m->next) {
-        struct str s = { 0 };
-        sound = json_str(m, &s) && str_among(s, "GET POST") && sound;
-        o->takes_get = o->takes_get || str_eqs(s, "GET");
-        o->refuses_post = o->refuses_post && !str_eqs(s, "POST");
+    o->methods = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_method) : NULL;
+    if (o->methods == NULL) {
+        trigger_doc_problem(d, "methods",
+                            "must be a list of GET, HEAD, POST, PUT, PATCH, DELETE and OPTIONS, "
+                            "or [\"*\"] for all methods");
     }
-    if (!sound) {
-        o->takes_get = o->refuses_post = false;
-        trigger_doc_problem(d, "methods", "must be a list with \"GET\", \"POST\" or both");
+    for (struct str rest = str_of(o->methods), one; str_split(&rest, ' ', &one);) {
+        if (!str_among(one, "GET POST")) {
+            o->new_member = "methods";
+        }
+    }
+}
+
+/* Accepts an origin only in the form in which browsers send it, because no other would match. */
+static bool is_origin(struct str s)
+{
+    const ptrdiff_t colon = str_find(s, ':');
+
+    if (colon < 1) {
+        return str_among(s, "* null");
+    }
+    for (size_t i = 0; i < s.n; i++) {
+        const bool is_slash = i == (size_t)colon + 1 || i == (size_t)colon + 2;
+        if (str_find(is_slash ? STR("/") : STR("abcdefghijklmnopqrstuvwxyz0123456789.-_:[]"),
+                     s.p[i]) < 0) {
+            return false;
+        }
+    }
+    return s.n > (size_t)colon + 3 && s.n <= ORIGIN_MAX &&
+           !str_matches(s, STR("http:*:80 https:*:443"));
+}
+
+static void read_origins(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+{
+    o->new_member = "origins";
+    o->origins = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_origin) : NULL;
+    if (o->origins == NULL) {
+        trigger_doc_problem(d, "origins",
+                            "must be a list of 1 to %d strings: \"https://example.org\" (lower "
+                            "case, no path or default port), \"null\" in quotes, or \"*\"",
+                            LIST_MAX);
+    }
+}
+
+static void read_id_from(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+{
+    o->new_member = "id_from";
+    o->id_from = join_strings(d, v, "\n", json_pointer_is_valid);
+    if (o->id_from == NULL) {
+        trigger_doc_problem(d, "id_from",
+                            "must be a JSON pointer of up to %d bytes, such as \"/event/id\", or "
+                            "a list of 1 to %d",
+                            JSON_POINTER_MAX, LIST_MAX);
+    }
+}
+
+static void read_size_from(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
+{
+    o->new_member = "size_from";
+    o->size_from = v->type == JSON_STRING ? join_strings(d, v, "", json_pointer_is_valid) : NULL;
+    if (o->size_from == NULL) {
+        trigger_doc_problem(d, "size_from",
+                            "must be a JSON pointer of up to %d bytes, such as \"/object/size\"",
+                            JSON_POINTER_MAX);
     }
 }
 
@@ -96,6 +177,9 @@ static const struct {
     { "reply", BIT(TRIGGER_HOOKS), false, read_reply },
     { "wait", BIT(TRIGGER_HOOKS), false, read_wait },
     { "methods", BIT(TRIGGER_HOOKS), false, read_methods },
+    { "origins", BIT(TRIGGER_HOOKS), false, read_origins },
+    { "id_from", BIT(TRIGGER_HOOKS), false, read_id_from },
+    { "size_from", BIT(TRIGGER_HOOKS), false, read_size_from },
     { "format", BIT(TRIGGER_HOOKS), false, read_format },
     { "delay", BIT(TRIGGER_HOOKS), true, NULL }, /* hooks only: a schedule sets its own times */
 };
@@ -228,6 +312,10 @@ void trigger_options_release(struct trigger_set *set)
         mem_free(set->options[i].text);
         mem_free(set->options[i].payload);
         mem_free(set->options[i].run);
+        mem_free(set->options[i].methods);
+        mem_free(set->options[i].origins);
+        mem_free(set->options[i].id_from);
+        mem_free(set->options[i].size_from);
     }
     set->options = mem_free(set->options);
     set->options_len = 0;
@@ -250,12 +338,14 @@ uint64_t trigger_reply_ms(const struct trigger *t)
     return o->wait_ms != 0 ? o->wait_ms : o->is_function_url ? REPLY_MAX_MS : REPLY_MS;
 }
 
+const char *trigger_list_methods(const struct trigger *t)
+{
+    return t->options != NULL && t->options->methods != NULL ? t->options->methods : "POST";
+}
+
 bool trigger_takes_method(const struct trigger *t, struct str method)
 {
-    const struct trigger_options *o = t->options;
-
-    return str_eqs(method, "POST") ? o == NULL || !o->refuses_post
-                                   : str_eqs(method, "GET") && o != NULL && o->takes_get;
+    return str_matches(method, str_of(trigger_list_methods(t)));
 }
 
 bool trigger_is_function_url(const struct trigger *t)

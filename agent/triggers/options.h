@@ -21,8 +21,12 @@ struct trigger_options {
     bool replies;   /* a web hook's sender gets the run's output */
     bool says_reply;
     uint64_t wait_ms; /* how long the sender waits for that output; 0: not set */
-    bool takes_get, refuses_post;
-    bool is_function_url; /* see function_url.h */
+    char *methods;    /* "GET PUT", where "*" stands for all; NULL: only POST */
+    char *origins;    /* the web pages that may call a hook, separated by spaces; NULL: none */
+    char *id_from;    /* JSON pointers to a delivery's id, one on each line; NULL: none */
+    char *size_from;  /* JSON pointer to the size of the run's input; NULL: none */
+    const char *new_member; /* an option that release 0.4.0 would ignore; NULL: none */
+    bool is_function_url;   /* see function_url.h */
     /* Overrides for the runs that the trigger starts, the same as a direct call may give: a JSON
      * object that agent/jobs parses (JOB_OVERRIDE). NULL: none. */
     char *run;
@@ -46,6 +50,8 @@ void trigger_run_env(const struct trigger *t, struct json_w *w);
  * does not reply with output. */
 uint64_t trigger_reply_ms(const struct trigger *t);
 
+/* Returns the methods that a web hook accepts, separated by spaces. */
+const char *trigger_list_methods(const struct trigger *t);
 /* Does a web hook start runs for requests of this method? */
 bool trigger_takes_method(const struct trigger *t, struct str method);
 bool trigger_is_function_url(const struct trigger *t);

@@ -126,6 +126,12 @@ static int check_level(const struct node *n, const struct trigger_set *set, stru
             return runs_level_check(n, &(struct job_level){ PROTOCOL_0_5, "overlap_of" }, e);
         }
     }
+    for (size_t i = 0; i < set->options_len; i++) {
+        const struct job_level needed = { PROTOCOL_0_5, set->options[i].new_member };
+        if (needed.field != NULL) {
+            return runs_level_check(n, &needed, e);
+        }
+    }
     return 0;
 }
 

@@ -102,22 +102,26 @@ struct triggers_hook_call {
     size_t headers_len;
     struct str query; /* still percent-encoded */
     struct str body;
-    const char *from; /* the sender's address */
+    const char *from;  /* the sender's address */
+    struct str client; /* the caller's IP address if `from` is a trusted proxy; otherwise empty */
 };
 /* Verifies a web hook request, and submits a run if it is an event whose condition holds; otherwise
  * responds with ANSWER_IGNORED or ANSWER_ECHO. A repeated delivery gets the run of the first one.
  * The data that *call points to is copied as needed. */
 void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer_run_fn *fn,
                    void *arg);
-/* Does this hook accept calls from anybody ("verify": "none")? False if the hook does not exist. */
-bool triggers_hook_unsigned(const struct node *n, struct str job, struct str hook);
-/* Does the hook exist, and does it accept the call's method and path? */
-bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call *call);
-struct triggers_reply {
-    uint64_t wait_ms;     /* how long the sender waits for the output; 0: it gets the run's id */
+/* How the API treats a call; all zero if the hook does not exist. The strings are valid until
+ * control returns to the loop. */
+struct triggers_hook_rules {
+    bool is_open;         /* anybody may call the hook: "verify" is "none" */
+    bool serves;          /* the hook accepts the call's method and path */
     bool is_function_url; /* the output is a result for trigger_url_response() */
+    uint64_t wait_ms;     /* how long the sender waits for the output; 0: it gets the run's id */
+    const char *methods;  /* separated by spaces */
+    const char *origins;  /* the same; NULL: none */
 };
-struct triggers_reply triggers_hook_reply(const struct node *n, struct str job, struct str hook);
+struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
+                                                    const struct triggers_hook_call *call);
 /* Records the refusal of a call whose body was too large to be read. */
 void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call);
 /* Does the hook exist, and is the token its secret? For handshakes that have no signature. */

@@ -135,6 +135,8 @@ static void as_function_url(struct str secret, const struct trigger_hook_request
                                            .with_secrets = true,
                                            .method = STR("POST"),
                                            .query = buf_str(&query),
+                                           .client = trigger_url_find_client(req, STR("10.0.0.1:5"),
+                                                                             "10.0.0.0/8,::/1"),
                                            .at_us = 1 };
     trigger_url_event(&args, &event);
     INSIST(!are_names || (trigger_url_event_body(buf_str(&event), &body) == 0 &&
@@ -145,6 +147,22 @@ static void as_function_url(struct str secret, const struct trigger_hook_request
         INSIST(str_find(all, '\r') < 0 && str_find(all, '\n') < 0);
     }
     trigger_url_response_release(&response);
+}
+
+/* The secret's line serves as a JSON pointer into the body. */
+static void follow_pointer(struct str body, struct str line)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    AUTO_BUF struct buf id = BUF_INIT(TRIGGER_PAYLOAD_ID_MAX);
+    char pointer[512];
+    uint64_t size = 0;
+
+    if (str_copy(pointer, sizeof pointer, line) == 0 &&
+        trigger_payload_parse(body, STR(""), &doc, NULL) == 0) {
+        const int rc = trigger_payload_read_id(json_root(doc), pointer, &id);
+        INSIST(!trigger_payload_read_size(json_root(doc), pointer, &size) ||
+               (rc != -ENOENT && size <= INT64_MAX));
+    }
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -172,5 +190,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     said(&r, secret, &req);
     own(&r, secret, in);
     as_function_url(secret, &req);
+    follow_pointer(in, secret);
     return 0;
 }

@@ -130,12 +130,37 @@ def test_a_hook_takes_get_only_when_it_asks_for_it(node):
     assert send("GET", "closed?t=1", Authorization=f"Bearer {SECRET}").body == b"1\n"
 
 
-@pytest.mark.parametrize("options", [{"methods": []}, {"methods": ["PUT"]}, {"methods": "GET"},
-                                     {"format": "url"}])
+@pytest.mark.parametrize("options", [
+    {"methods": []}, {"methods": ["put"]}, {"methods": "GET"}, {"format": "url"},
+    *({"origins": [origin]} for origin in (None, "a.org", "https://a.org/", "https://A.org",
+                                           "https://*.a.org", "https://a.org:443", "https://")),
+    {"origins": ["*"] * 33}, {"id_from": "id"}, {"id_from": ["/a", "/~2"]}, {"size_from": ["/a"]}])
 def test_wrong_options_are_named(node, image, options):
     r = node.http("PUT", "/v1/jobs/wrong",
                   {"image": image, "triggers": OPEN, "trigger_options": {"hook/in": options}})
     assert r.status == 422 and f"trigger_options.hook/in.{next(iter(options))}" in r.body.decode()
+
+
+def test_a_hook_finds_id_and_size_in_the_body(node):
+    options = {"id_from": ["/r/0/a~1b", "/n"], "size_from": "/size"}
+    put(node, "points", "true", triggers=OPEN, trigger_options={"hook/in": options})
+
+    def send(name, n, **more):
+        r = node.http("POST", "/v1/hooks/points/in", {"r": [{"a/b": name}], "n": n, **more})
+        return r.headers["Agent-Run"] or r.json()["id"]
+    first = send("a", 11, size=3 << 30)
+    assert send("a", 11, attempt=2) == first
+    again, text = redeliver(node, first), send("a1", 1, size="7")
+    assert [node.run(run)["size"] for run in (first, again, text)] == [3 << 30, 3 << 30, 7]
+    unnamed = [send(name, 1, size=-1) for name in (None, "", {}, "x" * 20000) * 2]
+    runs = [first, again, text, send("a", 2 ** 70), send("a", 2 ** 70 + 1), *unnamed]
+    assert len(set(runs)) == len(runs)
+    for run in unnamed:
+        detail = node.http("GET", f"/v1/deliveries/{run}").json()["detail"]
+        assert "id_from" in detail and "size_from" in detail
+    put(node, "points", "true", triggers=OPEN,
+        trigger_options={"hook/in": {**options, "format": "function_url"}})
+    assert send("a", 11, user="ann") == send("a", 11, user="ann") != send("a", 11, user="bob")
 
 
 # ---- function URLs ----
@@ -147,13 +172,14 @@ def test_a_request_becomes_the_event_of_a_function_url(node):
                    "when": "payload.a == 1"}]})
     head = {"Authorization": f"Bearer {SECRET}", "Cookie": "a=b", "X-Kind": "k"}
     assert node.http("POST", "/v1/hooks/event/in/a", b"a=1").status == 404  # as if there were none
-    r = node.http("POST", "/v1/hooks/event/in/a/b?x=1&y=%C3%BC&x=2&token=t", b"a=1",
+    r = node.http("POST", f"/v1/hooks/event/in/a/b?x=1&y=%C3%BC&x=2&token=t&z={SECRET}", b"a=1",
                   {**head, "Content-Type": FORM})
     event, run = r.json(), r.headers["Agent-Run"]
     again = json.loads(output(node, redeliver(node, run)))
-    for e in event, again:
+    for e, more in (event, {"token": "t"}), (again, {}):
         assert (e["version"], e["rawPath"], e["rawQueryString"], e["queryStringParameters"]) == \
-            ("2.0", "/a/b", "x=1&y=%C3%BC&x=2", {"x": "1,2", "y": "ü"})
+            ("2.0", "/a/b", "x=1&y=%C3%BC&x=2" + "&token=t" * len(more),
+             {"x": "1,2", "y": "ü"} | more)
         assert (base64.b64decode(e["body"]), e["isBase64Encoded"]) == (b"a=1", True)
         assert (e["headers"]["x-kind"], e["headers"]["content-type"]) == ("k", FORM)
         request = e["requestContext"]["http"]

@@ -499,6 +499,9 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
     for after in ({"pipeline": "j"}, {"job": "j", "each": "line"}, {"job": "j", "when": "payload"},
                   {"job": "j", "payload": "json"}, {"job": ["j", "k"], "payload": "files"}):
         put(new, "step", status=[409], triggers={"after": [after]})
+    for options in {"methods": ["PUT"]}, {"origins": ["*"]}, {"id_from": "/a"}, {"size_from": "/a"}:
+        put(new, "web", status=[409], triggers={"hooks": [{"name": "h", "verify": "none"}]},
+            trigger_options={"hook/h": options})
     assert new.http("POST", "/v1/jobs/j/batches", b'{"batch": {}}',
                     {"Content-Type": "application/x-ndjson"}).status == 409
     for writer, reader in (new, old), (old, new):

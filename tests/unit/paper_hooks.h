@@ -12,20 +12,13 @@ void triggers_hook(struct node *node, const struct triggers_hook_call *call, ans
     p->fn.run = fn;
 }
 
-struct triggers_reply triggers_hook_reply(const struct node *n, struct str job, struct str hook)
+struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
+                                                    const struct triggers_hook_call *call)
 {
-    return (struct triggers_reply){ .wait_ms = 0 };
-}
-
-bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call *call)
-{
-    return str_eqs(call->method, "POST") && call->hook.n != 0 && call->path.n == 0;
-}
-
-bool triggers_hook_unsigned(const struct node *node, struct str job, struct str hook)
-{
-    struct paper *n = paper_of(node);
-    return n != NULL && job.n > 0 && str_eqs(hook, "open");
+    return (struct triggers_hook_rules){
+        .is_open = str_eqs(call->hook, "open"),
+        .serves = str_eqs(call->method, "POST") && call->hook.n != 0 && call->path.n == 0,
+    };
 }
 
 #endif

@@ -173,6 +173,7 @@ TEST(rules_between_keys)
     good("[sandbox]\nnat_resolvers = 127.0.0.53,::1", &s);
     bad("[sandbox]\nnat_resolvers = dns.example.org", "sandbox.nat_resolvers");
     bad("[sandbox]\nnat_closed = 10.0.0.0/8:80", "sandbox.nat_closed");
+    bad("[http]\ntrusted_proxies = 10.0.0.0/8, proxy", "http.trusted_proxies: 'proxy'");
     bad("[sandbox]\nnat_open = example.org:80", "takes addresses");
     bad("[store]\nreplicas = 2\nreplicas_min = 3", "replicas_min is larger");
     bad("[sandbox]\ntimeout = 2d", "sandbox.timeout is larger");

@@ -29,6 +29,29 @@ TEST(an_event_gives_its_body_back)
     }
 }
 
+TEST(only_trusted_proxies_name_the_client)
+{
+    static const struct {
+        const char *from, *forwarded, *client;
+    } cases[] = {
+        { "192.0.2.1:5", "10.0.0.2", "" },
+        { "10.0.0.1:5", "", "10.0.0.1" },
+        { "10.0.0.1:5", "192.0.2.66, 192.0.2.1,10.0.0.2", "192.0.2.1" },
+        { "10.0.0.1:5", "192.0.2.66, unknown", "10.0.0.1" },
+        { "10.0.0.1:5", "192.0.2.0/24", "10.0.0.1" },
+        { "[::ffff:10.0.0.1]:5", "192.0.2.1:80", "192.0.2.1" },
+        { "[fd00::1]:5", "2001:db8::1, [fd00::1]:80", "2001:db8::1" },
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
+        const struct http1_header header = { STR("x-forwarded-for"), str_of(cases[i].forwarded) };
+        const struct trigger_hook_request req = { .headers = &header, .headers_len = 1 };
+        assert_true(
+            str_eqs(trigger_url_find_client(&req, str_of(cases[i].from), "10.0.0.0/8,fd00::1"),
+                    cases[i].client));
+    }
+}
+
 TEST(a_result_is_a_response_or_its_body)
 {
     const struct {

@@ -92,7 +92,7 @@ static void was_read(void *arg)
             type = value.p;
         } else if (str_ieqs(name, "Cache-Control")) {
             cache = value.p;
-        } else {
+        } else if (!api_hook_owns_header(c, name)) {
             http_res_header(c->req, name.p, value.p);
         }
     }

@@ -10,6 +10,7 @@
 #include "agent/api/api_internal.h"
 #include "agent/api/uv_api_reply.h"
 #include "agent/triggers/cloudevent.h"
+#include "agent/triggers/function_url.h"
 #include "common/digest.h"
 #include "common/mem.h"
 #include "common/seal.h"
@@ -118,11 +119,93 @@ static struct triggers_hook_call call_of(const struct api_call *c)
     return call;
 }
 
-/* Sends an error and returns true if the call is not a POST to exactly /v1/hooks/JOB/HOOK. Only
- * some hooks accept a GET or a longer path, and an unauthorized caller gets the same response as
- * for a hook that does not exist. Returns false, without responding, for a plain POST. */
+static struct triggers_hook_rules find_rules(const struct api_call *c)
+{
+    const struct triggers_hook_call call = call_of(c);
+
+    return triggers_hook_find_rules(c->api->node, &call);
+}
+
+/* Does the request go to the handler of an open function URL, which answers challenges itself? */
+static bool is_for_handler(const struct api_call *c)
+{
+    const struct triggers_hook_rules rules = find_rules(c);
+
+    return rules.is_open && rules.is_function_url && rules.serves;
+}
+
+bool api_hook_admit_origin(struct api_call *c)
+{
+    const struct str origin = http1_header(c->head, "Origin");
+    const char *listed = find_rules(c).origins;
+
+    if (origin.n == 0 || listed == NULL || !str_matches(origin, str_of(listed))) {
+        return false;
+    }
+    const struct str allowed = str_among(origin, listed) ? origin : STR("*");
+    http_res_headerf(c->req, "Access-Control-Allow-Origin", "%.*s", STR_ARG(allowed));
+    /* Any site can get the origin "null", so it may not read what a user's cookies give. */
+    if (!str_among(allowed, "* null")) {
+        http_res_header(c->req, "Access-Control-Allow-Credentials", "true");
+    }
+    c->has_listed_origin = true;
+    return true;
+}
+
+bool api_hook_owns_header(const struct api_call *c, struct str name)
+{
+    return c->has_listed_origin && (str_ieqs(name, "Access-Control-Allow-Origin") ||
+                                    str_ieqs(name, "Access-Control-Allow-Credentials"));
+}
+
+static void refuse_method(struct api_call *c, const char *methods)
+{
+    AUTO_BUF struct buf allow = BUF_INIT(2 * strlen(methods) + 1);
+
+    for (struct str rest = str_of(methods), one; str_split(&rest, ' ', &one);) {
+        (void)buf_addf(&allow, "%s%.*s", allow.len != 0 ? ", " : "", STR_ARG(one));
+    }
+    http_res_header(c->req, "Allow", buf_cstr(&allow));
+    api_fail(c, 405, "method_not_allowed", "the hook's \"methods\" are: %s", buf_cstr(&allow));
+}
+
+/* Answers the CORS preflight of a listed origin. Returns false for any other request. */
+static bool answer_preflight(struct api_call *c, const char *methods)
+{
+    const struct str method = http1_header(c->head, "Access-Control-Request-Method");
+    const struct str headers = http1_header(c->head, "Access-Control-Request-Headers");
+
+    if (!c->has_listed_origin || !str_eqs(c->head->method, "OPTIONS") || method.n == 0) {
+        return false;
+    }
+    if (method.n + headers.n > ECHO_MAX) {
+        api_fail(c, 400, "bad_request", "the preflight names over %d bytes of headers", ECHO_MAX);
+        return true;
+    }
+    if (!str_matches(method, str_of(methods))) {
+        refuse_method(c, methods);
+        return true;
+    }
+    http_res_headerf(c->req, "Access-Control-Allow-Methods", "%.*s", STR_ARG(method));
+    if (headers.n != 0) {
+        http_res_headerf(c->req, "Access-Control-Allow-Headers", "%.*s", STR_ARG(headers));
+    }
+    http_res_header(c->req, "Access-Control-Max-Age", "600");
+    api_send_text(c, 204, NULL, STR(""));
+    return true;
+}
+
+/* Responds and returns true if the call is not a POST to exactly /v1/hooks/JOB/HOOK. Only
+ * some hooks accept another method or a longer path, and an unauthorized caller gets the same
+ * response as for a hook that does not exist. Returns false, without responding, for a plain POST.
+ */
 static bool refuse_unusual(struct api_call *c, const struct triggers_hook_call *call)
 {
+    if (str_eqs(call->method, "OPTIONS")) {
+        http_res_header(c->req, "Allow", "POST, GET, HEAD, OPTIONS");
+        api_send_text(c, 204, NULL, STR(""));
+        return true;
+    }
     if (call->hook.n == 0 || call->path.n != 0) {
         refuse_path(c);
         return true;
@@ -130,8 +213,8 @@ static bool refuse_unusual(struct api_call *c, const struct triggers_hook_call *
     if (!str_eqs(call->method, "POST")) {
         http_res_header(c->req, "Allow", "POST, OPTIONS");
         api_fail(c, 405, "method_not_allowed",
-                 "a web hook is a POST; a GET needs \"methods\" in the hook's trigger_options, and "
-                 "is verified as a POST is");
+                 "a web hook is a POST; another method needs \"methods\" in the hook's "
+                 "trigger_options, and is verified as a POST is");
         return true;
     }
     return false;
@@ -154,21 +237,24 @@ static void hook_answered(void *arg, const struct answer_error *error, const str
 {
     struct api_call *c = arg;
     const struct triggers_hook_call call = call_of(c);
-    const struct triggers_reply reply = triggers_hook_reply(c->api->node, call.job, call.hook);
+    const struct triggers_hook_rules rules = find_rules(c);
 
     if (error != NULL && error->code == ANSWER_UNAUTHORIZED && refuse_unusual(c, &call)) {
         return;
     }
-    if (error != NULL || reply.wait_ms == 0 || c->api->closing) {
+    if (error != NULL || rules.wait_ms == 0 || c->api->closing) {
         api_answer_hook(c, error, run, replayed);
         return;
+    }
+    if (rules.origins != NULL) { /* only a run's own response may be cached */
+        http_res_header(c->req, "Vary", "Origin");
     }
     api_audit_accepted(c, run, 202);
     (void)str_copy(c->hook_tenant, sizeof c->hook_tenant,
                    str_of(base_tenant_of(c->api->node, call.job)));
-    struct api_reply wanted = { .form = reply.is_function_url ? API_REPLY_FUNCTION_URL
+    struct api_reply wanted = { .form = rules.is_function_url ? API_REPLY_FUNCTION_URL
                                                               : API_REPLY_HOOK_OUTPUT,
-                                .wait_ms = reply.wait_ms };
+                                .wait_ms = rules.wait_ms };
     (void)str_copy(wanted.text, sizeof wanted.text, call.hook);
     api_reply_send(c, run, replayed, &wanted);
 }
@@ -182,6 +268,10 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     call.body = body;
     call.headers = headers;
     call.headers_len = api_headers_of(c->head, headers);
+    const struct trigger_hook_request sent = { .headers = headers,
+                                               .headers_len = call.headers_len };
+    call.client = trigger_url_find_client(&sent, str_of(call.from),
+                                          c->api->node->settings.http.trusted_proxies);
     if (status == -EFBIG) {
         triggers_hook_too_large(c->api->node, &call);
     }
@@ -190,26 +280,31 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
     }
     /* Echo validationToken, with which Microsoft Graph and SharePoint validate a hook's URL. This
      * is done for any name, so it does not reveal which hooks exist. */
-    if (body.n == 0 && str_eqs(call.method, "POST") && call.path.n == 0 &&
+    if (body.n == 0 && str_eqs(call.method, "POST") && call.path.n == 0 && !is_for_handler(c) &&
         (echo(c, "validationToken") || echo(c, "validationtoken"))) {
         return;
     }
     triggers_hook(c->api->node, &call, hook_answered, c);
 }
 
-/* Checks Host and Origin for a hook without a signature, which a web page could otherwise call.
- * Returns false after sending a 403. */
-static bool page_may(struct api_call *c, const struct triggers_hook_call *call)
+/* Checks Host for a hook without a signature, which a web page could otherwise call. Returns false
+ * after sending a 403. */
+static bool page_may(struct api_call *c)
 {
-    return !triggers_hook_unsigned(c->api->node, call->job, call->hook) || api_page_may(c);
+    return !find_rules(c).is_open || api_host_may(c);
 }
 
 void api_hook(struct api_call *c)
 {
     const struct triggers_hook_call call = call_of(c);
+    const struct triggers_hook_rules rules = find_rules(c);
 
-    if ((triggers_hook_serves(c->api->node, &call) || !refuse_unusual(c, &call)) &&
-        page_may(c, &call)) {
+    if (!page_may(c) || answer_preflight(c, rules.methods)) {
+        return;
+    }
+    if (!rules.serves && rules.is_open && rules.is_function_url) {
+        refuse_method(c, rules.methods);
+    } else if (rules.serves || !refuse_unusual(c, &call)) {
         http_req_read_all(c->req, c->api->node->settings.http.max_event_bytes, hook_body, c);
     }
 }
@@ -220,10 +315,10 @@ void api_hook(struct api_call *c)
 void api_hook_greet(struct api_call *c)
 {
     const struct triggers_hook_call call = call_of(c);
-    const bool may_ask = call.hook.n != 0 && call.path.n == 0;
+    const bool may_ask = call.hook.n != 0 && call.path.n == 0 && !is_for_handler(c);
     char token[ECHO_MAX + 1] = "";
 
-    if (!page_may(c, &call)) {
+    if (!page_may(c)) {
         return;
     }
     if (!may_ask ||
@@ -396,7 +491,7 @@ bool api_handshake(struct api_call *c)
 
     if (!str_eqs(c->head->method, "OPTIONS") ||
         !(str_eqs(c->head->path, "/v1/events") || str_starts(c->head->path, "/v1/hooks/")) ||
-        !origin_ok(origin) || str_copy(text, sizeof text, origin) != 0) {
+        !origin_ok(origin) || is_for_handler(c) || str_copy(text, sizeof text, origin) != 0) {
         return false;
     }
     api_headers(c);

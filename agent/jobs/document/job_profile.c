@@ -4,23 +4,14 @@
 #include <stdio.h>
 
 #include "agent/jobs/jobs_internal.h"
+#include "common/json_pointer.h"
 #include "common/mem.h"
 
 static const char header_prefix[] = "header:";
 static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
 
 enum { HASH_HEX = 8, DEPTH_MAX = 16 };
-
-/* Checks a JSON pointer's escapes (RFC 6901): "~" may appear only in "~0" and "~1". */
-static bool pointer_ok(struct str s)
-{
-    for (size_t i = 0; i < s.n; i++) {
-        if (s.p[i] == '~' && (i + 1 == s.n || (s.p[i + 1] != '0' && s.p[i + 1] != '1'))) {
-            return false;
-        }
-    }
-    return true;
-}
+_Static_assert((int)JOB_PROFILE_KEY_MAX <= (int)JSON_POINTER_MAX, "a key may be a pointer");
 
 static bool header_ok(struct str name)
 {
@@ -55,11 +46,7 @@ int job_parse_profile_key(const struct json *v, struct job *j, struct job_proble
     }
     name = str_starts(s, header_prefix) ? str_slice(s, sizeof header_prefix - 1, s.n)
                                         : (struct str){ NULL, 0 };
-    bool good = name.p != NULL ? header_ok(name) : s.n > 1 && s.p[0] == '/' && pointer_ok(s);
-    for (size_t i = 0; i < s.n; i++) {
-        good = good && (unsigned char)s.p[i] >= 0x20 && s.p[i] != 0x7f;
-    }
-    if (!good) {
+    if (name.p != NULL ? !header_ok(name) : !json_pointer_is_valid(s)) {
         return job_problem_say(ret, "profile_key",
                                "is a JSON pointer into the payload (\"/size\") or a header of the "
                                "request (\"header:X-Size\"; none with credentials)");
@@ -87,45 +74,6 @@ bool job_profile_header(const struct job *j, struct str *ret_name)
     }
     *ret_name = str_of(j->profile_key + sizeof header_prefix - 1);
     return true;
-}
-
-/* Follows one token of a JSON pointer: an object's member, or an array's element by index. */
-static const struct json *step(const struct json *v, struct str token)
-{
-    char name[JOB_PROFILE_KEY_MAX + 1];
-    size_t n = 0;
-    uint64_t at;
-
-    for (size_t i = 0; i < token.n; i++) {
-        char c = token.p[i];
-        if (c == '~' && i + 1 < token.n) {
-            c = token.p[++i] == '1' ? '/' : '~';
-        }
-        name[n++] = c;
-    }
-    name[n] = '\0';
-    if (v->type == JSON_OBJECT) {
-        return json_get(v, name);
-    }
-    if (v->type == JSON_ARRAY && str_u64((struct str){ name, n }, &at) == 0) {
-        JSON_EACH (item, v) {
-            if (at-- == 0) {
-                return item;
-            }
-        }
-    }
-    return NULL;
-}
-
-static const struct json *pointed(const struct json *v, struct str pointer)
-{
-    struct str token;
-
-    (void)str_split(&pointer, '/', &token); /* skip the empty text before the first '/' */
-    while (v != NULL && str_split(&pointer, '/', &token)) {
-        v = step(v, token);
-    }
-    return v;
 }
 
 void job_profile_text(struct str value, char dst[RUN_PROFILE_CAP])
@@ -166,7 +114,7 @@ void job_profile_of(const struct job *j, struct str payload, char dst[RUN_PROFIL
         json_parse(payload.p, payload.n, &limits, &doc, NULL) != 0) {
         return;
     }
-    const struct json *v = pointed(json_root(doc), str_of(j->profile_key));
+    const struct json *v = json_pointer_find(json_root(doc), str_of(j->profile_key));
     if (v == NULL) {
         return;
     }

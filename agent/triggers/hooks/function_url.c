@@ -8,6 +8,7 @@
 #include "agent/triggers/hooks/form.h"
 #include "common/base64.h"
 #include "common/digest.h"
+#include "common/egress.h"
 #include "common/ids.h"
 #include "common/insist.h"
 
@@ -25,11 +26,111 @@ static struct str lowered(struct str name, struct buf *out)
     return buf_str(out);
 }
 
+/* ---- the caller's address ---- */
+
+/* Returns the host in "192.0.2.1:40312" or "[2001:db8::1]:40312"; the port is optional. A suffix
+ * " for …" is ignored, and an IPv4-mapped address becomes IPv4. */
+static struct str strip_port(struct str from)
+{
+    struct str host = STR("");
+
+    (void)str_split(&from, ' ', &host);
+    const ptrdiff_t colon = str_find(host, ':');
+    const ptrdiff_t bracket = str_find(host, ']');
+    if (str_starts(host, "[") && bracket > 0) {
+        host = str_slice(host, 1, (size_t)bracket - 1);
+    } else if (colon >= 0 && colon == str_rfind(host, ':')) {
+        host.n = (size_t)colon;
+    }
+    return str_matches(host, STR("::ffff:*.*")) ? str_slice(host, 7, SIZE_MAX) : host;
+}
+
+static bool parse_address(struct str text, struct egress_net *ret)
+{
+    return str_find(text, '/') < 0 && egress_net_parse(text, ret, NULL) == 0;
+}
+
+static bool is_proxy(struct str address, const char *proxies)
+{
+    struct egress_net host;
+    struct egress_net net;
+
+    if (!parse_address(address, &host)) {
+        return false;
+    }
+    for (struct str rest = str_of(proxies), one; str_split(&rest, ',', &one);) {
+        if (egress_net_parse(one, &net, NULL) == 0 &&
+            egress_net_holds(&net, host.kind, host.addr)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct str trigger_url_find_client(const struct trigger_hook_request *req, struct str from,
+                                   const char *proxies)
+{
+    struct str client = strip_port(from);
+    struct egress_net unused;
+
+    if (!is_proxy(client, proxies)) {
+        return STR("");
+    }
+    /* Read from the end: each proxy appends its own peer, and the caller writes the beginning. */
+    for (size_t i = req->headers_len; i > 0; i--) {
+        struct str rest = req->headers[i - 1].value;
+        while (rest.n != 0 && str_ieqs(req->headers[i - 1].name, "X-Forwarded-For")) {
+            const ptrdiff_t comma = str_rfind(rest, ',');
+            const size_t at = comma < 0 ? 0 : (size_t)comma + 1;
+            const struct str hop = strip_port(str_trim(str_slice(rest, at, SIZE_MAX)));
+            if (!is_proxy(client, proxies) || !parse_address(hop, &unused)) {
+                return client;
+            }
+            client = hop;
+            rest.n = comma < 0 ? 0 : (size_t)comma;
+        }
+    }
+    return client;
+}
+
+static struct str choose_address(const struct trigger_url_args *a)
+{
+    return a->client.n != 0 ? a->client : strip_port(a->from);
+}
+
+/* Writes the headers that Lambda adds. A trusted proxy's own scheme and port take precedence. */
+static void w_forwarded(struct json_w *w, const struct trigger_url_args *a)
+{
+    const struct str host = trigger_hook_header(a->req, "Host");
+    const ptrdiff_t colon = str_rfind(host, ':');
+    struct str scheme = trigger_hook_header(a->req, "X-Forwarded-Proto");
+    struct str port = trigger_hook_header(a->req, "X-Forwarded-Port");
+
+    if (a->client.n == 0 || scheme.n == 0) {
+        scheme = str_of(a->is_tls ? "https" : "http");
+    }
+    if (a->client.n == 0 || port.n == 0) {
+        const struct str usual = str_of(str_eqs(scheme, "https") ? "443" : "80");
+        port = colon > str_find(host, ']') ? str_slice(host, (size_t)colon + 1, SIZE_MAX) : usual;
+    }
+    json_kv_str(w, "x-forwarded-for", choose_address(a));
+    json_kv_str(w, "x-forwarded-proto", scheme);
+    json_kv_str(w, "x-forwarded-port", port);
+}
+
 /* ---- the request ---- */
 
+/* Does the handler get the request's header of this lower-case name? */
 static bool is_given(const struct trigger_url_args *a, struct str name)
 {
-    return !str_starts(name, ":") && (a->with_secrets || !trigger_hook_is_secret(name));
+    if (str_among(name, "forwarded x-forwarded-host x-real-ip")) {
+        return a->client.n != 0;
+    }
+    /* WSGI and CGI would take x_forwarded_for for x-forwarded-for. */
+    return !str_matches(name, STR(":* connection cookie expect keep-alive te trailer "
+                                  "transfer-encoding upgrade x_forwarded* x-forwarded_* "
+                                  "x-forwarded-for x-forwarded-proto x-forwarded-port")) &&
+           (a->with_secrets || !trigger_hook_is_secret(name));
 }
 
 /* Writes "headers". The values of a repeated header are joined with commas. */
@@ -41,9 +142,7 @@ static void w_headers(struct json_w *w, const struct trigger_url_args *a)
 
     json_kv_obj(w, "headers");
     for (size_t i = 0; i < a->req->headers_len; i++) {
-        bool skip = !is_given(a, all[i].name) ||
-                    str_among(lowered(all[i].name, &name), "connection cookie expect keep-alive te "
-                                                           "trailer transfer-encoding upgrade");
+        bool skip = !is_given(a, lowered(all[i].name, &name));
         buf_reset(&value);
         for (size_t k = 0; !skip && k < a->req->headers_len; k++) {
             if (str_ieqs(all[k].name, buf_cstr(&name))) {
@@ -55,6 +154,7 @@ static void w_headers(struct json_w *w, const struct trigger_url_args *a)
             json_kv_str(w, buf_cstr(&name), buf_str(&value));
         }
     }
+    w_forwarded(w, a);
     json_w_end(w);
 }
 
@@ -120,18 +220,6 @@ static void w_parameters(struct json_w *w, struct str query)
     json_w_end(w);
 }
 
-/* Returns the IP address in "192.0.2.1:40312" or "[2001:db8::1]:40312". A suffix " for …" is
- * ignored. */
-static struct str address_of(struct str from)
-{
-    struct str peer = STR("");
-
-    (void)str_split(&from, ' ', &peer);
-    const ptrdiff_t colon = str_rfind(peer, ':');
-    peer = str_slice(peer, 0, colon < 0 ? peer.n : (size_t)colon);
-    return str_starts(peer, "[") ? str_slice(peer, 1, peer.n - 2) : peer;
-}
-
 /* Writes "time" in the form "12/Mar/2020:19:03:58 +0000", and "timeEpoch". */
 static void w_time(struct json_w *w, int64_t at_us)
 {
@@ -163,7 +251,7 @@ static void w_context(struct json_w *w, const struct trigger_url_args *a, struct
     json_kv_str(w, "method", a->method);
     json_kv_str(w, "path", path);
     json_kv_cstr(w, "protocol", "HTTP/1.1");
-    json_kv_str(w, "sourceIp", address_of(a->from));
+    json_kv_str(w, "sourceIp", choose_address(a));
     json_kv_str(w, "userAgent", trigger_hook_header(a->req, "User-Agent"));
     json_w_end(w);
     json_kv_str(w, "requestId", a->id);

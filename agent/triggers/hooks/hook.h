@@ -129,11 +129,14 @@ struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
                                              const struct trigger_hook_request *req,
                                              const struct json *payload);
 /* Writes the headers as a JSON object with lower-case names. If a name is repeated, the first
- * header wins. Headers that hold a secret are written only if `all` is set. */
+ * header wins. Headers that hold a secret, and the queries of URLs such as Referer, are written
+ * only if `all` is set. */
 void trigger_hook_headers(const struct trigger_hook_request *req, bool all, struct json_w *w);
 /* Appends the query without parameters that hold a secret: by their name, or because they contain
  * a line of the hook's own secret. */
 void trigger_hook_query(struct str query, struct str secret, struct buf *out);
+/* Appends the query without those parameters that contain a line of the hook's own secret. */
+void trigger_hook_strip_secret(struct str query, struct str secret, struct buf *out);
 /* Does the header's name suggest that it holds a secret? */
 bool trigger_hook_is_secret(struct str name);
 /* Is the request only a connection test (a ping), which should start no run? */

@@ -104,8 +104,13 @@ void trigger_hook_headers(const struct trigger_hook_request *req, bool all, stru
         for (size_t k = 0; k < i; k++) {
             again = again || str_ieqs(req->headers[k].name, low);
         }
+        struct str value = req->headers[i].value;
+        const ptrdiff_t query_at = str_find(value, '?');
+        if (!all && query_at >= 0 && str_matches(str_of(low), STR("referer *-uri *-url *-path"))) {
+            value.n = (size_t)query_at;
+        }
         if (!again && (all || !trigger_hook_is_secret(name))) {
-            json_kv_str(w, low, req->headers[i].value);
+            json_kv_str(w, low, value);
         }
     }
     json_w_end(w);
@@ -141,7 +146,7 @@ static bool contains_a_line(struct str text, struct str secret)
     return found;
 }
 
-void trigger_hook_query(struct str query, struct str secret, struct buf *out)
+static void filter_query(struct str query, struct str secret, bool checks_names, struct buf *out)
 {
     AUTO_BUF struct buf plain = BUF_INIT(query.n + 1);
     struct str pair;
@@ -151,7 +156,7 @@ void trigger_hook_query(struct str query, struct str secret, struct buf *out)
         const size_t name_len = eq < 0 ? pair.n : (size_t)eq;
         buf_reset(&plain);
         trigger_form_decode(str_slice(pair, 0, name_len), &plain);
-        const bool by_name = is_secret_parameter(buf_str(&plain));
+        const bool by_name = checks_names && is_secret_parameter(buf_str(&plain));
         trigger_form_decode(str_slice(pair, name_len, SIZE_MAX), &plain);
         if (pair.n != 0 && !by_name && buf_error(&plain) == 0 && !contains_a_line(pair, secret) &&
             !contains_a_line(buf_str(&plain), secret)) {
@@ -159,6 +164,16 @@ void trigger_hook_query(struct str query, struct str secret, struct buf *out)
             (void)buf_addstr(out, pair);
         }
     }
+}
+
+void trigger_hook_query(struct str query, struct str secret, struct buf *out)
+{
+    filter_query(query, secret, true, out);
+}
+
+void trigger_hook_strip_secret(struct str query, struct str secret, struct buf *out)
+{
+    filter_query(query, secret, false, out);
 }
 
 /* ---- pings ---- */

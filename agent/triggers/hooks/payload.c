@@ -4,6 +4,7 @@
 #include <limits.h>
 
 #include "agent/triggers/hooks/form.h"
+#include "common/json_pointer.h"
 #include "common/multipart.h"
 
 /* Detects UTF-16 by a byte order mark, or by an ASCII first character with its NUL byte. */
@@ -86,4 +87,32 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
     }
     (void)err_prefix(e, "the payload is not JSON");
     return rc;
+}
+
+int trigger_payload_read_id(const struct json *payload, const char *pointers, struct buf *out)
+{
+    struct json_w w;
+
+    json_w_init(&w, out, false);
+    json_w_arr(&w);
+    for (struct str rest = str_of(pointers), pointer; str_split(&rest, '\n', &pointer);) {
+        const struct json *v = json_pointer_find(payload, pointer);
+        struct str text;
+        if (v == NULL || v->type == JSON_NULL || v->type == JSON_ARRAY || v->type == JSON_OBJECT ||
+            (json_str(v, &text) && text.n == 0)) {
+            return -ENOENT;
+        }
+        json_w_value(&w, v);
+    }
+    json_w_end(&w);
+    return buf_error(out);
+}
+
+bool trigger_payload_read_size(const struct json *payload, const char *pointer, uint64_t *ret)
+{
+    const struct json *v = json_pointer_find(payload, str_of(pointer));
+    struct str text;
+
+    return json_str(v, &text) ? str_u64_in(text, 0, INT64_MAX, ret) == 0
+                              : json_uint(v, INT64_MAX, ret);
 }

@@ -14,4 +14,12 @@
  * such as "the payload is not JSON: line 5, column 3: …". */
 int trigger_payload_parse(struct str body, struct str type, struct json_doc **ret, struct err *e);
 
+enum { TRIGGER_PAYLOAD_ID_MAX = 16 * 1024 };
+
+/* Writes the values at the JSON pointers, which are one on each line, to the empty buffer out.
+ * Returns 0, -ENOENT (a value is missing, null, "" or no scalar) or the buffer's error. */
+int trigger_payload_read_id(const struct json *payload, const char *pointers, struct buf *out);
+/* Reads a count of bytes, which is a number or a string of digits. False if there is none. */
+bool trigger_payload_read_size(const struct json *payload, const char *pointer, uint64_t *ret);
+
 #endif

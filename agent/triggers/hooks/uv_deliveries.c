@@ -94,7 +94,7 @@ static void point(struct delivery *d, size_t body_len)
 
 static void headers_keep(const struct triggers_hook_call *call, struct buf *out)
 {
-    struct http1_header all[2 + HTTP1_HEADERS_MAX];
+    struct http1_header all[3 + HTTP1_HEADERS_MAX];
     struct trigger_hook_request req = { .headers = all };
     struct json_w w;
 
@@ -103,6 +103,9 @@ static void headers_keep(const struct triggers_hook_call *call, struct buf *out)
     }
     if (call->path.n != 0) {
         all[req.headers_len++] = (struct http1_header){ STR(DELIVERY_PATH), call->path };
+    }
+    if (call->client.n != 0) {
+        all[req.headers_len++] = (struct http1_header){ STR(DELIVERY_CLIENT), call->client };
     }
     for (size_t i = 0; i < call->headers_len && i < HTTP1_HEADERS_MAX; i++) {
         all[req.headers_len++] = call->headers[i];
@@ -116,7 +119,8 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
 {
     const struct trigger_hook_request req = { .headers = call->headers,
                                               .headers_len = call->headers_len };
-    struct str behind = str_slice(trigger_hook_header(&req, "X-Forwarded-For"), 0, 60);
+    struct str behind = str_slice(
+        call->client.n != 0 ? call->client : trigger_hook_header(&req, "X-Forwarded-For"), 0, 60);
     struct delivery *d = base_new(sizeof *d, "a web hook");
 
     list_init(&d->link);

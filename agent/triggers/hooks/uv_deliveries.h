@@ -24,6 +24,7 @@ enum {
  * it is empty). */
 #define DELIVERY_METHOD ":method"
 #define DELIVERY_PATH ":path"
+#define DELIVERY_CLIENT ":client" /* triggers_hook_call.client */
 
 struct deliveries;
 

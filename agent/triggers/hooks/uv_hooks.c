@@ -7,6 +7,7 @@
 #include "agent/triggers/function_url.h"
 #include "agent/triggers/hooks/form.h"
 #include "agent/triggers/hooks/payload.h"
+#include "agent/triggers/hooks/refusal.h"
 #include "agent/triggers/hooks/uv_deliveries.h"
 #include "agent/triggers/hooks/variables.h"
 #include "agent/triggers/uv_triggers_internal.h"
@@ -19,7 +20,6 @@ enum {
     DOCUMENT_MAX = TRIGGER_VARIABLES_TEXT_MAX,
     EVENT_RUNS_MAX = 1000,
     EVENT_IGNORED_MAX = 100,
-    PART_SHOWN_MAX = 200,
     REFUSAL_KEY_CAP = RUN_JOB_CAP + TRIGGER_NAME_MAX + 8,
 };
 
@@ -118,51 +118,6 @@ static bool holds(const struct trigger_when *when, const struct sight *s)
     return when == NULL || trigger_when_holds(when, s->values, NULL);
 }
 
-/* Writes the message for the sender when a condition is false. It names `blame`, the JSON path that
- * decided the result (from trigger_when_decide()), but no value. Or it says why the payload could
- * not be parsed. */
-static void refusal(struct str blame, const struct err *payload, char dst[ERR_TEXT_MAX])
-{
-    struct str part = str_slice(blame, 0, PART_SHOWN_MAX);
-    bool of_payload =
-        !str_starts(part, "headers") && !str_starts(part, "query") && !str_starts(part, "event");
-
-    if (of_payload && err_text(payload)[0] != '\0') {
-        (void)snprintf(dst, ERR_TEXT_MAX, "the condition does not hold: %.300s", err_text(payload));
-        return;
-    }
-    part.n = str_utf8_span(part); /* do not cut a UTF-8 character in half */
-    (void)snprintf(dst, ERR_TEXT_MAX, "the condition does not hold%s%.*s%s",
-                   part.n != 0 ? ": " : "", STR_ARG(part),
-                   part.n != 0 ? " is not what it asks for" : "");
-}
-
-/* Writes the fuller message for the delivery log, which the job's owners see: every false
- * comparison with its values. payload is the error from parsing the payload. */
-static void refusal_seen(const struct trigger_when *when, const struct sight *s,
-                         const struct err *payload, char dst[ERR_TEXT_MAX])
-{
-    AUTO_BUF struct buf text = BUF_INIT(TRIGGER_WHEN_NODES_MAX * (TRIGGER_WHEN_FOUND_MAX + 2));
-    struct trigger_when_part part;
-    int64_t budget = TRIGGER_WHEN_BUDGET;
-    size_t next = 0;
-
-    const bool unread = s->values[0] == NULL && err_text(payload)[0] != '\0';
-    (void)buf_adds(&text, "the condition does not hold");
-    if (unread) {
-        (void)buf_addf(&text, ": %s", err_text(payload));
-    }
-    while (trigger_when_part(when, s->values, &budget, &next, &part)) {
-        bool said = unread && str_ends(str_of(part.found), "there is none");
-        if (!part.holds && !said && part.found[0] != '\0') {
-            (void)buf_addf(&text, ": %s", part.found);
-        }
-    }
-    struct str cut = str_slice(buf_str(&text), 0, ERR_TEXT_MAX - 1);
-    cut.n = str_utf8_span(cut);
-    (void)str_copy(dst, ERR_TEXT_MAX, cut);
-}
-
 /* ---- hooks ---- */
 
 struct hooks {
@@ -191,28 +146,30 @@ static const struct trigger_hook *hook_find(const struct node *n, struct str job
     return (const struct trigger_hook *)trigger_find(triggers_find(n, job), TRIGGER_HOOKS, hook);
 }
 
-bool triggers_hook_unsigned(const struct node *n, struct str job, struct str hook)
-{
-    const struct trigger_hook *h = hook_find(n, job, hook);
-
-    return h != NULL && h->rule.kind == TRIGGER_HOOK_NONE;
-}
-
-struct triggers_reply triggers_hook_reply(const struct node *n, struct str job, struct str hook)
-{
-    const struct trigger_hook *h = hook_find(n, job, hook);
-
-    return h != NULL ? (struct triggers_reply){ trigger_reply_ms(&h->common),
-                                                trigger_is_function_url(&h->common) }
-                     : (struct triggers_reply){ 0, false };
-}
-
-bool triggers_hook_serves(const struct node *n, const struct triggers_hook_call *call)
+struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
+                                                    const struct triggers_hook_call *call)
 {
     const struct trigger_hook *h = hook_find(n, call->job, call->hook);
 
-    return h != NULL && trigger_takes_method(&h->common, call->method) &&
-           (call->path.n == 0 || trigger_is_function_url(&h->common));
+    if (h == NULL) {
+        return (struct triggers_hook_rules){ .serves = false };
+    }
+    const struct trigger *t = &h->common;
+    return (struct triggers_hook_rules){
+        .is_open = h->rule.kind == TRIGGER_HOOK_NONE,
+        .serves = trigger_takes_method(t, call->method) &&
+                  (call->path.n == 0 || trigger_is_function_url(t)),
+        .is_function_url = trigger_is_function_url(t),
+        .wait_ms = trigger_reply_ms(t),
+        .methods = trigger_list_methods(t),
+        .origins = t->options != NULL ? t->options->origins : NULL,
+    };
+}
+
+/* The handler of a function URL that anybody may call gets pings and handshakes too. */
+static bool is_open_url(const struct trigger_hook *h)
+{
+    return h->rule.kind == TRIGGER_HOOK_NONE && trigger_is_function_url(&h->common);
 }
 
 /* Appends the text of the hook's secret to out. The caller wipes the buffer. */
@@ -355,12 +312,13 @@ static bool hook_greeted(struct node *n, const struct trigger_hook *h,
 static enum answer_code hook_judge(const struct trigger_hook *h, const struct json *payload,
                                    const struct err *problem,
                                    const struct trigger_hook_request *req,
-                                   const struct triggers_input *in, char *detail, char *seen)
+                                   const struct triggers_input *in, const struct delivery *d,
+                                   char *detail, char *seen)
 {
     const char *why = NULL;
     struct sight s;
 
-    if (trigger_hook_is_ping(req)) {
+    if (!is_open_url(h) && trigger_hook_is_ping(req)) {
         why = "a ping: the connection works, and no run is started for it";
     } else if (h->common.paused) {
         why = "the hook is paused";
@@ -378,8 +336,11 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
         (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
         (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
     } else if (!wanted) {
-        refusal(blame, problem, detail);
-        refusal_seen(h->when, &s, problem, seen);
+        AUTO_JSON struct json_doc *headers = parsed(&d->headers);
+        AUTO_JSON struct json_doc *query = query_doc(d->row.query);
+        const struct json *const shown[] = { payload, root_of(headers), root_of(query) };
+        trigger_refusal_tell_sender(blame, problem, detail);
+        trigger_refusal_tell_owner(h->when, s.values, shown, problem, seen);
     }
     sight_release(&s);
     return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
@@ -387,16 +348,33 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
 
 /* Builds the JSON event that a function URL's handler gets (function_url.h). With verify "none" it
  * includes secret headers, because the handler has to authenticate the caller itself. */
-static void hook_event(const struct trigger_hook *h, const struct triggers_hook_call *call,
+static void hook_event(struct node *n, const struct trigger_hook *h,
+                       const struct triggers_hook_call *call,
                        const struct trigger_hook_request *req, const struct delivery *d,
                        struct buf *out)
 {
+    AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
+    AUTO_BUF struct buf query = BUF_INIT(call->query.n + 1);
+
+    if (is_open_url(h)) {
+        (void)buf_addstr(&query, call->query);
+    } else if (hook_secret(n, h, &secret, NULL) == 0) {
+        trigger_hook_strip_secret(call->query, buf_str(&secret), &query);
+    } else { /* a redelivery after the secret was removed */
+        (void)buf_addstr(&query, d->row.query);
+    }
+    buf_wipe(&secret);
+    if (buf_error(&query) != 0) {
+        base_out_of_memory("a hook");
+    }
     const struct trigger_url_args args = { .req = req,
                                            .with_secrets = h->rule.kind == TRIGGER_HOOK_NONE,
                                            .method = call->method,
                                            .path = call->path,
-                                           .query = d->row.query,
+                                           .query = buf_str(&query),
                                            .from = d->row.sender,
+                                           .client = call->client,
+                                           .is_tls = settings_has_tls(&n->settings),
                                            .id = d->row.id,
                                            .at_us = d->row.at_us };
 
@@ -421,6 +399,47 @@ static void write_identity(const struct trigger_hook *h, const struct triggers_h
     }
 }
 
+static bool needs_payload(const struct trigger_hook *h)
+{
+    const struct trigger_options *o = h->common.options;
+
+    return h->when != NULL || trigger_hook_reads(&h->rule) ||
+           (o != NULL && (o->id_from != NULL || o->size_from != NULL));
+}
+
+static void add_detail(struct delivery *d, const char *text)
+{
+    const size_t len = strlen(d->detail);
+
+    (void)snprintf(d->detail + len, sizeof d->detail - len, "%s%s", len != 0 ? "; " : "", text);
+    d->row.detail = str_of(d->detail);
+}
+
+/* Writes the values that "id_from" names to id, and returns the size that "size_from" names, or 0.
+ * The delivery's detail says what was not found. */
+static uint64_t follow_pointers(const struct trigger_options *o, const struct json *payload,
+                                struct delivery *d, struct buf *id)
+{
+    uint64_t size = 0;
+
+    if (o == NULL) {
+        return 0;
+    }
+    const int rc = o->id_from != NULL ? trigger_payload_read_id(payload, o->id_from, id) : 0;
+    if (rc == -ENOMEM) {
+        base_out_of_memory("a hook");
+    }
+    if (rc != 0) {
+        buf_reset(id);
+        add_detail(d, rc == -ENOENT ? "id_from finds no id in the body"
+                                    : "the id at id_from is too long");
+    }
+    if (o->size_from != NULL && !trigger_payload_read_size(payload, o->size_from, &size)) {
+        add_detail(d, "size_from finds no number of bytes in the body");
+    }
+    return size;
+}
+
 /* Processes a verified delivery: answers a handshake, or submits a run if the hook's condition
  * holds. Takes ownership of d. known: detect repeats by the id that the sender gave the delivery.
  */
@@ -440,29 +459,31 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
     AUTO_BUF struct buf document = BUF_INIT(DOCUMENT_MAX);
     AUTO_BUF struct buf event = BUF_INIT(SIZE_MAX / 2);
     AUTO_BUF struct buf identity = BUF_INIT(SIZE_MAX / 2);
+    AUTO_BUF struct buf id = BUF_INIT(TRIGGER_PAYLOAD_ID_MAX);
     struct err e = { 0 };
     char detail[ERR_TEXT_MAX];
     char seen[ERR_TEXT_MAX];
 
-    if (hook_greeted(n, h, &req, detail)) {
+    if (!is_open_url(h) && hook_greeted(n, h, &req, detail)) {
         triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_IGNORED, NULL,
                                 "a handshake, which was answered");
         triggers_refuse(n, ANSWER_ECHO, detail, fn, arg);
         return;
     }
-    if (h->when != NULL || trigger_hook_reads(&h->rule)) {
+    if (needs_payload(h)) {
         doc = input_doc(&in, &e);
     }
     const struct json *payload = root_of(doc);
-    enum answer_code code = hook_judge(h, payload, &e, &req, &in, detail, seen);
+    enum answer_code code = hook_judge(h, payload, &e, &req, &in, d, detail, seen);
     if (code != ANSWER_OK) {
         triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_IGNORED, NULL, seen);
         triggers_refuse(n, code, detail, fn, arg);
         return;
     }
-    trigger_variables_of_hook(h, &req, d->row.query, &document);
+    const uint64_t size = follow_pointers(h->common.options, payload, d, &id);
+    trigger_variables_of_hook(h, &req, d->row.query, size, &document);
     if (trigger_is_function_url(&h->common)) {
-        hook_event(h, call, &req, d, &event);
+        hook_event(n, h, call, &req, d, &event);
     }
     if (buf_error(&document) == -ENOMEM || buf_error(&event) != 0) {
         base_out_of_memory("a hook");
@@ -476,11 +497,14 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
         .automatic = trigger_hook_header(&req, "X-Slack-Retry-Num").n != 0,
     };
     if (known) {
-        arrival.known = trigger_hook_known(&h->rule, &req, payload);
+        arrival.known = id.len != 0 ? (struct trigger_hook_known){ .id = buf_str(&id) }
+                                    : trigger_hook_known(&h->rule, &req, payload);
     }
     if (arrival.known.id.n != 0) {
         write_identity(h, call, &req, &identity);
         arrival.identity = buf_str(&identity);
+        /* Where many callers get responses, the body counts too: it may hold their credentials. */
+        arrival.known.alone = arrival.known.alone || (id.len != 0 && identity.len == 0);
     }
     triggers_arrive(n, &arrival, fn, arg);
 }
@@ -548,6 +572,7 @@ static void again(struct node *n, struct delivery *d, answer_run_fn *fn, void *a
     call.method = trigger_hook_header(&kept, DELIVERY_METHOD);
     call.method = call.method.n != 0 ? call.method : STR("POST");
     call.path = trigger_hook_header(&kept, DELIVERY_PATH);
+    call.client = trigger_hook_header(&kept, DELIVERY_CLIENT);
     triggers_delivery_renew(n, d);
     hook_take(n, h, &call, d, false, fn, arg);
 }
@@ -611,7 +636,7 @@ static void hook_test(const struct triggers_one *t, const struct triggers_input 
     struct err e = { 0 };
     AUTO_JSON struct json_doc *doc = input_doc(in, &e);
     struct sight s = sight_of_hook(root_of(doc), in);
-    bool ping = trigger_hook_is_ping(&req);
+    bool ping = !is_open_url(h) && trigger_hook_is_ping(&req);
     bool wanted = !ping && holds(h->when, &s);
 
     triggers_verdict(w, t, wanted,
@@ -788,7 +813,7 @@ static bool event_wanted(struct events *x, const char *job, const struct trigger
     }
     if (!is_spent && x->ignored_len < EVENT_IGNORED_MAX) {
         x->ignored_len++;
-        refusal(blame, &x->problem, detail);
+        trigger_refusal_tell_sender(blame, &x->problem, detail);
         json_w_obj(&x->ignored_w);
         json_kv_cstr(&x->ignored_w, "job", job);
         json_kv_cstr(&x->ignored_w, "name", t->name);

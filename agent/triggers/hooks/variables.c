@@ -24,9 +24,12 @@ static void begin(struct variables *v, const struct trigger *t, struct buf *out)
     trigger_run_env(t, &v->w);
 }
 
-static void end(struct variables *v)
+static void end(struct variables *v, uint64_t size)
 {
     json_w_end(&v->w);
+    if (size != 0) {
+        json_kv_u64(&v->w, "size", size);
+    }
     json_w_end(&v->w);
 }
 
@@ -74,11 +77,11 @@ static void add_parameters(struct variables *v, struct str query)
 }
 
 void trigger_variables_of_hook(const struct trigger_hook *h, const struct trigger_hook_request *req,
-                               struct str query, struct buf *out)
+                               struct str query, uint64_t size, struct buf *out)
 {
     struct variables v;
 
-    if (h->headers_len == 0 && query.n == 0) {
+    if (h->headers_len == 0 && query.n == 0 && size == 0) {
         (void)buf_addstr(out, trigger_run_options(&h->common));
         return;
     }
@@ -93,7 +96,7 @@ void trigger_variables_of_hook(const struct trigger_hook *h, const struct trigge
         add(&v, "HOOK_QUERY", STR(""), query);
         add_parameters(&v, query);
     }
-    end(&v);
+    end(&v, size);
 }
 
 void trigger_variables_of_event(const struct trigger_event *t, const struct trigger_cloudevent *ev,
@@ -105,5 +108,5 @@ void trigger_variables_of_event(const struct trigger_event *t, const struct trig
     for (size_t i = 0; i < ev->attributes_len; i++) {
         add(&v, "CE_", str_of(ev->attributes[i].name), str_of(ev->attributes[i].value));
     }
-    end(&v);
+    end(&v, 0);
 }
