@@ -194,6 +194,8 @@ void api_answer_without(struct api_call *c, const struct answer_error *error, st
                         const char *words);
 /* api_answer_text() with 202. */
 void api_answer_accepted(void *arg, const struct answer_error *error, struct str text);
+/* Sends a 410 and returns true if the run that a repeated request waits for was deleted. */
+bool api_refuse_deleted(struct api_call *c, const struct run *run);
 
 /* Is the path /v2 or under it? */
 bool api_is_registry(const struct api_call *c);

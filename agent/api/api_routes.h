@@ -46,6 +46,7 @@
     /* A one-off run has no name that could be a tenant's. */ \
     ROUTE("POST", "/v1/runs", api_run_submit, TOKEN_SUBMIT, ALL, REFUSED) \
     ROUTE("GET", "/v1/runs/{id}", api_run_get, TOKEN_READ, RUN, LOOKED_UP) \
+    ROUTE("DELETE", "/v1/runs/{id}", api_run_delete, TOKEN_APPLY, RUN, LOOKED_UP, WRITE) \
     ROUTE("GET", "/v1/runs/{id}/output", api_run_output, TOKEN_READ, RUN, LOOKED_UP, DATA) \
     ROUTE("GET", "/v1/runs/{id}/logs", api_run_logs, TOKEN_READ, RUN, LOOKED_UP, DATA) \
     ROUTE("GET", "/v1/runs/{id}/samples", api_run_samples, TOKEN_READ, RUN, LOOKED_UP) \

@@ -109,6 +109,9 @@ bool api_proxy_run(struct api_call *c)
         (runs_is_mine(n, id) && !fitness_is_cut_off(n))) {
         return false;
     }
+    if (str_eqs(c->head->method, "DELETE") && !runs_level_reached(n, PROTOCOL_0_5)) {
+        return false; /* release 0.4.0 lacks the route, and the handler here says what to do */
+    }
     if (runs_is_mine(n, id)) {
         api_fail(c, 503, "unfit",
                  "node '%s' is unfit, and its record of this run may be outdated: ask another node",

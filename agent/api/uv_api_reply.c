@@ -87,6 +87,9 @@ static void on_located(void *arg, const struct answer_error *error, struct str o
 void api_reply_send(struct api_call *c, const struct run *run, bool replayed,
                     const struct api_reply *reply)
 {
+    if (api_refuse_deleted(c, run)) {
+        return;
+    }
     if (!replayed || runs_is_mine(c->api->node, run->id)) {
         reply_here(c, run, reply);
         return;

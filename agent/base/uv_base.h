@@ -69,6 +69,8 @@ struct node_part {
                           const struct run *run);             /* it was unfinished at a restart */
     void (*run_ended)(struct node *n, const struct run *run); /* the run's final state is on disk */
     void (*run_let_go)(struct node *n, struct ulid run);      /* another node owns the run now */
+    /* A user has deleted the run or batch. Called on every node, and again after each start. */
+    void (*run_deleted)(struct node *n, const struct run *tombstone);
     /* This node has become the run's owner in place of another node. The run may already have
      * ended. */
     void (*adopted)(struct node *n, const struct run *run);

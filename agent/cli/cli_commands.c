@@ -98,14 +98,21 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                    .then = "jobs -q",
                    EXAMPLES(jobs_examples) },
     [CLI_RUNS] = { .name = "runs",
-                   .usage = "[-j JOB] [-s STATE,...] [-n N]",
-                   .summary = "list runs, newest first",
-                   .text = "In every command, a RUN may be 'last' (the newest run), the name of "
-                           "a job or an image (its newest run), an id, or the beginning or end "
-                           "of an id (at least 4 characters, any case, unique among the newest "
-                           "1,000 runs).",
+                   .usage = "[-j JOB] [-s STATE,...] [-n N] | rm RUN ...",
+                   .summary = "list runs, newest first, or delete some",
+                   .text =
+                       "In every command, a RUN may be 'last' (the newest run), the name of "
+                       "a job or an image (its newest run), an id, or the beginning or end "
+                       "of an id (at least 4 characters, any case, unique among the newest "
+                       "1,000 runs).\n"
+                       "'rm' deletes ended runs or batches from every node, with their logs, outputs, "
+                       "payloads and files. It cannot be undone.",
                    OPTIONS(runs_options),
                    .groups = LISTING,
+                   .args_max = CLI_POS_MAX,
+                   .words = CLI_WORD_RUN,
+                   .list = "rm",
+                   .then = "runs -q",
                    EXAMPLES(runs_examples) },
     [CLI_BATCHES] = { .name = "batches",
                       .usage = "[-j JOB] [-s STATE,...] [-n N]",
@@ -137,11 +144,14 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                       .then = "workers -q",
                       EXAMPLES(workers_examples) },
     [CLI_LOGS] = { .name = "logs",
-                   .usage = "[-f] [--stdout | --stderr | --both] [-n N] RUN|WORKER",
+                   .usage = "[-f] [--stdout | --stderr | --both] [-n N] RUN|WORKER | JOB --all",
                    .summary = "print what a run wrote to stderr, or to both",
                    .text =
                        "The log is a run's stderr: the first and the last half of "
                        "sandbox.log_bytes are kept. 'agent output' prints stdout.\n"
+                       "A job's name means its newest run. With --all, the logs of all its runs and attempts "
+                       "are printed, oldest first, and each line begins with its run's id. A log that cannot "
+                       "be read is named on stderr, and the exit code is 1.\n"
                        "A worker's log is what it wrote outside its runs, such as during its start. It is printed whole.",
                    OPTIONS(logs_options),
                    .groups = CLI_HAS_NODE,

@@ -90,22 +90,27 @@ static const struct cli_example jobs_examples[] = {
     { "agent jobs rm encrypt", "delete a job; its runs are kept" },
 };
 
+/* clang-format off */
+#define RUN_FILTER_OPTIONS \
+    { "until", 0, "TIME", false, "only runs accepted before" }, \
+    { "state", 's', "STATE,...", false, \
+      "only these: queued, placed, preparing, running, succeeded, failed, timed_out, cancelled, lost" }, \
+    { "batch", 0, "BATCH|any", false, \
+      "only runs of this batch; any: also list the runs of all batches" }, \
+    { "on", 0, "NODE", false, "only runs whose last attempt is or was on this node" }, \
+    { "trigger", 0, "KIND|NAME", false, \
+      "only runs started by api, schedule, hook, ..., or by this trigger" }, \
+    { "reason", 0, "REASON", false, \
+      "ended by exit, signal, oom, timeout, image, node_lost, ..." }, \
+    { "label", 'l', "KEY[=VALUE]", true, "only runs with this label" }, \
+    { "parent", 0, "RUN", false, "only runs that this one caused" }, \
+    { "pipeline", 0, "RUN", false, "only the steps of this run's pipeline" }, \
+    { "id", 0, "START", false, "only runs whose id begins with START" }
+/* clang-format on */
 static const struct cli_option runs_options[] = {
     { "job", 'j', "JOB", false, "only runs of this job" },
-    { "state", 's', "STATE,...", false,
-      "only these: queued, placed, preparing, running, succeeded, failed, timed_out, cancelled, lost" },
-    { "batch", 0, "BATCH|any", false,
-      "only runs of this batch; any: also list the runs of all batches" },
-    { "on", 0, "NODE", false, "only runs whose last attempt is or was on this node" },
     { "since", 0, "TIME", false, "accepted since: 1h, 2027-01-01, 2027-01-01T08:00:00Z" },
-    { "until", 0, "TIME", false, "accepted before" },
-    { "trigger", 0, "KIND|NAME", false,
-      "only runs started by api, schedule, hook, ..., or by this trigger" },
-    { "reason", 0, "REASON", false, "ended by exit, signal, oom, timeout, image, node_lost, ..." },
-    { "label", 'l', "KEY[=VALUE]", true, "only runs with this label" },
-    { "parent", 0, "RUN", false, "only runs that this one caused" },
-    { "pipeline", 0, "RUN", false, "only the steps of this run's pipeline" },
-    { "id", 0, "START", false, "only runs whose id begins with START" },
+    RUN_FILTER_OPTIONS,
     { "count", 0, NULL, false, "count them by state instead; with -q: one number" },
     { "limit", 'n', "N", false, "at most N, newest first (default 20; 0: all)" },
 };
@@ -159,10 +164,14 @@ static const struct cli_option logs_options[] = {
     { "tail", 'n', "N", false, "only the last N lines" },
     { "since", 0, "TIME", false, "only lines newer than this: 10m, or 2026-11-23T08:00:00Z" },
     { "attempt", 0, "N", false, "of this attempt (default: the last)" },
+    { "all", 'a', NULL, false, "all runs of JOB; --since and the options below select them" },
+    RUN_FILTER_OPTIONS,
+    { "limit", 0, "N", false, "only the newest N runs" },
 };
 static const struct cli_example logs_examples[] = {
     { "agent logs last", "the newest run" },
     { "agent logs -f encrypt", "the newest run of a job, live" },
+    { "agent logs orders --all --since 7d | grep 4711", "search a week of a job's logs" },
     { "agent logs --both -n 50 7QK2", "a run by the end of its id" },
 };
 

@@ -293,6 +293,15 @@ int cli_push_stored(struct cli_ctx *ctx, struct cli_archive *archive, const stru
  */
 int cli_unpack(struct cli_ctx *ctx, const char *target, const char *dir);
 
+/* Reads --limit. Returns 0 or an exit code. */
+int cli_read_limit(const struct cli_ctx *ctx, uint64_t standard, uint64_t *ret);
+/* Writes the path and query of the list of runs that the options select. job may be NULL. */
+int cli_target_runs(struct cli_ctx *ctx, const char *job, struct buf *target, struct err *e);
+/* Returns the name of a given option that selects runs, except --job and --since; or NULL. */
+const char *cli_find_run_filter(const struct cli_args *args);
+/* logs --all. `query` selects the stream and lines of each log. Returns the exit code. */
+int cli_print_all_logs(struct cli_ctx *ctx, const char *query);
+
 /* ---- long lists (sys_pages.c) ---- */
 
 struct cli_pages {

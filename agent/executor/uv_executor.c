@@ -294,6 +294,7 @@ const struct node_part executor_part = {
     .tick = tick,
     .reload = reload,
     .member = remote_attempts_member,
+    .run_deleted = remote_attempts_drop_deleted,
     .job_gone = job_gone,
     .run_recovered = name_unfinished,
     .close = close_all,

@@ -251,6 +251,7 @@ int remote_attempts_load(struct node *n);
  * sandboxes from before a restart. */
 void remote_attempts_adopted(struct node *n);
 void remote_attempts_tick(struct node *n);
+void remote_attempts_drop_deleted(struct node *n, const struct run *tombstone);
 /* Returns false if the run needs the host's network and this node's settings forbid that. */
 bool executor_allows_network(const struct node *n, const struct run *r);
 void remote_attempts_member(struct node *n, const struct member_news *news);

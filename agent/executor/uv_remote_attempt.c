@@ -19,6 +19,7 @@
 #include "agent/executor/uv_executor_internal.h"
 #include "agent/jobs/uv_store.h"
 #include "agent/jobs/uv_store_health.h"
+#include "agent/jobs/uv_store_tombstones.h"
 #include "common/insist.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
@@ -553,6 +554,17 @@ void remote_attempt_let_go(struct attempt *a)
         remote_attempt_over(a);
     } else {
         act_on_stop(a);
+    }
+}
+
+void remote_attempts_drop_deleted(struct node *n, const struct run *tombstone)
+{
+    LIST_EACH_SAFE (pos, &n->executor->attempts) {
+        struct attempt *a = LIST_ITEM(pos, struct attempt, link);
+        if (!attempt_is_own(a) && !a->unwanted && ulid_cmp(a->run.id, tombstone->id) >= 0 &&
+            ulid_cmp(a->run.id, job_get_last_id(tombstone)) <= 0) {
+            remote_attempt_let_go(a);
+        }
     }
 }
 

@@ -98,7 +98,7 @@ struct job_replica {
     struct str output;
     /* The remaining members are results. */
     enum job_replica_said said;
-    bool dropped;  /* if `gone` or `own` was set: nothing of the run is left in the store */
+    bool dropped;  /* after `gone`, `own` or a deletion: nothing of the run is left in the store */
     bool restored; /* if `own` was set: the store now has the ended record as this node's own */
     bool doubled;  /* two owners each ended the run; the losing record is kept separately */
     /* if `said` is KEPT and the owner changed: the previous owner, which must be notified */

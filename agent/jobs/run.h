@@ -375,6 +375,7 @@ struct run {
     uint8_t ends_stand;
     uint8_t is_empty_batch; /* a batch, although batch_len is 0 */
     uint8_t is_reopened;    /* a batch whose attempt was begun by the retry of one of its runs */
+    uint8_t is_deleted;     /* the record is a tombstone (uv_store_tombstones.h) */
     uint8_t state;          /* enum run_state */
     uint8_t reason;         /* enum run_reason */
     uint8_t trigger;        /* enum run_trigger */

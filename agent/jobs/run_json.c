@@ -492,6 +492,7 @@ const struct fields_row run_fields[] = {
     RUN(output_truncated, "output_truncated", BOOL),
     RUN(log_truncated, "log_truncated", BOOL),
     RUN(cancel_asked, "cancel_requested", BOOL),
+    RUN(is_deleted, "deleted", BOOL, .flags = FIELDS_OMIT),
     RUN(files_bytes, "files_bytes", UINT, .flags = FIELDS_OMIT),
     RUN(files_count, "files_count", UINT, .flags = FIELDS_OMIT, .has = has_files),
     RUN(usage.caches, "caches", ENUM, FIELDS_NAMES(run_caches_name, RUN_CACHES_COUNT),

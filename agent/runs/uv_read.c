@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
 
@@ -66,6 +67,20 @@ static void answer_run(struct query *q, int status, const struct run *run)
     query_free(q);
 }
 
+static void on_tombstone(void *arg, int status, const struct run *tombstone, const struct job *spec)
+{
+    static const struct answer_error deleted = { .code = ANSWER_UNKNOWN_RUN,
+                                                 .detail = "the run was deleted" };
+    struct query *q = arg;
+
+    if (status != 0 || q->forgotten) {
+        answer_run(q, -ENOENT, NULL);
+        return;
+    }
+    q->fn.run(q->arg, &deleted, NULL, false);
+    query_free(q);
+}
+
 /* Responds with the run's record from the store, or with that of an attempt that runs here for
  * another owner. That attempt's record is more current than a replica, unless the replica shows
  * that the run has ended: an owner that dies after storing the end never confirms it to the
@@ -75,6 +90,11 @@ static void on_run(void *arg, int status, const struct run *run, bool own)
     struct query *q = arg;
     struct run here;
 
+    if (status == -ENOENT && !executor_remote_attempt(q->node, q->id, &here) &&
+        table_count(table_core(q->node->table), TABLE_DELETED) != 0) {
+        base_asked(job_store_get_tombstone(q->node->store, scope_of(q), q->id, on_tombstone, q));
+        return;
+    }
     if (own || !executor_remote_attempt(q->node, q->id, &here) ||
         (status == 0 && run_is_ended(run) &&
          (run->epoch >= here.epoch || job_replica_cmp(run, &here) > 0))) {

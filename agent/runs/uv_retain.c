@@ -84,7 +84,7 @@ static void directory_remove(struct node *n, struct ulid run, uint32_t attempt)
     }
 }
 
-static void remove_files(struct node *n, const struct job_store_gone *gone, size_t len)
+void runs_retention_remove_files(struct node *n, const struct job_store_gone *gone, size_t len)
 {
     char name[ULID_TEXT_CAP];
     char samples[SAMPLES_NAME_CAP];
@@ -109,7 +109,7 @@ void runs_retention_drop_replica(struct node *n, const struct run *run)
 {
     const struct job_store_gone gone = { .id = run->id, .attempts = run->attempt };
 
-    remove_files(n, &gone, 1);
+    runs_retention_remove_files(n, &gone, 1);
 }
 
 static void on_gone(void *arg, int status, const struct job_store_gone *gone, size_t len, bool more)
@@ -121,7 +121,7 @@ static void on_gone(void *arg, int status, const struct job_store_gone *gone, si
     if (status != 0) {
         return;
     }
-    remove_files(n, gone, len);
+    runs_retention_remove_files(n, gone, len);
     job_store_counters(n->store, &counters);
     n->runs->retention->commits = counters.commits;
     n->runs->retention->more = more;

@@ -2,6 +2,7 @@
  */
 #include "agent/runs/uv_runs.h"
 #include "agent/runs/replicas/uv_replicas.h"
+#include "agent/runs/uv_delete.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -292,11 +293,13 @@ static int start(struct node *n, struct err *e)
     runs_core_set_policy(r->core, (enum route_policy)n->settings.routing.policy);
     executor_set_owner(n, &as_owner);
     rc = runs_pause_start(n);
+    rc = rc == 0 ? runs_tombstones_start(n) : rc;
     return rc == 0 ? runs_rows_start(n) : rc;
 }
 
 static void tick(struct node *n)
 {
+    runs_tombstones_tick(n);
     runs_failover_tick(n);
     runs_replication_tick(n);
     runs_senders_tick(n);
@@ -371,6 +374,11 @@ static void on_fitness(struct node *n)
     runs_firings_tick(n);
 }
 
+static bool is_compared(struct node *n)
+{
+    return runs_tombstones_are_applied(n) && runs_compare_is_done(n);
+}
+
 static void on_job(struct node *n, const struct job_news *news)
 {
     runs_job_changed(n, str_of(news->job->name));
@@ -410,7 +418,8 @@ const struct node_part runs_part = {
     .tick = tick,
     .reload = reload,
     .fitness = on_fitness,
-    .is_compared = runs_compare_is_done,
+    .ready = runs_tombstones_tick,
+    .is_compared = is_compared,
     .member = on_member,
     .job = on_job,
     .job_gone = on_job_gone,

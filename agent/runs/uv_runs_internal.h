@@ -114,9 +114,10 @@ struct runs {
         struct watch *watch; /* watches all runs, while any batch is active */
         size_t forgetting;   /* refused lines whose record and payload are still being removed */
     } batches;
-    struct runs_limits *limits; /* uv_limits.c */
-    struct runs_leases *leases; /* uv_limits.h */
-    struct runs_quotas *quotas; /* uv_quota.c */
+    struct runs_limits *limits;         /* uv_limits.c */
+    struct runs_leases *leases;         /* uv_limits.h */
+    struct runs_quotas *quotas;         /* uv_quota.c */
+    struct runs_tombstones *tombstones; /* uv_tombstones.c */
 };
 
 static inline struct job_core *queue_of(const struct node *n)
@@ -309,6 +310,7 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
 /* -- uv_retain.c: ended runs beyond retention, and their files -- */
 void runs_retention_init(struct node *n);
 void runs_retention_go_on(struct node *n);
+void runs_retention_remove_files(struct node *n, const struct job_store_gone *gone, size_t len);
 /* Removes the files of a replica that the store has dropped. */
 void runs_retention_drop_replica(struct node *n, const struct run *run);
 

@@ -80,6 +80,11 @@ static const struct table_type_info infos[TABLE_TYPES] = {
                        .is_private = true,
                        .value_max = 64 * KIB, /* what release 0.4.0 takes of an unknown type */
                        .rows_bytes = 32 * MIB },
+    [TABLE_DELETED] = { .name = "deleted",
+                        .ownership = TABLE_OF_CLUSTER,
+                        .is_confirmed = true,
+                        .value_max = 1 * KIB,
+                        .rows_bytes = 4 * MIB },
     [TABLE_QUOTA] = { .name = "quota",
                       .ownership = TABLE_OF_CLUSTER,
                       .is_confirmed = true,

@@ -148,6 +148,7 @@ const struct node_part triggers_part = {
     .run_recovered = triggers_recovered,
     .run_ended = triggers_ended,
     .run_let_go = triggers_let_go,
+    .run_deleted = triggers_deliveries_delete,
     .adopted = on_adopted,
     .next_firing = triggers_next_firing,
     .drained = triggers_close,

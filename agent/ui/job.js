@@ -4,16 +4,17 @@ import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts
 	time, title, todo, WAITING, without} from './kit.js';
 import {nextOf, runBars} from './jobs.js';
 import {describeProblem, queueButton} from './overview.js';
+import {optionFields, readOptions} from './submit.js';
 import {loadResults, pauseButton, triggersTable} from './triggers.js';
 import {workersTable} from './workers.js';
 import {reason, runTime} from './why.js';
 
 async function runNow(name) {
 	let p;
-	payloadDialog(`Run ${name}`, 'Run', payload => send(`jobs/${enc(name)}/runs`, payload).then(openRun), () => {
+	payloadDialog(`Run ${name}`, 'Run', payload => send(`jobs/${enc(name)}/runs${readOptions()}`, payload).then(openRun), () => {
 		const c = p?.candidates?.find(x => x.node === p.node);
-		return p?.basis && h('p.command', h('span', p.node && [h('b', `Goes to ${p.node}`),
-			c && runTime(c) > 0 && `, where a run of the usual size takes about ${span(runTime(c))}`, '. '], reason(p)));
+		return [optionFields(), p?.basis && h('p.command', h('span', p.node && [h('b', `Goes to ${p.node}`),
+			c && runTime(c) > 0 && `, where a run of the usual size takes about ${span(runTime(c))}`, '. '], reason(p)))];
 	});
 	p = await maybe(`jobs/${enc(name)}/placement`);
 	app.draw();

@@ -1,22 +1,29 @@
 // A run's log. It follows at its end and stays where the reader has scrolled to.
-import {$, app, h, lines, selected} from './kit.js';
+import {$, app, count, h, lines, selected} from './kit.js';
 
 const KEPT = 5000;
 const atEnd = box => box.scrollHeight - box.scrollTop - box.clientHeight < 24;
 
 // The node begins each line with its time.
-function line(text) {
+const readText = text => text.slice(text.indexOf(' ') + 1).replace(/\x1b\[[\d;]*m|\r$/g, '').replaceAll('\r', '\n');
+const markMatches = (text, pattern) => text.split(pattern).map((textContent, i) =>
+	i % 2 ? Object.assign(document.createElement('mark'), {textContent}) : textContent);
+
+function line(text, pattern) {
 	const cut = text.indexOf(' '), row = document.createElement('div'), at = document.createElement('span');
 	at.append(`${new Date(text.slice(0, cut)).toTimeString().slice(0, 8)}${text.slice(19, 23)}  `);
-	row.append(at, text.slice(cut + 1, 10000).replace(/\x1b\[[\d;]*m|\r$/g, '').replaceAll('\r', '\n'));
+	row.append(at, ...markMatches(readText(text.slice(0, 10000)), pattern));
 	return row;
 }
 
 // A stream that was closed goes on at the time of its last line and skips what came then.
-async function read(path, signal) {
+// A search reads the whole log, and keeps the lines that have the text `find`.
+async function read(path, find, signal) {
+	const pattern = find ? RegExp(`(${find.replace(/[^\w\s]/g, '\\$&')})`, 'i') : undefined;
+	const matches = text => !find || pattern.test(readText(text));
 	const box = $('#log'), pre = box.firstChild;
 	let skip = pre.same;
-	await lines(`${path}&follow=true&times=true&${pre.last ? `since=${pre.last}` : `tail=${KEPT}`}`,
+	await lines(`${path}&follow=true&times=true${pre.last ? `&since=${pre.last}` : find ? '' : `&tail=${KEPT}`}`,
 		{signal}, (whole, rest) => {
 			const follows = atEnd(box), wasEmpty = !pre.firstElementChild, rows = [];
 			for (const text of whole) {
@@ -24,10 +31,12 @@ async function read(path, signal) {
 				if (skip > 0 && (at < pre.last || at === pre.last && skip--)) continue;
 				pre.same = at === pre.last ? pre.same + 1 : 1;
 				pre.last = at;
-				rows.push(text);
+				if (matches(text)) rows.push(text);
 			}
 			pre.rest?.remove();
-			pre.append(...rows.slice(-KEPT).map(line), pre.rest = rest.includes(' ') ? line(rest) : new Text());
+			pre.append(...rows.slice(-KEPT).map(text => line(text, pattern)),
+				pre.rest = rest.includes(' ') && matches(rest) ? line(rest, pattern) : new Text());
+			pre.found = (pre.found ?? 0) + rows.length;
 			const kept = selected(pre) || !follows ? 4 * KEPT : KEPT;
 			for (let n = pre.childElementCount - kept; n > 0; n--) pre.firstChild.remove();
 			box.unseen = follows ? 0 : (box.unseen ?? 0) + rows.length;
@@ -38,16 +47,23 @@ async function read(path, signal) {
 	app.draw();
 }
 
-// Gives the log's box, and what stands above it. `end` is the node's own last line.
-export default function (path, live, end) {
-	const box = $('#log'), pre = box?.firstChild.props.key === path ? box.firstChild : null;
+function countMatches(pre) {
+	const n = (pre.found ?? 0) + (pre.rest?.firstChild ? 1 : 0), shown = pre.childElementCount;
+	return `${count(n, 'line')} found${pre.complete ? '' : ' so far'}${
+		shown < n ? `; these are the last ${count(shown, 'line')}` : ''}`;
+}
+
+// Gives the log's box, what stands above it, and the result of a search. `end` is the node's own last line.
+export default function (path, live, end, find = '') {
+	const key = `${path} ${find}`;
+	const box = $('#log'), pre = box?.firstChild.props.key === key ? box.firstChild : null;
 	const unseen = pre && box.unseen, isEmpty = pre && !pre.firstElementChild;
 	// The log of an ended run is known to be empty only when all of it has been read.
-	const note = isEmpty && (pre.complete ? 'The log is empty.' : live && 'Nothing has been written yet.');
-	app.stream = [path, signal => read(path, signal)];
-	return [h('.log', {id: 'log', key: path, tabindex: 0, role: 'region', 'aria-label': 'Log',
+	const note = isEmpty && !find && (pre.complete ? 'The log is empty.' : live && 'Nothing has been written yet.');
+	app.stream = [key, signal => read(path, find, signal)];
+	return [h('.log', {id: 'log', key, tabindex: 0, role: 'region', 'aria-label': 'Log',
 		onscroll: ({target}) => target.unseen && atEnd(target) && (target.unseen = 0, app.draw())},
-	h('pre', {own: true, key: path}), note && h('p.quiet', note), end && h('p.bad', end)),
+	h('pre', {own: true, key}), note && h('p.quiet', note), end && h('p.bad', end)),
 	unseen ? h('button.plain', {onclick: () => box.scrollTop = box.scrollHeight},
-		`Go to the end, ${unseen} new lines`) : live && 'Following the end'];
+		`Go to the end, ${unseen} new lines`) : live && 'Following the end', find && pre && countMatches(pre)];
 }

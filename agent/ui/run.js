@@ -1,7 +1,7 @@
 // One run, or one batch.
 import {$, action, among, axis, bytes, capital, choice, clock, copy, count, curve, enc, facts, FAILED, failed,
-	fate, get, h, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, nameOf, nodeLink, note, now,
-	of, openRun, outcome, query, save, section, send, short, since, span, spoken, time, title, took}
+	fate, get, h, icon, jobLink, KINDS, kindsOf, link, list, mark, maybe, meter, more, nameOf, nodeLink, note, now,
+	of, openRun, outcome, query, save, section, send, short, since, span, spoken, table, time, title, took}
 	from './kit.js';
 import {pathOf, retry, runsTable} from './runs.js';
 import log from './log.js';
@@ -10,12 +10,19 @@ import why from './why.js';
 
 const quoted = word => /^[\w%+,./:=@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 
-function head(run, below, more) {
+const deleteButton = run => action('delete', 'Delete', {right: 'apply',
+	ask: `Delete this ${run.batch?.counts ? 'batch and its runs' : 'run'} for good, with log, output, payload and files?`,
+	async run() {
+		await send(`runs/${run.id}`, undefined, 'DELETE');
+		location.replace(`#/runs${query({job: run.job})}`);
+	}});
+
+function head(run, below, button) {
 	const {cause = {}} = run, n = run.batch?.counts && among(run.batch.counts, 'queued,running');
 	return title(`${nameOf(run)} ${fate(run)}`, [below, ' Set off by ',
 		cause.run ? link(`runs/${cause.run}`, cause.job || 'a run')
 		: cause.token ?? list([KINDS[run.trigger], isNaN(cause.trigger) && cause.trigger]), '.'],
-	[copy('Copy link', location.href), more, !run.ended_at
+	[copy('Copy link', location.href), button, run.ended_at && deleteButton(run), !run.ended_at
 		? action('cancel', 'Cancel', {right: 'submit', key: 'c', busy: 'Cancelling',
 			ask: `Cancel ${n ? count(n, 'run') : 'this run'} of ${nameOf(run)}?`, run: () => send(`${pathOf(run)}/cancel`)})
 		: run.state !== 'succeeded' ? retry([run], {kind: 'main', key: 'r'})
@@ -62,6 +69,15 @@ function used(run, a, samples, length) {
 			[`${short(s.t)} s`, bytes(s.memory_bytes), span(s.cpu_seconds)]))]));
 }
 
+// A file is only ever saved: a job's HTML must not open in the dashboard's origin.
+function filesTable(run, {files = [], problem}, limit, to) {
+	const all = files.filter(f => f.type !== 'directory'), path = `runs/${run.id}/files`;
+	return (all[0] || problem) && section('Files', problem ?? count(all.length, 'file'), '',
+		table('files', 'Name|>Size', all.slice(0, limit).map(f => [f.path, f.type === 'link' ? `${f.path} → ${f.target}`
+			: save(f.path, `${path}/${f.path.split('/').map(enc).join('/')}?attempt=${run.attempt}`, f.path.split('/').pop()),
+		bytes(f.size)])), all[limit] && more(to({files: limit + 100})));
+}
+
 async function batch(run) {
 	const [b, {runs}, graph] = await Promise.all([get(pathOf(run)), get(`runs?batch=${run.id}&state=${FAILED}&limit=20`),
 		pipeline(run)]);
@@ -94,12 +110,17 @@ export default async function (id, q) {
 		maybe(`${path}/placement${which}`, age), a.started_at ? maybe(`${path}/samples${which}`, age) : {},
 			maybe('nodes', 30),
 		failed(run) && run.job ? maybe(`runs?job=${enc(run.job)}&state=succeeded&limit=1`, 30) : {}]);
+	const files = a === run && run.files_count ? await get(`${path}/files${which}`, 300).catch(e => ({problem: e.message}))
+		: {};
 	const there = placement.candidates?.find(c => c.node === a.node)?.learned, usual = there?.runs > 0 && there.seconds;
 	const to = change => path + query({...q, ...change}), stream = q.stream ?? 'both', live = run.state === 'running';
 	const file = (label, part, end) => save(label, `${path}/${part}`, `${run.job || 'run'}-${run.id.slice(-4)}.${end}`);
 	return () => {
-		const [box, follows] = log(`${path}/logs${which}&stream=${enc(stream)}`, !a.ended_at,
-			failed(a) && capital(outcome(a)));
+		const [box, follows, found] = log(`${path}/logs${which}&stream=${enc(stream)}`, !a.ended_at,
+			failed(a) && capital(outcome(a)), q.find);
+		const search = h('.in-log', h('input', {type: 'search', 'aria-label': 'Search the log', value: q.find,
+			placeholder: 'Search the log', onchange: e => location.replace(`#/${to({find: e.target.value})}`),
+			oninput: e => e.target.value || e.target.onchange(e)}), h('span.quiet', {role: 'status'}, found));
 		const s = took(run), p = run.progress;
 		if (q.show === 'log') requestAnimationFrame(revealLog);
 		return [head(run, run.ended_at ? ['At ', time(run.ended_at, 8), run.node && [' on ', nodeLink(run.node)],
@@ -112,13 +133,13 @@ export default async function (id, q) {
 				usual > s && `ends at about ${clock(now() + (usual - s) * 1000, 8)}`])),
 		graph(), h('.two.uneven', section('Log', h('span.tabs', ['both', 'stderr', 'stdout'].map(name =>
 			choice(to({stream: name}), name === stream, name))),
-				[follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], box),
+				[follows, file('Save', `logs${which}&stream=${enc(stream)}`, 'log')], search, box),
 		used(run, a, samples, Math.max(samples.at(-1)?.t ?? 0, !a.ended_at && usual))),
-		why(placement, kindsOf(nodes)),
+		filesTable(run, files, +q.files || 20, to), why(placement, kindsOf(nodes)),
 		facts('facts', {Image: run.image, Command: run.command?.[0] && h('code', run.command.map(quoted).join(' ')),
 			Payload: run.payload_bytes && file(bytes(run.payload_bytes), 'payload', 'in'),
 			Output: run.output_bytes && file(bytes(run.output_bytes), 'output', 'out'),
-			Files: run.files_count && file(`${run.files_count}, ${bytes(run.files_bytes)}`, 'files.tar', 'tar'),
+			Files: run.files_count && file(`${bytes(run.files_bytes)} as tar`, 'files.tar', 'tar'),
 			'Accepted by': run.entry_node, Waited: span(run.queue_seconds), 'Started in': span(run.start_seconds),
 			'Time limit': run.limits.timeout_seconds && span(run.limits.timeout_seconds), Network: run.limits.network,
 			Worker: run.worker && link(`workers/${run.worker.id}`, `its run ${run.worker.run}`),

@@ -347,6 +347,14 @@ static int failed(struct sys_sqlite *db, int rc)
     return sys_sqlite_error(db->c, db->name, rc, &db->error);
 }
 
+bool sys_sqlite_empty_log(struct sys_sqlite *db)
+{
+    (void)sqlite3_busy_timeout(db->c, 0);
+    const int rc = sqlite3_wal_checkpoint_v2(db->c, NULL, SQLITE_CHECKPOINT_TRUNCATE, NULL, NULL);
+    (void)sqlite3_busy_timeout(db->c, WAIT_MS);
+    return rc == SQLITE_OK;
+}
+
 int sys_sqlite_exec(struct sys_sqlite *db, const char *sql)
 {
     return failed(db, exec(db->c, sql));

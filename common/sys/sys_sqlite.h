@@ -77,6 +77,9 @@ struct sys_sqlite {
 /* Finalizes the statements and closes the connection. */
 void sys_sqlite_close(struct sys_sqlite *db);
 int sys_sqlite_exec(struct sys_sqlite *db, const char *sql);
+/* Checkpoints and truncates the write-ahead log, which has old versions of pages. Returns false if
+ * that fails, or a reader still uses the log. */
+bool sys_sqlite_empty_log(struct sys_sqlite *db);
 
 /* One execution of a statement: bind the parameters in order, then either run it, or read its rows
  * and end it. The first failure is kept, and sys_sqlite_end() returns it. Bound data must stay

@@ -123,6 +123,16 @@ def test_the_graph_of_a_pipeline(node_modules, closed):
 
 
 @needs_browser
+def test_a_run_from_start_to_deletion(node_modules, closed):
+    closed.api("PUT", "jobs/report", shell(
+        'echo "$0|$1|$WORD"; seq 6000; cd /out; mkdir pages; seq 9 > sums.csv; '
+        'echo "$WORD" > "pages/a #1.html"', files="/out"))
+    visit(node_modules, "a_run_from_start_to_deletion", f"https://{closed.nodes['alpha'].addr}",
+          closed, closed.admin)
+    closed.api("DELETE", "jobs/report")
+
+
+@needs_browser
 def test_a_token_that_may_only_read(node_modules, closed):
     token = closed.api("POST", "tokens", {"name": "guest", "scopes": ["read"]})["token"]
     visit(node_modules, "a_reader", f"https://{closed.nodes['alpha'].addr}", closed, token)

@@ -321,6 +321,9 @@ static void look(struct api_call *c)
 static void wait_begin(struct api_call *c, const struct run *run, bool replayed,
                        const uint8_t hash[32])
 {
+    if (api_refuse_deleted(c, run)) {
+        return;
+    }
     api_audit_accepted(c, run, 200);
     struct invoke *v = api_state_new(c, sizeof *v, NULL);
     if (v == NULL) {

@@ -210,6 +210,10 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
                                      .headers = buf_cstr(&headers),
                                      .body = buf_str(body) };
     rc = cli_call_as(ctx, &req, &doc, NULL, e);
+    if (rc == 0 && json_flag(json_root(doc), "deleted")) {
+        return err_say(e, -ESTALE, "this key has started batch %s, which was deleted",
+                       json_text(json_root(doc), "id"));
+    }
     if (rc == 0 && str_starts(cli_json_str(json_root(doc), "detail"), "then: ")) {
         (void)cli_fail(0, "warning: %s", json_text(json_root(doc), "detail"));
     }

@@ -227,6 +227,36 @@ static int print_worker_log(struct cli_ctx *ctx, const struct json *worker)
     return copy_stream(ctx, buf_cstr(&target), false, &bytes);
 }
 
+static int print_all_logs(struct cli_ctx *ctx, const char *stream)
+{
+    AUTO_BUF struct buf query = BUF_INIT(TARGET_MAX);
+
+    if (cli_args_has(&ctx->args, "follow") || cli_args_has(&ctx->args, "attempt")) {
+        return cli_fail(CLI_EXIT_USAGE,
+                        "'--follow' and '--attempt' are for one run, not for '--all'");
+    }
+    (void)buf_addf(&query, "stream=%s%s", stream,
+                   cli_args_has(&ctx->args, "times") ? "&times=1" : "");
+    const int code = add_number(ctx, "tail", &query);
+    return code != 0 ? code : cli_print_all_logs(ctx, buf_cstr(&query));
+}
+
+/* Says that --since has read only one run, if the user has named that run by its job. */
+static void suggest_all(struct cli_ctx *ctx, const char *run)
+{
+    AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    const char *word = ctx->args.pos[0];
+    struct err e;
+
+    word += str_starts(str_of(word), "job/") ? 4 : 0;
+    (void)buf_addf(&target, "/v1/runs/%s", run);
+    if (cli_get(ctx, buf_cstr(&target), &doc, &e) == 0 &&
+        str_eqs(cli_json_str(json_root(doc), "job"), word)) {
+        (void)cli_fail(0, "this is only the newest run of %s: add --all for all its runs", word);
+    }
+}
+
 int cli_cmd_logs(struct cli_ctx *ctx)
 {
     const struct cli_args *a = &ctx->args;
@@ -238,6 +268,14 @@ int cli_cmd_logs(struct cli_ctx *ctx)
     AUTO_JSON struct json_doc *worker = NULL;
     struct err e;
     struct err no_worker;
+    const char *stream = both ? "both" : out ? "stdout" : "stderr";
+    const char *filter = cli_find_run_filter(a);
+    if (cli_args_has(a, "all")) {
+        return print_all_logs(ctx, stream);
+    }
+    if (filter != NULL) {
+        return cli_fail(CLI_EXIT_USAGE, "'--%s' selects runs of a job: add '--all'", filter);
+    }
     int rc = cli_resolve_run(ctx, a->pos[0], run, sizeof(run), &e);
     if ((rc == -ENOENT || (rc == 0 && is_id_of_no_run(ctx, a->pos[0]))) &&
         cli_call_worker(ctx, "GET", a->pos[0], &worker, &no_worker) == 0) {
@@ -246,7 +284,10 @@ int cli_cmd_logs(struct cli_ctx *ctx)
     if (rc != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
-    int code = print_logs(ctx, run, both ? "both" : out ? "stdout" : "stderr", &bytes);
+    if (cli_args_has(a, "since")) {
+        suggest_all(ctx, run);
+    }
+    int code = print_logs(ctx, run, stream, &bytes);
     bool nothing = bytes == 0 && !out && !err && !both;
     if (code == 0 && (ctx->tty_err || nothing)) {
         say_more(ctx, run, nothing);

@@ -137,7 +137,7 @@ int cli_cmd_members(struct cli_ctx *ctx)
 
 /* ---- lists that come in pages ---- */
 
-static int limit_of(const struct cli_ctx *ctx, uint64_t standard, uint64_t *ret)
+int cli_read_limit(const struct cli_ctx *ctx, uint64_t standard, uint64_t *ret)
 {
     const char *given = cli_args_value(&ctx->args, "limit");
     *ret = standard;
@@ -151,7 +151,7 @@ int cli_cmd_table(struct cli_ctx *ctx)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct cli_pages p = { .key = "rows", .view = cli_view_table };
-    int rc = limit_of(ctx, 0, &p.limit);
+    int rc = cli_read_limit(ctx, 0, &p.limit);
     (void)buf_adds(&target, "/v1/table");
     cli_target_option(ctx, &target, "type");
     p.target = buf_cstr(&target);
@@ -184,28 +184,86 @@ static void view_counts(struct cli_view *v, const struct json *root)
     cli_view_counts(v, json_get(root, "counts"));
 }
 
+int cli_target_runs(struct cli_ctx *ctx, const char *job, struct buf *target, struct err *e)
+{
+    static const char *const filters[] = { "state", "trigger", "reason", "since", "until", "id" };
+    const char *label;
+
+    (void)buf_adds(target, "/v1/runs");
+    cli_target_add(target, "job", job);
+    for (size_t i = 0; i < ARRAY_LEN(filters); i++) {
+        cli_target_option(ctx, target, filters[i]);
+    }
+    for (size_t i = 0; (label = cli_args_next(&ctx->args, "label", &i)) != NULL;) {
+        cli_target_add(target, "label", label);
+    }
+    cli_target_add(target, "node", cli_args_value(&ctx->args, "on"));
+    int rc = target_run(ctx, target, "batch", e);
+    rc = rc != 0 ? rc : target_run(ctx, target, "parent", e);
+    return rc != 0 ? rc : target_run(ctx, target, "pipeline", e);
+}
+
+const char *cli_find_run_filter(const struct cli_args *args)
+{
+    static const char *const names[] = { "state",    "batch",  "on",    "until",
+                                         "trigger",  "reason", "label", "parent",
+                                         "pipeline", "id",     "limit" };
+
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+        if (cli_args_has(args, names[i])) {
+            return names[i];
+        }
+    }
+    return NULL;
+}
+
+/* Prints the ids that it deletes, because a word such as "last" names another run afterwards. */
+static int remove_runs(struct cli_ctx *ctx)
+{
+    const struct cli_args *a = &ctx->args;
+    int code = CLI_EXIT_OK;
+
+    if (strcmp(a->pos[0], "rm") != 0) {
+        return cli_fail(CLI_EXIT_USAGE, "unexpected argument '%s': -j selects the runs of a job",
+                        a->pos[0]);
+    }
+    if (a->pos_len == 1 || cli_find_run_filter(a) != NULL || cli_args_has(a, "job") ||
+        cli_args_has(a, "since") || cli_args_has(a, "count")) {
+        return cli_fail(CLI_EXIT_USAGE, "'agent runs rm' takes RUN ..., and no filters");
+    }
+    for (size_t i = 1; i < a->pos_len; i++) {
+        AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+        char id[64] = "";
+        struct err e;
+        /* A pattern or an unset shell variable would resolve to the newest run of any job. */
+        const bool is_vague = strchr(a->pos[i], '*') != NULL || a->pos[i][0] == '\0' ||
+                              strcmp(a->pos[i], "job/") == 0;
+        const int rc = is_vague ? err_say(&e, -EINVAL, "name one run, by its id")
+                                : cli_resolve_run(ctx, a->pos[i], id, sizeof id, &e);
+        cli_target(&target, "/v1/runs/", str_of(id), "");
+        if (rc != 0 || cli_call(ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, &e) != 0) {
+            code = cli_fail(CLI_EXIT_FAILED, "%s: %s", a->pos[i], e.text);
+        } else if (ctx->view.format != CLI_FORMAT_QUIET) {
+            cli_text_safe(&ctx->out, str_of(id));
+            (void)buf_adds(&ctx->out, " removed\n");
+        }
+    }
+    return cli_print(ctx, code);
+}
+
 int cli_cmd_runs(struct cli_ctx *ctx)
 {
-    static const char *const filters[] = { "job",   "state", "trigger", "reason",
-                                           "since", "until", "id" };
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     struct cli_pages p = { .key = "runs", .view = cli_view_runs };
-    const char *label;
     struct err e;
-    int rc = limit_of(ctx, RUNS_DEFAULT, &p.limit);
+    if (ctx->args.pos_len != 0) {
+        return remove_runs(ctx);
+    }
+    int rc = cli_read_limit(ctx, RUNS_DEFAULT, &p.limit);
     if (rc != 0) {
         return rc;
     }
-    (void)buf_adds(&target, "/v1/runs");
-    for (size_t i = 0; i < ARRAY_LEN(filters); i++) {
-        cli_target_option(ctx, &target, filters[i]);
-    }
-    for (size_t i = 0; (label = cli_args_next(&ctx->args, "label", &i)) != NULL;) {
-        cli_target_add(&target, "label", label);
-    }
-    cli_target_add(&target, "node", cli_args_value(&ctx->args, "on"));
-    if (target_run(ctx, &target, "batch", &e) != 0 || target_run(ctx, &target, "parent", &e) != 0 ||
-        target_run(ctx, &target, "pipeline", &e) != 0) {
+    if (cli_target_runs(ctx, cli_args_value(&ctx->args, "job"), &target, &e) != 0) {
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     if (cli_args_has(&ctx->args, "count")) {
@@ -282,7 +340,7 @@ int cli_cmd_failed(struct cli_ctx *ctx)
 
     if (a->pos_len == 0 || (strcmp(a->pos[0], "ls") == 0 && a->pos_len == 1)) {
         failed_pages(ctx, &target, &p);
-        int rc = limit_of(ctx, RUNS_DEFAULT, &p.limit);
+        int rc = cli_read_limit(ctx, RUNS_DEFAULT, &p.limit);
         return rc != 0 ? rc : cli_show_pages(ctx, &p);
     }
     if (strcmp(a->pos[0], "retry") != 0 || all == (a->pos_len > 1)) {
@@ -343,7 +401,7 @@ int cli_cmd_jobs(struct cli_ctx *ctx)
                         word);
     }
     struct cli_pages p = { .target = "/v1/jobs", .key = "jobs", .view = cli_view_jobs };
-    int rc = limit_of(ctx, 0, &p.limit);
+    int rc = cli_read_limit(ctx, 0, &p.limit);
     return rc != 0 ? rc : cli_show_pages(ctx, &p);
 }
 

@@ -327,6 +327,9 @@ int cli_cmd_submit(struct cli_ctx *ctx)
     if (str_copy(id, sizeof(id), cli_json_str(json_root(doc), "id")) != 0 || id[0] == '\0') {
         return cli_fail(wait ? CLI_EXIT_AGENT : CLI_EXIT_FAILED, "the node's answer names no run");
     }
+    if (wait && json_flag(json_root(doc), "deleted")) {
+        return cli_fail(CLI_EXIT_AGENT, "this key has started run %s, which was deleted", id);
+    }
     if (wait) {
         AUTO_FD int signals = cli_catch_signals(&e);
         if (signals < 0) {

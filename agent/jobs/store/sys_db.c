@@ -92,6 +92,10 @@ static const char beside[] =
     "CREATE INDEX IF NOT EXISTS step_by_root ON step(root);"
     "CREATE TABLE IF NOT EXISTS disk("
     " node INTEGER NOT NULL UNIQUE, disk INTEGER NOT NULL, adopted INTEGER NOT NULL);"
+    /* The runs from `id` to `last` were deleted by a user. */
+    "CREATE TABLE IF NOT EXISTS tombstone("
+    " id BLOB NOT NULL PRIMARY KEY, last BLOB NOT NULL, deleted INTEGER NOT NULL,"
+    " record TEXT NOT NULL);"
     /* The runs whose large files this node keeps for another owner, and the node that has last
      * confirmed those files (0: none). */
     "CREATE TABLE IF NOT EXISTS large_files("
@@ -113,6 +117,10 @@ static const char beside[] =
 #define IS_SPARED \
     "(k.batch IS NOT NULL AND " BATCH_IS_OPEN " OR EXISTS (SELECT 1 FROM step s" \
     " WHERE s.id = coalesce(k.batch, k.id) AND " ROOT_IS_OPEN "))"
+/* The idempotency keys k whose run r, or its tombstone t, is in the store. */
+#define FROM_KEYS \
+    " FROM request_key k LEFT JOIN run r ON r.id = k.run LEFT JOIN tombstone t ON t.id = k.run" \
+    " WHERE coalesce(r.id, t.id) IS NOT NULL"
 #define FROM_RUNS " FROM run r LEFT JOIN card k ON k.owner = 0 AND k.id = r.id"
 
 static const char *const statements[JOB_ST_COUNT_] = {
@@ -158,8 +166,8 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_TOTAL_GET] = "SELECT value FROM total WHERE name = ?",
     [JOB_ST_TOTAL_ADD] = "INSERT INTO total(name, value) VALUES(?,?) ON CONFLICT DO"
                          " UPDATE SET value = value + excluded.value",
-    [JOB_ST_KEY_GET] = "SELECT k.hash, r.record FROM request_key k JOIN run r ON r.id = k.run"
-                       " WHERE k.key = ? AND k.created > ?",
+    [JOB_ST_KEY_GET] =
+        "SELECT k.hash, coalesce(r.record, t.record)" FROM_KEYS " AND k.key = ? AND k.created > ?",
     [JOB_ST_KEY_PUT] =
         "INSERT OR REPLACE INTO request_key(key, hash, run, created) VALUES(?,?,?,?)",
     [JOB_ST_KEY_OF_RUN] =
@@ -238,13 +246,12 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_MERGED_COUNT] = "SELECT count(*) FROM run_merged WHERE id = ?",
     [JOB_ST_MERGED_DELETE] = "DELETE FROM run_merged WHERE id = ?",
     [JOB_ST_CLAIM_GET] = "SELECT hash, run, created FROM claim WHERE key = ?1 AND created > ?2"
-                         " UNION ALL SELECT k.hash, k.run, k.created FROM request_key k"
-                         " JOIN run r ON r.id = k.run WHERE k.key = ?1 AND k.created > ?2 LIMIT 1",
+                         " UNION ALL SELECT k.hash, k.run, k.created" FROM_KEYS
+                         " AND k.key = ?1 AND k.created > ?2 LIMIT 1",
     [JOB_ST_CLAIMS] = "SELECT key, hash, run, created FROM claim"
                       " WHERE key > ? AND +created > ? ORDER BY key LIMIT ?",
-    [JOB_ST_RUN_KEYS] = "SELECT k.key, k.hash, k.run, k.created FROM request_key k"
-                        " CROSS JOIN run r ON r.id = k.run"
-                        " WHERE k.key > ? AND +k.created > ? ORDER BY k.key LIMIT ?",
+    [JOB_ST_RUN_KEYS] = "SELECT k.key, k.hash, k.run, k.created" FROM_KEYS
+                        " AND k.key > ? AND +k.created > ? ORDER BY k.key LIMIT ?",
     [JOB_ST_CLAIM_PUT] = "INSERT OR REPLACE INTO claim(key, hash, run, created) VALUES(?,?,?,?)",
     [JOB_ST_CLAIM_DROP] = "DELETE FROM claim WHERE key = ? AND run = ?",
     [JOB_ST_CLAIM_OLD] = "DELETE FROM claim WHERE key IN (SELECT key FROM claim"
@@ -282,6 +289,16 @@ static const char *const statements[JOB_ST_COUNT_] = {
         " AND NOT EXISTS (SELECT 1 FROM copy WHERE id = ?1)",
     [JOB_ST_BODIES_OLD] = "DELETE FROM body WHERE alone > 0 AND alone <= ?"
                           " AND NOT EXISTS (SELECT 1 FROM run WHERE run.id = body.id)",
+    [JOB_ST_TOMBSTONE_PUT] = "INSERT OR IGNORE INTO tombstone VALUES(?,?,?,?)",
+    [JOB_ST_TOMBSTONE_GET] = "SELECT record FROM tombstone WHERE last >= ?1"
+                             " AND id = (SELECT max(id) FROM tombstone WHERE id <= ?1)",
+    [JOB_ST_TOMBSTONE_OLD] = "DELETE FROM tombstone WHERE deleted < ?",
+    [JOB_ST_RANGE_ATTEMPTS] =
+        "SELECT id, attempt FROM run WHERE id BETWEEN ?1 AND ?2 UNION ALL"
+        " SELECT id, json_extract(record, '$.attempt') FROM copy WHERE id BETWEEN ?1 AND ?2",
+    [JOB_ST_RANGE_OPEN] =
+        "SELECT 1 FROM run WHERE id BETWEEN ?1 AND ?2 AND (ended = 0 OR outbox = 2) UNION ALL"
+        " SELECT 1 FROM copy WHERE id BETWEEN ?1 AND ?2 AND (ended = 0 OR outbox = 2)",
 #define AMONG(job) " instr(?1, ' ' || " job " || ' ')"
     [JOB_ST_STARTS_LIVE] =
         "SELECT record FROM run WHERE state = 'running' AND ended < ?2 AND" AMONG("job"),
@@ -319,6 +336,9 @@ int job_db_commit(struct job_db *db)
     if (r == 0 && db->has_shrunk) {
         db->has_shrunk = false;
         (void)sqlite3_wal_checkpoint(db->sql.c, NULL);
+    }
+    if (r == 0 && db->has_deleted) {
+        db->has_deleted = !sys_sqlite_empty_log(&db->sql);
     }
     return r;
 }

@@ -8,6 +8,7 @@
  *   sys_db_body.c           small payloads, outputs and samples
  *   sys_db_job.c            job documents, statistics, retention
  *   sys_db_evict.c          which runs retention deletes first
+ *   sys_db_tombstone.c      runs that a user has deleted
  *   sys_db_replica.c        replicas of other nodes' runs, claims of keys
  *   sys_db_outbox.c         the outboxes of runs
  *   sys_db_outbox_import.c  imports the pending work of release 0.3.0 into outboxes
@@ -128,6 +129,11 @@ enum job_db_statement {
     JOB_ST_BODIES_DROP_FROM,
     JOB_ST_BODIES_DELETE,
     JOB_ST_BODIES_OLD,
+    JOB_ST_TOMBSTONE_PUT,
+    JOB_ST_TOMBSTONE_GET,
+    JOB_ST_TOMBSTONE_OLD,
+    JOB_ST_RANGE_ATTEMPTS,
+    JOB_ST_RANGE_OPEN,
     JOB_ST_COUNT_
 };
 
@@ -169,6 +175,7 @@ struct job_db {
     int64_t rest_us;   /* when old revisions, deleted jobs and empty counters were last purged */
     int64_t passed_us; /* all remaining runs that ended before this time failed or are spared */
     bool has_shrunk;   /* pages were freed, so the next checkpoint shortens the file */
+    bool has_deleted;  /* the write-ahead log may hold data of a run that a user has deleted */
     /* Runs of live batches that job_db_find_oldest() skips until job_db_shares_rewind(). */
     struct job_db_spared {
         int64_t until_us, bytes;
@@ -402,5 +409,18 @@ int job_db_delete_step(struct job_db *db, const struct ulid *id);
 /* The caller frees *ret. */
 int job_db_read_steps(struct job_db *db, const struct ulid *root, struct run **ret, size_t *ret_n,
                       bool *ret_more);
+
+/* --- deleted runs (uv_store_tombstones.h) --- */
+
+int job_db_put_tombstone(struct job_db *db, const struct run *tombstone, int64_t deleted_us);
+/* -ESTALE: a tombstone covers the id. */
+int job_db_refuse_deleted(struct job_db *db, const struct ulid *id);
+/* There may be more to delete if *ret_n is `limit`. A run may be listed twice. */
+int job_db_delete_covered(struct job_db *db, const struct run *tombstone,
+                          struct job_store_gone *gone, size_t limit, size_t *ret_n);
+/* Deletes the other rows of runs whose records were deleted. */
+int job_db_delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n);
+int job_db_find_open_run(struct job_db *db, const struct run *run, bool *ret_found);
+int job_db_expire_tombstones(struct job_db *db, int64_t before_us);
 
 #endif

@@ -346,7 +346,7 @@ static int delete_runs(struct job_db *db, const struct job_store_gone *gone, siz
     return r;
 }
 
-static int delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n)
+int job_db_delete_belongings(struct job_db *db, const struct job_store_gone *gone, size_t n)
 {
     int r = 0;
 
@@ -388,7 +388,7 @@ int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention 
     r = r != 0 ? r
                : job_db_retain_replicas(db, old.cutoff, keep->bytes, tenants, gone + n, limit - n,
                                         &copies);
-    r = r != 0 ? r : delete_belongings(db, gone, n + copies);
+    r = r != 0 ? r : job_db_delete_belongings(db, gone, n + copies);
     r = r != 0 ? r : delete_keys(db, JOB_ST_KEY_OLD, now_us, limit, &more);
     r = r != 0 ? r : delete_keys(db, JOB_ST_CLAIM_OLD, now_us, limit, &more);
     if (r == 0 && (now_us < db->rest_us || now_us - db->rest_us >= REST_US)) {

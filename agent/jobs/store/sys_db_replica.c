@@ -231,6 +231,20 @@ static int restore_end(struct job_db *db, struct job_replica *v)
     return v->restored ? bodies_put(db, v) : r == -ENOENT || r == -ESTALE ? 0 : r;
 }
 
+static int add_unknown_run(struct job_db *db, struct job_replica *v)
+{
+    int r = job_db_refuse_deleted(db, &v->run.id);
+
+    if (r == -ESTALE) { /* the sender will get the tombstone from the shared table */
+        v->said = JOB_REPLICA_KEPT;
+        v->dropped = true;
+        return 0;
+    }
+    v->said = v->full ? JOB_REPLICA_KEPT : JOB_REPLICA_WANTED;
+    r = r != 0 || !v->full ? r : replica_add(db, v, v->spec);
+    return r != 0 || !v->full ? r : bodies_put(db, v);
+}
+
 int job_db_replicate(struct job_db *db, struct job_replica *v)
 {
     struct run have;
@@ -279,12 +293,7 @@ int job_db_replicate(struct job_db *db, struct job_replica *v)
     if (r == 0) {
         return judge(db, v, &have, true);
     }
-    if (r != -ENOENT) {
-        return r;
-    }
-    v->said = v->full ? JOB_REPLICA_KEPT : JOB_REPLICA_WANTED;
-    r = v->full ? replica_add(db, v, v->spec) : 0;
-    return r != 0 || !v->full ? r : bodies_put(db, v);
+    return r == -ENOENT ? add_unknown_run(db, v) : r;
 }
 
 /* ---- reading and taking over ---- */

@@ -166,6 +166,7 @@ int job_db_accept(struct job_db *db, const struct run *run, struct str spec, str
         return r != 0 ? r : same ? 0 : -EEXIST;
     }
     r = run_is_of_batch(run) && run->attempt > 1 ? job_db_drop_replica(db, &run->id) : 0;
+    r = r != 0 || !run_is_of_batch(run) ? r : job_db_refuse_deleted(db, &run->id);
     r = r != 0 ? r : run_add(db, run, spec);
     r = r != 0 ? r
                : job_db_count(db, run->job, run->revision, (enum run_state)run->state,

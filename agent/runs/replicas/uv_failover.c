@@ -734,7 +734,8 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
     if (v->restored) {
         log_warn("run %s had ended after this node's store was written: a replica has its result",
                  base_id_text(stands->id, id));
-    } else if (!runs_is_leaving(n) && job_core_run(queue_of(n), stands->id, &now)) {
+    } else if (!runs_is_leaving(n) && !stands->is_deleted &&
+               job_core_run(queue_of(n), stands->id, &now)) {
         log_warn("run %s is '%s's now (epoch %u): this node lets it go",
                  base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
     }

@@ -2,6 +2,7 @@
  * members are asked, AT_ONCE at a time. */
 #include <errno.h>
 
+#include "agent/jobs/uv_store_tombstones.h"
 #include "agent/runs/replicas/uv_replication.h"
 #include "common/code_probe.h"
 
@@ -186,6 +187,19 @@ static void ask_entry_node(struct settling *x)
     }
 }
 
+static void on_tombstone(void *arg, int status, const struct run *tombstone, const struct job *spec)
+{
+    struct settling *x = arg;
+
+    if (status != 0) {
+        ask_entry_node(x);
+        return;
+    }
+    CODE_PROBE(claim_of_deleted_run);
+    x->run = *tombstone;
+    settled(x, true);
+}
+
 /* Decides whether the run that was found has been accepted. A run's record and replicas are written
  * before the run is accepted, and are deleted if it is refused, so only the owner knows the
  * outcome. A run that was ever placed has been accepted. */
@@ -195,7 +209,7 @@ static void on_located(void *arg, const char *name, const struct run *run)
     struct node *n = x->node;
 
     if (run == NULL) {
-        ask_entry_node(x);
+        base_asked(job_store_get_tombstone(n->store, scope_of(x), x->run.id, on_tombstone, x));
         return;
     }
     (void)str_copy(x->name, sizeof(x->name), str_of(name));

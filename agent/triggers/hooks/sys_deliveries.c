@@ -22,7 +22,17 @@ static const char *const migrations[DELIVERIES_DB_VERSION] = {
 
 #define HEAD "id, job, hook, sender, at, result, run, detail, bytes"
 
-enum statement { ST_ADD, ST_OLD, ST_MANY, ST_REFUSED, ST_LARGE, ST_LIST, ST_GET, ST_COUNT_ };
+enum statement {
+    ST_ADD,
+    ST_OLD,
+    ST_MANY,
+    ST_REFUSED,
+    ST_LARGE,
+    ST_LIST,
+    ST_GET,
+    ST_DELETE,
+    ST_COUNT_
+};
 
 static const char *const statements[ST_COUNT_] = {
     [ST_ADD] = "INSERT OR REPLACE INTO delivery(" HEAD ", headers, query, body)"
@@ -37,6 +47,7 @@ static const char *const statements[ST_COUNT_] = {
     [ST_LIST] = "SELECT " HEAD " FROM delivery WHERE (?1 = '' OR job GLOB ?1)"
                 " AND (?2 = '' OR hook = ?2) ORDER BY id DESC LIMIT ?3",
     [ST_GET] = "SELECT " HEAD ", headers, query, body FROM delivery WHERE id = ?",
+    [ST_DELETE] = "DELETE FROM delivery WHERE run = ?",
 };
 _Static_assert(DELIVERY_REFUSED == 4, "as the statements say");
 
@@ -135,6 +146,18 @@ int trigger_deliveries_add(struct deliveries_db *db, const struct delivery_row *
     rc = rc == 0 ? sys_sqlite_exec(&db->db, "COMMIT") : rc;
     if (rc != 0 && sqlite3_get_autocommit(db->db.c) == 0) {
         (void)sqlite3_exec(db->db.c, "ROLLBACK", NULL, NULL, NULL);
+    }
+    return rc;
+}
+
+int trigger_deliveries_delete(struct deliveries_db *db, struct str run)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_DELETE);
+
+    sys_sqlite_bind_text(&u, run);
+    const int rc = sys_sqlite_run(&u);
+    if (rc == 0 && sqlite3_changes(db->db.c) != 0) {
+        (void)sys_sqlite_empty_log(&db->db);
     }
     return rc;
 }

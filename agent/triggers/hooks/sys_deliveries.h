@@ -63,6 +63,8 @@ struct deliveries_db *trigger_deliveries_close(struct deliveries_db *db);
 /* Adds the rows and deletes what exceeds the limits, in one transaction. */
 int trigger_deliveries_add(struct deliveries_db *db, const struct delivery_row *rows, size_t n,
                            const struct delivery_limits *limits);
+/* Deletes the deliveries that started this run, or got it as their response. */
+int trigger_deliveries_delete(struct deliveries_db *db, struct str run);
 typedef void deliveries_each_fn(void *arg, const struct delivery_row *row);
 /* Lists deliveries newest first, without headers, query and body. job and hook filter the list
  * unless they are empty. */

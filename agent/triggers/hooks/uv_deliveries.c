@@ -325,6 +325,51 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
     }
 }
 
+/* ---- deleting ---- */
+
+struct delete_job {
+    struct deliveries_db *db;
+    char run[ULID_TEXT_CAP];
+    int rc;
+};
+
+struct deleting {
+    struct delete_job *job;
+};
+
+static void delete_rows(void *p)
+{
+    struct delete_job *job = p;
+
+    job->rc = trigger_deliveries_delete(job->db, str_of(job->run));
+}
+
+static void on_deleted(void *arg)
+{
+    const struct deleting *d = arg;
+
+    if (d->job->rc != 0) {
+        log_warn("the web hook of the deleted run %s stays until the next start: %s", d->job->run,
+                 err_name(d->job->rc));
+    }
+    (void)scope_end(scope_of(d));
+}
+
+void triggers_deliveries_delete(struct node *n, const struct run *run)
+{
+    struct deliveries *x = triggers_hooks_deliveries(n);
+
+    if (run->trigger != RUN_TRIGGER_HOOK || x == NULL || x->db == NULL) {
+        return;
+    }
+    flush(x);
+    struct deleting *d = base_open(scope_of(x), sizeof *d, NULL);
+    d->job = base_alloc(scope_of(d), sizeof *d->job, NULL);
+    d->job->db = x->db;
+    ulid_format(run->id, d->job->run);
+    SCOPE_WORK_IN(&x->queue, &d->job, delete_rows, on_deleted, d);
+}
+
 /* ---- reading ---- */
 
 static void on_listed(void *arg, const struct delivery_row *row)

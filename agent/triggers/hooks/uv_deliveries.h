@@ -59,6 +59,8 @@ void triggers_delivery_free(struct delivery *d);
  * or NULL. */
 void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum delivery_result result,
                              const struct ulid *run, const char *detail);
+/* Deletes the deliveries of a deleted run, because they hold its payload. */
+void triggers_deliveries_delete(struct node *n, const struct run *run);
 
 /* Receives the stored delivery that is to be redelivered. Ownership of d passes to the callee. */
 typedef void deliveries_again_fn(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg);

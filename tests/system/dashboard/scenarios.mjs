@@ -133,6 +133,41 @@ export async function an_empty_log({ api, open, page, sees, signIn }) {
   assert.equal(await page.locator("#log p.quiet").count(), 0);
 }
 
+export async function a_run_from_start_to_deletion({ api, audit, expected, heading, page, sees, signIn }) {
+  await signIn("/jobs/report", "report");
+  await page.getByRole("button", { name: "Run now" }).click();
+  await page.getByLabel("Arguments").fill("a+b (c)\nd");
+  await page.getByLabel("Variables").fill("WORD");
+  await page.keyboard.press("Control+Enter");
+  await sees("is not NAME=value");
+  await page.getByLabel("Variables").fill(`WORD=${MARKUP}`);
+  await page.keyboard.press("Control+Enter");
+  await heading("succeeded");
+
+  // The match is before the 5,000 lines that the page loads at first.
+  const search = page.getByLabel("Search the log");
+  await search.fill("A+B (");
+  await search.press("Enter");
+  await sees(/^1 line found$/);
+  assert.match(await page.locator("#log").innerText(), /^\S+ +a\+b \(c\)\|d\|<img src=x>\s*$/);
+  assert.equal(await page.locator("#log mark").innerText(), "a+b (");
+  assert(await search.evaluate((node) => node === document.activeElement));
+  await audit("a search and files", [[390, "dark"]]);
+  await search.fill("");
+  await page.locator("#log").getByText("6000").waitFor();
+
+  const download = page.waitForEvent("download");
+  await page.locator("#files").getByText("pages/a #1.html").click();
+  assert.equal(await readFile(await (await download).path(), "utf8"), `${MARKUP}\n`);
+  assert.equal(await page.locator("main img").count(), 0);
+
+  expected.push(/404/); // an update of the page may cross the deletion
+  await page.getByRole("button", { name: "Delete" }).click();
+  await page.locator("dialog").getByRole("button", { name: "Delete" }).click();
+  await page.waitForURL(/runs\?job=report$/);
+  assert.deepEqual((await api("GET", "runs?job=report")).runs, []);
+}
+
 // A node without a block I/O controller: the page says nothing of the disk, instead of 0 B.
 export async function figures_that_were_not_measured({ api, context, page, sees, signIn, until }) {
   const { id } = await api("POST", "jobs/echo/runs");

@@ -1,0 +1,18 @@
+/* Part of paper_node.h: deleting runs. */
+#ifndef TESTS_UNIT_PAPER_DELETE_H
+#define TESTS_UNIT_PAPER_DELETE_H
+
+#include "agent/runs/uv_delete.h"
+
+void runs_delete(struct node *n, const struct caller *caller, struct ulid id, answer_text_fn *fn,
+                 void *arg)
+{
+    fn(arg, NULL, STR("{}"));
+}
+
+bool runs_level_reached(const struct node *n, enum protocol_level level)
+{
+    return true;
+}
+
+#endif
