@@ -12,7 +12,7 @@ export default async function (status, runs, jobs) {
 			'Standard input is its payload, standard output its result.',
 				`echo hello | agent submit --wait ${image} ${sha.join(' ')}`],
 		['Make it a job', jobs[0] && `${jobs[0].name} is a job.`,
-			'A job has a name. A schedule, a web hook, an event or a sensor can set it off.',
+			'A job has a name. A schedule, a web hook, an event or a sensor can start it.',
 			`echo '{ "name": "sum", "image": "${image}", "command": ${JSON.stringify(sha)} }' | agent apply -f -`]];
 	const due = steps.find(([, done]) => !done);
 	return () => h('.narrow', title(runs ? 'The first run is there' : 'Ready for the first run',

@@ -40,7 +40,7 @@ const what = t => [t.kind === 'after' ? 'After' : capital(KINDS[t.kind]), ' ', q
 	hook: `${t.name}, ${t.verify === 'none' ? 'not signed' : `signed as ${t.verify}`}`, sensor: t.mqtt ?? t.node,
 	event: t.type, after: describeAfter(t)}[t.kind]),
 describePast(t)];
-const when = t => quiet(t.paused ? 'paused' : t.next?.[0] ? ['next ', time(t.next[0].at)]
+const when = t => quiet(t.paused ? 'paused' : t.next?.[0] ? ['next run ', time(t.next[0].at)]
 	: t.last ? link(`runs/${t.last.run}`, 'last ', time(t.last.at)) : 'never');
 
 export const triggersTable = all => table('triggers', 'Trigger|>When|>Actions',

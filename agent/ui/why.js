@@ -2,7 +2,7 @@
 import {by, capital, count, groups, h, list, mark, note, quiet, section, span, table} from './kit.js';
 
 const BASES = {explore: 'The cluster tries it there, to learn.',
-	local: 'It came in there, and no other node promised a clear gain.',
+	local: 'It was submitted to that node, and no other node was expected to be clearly faster.',
 	require: 'It has what the job requires.', prefer: 'It has what the job prefers.',
 	learned: 'It is the best choice by what was learned.', wait: 'The job\'s run time has not been measured yet.',
 	forgotten: 'That is too long ago.'};

@@ -40,13 +40,14 @@ export const since = time => (now() - Date.parse(time)) / 1000;
 export const took = run => run.ended_at ? run.run_seconds
 	: run.state === 'running' ? Math.max(0, since(run.started_at)) : null;
 
-// "14:42:15" today, "Monday 16:02" this week, a date beyond.
+// "14:42:15" today, "tomorrow 01:30", "Monday 16:02" this week, a date beyond.
 const weekday = new Intl.DateTimeFormat('en', {weekday: 'long'});
 export function clock(time, length = 5) {
 	const t = new Date(time), text = t.toTimeString();
-	return t.toDateString() === new Date(now()).toDateString() ? text.slice(0, length)
-		: Math.abs(now() - t) < 6 * 864e5 ? `${weekday.format(t)} ${text.slice(0, 5)}`
-		: t.toLocaleDateString('sv');
+	const days = Math.round((new Date(t).setHours(12, 0, 0) - new Date(now()).setHours(12, 0, 0)) / 864e5);
+	if (!days) return text.slice(0, length);
+	const day = ['yesterday', '', 'tomorrow'][days + 1] ?? weekday.format(t);
+	return Math.abs(days) <= 6 ? `${day} ${text.slice(0, 5)}` : t.toLocaleDateString('sv');
 }
 
 // Completes "NAME …".

@@ -253,7 +253,8 @@ static int post(struct cli_ctx *ctx, struct payload *load, const char *target,
         struct err said;
         rc = cli_problem(status, buf_str(&answer), NULL, &said);
         bool unknown = strstr(buf_cstr(&answer), "\"unknown_image\"") != NULL;
-        bool bare = unknown && !cli_is_image(str_of(ctx->args.pos[0]));
+        bool bare = unknown && !str_starts(str_of(target), "/v1/jobs/") &&
+                    !cli_is_image(str_of(ctx->args.pos[0]));
         const char *data = cli_args_value(&ctx->args, "data");
         bool detach = unknown && data != NULL && cli_is_image(str_of(data));
         return err_say(e, rc, "%s%s%s%s%s", said.text, bare ? "; no job has that name, either" : "",

@@ -166,10 +166,27 @@ static int add_line(struct taking *t, size_t number, struct str line)
     return rc != 0 || line.n == 0 ? rc : add_run(t, line);
 }
 
+/* Puts the line's number before the message. The parser's own position is within the trimmed line,
+ * and becomes one within the whole input. */
+static int locate_error(struct err *e, size_t number, struct str line)
+{
+    static const char position[] = "line 1, column ";
+    const struct err said = *e;
+    struct str rest = str_slice(str_of(said.text), sizeof position - 1, SIZE_MAX);
+    struct str digits;
+    uint64_t column;
+
+    if (!str_starts(str_of(said.text), position) || !str_split(&rest, ':', &digits) ||
+        str_u64(digits, &column) != 0) {
+        return err_prefix(e, "line %zu", number);
+    }
+    return err_say(e, said.code, "line %zu, column %zu:%.*s", number,
+                   (size_t)column + (size_t)(str_trim(line).p - line.p), STR_ARG(rest));
+}
+
 static int take_lines(struct taking *t, struct sys_lines *in)
 {
-    char where[32];
-    struct str line;
+    struct str line = STR("");
     int rc;
 
     while ((rc = sys_lines_next(in, &line)) == 1) {
@@ -182,8 +199,7 @@ static int take_lines(struct taking *t, struct sys_lines *in)
         (void)err_say(&t->why, rc, "it is over %d bytes", BATCH_LINE_MAX);
         in->line++;
     }
-    (void)snprintf(where, sizeof where, "line %zu", in->line);
-    return rc == 0 || rc == -EFBIG ? rc : err_prefix(&t->why, "%s", where);
+    return rc == 0 || rc == -EFBIG ? rc : locate_error(&t->why, in->line, line);
 }
 
 static int take_one(struct taking *t)
