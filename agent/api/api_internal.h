@@ -321,6 +321,10 @@ bool api_proxy_node(struct api_call *c);
  * api_routes.h says, and sends the result. If the request came from another node that does so, it
  * sends just `own`. Releases own. */
 void api_send_all(struct api_call *c, struct buf *own);
+/* Like api_send_all(), but the members get a GET of `target`, and fn gets the result, possibly
+ * inside this call. It replaces c->state. */
+typedef void api_merged_fn(struct api_call *c, struct str merged);
+void api_get_from_all(struct api_call *c, const char *target, struct str own, api_merged_fn *fn);
 /* An answer_text_fn that does the same as api_send_all(), with the text as this node's part. */
 void api_answer_all(void *arg, const struct answer_error *error, struct str text);
 /* An answer_text_fn for the status: merges the text with the members' data from the shared
@@ -345,6 +349,11 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
 #define API_DECLARE(method, path, handler, ...) void handler(struct api_call *c);
 API_ROUTES(API_DECLARE)
 
+/* uv_api_jobs.c */
+/* Writes the document with its revision, times and author into an open JSON object. */
+void api_job_write_members(struct json_w *w, const struct job *job);
+/* Reads the revision in If-Match, or 0 if there is no such header. -EINVAL. */
+int api_job_read_if_match(const struct api_call *c, uint32_t *ret, struct err *e);
 /* uv_api_runs.c */
 /* Reads the run id from the path, and the attempt from the query (0 if absent). Returns false after
  * sending an error response. */

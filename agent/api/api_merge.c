@@ -1,6 +1,7 @@
 /* Merges the JSON responses of several nodes. */
 #include "agent/api/api_merge.h"
 
+#include <stdio.h>
 #include <string.h>
 
 #include "agent/cluster/rows.h"
@@ -8,6 +9,10 @@
 #include "common/mem.h"
 
 enum { FAILURES_MAX = 10, JOBS_MAX = 1000, WARNINGS_MAX = 64 };
+
+const struct json_limits api_merge_limits = { .depth_max = 64,
+                                              .nodes_max = 2 * 1024 * 1024,
+                                              .keep_numbers = true };
 
 /* ---- helpers ---- */
 
@@ -380,6 +385,45 @@ static void status_write(struct json_w *w, const struct api_part *parts, size_t 
     warnings_write(w, parts, n);
 }
 
+/* Returns the highest revision with a number less than `below`, or NULL. After a network split two
+ * documents can have one number. The later one is taken, as in the shared table. */
+static const struct json *find_revision(const char *key, const struct api_part *parts, size_t n,
+                                        uint64_t below)
+{
+    const struct json *best = NULL;
+
+    for (size_t i = 0; i < n; i++) {
+        const struct json *v = json_first(parts[i].root, key);
+        while (v != NULL && json_count(v, "revision") >= below) {
+            v = v->next;
+        }
+        const uint64_t number = json_count(v, "revision");
+        if (number > json_count(best, "revision") ||
+            (number == json_count(best, "revision") &&
+             str_cmp(text_of(v, "updated_at"), text_of(best, "updated_at")) > 0)) {
+            best = v;
+        }
+    }
+    return best;
+}
+
+static void revisions_write(struct json_w *w, const char *key, const struct api_part *parts,
+                            size_t n, size_t limit)
+{
+    const struct json *v = find_revision(key, parts, n, UINT64_MAX);
+    char last[24] = "";
+
+    json_kv_arr(w, key);
+    for (size_t i = 0; v != NULL && i < limit && i < API_REVISIONS_PAGE; i++) {
+        const uint64_t number = json_count(v, "revision");
+        json_w_value(w, v);
+        (void)snprintf(last, sizeof last, "%llu", (unsigned long long)number);
+        v = find_revision(key, parts, n, number);
+    }
+    json_w_end(w);
+    json_kv_cstr_or_null(w, "next", v != NULL ? last : "");
+}
+
 void api_merge(struct buf *out, enum api_merge how, const char *key, const struct api_part *parts,
                size_t n, size_t limit)
 {
@@ -406,6 +450,9 @@ void api_merge(struct buf *out, enum api_merge how, const char *key, const struc
         break;
     case API_MERGE_PROBLEMS:
         api_merge_problems(&w, parts, n);
+        break;
+    case API_MERGE_REVISIONS:
+        revisions_write(&w, key, parts, n, limit);
         break;
     case API_MERGE_NONE:
         break;

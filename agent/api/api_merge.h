@@ -43,7 +43,14 @@ enum api_merge {
     API_MERGE_STATUS,
     /* each problem once, the most severe first, with one for each member that did not respond */
     API_MERGE_PROBLEMS,
+    /* each revision of a job once, newest first, API_REVISIONS_PAGE at most; sets "next" */
+    API_MERGE_REVISIONS,
 };
+
+enum { API_REVISIONS_PAGE = 10 };
+
+/* For parsing a node's response, so that a job document in it can be written again unchanged. */
+extern const struct json_limits api_merge_limits;
 
 /* Appends the merged document. The first part is this node's. */
 void api_merge(struct buf *out, enum api_merge how, const char *key, const struct api_part *parts,

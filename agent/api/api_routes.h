@@ -98,6 +98,11 @@
     ROUTE("POST", "/v1/jobs/{job}/cancel", api_job_cancel, TOKEN_SUBMIT, JOB, NAMED, \
           MERGE(SUMS, "cancelled"), .wait_ms = 60000) \
     ROUTE("POST", "/v1/jobs/{job}/check", api_job_check, TOKEN_APPLY, JOB, NAMED) \
+    ROUTE("POST", "/v1/jobs/{job}/preview", api_job_preview, TOKEN_APPLY, JOB, NAMED) \
+    ROUTE("GET", "/v1/jobs/{job}/revisions", api_revision_list, TOKEN_READ, JOB, NAMED, \
+          MERGE(REVISIONS, "revisions"), .wait_ms = 2000) \
+    ROUTE("POST", "/v1/jobs/{job}/rollback", api_job_rollback, TOKEN_READ | TOKEN_APPLY, JOB, \
+          NAMED, WRITE, MERGE(REVISIONS, "revisions"), .wait_ms = 2000) \
     ROUTE("GET", "/v1/profiles", api_profile_list, TOKEN_READ, ALL, FILTERED) \
     ROUTE("GET", "/v1/profiles/{job...}", api_profile_get, TOKEN_READ, JOB, NAMED) \
     ROUTE("GET", "/v1/advice", api_advice, TOKEN_READ, ALL, REFUSED) \

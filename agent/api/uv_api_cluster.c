@@ -33,6 +33,9 @@ struct part {
 
 struct scatter {
     struct api_call *call;
+    /* For api_get_from_all(), else NULL. The target is valid only while the requests are made. */
+    const char *target;
+    api_merged_fn *on_merged;
     size_t n, left;
     struct part parts[];
 };
@@ -50,12 +53,12 @@ static void scatter_send(struct scatter *s)
     struct api_call *c = s->call;
     struct api_part *parts = mem_calloc(s->n, sizeof(*parts));
     struct json_doc **docs = mem_calloc(s->n, sizeof(struct json_doc *));
-    const struct json_limits limits = { .nodes_max = 2 * 1024 * 1024 };
     struct buf out = BUF_INIT(API_JSON_MAX);
     for (size_t i = 0; parts != NULL && docs != NULL && i < s->n; i++) {
         const struct part *p = &s->parts[i];
         parts[i] = (struct api_part){ .node = p->node, .state = p->state, .address = p->address };
-        if (p->whole && json_parse(p->text.data, p->text.len, &limits, &docs[i], NULL) == 0) {
+        if (p->whole &&
+            json_parse(p->text.data, p->text.len, &api_merge_limits, &docs[i], NULL) == 0) {
             parts[i].root = json_root(docs[i]);
         }
         parts[i].whole = parts[i].root != NULL && !p->less;
@@ -70,7 +73,11 @@ static void scatter_send(struct scatter *s)
         size_t limit = 0;
         (void)api_query_limit(c->head->query, &limit, NULL); /* the handler has checked it */
         api_merge(&out, c->route->merge, c->route->merge_key, parts, s->n, limit);
-        api_send_json(c, 200, &out);
+        if (s->on_merged != NULL) {
+            s->on_merged(c, buf_str(&out));
+        } else {
+            api_send_json(c, 200, &out);
+        }
     }
     for (size_t i = 0; docs != NULL && i < s->n; i++) {
         docs[i] = json_free(docs[i]);
@@ -108,11 +115,14 @@ static void part_ask(struct part *p)
     struct http_target to;
     char token[1024];
     if (!peer_target(c->api->node, str_of(p->node), &to) ||
-        str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/') {
+        str_copy(target, sizeof(target), s->target != NULL ? str_of(s->target) : c->head->target) !=
+            0 ||
+        target[0] != '/') {
         return;
     }
     struct http_call *up =
-        http_call_new(peer_streams(c->api->node), &to, c->route->method, target, PART_MAX, &events);
+        http_call_new(peer_streams(c->api->node), &to, s->target != NULL ? "GET" : c->route->method,
+                      target, PART_MAX, &events);
     if (up == NULL) {
         return;
     }
@@ -245,7 +255,8 @@ static void missing_add(struct scatter *s)
 }
 
 static void scatter_fill(struct api_call *c, struct str own,
-                         void (*fill)(struct part *p, const struct member *m))
+                         void (*fill)(struct part *p, const struct member *m), const char *target,
+                         api_merged_fn *on_merged)
 {
     const struct node *n = c->api->node;
     size_t members = member_count(n) + absent_count(c);
@@ -255,6 +266,8 @@ static void scatter_fill(struct api_call *c, struct str own,
         return;
     }
     s->call = c;
+    s->target = target;
+    s->on_merged = on_merged;
     struct part *self = part_add(s, n->settings.node.name);
     self->whole = buf_addstr(&self->text, own) == 0;
     LIST_EACH (pos, member_list(n)) {
@@ -287,9 +300,9 @@ static bool is_alone(const struct api_call *c)
     const enum api_merge how = c->route->merge;
 
     REQUIRE(how != API_MERGE_NONE);
-    return api_is_hop(c) ||
-           (how != API_MERGE_ALL && how != API_MERGE_SUMS && how != API_MERGE_PROBLEMS &&
-            list_empty(member_list(c->api->node)) && absent_count(c) == 0);
+    return api_is_hop(c) || (how != API_MERGE_ALL && how != API_MERGE_SUMS &&
+                             how != API_MERGE_PROBLEMS && how != API_MERGE_REVISIONS &&
+                             list_empty(member_list(c->api->node)) && absent_count(c) == 0);
 }
 
 void api_send_all(struct api_call *c, struct buf *own)
@@ -297,7 +310,7 @@ void api_send_all(struct api_call *c, struct buf *own)
     if (buf_error(own) != 0 || is_alone(c)) {
         api_send_json(c, 200, own);
     } else {
-        scatter_fill(c, buf_str(own), fill_asking);
+        scatter_fill(c, buf_str(own), fill_asking, NULL, NULL);
         buf_release(own);
     }
 }
@@ -307,7 +320,7 @@ void api_answer_all(void *arg, const struct answer_error *error, struct str text
     if (error != NULL || is_alone(arg)) {
         api_answer_text(arg, error, text);
     } else {
-        scatter_fill(arg, text, fill_asking);
+        scatter_fill(arg, text, fill_asking, NULL, NULL);
     }
 }
 
@@ -316,6 +329,11 @@ void api_answer_from_table(void *arg, const struct answer_error *error, struct s
     if (error != NULL || is_alone(arg)) {
         api_answer_text(arg, error, text);
     } else {
-        scatter_fill(arg, text, fill_from_table);
+        scatter_fill(arg, text, fill_from_table, NULL, NULL);
     }
+}
+
+void api_get_from_all(struct api_call *c, const char *target, struct str own, api_merged_fn *fn)
+{
+    scatter_fill(c, own, fill_asking, target, fn);
 }

@@ -352,19 +352,50 @@ const struct cli_command cli_commands[CLI_COMMANDS] = {
                      .then = "failed -q",
                      EXAMPLES(failed_examples) },
     [CLI_APPLY] = { .name = "apply",
-                    .usage = "-f FILE ...",
+                    .usage = "-f FILE|DIRECTORY ...",
                     .summary = "create or change jobs from JSON or YAML documents",
                     .text = "FILE holds one document, an array of documents, or several one "
                             "after another; each needs a \"name\". The format is YAML 1.2, or "
                             "JSON with optional comments and trailing commas. All documents are "
                             "checked before the first is applied. A revision is added only when "
                             "something changed. A warning is printed if a run would now lack its "
-                            "image, a secret or a suitable node.",
+                            "image, a secret or a suitable node.\n"
+                            "A DIRECTORY is searched, with its subdirectories, for JSON and YAML "
+                            "files that describe jobs. Two of them may not have the same name.\n"
+                            "With \"code\": {\"from\": BASE} in a document, the folder of its file "
+                            "is pushed on top of the image BASE. For a document on stdin, that "
+                            "is the working directory.",
                     OPTIONS(apply_options),
                     .groups = TABLE,
                     .args_max = CLI_POS_MAX,
                     .words = CLI_WORD_FILE,
                     EXAMPLES(apply_examples) },
+    [CLI_REVISIONS] = { .name = "revisions",
+                        .usage = "JOB [FROM [TO]]",
+                        .summary = "list a job's revisions, or compare two",
+                        .text = "With FROM, shows each value that differs between the revisions "
+                                "FROM and TO (default: the current one). 'agent inspect JOB "
+                                "--revision N' shows a whole document. The last ten revisions are "
+                                "kept, and older ones while runs refer to them.",
+                        OPTIONS(revisions_options),
+                        .groups = LISTING,
+                        .args_min = 1,
+                        .args_max = 3,
+                        .words = CLI_WORD_JOB,
+                        EXAMPLES(revisions_examples) },
+    [CLI_ROLLBACK] = { .name = "rollback",
+                       .usage = "JOB [REVISION]",
+                       .summary = "apply an earlier revision of a job again",
+                       .text = "The document of REVISION (default: the one before the current "
+                               "one) becomes a new revision, so a second rollback undoes the "
+                               "first. A job with \"code\" gets its earlier code back. Values of "
+                               "secrets, and tags that were moved, stay as they are now.",
+                       OPTIONS(rollback_options),
+                       .groups = TABLE,
+                       .args_min = 1,
+                       .args_max = 2,
+                       .words = CLI_WORD_JOB,
+                       EXAMPLES(rollback_examples) },
     [CLI_PUSH] = { .name = "push",
                    .usage = "FILE [REPOSITORY:TAG]",
                    .summary = "push an image archive, or a folder of code, to the node",

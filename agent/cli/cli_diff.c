@@ -134,3 +134,28 @@ void cli_documents_diff(struct cli_view *v, const struct json *old, const struct
 {
     diff(v, STR(""), old, now);
 }
+
+static void name_change(struct buf *out, struct str key, const struct json *old,
+                        const struct json *now)
+{
+    AUTO_BUF struct buf goes = BUF_INIT(DOCUMENT_MAX);
+    AUTO_BUF struct buf comes = BUF_INIT(DOCUMENT_MAX);
+
+    write_value(&goes, old);
+    write_value(&comes, now);
+    if (!is_of_answer(key) && !str_eq(buf_str(&goes), buf_str(&comes))) {
+        (void)buf_addf(out, "%s%.*s", out->len != 0 ? "," : "", STR_ARG(key));
+    }
+}
+
+void cli_documents_name_changes(struct buf *out, const struct json *old, const struct json *now)
+{
+    JSON_EACH (m, now) {
+        name_change(out, m->key, member(old, m->key), m);
+    }
+    JSON_EACH (m, old) {
+        if (member(now, m->key) == NULL) {
+            name_change(out, m->key, m, NULL);
+        }
+    }
+}

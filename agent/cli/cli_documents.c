@@ -179,3 +179,29 @@ int cli_json_to_yaml(struct str text, size_t *documents, struct buf *out)
     }
     return rc;
 }
+
+static bool has_label(const struct json *labels, struct str wanted)
+{
+    const ptrdiff_t equals = str_find(wanted, '=');
+    const struct str key = str_slice(wanted, 0, equals < 0 ? SIZE_MAX : (size_t)equals);
+    struct str value;
+
+    for (const struct json *m = labels != NULL ? labels->child : NULL; m != NULL; m = m->next) {
+        if (str_eq(m->key, key) && json_str(m, &value)) {
+            return equals < 0 || str_eq(value, str_slice(wanted, key.n + 1, SIZE_MAX));
+        }
+    }
+    return false;
+}
+
+const char *cli_find_missing_label(const struct cli_args *a, const struct json *job)
+{
+    const char *label;
+
+    for (size_t i = 0; (label = cli_args_next(a, "label", &i)) != NULL;) {
+        if (!has_label(json_get(job, "labels"), str_of(label))) {
+            return label;
+        }
+    }
+    return NULL;
+}

@@ -32,7 +32,8 @@ static const struct {
     { "keys", CLI_KEY },        { "why", CLI_EXPLAIN },      { "stats", CLI_TOP },
     { "restart", CLI_RETRY },   { "cordon", CLI_DRAIN },     { "uncordon", CLI_DRAIN },
     { "rm", CLI_JOBS },         { "delete", CLI_JOBS },      { "caches", CLI_CACHE },
-    { "artifacts", CLI_FILES }, { "worker", CLI_WORKERS },
+    { "artifacts", CLI_FILES }, { "worker", CLI_WORKERS },   { "deploy", CLI_APPLY },
+    { "undo", CLI_ROLLBACK },   { "revert", CLI_ROLLBACK },  { "diff", CLI_REVISIONS },
 };
 
 const struct cli_command *cli_command_synonym(struct str name)

@@ -12,6 +12,8 @@ static const struct {
     { "Jobs and their runs", CLI_SUBMIT },
     { NULL, CLI_APPLY },
     { NULL, CLI_JOBS },
+    { NULL, CLI_REVISIONS },
+    { NULL, CLI_ROLLBACK },
     { NULL, CLI_RUNS },
     { NULL, CLI_LOGS },
     { NULL, CLI_OUTPUT },

@@ -44,6 +44,8 @@ enum cli_id {
     CLI_RESUME,
     CLI_FAILED,
     CLI_APPLY,
+    CLI_REVISIONS,
+    CLI_ROLLBACK,
     CLI_PUSH,
     CLI_IMAGES,
     CLI_CACHE,
@@ -472,6 +474,8 @@ int cli_json_to_yaml(struct str text, size_t *documents, struct buf *out);
 /* Takes the next JSON value from a text that may hold several. Returns 1 with *ret_doc set, 0 at
  * the end, or -EINVAL. */
 int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e);
+/* Returns the first --label (KEY or KEY=VALUE) that the job lacks, or NULL. */
+const char *cli_find_missing_label(const struct cli_args *a, const struct json *job);
 
 /* ---- comparing two documents of a job (cli_diff.c) ---- */
 
@@ -481,5 +485,14 @@ bool cli_documents_same(const struct json *a, const struct json *b);
 /* Appends a line for each value that is removed or added: "- limits.cpus: 1", "+ limits.cpus: 2".
  */
 void cli_documents_diff(struct cli_view *v, const struct json *old, const struct json *now);
+/* Fills an empty buffer with the top-level fields that differ, unescaped: "image,env". */
+void cli_documents_name_changes(struct buf *out, const struct json *old, const struct json *now);
+
+/* ---- revisions (cli_view_revisions.c) ---- */
+
+/* Prints the first `limit` elements of an array of revisions. */
+void cli_view_revisions(struct cli_view *v, const struct json *array, size_t limit);
+void cli_view_comparison(struct cli_view *v, const struct json *from, const struct json *to);
+void cli_view_rollback(struct cli_view *v, const struct json *before, const struct json *answer);
 
 #endif

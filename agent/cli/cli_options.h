@@ -83,6 +83,7 @@ static const struct cli_example submit_examples[] = {
 };
 
 static const struct cli_option jobs_options[] = {
+    { "label", 'l', "KEY[=VALUE]", true, "only jobs with this label" },
     { "limit", 'n', "N", false, "at most N (default: all)" },
 };
 static const struct cli_example jobs_examples[] = {
@@ -203,6 +204,7 @@ static const struct cli_example cache_examples[] = {
 };
 
 static const struct cli_option inspect_options[] = {
+    { "revision", 0, "N", false, "show this revision of a job" },
     { "tree", 0, NULL, false,
       "show only the run's chain: its root cause and all runs that followed" },
 };
@@ -290,15 +292,35 @@ static const struct cli_example retry_examples[] = {
 };
 
 static const struct cli_option apply_options[] = {
-    { "file", 'f', "FILE", true, "the document ('-': stdin)" },
-    { "dry-run", 0, NULL, false, "check all of them and show each value that would change" },
+    { "file", 'f', "FILE", true, "a file of documents, or a directory ('-': stdin)" },
+    { "exclude", 0, "PATTERN", true, "in a directory, skip files and folders that match" },
+    { "label", 'l', "KEY=VALUE", true, "a label that every document must have" },
+    { "prune", 0, NULL, false, "delete the jobs that have that label but no document" },
+    { "dry-run", 0, NULL, false, "show what would change, and the warnings; change nothing" },
 };
 static const struct cli_example apply_examples[] = {
     { "agent apply -f encrypt.json", "create or change a job" },
     { "agent apply -f jobs.yaml --dry-run", "check the documents without applying them" },
-    { "cat jobs/*.json | agent apply -f -", "several at once" },
+    { "agent apply -f jobs/ --prune -l app=shop",
+      "make the jobs with this label match the directory" },
     { "agent inspect encrypt -o yaml > encrypt.yaml",
       "export the current document, to edit and apply it" },
+};
+
+static const struct cli_option revisions_options[] = {
+    { "limit", 'n', "N", false, "at most N (default: 20; 0: all)" },
+};
+static const struct cli_example revisions_examples[] = {
+    { "agent revisions encrypt", "who changed which fields, and when" },
+    { "agent revisions encrypt 3", "what has changed since revision 3" },
+};
+
+static const struct cli_option rollback_options[] = {
+    { "force", 0, NULL, false, "also if the revision's image or one of its secrets is gone" },
+};
+static const struct cli_example rollback_examples[] = {
+    { "agent rollback encrypt", "undo the last change" },
+    { "agent rollback encrypt 3", "return to revision 3" },
 };
 
 static const struct cli_option push_options[] = {

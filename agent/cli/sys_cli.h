@@ -309,6 +309,7 @@ struct cli_pages {
     const char *key;    /* the response's member with the array, e.g. "runs" */
     uint64_t limit;     /* 0: all */
     void (*view)(struct cli_view *v, const struct json *list);
+    bool filters_labels; /* leave out the elements that lack a --label */
 };
 typedef int cli_page_fn(struct cli_ctx *ctx, const struct json *root, void *arg, struct err *e);
 /* Calls fn with each page; only the first page may be empty. Returns 0 at the end of the list, 1 if
@@ -363,6 +364,9 @@ int cli_cmd_cancel(struct cli_ctx *ctx);
 int cli_cmd_retry(struct cli_ctx *ctx);
 int cli_cmd_debug(struct cli_ctx *ctx);
 int cli_cmd_apply(struct cli_ctx *ctx);
+int cli_cmd_revisions(struct cli_ctx *ctx);
+int cli_inspect_revision(struct cli_ctx *ctx);
+int cli_cmd_rollback(struct cli_ctx *ctx);
 int cli_cmd_push(struct cli_ctx *ctx);
 int cli_cmd_images(struct cli_ctx *ctx);
 int cli_cmd_nodes(struct cli_ctx *ctx);

@@ -18,24 +18,37 @@ void cli_warn_of_partial(const struct json *root)
         cli_text_safe(&names, name);
     }
     if (names.len != 0) {
-        (void)cli_fail(0, "warning: runs of %s may be missing%s", buf_cstr(&names),
+        (void)cli_fail(0, "warning: %s of %s may be missing%s",
+                       json_get(root, "revisions") != NULL ? "revisions" : "runs", buf_cstr(&names),
                        cli_json_null(root, "left_out") ? ""
                                                        : ": an earlier release cannot filter so");
     }
 }
 
-/* Removes ended debug runs from the list `key`. Their records say "succeeded" whatever their
- * command did, so they do not belong in a selection by state. Returns the number removed. */
-static size_t drop_debug_runs(const struct json *root, const char *key)
+static bool is_unwanted(const struct cli_ctx *ctx, const struct cli_pages *p,
+                        const struct json *item)
+{
+    if (p->filters_labels) {
+        return cli_find_missing_label(&ctx->args, item) != NULL;
+    }
+    /* An ended debug run says "succeeded" whatever its command did, so it does not belong in a
+     * selection by state. */
+    return strstr(p->target, "state=") != NULL && json_get(item, "debug") != NULL &&
+           str_eqs(cli_json_str(item, "state"), "succeeded");
+}
+
+/* Removes the unwanted elements from a page. Returns their number. */
+static size_t filter_page(const struct cli_ctx *ctx, const struct cli_pages *p,
+                          const struct json *root)
 {
     struct json *list = root->child;
     size_t dropped = 0;
 
-    while (list != NULL && !str_eqs(list->key, key)) {
+    while (list != NULL && !str_eqs(list->key, p->key)) {
         list = list->next;
     }
     for (struct json **at = list != NULL ? &list->child : NULL; at != NULL && *at != NULL;) {
-        if (json_get(*at, "debug") != NULL && str_eqs(cli_json_str(*at, "state"), "succeeded")) {
+        if (is_unwanted(ctx, p, *at)) {
             *at = (*at)->next;
             list->count--;
             dropped++;
@@ -71,8 +84,7 @@ int cli_each_page(struct cli_ctx *ctx, const struct cli_pages *p, cli_page_fn *f
             cli_warn_of_partial(root);
             warned = true;
         }
-        const size_t dropped =
-            strstr(p->target, "state=") != NULL ? drop_debug_runs(root, p->key) : 0;
+        const size_t dropped = filter_page(ctx, p, root);
         const struct json *list = json_get(root, p->key);
         size_t got = list != NULL && list->type == JSON_ARRAY ? list->count : 0;
         struct str next = cli_json_str(root, "next");

@@ -311,6 +311,9 @@ typedef void job_store_jobs_fn(void *arg, int status, const struct job *const *j
                                bool more);
 int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str after, size_t limit,
                         job_store_jobs_fn *fn, void *arg);
+/* Lists a job's revisions with numbers less than `below`, newest first. A deleted job has none. */
+int job_store_list_revisions(struct job_store *s, struct scope *scope, struct str name,
+                             uint32_t below, size_t limit, job_store_jobs_fn *fn, void *arg);
 /* Lists the images of all stored revisions whose documents contain `part`, one on each line. `part`
  * has at most JOB_STORE_KEY_MAX bytes. */
 typedef void job_store_images_fn(void *arg, int status, struct str images);

@@ -28,13 +28,29 @@ void node_job_check(struct node *n, const struct caller *caller, struct str name
                     struct str document, answer_job_fn *fn, void *arg);
 void node_job_get(struct node *n, struct str name, uint32_t revision /* 0: newest */,
                   answer_job_fn *fn, void *arg);
-void node_job_delete(struct node *n, struct str name, answer_job_fn *fn, void *arg);
+void node_job_delete(struct node *n, struct str name, uint32_t if_match, answer_job_fn *fn,
+                     void *arg);
 
 void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_fn *fn, void *arg);
+/* The job's revisions on this node with numbers less than `below`, newest first. */
+void node_job_list_revisions(struct node *n, struct str name, uint32_t below, size_t limit,
+                             answer_jobs_fn *fn, void *arg);
 
 /* {"lacks": [a sentence for each thing that a run of this job would miss now]}: its image, secrets,
  * the jobs that it comes after, a node for it. */
 void node_job_lacks(struct node *n, struct str name, answer_text_fn *fn, void *arg);
+
+/* A document, and what else its deploy changes. The lists are given by their first elements. */
+struct node_preview_args {
+    const struct json *document;
+    const struct json *applied; /* other documents; only "name", "files" and "triggers" are read */
+    const struct json *deleted; /* names of jobs */
+    bool pushes_image;
+};
+/* Does node_job_check() and node_job_lacks() as if the deploy were done, and changes nothing.
+ * Answers {"document", "notes", "lacks"}, and "missing" if an image or secret does not exist. */
+void node_job_preview(struct node *n, const struct caller *caller, struct str name,
+                      const struct node_preview_args *args, answer_text_fn *fn, void *arg);
 
 /* -- a backup of the cluster -- */
 

@@ -198,19 +198,28 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
     base_asked(job_store_take_job(n->store, scope_of(q), x->job, on_stored, x));
 }
 
+/* Refuses a change whose If-Match this node cannot check. Returns true if it did. */
+static bool refuse_if_behind(const struct change *x, const struct node_locked *locked)
+{
+    if (!locked->is_behind || x->if_match == 0) {
+        return false;
+    }
+    x->query->error = (struct answer_error){
+        .code = ANSWER_STARTING,
+        .detail = "this node does not have the job's latest revision yet: try again",
+        .retry_after_s = 1,
+    };
+    refuse(x->query);
+    return true;
+}
+
 static void on_locked_to_put(void *arg, const struct node_locked *locked)
 {
     struct change *x = arg;
     struct query *q = x->query;
 
     x->locked = *locked;
-    if (locked->is_behind && x->if_match != 0) {
-        q->error = (struct answer_error){
-            .code = ANSWER_STARTING,
-            .detail = "this node does not have the job's latest revision yet: try again",
-            .retry_after_s = 1,
-        };
-        refuse(q);
+    if (refuse_if_behind(x, locked)) {
         return;
     }
     base_asked(job_store_last_revision(q->node->store, scope_of(q), str_of(x->job->name),
@@ -291,6 +300,21 @@ static void on_deleted(void *arg, int status)
     change_step_done(x, status);
 }
 
+/* Is that the job's current revision? The store's copy may lag behind the table's row. */
+static bool is_at_revision(const struct node *n, const struct job *stored, uint32_t revision)
+{
+    struct table_row_view row;
+    struct job *now = NULL;
+
+    if (!table_get(table_core(n->table), TABLE_JOB, STR(""), str_of(stored->name), &row)) {
+        return stored->revision == revision;
+    }
+    const bool is_same =
+        row_job_parse(row.key, row.value, &now, NULL) == 0 && now->revision == revision;
+    job_free(now);
+    return is_same;
+}
+
 static void on_job_to_delete(void *arg, int status, const struct job *job, bool created,
                              bool changed)
 {
@@ -298,6 +322,9 @@ static void on_job_to_delete(void *arg, int status, const struct job *job, bool 
     struct query *q = x->query;
     struct node *n = q->node;
 
+    if (status == 0 && x->if_match != 0 && !is_at_revision(n, job, x->if_match)) {
+        status = -EAGAIN;
+    }
     if (status != 0) {
         on_job(q, status, NULL, created, changed);
         return;
@@ -324,16 +351,21 @@ static void on_locked_to_delete(void *arg, const struct node_locked *locked)
 {
     struct change *x = arg;
 
+    if (refuse_if_behind(x, locked)) {
+        return;
+    }
     base_asked(job_store_get_job(x->query->node->store, scope_of(x->query), str_of(x->name), 0,
                                  on_job_to_delete, x));
 }
 
-void node_job_delete(struct node *n, struct str name, answer_job_fn *fn, void *arg)
+void node_job_delete(struct node *n, struct str name, uint32_t if_match, answer_job_fn *fn,
+                     void *arg)
 {
     struct query *q = query_new(n, NULL, arg);
     struct change *x = change_new(q, NULL);
 
     q->fn.job = fn;
+    x->if_match = if_match;
     if (str_copy(x->name, sizeof x->name, name) != 0 || !job_name_ok(name)) {
         q->error = answer_of_store(-ENOENT, ANSWER_UNKNOWN_JOB, "job");
         scope_defer_post(scope_of(q), &q->later, answer_parsed, x);
@@ -363,4 +395,13 @@ void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_f
 
     q->fn.jobs = fn;
     base_asked(job_store_list_jobs(n->store, scope_of(q), after, limit, on_jobs, q));
+}
+
+void node_job_list_revisions(struct node *n, struct str name, uint32_t below, size_t limit,
+                             answer_jobs_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, NULL, arg);
+
+    q->fn.jobs = fn;
+    base_asked(job_store_list_revisions(n->store, scope_of(q), name, below, limit, on_jobs, q));
 }

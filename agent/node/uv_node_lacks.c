@@ -1,4 +1,4 @@
-/* Finds what a registered job lacks now (secrets, other jobs, nodes, its image), and schedules that
+/* Finds what a job lacks now (secrets, other jobs, nodes, its image), and schedules that
  * are probably mistakes. The user who applies the job is warned before a run fails. */
 #include <errno.h>
 #include <stdarg.h>
@@ -6,8 +6,25 @@
 #include <string.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/triggers/uv_draft.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
+
+enum { OTHERS_MAX = 10000 }; /* other jobs that a preview applies or deletes */
+
+/* The state of the query. */
+struct lacks {
+    char image[RUN_IMAGE_CAP];
+    char missing[RUN_IMAGE_CAP + 16]; /* an image or secret that does not exist; "": none */
+    bool is_preview;
+};
+
+static void note_missing(struct query *q, const char *kind, struct str name)
+{
+    struct lacks *x = q->state;
+
+    (void)snprintf(x->missing, sizeof x->missing, "%s '%.*s'", kind, STR_ARG(name));
+}
 
 static void lack(struct query *q, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
 
@@ -31,6 +48,7 @@ static void check_secret(struct query *q, struct str name)
 {
     if (name.n > 0 && !has(q->node, TABLE_SECRET, name)) {
         lack(q, "there is no secret '%.*s' yet (agent secret set)", STR_ARG(name));
+        note_missing(q, "secret", name);
     }
 }
 
@@ -66,7 +84,29 @@ static bool keeps_no_files(const struct node *n, const char *name)
     return none;
 }
 
-static void check_jobs(struct query *q, const struct trigger_set *set)
+/* Checks a job that a trigger comes after. */
+static void check_prior(struct query *q, const char *name, bool needs_files,
+                        const struct node_preview_args *deploy)
+{
+    const struct json *applied = deploy->applied;
+    const struct json *deleted = deploy->deleted;
+
+    while (applied != NULL && !str_eqs(json_slice(applied, "name"), name)) {
+        applied = applied->next;
+    }
+    while (deleted != NULL && !str_eqs(deleted->u.s, name)) {
+        deleted = deleted->next;
+    }
+    if (applied == NULL && (deleted != NULL || !has(q->node, TABLE_JOB, str_of(name)))) {
+        lack(q, "there is no job '%s' yet that it could come after", name);
+    } else if (needs_files && (applied != NULL ? json_given(applied, "files") == NULL
+                                               : keeps_no_files(q->node, name))) {
+        lack(q, "job '%s' names no folder as \"files\": it has none to hand on", name);
+    }
+}
+
+static void check_jobs(struct query *q, const struct trigger_set *set,
+                       const struct node_preview_args *deploy)
 {
     for (size_t i = 0; set != NULL && i < set->after_len; i++) {
         const struct trigger_after *a = &set->after[i];
@@ -77,13 +117,8 @@ static void check_jobs(struct query *q, const struct trigger_set *set)
                 "after[%zu] reads the results of several jobs but is no join, so its runs will fail",
                 i);
         }
-        for (size_t j = 0; j < set->after[i].jobs_len; j++) {
-            const char *name = set->after[i].jobs[j];
-            if (!has(q->node, TABLE_JOB, str_of(name))) {
-                lack(q, "there is no job '%s' yet that it could come after", name);
-            } else if (set->after[i].files && keeps_no_files(q->node, name)) {
-                lack(q, "job '%s' names no folder as \"files\": it has none to hand on", name);
-            }
+        for (size_t j = 0; j < a->jobs_len; j++) {
+            check_prior(q, a->jobs[j], a->files, deploy);
         }
     }
 }
@@ -150,38 +185,76 @@ static void check_nodes(struct query *q, const struct job *job)
     }
 }
 
+/* Placement does not consider the network, so a run fails on any node that cannot give it "nat". A
+ * member of release 0.4.0 does not say whether it can. */
+static void check_nat(struct query *q, const struct job *job)
+{
+    static const char cure[] =
+        "set net.ipv4.ip_forward = 1 (sysctl) or sandbox.nat_forwarding = yes, and check with 'agent doctor'";
+    const struct node *n = q->node;
+    const char *unable = node_lacks_nat(n) ? n->settings.node.name : NULL;
+    size_t unable_len = unable != NULL ? 1 : 0;
+    size_t len = 1;
+
+    LIST_EACH (pos, member_list(n)) {
+        const struct member *m = LIST_ITEM(pos, struct member, link);
+        struct row_published published;
+        struct table_row_view row;
+        if (!member_takes_requests(m, 0)) {
+            continue;
+        }
+        len++;
+        if (table_get(table_core(n->table), TABLE_RUNS, str_of(m->name), STR(""), &row) &&
+            row_published_parse(row.value, &published, NULL) == 0 && published.lacks_nat) {
+            unable = m->name;
+            unable_len++;
+        }
+    }
+    if (unable_len == len) {
+        lack(q, "no node can give it the network \"nat\", so its runs will fail: %s", cure);
+    } else if (unable != NULL && job->require.n == 0) {
+        lack(
+            q,
+            "%zu of %zu nodes, such as %s, cannot give it the network \"nat\", so its runs will fail there: %s",
+            unable_len, len, unable, cure);
+    }
+}
+
 static void answer(struct query *q)
 {
+    const struct lacks *x = q->state;
+
     json_w_end(&q->json);
+    if (x->is_preview && x->missing[0] != '\0') {
+        json_kv_cstr(&q->json, "missing", x->missing);
+    }
     json_w_end(&q->json);
     query_text(q);
 }
 
-struct looked {
-    struct query *query;
-    char image[RUN_IMAGE_CAP];
-};
-
 static void on_image(void *arg, int status, struct image_resolved *image, const struct err *e)
 {
-    struct looked *x = arg;
+    struct query *q = arg;
+    const struct lacks *x = q->state;
 
     /* An image for another processor architecture still counts as present. */
     if (status != 0 && image == NULL) {
-        lack(x->query, "image '%s': %s", x->image, err_text(e));
+        lack(q, "image '%s': %s", x->image, err_text(e));
+        note_missing(q, "image", str_of(x->image));
     }
     image_resolved_free(image);
-    answer(x->query);
+    answer(q);
 }
 
 static void on_refreshed(void *arg, const char *warning)
 {
-    struct looked *x = arg;
+    struct query *q = arg;
+    const struct lacks *x = q->state;
 
     if (warning[0] != '\0') {
-        lack(x->query, "image '%s': %s", x->image, warning);
+        lack(q, "image '%s': %s", x->image, warning);
     }
-    answer(x->query);
+    answer(q);
 }
 
 /* Reports the job's image as lacking if a run would not find it, and then sends the response. A run
@@ -189,18 +262,49 @@ static void on_refreshed(void *arg, const char *warning)
 static void check_image(struct query *q, const struct job *job)
 {
     struct node *n = q->node;
-    struct looked *x = base_alloc(scope_of(q), sizeof *x, NULL);
+    struct lacks *x = q->state;
     struct image_ref ref;
     struct digest theirs;
 
-    x->query = q;
     (void)snprintf(x->image, sizeof x->image, "%s", job->image);
     const bool is_name = image_ref_parse(str_of(job->image), &ref, NULL) == 0;
     if (is_name && supply_has_upstream(n, ref.repository)) {
-        supply_refresh_wait(n, scope_of(q), &ref, on_refreshed, x);
+        supply_refresh_wait(n, scope_of(q), &ref, on_refreshed, q);
     } else if (!is_name || supply_in_cluster(n, &ref, &theirs) ||
-               supply_lookup(n, scope_of(q), &ref, on_image, x) != 0) {
+               supply_lookup(n, scope_of(q), &ref, on_image, q) != 0) {
         answer(q);
+    }
+}
+
+/* Writes the response and sends it. For a registered job, `deploy` is empty. */
+static void check_all(struct query *q, const struct job *job,
+                      const struct node_preview_args *deploy)
+{
+    const struct trigger_set *set = triggers_find(q->node, str_of(job->name));
+    struct lacks *x = base_new(sizeof *x, "what a job lacks");
+
+    q->state = x;
+    x->is_preview = deploy->document != NULL;
+    json_w_begin(&q->json, &q->text);
+    if (x->is_preview) {
+        json_kv_obj(&q->json, "document");
+        job_to_json(&q->json, job);
+        json_w_end(&q->json);
+    }
+    write_notes(q, set);
+    json_kv_arr(&q->json, "lacks");
+    check_secrets(q, job, set);
+    check_jobs(q, set, deploy);
+    check_schedules(q, job, set);
+    check_sensors(q, set);
+    check_nodes(q, job);
+    if (job->limits.network == RUN_NETWORK_NAT) {
+        check_nat(q, job);
+    }
+    if (deploy->pushes_image) {
+        answer(q);
+    } else {
+        check_image(q, job);
     }
 }
 
@@ -215,17 +319,7 @@ static void on_job(void *arg, const struct answer_error *error, const struct job
         query_text(q);
         return;
     }
-    const struct trigger_set *set = triggers_find(q->node, str_of(job->name));
-    json_w_init(&q->json, &q->text, false);
-    json_w_obj(&q->json);
-    write_notes(q, set);
-    json_kv_arr(&q->json, "lacks");
-    check_secrets(q, job, set);
-    check_jobs(q, set);
-    check_schedules(q, job, set);
-    check_sensors(q, set);
-    check_nodes(q, job);
-    check_image(q, job);
+    check_all(q, job, &(const struct node_preview_args){ .document = NULL });
 }
 
 void node_job_lacks(struct node *n, struct str name, answer_text_fn *fn, void *arg)
@@ -233,4 +327,58 @@ void node_job_lacks(struct node *n, struct str name, answer_text_fn *fn, void *a
     struct query *q = query_new(n, fn, arg);
 
     node_job_get(n, name, 0, on_job, q);
+}
+
+/* Adds the deploy's other jobs to the draft of the triggers. Returns false if one is invalid, or if
+ * there are too many. */
+static bool draft_others(struct node *n, const struct node_preview_args *deploy)
+{
+    size_t len = 0;
+    struct str name;
+
+    for (const struct json *v = deploy->applied; v != NULL; v = v->next) {
+        if (++len > OTHERS_MAX ||
+            !triggers_draft_add(n, json_slice(v, "name"), json_given(v, "triggers"))) {
+            return false;
+        }
+    }
+    for (const struct json *v = deploy->deleted; v != NULL; v = v->next) {
+        if (++len > OTHERS_MAX || !json_str(v, &name) || !triggers_draft_add(n, name, NULL)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void node_job_preview(struct node *n, const struct caller *caller, struct str name,
+                      const struct node_preview_args *args, answer_text_fn *fn, void *arg)
+{
+    AUTO_BUF struct buf text = BUF_INIT(QUERY_TEXT_MAX);
+    struct query *q = query_new(n, fn, arg);
+    struct job *job = NULL;
+    struct json_w w;
+
+    q->problems = base_new(sizeof *q->problems, "a job document");
+    json_w_init(&w, &text, false);
+    json_w_value(&w, args->document);
+    triggers_draft_begin(n);
+    /* The parser below reports mistakes in the document's own triggers. */
+    (void)triggers_draft_add(n, name, json_given(args->document, "triggers"));
+    if (draft_others(n, args)) {
+        triggers_draft_add_priors(n, caller->tenant ? caller->prefix : "");
+        job = runs_job_parse(n, buf_str(&text), JOB_REGISTERED, name, NULL, q->problems, &q->error);
+    } else {
+        q->error.code = ANSWER_INVALID_DOCUMENT;
+        (void)snprintf(
+            q->error.detail, sizeof q->error.detail,
+            "\"applied\" takes valid documents and \"deleted\" names, together at most %d",
+            OTHERS_MAX);
+    }
+    if (job != NULL && base_tenant_fits(n, caller, job, q->problems, &q->error)) {
+        check_all(q, job, args);
+    } else {
+        query_text(q);
+    }
+    triggers_draft_end(n);
+    job_free(job);
 }

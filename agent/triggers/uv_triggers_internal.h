@@ -69,7 +69,8 @@ struct trigger_entry {
 
 struct triggers {
     struct node *node;
-    struct map jobs; /* struct trigger_entry by job name */
+    struct triggers *real; /* in a draft (uv_draft.h): the node's own triggers; else NULL */
+    struct map jobs;       /* struct trigger_entry by job name */
     /* The index: by kind of trigger, then by whether the indexed text (a topic filter, an event
      * type, …) is a pattern. */
     struct trigger_groups texts[TRIGGER_KINDS_LEN][2];

@@ -1,10 +1,11 @@
 // One job, and what was learned of it.
 import {action, among, app, axis, bytes, capital, clock, copy, count, enc, facts, FAILED, finding, get, h, kindsOf,
 	learn, link, list, mark, maybe, note, number, openRun, payloadDialog, percent, range, section, send, span, sum,
-	time, title, todo, WAITING, without} from './kit.js';
+	table, time, title, todo, WAITING, without} from './kit.js';
 import {nextOf, runBars} from './jobs.js';
 import {describeProblem, queueButton} from './overview.js';
 import {optionFields, readOptions} from './submit.js';
+import {loadRevisionsPage} from './revisions.js';
 import {loadResults, pauseButton, triggersTable} from './triggers.js';
 import {workersTable} from './workers.js';
 import {reason, runTime} from './why.js';
@@ -42,6 +43,13 @@ function memory(job, {memory: m, limits, asked_memory_bytes: asked}) {
 			held < top && h('small', `So ${bytes(top - held)} of each run stay free for others.`)]);
 }
 
+// The path of a receiver's address may be its password, so only the host is shown.
+const listCallbacks = ({callbacks = [], partial}) => callbacks[0] && section('Last call-backs', '', '',
+	without({partial}), table('callbacks', 'Run|~Receiver|Delivery|>Tries', callbacks.map(c => [c.id,
+		link(`runs/${c.run}`, `${c.event.split('.').at(-1)} `, time(c.created_at)), c.url.split(/[/?]/)[2] ?? c.url,
+		h('span', {class: /failed|gone/.test(c.state) && 'bad'}, c.state, c.detail && `: ${c.detail}`),
+		number(c.tries)])));
+
 // Makes rows for todo() of the job's entries in the list of problems, without the button that leads to this page.
 const listProblems = (name, {problems = []}) => problems
 	.filter(p => p.kind === 'job' && p.subject === name && p.code !== 'queue_paused')
@@ -57,13 +65,15 @@ function describeHealth(things, health, runs) {
 
 export default async function (name, q) {
 	const job = await get(`jobs/${enc(name)}`), own = `job=${enc(name)}`;
+	if (q.revisions) return loadRevisionsPage(job, q);
 	const [{runs}, {counts}, {nodes}, {triggers = []}, {lacks = []}, {workers = []}] = await Promise.all([
 		get(`runs?${own}&limit=80`), get(`runs?${own}&since=7d&limit=1&counts=true`, 4), maybe('nodes', 30),
 		maybe(`triggers?${own}`), maybe(`jobs/${enc(name)}/lacks`, 10), job.worker ? maybe(`workers?${own}`) : {}]);
 	const profile = counts?.succeeded ? await maybe(`profiles/${enc(name)}`, 10) : {};
 	const kinds = kindsOf(nodes).filter(k => k.slots), l = learn(profile, kinds), text = JSON.stringify(job, null, 2);
 	const slower = profile.slower_image;
-	const [health] = await Promise.all([maybe('problems'), loadResults(triggers)]);
+	const [health, sent] = await Promise.all([maybe('problems'),
+		job.callbacks ? maybe(`callbacks?${own}&limit=10`, 4) : {}, loadResults(triggers)]);
 	const things = [...listProblems(name, health), job.queue_paused && ['paused', 'paused', 'Its queue is paused',
 		`Runs are taken in and wait: ${count(among(counts, WAITING), 'run')}.`],
 		slower && ['slower', 'warn', 'Its newest image is slower',
@@ -73,19 +83,23 @@ export default async function (name, q) {
 		triggers[0] && pauseButton(name, triggers.every(t => t.paused), ' triggers'), queueButton(job),
 		h('a.button', {href: `#/jobs/${enc(name)}${q.document ? '' : '?document=1'}`},
 			q.document ? 'Hide document' : 'Document'),
+		h('a.button', {href: `#/jobs/${enc(name)}?revisions=1`}, 'Revisions'),
 		action('now', 'Run now', {right: 'submit', kind: 'main', key: 'n', run: () => runNow(name)})],
 			link('jobs', 'Jobs')),
 	h('section', h('h2.finding', describeHealth(things, health, runs)), without(health), todo(things)),
 	q.document && section('Document', '', copy('Copy', text), h('pre.log', {tabindex: 0}, text)),
-	h('section', h('h2.finding', finding(l, kinds)), h('.two.aside', times(l), facts('pairs', {
+	h('section', counts?.succeeded && h('h2.finding', finding(l, kinds)),
+		h('.two.aside', times(l), facts('pairs', {
 		'Runs in 7 days': number(sum(Object.values(counts ?? {}))), Failed: number(among(counts, FAILED)),
 		'Usually takes': span(l.usual), 'Usual size': profile.usual_size_bytes ? bytes(profile.usual_size_bytes) : '',
 		Next: time(nextOf(triggers, name)),
+		Secrets: list(Array.isArray(job.secrets) ? job.secrets : Object.keys(job.secrets ?? {})),
 		Mounts: list((job.mounts ?? []).map(m => m.volume ?? m.cache)),
 		Devices: job.devices && JSON.stringify(job.devices).replace(/["{}[\]]/g, '')}))),
 	runs[0] && section(`Last ${count(runs.length, 'run')}`, 'and the time that they took',
 		link(`runs?${own}&since=7d`, 'All runs'),
 		runBars(runs, 80), axis([clock(runs.at(-1).created_at), runs[79] && clock(runs[0].created_at)])),
 	h('.two', memory(job, profile), section('Triggers', '', '',
-		triggers[0] ? triggersTable(triggers) : note('Only calls set it off.'))), workersTable(workers)];
+		triggers[0] ? triggersTable(triggers) : note('It runs only when it is submitted.'))),
+	listCallbacks(sent), workersTable(workers)];
 }

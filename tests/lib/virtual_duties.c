@@ -223,7 +223,7 @@ void duties_withdraw_triggers(struct virtual_host *h)
         if (job % 2 == 0) {
             triggers_pause(begin_write(h), CALLER_NODE, name, true, on_written, NULL);
         } else {
-            node_job_delete(begin_write(h), name, on_applied, NULL);
+            node_job_delete(begin_write(h), name, 0, on_applied, NULL);
         }
         virtual_check(await_write(), "%s does not withdraw %s", h->name, name.p);
         all.jobs[job].withdrawn_us = virtual_now_us();

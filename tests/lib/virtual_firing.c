@@ -299,7 +299,7 @@ void firing_delete_job(const char *job)
     }
     if (n != NULL) {
         log_debug("client: deletes %s", job);
-        node_job_delete(n, str_of(job), on_applied, NULL);
+        node_job_delete(n, str_of(job), 0, on_applied, NULL);
     }
     finish_write(job);
 }

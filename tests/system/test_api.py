@@ -329,6 +329,16 @@ def test_job_lacks(api, job):
     problem(api("GET", "/v1/jobs/nobody/lacks"), 404, "unknown_job")
 
 
+def test_job_revisions(api, job, image):
+    path = f"/v1/jobs/{job()}"
+    assert api("POST", path + "/preview", {"document": {"image": image}}).json()["lacks"] == []
+    problem(api("POST", path + "/rollback"), 404, "unknown_revision")
+    api("PUT", path, {"image": "no/such:1"})
+    assert api("POST", path + "/rollback").json()["restored"] == 1
+    problem(api("POST", path + "/rollback"), 409, "revision_incomplete")
+    assert [r["revision"] for r in api("GET", path + "/revisions").json()["revisions"]] == [3, 2, 1]
+
+
 def test_job_list(api, job):
     names = sorted(job() for _ in range(3))
     found, after = [], ""

@@ -30,7 +30,7 @@ def test_a_chain_can_be_turned_round(node):
     apply(node, [job("a"), job("b", "a"), job("c", "b")])
     turned = [job("a", "b"), job("b", "c"), job("c")]
     code, said = apply(node, turned, "--dry-run")
-    assert code == 0 and said.count("would change") == 3 and "name" not in said
+    assert code == 0 and said.count("would change") == 3 and "name:" not in said
     code, said = apply(node, [job("a", "b", callbacks=[{"url": "none"}]), *turned[1:]])
     assert code == 1 and "callbacks" in said
     assert list_revisions(node) == dict.fromkeys("abc", 1)

@@ -89,6 +89,7 @@ def world(nothing_left, tmp_path_factory):
 # What a route says to a caller who may use it. Nothing that is asked for exists, so that nothing
 # changes: that is 404 for a path with a parameter and 200 for any other, but for these.
 UNUSUAL = {
+    "POST /v1/jobs/{job}/preview": 400, "GET /v1/jobs/{job}/revisions": 200,
     "PUT /v1/jobs/{job}": 400, "POST /v1/jobs/{job}/check": 400, "POST /v1/runs": 400,
     "POST /v1/events": 400, "POST /v1/jobs/{job}/batches": 415, "POST /v1/jobs/{job}/cancel": 200,
     "DELETE /v1/jobs/{job}/caches": 200, "DELETE /v1/jobs/{job}/caches/{name}": 200,

@@ -101,7 +101,8 @@ def closed(nothing_left, tmp_path_factory, image_tar):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("scenario", ["updates_keep_focus_and_selection", "a_long_log",
                                       "by_keyboard", "addresses", "a_large_cluster", "every_page",
-                                      "figures_that_were_not_measured", "an_empty_log"])
+                                      "figures_that_were_not_measured", "an_empty_log",
+                                      "a_rollback"])
 def test_with_a_token(node_modules, closed, scenario):
     visit(node_modules, scenario, f"https://{closed.nodes['alpha'].addr}", closed, closed.admin)
 

@@ -94,6 +94,10 @@ def request(route, t):
                        secret=f"{t.name}-secret", prefix=f"{t.name}-", file="app.js", kind="jobs")
     if route in ("PUT /v1/jobs/{job}", "POST /v1/jobs/{job}/check"):
         return method, path, t.document
+    if route == "POST /v1/jobs/{job}/preview":
+        return method, path, {"document": t.document}
+    if route == "POST /v1/jobs/{job}/rollback":
+        path += "?to=1"
     if route == "GET /v1/hooks/{hook}":
         path += "?hub.challenge=x&hub.verify_token=x"
     if "/backfill/" in route:

@@ -197,48 +197,6 @@ static void keep(char *dst, size_t cap, struct str s)
     (void)snprintf(dst, cap, "%.*s", STR_ARG(s));
 }
 
-void node_job_put(struct node *node, const struct caller *caller, struct str name,
-                  struct str document, uint32_t if_match, answer_job_fn *fn, void *arg)
-{
-    struct paper *n = paper_of(node);
-    keep(n->name, sizeof(n->name), name);
-    keep(n->document, sizeof(n->document), document);
-    n->if_match = if_match;
-    pend(n, KIND_JOB, arg)->fn.job = fn;
-}
-
-void node_job_check(struct node *node, const struct caller *caller, struct str name,
-                    struct str document, answer_job_fn *fn, void *arg)
-{
-    node_job_put(node, caller, name, document, 0, fn, arg);
-}
-
-void node_job_get(struct node *node, struct str name, uint32_t revision, answer_job_fn *fn,
-                  void *arg)
-{
-    struct paper *n = paper_of(node);
-    keep(n->name, sizeof(n->name), name);
-    n->revision = revision;
-    pend(n, KIND_JOB, arg)->fn.job = fn;
-}
-
-void node_job_delete(struct node *node, struct str name, answer_job_fn *fn, void *arg)
-{
-    struct paper *n = paper_of(node);
-    keep(n->name, sizeof(n->name), name);
-    struct pending *p = pend(n, KIND_JOB, arg);
-    p->fn.job = fn;
-    p->deletion = true;
-}
-
-void node_job_list(struct node *node, struct str after, size_t limit, answer_jobs_fn *fn, void *arg)
-{
-    struct paper *n = paper_of(node);
-    keep(n->name, sizeof(n->name), after);
-    n->filter.limit = limit;
-    pend(n, KIND_JOBS, arg)->fn.jobs = fn;
-}
-
 void runs_submit(struct node *node, const struct runs_submit_args *s, answer_run_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
@@ -422,12 +380,7 @@ void runs_job_placement(struct node *node, struct str name, answer_text_fn *fn, 
     text_pend(n, "{\"basis\":\"learned\"}", fn, arg);
 }
 
-void node_job_lacks(struct node *node, struct str name, answer_text_fn *fn, void *arg)
-{
-    struct paper *n = paper_of(node);
-    keep(n->name, sizeof(n->name), name);
-    text_pend(n, "{\"lacks\":[]}", fn, arg);
-}
+#include "tests/unit/paper_jobs.h"
 
 void learn_profiles_json(struct node *node, struct str wanted, bool classes, struct json_w *w)
 {

@@ -189,6 +189,10 @@ TEST(scopes)
             assert_int_equal(r->scopes, TOKEN_ADMIN);
             continue;
         }
+        if (strcmp(r->pattern, "/v1/jobs/{job}/rollback") == 0) {
+            assert_int_equal(r->scopes, TOKEN_READ | TOKEN_APPLY);
+            continue;
+        }
         if (strcmp(r->pattern, "/v1/nodes/{node}/terminals/{id}") == 0) {
             assert_int_equal(r->scopes, TOKEN_APPLY);
             continue;

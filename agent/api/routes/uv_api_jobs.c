@@ -1,9 +1,13 @@
 /* Job documents: list, read, put, delete. */
-#include "agent/api/api_internal.h"
+#include <errno.h>
 
-static void job_write(const struct api_call *c, struct json_w *w, const struct job *job)
+#include "agent/api/api_internal.h"
+#include "agent/api/api_merge.h"
+
+enum { PREVIEW_MAX = 8 * JOB_DOCUMENT_MAX };
+
+void api_job_write_members(struct json_w *w, const struct job *job)
 {
-    json_w_obj(w);
     job_to_json(w, job);
     json_kv_u64(w, "revision", job->revision);
     json_kv_time(w, "created_at", job->created_us);
@@ -11,6 +15,23 @@ static void job_write(const struct api_call *c, struct json_w *w, const struct j
     if (job->applied_by[0] != '\0') {
         json_kv_cstr(w, "applied_by", job->applied_by);
     }
+}
+
+int api_job_read_if_match(const struct api_call *c, uint32_t *ret, struct err *e)
+{
+    const struct str value = http1_header(c->head, "If-Match");
+
+    *ret = 0;
+    if (value.p != NULL && api_if_match(value, ret) != 0) {
+        return err_say(e, -EINVAL, "If-Match takes one revision, such as \"12\"");
+    }
+    return 0;
+}
+
+static void job_write(const struct api_call *c, struct json_w *w, const struct job *job)
+{
+    json_w_obj(w);
+    api_job_write_members(w, job);
     if (runs_paused(c->api->node, job->name)) {
         json_kv_bool(w, "queue_paused", true);
     }
@@ -142,12 +163,12 @@ static void put_body(void *arg, struct http_req *req, int status, struct str bod
 {
     struct api_call *c = arg;
     uint32_t if_match = 0;
-    struct str value = http1_header(c->head, "If-Match");
+    struct err e;
     if (!api_body_ok(c, status, JOB_DOCUMENT_MAX) || !api_iron_may(c, body)) {
         return;
     }
-    if (value.p != NULL && api_if_match(value, &if_match) != 0) {
-        api_fail(c, 400, "bad_request", "If-Match takes one revision, such as \"12\"");
+    if (api_job_read_if_match(c, &if_match, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", e.text);
         return;
     }
     node_job_put(c->api->node, &c->caller, str_of(c->param), body, if_match, put_came, c);
@@ -187,6 +208,53 @@ void api_job_check(struct api_call *c)
     api_read_json(c, check_body);
 }
 
+static bool is_preview_request(const struct json *root)
+{
+    if (json_get(root, "document") == NULL) {
+        return false;
+    }
+    JSON_EACH (m, root) {
+        if (!(str_eqs(m->key, "document") && m->type == JSON_OBJECT) &&
+            !(str_among(m->key, "applied deleted") && m->type == JSON_ARRAY) &&
+            !(str_eqs(m->key, "pushes_image") && m->type == JSON_BOOL)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void preview_body(void *arg, struct http_req *req, int status, struct str body)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct api_call *c = arg;
+    struct err e;
+
+    if (!api_body_ok(c, status, PREVIEW_MAX)) {
+        return;
+    }
+    if (json_parse(body.p, body.n, &api_merge_limits, &doc, &e) != 0) {
+        api_fail(c, 400, "bad_json", "%s", e.text);
+        return;
+    }
+    const struct json *root = json_root(doc);
+    if (!is_preview_request(root)) {
+        api_fail(
+            c, 400, "bad_request",
+            "the body needs the object \"document\", and may have the arrays \"applied\" and \"deleted\" and the boolean \"pushes_image\"");
+        return;
+    }
+    const struct node_preview_args args = { .document = json_get(root, "document"),
+                                            .applied = json_first(root, "applied"),
+                                            .deleted = json_first(root, "deleted"),
+                                            .pushes_image = json_flag(root, "pushes_image") };
+    node_job_preview(c->api->node, &c->caller, str_of(c->param), &args, api_answer_text, c);
+}
+
+void api_job_preview(struct api_call *c)
+{
+    http_req_read_all(c->req, PREVIEW_MAX, preview_body, c);
+}
+
 static void delete_came(void *arg, const struct answer_error *error, const struct job *job,
                         bool created, bool changed)
 {
@@ -201,7 +269,13 @@ static void delete_came(void *arg, const struct answer_error *error, const struc
 
 void api_job_delete(struct api_call *c)
 {
-    node_job_delete(c->api->node, str_of(c->param), delete_came, c);
+    uint32_t if_match = 0;
+    struct err e;
+    if (api_job_read_if_match(c, &if_match, &e) != 0) {
+        api_fail(c, 400, "bad_request", "%s", e.text);
+        return;
+    }
+    node_job_delete(c->api->node, str_of(c->param), if_match, delete_came, c);
 }
 
 void api_job_cancel(struct api_call *c)

@@ -390,6 +390,10 @@ int cli_cmd_jobs(struct cli_ctx *ctx)
 {
     const struct cli_args *a = &ctx->args;
     const char *word = a->pos_len > 0 ? a->pos[0] : "ls";
+    if (strcmp(word, "rm") == 0 && cli_args_has(a, "label")) {
+        return cli_fail(CLI_EXIT_USAGE,
+                        "'agent jobs rm' takes names; 'agent jobs -q -l' lists them");
+    }
     if (strcmp(word, "rm") == 0) {
         return a->pos_len > 1 ? remove_each(ctx, remove_job)
                               : cli_fail(CLI_EXIT_USAGE, "which job? agent jobs rm JOB ...");
@@ -400,7 +404,9 @@ int cli_cmd_jobs(struct cli_ctx *ctx)
                         "shows one job)",
                         word);
     }
-    struct cli_pages p = { .target = "/v1/jobs", .key = "jobs", .view = cli_view_jobs };
+    struct cli_pages p = {
+        .target = "/v1/jobs", .key = "jobs", .view = cli_view_jobs, .filters_labels = true
+    };
     int rc = cli_read_limit(ctx, 0, &p.limit);
     return rc != 0 ? rc : cli_show_pages(ctx, &p);
 }
@@ -596,6 +602,15 @@ static int search_older(struct cli_ctx *ctx, struct str start, char *dst, size_t
                : -ENOENT;
 }
 
+/* Gets the job with this name. Returns false if there is none or the request fails. */
+static bool get_job(struct cli_ctx *ctx, struct str name, struct json_doc **ret_doc, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    int status = 0;
+    cli_target(&target, "/v1/jobs/", name, "");
+    return cli_call(ctx, "GET", buf_cstr(&target), STR(""), ret_doc, &status, e) == 0;
+}
+
 int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap, struct err *e)
 {
     struct ulid id;
@@ -629,16 +644,12 @@ int cli_resolve_run(struct cli_ctx *ctx, const char *word, char *dst, size_t cap
         rc = rc == -ENOENT && !is_run ? search_image(json_root(recent), w, dst, cap) : rc;
         rc = rc == -ENOENT && str_starts(w, "0") ? search_older(ctx, w, dst, cap, e) : rc;
     }
+    AUTO_JSON struct json_doc *job = NULL;
+    if (rc == -ENOENT && !is_run && str_is_name(w) && get_job(ctx, w, &job, e)) {
+        return err_say(e, rc, "job '%.*s' has no runs; 'agent submit %.*s' starts one", STR_ARG(w),
+                       STR_ARG(w));
+    }
     return rc == -ENOENT ? err_say(e, rc, "there is no run '%s' (see 'agent runs')", word) : rc;
-}
-
-/* Gets the job with this name. Returns false if there is none or the request fails. */
-static bool get_job(struct cli_ctx *ctx, struct str name, struct json_doc **ret_doc, struct err *e)
-{
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    int status = 0;
-    cli_target(&target, "/v1/jobs/", name, "");
-    return cli_call(ctx, "GET", buf_cstr(&target), STR(""), ret_doc, &status, e) == 0;
 }
 
 /* Prints a run and its pipeline. The tree of the runs that caused it or that it caused follows, if
@@ -675,6 +686,9 @@ int cli_cmd_inspect(struct cli_ctx *ctx)
     struct str word = str_of(ctx->args.pos[0]);
     bool is_id = ulid_parse(word, &id) == 0 || str_starts(word, "run/");
     struct str job = str_starts(word, "job/") ? str_slice(word, 4, word.n) : word;
+    if (cli_args_has(&ctx->args, "revision")) {
+        return cli_inspect_revision(ctx);
+    }
     if (!is_id && !cli_args_has(&ctx->args, "tree") && get_job(ctx, job, &doc, &e)) {
         cli_view_job(&ctx->view, json_root(doc));
         return cli_print(ctx, CLI_EXIT_OK);

@@ -192,6 +192,10 @@ static const char *const statements[JOB_ST_COUNT_] = {
     [JOB_ST_REVISION_GET] =
         "SELECT d.revision, j.created, d.created, d.document, d.applied_by FROM job_revision d"
         " JOIN job j ON j.name = d.name WHERE d.name = ? AND d.revision = ?",
+    [JOB_ST_REVISION_LIST] =
+        "SELECT d.revision, j.created, d.created, d.document, d.applied_by, j.name FROM"
+        " job_revision d JOIN job j ON j.name = d.name WHERE d.name = ? AND d.revision < ? AND"
+        " d.revision <= j.revision AND j.deleted = 0 ORDER BY d.revision DESC",
     [JOB_ST_REVISION_OLD] =
         "DELETE FROM job_revision WHERE rowid IN (SELECT d.rowid FROM job_revision d JOIN job j ON"
         " j.name = d.name WHERE " REVISION_IS_OLD " LIMIT 1000)",

@@ -74,6 +74,7 @@ enum job_db_statement {
     JOB_ST_JOB_OLD,
     JOB_ST_REVISION_PUT,
     JOB_ST_REVISION_GET,
+    JOB_ST_REVISION_LIST,
     JOB_ST_REVISION_OLD,
     JOB_ST_REVISION_IMAGES,
     JOB_ST_STATS_ALL,
@@ -395,6 +396,8 @@ int job_db_get_job(struct job_db *db, struct str name, uint32_t revision, struct
 int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct job **jobs,
                      size_t *ret_n, bool *ret_more);
 int job_db_list_images(struct job_db *db, struct str part, struct buf *out);
+int job_db_list_revisions(struct job_db *db, struct str name, uint32_t below, size_t limit,
+                          struct job **jobs, size_t *ret_n, bool *ret_more);
 int job_db_delete_job(struct job_db *db, struct str name);
 int job_db_retain(struct job_db *db, int64_t now_us, const struct job_retention *keep,
                   struct str tenants, struct job_store_gone *gone, size_t limit, size_t *ret_n,

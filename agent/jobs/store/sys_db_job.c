@@ -163,28 +163,43 @@ static void skip_job(struct job_db *db, const struct sys_sqlite_use *u)
     }
 }
 
-int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct job **jobs,
+static int read_jobs(struct job_db *db, struct sys_sqlite_use *u, size_t limit, struct job **jobs,
                      size_t *ret_n, bool *ret_more)
 {
     size_t n = 0;
     int r = 0;
 
     *ret_more = false;
-    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_LIST);
-    sys_sqlite_bind_text(&u, after);
-    while (r == 0 && !*ret_more && sys_sqlite_row(&u)) {
+    while (r == 0 && !*ret_more && sys_sqlite_row(u)) {
         if (n == limit) {
             *ret_more = true;
-        } else if ((r = read_job(&u, &jobs[n])) == -EBADMSG) {
-            skip_job(db, &u);
+        } else if ((r = read_job(u, &jobs[n])) == -EBADMSG) {
+            skip_job(db, u);
             r = 0;
         } else {
             n += r == 0;
         }
     }
-    int end = sys_sqlite_end(&u);
+    int end = sys_sqlite_end(u);
     *ret_n = n; /* the caller frees the jobs, even after an error */
     return end != 0 ? end : r;
+}
+
+int job_db_list_jobs(struct job_db *db, struct str after, size_t limit, struct job **jobs,
+                     size_t *ret_n, bool *ret_more)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_JOB_LIST);
+    sys_sqlite_bind_text(&u, after);
+    return read_jobs(db, &u, limit, jobs, ret_n, ret_more);
+}
+
+int job_db_list_revisions(struct job_db *db, struct str name, uint32_t below, size_t limit,
+                          struct job **jobs, size_t *ret_n, bool *ret_more)
+{
+    struct sys_sqlite_use u = sys_sqlite_use(&db->sql, JOB_ST_REVISION_LIST);
+    sys_sqlite_bind_text(&u, name);
+    sys_sqlite_bind_i64(&u, below);
+    return read_jobs(db, &u, limit, jobs, ret_n, ret_more);
 }
 
 int job_db_list_images(struct job_db *db, struct str part, struct buf *out)

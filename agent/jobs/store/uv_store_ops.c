@@ -610,6 +610,28 @@ int job_store_list_jobs(struct job_store *s, struct scope *scope, struct str aft
     return send_read(s, q);
 }
 
+static int list_revisions_work(struct job_db *db, struct store_request *q)
+{
+    return job_db_list_revisions(db, name_of(q), q->revision, q->limit, q->jobs, &q->jobs_n,
+                                 &q->more);
+}
+
+int job_store_list_revisions(struct job_store *s, struct scope *scope, struct str name,
+                             uint32_t below, size_t limit, job_store_jobs_fn *fn, void *arg)
+{
+    struct store_request *q = job_store_request_new(scope, list_revisions_work, jobs_done, arg);
+
+    REQUIRE(limit >= 1 && limit <= JOB_STORE_LIST_MAX);
+    if (q == NULL || (q->jobs = mem_calloc(limit, sizeof q->jobs[0])) == NULL) {
+        return no_memory(q);
+    }
+    set_name(q, name.n <= JOB_NAME_MAX ? name : STR(""));
+    q->revision = below;
+    q->limit = limit;
+    q->fn.jobs = fn;
+    return send_read(s, q);
+}
+
 static int delete_job_work(struct job_db *db, struct store_request *q)
 {
     return job_db_delete_job(db, name_of(q));

@@ -404,15 +404,41 @@ static void write_next(const struct triggers_one *t, struct json_w *w)
     json_w_end(w);
 }
 
+/* Is the registered schedule paused, or has it made all of its `run_times`? */
+static bool is_stopped(const struct node *n, struct str job, const struct trigger_schedule *s)
+{
+    return s->common.paused ||
+           trigger_plan_left(own(n)->planner.plan, job, str_of(s->common.id)) == 0;
+}
+
+static bool has_only_past_times(const struct node *n, struct str job,
+                                const struct trigger_schedule *s)
+{
+    const struct trigger_zone *zone = trigger_zone_utc();
+    int64_t next_us;
+
+    if (n->triggers->real == NULL) {
+        return !is_stopped(n, job, s) &&
+               trigger_plan_next_us(own(n)->planner.plan, job, str_of(s->common.id)) == 0;
+    }
+    /* A draft's schedule is not planned. It continues the registered one of its name. */
+    const struct trigger_entry *x = map_get(&n->triggers->real->jobs, job);
+    for (size_t i = 0; x != NULL && i < x->set->schedules_len; i++) {
+        const struct trigger_schedule *old = &x->set->schedules[i];
+        if (strcmp(old->common.name, s->common.name) == 0 && is_stopped(n, job, old)) {
+            return false;
+        }
+    }
+    (void)trigger_zone_find(str_of(s->zone), &zone, NULL);
+    return !s->common.paused && !trigger_schedule_next(s, zone, s->since_us, &next_us);
+}
+
 void triggers_schedule_trap(struct node *n, struct str job, size_t i, struct buf *out)
 {
     const struct trigger_schedule *s = &triggers_find(n, job)->schedules[i];
-    const struct trigger_plan *plan = own(n)->planner.plan;
-    struct str name = str_of(s->common.id);
 
     trigger_cron_trap(str_of(s->text), out);
-    if (out->len == 0 && !s->common.paused && trigger_plan_left(plan, job, name) != 0 &&
-        trigger_plan_next_us(plan, job, name) == 0) {
+    if (out->len == 0 && has_only_past_times(n, job, s)) {
         (void)buf_adds(out, "all of its times are past: it does not run");
     }
 }

@@ -437,3 +437,38 @@ export async function the_health_of_jobs({ audit, open, page, sees }) {
   await page.getByRole("link", { name: "1 missed" }).click();
   await sees("late was missed");
 }
+
+export async function a_rollback({ api, audit, expected, heading, page, sees, signIn }) {
+  const { image } = await api("GET", "jobs/echo");
+  for (const more of [{ image: "gone:1" }, { env: { MODE: "good" } },
+    { env: { MODE: MARKUP }, command: ["sh", "-c", "x".repeat(200)] }]) {
+    await api("PUT", "jobs/site", { image, ...more });
+  }
+  async function rollBack(to) {
+    for (const place of ["main", "dialog"]) {
+      await page.locator(place).getByRole("button", { name: `Roll back to ${to}` }).click();
+    }
+  }
+  expected.push(/409/);
+  await signIn("/jobs/site", "site");
+  assert.doesNotMatch(await page.locator("main").innerText(), /Still learning/);
+  await page.getByRole("link", { name: "Revisions" }).click();
+  await heading("site is at revision 3");
+  assert.deepEqual(await page.locator("tr", { hasText: "env.MODE" }).locator("td").allInnerTexts(),
+    ["env.MODE", '"good"', `"${MARKUP}"`]);
+  await audit("revisions");
+  await page.getByRole("link", { name: "Revision 1" }).click();
+  await rollBack(1);
+  await sees("revision 1 needs the image 'gone:1'");
+  await page.getByLabel("Compare from").selectOption("2");
+  await rollBack(2);
+  await sees("revision 4 of");
+  assert.deepEqual((await api("GET", "jobs/site")).env, { MODE: "good" });
+  await api("PUT", "jobs/site", { image, secrets: ["db"], callbacks: [{ url_secret: "absent" }] });
+  await api("POST", "jobs/site/runs");
+  await page.locator("dd").getByText("db", { exact: true }).waitFor();
+  await page.locator("#callbacks").getByRole("link", { name: "failed" }).waitFor();
+  await api("DELETE", "jobs/site");
+  assert.equal(await page.evaluate(async () =>
+    (await import("/ui/words.js")).clock(new Date().setHours(36, 30))), "tomorrow 12:30");
+}

@@ -1,0 +1,118 @@
+/* `agent apply --prune`: deletes the jobs that have the set's labels but no document. */
+#include <errno.h>
+#include <stdio.h>
+
+#include "agent/cli/commands/sys_apply.h"
+
+int cli_set_check_labels(const struct cli_set *s, struct err *e)
+{
+    LIST_EACH (pos, &s->documents) {
+        const struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
+        const char *label = cli_find_missing_label(&s->ctx->args, json_root(d->doc));
+        if (label != NULL) {
+            return err_say(e, -EINVAL, "%s: job '%s' lacks the label %s: add it to \"labels\"",
+                           d->file, d->name, label);
+        }
+    }
+    return 0;
+}
+
+/* Refuses a node that knows that its list of jobs may be out of date. */
+static int check_node(struct cli_ctx *ctx, struct err *e)
+{
+    const struct cli_request req = { .method = "GET", .target = "/readyz" };
+    AUTO_BUF struct buf answer = BUF_INIT(CLI_ANSWER_MAX);
+    char code[64];
+    int status = 0;
+    const int rc = cli_http_call(ctx->http, &req, &answer, &status, e);
+
+    if (rc != 0 || status != 503) {
+        return rc;
+    }
+    (void)cli_problem(status, buf_str(&answer), code, e);
+    return str_eqs(str_of(code), "draining") ? 0
+                                             : err_prefix(e, "--prune needs a node that is ready");
+}
+
+/* Keeps the jobs of a page that are obsolete, or that may come after an obsolete job. */
+static int keep_jobs(struct cli_ctx *ctx, const struct json *page, void *arg, struct err *e)
+{
+    struct cli_set *s = arg;
+
+    for (const struct json *job = json_first(page, "jobs"); job != NULL; job = job->next) {
+        const struct str name = str_of(json_text(job, "name"));
+        const bool has_labels = cli_find_missing_label(&ctx->args, job) == NULL;
+        struct cli_priors it = { 0 };
+        if (map_get(&s->jobs, name) != NULL || (!has_labels && !cli_priors_next(job, &it))) {
+            continue;
+        }
+        const int rc = cli_set_add(s, NULL, job, e);
+        if (rc != 0) {
+            return rc;
+        }
+        LIST_ITEM(s->registered.prev, struct cli_document, link)->is_obsolete = has_labels;
+    }
+    return 0;
+}
+
+int cli_set_find_obsolete(struct cli_set *s, struct err *e)
+{
+    const struct cli_pages pages = { .target = "/v1/jobs", .key = "jobs" };
+    const int rc = check_node(s->ctx, e);
+
+    if (rc != 0) {
+        return rc;
+    }
+    return cli_each_page(s->ctx, &pages, keep_jobs, s, e) == 0
+               ? 0
+               : err_prefix(e, "--prune cannot list the jobs");
+}
+
+/* If-Match protects a job that has changed since it was listed: it may have other labels now. */
+static int delete_job(struct cli_ctx *ctx, struct cli_document *d, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    char header[48];
+    int status = 0;
+
+    cli_target(&target, "/v1/jobs/", str_of(d->name), "");
+    (void)snprintf(header, sizeof header, "If-Match: \"%llu\"\r\n",
+                   (unsigned long long)json_count(json_root(d->doc), "revision"));
+    const struct cli_request req = { .method = "DELETE",
+                                     .target = buf_cstr(&target),
+                                     .headers = header };
+    d->is_deleted = cli_call_as(ctx, &req, NULL, &status, e) == 0 || status == 404;
+    if (status == 412) {
+        (void)err_say(e, -EAGAIN, "it was changed during this apply");
+    }
+    return d->is_deleted
+               ? 0
+               : err_prefix(e, "the documents are applied, but --prune stopped at job '%s'",
+                            d->name);
+}
+
+int cli_set_prune(struct cli_set *s, struct err *e)
+{
+    int rc = 0;
+
+    LIST_EACH (pos, &s->registered) {
+        struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
+        rc = rc == 0 && d->is_obsolete ? delete_job(s->ctx, d, e) : rc;
+    }
+    return rc;
+}
+
+void cli_set_warn_of_followers(const struct cli_set *s, bool is_dry)
+{
+    LIST_EACH (pos, &s->registered) {
+        const struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
+        for (struct cli_priors it = { 0 };
+             !d->is_obsolete && cli_priors_next(json_root(d->doc), &it);) {
+            const struct cli_document *prior = map_get(&s->jobs, it.name);
+            if (prior != NULL && (is_dry ? prior->is_obsolete : prior->is_deleted)) {
+                (void)cli_fail(0, "warning: job '%s': it comes after '%s', which --prune deletes",
+                               d->name, prior->name);
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+/* The documents of one `agent apply`, and the graph of their `after` triggers. */
+#include <errno.h>
+
+#include "agent/cli/commands/sys_apply.h"
+#include "common/mem.h"
+
+void cli_set_init(struct cli_set *s, struct cli_ctx *ctx)
+{
+    *s = (struct cli_set){ .ctx = ctx };
+    list_init(&s->documents);
+    list_init(&s->order);
+    list_init(&s->registered);
+    map_init(&s->jobs, SIZE_MAX, 0, 0);
+}
+
+static void free_documents(struct list *documents)
+{
+    LIST_EACH_SAFE (pos, documents) {
+        struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
+        json_free(d->doc);
+        json_free(d->before);
+        json_free(d->preview);
+        json_free(d->applied);
+        mem_free(d->file);
+        mem_free(d->name);
+        mem_free(d);
+    }
+}
+
+void cli_set_release(struct cli_set *s)
+{
+    free_documents(&s->documents);
+    free_documents(&s->registered);
+    map_release(&s->jobs);
+}
+
+int cli_set_add(struct cli_set *s, const char *file, const struct json *document, struct err *e)
+{
+    const struct json_limits limits = { .nodes_max = CLI_DOCUMENTS_MAX / 16, .keep_numbers = true };
+    AUTO_BUF struct buf text = BUF_INIT(CLI_DOCUMENTS_MAX);
+    struct cli_document *d = mem_zalloc(sizeof *d);
+    struct json_w w;
+
+    if (d == NULL) {
+        return err_set(e, -ENOMEM, "keep a document");
+    }
+    list_init(&d->link);
+    list_init(&d->order);
+    list_push_back(file != NULL ? &s->documents : &s->registered, &d->link);
+    json_w_init(&w, &text, false);
+    json_w_value(&w, document);
+    if (file != NULL) {
+        d->file = mem_strdup(file);
+        s->len++;
+        s->bytes += text.len;
+    }
+    if (buf_error(&text) != 0 || s->bytes > CLI_DOCUMENTS_MAX) {
+        return err_say(e, -ENOBUFS, "the documents are too long");
+    }
+    d->name = mem_strdup(json_text(document, "name"));
+    d->earlier = map_remove(&s->jobs, str_of(d->name));
+    if (d->name == NULL || (file != NULL && d->file == NULL) ||
+        map_add(&s->jobs, str_of(d->name), d) != 0) {
+        return err_set(e, -ENOMEM, "keep a document");
+    }
+    return json_parse(text.data, text.len, &limits, &d->doc, e);
+}
+
+/* ---- the graph ---- */
+
+bool cli_priors_next(const struct json *document, struct cli_priors *it)
+{
+    while (!json_str(it->next, &it->name)) {
+        it->trigger = it->trigger != NULL ? it->trigger->next
+                                          : json_first(json_get(document, "triggers"), "after");
+        if (it->trigger == NULL) {
+            return false;
+        }
+        const struct json *m = json_given(it->trigger, "jobs");
+        m = m != NULL ? m : json_given(it->trigger, "job");
+        m = m != NULL ? m : json_given(it->trigger, "pipeline");
+        it->next = m != NULL && m->type == JSON_ARRAY ? m->child : NULL;
+        if (json_str(m, &it->name)) {
+            return true;
+        }
+    }
+    it->next = it->next->next;
+    return true;
+}
+
+/* Adds a registered job to the set. One that cannot be read is left to the node's own check. */
+static int fetch_job(struct cli_set *s, struct str name, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    cli_target(&target, "/v1/jobs/", name, "");
+    return cli_get(s->ctx, buf_cstr(&target), &doc, e) == 0
+               ? cli_set_add(s, NULL, json_root(doc), e)
+               : 0;
+}
+
+/* Appends the jobs that d comes after to s->order, depth first, and then d. */
+static int order_job(struct cli_set *s, struct cli_document *d, struct err *e)
+{
+    if (d == NULL || d->state == CLI_ORDERED) {
+        return 0;
+    }
+    d->state = CLI_ON_PATH;
+    for (struct cli_priors it = { 0 }; cli_priors_next(json_root(d->doc), &it);) {
+        const struct cli_document *known = map_get(&s->jobs, it.name);
+        if (known != NULL && known->state == CLI_ON_PATH) {
+            return err_say(e, -ELOOP,
+                           "job '%s': triggers.after: '%s' would run after this job: a circle",
+                           d->name, known->name);
+        }
+        int rc = known == NULL ? fetch_job(s, it.name, e) : 0;
+        rc = rc == 0 ? order_job(s, map_get(&s->jobs, it.name), e) : rc;
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    d->state = CLI_ORDERED;
+    /* Each document of this name is inserted before the one that replaces it. */
+    for (struct list *next = &s->order; d != NULL && d->file != NULL; d = d->earlier) {
+        list_push_back(next, &d->order);
+        next = &d->order;
+    }
+    return 0;
+}
+
+int cli_set_sort(struct cli_set *s, struct err *e)
+{
+    int rc = 0;
+
+    LIST_EACH (pos, &s->documents) {
+        struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
+        if (s->len == 1 && list_empty(&s->registered)) {
+            list_push_back(&s->order, &d->order); /* the node's own search is enough */
+        } else if (rc == 0) {
+            rc = order_job(s, map_get(&s->jobs, str_of(d->name)), e);
+        }
+    }
+    return rc;
+}
+
+/* Writes the documents that d comes after, directly or not, and marks all such jobs. */
+static void write_applied(struct cli_set *s, const struct cli_document *start,
+                          const struct cli_document *d, struct json_w *w)
+{
+    for (struct cli_priors it = { 0 }; cli_priors_next(json_root(d->doc), &it);) {
+        struct cli_document *prior = map_get(&s->jobs, it.name);
+        if (prior == NULL || prior == start || prior->seen_from == start) {
+            continue;
+        }
+        prior->seen_from = start;
+        if (prior->file != NULL) {
+            json_w_obj(w);
+            JSON_EACH (m, json_root(prior->doc)) {
+                if (str_among(m->key, "name files triggers")) {
+                    json_w_keystr(w, m->key);
+                    json_w_value(w, m);
+                }
+            }
+            json_w_end(w);
+        }
+        write_applied(s, start, prior, w);
+    }
+}
+
+void cli_set_write_priors(struct cli_set *s, const struct cli_document *d, struct json_w *w)
+{
+    json_kv_arr(w, "applied");
+    write_applied(s, d, d, w);
+    json_w_end(w);
+    json_kv_arr(w, "deleted");
+    LIST_EACH (pos, &s->registered) {
+        const struct cli_document *job = LIST_ITEM(pos, struct cli_document, link);
+        if (job->is_obsolete && job->seen_from == d) {
+            json_w_cstr(w, job->name);
+        }
+    }
+    json_w_end(w);
+}
