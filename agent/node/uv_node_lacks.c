@@ -192,8 +192,8 @@ static void check_nat(struct query *q, const struct job *job)
     static const char cure[] =
         "set net.ipv4.ip_forward = 1 (sysctl) or sandbox.nat_forwarding = yes, and check with 'agent doctor'";
     const struct node *n = q->node;
-    const char *unable = node_lacks_nat(n) ? n->settings.node.name : NULL;
-    size_t unable_len = unable != NULL ? 1 : 0;
+    const char *unable = n->settings.node.name;
+    size_t unable_len = node_lacks_nat(n) ? 1 : 0;
     size_t len = 1;
 
     LIST_EACH (pos, member_list(n)) {
@@ -212,7 +212,7 @@ static void check_nat(struct query *q, const struct job *job)
     }
     if (unable_len == len) {
         lack(q, "no node can give it the network \"nat\", so its runs will fail: %s", cure);
-    } else if (unable != NULL && job->require.n == 0) {
+    } else if (unable_len != 0 && job->require.n == 0) {
         lack(
             q,
             "%zu of %zu nodes, such as %s, cannot give it the network \"nat\", so its runs will fail there: %s",
