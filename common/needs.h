@@ -29,6 +29,10 @@ enum {
 /* A node that offers the service NAME has the capability "service.NAME". */
 #define NEEDS_SERVICE "service."
 
+/* In place of a folder of results: the result is an image layer with all that the run has changed.
+ * Only an install (`code.install`) has it. */
+#define NEEDS_FILES_LAYER "/"
+
 /* The largest disk or cache: what ext4 with 32-bit block numbers can hold besides its metadata. */
 #define NEEDS_DISK_MAX (UINT64_C(15) << 40)
 #define NEEDS_DISK_MIN (UINT64_C(1) << 20)

@@ -17,8 +17,8 @@ static void block_of_type(const struct ustar_entry *entry, char type, char dst[U
     memset(dst, 0, USTAR_BLOCK);
     (void)str_copy(dst, NAME_MAX_BYTES + 1, str_slice(entry->name, 0, NAME_MAX_BYTES));
     (void)snprintf(dst + 100, 8, "%07o", entry->mode & 07777);
-    memcpy(dst + 108, "0000000", 8);
-    memcpy(dst + 116, "0000000", 8);
+    (void)snprintf(dst + 108, 8, "%07o", entry->uid);
+    (void)snprintf(dst + 116, 8, "%07o", entry->gid);
     put_number(dst + 124, entry->size);
     put_number(dst + 136, entry->mtime_s);
     memset(dst + SUM_AT, ' ', 8);

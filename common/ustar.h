@@ -12,12 +12,13 @@
 enum { USTAR_BLOCK = 512, USTAR_END = 2 * USTAR_BLOCK /* zero bytes at the end */ };
 enum ustar_type { USTAR_FILE = '0', USTAR_LINK = '2', USTAR_DIR = '5' };
 
-/* One entry of an archive. Its user and group ids are always 0. */
+/* One entry of an archive. */
 struct ustar_entry {
     enum ustar_type type;
     struct str name;
     struct str link; /* the link's target, for USTAR_LINK */
     uint32_t mode;
+    uint16_t uid, gid;
     uint64_t size;
     uint64_t mtime_s;
 };

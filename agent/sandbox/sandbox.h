@@ -187,6 +187,7 @@ const char *sandbox_spec_named_payload(const struct sandbox_spec *s);
 /* Does it need a disk, a mount or a device? Its sandbox is built when the run comes, never ahead.
  */
 bool sandbox_spec_has_outfit(const struct sandbox_spec *s);
+bool sandbox_spec_makes_layer(const struct sandbox_spec *s); /* see NEEDS_FILES_LAYER */
 /* Ranges and lengths as above. -EINVAL with the sentence. */
 int sandbox_spec_check(const struct sandbox_spec *s, struct err *e);
 /* Appends the blob. -EINVAL (does not pass the check), -E2BIG (over SANDBOX_SPEC_MAX), -ENOMEM. */

@@ -134,6 +134,11 @@ bool sandbox_spec_has_outfit(const struct sandbox_spec *s)
     return s->limits.on_disk || s->mounts_len != 0 || text_of(s->devices)[0] != '\0';
 }
 
+bool sandbox_spec_makes_layer(const struct sandbox_spec *s)
+{
+    return str_eqs(str_of(s->files), NEEDS_FILES_LAYER);
+}
+
 static bool has_data(const struct sandbox_spec *s)
 {
     return s->mounts_len != 0 || text_of(s->devices)[0] != '\0' || text_of(s->files)[0] != '\0';
@@ -154,7 +159,7 @@ static int data_check(const struct sandbox_spec *s, struct err *e)
     const struct str files = str_of(s->files);
     if ((job.n != 0 && !str_is_name(job)) || s->mounts_len > NEEDS_MOUNTS_MAX ||
         str_of(s->devices).n > SANDBOX_DEVICES_MAX ||
-        (files.n != 0 && needs_place_problem(files) != NULL)) {
+        (files.n != 0 && !sandbox_spec_makes_layer(s) && needs_place_problem(files) != NULL)) {
         return err_say(e, -EINVAL, "the sandbox's job, mounts, devices or files are out of range");
     }
     for (size_t i = 0; i < s->mounts_len; i++) {

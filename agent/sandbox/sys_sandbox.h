@@ -247,6 +247,17 @@ bool sandbox_extensions_ended(struct sandbox_extensions *x, pid_t pid, int statu
  * count in *r. -E2BIG: the results exceed a limit. After any failure `out` is empty. */
 int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct sandbox_result *r,
                          struct err *e);
+/* The same for the overlay's upper directory, as an image layer. Takes ownership of `upper`.
+ * -EPERM: a file contains one of the run's secrets. */
+int sandbox_results_pack_layer(int upper, int out, uint64_t bytes_max, struct sandbox_result *r,
+                               struct err *e);
+
+/* sys_secrets_search.c: finds the text of the run's secrets in files. */
+struct sandbox_secret_parts;
+int sandbox_secrets_load_parts(const struct sandbox_secret_parts **ret, struct err *e);
+/* Returns -EPERM if the open file contains a secret. `path` is for the message. */
+int sandbox_secrets_search(const struct sandbox_secret_parts *parts, int fd, uint64_t size,
+                           const char *path, struct err *e);
 
 /* sys_secrets_env.c: adds the run's secret variables to env, which must have space for
  * SANDBOX_SECRETS_MAX more entries. Their text is in *ret_pages until sandbox_secrets_forget(). */

@@ -407,7 +407,8 @@ void job_parse_files(struct job_parse *p, const struct json *v)
 {
     struct str at;
 
-    if (parse_place(p, "files", v, &at)) {
+    if ((p->stored && json_str(v, &at) && str_eqs(at, NEEDS_FILES_LAYER)) ||
+        parse_place(p, "files", v, &at)) {
         job_parse_copy(p, at, &p->j->files);
     }
 }

@@ -254,9 +254,10 @@ static void plan_overlay(struct sandbox_plan *p, const struct sandbox_spec *s,
     }
     p->text_len -= p->error == 0 ? 1 : 0;
     /* "volatile" skips syncs on a disk. A tmpfs needs no syncs, and the option would only cost it
-     * three more files. Without redirect_dir, the job could not rename a directory of the image. */
-    keep(p, ",upperdir=u/d,workdir=u/w,%sindex=off,xino=off,metacopy=off,redirect_dir=on",
-         s->limits.on_disk ? "volatile," : "");
+     * three more files. Without redirect_dir, the job could not rename a directory of the image.
+     * An image layer cannot express such a rename, so an install has to copy, as under Docker. */
+    keep(p, ",upperdir=u/d,workdir=u/w,%sindex=off,xino=off,metacopy=off,redirect_dir=%s",
+         s->limits.on_disk ? "volatile," : "", sandbox_spec_makes_layer(s) ? "off" : "on");
     if (p->text_len - start > PLAN_OPTIONS_MAX) {
         p->error = -E2BIG;
     }

@@ -42,6 +42,7 @@ struct init {
     struct sandbox_result result;
     int signals;          /* signalfd */
     int mounts;           /* our mount namespace, to send to the launcher; or -1 */
+    int upper;            /* the overlay's upper directory, if the result is a layer; or -1 */
     pid_t child;          /* the job's first process; 0: reaped */
     bool alone;           /* no other process is left in the sandbox */
     bool rest;            /* waiting for the remaining processes to end within the grace period */
@@ -143,6 +144,22 @@ static int open_pipe(int fds[2], struct err *e)
     return fd_set_nonblock(fds[0], 1);
 }
 
+/* Builds the root file system and enters it. in->upper lies outside of that root. The job's process
+ * closes it before it resolves any path of the image or the document. */
+static int mount_root(struct init *in, struct err *e)
+{
+    const bool makes_layer = sandbox_spec_makes_layer(&in->job->spec);
+    AUTO_FD int slot = makes_layer ? open(".", O_PATH | O_DIRECTORY | O_CLOEXEC) : -1;
+    const int rc = sandbox_mount_apply(in->job->box, &in->job->plan, e);
+
+    in->upper = -1;
+    if (rc != 0 || !makes_layer) {
+        return rc;
+    }
+    in->upper = openat(slot, "u/d", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    return in->upper >= 0 ? 0 : err_set(e, -errno, "open the run's writable layer");
+}
+
 static int init_build(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
@@ -165,7 +182,7 @@ static int init_build(struct init *in, struct err *e)
     int rc = job->attachments != NULL && job->attachments->has_dev
                  ? sandbox_mount_own_dev(job->box, e)
                  : 0;
-    rc = rc == 0 ? sandbox_mount_apply(job->box, &job->plan, e) : rc;
+    rc = rc == 0 ? mount_root(in, e) : rc;
     if (rc == 0) {
         rc = open_own_files(job, e);
     }
@@ -651,9 +668,12 @@ static void result_files(struct init *in, struct sandbox_result *r)
     in->filter_key = 0;
     int rc = sandbox_job_enter(job->box->userns, &e);
     (void)prctl(PR_SET_DUMPABLE, 0, 0, 0, 0);
-    if (rc == 0) {
+    if (rc == 0 && in->upper < 0) {
         rc = sandbox_results_pack(job->spec.files, job->fd[SPAWN_FD_FILES],
                                   job->spec.limits.output_bytes, r, &e);
+    } else if (rc == 0 && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
+        rc = sandbox_results_pack_layer(fd_take(&in->upper), job->fd[SPAWN_FD_FILES],
+                                        job->spec.limits.output_bytes, r, &e);
     }
     if (rc < 0 && r->reason == SANDBOX_EXIT && r->exit_code == 0) {
         r->reason = rc == -ENOSPC || rc == -EDQUOT || rc == -EIO ? SANDBOX_LOST : SANDBOX_OUTPUT;

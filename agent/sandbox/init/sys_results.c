@@ -6,6 +6,9 @@
  * It keeps regular files, directories, and links that point below their own directory, so that
  * unpacking the archive cannot reach outside the target directory. An absolute link to such a path
  * is made relative. The run's detail text says how many entries were left out.
+ *
+ * The result of an install is an OCI layer instead, made of the overlay's upper directory. A layer
+ * also has owners, set-id bits, all links, and whiteouts for what was deleted.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -24,12 +27,16 @@
 
 enum { DEPTH_MAX = 64, NAME_BYTES_MAX = 2048, CHUNK = 8 << 20 };
 
+/* Temporary files, and those that every sandbox makes for itself. */
+#define NOT_IN_LAYER "tmp run/agent etc/hostname etc/hosts etc/resolv.conf"
+
 static const char zeroes[USTAR_END];
 
 struct level {
     int dir;
     struct dirent **names; /* sorted */
     int len, next;
+    bool is_opaque;  /* in a layer: the directory hides what the image has at its path */
     size_t path_len; /* length of the directory's path in the archive, with its slash */
 };
 
@@ -38,9 +45,11 @@ struct pack {
     uint64_t bytes, bytes_max;
     uint64_t count;
     const char *folder;
+    bool is_layer;
+    const struct sandbox_secret_parts *secrets; /* what a layer must not contain */
     uint64_t left_out;
     char first_left_out[100];
-    char path[NAME_BYTES_MAX + NAME_MAX + 2];
+    char path[NAME_BYTES_MAX + NAME_MAX + sizeof(".wh./")];
     struct level levels[DEPTH_MAX];
     size_t depth;
     struct err *e;
@@ -58,7 +67,9 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
     const struct ustar_entry entry = { .type = type,
                                        .name = str_of(p->path),
                                        .link = link,
-                                       .mode = st->st_mode & 0777,
+                                       .mode = st->st_mode & (p->is_layer ? 07777 : 0777),
+                                       .uid = p->is_layer ? (uint16_t)st->st_uid : 0,
+                                       .gid = p->is_layer ? (uint16_t)st->st_gid : 0,
                                        .size = type == USTAR_FILE ? (uint64_t)st->st_size : 0,
                                        .mtime_s = st->st_mtime > 0 ? (uint64_t)st->st_mtime : 0 };
     struct buf AUTO_BUF head = BUF_INIT(4 * PATH_MAX);
@@ -72,8 +83,9 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
         return err_say(p->e, -E2BIG, "left more than %d files as results", SANDBOX_FILES_MAX);
     }
     if (p->bytes + head.len + entry.size > p->bytes_max) {
-        return err_say(p->e, -E2BIG, "left more than %s of files as results",
-                       str_fmt_size(most, sizeof(most), p->bytes_max));
+        return err_say(p->e, -E2BIG, "left more than %s of files as results%s",
+                       str_fmt_size(most, sizeof(most), p->bytes_max),
+                       p->is_layer ? " (sandbox.output_bytes)" : "");
     }
     return put(p, head.data, head.len);
 }
@@ -87,6 +99,9 @@ static int put_file(struct pack *p, int dir, const char *name, const struct stat
     int rc = fd < 0 ? err_set(p->e, -errno, "read its result '%.150s'", p->path)
                     : put_head(p, USTAR_FILE, st, STR(""));
 
+    if (rc == 0 && p->is_layer) {
+        rc = sandbox_secrets_search(p->secrets, fd, left, p->path, p->e);
+    }
     while (rc == 0 && left > 0) {
         const ssize_t n = sendfile(p->out, fd, NULL, left < CHUNK ? (size_t)left : CHUNK);
         if (n <= 0) {
@@ -128,6 +143,10 @@ static int put_link(struct pack *p, int dir, const char *name, const struct stat
 {
     char target[PATH_MAX];
     const ssize_t n = readlinkat(dir, name, target, sizeof(target));
+    if (p->is_layer && n > 0) {
+        const struct str whole = { target, (size_t)n };
+        return str_starts(whole, "/run/agent/secrets/") ? 0 : put_head(p, USTAR_LINK, st, whole);
+    }
     const struct str link =
         relative_target(p, (struct str){ target, n > 0 && n < NAME_BYTES_MAX ? (size_t)n : 0 });
     const struct str below = str_starts(link, "./") ? str_slice(link, 2, SIZE_MAX) : link;
@@ -161,6 +180,37 @@ static void level_leave(struct pack *p)
     fd_close(l->dir);
 }
 
+/* Adds the empty file by which a layer deletes `name` in the current directory. */
+static int put_whiteout(struct pack *p, const char *name)
+{
+    const struct stat empty = { .st_mode = 0644 };
+    const size_t at = p->levels[p->depth - 1].path_len;
+
+    (void)snprintf(p->path + at, sizeof(p->path) - at, ".wh.%s", name);
+    return put_head(p, USTAR_FILE, &empty, STR(""));
+}
+
+/* Marks the directory that was just entered as opaque, if the run made it anew. Only the host's
+ * root can read the overlay's own mark. But the overlay reports one link for a directory that is
+ * merged with the image's, and at least two for any other. */
+static int put_opaque_mark(struct pack *p)
+{
+    struct level *l = &p->levels[p->depth - 1];
+    char path[sizeof(p->path) + 1];
+    struct stat st;
+
+    if (l[-1].is_opaque) {
+        l->is_opaque = true;
+        return 0;
+    }
+    (void)snprintf(path, sizeof(path), "/%s", p->path);
+    if (stat(path, &st) < 0) {
+        return err_set(p->e, -errno, "look at '%.150s'", path);
+    }
+    l->is_opaque = st.st_nlink != 1;
+    return l->is_opaque ? put_whiteout(p, ".wh..opq") : 0;
+}
+
 /* Adds a directory and descends into it. A volume or cache mounted below the folder is skipped. */
 static int put_directory(struct pack *p, int dir, const char *name, const struct stat *st)
 {
@@ -177,7 +227,8 @@ static int put_directory(struct pack *p, int dir, const char *name, const struct
     }
     memcpy(p->path + n, "/", 2);
     int rc = put_head(p, USTAR_DIR, st, STR(""));
-    return rc < 0 ? rc : level_enter(p, fd_take(&fd));
+    rc = rc < 0 ? rc : level_enter(p, fd_take(&fd));
+    return rc == 0 && p->is_layer ? put_opaque_mark(p) : rc;
 }
 
 static int put_next(struct pack *p)
@@ -194,6 +245,16 @@ static int put_next(struct pack *p)
         return 0;
     }
     (void)str_copy(p->path + l->path_len, sizeof(p->path) - l->path_len, str_of(name));
+    if (p->is_layer && str_among(str_of(p->path), NOT_IN_LAYER)) {
+        return 0;
+    }
+    if (p->is_layer && str_starts(str_of(name), ".wh.")) {
+        return err_say(p->e, -EINVAL, "left '/%.150s', but in an image such a name deletes a file",
+                       p->path);
+    }
+    if (p->is_layer && S_ISCHR(st.st_mode) && st.st_rdev == 0) {
+        return put_whiteout(p, name);
+    }
     return S_ISREG(st.st_mode)   ? put_file(p, l->dir, name, &st)
            : S_ISLNK(st.st_mode) ? put_link(p, l->dir, name, &st)
            : S_ISDIR(st.st_mode) ? put_directory(p, l->dir, name, &st)
@@ -213,6 +274,28 @@ static void say_left_out(const struct pack *p, struct sandbox_result *r)
     }
 }
 
+/* Takes ownership of dir. */
+static int pack_tree(struct pack *p, int dir, struct sandbox_result *r)
+{
+    int rc = level_enter(p, dir);
+
+    while (rc == 0 && p->depth > 0) {
+        rc = put_next(p);
+    }
+    while (p->depth > 0) {
+        level_leave(p);
+    }
+    rc = rc == 0 && p->count != 0 ? put(p, zeroes, USTAR_END) : rc;
+    if (rc < 0) {
+        (void)!ftruncate(p->out, 0);
+        return rc;
+    }
+    r->files_bytes = p->bytes;
+    r->files_count = p->count;
+    say_left_out(p, r);
+    return 0;
+}
+
 int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct sandbox_result *r,
                          struct err *e)
 {
@@ -230,20 +313,16 @@ int sandbox_results_pack(const char *folder, int out, uint64_t bytes_max, struct
         return err_say(e, -EPERM, "made its folder of results a link into /proc or /sys");
     }
     p = (struct pack){ .out = out, .bytes_max = bytes_max, .folder = folder, .e = e };
-    int rc = level_enter(&p, dir);
-    while (rc == 0 && p.depth > 0) {
-        rc = put_next(&p);
-    }
-    while (p.depth > 0) {
-        level_leave(&p);
-    }
-    rc = rc == 0 && p.count != 0 ? put(&p, zeroes, USTAR_END) : rc;
-    if (rc < 0) {
-        (void)!ftruncate(out, 0);
-        return rc;
-    }
-    r->files_bytes = p.bytes;
-    r->files_count = p.count;
-    say_left_out(&p, r);
-    return 0;
+    return pack_tree(&p, dir, r);
+}
+
+int sandbox_results_pack_layer(int upper, int out, uint64_t bytes_max, struct sandbox_result *r,
+                               struct err *e)
+{
+    static struct pack p;
+    AUTO_FD int dir = upper;
+
+    p = (struct pack){ .out = out, .bytes_max = bytes_max, .folder = "", .is_layer = true, .e = e };
+    const int rc = sandbox_secrets_load_parts(&p.secrets, e);
+    return rc < 0 ? rc : pack_tree(&p, fd_take(&dir), r);
 }
