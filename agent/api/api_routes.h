@@ -40,6 +40,7 @@
     ROUTE("PUT", "/v1/jobs/{job}", api_job_put, TOKEN_APPLY, JOB, NAMED, WRITE) \
     ROUTE("DELETE", "/v1/jobs/{job}", api_job_delete, TOKEN_APPLY, JOB, NAMED, WRITE) \
     ROUTE("POST", "/v1/jobs/{job}/runs", api_job_submit, TOKEN_SUBMIT, JOB, NAMED, CALL) \
+    ROUTE("POST", "/v1/jobs/{job}/installs", api_install_submit, TOKEN_APPLY, JOB, NAMED) \
     ROUTE("POST", "/2015-03-31/functions/{function}/invocations", api_invoke, TOKEN_SUBMIT, JOB, \
           NAMED, CALL) \
     ROUTE("GET", "/v1/runs", api_run_list, TOKEN_READ, QUERY, FILTERED, MERGE(RUNS, "runs")) \

@@ -59,6 +59,10 @@ char *image_ref_format(const struct image_ref *ref, char dst[IMAGE_REF_CAP]);
  * image's digest. The prefix tells apart the tags of jobs that share a repository. */
 enum { IMAGE_CODE_TAG_DIGITS = 12 };
 void image_code_tag_prefix(const char *job, const char *repository, char dst[STR_NAME_MAX + 2]);
+/* The tags of `code.install` are that prefix, one of these words, and hexadecimal digits. */
+#define IMAGE_INSTALL_TAG "install-" /* the base with the installed layer */
+#define IMAGE_INPUTS_TAG "inputs-"   /* the base with the install's files, while the install runs */
+enum { IMAGE_INSTALL_TAG_DIGITS = 32 };
 
 /* ---- requests of the registry API (OCI distribution spec) ---- */
 

@@ -107,6 +107,10 @@ struct runs_revise_args {
     const struct job *document; /* the run's current document */
     uint32_t revision;          /* the target revision; 0: the job's current one */
 };
+/* Parses the document of an install into r->doc (uv_install.c). Returns false after
+ * it has sent an error response. */
+bool request_make_install(struct request *r, const struct runs_submit_args *s);
+
 /* Builds the document that the run would have had at that revision; fn owns the result. A one-off
  * keeps its document. *args is copied, and fn is called from the loop. */
 typedef void runs_revised_fn(void *arg, const struct answer_error *error, struct job *document);

@@ -85,6 +85,7 @@ struct runs_submit_args {
      * headers. */
     const struct http1_header *headers;
     size_t headers_len;
+    bool is_install; /* `document` is the run's own, and makes a layer for `job` (uv_install.c) */
     bool is_batch;
     uint32_t batch_len;         /* for a batch: the number of runs in its payload; otherwise 0 */
     uint32_t batch_concurrency; /* the batch's limit on concurrent runs; 0: only the job's limit */

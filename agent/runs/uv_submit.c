@@ -687,7 +687,9 @@ static void go_on(void *arg)
 
     if (h->request->doc != NULL) {
         with_job(h->request, h->submit);
-    } else if (parse_document(h->request, h->submit->document, JOB_ONE_OFF, NULL)) {
+    } else if (h->submit->is_install
+                   ? request_make_install(h->request, h->submit)
+                   : parse_document(h->request, h->submit->document, JOB_ONE_OFF, NULL)) {
         with_document(h->request, h->submit);
     }
 }
@@ -755,8 +757,8 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
         request_refuse(r, &error);
         return;
     }
-    struct doc *doc = docs_get(&n->runs->requests.jobs, s->job);
-    if (doc != NULL) {
+    struct doc *doc = s->is_install ? NULL : docs_get(&n->runs->requests.jobs, s->job);
+    if (doc != NULL || s->is_install) {
         soon(r, s, doc);
     } else {
         ask_job(r, s);

@@ -20,6 +20,7 @@ struct base_image {
     struct image_base_request request;
     struct digest fetched; /* the manifest that was fetched last */
     unsigned fetches;
+    bool no_upstream;
 };
 
 static void fail(struct base_image *x, int rc, const char *why)
@@ -164,19 +165,25 @@ static void on_refreshed(void *arg, const char *warning)
 {
     struct base_image *x = arg;
 
-    base_asked(supply_resolve(x->query->node, scope_of(x->query), &x->ref, on_resolved, x));
+    if (!x->no_upstream) {
+        base_asked(supply_resolve(x->query->node, scope_of(x->query), &x->ref, on_resolved, x));
+    } else if (is_elsewhere(x)) {
+        read_base(x);
+    } else {
+        fail(x, -ENOENT, "the cluster has no such tag");
+    }
 }
 
 void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
-                       answer_text_fn *fn, void *arg)
+                       bool no_upstream, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     struct base_image *x = base_alloc(scope_of(q), sizeof *x, NULL);
 
-    *x = (struct base_image){ .query = q, .ref = *base };
+    *x = (struct base_image){ .query = q, .ref = *base, .no_upstream = no_upstream };
     (void)str_copy(x->request.repository, sizeof x->request.repository, str_of(repository));
     platforms_find(n, &x->request);
-    if (repository[0] != '\0') {
+    if (repository[0] != '\0' && !no_upstream) {
         supply_refresh(n, base);
     }
     supply_refresh_wait(n, scope_of(q), base, on_refreshed, x);

@@ -100,9 +100,9 @@ void supply_refresh_wait(struct node *n, struct scope *scope, const struct image
 
 /* Fetches a base image to this node, for the platforms of all members, and responds with the text
  * of image_store_base(). The image's layers are mounted into `repository`. With "" nothing is
- * mounted and the tag is not refreshed. */
+ * mounted and the tag is not refreshed. With no_upstream the cluster must have the tag. */
 void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
-                       answer_text_fn *fn, void *arg);
+                       bool no_upstream, answer_text_fn *fn, void *arg);
 
 /* ---- uv_programs.c: which CPU features the programs in an image need ---- */
 

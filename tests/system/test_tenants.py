@@ -98,6 +98,8 @@ def request(route, t):
         return method, path, {"document": t.document}
     if route == "POST /v1/jobs/{job}/rollback":
         path += "?to=1"
+    if route == "POST /v1/jobs/{job}/installs":
+        return method, path, {"image": f"{t.name}-image:1", "command": ["true"]}
     if route == "GET /v1/hooks/{hook}":
         path += "?hub.challenge=x&hub.verify_token=x"
     if "/backfill/" in route:

@@ -350,7 +350,7 @@ int supply_name(const struct node *n, struct str said, char dst[RUN_IMAGE_CAP], 
 }
 
 void supply_base_image(struct node *n, const struct image_ref *base, const char *repository,
-                       answer_text_fn *fn, void *arg)
+                       bool no_upstream, answer_text_fn *fn, void *arg)
 {
     fn(arg, NULL, STR("{}"));
 }

@@ -1,5 +1,6 @@
 /* POST /v1/images/base/{name}: what `agent push --from` needs to put layers on a base image. */
 #include "agent/api/api_internal.h"
+#include "common/share.h"
 
 /* Checks that the caller may use this base image, and returns false after sending a 403. The base's
  * layers become readable in the caller's repository, so a token with a prefix gets only the images
@@ -25,19 +26,47 @@ static bool base_allowed(struct api_call *c, const struct image_ref *base)
     return true;
 }
 
+/* Sends the base's description, a JSON object, with one more member. By these limits a client
+ * refuses a folder before it reads the files. */
+static void send_with_limits(void *arg, const struct answer_error *error, struct str text)
+{
+    struct api_call *c = arg;
+    const struct settings *s = &c->api->node->settings;
+    struct buf out = BUF_INIT(text.n + 256);
+    struct json_w w;
+
+    if (error != NULL) {
+        api_fail_node(c, error);
+        return;
+    }
+    (void)buf_addstr(&out, str_slice(text, 0, (size_t)str_rfind(text, '}')));
+    (void)buf_adds(&out, ",\"limits\":");
+    json_w_begin(&w, &out);
+    json_kv_u64(&w, "store_bytes",
+                c->caller.prefix[0] != '\0' ? share_left(s->image.max_bytes, 0, 0)
+                                            : s->image.max_bytes);
+    json_kv_u64(&w, "layer_bytes", s->image.layer_bytes);
+    json_kv_u64(&w, "layer_entries", s->image.layer_entries);
+    json_w_end(&w);
+    (void)buf_addc(&out, '}');
+    api_send_json(c, 200, &out);
+}
+
 void api_image_base(struct api_call *c)
 {
-    static const char *const names[] = { "from", "dry_run", NULL };
+    static const char *const names[] = { "from", "dry_run", "no_upstream", NULL };
     char said[RUN_IMAGE_CAP];
     char name[RUN_IMAGE_CAP];
     struct err e = { .code = 0 };
     struct image_ref base;
     bool dry = false;
+    bool no_upstream = false;
 
     if (!api_query_known(c, names) || !api_query_text(c, "from", "an image", said, sizeof said)) {
         return;
     }
-    if (api_query_flag(c->head->query, "dry_run", &dry, &e) != 0) {
+    if (api_query_flag(c->head->query, "dry_run", &dry, &e) != 0 ||
+        api_query_flag(c->head->query, "no_upstream", &no_upstream, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
     } else if (!image_name_ok(str_of(c->param))) {
         api_fail(c, 400, "bad_request", "the path must end with a repository such as team/report");
@@ -45,6 +74,7 @@ void api_image_base(struct api_call *c)
                image_ref_parse(str_of(name), &base, &e) != 0) {
         api_fail(c, 400, "bad_request", "query parameter 'from': %s", err_text(&e));
     } else if (base_allowed(c, &base)) {
-        supply_base_image(c->api->node, &base, dry ? "" : c->param, api_answer_text, c);
+        supply_base_image(c->api->node, &base, dry ? "" : c->param, no_upstream, send_with_limits,
+                          c);
     }
 }

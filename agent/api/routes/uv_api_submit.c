@@ -23,6 +23,7 @@ struct submit {
     struct api_call *call;
     int64_t wait_s; /* from "Prefer: wait"; -1: absent */
     bool one_off;
+    bool is_install; /* like a one-off, but for the job in the path */
     /* the job document or overrides in ?spec=; with it the body is the payload. NULL: absent */
     char *spec;
     bool is_batch;
@@ -177,7 +178,8 @@ static void submit_go(struct submit *s, struct str document, const struct api_pa
     struct api_call *c = s->call;
     struct http1_header headers[HTTP1_HEADERS_MAX];
     struct runs_submit_args n = {
-        .job = str_of(s->one_off ? "" : c->param),
+        .job = str_of(s->one_off && !s->is_install ? "" : c->param),
+        .is_install = s->is_install,
         .document = document,
         .caller = c->caller,
         .spool_name = str_of(p->name),
@@ -435,6 +437,16 @@ void api_run_submit(struct api_call *c)
 void api_job_submit(struct api_call *c)
 {
     run_submit(c, false);
+}
+
+void api_install_submit(struct api_call *c)
+{
+    static const char *const names[] = { NULL };
+    struct submit *s = api_query_known(c, names) ? submit_new(c) : NULL;
+    if (s != NULL) {
+        s->one_off = s->is_install = true;
+        submit_begin(s);
+    }
 }
 
 void api_submit_for(struct api_call *c, struct str key, api_accepted_fn *fn)
