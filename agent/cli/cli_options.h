@@ -297,6 +297,8 @@ static const struct cli_option apply_options[] = {
     { "label", 'l', "KEY=VALUE", true, "a label that every document must have" },
     { "prune", 0, NULL, false, "delete the jobs that have that label but no document" },
     { "dry-run", 0, NULL, false, "show what would change, and the warnings; change nothing" },
+    { "reinstall", 0, NULL, false, "run code.install again, although its inputs are unchanged" },
+    { "show-files", 0, NULL, false, "list each file of \"code\" that is sent or left out" },
 };
 static const struct cli_example apply_examples[] = {
     { "agent apply -f encrypt.json", "create or change a job" },
@@ -327,6 +329,7 @@ static const struct cli_option push_options[] = {
     { "all", 'a', NULL, false, "push every image of the archive under its own name" },
     { "from", 0, "BASE", false, "FILE is a folder: put it on top of this image" },
     { "at", 0, "PATH", false, "with --from: the folder's place in the image (default: /app)" },
+    { "show-files", 0, NULL, false, "with --from: list each file that is sent or left out" },
     { "progress", 0, "WHEN", false, "auto (default: on a terminal), always, or never" },
 };
 static const struct cli_example push_examples[] = {

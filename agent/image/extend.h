@@ -41,9 +41,9 @@ struct image_extended {
 int image_extend(const struct image_extend_args *args, struct image_extended *ret, struct err *e);
 void image_extended_release(struct image_extended *x); /* accepts a zeroed struct */
 
-/* Writes an OCI index (a list of manifests, one per platform) of n images. platforms is a JSON
- * array of n objects; the optional member "platform" of each is copied to that image's entry. The
- * caller releases ret->text. Returns 0 or -ENOMEM. */
+/* Writes an OCI index (a list of manifests, one per platform) of n images. platforms is the first
+ * of n objects in a JSON array; the optional member "platform" of each is copied to that image's
+ * entry. The caller releases ret->text. Returns 0 or -ENOMEM. */
 int image_extend_index(const struct image_extended *images, const struct json *platforms, size_t n,
                        struct image_document *ret, struct err *e);
 

@@ -149,6 +149,80 @@ def test_a_folder_that_git_ignores_can_be_named(real, tmp_path):
     assert files_sent(real, tmp_path / "dist") == {"a.js"}
 
 
+def git(folder, *words):
+    env = {"PATH": os.environ["PATH"], "HOME": str(folder), "GIT_CONFIG_NOSYSTEM": "1"}
+    subprocess.run(["git", "-c", "user.name=test", "-c", "user.email=test@example.org", "-c",
+                    "protocol.file.allow=always", *words], cwd=folder, env=env, check=True,
+                   capture_output=True)
+
+
+def report(node, folder, *more):
+    return node.cli("push", folder, "folder:1", "--from", IMAGE, *more).stderr.decode()
+
+
+@pytest.mark.parametrize("version, hashes", [(2, "sha1"), (3, "sha256"), (4, "sha1")])
+def test_gitignore_drops_no_tracked_file(real, tmp_path, monkeypatch, version, hashes):
+    tracked = {"lib/util.py", "lib-2.so", "lib/" + "ä" * 100 + "/deep.so", "z.so"}
+    top = fill(tmp_path / "top", {".gitignore": "lib/\n*.so\n", **{f"j/{x}": "" for x in tracked}})
+    module = fill(tmp_path / "module", {".gitignore": "*.so", "a.so": ""})
+    for tree in module, top:
+        git(tree, "init", f"--object-format={hashes}")
+        git(tree, "add", "-f", ".")
+        git(tree, "commit", "-m", "first")
+    git(top, "worktree", "add", "../linked")
+    git(top, "submodule", "add", "-f", module, "j/lib/module")
+    fill(top / "j", {"lib/built.py": "", "lib/module/b.so": "", "z.so.so": "", "new.so": ""})
+    git(top, "add", "-f", *["--intent-to-add"] * (version > 2), "j/new.so")
+    git(top, "update-index", f"--index-version={version}")
+    monkeypatch.setenv("PATH", "/nowhere")
+    assert files_sent(real, top / "j") == tracked | {
+        "new.so", "lib/module/.gitignore", "lib/module/a.so"}
+    assert files_sent(real, tmp_path / "linked/j") == tracked
+    assert report(real, top / "j").endswith(
+        "7 files (4 B); left out: lib/built.py, lib/module/b.so, z.so.so\n")
+
+
+def test_an_index_that_cannot_be_read_is_named(real, app):
+    git(app, "init")
+    git(app, "add", ".")
+    git(app, "update-index", "--split-index")
+    assert "git update-index --no-split-index" in report(real, app)
+    os.truncate(app / ".git/index", 30)
+    assert "may leave out tracked files" in report(real, app)
+
+
+@pytest.mark.parametrize("rules, more", [
+    ("app/.gitignore", {"app/.dockerignore": ""}), ("app/.git/info/exclude", {}),
+    ("app/.containerignore", {}), ("xdg/git/ignore", {}),
+    ("my rules", {".gitconfig": '[core]\n\texcludesfile = "~/my rules"\n'})])
+def test_a_file_that_is_sent_although_it_is_ignored_is_named(real, app, tmp_path, rules, more):
+    git(app, "init")
+    fill(tmp_path, {rules: "**/.env\nbuild\n*.log\n", **more})
+    fill(app, {"z/.env": "", "build/a": "", "build/b": "", **{f"l{i}.log": "" for i in range(9)}})
+    said = real.cli("push", "-q", app, "folder:1", "--from", IMAGE, env={
+        "HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path / "xdg")}).stderr.decode()
+    assert said.startswith("agent: warning: ") and said.count("\n") == 1
+    assert ": z/.env, build/, l0.log, l1.log, l2.log, l3.log and 5 more" in said
+
+
+@pytest.mark.parametrize("name", [".gitignore", ".dockerignore"])
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_an_ignore_file_in_utf16(real, app, name, encoding):
+    fill(app, {name: "\ufeff.env\r\nä\r\n".encode(encoding), ".env": "", "ä/x": ""})
+    assert report(real, app, "--show-files").splitlines()[:-1] == [
+        f"agent: sent: {name}", "agent: sent: main.sh", "agent: left out: .env",
+        "agent: left out: ä/"]
+
+
+@pytest.mark.parametrize("gib, setting", [(200, "image.max_bytes"), (11, "image.layer_bytes")])
+def test_a_folder_that_the_store_cannot_take_is_not_read(real, app, gib, setting):
+    os.truncate(fill(app, {"data/big": ""}) / "data/big", gib << 30)
+    before = uploaded(real)
+    p = real.cli("push", app, "folder:1", "--from", IMAGE, check=False)
+    assert p.returncode == 1 and f"({setting}); the largest is 'data/big'" in p.stderr.decode()
+    assert uploaded(real) == before
+
+
 NAMES = ["a", "b", "ab", "a.py", "b.log", "A1", "a b", "c ", "#c", "!d", "[a]", "ä", ".e", "a*"]
 PARTS = ["a", "b", "ab", "*", "**", "?", "??", "*.py", "*.l?g", "a*", "*b*", "[ab]", "[!a]*",
          "[^b]", "[a-b]?", "[]a[]*", "[[:upper:]][[:digit:]]", "[[:bad:]]", "[a", "a b", "c\\ ",
@@ -274,7 +348,8 @@ def test_apply_pushes_the_code(real, app, tmp_path):
 
     def apply(*more):
         p = real.cli("apply", "-f", path, *more)
-        assert p.stderr == b""
+        assert p.stderr.endswith(b"app': the image gets 1 file (8 B); left out: nothing\n")
+        assert p.stderr.count(b"\n") == 1
         return p.stdout.decode()
     before = uploaded(real)
     assert apply("--dry-run") == "job/Coded would be created\n"

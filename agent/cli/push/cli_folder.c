@@ -29,12 +29,15 @@ void cli_folder_init(struct cli_folder *f)
 {
     buf_init(&f->entries, CLI_FOLDER_ENTRIES_MAX * sizeof(struct cli_entry));
     buf_init(&f->text, TEXT_MAX);
+    buf_init(&f->left_out, TEXT_MAX);
+    f->ignore_file = ".gitignore";
 }
 
 void cli_folder_release(struct cli_folder *f)
 {
     buf_release(&f->entries);
     buf_release(&f->text);
+    buf_release(&f->left_out);
 }
 
 size_t cli_folder_len(const struct cli_folder *f)

@@ -25,6 +25,7 @@ struct cli_file_stamp {
 struct cli_entry {
     enum ustar_type type;
     uint32_t mode;               /* the permission bits in the image */
+    bool is_hidden;              /* git or .containerignore ignores it, which gives a warning */
     struct cli_file_stamp stamp; /* set for regular files only */
     /* the path's place in cli_folder.text; a NUL and a link's target follow it there */
     size_t path_at, path_len;
@@ -40,6 +41,9 @@ struct cli_entry {
  * an empty path. Each directory is followed by all that is in it, sorted by name. */
 struct cli_folder {
     struct buf entries, text;
+    const char *ignore_file; /* ".gitignore" or ".dockerignore", whichever decides */
+    struct buf
+        left_out; /* paths, each with a NUL; a directory has a "/" and stands for its files */
 };
 
 void cli_folder_init(struct cli_folder *f);
@@ -50,8 +54,8 @@ struct cli_entry *cli_folder_at(const struct cli_folder *f, size_t i);
 /* Returns the entry's path within the folder, NUL-terminated. */
 struct str cli_folder_path(const struct cli_folder *f, const struct cli_entry *x);
 struct str cli_folder_link(const struct cli_folder *f, const struct cli_entry *x);
-/* Adds an entry with the type, mode and stamp of *x. The caller sets a directory's `end` after
- * adding its entries. Returns -ENOBUFS if there are too many entries, or -ENOMEM. */
+/* Adds an entry with the type, mode, stamp and is_hidden of *x. The caller sets a directory's `end`
+ * after adding its entries. Returns -ENOBUFS if there are too many entries, or -ENOMEM. */
 int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str path,
                    struct str link);
 /* Assigns all entries to image layers, in cli_entry.layers. Afterwards entry 0, the folder itself,

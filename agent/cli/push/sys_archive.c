@@ -135,8 +135,7 @@ static int scan(struct cli_archive *a, struct err *e)
     }
 }
 
-/* Creates an unnamed temporary file in TMPDIR. Returns its descriptor or -Exxx. */
-static int open_scratch(struct err *e)
+int cli_open_scratch(struct err *e)
 {
     const char *dir = getenv("TMPDIR"); /* NOLINT(concurrency-mt-unsafe) */
     if (dir == NULL || dir[0] == '\0') {
@@ -149,7 +148,7 @@ static int open_scratch(struct err *e)
 /* Copies a stream, which can be read only once, to a temporary file that replaces a->fd. */
 static int spool(struct cli_archive *a, struct err *e)
 {
-    AUTO_FD int scratch = open_scratch(e);
+    AUTO_FD int scratch = cli_open_scratch(e);
     AUTO_MEM char *piece = mem_alloc(CHUNK);
     if (scratch < 0 || piece == NULL) {
         return scratch < 0 ? scratch : err_set(e, -ENOMEM, "read the archive");
@@ -180,7 +179,7 @@ static int open_tar(struct cli_archive *a, bool stream, struct err *e)
         if (lseek(a->fd, 0, SEEK_SET) != 0) {
             return err_set(e, -errno, "read the archive");
         }
-        AUTO_FD int scratch = open_scratch(e);
+        AUTO_FD int scratch = cli_open_scratch(e);
         if (scratch < 0) {
             return scratch;
         }

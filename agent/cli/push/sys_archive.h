@@ -47,6 +47,9 @@ bool cli_archive_has(const struct cli_archive *a, const char *name);
 int cli_archive_read(const struct cli_archive *a, const char *name, size_t max, struct buf *out,
                      struct err *e);
 
+/* Creates an unnamed temporary file in TMPDIR. Returns its descriptor or -Exxx. */
+int cli_open_scratch(struct err *e);
+
 /* Decompresses in_fd to out_fd if its magic number shows gzip or zstd, including any concatenated
  * streams. Other data is not copied. With out_fd -1, only *ret_compressed is set. */
 int cli_unzip(int in_fd, int out_fd, bool *ret_compressed, struct err *e);

@@ -18,8 +18,12 @@ static int code_check(const struct json *code, struct err *e)
                        "code: must be an object such as {\"dir\": \".\", \"from\": \"python:3\"}");
     }
     JSON_EACH (m, code) {
+        if (str_eqs(m->key, "install")) {
+            continue;
+        }
         if (!str_among(m->key, "dir from at")) {
-            return err_say(e, -EINVAL, "code.%.*s: is not known; code has dir, from and at",
+            return err_say(e, -EINVAL,
+                           "code.%.*s: is not known; code has dir, from, at and install",
                            STR_ARG(str_slice(m->key, 0, 50)));
         }
         if (m->type != JSON_NULL && (m->type != JSON_STRING || m->u.s.n == 0)) {
@@ -78,7 +82,9 @@ static void dir_write(const char *file, const char *dir, struct buf *out)
         !str_eqs(path, "/dev/stdin")) {
         (void)buf_addstr(out, str_slice(path, 0, (size_t)(str_rfind(path, '/') + 1)));
     }
-    (void)buf_adds(out, dir[0] != '\0' ? dir : ".");
+    if (out->len == 0 || (dir[0] != '\0' && strcmp(dir, ".") != 0)) {
+        (void)buf_adds(out, dir[0] != '\0' ? dir : ".");
+    }
 }
 
 static int with_image(const struct json *document, const struct image_ref *image,
@@ -108,7 +114,7 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
     const struct json *code = json_get(document, "code");
     const char *name = json_text(document, "name");
     AUTO_BUF struct buf dir = BUF_INIT((size_t)2 * PATH_MAX);
-    char prefix[STR_NAME_MAX + 2];
+    struct cli_install install;
     struct cli_pushed pushed;
 
     *ret = (struct cli_code){ .is_index = false };
@@ -116,18 +122,20 @@ int cli_code_push(struct cli_ctx *ctx, const char *file, const struct json *docu
         return 0;
     }
     int rc = code_check(code, e);
+    rc = rc != 0 ? rc : cli_install_parse(json_given(code, "install"), &install, e);
     rc = rc != 0 ? rc : names_read(document, ret, e);
     rc = rc != 0 ? rc : cli_push_base_check(json_text(code, "from"), &ret->image, e);
     if (rc != 0) {
         return rc;
     }
-    image_code_tag_prefix(name, ret->image.repository, prefix);
     dir_write(file, json_text(code, "dir"), &dir);
     const struct cli_push_folder_args args = {
         .dir = buf_error(&dir) == 0 ? buf_cstr(&dir) : "",
         .from = json_text(code, "from"),
         .at = json_given(code, "at") != NULL ? json_text(code, "at") : NULL,
-        .tag_prefix = prefix,
+        .job = name,
+        .install = install,
+        .suggests_install = json_given(code, "install") == NULL,
         .dry = cli_args_has(&ctx->args, "dry-run"),
     };
     struct cli_upload to = { .ctx = ctx, .ref = ret->image };

@@ -1,4 +1,4 @@
-/* Scans a folder that is to be pushed, and applies its ignore rules. */
+/* Scans a folder that is to be pushed. */
 #include "agent/cli/push/sys_folder.h"
 
 #include <dirent.h>
@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "agent/cli/push/cli_ignore.h"
+#include "agent/cli/push/sys_filter.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
@@ -15,10 +15,9 @@ enum { DEPTH_MAX = 200, NAMES_MAX = 256 * 1024 * 1024 };
 
 struct scan {
     struct cli_folder *folder;
-    struct cli_ignore ignore;
-    /* The current entry's path, relative to the top of the git work tree if there is one. */
-    char path[CLI_IGNORE_PATH_MAX + 2];
-    size_t top_len; /* the offset in path at which the part inside the folder begins */
+    struct cli_filter filter;
+    const char *installed;
+    unsigned depth;
 };
 
 struct cli_file_stamp cli_file_stamp_of(const struct stat *st)
@@ -36,77 +35,6 @@ struct cli_file_stamp cli_file_stamp_of(const struct stat *st)
     };
 }
 
-/* ---- rules ---- */
-
-/* Reads the .gitignore or .dockerignore in the open directory `dir`, and adds its rules. The first
- * dir_len bytes of s->path name that directory. */
-static int rules_read(struct scan *s, int dir, size_t dir_len, struct err *e)
-{
-    AUTO_BUF struct buf text = BUF_INIT(CLI_IGNORE_BYTES_MAX + 1);
-    const char *name = s->ignore.docker ? ".dockerignore" : ".gitignore";
-    struct stat st;
-
-    /* Git does not follow a .gitignore that is a symbolic link. */
-    if (!s->ignore.docker &&
-        (fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(st.st_mode))) {
-        return 0;
-    }
-    int rc = sys_read_file(dir, name, CLI_IGNORE_BYTES_MAX, &text, e);
-    rc = rc != 0 ? rc : cli_ignore_add(&s->ignore, dir_len, buf_str(&text), e);
-    return rc == 0 ? 0 : err_prefix(e, "%.*s%s", (int)dir_len, s->path, name);
-}
-
-/* Opens the directory that the first n bytes of an absolute path name. */
-static int open_above(const char *path, size_t n)
-{
-    char above[PATH_MAX];
-
-    (void)str_copy(above, sizeof above, n != 0 ? (struct str){ path, n } : STR("/"));
-    return open(above, O_PATH | O_DIRECTORY | O_CLOEXEC);
-}
-
-/* Returns the length of the longest prefix of this absolute path that is a git work tree, or -1. */
-static ptrdiff_t work_tree_of(struct str path)
-{
-    for (ptrdiff_t n = (ptrdiff_t)path.n; n >= 0;
-         n = str_rfind(str_slice(path, 0, (size_t)n), '/')) {
-        AUTO_FD int fd = open_above(path.p, (size_t)n);
-        if (fd >= 0 && faccessat(fd, ".git", F_OK, 0) == 0) {
-            return n;
-        }
-    }
-    return -1;
-}
-
-/* If the folder `dir` is inside a git work tree, adds the rules of the .gitignore files above it.
- * If they ignore the folder itself, such as dist/, they are dropped: the user has overruled them by
- * naming it. */
-static int rules_above_read(struct scan *s, const char *dir, struct err *e)
-{
-    char real[PATH_MAX];
-
-    if (realpath(dir, real) == NULL) {
-        return err_set(e, -errno, "find the folder's path");
-    }
-    const ptrdiff_t top = work_tree_of(str_of(real));
-    struct str rest = top >= 0 ? str_slice(str_of(real), (size_t)top + 1, SIZE_MAX) : STR("");
-    struct str name;
-    while (str_split(&rest, '/', &name)) {
-        AUTO_FD int fd = open_above(real, (size_t)top + s->top_len);
-        const int rc = fd >= 0 ? rules_read(s, fd, s->top_len, e) : 0;
-        if (rc != 0) {
-            return rc;
-        }
-        memcpy(s->path + s->top_len, name.p, name.n);
-        s->top_len += name.n;
-        if (cli_ignore_matches(&s->ignore, (struct str){ s->path, s->top_len }, true)) {
-            cli_ignore_leave(&s->ignore, 0);
-        }
-        s->path[s->top_len++] = '/';
-    }
-    return 0;
-}
-
 /* Is this a .pyc file that Python checks against its source's hash? Only those are safe and useful
  * in an image. Python uses any other without reading the source: if the source's time and size
  * match, or if it was compiled as "unchecked". */
@@ -119,8 +47,6 @@ static bool is_checked_pyc(int dir, const char *name)
     return fd >= 0 && sys_read_full(fd, head, sizeof head) == sizeof head &&
            head[FLAGS_AT] == CHECKED_HASH;
 }
-
-/* ---- the scan ---- */
 
 /* Returns a file's type and mode for the image. Files belong to root there, but the job may run as
  * any user. So everyone may read them, and execute what the owner may. Set-id bits are dropped, as
@@ -143,7 +69,7 @@ static struct cli_entry entry_of(const struct stat *st)
 static int add(struct scan *s, int dir, const char *name, const struct stat *st, struct err *e)
 {
     const struct cli_entry x = entry_of(st);
-    const char *path = s->path + s->top_len;
+    const char *path = s->filter.path + s->filter.top_len;
     char link[PATH_MAX];
     const ssize_t len = x.type == USTAR_LINK ? readlinkat(dir, name, link, sizeof link) : 0;
 
@@ -164,27 +90,29 @@ static int add(struct scan *s, int dir, const char *name, const struct stat *st,
     return rc == 0 ? 0 : err_set(e, rc, "list the files");
 }
 
-static int scan_dir(struct scan *s, int dir, size_t dir_len, unsigned depth, struct err *e);
+static int scan_dir(struct scan *s, int dir, size_t dir_len, struct cli_verdict v, struct err *e);
 
 /* Scans the subdirectory `name`, whose own entry was just added to s->folder. With only_if_filled,
  * that entry is removed again if nothing in the subdirectory is included. */
 static int scan_subdir(struct scan *s, int dir, const char *name, bool only_if_filled,
-                       unsigned depth, struct err *e)
+                       struct cli_verdict v, struct err *e)
 {
     const size_t index = cli_folder_len(s->folder) - 1;
-    const size_t len = strlen(s->path);
+    const size_t len = strlen(s->filter.path);
     AUTO_FD int fd = openat(dir, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     int rc = 0;
 
     if (fd < 0 && !(only_if_filled && errno == EACCES)) {
-        return err_set(e, -errno, "open '%s'", s->path + s->top_len);
+        return err_set(e, -errno, "open '%s'", s->filter.path + s->filter.top_len);
     }
-    if (depth == DEPTH_MAX) {
+    if (s->depth == DEPTH_MAX) {
         return err_say(e, -E2BIG, "directories are nested more than %d deep", DEPTH_MAX);
     }
     if (fd >= 0) {
-        s->path[len] = '/';
-        rc = scan_dir(s, fd, len + 1, depth + 1, e);
+        s->filter.path[len] = '/';
+        s->depth++;
+        rc = scan_dir(s, fd, len + 1, v, e);
+        s->depth--;
     }
     cli_folder_at(s->folder, index)->end = cli_folder_len(s->folder);
     if (only_if_filled && cli_folder_len(s->folder) == index + 1) {
@@ -193,10 +121,10 @@ static int scan_subdir(struct scan *s, int dir, const char *name, bool only_if_f
     return rc;
 }
 
-static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name, unsigned depth,
-                      struct err *e)
+static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
+                      const struct cli_verdict *above, struct err *e)
 {
-    const struct str parent = { s->path, dir_len };
+    const struct str parent = { s->filter.path, dir_len };
     const bool in_pycache = str_ends(parent, "/__pycache__/") || str_eqs(parent, "__pycache__/");
     struct stat st;
 
@@ -204,25 +132,36 @@ static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
         return err_say(e, -ENAMETOOLONG, "the path of '%s' has over %d bytes", name,
                        CLI_IGNORE_PATH_MAX);
     }
-    memcpy(s->path + dir_len, name, strlen(name) + 1);
+    memcpy(s->filter.path + dir_len, name, strlen(name) + 1);
     if (fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) != 0) {
         /* A file may vanish during the scan, such as an editor's temporary file. */
-        return errno == ENOENT ? 0 : err_set(e, -errno, "look at '%s'", s->path + s->top_len);
+        return errno == ENOENT
+                   ? 0
+                   : err_set(e, -errno, "look at '%s'", s->filter.path + s->filter.top_len);
     }
     const bool is_dir = S_ISDIR(st.st_mode);
-    const bool ignored = cli_ignore_matches(&s->ignore, str_of(s->path), is_dir);
-    if ((ignored && !(is_dir && cli_ignore_may_include(&s->ignore, str_of(s->path)))) ||
-        (in_pycache && !(S_ISREG(st.st_mode) && is_checked_pyc(dir, name)))) {
+    const struct cli_verdict v = cli_filter_judge(&s->filter, above, is_dir);
+    if (in_pycache && !(S_ISREG(st.st_mode) && is_checked_pyc(dir, name))) {
         return 0;
+    }
+    if ((v.is_left_out && !v.may_have_included) ||
+        (!v.is_tracked && str_eq(str_of(name), str_of(s->installed)))) {
+        const int rc = buf_addf(&s->folder->left_out, "%s%s%c", s->filter.path + s->filter.top_len,
+                                is_dir ? "/" : "", '\0');
+        return rc == 0 ? 0 : err_set(e, rc, "list the ignored files");
     }
     if (!is_dir && !S_ISREG(st.st_mode) && !S_ISLNK(st.st_mode)) {
         return cli_fail(0, "warning: '%s' is left out: it is a socket, a FIFO or a device",
-                        s->path + s->top_len);
+                        s->filter.path + s->filter.top_len);
     }
     const int rc = add(s, dir, name, &st, e);
-    return rc != 0 || !is_dir
-               ? rc
-               : scan_subdir(s, dir, name, ignored || strcmp(name, "__pycache__") == 0, depth, e);
+    if (rc != 0) {
+        return rc;
+    }
+    cli_folder_at(s->folder, cli_folder_len(s->folder) - 1)->is_hidden = v.is_hidden;
+    return is_dir
+               ? scan_subdir(s, dir, name, v.is_left_out || strcmp(name, "__pycache__") == 0, v, e)
+               : 0;
 }
 
 /* Appends each name in the directory, except .git, with its NUL. Returns the count or -Exxx. */
@@ -253,49 +192,53 @@ static int name_order(const void *a, const void *b)
     return strcmp(*(const char *const *)a, *(const char *const *)b);
 }
 
-static int scan_dir(struct scan *s, int dir, size_t dir_len, unsigned depth, struct err *e)
+static int scan_dir(struct scan *s, int dir, size_t dir_len, struct cli_verdict v, struct err *e)
 {
     AUTO_BUF struct buf names = BUF_INIT(NAMES_MAX);
     const ptrdiff_t n = names_read(dir, &names);
     AUTO_MEM const char **sorted = n >= 0 ? mem_calloc((size_t)n + 1, sizeof *sorted) : NULL;
 
     if (sorted == NULL) {
-        return err_set(e, n < 0 ? (int)n : -ENOMEM, "list './%.*s'", (int)(dir_len - s->top_len),
-                       s->path + s->top_len);
+        return err_set(e, n < 0 ? (int)n : -ENOMEM, "list './%.*s'",
+                       (int)(dir_len - s->filter.top_len), s->filter.path + s->filter.top_len);
     }
     for (size_t i = 0, at = 0; i < (size_t)n; i++) {
         sorted[i] = names.data + at;
         at += strlen(sorted[i]) + 1;
     }
     qsort(sorted, (size_t)n, sizeof *sorted, name_order);
-    int rc = !s->ignore.docker || depth == 0 ? rules_read(s, dir, dir_len, e) : 0;
+    struct cli_git_index index = { .text = { 0 } };
+    int rc = cli_filter_enter(&s->filter, dir, dir_len, &v, &index, e);
     for (size_t i = 0; rc == 0 && i < (size_t)n; i++) {
-        rc = scan_entry(s, dir, dir_len, sorted[i], depth, e);
+        rc = scan_entry(s, dir, dir_len, sorted[i], &v, e);
     }
-    cli_ignore_leave(&s->ignore, dir_len);
+    cli_filter_leave(&s->filter, dir_len);
+    cli_git_index_release(&index);
     return rc;
 }
 
-int cli_folder_scan(int fd, const char *dir, struct cli_folder *f, struct err *e)
+int cli_folder_scan(int fd, const char *dir, const char *installed, struct cli_folder *f,
+                    struct err *e)
 {
-    struct scan s = { .folder = f };
+    struct scan s = { .folder = f, .installed = installed };
+    struct cli_verdict top;
     struct stat st;
 
     if (fstat(fd, &st) != 0) {
         return err_set(e, -errno, "look at the folder");
     }
-    cli_ignore_init(&s.ignore, faccessat(fd, ".dockerignore", F_OK, 0) == 0);
-    int rc = add(&s, fd, ".", &st, e);
-    rc = rc != 0 || s.ignore.docker ? rc : rules_above_read(&s, dir, e);
-    rc = rc != 0 ? rc : scan_dir(&s, fd, s.top_len, 0, e);
-    cli_ignore_release(&s.ignore);
+    int rc = cli_filter_open(&s.filter, fd, dir, &top, e);
+    f->ignore_file = s.filter.has_dockerignore ? ".dockerignore" : ".gitignore";
+    rc = rc != 0 ? rc : add(&s, fd, ".", &st, e);
+    rc = rc != 0 ? rc : scan_dir(&s, fd, s.filter.top_len, top, e);
+    cli_filter_release(&s.filter);
     if (rc != 0) {
         return rc;
     }
     cli_folder_at(f, 0)->end = cli_folder_len(f);
     if (cli_folder_len(f) == 1) {
         return err_say(e, -ENOENT, "it is empty, or %s leaves out all of its files",
-                       s.ignore.docker ? ".dockerignore" : "a .gitignore");
+                       f->ignore_file);
     }
     return 0;
 }

@@ -16,9 +16,16 @@
 /* ---- sys_folder.c ---- */
 
 /* Fills the empty *f with the directory's entries that are not ignored. fd is the open directory
- * and dir its path. Sockets, FIFOs and devices are left out with a warning. */
-int cli_folder_scan(int fd, const char *dir, struct cli_folder *f, struct err *e);
+ * and dir its path. Sockets, FIFOs and devices are left out with a warning. So are, without
+ * one, untracked entries with the name `installed`, which may be NULL. */
+int cli_folder_scan(int fd, const char *dir, const char *installed, struct cli_folder *f,
+                    struct err *e);
 struct cli_file_stamp cli_file_stamp_of(const struct stat *st);
+
+/* ---- sys_folder_report.c ---- */
+
+/* Prints to stderr what the scan of `dir` has included and left out, and warns of hidden files. */
+void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, const char *dir);
 
 /* ---- sys_folder_tar.c ---- */
 

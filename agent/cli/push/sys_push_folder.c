@@ -1,9 +1,10 @@
 /*
  * Pushes a folder on top of a base image:
  *
- *   the folder is scanned and divided into layers, which are hashed
+ *   the folder is scanned and divided into layers
  *     -> the node fetches the base, mounts its layers, and responds with its manifests and configs
- *     -> the new image's manifest and config are written, for each platform of the base
+ *     -> with `code.install`, the base with the installed layer takes the base's place
+ *     -> the layers are hashed, and a manifest and a config are written for each platform
  *     -> the blobs that the node lacks are sent, and then the manifests
  */
 #include "agent/cli/push/sys_push_folder.h"
@@ -13,6 +14,8 @@
 #include <stdio.h>
 
 #include "agent/cli/push/sys_folder.h"
+#include "agent/cli/push/sys_image.h"
+#include "agent/cli/push/sys_install.h"
 #include "common/sys/sys.h"
 
 enum { PLACE_MAX = 1024 };
@@ -25,9 +28,7 @@ struct pushing {
     uint32_t bits[CLI_FOLDER_LAYERS_MAX];
     struct image_blob layers[CLI_FOLDER_LAYERS_MAX];
     size_t layers_len;
-    struct image_extended images[IMAGE_PLATFORMS_MAX];
-    size_t images_len;
-    struct image_document index; /* the multi-platform index; empty if the base is a single image */
+    struct cli_image image;
 };
 
 static void pushing_release(struct pushing *p)
@@ -35,10 +36,7 @@ static void pushing_release(struct pushing *p)
     cli_progress_clear(&p->to->progress);
     cli_folder_release(&p->folder);
     p->fd = fd_close(p->fd);
-    for (size_t i = 0; i < p->images_len; i++) {
-        image_extended_release(&p->images[i]);
-    }
-    buf_release(&p->index.text);
+    cli_image_release(&p->image);
 }
 
 /* ---- the layers ---- */
@@ -60,111 +58,103 @@ static struct cli_layer layer_of(const struct pushing *p, size_t i)
     };
 }
 
-static int layers_make(struct pushing *p, const char *dir, struct err *e)
+static int scan_folder(struct pushing *p, const struct cli_push_folder_args *args, struct err *e)
 {
-    p->fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    const struct cli_install_tool *tool = args->install.tool;
+
+    p->fd = open(args->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (p->fd < 0) {
-        return err_set(e, -errno, "open the folder '%s'", dir);
+        return err_set(e, -errno, "open the folder '%s'", args->dir);
     }
-    int rc = cli_folder_scan(p->fd, dir, &p->folder, e);
-    if (rc == 0) {
-        cli_folder_divide(&p->folder);
+    if (cli_folder_scan(p->fd, args->dir, tool != NULL ? tool->output : NULL, &p->folder, e) != 0) {
+        return err_prefix(e, "folder '%s'", args->dir);
     }
-    for (unsigned bit = 0; rc == 0 && bit < CLI_FOLDER_LAYERS_MAX; bit++) {
+    cli_folder_divide(&p->folder);
+    for (unsigned bit = 0; bit < CLI_FOLDER_LAYERS_MAX; bit++) {
         if ((cli_folder_at(&p->folder, 0)->layers >> bit & 1) != 0) {
-            p->bits[p->layers_len] = UINT32_C(1) << bit;
-            const struct cli_layer layer = layer_of(p, p->layers_len);
-            rc = cli_layer_measure(&layer, &p->layers[p->layers_len++], e);
+            p->bits[p->layers_len++] = UINT32_C(1) << bit;
         }
     }
-    return rc == 0 ? 0 : err_prefix(e, "folder '%s'", dir);
+    cli_folder_report(p->to->ctx, &p->folder, args->dir);
+    if (args->suggests_install && (tool = cli_install_suggest_tool(&p->folder)) != NULL) {
+        (void)cli_fail(
+            0,
+            "note: job '%s': nothing installs what %s lists; add \"install: %s\" to \"code\", or \"install: none\" if the base image has it all",
+            args->job, cli_install_find_list(tool, &p->folder), tool->name);
+    }
+    return 0;
 }
 
-/* ---- manifests and configs ---- */
-
-static int base_get(struct pushing *p, const struct cli_push_folder_args *args,
-                    struct json_doc **ret, struct err *e)
+/* Refuses the entries in these layers if they exceed a limit of the node; 0 is no limit. */
+static int check_size(const struct cli_folder *f, uint32_t layers, uint64_t bytes_max,
+                      uint64_t entries_max, const char *setting, struct err *e)
 {
-    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
-    struct cli_ctx *ctx = p->to->ctx;
-    int status = 0;
+    const struct cli_entry *largest = cli_folder_at(f, 0);
+    uint64_t bytes = 0;
+    uint64_t entries = 0;
+    char sizes[2][24];
 
-    (void)buf_addf(&target, "/v1/images/base/%s", p->to->ref.repository);
-    cli_target_add(&target, "from", args->from);
-    cli_target_add(&target, "dry_run", args->dry ? "true" : NULL);
-    cli_progress_show(&p->to->progress, "the node gets the base image");
-    const int rc = cli_call(ctx, "POST", buf_cstr(&target), STR(""), ret, &status, e);
-    if (rc != 0 && (status == 404 || status == 405)) {
-        return err_say(e, rc, "the node at %s is too old to put a folder on an image: upgrade it",
-                       ctx->addr);
+    for (size_t i = 1; i < cli_folder_len(f); i++) {
+        const struct cli_entry *x = cli_folder_at(f, i);
+        if ((x->layers & layers) != 0) {
+            entries++;
+            bytes += x->stamp.size;
+            largest = x->stamp.size > largest->stamp.size ? x : largest;
+        }
+    }
+    if (bytes_max != 0 && bytes > bytes_max) {
+        return err_say(
+            e, -EFBIG,
+            "%s of files are more than the %s that the node takes (%s); the largest is '%.200s': list it in %s, or use a volume",
+            str_fmt_size(sizes[0], sizeof sizes[0], bytes),
+            str_fmt_size(sizes[1], sizeof sizes[1], bytes_max), setting,
+            cli_folder_path(f, largest).p, f->ignore_file);
+    }
+    return entries_max == 0 || entries <= entries_max
+               ? 0
+               : err_say(
+                     e, -EFBIG,
+                     "%llu files in one layer are more than the %llu that the node takes (image.layer_entries)",
+                     (unsigned long long)entries, (unsigned long long)entries_max);
+}
+
+static int check_limits(const struct pushing *p, const struct json *limits, struct err *e)
+{
+    int rc = check_size(&p->folder, UINT32_MAX, json_count(limits, "store_bytes"), 0,
+                        "image.max_bytes", e);
+
+    for (size_t i = 0; rc == 0 && i < p->layers_len; i++) {
+        rc = check_size(&p->folder, p->bits[i], json_count(limits, "layer_bytes"),
+                        json_count(limits, "layer_entries"), "image.layer_bytes", e);
     }
     return rc;
 }
 
-static int image_make(struct pushing *p, const struct json *base, struct err *e)
-{
-    const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
-    const struct str manifest_text = json_slice(base, "manifest");
-    const struct str config_text = json_slice(base, "config");
-    AUTO_JSON struct json_doc *manifest = NULL;
-    AUTO_JSON struct json_doc *config = NULL;
+/* ---- the image ---- */
 
-    if (json_parse(manifest_text.p, manifest_text.n, &limits, &manifest, e) != 0 ||
-        json_parse(config_text.p, config_text.n, &limits, &config, e) != 0) {
-        return err_prefix(e, "a document of the base image");
-    }
-    const struct image_extend_args args = { .base_manifest = json_root(manifest),
-                                            .base_config = json_root(config),
-                                            .layers = p->layers,
-                                            .layers_len = p->layers_len,
-                                            .workdir = str_of(p->workdir) };
-    return image_extend(&args, &p->images[p->images_len++], e);
-}
-
-static int documents_make(struct pushing *p, const struct json *answer, struct err *e)
+static int make_image(struct pushing *p, const struct json *base, struct err *e)
 {
-    const struct json *bases = json_get(answer, "images");
-    const struct json *first = json_first(answer, "images");
     int rc = 0;
 
-    if (first == NULL || bases->count > IMAGE_PLATFORMS_MAX) {
-        return err_say(e, -EPROTO, "the node's answer does not have the base image");
+    for (size_t i = 0; rc == 0 && i < p->layers_len; i++) {
+        const struct cli_layer layer = layer_of(p, i);
+        rc = cli_layer_measure(&layer, &p->layers[i], e);
     }
-    for (const struct json *v = first; rc == 0 && v != NULL; v = v->next) {
-        rc = image_make(p, v, e);
+    for (const struct json *v = json_first(base, "images"); rc == 0 && v != NULL; v = v->next) {
+        rc = cli_image_add(&p->image, v, p->layers, p->layers_len, p->workdir, e);
     }
-    if (rc == 0 && (first->next != NULL || json_get(first, "platform") != NULL)) {
-        rc = image_extend_index(p->images, bases, p->images_len, &p->index, e);
-    }
-    return rc;
+    return rc != 0 ? rc : cli_image_finish(&p->image, e);
 }
-
-/* ---- sending ---- */
 
 static int send_all(struct pushing *p, struct err *e)
 {
-    const bool is_index = p->index.text.len != 0;
-    const char *tag = p->to->ref.tag;
-    char text[DIGEST_TEXT_CAP];
     int rc = 0;
 
     for (size_t i = 0; rc == 0 && i < p->layers_len; i++) {
         const struct cli_layer layer = layer_of(p, i);
         rc = cli_layer_upload(&layer, &p->layers[i], p->to, e);
     }
-    for (size_t i = 0; rc == 0 && i < p->images_len; i++) {
-        const struct image_extended *x = &p->images[i];
-        rc = cli_upload_text(p->to, &x->config.blob.digest, buf_str(&x->config.text), e);
-        if (rc == 0) {
-            rc = cli_upload_manifest(p->to, buf_str(&x->manifest.text), IMAGE_TYPE_OCI_MANIFEST,
-                                     is_index ? digest_format(&x->manifest.blob.digest, text) : tag,
-                                     e);
-        }
-    }
-    if (rc == 0 && is_index) {
-        rc = cli_upload_manifest(p->to, buf_str(&p->index.text), IMAGE_TYPE_OCI_INDEX, tag, e);
-    }
-    return rc;
+    return rc != 0 ? rc : cli_image_send(&p->image, p->to, p->to->ref.tag, e);
 }
 
 int cli_push_base_check(const char *from, const struct image_ref *image, struct err *e)
@@ -192,21 +182,33 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
 {
     __attribute__((cleanup(pushing_release))) struct pushing p = { .to = to, .fd = -1 };
     AUTO_JSON struct json_doc *base = NULL;
+    const struct cli_base_request request = { .from = args->from, .dry = args->dry };
+    char prefix[STR_NAME_MAX + 2];
     char hex[DIGEST_TEXT_CAP];
 
     cli_folder_init(&p.folder);
     int rc = place_read(&p, args->at != NULL ? args->at : "/app", e);
-    rc = rc != 0 ? rc : layers_make(&p, args->dir, e);
-    rc = rc != 0 ? rc : base_get(&p, args, &base, e);
-    rc = rc != 0 ? rc : documents_make(&p, json_root(base), e);
+    rc = rc != 0 ? rc : scan_folder(&p, args, e);
+    rc = rc != 0 ? rc : cli_image_get_base(to, &request, &base, e);
+    rc = rc != 0 ? rc : check_limits(&p, json_get(json_root(base), "limits"), e);
     if (rc != 0) {
         return rc;
     }
-    ret->is_index = p.index.text.len != 0;
-    ret->digest = ret->is_index ? p.index.blob.digest : p.images[0].manifest.blob.digest;
-    if (args->tag_prefix != NULL) {
-        (void)snprintf(to->ref.tag, sizeof to->ref.tag, "%.100s%.*s", args->tag_prefix,
-                       IMAGE_CODE_TAG_DIGITS, digest_hex(&ret->digest, hex));
+    const struct cli_install_args install = { &args->install, args->job, &p.folder,
+                                              p.fd,           p.workdir, args->dry };
+    rc = args->install.members != NULL ? cli_install_extend_base(to, &install, &base, e) : 0;
+    if (rc < 0) {
+        return err_prefix(e, "install");
+    }
+    const bool is_digest_known = rc == 0;
+    if (make_image(&p, json_root(base), e) != 0) {
+        return err_prefix(e, "folder '%s'", args->dir);
+    }
+    *ret = (struct cli_pushed){ .digest = p.image.digest, .is_index = p.image.index.text.len != 0 };
+    if (args->job != NULL) {
+        image_code_tag_prefix(args->job, to->ref.repository, prefix);
+        (void)snprintf(to->ref.tag, sizeof to->ref.tag, "%s%.*s", prefix, IMAGE_CODE_TAG_DIGITS,
+                       is_digest_known ? digest_hex(&ret->digest, hex) : "new");
     }
     return args->dry ? 0 : send_all(&p, e);
 }

@@ -5,6 +5,7 @@
 #ifndef AGENT_CLI_PUSH_SYS_PUSH_FOLDER_H
 #define AGENT_CLI_PUSH_SYS_PUSH_FOLDER_H
 
+#include "agent/cli/push/cli_install.h"
 #include "agent/cli/push/sys_upload.h"
 
 /* ---- sys_push_folder.c ---- */
@@ -13,9 +14,10 @@ struct cli_push_folder_args {
     const char *dir;
     const char *from;
     const char *at; /* the folder's path in the image; NULL: /app */
-    /* If not NULL, the tag is this prefix followed by the first digits of the image's digest.
-     */
-    const char *tag_prefix;
+    /* The job whose `code` the folder is, or NULL. With a job, the tag comes from the digest. */
+    const char *job;
+    struct cli_install install;
+    bool suggests_install;
     bool dry; /* only compute the digest and the tag; upload nothing */
 };
 

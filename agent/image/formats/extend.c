@@ -179,9 +179,9 @@ int image_extend_index(const struct image_extended *images, const struct json *p
     json_kv_u64(&w, "schemaVersion", 2);
     json_kv_cstr(&w, "mediaType", IMAGE_TYPE_OCI_INDEX);
     json_kv_arr(&w, "manifests");
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < n; i++, platforms = platforms->next) {
         write_descriptor(&w, IMAGE_TYPE_OCI_MANIFEST, &images[i].manifest.blob,
-                         json_get(json_at(platforms, i), "platform"));
+                         json_get(platforms, "platform"));
     }
     json_w_end(&w);
     json_w_end(&w);

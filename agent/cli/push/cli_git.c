@@ -1,0 +1,151 @@
+#include "agent/cli/push/cli_git.h"
+
+#include <errno.h>
+#include <limits.h>
+#include <string.h>
+
+#include "common/cur.h"
+
+enum { STAT_BYTES = 40, FLAG_EXTENDED = 0x4000, ENTRY_ALIGN = 8, VARINT_MORE = 0x80 };
+
+struct parser {
+    struct cur in;
+    uint32_t version;
+    size_t hash_len;
+    char path[PATH_MAX]; /* of the last entry */
+    size_t path_len;
+};
+
+/* Reads how many bytes of the previous path an entry of version 4 drops. */
+static size_t read_dropped(struct cur *in)
+{
+    unsigned byte = cur_u8(in);
+    size_t n = byte % VARINT_MORE;
+
+    while (byte >= VARINT_MORE && n < PATH_MAX) {
+        byte = cur_u8(in);
+        n = (n + 1) * VARINT_MORE + byte % VARINT_MORE;
+    }
+    return n;
+}
+
+static bool read_entry(struct parser *p)
+{
+    const size_t left_before = cur_left(&p->in);
+
+    cur_skip(&p->in, STAT_BYTES + p->hash_len);
+    if ((cur_be16(&p->in) & FLAG_EXTENDED) != 0) {
+        (void)cur_be16(&p->in);
+    }
+    const size_t dropped = p->version == 4 ? read_dropped(&p->in) : p->path_len;
+    if (dropped > p->path_len) {
+        return false;
+    }
+    p->path_len -= dropped;
+    while ((p->path[p->path_len] = (char)cur_u8(&p->in)) != '\0') {
+        if (++p->path_len == sizeof p->path) {
+            return false;
+        }
+    }
+    if (p->version != 4) {
+        const size_t used = left_before - cur_left(&p->in);
+        cur_skip(&p->in, (ENTRY_ALIGN - used % ENTRY_ALIGN) % ENTRY_ALIGN);
+    }
+    return cur_ok(&p->in);
+}
+
+static bool has_extension(struct parser *p, const char *name)
+{
+    while (cur_ok(&p->in) && cur_left(&p->in) > p->hash_len) {
+        if (str_eqs(cur_bytes(&p->in, 4), name)) {
+            return true;
+        }
+        cur_skip(&p->in, cur_be32(&p->in));
+    }
+    return false;
+}
+
+static int read_index(struct parser *p, struct cli_git_index *ret, struct err *e)
+{
+    const bool is_index = str_eqs(cur_bytes(&p->in, 4), "DIRC");
+
+    p->version = cur_be32(&p->in);
+    if (!is_index || p->version < 2 || p->version > 4) {
+        return err_say(e, -EINVAL, "it is no index of version 2, 3 or 4");
+    }
+    for (uint32_t n = cur_be32(&p->in); n > 0; n--) {
+        if (!read_entry(p)) {
+            return err_say(e, -EINVAL, "it is damaged");
+        }
+        int rc = buf_add(&ret->offsets, &ret->text.len, sizeof ret->text.len);
+        rc = rc != 0 ? rc : buf_add(&ret->text, p->path, p->path_len + 1);
+        if (rc != 0) {
+            return err_set(e, rc, "list its paths");
+        }
+    }
+    return has_extension(p, "link")
+               ? err_say(e, -ENOTSUP, "it is split; run 'git update-index --no-split-index'")
+               : 0;
+}
+
+int cli_git_index_parse(struct str file, size_t hash_len, struct cli_git_index *ret, struct err *e)
+{
+    struct parser p = { .hash_len = hash_len };
+
+    cur_init(&p.in, file.p, file.n);
+    *ret = (struct cli_git_index){ BUF_INIT(CLI_GIT_INDEX_MAX), BUF_INIT(CLI_GIT_INDEX_MAX) };
+    const int rc = read_index(&p, ret, e);
+    if (rc != 0) {
+        cli_git_index_release(ret);
+    }
+    return rc;
+}
+
+void cli_git_index_release(struct cli_git_index *index)
+{
+    buf_release(&index->text);
+    buf_release(&index->offsets);
+}
+
+/* Is there a path that begins with `start` and then has the byte `next`? */
+static bool search_paths(const struct cli_git_index *index, struct str start, char next)
+{
+    const size_t *offsets = (const void *)index->offsets.data;
+
+    for (size_t low = 0, high = index->offsets.len / sizeof *offsets; low < high;) {
+        const size_t middle = low + (high - low) / 2;
+        const char *path = index->text.data + offsets[middle];
+        int order = strncmp(path, start.p, start.n);
+        order = order != 0 ? order : (unsigned char)path[start.n] - next;
+        if (order == 0) {
+            return true;
+        }
+        if (order < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return false;
+}
+
+bool cli_git_index_has(const struct cli_git_index *index, struct str path)
+{
+    return search_paths(index, path, '\0') || search_paths(index, path, '/');
+}
+
+struct str cli_git_config_get(struct str file, const char *key, struct str otherwise)
+{
+    struct str line;
+    struct str name;
+
+    while (str_split(&file, '\n', &line)) {
+        if (str_split(&line, '=', &name) && str_ieqs(str_trim(name), key)) {
+            line = str_trim(line);
+            const bool is_quoted = str_starts(line, "\"");
+            line = str_slice(line, is_quoted ? 1 : 0, SIZE_MAX);
+            otherwise = str_trim(str_slice(line, 0, (size_t)str_find(line, is_quoted ? '"' : '#')));
+        }
+    }
+    return otherwise;
+}

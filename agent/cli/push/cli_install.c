@@ -1,0 +1,209 @@
+#include "agent/cli/push/cli_install.h"
+
+#include <errno.h>
+
+#include "common/insist.h"
+
+/* Members that go to the run's document as they are. Only the first kind can change the layer. */
+#define CONTENT_MEMBERS "secrets user"
+#define OTHER_MEMBERS "network egress services require memory cpus disk timeout"
+
+static const struct cli_install_tool tools[] = {
+    { .name = "pip",
+      .lists = { "requirements.txt", "pyproject.toml" },
+      .inputs = "",
+      .script =
+          "python=$(command -v python3 || echo python) list=requirements.txt\n"
+          "if [ ! -e $list ]; then list=/tmp/$list; $python >$list <<'END'\n"
+          "import sys\n"
+          "try: import tomllib\n"
+          "except ImportError: from pip._vendor import tomli as tomllib\n"
+          "project = tomllib.load(open('pyproject.toml', 'rb')).get('project', {})\n"
+          "if 'dependencies' not in project:\n"
+          "    sys.exit('pyproject.toml has no project.dependencies: write a requirements.txt')\n"
+          "print(*project['dependencies'], sep='\\n')\n"
+          "END\n"
+          "fi\n"
+          "exec $python -m pip install -r $list" },
+    /* The script "prepare" usually needs development packages and sources, which are not there. */
+    { .name = "npm",
+      .lists = { "package.json" },
+      .inputs = "**/package.json\npackage-lock.json\nnpm-shrinkwrap.json\n.npmrc\npatches",
+      .output = "node_modules",
+      .script = "if grep -q '\"prepare\"' package.json; then npm pkg delete scripts.prepare; fi\n"
+                "[ -e package-lock.json ] || [ -e npm-shrinkwrap.json ] || verb=install\n"
+                "exec npm ${verb:-ci} --omit=dev" },
+};
+
+/* These keep caches out of the layer, and questions and advertisements out of the log. */
+static const char *const variables[][2] = {
+    { "DEBIAN_FRONTEND", "noninteractive" },
+    { "PIP_BREAK_SYSTEM_PACKAGES", "1" },
+    { "PIP_CACHE_DIR", "/tmp/pip-cache" },
+    { "PIP_DISABLE_PIP_VERSION_CHECK", "1" },
+    { "PIP_NO_INPUT", "1" },
+    { "PIP_ROOT_USER_ACTION", "ignore" },
+    { "npm_config_audit", "false" },
+    { "npm_config_cache", "/tmp/npm-cache" },
+    { "npm_config_fund", "false" },
+    { "npm_config_update_notifier", "false" },
+};
+
+static bool is_text_list(const struct json *v)
+{
+    if (v->type != JSON_ARRAY) {
+        return false;
+    }
+    JSON_EACH (item, v) {
+        if (item->type != JSON_STRING) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static int check_members(const struct json *v, struct err *e)
+{
+    const struct json *command = json_given(v, "command");
+    const struct json *files = json_given(v, "files");
+    const struct json *env = json_given(v, "env");
+
+    JSON_EACH (m, v) {
+        if (!str_among(m->key, "use command files env " CONTENT_MEMBERS " " OTHER_MEMBERS)) {
+            return err_say(
+                e, -EINVAL,
+                "code.install.%.*s: is not known; the members are: use command files env " CONTENT_MEMBERS
+                " " OTHER_MEMBERS,
+                STR_ARG(str_slice(m->key, 0, 50)));
+        }
+    }
+    if (command == NULL && json_given(v, "use") == NULL) {
+        return err_say(e, -EINVAL, "code.install: needs \"use\" (pip or npm) or \"command\"");
+    }
+    if (command != NULL && command->type != JSON_STRING &&
+        !(is_text_list(command) && command->child != NULL)) {
+        return err_say(e, -EINVAL,
+                       "code.install.command: must be a text for sh, or a list of words");
+    }
+    if (files != NULL && !is_text_list(files)) {
+        return err_say(e, -EINVAL,
+                       "code.install.files: must be a list such as [Gemfile, \"vendor/*\"]");
+    }
+    return env == NULL || env->type == JSON_OBJECT
+               ? 0
+               : err_say(e, -EINVAL, "code.install.env: must be an object such as {NAME: value}");
+}
+
+int cli_install_parse(const struct json *v, struct cli_install *ret, struct err *e)
+{
+    const bool is_object = v != NULL && v->type == JSON_OBJECT;
+    const struct json *use = is_object ? json_given(v, "use") : v;
+    struct str word = STR("");
+    bool is_wanted = true;
+
+    (void)json_str(use, &word);
+    (void)json_bool(v, &is_wanted);
+    *ret = (struct cli_install){ .members = NULL };
+    if (v == NULL || !is_wanted || (!is_object && str_eqs(word, "none"))) {
+        return 0;
+    }
+    ret->members = v;
+    for (size_t i = 0; i < ARRAY_LEN(tools); i++) {
+        ret->tool = str_eqs(word, tools[i].name) ? &tools[i] : ret->tool;
+    }
+    if (use != NULL && ret->tool == NULL) {
+        return err_say(e, -EINVAL,
+                       "code.install%s: must be pip or npm; for anything else write "
+                       "install: {command: \"bundle install\", files: [Gemfile]}",
+                       is_object ? ".use" : "");
+    }
+    return is_object ? check_members(v, e) : 0;
+}
+
+static void write_command(const struct cli_install *install, struct json_w *w)
+{
+    const struct json *command = json_given(install->members, "command");
+
+    if (command != NULL && command->type == JSON_ARRAY) {
+        json_kv_value(w, "entrypoint", command);
+        return;
+    }
+    json_kv_arr(w, "entrypoint");
+    json_w_cstr(w, "sh");
+    json_w_cstr(w, "-ec");
+    json_w_str(w, command != NULL ? command->u.s : str_of(install->tool->script));
+    json_w_end(w);
+}
+
+static void write_env(const struct json *env, struct json_w *w)
+{
+    json_kv_obj(w, "env");
+    for (size_t i = 0; i < ARRAY_LEN(variables); i++) {
+        if (json_get(env, variables[i][0]) == NULL) {
+            json_kv_cstr(w, variables[i][0], variables[i][1]);
+        }
+    }
+    for (const struct json *m = env != NULL ? env->child : NULL; m != NULL; m = m->next) {
+        json_w_keystr(w, m->key);
+        json_w_value(w, m);
+    }
+    json_w_end(w);
+}
+
+void cli_install_write(const struct cli_install *install, const char *image, struct buf *out)
+{
+    const struct json *members = install->members;
+    struct json_w w;
+
+    json_w_begin(&w, out);
+    write_command(install, &w);
+    write_env(json_given(members, "env"), &w);
+    for (const struct json *m = members->type == JSON_OBJECT ? members->child : NULL; m != NULL;
+         m = m->next) {
+        if (m->type != JSON_NULL && (str_among(m->key, CONTENT_MEMBERS) ||
+                                     (image != NULL && str_among(m->key, OTHER_MEMBERS)))) {
+            json_w_keystr(&w, m->key);
+            json_w_value(&w, m);
+        }
+    }
+    if (json_given(members, "user") == NULL) {
+        json_kv_cstr(&w, "user", "0");
+    }
+    if (image != NULL && json_given(members, "network") == NULL) {
+        json_kv_cstr(&w, "network", "nat");
+    }
+    if (image != NULL) {
+        json_kv_cstr(&w, "image", image);
+    }
+    json_w_end(&w);
+}
+
+static bool has_at_top(const struct cli_folder *f, const char *name)
+{
+    for (size_t i = 1; name != NULL && i < cli_folder_len(f); i = cli_folder_at(f, i)->end) {
+        if (str_eqs(cli_folder_path(f, cli_folder_at(f, i)), name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+const char *cli_install_find_list(const struct cli_install_tool *tool, const struct cli_folder *f)
+{
+    for (size_t i = 0; i < ARRAY_LEN(tool->lists); i++) {
+        if (has_at_top(f, tool->lists[i])) {
+            return tool->lists[i];
+        }
+    }
+    return NULL;
+}
+
+const struct cli_install_tool *cli_install_suggest_tool(const struct cli_folder *f)
+{
+    for (size_t i = 0; i < ARRAY_LEN(tools); i++) {
+        if (cli_install_find_list(&tools[i], f) != NULL && !has_at_top(f, tools[i].output)) {
+            return &tools[i];
+        }
+    }
+    return NULL;
+}

@@ -1,0 +1,49 @@
+/*
+ * cli_install - the member `code.install` of a job's document: its command, and the files that the
+ * command gets. Pure.
+ */
+#ifndef AGENT_CLI_PUSH_CLI_INSTALL_H
+#define AGENT_CLI_PUSH_CLI_INSTALL_H
+
+#include "agent/cli/push/cli_folder.h"
+#include "common/json.h"
+
+/* A package manager that one word names. */
+struct cli_install_tool {
+    const char *name;
+    const char *script;
+    const char *lists[2]; /* the files that list dependencies; the first that exists counts */
+    const char *inputs;   /* lines of patterns for further inputs */
+    const char *output;   /* the name of directories that it fills, so that local ones stay out */
+};
+
+struct cli_install {
+    const struct json *members;          /* NULL: nothing is installed */
+    const struct cli_install_tool *tool; /* NULL: only the user's command */
+};
+
+/* ---- cli_install.c ---- */
+
+/* v may be NULL. Returns 0 or -EINVAL. */
+int cli_install_parse(const struct json *v, struct cli_install *ret, struct err *e);
+/* Appends the document of the install's run. With image NULL it appends only the members that the
+ * layer depends on, for a hash. */
+void cli_install_write(const struct cli_install *install, const char *image, struct buf *out);
+/* Returns the tool's list of dependencies that the folder has, or NULL. */
+const char *cli_install_find_list(const struct cli_install_tool *tool, const struct cli_folder *f);
+/* Returns a tool whose list the folder has and whose output it lacks, or NULL. */
+const struct cli_install_tool *cli_install_suggest_tool(const struct cli_folder *f);
+
+/* ---- cli_install_inputs.c ---- */
+
+/* The bit of cli_entry.layers for the files that the install gets. */
+#define CLI_INSTALL_INPUTS (UINT32_C(1) << CLI_FOLDER_LAYERS_MAX)
+
+/* Appends a file of the folder, as UTF-8. */
+typedef int cli_install_read_fn(void *arg, const char *path, struct buf *out, struct err *e);
+/* Sets CLI_INSTALL_INPUTS in the entries that `files` or the tool name, in the local packages and
+ * lists that those refer to, and in their directories. Call it after cli_folder_divide(). */
+int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder *f,
+                            cli_install_read_fn *read_file, void *arg, struct err *e);
+
+#endif

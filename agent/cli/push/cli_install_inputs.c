@@ -1,0 +1,184 @@
+/*
+ * Chooses the files that an install gets. The install sees no other file of the folder. So a file
+ * that is missed here makes it fail visibly, and never leaves an outdated layer in use.
+ */
+#include <errno.h>
+#include <string.h>
+
+#include "agent/cli/push/cli_ignore.h"
+#include "agent/cli/push/cli_install.h"
+
+enum { LIST_BYTES_MAX = 64 * 1024 * 1024 };
+
+#define WAS_READ (CLI_INSTALL_INPUTS << 1) /* a bit of cli_entry.layers */
+
+struct marking {
+    struct cli_folder *folder;
+    /* Patterns as in .dockerignore, which also match all that is below a directory. */
+    struct cli_ignore inputs;
+    struct cli_ignore lists; /* the inputs that may refer to further inputs */
+};
+
+static bool is_whole_folder(struct str path)
+{
+    return str_among(path, ". ./");
+}
+
+/* Adds a path that a list in the directory `dir` names. Some options of pip count from there and
+ * others from the top, so both are added. */
+static void add_reference(struct cli_ignore *to, struct str dir, struct str path)
+{
+    AUTO_BUF struct buf lines = BUF_INIT((size_t)3 * CLI_IGNORE_PATH_MAX);
+
+    if (path.n != 0) {
+        path = is_whole_folder(path) ? STR("**") : path;
+        (void)buf_addf(&lines, "/%.*s\n/%.*s%.*s", STR_ARG(path), STR_ARG(dir), STR_ARG(path));
+        (void)cli_ignore_add(to, 0, buf_str(&lines), NULL);
+    }
+}
+
+/* Takes the next word off a line. The word is empty at the line's end. */
+static struct str take_word(struct str *line)
+{
+    static const char separators[] = " \t\r\"'=,;[]@";
+    size_t from = 0;
+
+    while (from < line->n && strchr(separators, line->p[from]) != NULL) {
+        from++;
+    }
+    size_t to = from;
+    while (to < line->n && strchr(separators, line->p[to]) == NULL) {
+        to++;
+    }
+    const struct str word = str_slice(*line, from, to - from);
+    *line = str_slice(*line, to, SIZE_MAX);
+    return word;
+}
+
+/* Adds the local paths in one line of a requirements file. In JSON and TOML only "file:" counts. */
+static void read_line(struct marking *m, struct str dir, struct str line, bool is_requirements)
+{
+    struct str option = STR("");
+
+    for (struct str word = take_word(&line); word.n != 0 && word.p[0] != '#';
+         word = take_word(&line)) {
+        if (word.n > 2 && str_among(str_slice(word, 0, 2), "-r -c -e -f")) {
+            option = str_slice(word, 0, 2);
+            word = str_slice(word, 2, SIZE_MAX);
+        }
+        if (str_starts(word, "file:")) {
+            word = str_slice(word, strlen("file:"), SIZE_MAX);
+            add_reference(&m->inputs, dir, str_slice(word, 0, (size_t)str_find(word, '#')));
+        } else if (is_requirements && str_among(option, "-r --requirement -c --constraint")) {
+            add_reference(&m->lists, dir, word);
+        } else if (is_requirements &&
+                   (str_among(option, "-e --editable -f --find-links") || word.p[0] == '.' ||
+                    str_find(word, '/') >= 0 || str_ends(word, ".whl") ||
+                    str_ends(word, ".tar.gz") || str_ends(word, ".zip"))) {
+            add_reference(&m->inputs, dir, word);
+        }
+        option = word;
+    }
+}
+
+/* Reads the lists that have not been read. Returns their number, or -Exxx. */
+static int read_new_lists(struct marking *m, cli_install_read_fn *read_file, void *arg,
+                          struct err *e)
+{
+    int count = 0;
+
+    for (size_t i = 1; i < cli_folder_len(m->folder); i++) {
+        AUTO_BUF struct buf text = BUF_INIT(LIST_BYTES_MAX);
+        struct cli_entry *x = cli_folder_at(m->folder, i);
+        const struct str path = cli_folder_path(m->folder, x);
+        const struct str dir = str_slice(path, 0, (size_t)(str_rfind(path, '/') + 1));
+        struct str line;
+        if (x->type == USTAR_DIR || (x->layers & WAS_READ) != 0 ||
+            !cli_ignore_matches(&m->lists, path, false)) {
+            continue;
+        }
+        x->layers |= WAS_READ | CLI_INSTALL_INPUTS;
+        count++;
+        if (x->type == USTAR_LINK) {
+            add_reference(&m->lists, dir, cli_folder_link(m->folder, x));
+        } else if (read_file(arg, path.p, &text, e) != 0) {
+            return err_prefix(e, "%s", path.p);
+        }
+        for (struct str rest = buf_str(&text); str_split(&rest, '\n', &line);) {
+            read_line(m, dir, line, !str_ends(path, ".json") && !str_ends(path, ".toml"));
+        }
+    }
+    return count;
+}
+
+/* Marks the entries that match m->inputs, and forgets those patterns. Returns whether any did. */
+static bool mark_matches(struct marking *m)
+{
+    bool found = false;
+
+    for (size_t i = 1; i < cli_folder_len(m->folder); i++) {
+        struct cli_entry *x = cli_folder_at(m->folder, i);
+        if (cli_ignore_matches(&m->inputs, cli_folder_path(m->folder, x), x->type == USTAR_DIR)) {
+            x->layers |= CLI_INSTALL_INPUTS;
+            found = true;
+        }
+    }
+    cli_ignore_leave(&m->inputs, 0);
+    return found;
+}
+
+static int mark_tool_inputs(struct marking *m, const struct cli_install_tool *tool,
+                            cli_install_read_fn *read_file, void *arg, struct err *e)
+{
+    const char *list = cli_install_find_list(tool, m->folder);
+
+    if (list == NULL) {
+        return err_say(e, -ENOENT, "the folder has no %s, or %s leaves it out", tool->lists[0],
+                       m->folder->ignore_file);
+    }
+    if (cli_ignore_add(&m->lists, 0, str_of(list), e) != 0 ||
+        cli_ignore_add(&m->inputs, 0, str_of(tool->inputs), e) != 0) {
+        return -ENOMEM;
+    }
+    int rc;
+    do {
+        rc = read_new_lists(m, read_file, arg, e);
+    } while (rc > 0);
+    (void)mark_matches(m);
+    return rc;
+}
+
+static void mark_directories(const struct cli_folder *f)
+{
+    size_t next_input = SIZE_MAX;
+
+    for (size_t i = cli_folder_len(f); i-- > 0;) {
+        struct cli_entry *x = cli_folder_at(f, i);
+        if (i == 0 || (x->layers & CLI_INSTALL_INPUTS) != 0 || next_input < x->end) {
+            x->layers |= CLI_INSTALL_INPUTS;
+            next_input = i;
+        }
+    }
+}
+
+int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder *f,
+                            cli_install_read_fn *read_file, void *arg, struct err *e)
+{
+    struct marking m = { .folder = f };
+
+    cli_ignore_init(&m.inputs, true);
+    cli_ignore_init(&m.lists, true);
+    int rc = install->tool != NULL ? mark_tool_inputs(&m, install->tool, read_file, arg, e) : 0;
+    for (const struct json *v = json_first(install->members, "files"); rc == 0 && v != NULL;
+         v = v->next) {
+        add_reference(&m.inputs, STR(""), v->u.s);
+        if (!mark_matches(&m)) {
+            rc = err_say(e, -ENOENT, "files: the folder has no '%.*s', or %s leaves it out",
+                         STR_ARG(str_slice(v->u.s, 0, 100)), f->ignore_file);
+        }
+    }
+    mark_directories(f);
+    cli_ignore_release(&m.inputs);
+    cli_ignore_release(&m.lists);
+    return rc;
+}

@@ -1,0 +1,236 @@
+/*
+ * The hash of base, input files and command names a tag in the job's repository. If the cluster
+ * lacks that tag, then for each platform:
+ *
+ *   base and input files are pushed under a temporary tag
+ *     -> the command runs on that image, and its log is shown
+ *     -> the run's result, a layer, is downloaded and pushed
+ *
+ * The tag is set last, so a failure leaves nothing that a later apply would use.
+ */
+#include "agent/cli/push/sys_install.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "agent/cli/push/sys_archive.h"
+#include "agent/cli/push/sys_folder.h"
+#include "agent/cli/push/sys_image.h"
+#include "common/ids.h"
+#include "common/sys/sys.h"
+#include "common/text.h"
+
+struct installing {
+    struct cli_upload *to;
+    const struct cli_install_args *args;
+    struct cli_layer inputs;
+    struct image_blob inputs_blob;
+    char tag_prefix[STR_NAME_MAX + 2];
+};
+
+/* ---- the run ---- */
+
+static int submit_run(const struct installing *x, const struct image_ref *image,
+                      char id[ULID_TEXT_CAP], struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf document = BUF_INIT(CLI_ANSWER_MAX);
+    AUTO_JSON struct json_doc *run = NULL;
+    char name[IMAGE_REF_CAP];
+
+    cli_target(&target, "/v1/jobs/", str_of(x->args->job), "/installs");
+    cli_install_write(x->args->install, image_ref_format(image, name), &document);
+    const int rc =
+        cli_call(x->to->ctx, "POST", buf_cstr(&target), buf_str(&document), &run, NULL, e);
+    if (rc == 0 && str_copy(id, ULID_TEXT_CAP, json_slice(json_root(run), "id")) != 0) {
+        return err_say(e, -EPROTO, "the node's answer has no run");
+    }
+    return rc;
+}
+
+/* Copies both streams of the run to stderr, because stdout is for the result of `apply`. */
+static int follow_run(const struct installing *x, const char *id, struct err *e)
+{
+    AUTO_FD int own_stdout = fd_dup(STDOUT_FILENO, 3);
+    AUTO_FD int signals = cli_catch_signals(e);
+
+    if (signals < 0) {
+        return signals;
+    }
+    (void)cli_fail(0, "job '%s': installing its dependencies in run %s", x->args->job, id);
+    (void)dup2(STDERR_FILENO, STDOUT_FILENO);
+    const int code = cli_wait_run(x->to->ctx, id, signals, &x->to->progress);
+    (void)dup2(own_stdout, STDOUT_FILENO);
+    cli_unblock_signals();
+    return code == 0 ? 0
+                     : err_say(e, -ECHILD,
+                               "run %s did not succeed (exit code %d), so the job stays as it was",
+                               id, code);
+}
+
+/* Runs the command on one platform's base. The temporary tag is random, because several clients may
+ * install at once. A tenant could not name the image by its digest. */
+static int run_command(const struct installing *x, const struct json *base, char id[ULID_TEXT_CAP],
+                       struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_IMAGE struct cli_image image = { .platforms_len = 0 };
+    struct image_ref ref = x->to->ref;
+    struct err ignored = { .code = 0 };
+
+    (void)snprintf(ref.tag, sizeof ref.tag, "%s" IMAGE_INPUTS_TAG "%016" PRIx64 "%016" PRIx64,
+                   x->tag_prefix, sys_random_u64(), sys_random_u64());
+    int rc = cli_image_add(&image, base, &x->inputs_blob, 1, x->args->workdir, e);
+    rc = rc != 0 ? rc : cli_image_finish(&image, e);
+    rc = rc != 0 ? rc : cli_layer_upload(&x->inputs, &x->inputs_blob, x->to, e);
+    rc = rc != 0 ? rc : cli_image_send(&image, x->to, ref.tag, e);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = submit_run(x, &ref, id, e);
+    rc = rc != 0 ? rc : follow_run(x, id, e);
+    (void)buf_addf(&target, "/v1/images/%s?tag=%s", ref.repository, ref.tag);
+    (void)cli_call(x->to->ctx, "DELETE", buf_cstr(&target), STR(""), NULL, NULL, &ignored);
+    return rc;
+}
+
+/* ---- the layer ---- */
+
+struct transfer {
+    int file;
+    struct digest_ctx *hash;
+    uint64_t size;
+};
+
+static int write_piece(void *arg, struct str data, struct err *e)
+{
+    struct transfer *t = arg;
+    const int rc = sys_pwrite_full(t->file, data.p, data.n, t->size);
+
+    digest_ctx_update(t->hash, data.p, data.n);
+    t->size += data.n;
+    return rc == 0 ? 0 : err_set(e, rc, "write the layer to TMPDIR");
+}
+
+static ssize_t read_piece(void *arg, void *p, size_t n, struct err *e)
+{
+    const struct transfer *t = arg;
+    const ssize_t got = sys_read(t->file, p, n);
+
+    return got >= 0 ? got : err_set(e, (int)got, "read the layer from TMPDIR");
+}
+
+static int push_result(struct cli_upload *to, const char *id, struct image_blob *ret, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_DIGEST_CTX struct digest_ctx *hash = NULL;
+    AUTO_FD int file = cli_open_scratch(e);
+    int status = 0;
+
+    if (file < 0 || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
+        return file < 0 ? file : err_set(e, -ENOMEM, "hash the layer");
+    }
+    cli_target(&target, "/v1/runs/", str_of(id), "/files.tar");
+    const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
+    struct transfer t = { .file = file, .hash = hash };
+    if (cli_stream(to->ctx, &req, write_piece, &t, &status, e) != 0) {
+        return err_prefix(e, "the result of run %s", id);
+    }
+    digest_ctx_final(hash, &ret->digest);
+    ret->size = t.size;
+    return cli_upload_blob(to, &ret->digest, ret->size, read_piece, &t, e);
+}
+
+static int install_platforms(const struct installing *x, const struct json *base, const char *tag,
+                             struct err *e)
+{
+    AUTO_IMAGE struct cli_image image = { .platforms_len = 0 };
+    int rc = 0;
+
+    for (const struct json *v = json_first(base, "images"); rc == 0 && v != NULL; v = v->next) {
+        char id[ULID_TEXT_CAP];
+        struct image_blob layer;
+        rc = run_command(x, v, id, e);
+        rc = rc != 0 ? rc : push_result(x->to, id, &layer, e);
+        rc = rc != 0 ? rc : cli_image_add(&image, v, &layer, 1, x->args->workdir, e);
+    }
+    rc = rc != 0 ? rc : cli_image_finish(&image, e);
+    return rc != 0 ? rc : cli_image_send(&image, x->to, tag, e);
+}
+
+/* ---- the cache ---- */
+
+static int read_list(void *arg, const char *path, struct buf *out, struct err *e)
+{
+    const struct installing *x = arg;
+    AUTO_BUF struct buf raw = BUF_INIT(out->max + 1);
+    const int rc = sys_read_file(x->args->fd, path, out->max, &raw, e);
+
+    return rc != 0 ? rc : text_to_utf8(buf_str(&raw), out, e);
+}
+
+/* Sets the tag of *ref to the name of the install's result. */
+static int name_result(const struct installing *x, const struct json *base, struct image_ref *ref,
+                       struct err *e)
+{
+    AUTO_BUF struct buf all = BUF_INIT(CLI_ANSWER_MAX);
+    char text[DIGEST_TEXT_CAP];
+    struct digest key;
+
+    cli_install_write(x->args->install, NULL, &all);
+    (void)buf_adds(&all, digest_format(&x->inputs_blob.digest, text));
+    for (const struct json *v = json_first(base, "images"); v != NULL; v = v->next) {
+        (void)buf_addstr(&all, json_slice(v, "manifest"));
+    }
+    if (buf_error(&all) != 0 || digest_of(DIGEST_SHA256, all.data, all.len, &key) != 0) {
+        return err_set(e, -ENOMEM, "hash the inputs");
+    }
+    (void)snprintf(ref->tag, sizeof ref->tag, "%s" IMAGE_INSTALL_TAG "%.*s", x->tag_prefix,
+                   IMAGE_INSTALL_TAG_DIGITS, digest_hex(&key, text));
+    return 0;
+}
+
+int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args *args,
+                            struct json_doc **base, struct err *e)
+{
+    struct installing x = {
+        .to = to,
+        .args = args,
+        .inputs = { args->folder, args->fd, str_of(args->workdir + 1), CLI_INSTALL_INPUTS },
+    };
+    struct json_doc *installed = NULL;
+    struct image_ref ref = to->ref;
+    char name[IMAGE_REF_CAP];
+
+    if (json_get(json_root(*base), "limits") == NULL) {
+        return err_say(e, -ENOTSUP, "the node at %s is too old to install: upgrade it",
+                       to->ctx->addr);
+    }
+    image_code_tag_prefix(args->job, ref.repository, x.tag_prefix);
+    int rc = cli_install_mark_inputs(args->install, args->folder, read_list, &x, e);
+    rc = rc != 0 ? rc : cli_layer_measure(&x.inputs, &x.inputs_blob, e);
+    rc = rc != 0 ? rc : name_result(&x, json_root(*base), &ref, e);
+    if (rc != 0) {
+        return rc;
+    }
+    const struct cli_base_request request = { .from = image_ref_format(&ref, name),
+                                              .dry = args->dry,
+                                              .no_upstream = true };
+    rc = cli_args_has(&to->ctx->args, "reinstall")
+             ? -ENOENT
+             : cli_image_get_base(to, &request, &installed, e);
+    if (rc == -ENOENT && args->dry) {
+        return cli_fail(1, "job '%s': its dependencies would be installed", args->job);
+    }
+    if (rc == -ENOENT) {
+        rc = install_platforms(&x, json_root(*base), ref.tag, e);
+        rc = rc != 0 ? rc : cli_image_get_base(to, &request, &installed, e);
+    }
+    if (rc == 0) {
+        json_free(*base);
+        *base = installed;
+    }
+    return rc;
+}
