@@ -91,6 +91,9 @@ def test_a_python_project_with_a_compiled_wheel(real, index, app):
     fill(app, {"pyproject.toml": '[project]\ndependencies = ["fast>=2"]\n'})
     real.cli("apply", "-f", path)
     assert call(real, "py") == "2\n"
+    asked = len(index.requests)
+    real.cli("rollback", "py")
+    assert call(real, "py") == "1\n" and len(index.requests) == asked
 
 
 def test_a_node_project(real, index, app):
