@@ -2,6 +2,7 @@
 #
 #   make install [DESTDIR=] [PREFIX=]
 #   make deb                           build/agent_VERSION_ARCH.deb
+#   make wheel                         build/agentjobs-VERSION-py3-none-any.whl, also in a release
 #   make release [ARCHES=amd64]        build/release: binaries, packages, images, SBOMs and checksums
 #                                      for amd64 and arm64; DIRTY=1 accepts uncommitted changes
 #   make previous                      the release before: build/previous/agent (packaging/previous)
@@ -80,3 +81,7 @@ older:
 
 previous-if-known:
 	@packaging/make-previous $(B) || [ $$? -eq 3 ]
+
+.PHONY: wheel
+wheel:
+	@mkdir -p $(B); $(PYTHON) packaging/python/build_backend.py $(B)

@@ -413,6 +413,9 @@ struct api_waiter {
 /* Calls on_change for each later state of the run, and for its end even if that came before this
  * call. api_wait_end() ends the wait. Returns false if too many clients are waiting. */
 bool api_wait(struct api_call *c, const struct run *run, const struct api_waiter *waiter);
+/* Calls `answer` when the run in the path has ended, the time of "Prefer: wait" has passed, or the
+ * server stops; without that header, at once. `answer` must call api_wait_end(). */
+void api_wait_if_preferred(struct api_call *c, void (*answer)(struct api_call *c));
 
 /* What api_output_read() needs to open an attempt's output. It must be the first member of the
  * thread-pool job that reads the output. */

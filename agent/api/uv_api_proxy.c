@@ -197,7 +197,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     for (size_t i = 0; instead != NULL && instead[i] != NULL; i += 2) {
         http_call_header(p->up, instead[i], instead[i + 1]);
     }
-    if (instead != NULL) {
+    if (instead != NULL || api_prefer_wait(c->head, 1) > 0) {
         /* Allow the longest wait: the response comes only when the run has ended. */
         http_call_wait_limit(p->up, UINT16_MAX);
     }

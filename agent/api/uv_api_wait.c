@@ -47,6 +47,30 @@ bool api_wait(struct api_call *c, const struct run *run, const struct api_waiter
     return true;
 }
 
+static void answer_if_ended(void *arg, const struct run *run)
+{
+    struct api_call *c = arg;
+
+    if (run_is_ended(run)) {
+        c->on_stop(c);
+    }
+}
+
+void api_wait_if_preferred(struct api_call *c, void (*answer)(struct api_call *c))
+{
+    struct node *n = c->api->node;
+    const int64_t wait_s = api_prefer_wait(c->head, n->settings.http.wait_max_ms / 1000);
+    struct ulid id;
+
+    if (wait_s > 0 && !c->api->closing && ulid_parse_any(str_of(c->param), &id) == 0 &&
+        runs_is_mine(n, id) && (c->watch = watch_run(n, &id, answer_if_ended, c)) != NULL) {
+        c->on_stop = answer;
+        api_due_set(c, (uint64_t)wait_s * 1000, answer);
+    } else {
+        answer(c);
+    }
+}
+
 static void open_and_read(void *job)
 {
     struct api_output *o = job;

@@ -204,6 +204,8 @@ bool runs_paused(const struct node *n, const char *job);
 /* Pauses or resumes one batch that this node owns. Responds with the batch. */
 void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,
                       answer_run_fn *fn, void *arg);
+/* Does this node execute the batch, and has yet to create the run with that index? */
+bool runs_batch_awaits(const struct node *n, struct ulid id, uint32_t index);
 /* Is this batch, or the batch that this run belongs to, paused? */
 bool runs_batch_paused(const struct node *n, const struct run *run);
 

@@ -11,6 +11,7 @@
 #   make bench-pipelines [QUICK=1] [BESIDE=program]   a step beside a run; ten times the size
 #   make bench-peers [QUICK=1] [NOMAD=program] [SLURM=dir]   jobs beside Nomad, Slurm, podman, BullMQ
 #   make bench-bullmq [TASKS=n] [AGENT=program]   of that, only a batch beside BullMQ
+#   make bench-python [QUICK=1] [AGENT=program]   of that, only a Python map beside Celery and Dask
 #   make bench-edit [QUICK=1] [AGENT=program]     from saving a Python file to its result
 #   make bench-cluster                membership, beside memberlist
 #   make bench-isolation              what a job can reach, beside docker, podman, runc, bwrap
@@ -50,6 +51,8 @@ bench_part = $(PYTHON) tests/bench/$1.py --agent $(abspath $2) --bin $(abspath $
 	$(if $(QUICK),--quick)
 bench_floor = $(call bench_part,floor,$1) --out $(B)/bench/floor.json
 bench_bullmq = $(call bench_part,bullmq,$1) $(TASKS:%=--tasks %) --out $(B)/bench/bullmq.json
+bench_python = $(PYTHON) tests/bench/python_map.py --agent $(abspath $1) $(if $(QUICK),--quick) \
+	--out $(B)/bench/python.json
 bench_queued = $(call bench_part,queued,$1) $(RUNS:%=--runs %)
 
 .PHONY: bench-edit bench-floor bench-bullmq bench-queued bench-limits bench-payloads bench-pipelines
@@ -59,6 +62,11 @@ bench-floor: $(MEASURED) $(B)/bench/submit $(B)/bench/floor $(B)/bench/echo
 bench-bullmq: $(MEASURED) $(B)/bench/echo
 	packaging/deps bench
 	$(call bench_bullmq,$<)
+
+.PHONY: bench-python
+bench-python: $(MEASURED)
+	packaging/deps bench
+	$(call bench_python,$<)
 
 bench-payloads: $(MEASURED)
 	$(PYTHON) tests/bench/payloads.py --agent $(abspath $<) --out $(B)/bench/payloads.json \
@@ -96,6 +104,7 @@ bench-peers: $(B)/agent $(B)/bench/echo
 	$(PYTHON) tests/bench/peers.py --agent $(abspath $(B)/agent) --out $(B)/bench/peers.json \
 		$(if $(QUICK),--quick)
 	$(call bench_bullmq,$<)
+	$(call bench_python,$<)
 
 # The system tests' probes inside other programs' sandboxes.
 .PHONY: bench-isolation

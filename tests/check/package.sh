@@ -38,8 +38,8 @@ ${MAKE:-make} --no-print-directory -s B="$build" VERSION="$version" ARCHES="$arc
 name=$dir/release/$(basename "$deb" .deb)
 cmp -s "$name.deb" "$dir/first.deb" || fail "the same tree gave two different packages"
 cmp -s "$name" "$build/agent" || fail "the release does not hold the binary that was built"
-[ "$(cd "$dir/release" && LC_ALL=C sha256sum --strict -c SHA256SUMS | grep -c ': OK$')" = 4 ] ||
-    fail "SHA256SUMS does not verify the binary, the package, the image and the SBOM"
+[ "$(cd "$dir/release" && LC_ALL=C sha256sum --strict -c SHA256SUMS | grep -c ': OK$')" = 5 ] ||
+    fail "SHA256SUMS does not verify the binary, the package, the image, the SBOM and the wheel"
 grep -q "==== libyaml-dev" "$dir/release/NOTICES" || fail "the release lacks the notices"
 grep -qF "$(sha256sum <"$name" | cut -c1-64)" "$name.spdx.json" ||
     fail "the SBOM describes another binary"

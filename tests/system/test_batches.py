@@ -242,3 +242,12 @@ def test_a_paused_batch_holds_up_no_other_run(node):
     node.cli("resume", b["id"])
     assert ended(node, b)["counts"]["succeeded"] == 200
     assert node.http("POST", f"/v1/batches/{b['id']}/pause").status == 409
+
+
+def test_an_output_is_resumed_from_an_index(node):
+    path = f"/v1/batches/{batch(node, 'upper', [{}] * 4)['id']}/output?follow=true&from="
+    lines = node.http("GET", path + "1&order=ended", headers={"Accept": "application/x-ndjson"})
+    assert sorted(json.loads(line)["index"] for line in lines.body.splitlines()) == [1, 2, 3]
+    assert node.http("GET", path + "2").body.split() == [b"2/4", b"3/4"]
+    assert node.http("GET", path + "5").body == b""
+    assert node.http("GET", path + "-1").status == 400

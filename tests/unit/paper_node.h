@@ -276,6 +276,11 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
     runs_get(n, id, fn, arg);
 }
 
+bool runs_batch_awaits(const struct node *n, struct ulid id, uint32_t index)
+{
+    return false;
+}
+
 bool runs_batch_paused(const struct node *n, const struct run *run)
 {
     return false;

@@ -7,6 +7,8 @@
  *   the batch ─> its next run ─┬─ has ended ─> read a chunk, or its line (pool) ─> write ─> …
  *        ^                     └─ has not: wait for its end, or the batch's
  *        └───────────────────────────── each second ─────────┘
+ *
+ * In the order of ends, the line of a run that ends while the client follows is made from memory.
  */
 #include <errno.h>
 #include <stdio.h>
@@ -17,17 +19,25 @@
 
 enum {
     CHUNK = 64 * 1024,
+    SMALL_CHUNK = 4096, /* for a short stream: a buffer of CHUNK bytes is a mapping of its own */
     LINE_STREAM_MAX = 1024 * 1024, /* for longer output or log, a run's JSON line has only a URL */
     TICK_MS = 1000,
 };
 
-enum mark { MARK_ASK, MARK_WAITS, MARK_DONE, MARK_UNKNOWN /* done, without a record */ };
+enum mark {
+    MARK_NEW, /* like MARK_ASK, unless the batch has yet to create the run */
+    MARK_ASK,
+    MARK_WAITS,
+    MARK_DONE,
+    MARK_UNKNOWN, /* done, without a record */
+};
 
 struct wish {
     enum sandbox_stream stream;
     bool follow;
     bool as_ended;
-    bool logs; /* JSON lines include the log */
+    bool logs;      /* JSON lines include the log */
+    uint32_t first; /* runs before this index are left out */
 };
 
 /* The thread-pool job that reads the output of one run of the batch. */
@@ -55,10 +65,13 @@ struct outputs {
      * record. A batch counts the runs that it never created as cancelled. */
     uint32_t expected, found;
     bool only_succeeded;
-    uint32_t from; /* no run before this index needs to be fetched */
-    bool over;     /* the batch has ended */
-    bool idle;     /* waiting for a run to end */
-    bool blocked;  /* waiting for the client to read */
+    uint32_t from;    /* no run before this index needs to be fetched */
+    uint32_t fetched; /* the run that was fetched last, and unless `idle` may still be on its way */
+    bool over;        /* the batch has ended */
+    bool idle;        /* waiting for a run to end */
+    bool blocked;     /* waiting for the client to read */
+    struct reading recent; /* its text has the lines that were made from memory and are not sent */
+    struct scope_defer send;
 };
 
 static void reading_release(void *job)
@@ -69,7 +82,12 @@ static void reading_release(void *job)
     buf_release(&o->text);
 }
 
-/* ---- on a pool thread ---- */
+static void outputs_release(void *p)
+{
+    reading_release(&((struct outputs *)p)->recent);
+}
+
+/* ---- on a pool thread, unless the output is in memory ---- */
 
 static uint64_t bytes_of(const struct run *r, enum sandbox_stream s)
 {
@@ -90,9 +108,10 @@ static bool read_up_to(struct reading *o, enum sandbox_stream s, size_t max, str
         }
     }
     while (o->rc == 0 && n != 0 && to->len <= max) {
-        void *room = buf_reserve(to, CHUNK);
+        const size_t piece = bytes_of(&o->run, s) < SMALL_CHUNK ? SMALL_CHUNK : CHUNK;
+        void *room = buf_reserve(to, piece);
         o->rc =
-            room != NULL ? sandbox_output_read(o->out, s, &o->pos, room, CHUNK, &n, NULL) : -ENOMEM;
+            room != NULL ? sandbox_output_read(o->out, s, &o->pos, room, piece, &n, NULL) : -ENOMEM;
         if (o->rc == 0) {
             buf_grow(to, n);
         }
@@ -266,6 +285,13 @@ static void outputs_drained(void *arg, struct http_req *req)
     }
 }
 
+static void mark_done(struct outputs *o, uint32_t index, const struct run *run)
+{
+    o->marks[index] = run != NULL ? MARK_DONE : MARK_UNKNOWN;
+    o->done++;
+    o->found += run != NULL && (run->state != RUN_CANCELLED || run->user_retries != 0) ? 1 : 0;
+}
+
 static void run_came(void *arg, const struct answer_error *error, const struct run *run,
                      bool replayed)
 {
@@ -278,10 +304,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         return;
     }
     if (ended || o->over || !o->wish.follow) {
-        o->marks[o->job->index] = error == NULL ? MARK_DONE : MARK_UNKNOWN;
-        o->done++;
-        o->found +=
-            error == NULL && (run->state != RUN_CANCELLED || run->user_retries != 0) ? 1 : 0;
+        mark_done(o, o->job->index, error == NULL ? run : NULL);
     }
     if (ended && (run->state == RUN_SUCCEEDED || !o->only_succeeded)) {
         o->job->run = *run;
@@ -291,22 +314,53 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     }
 }
 
+/* Moves o->from to the next run that has to be fetched, or awaited. */
+static void skip_runs(struct outputs *o)
+{
+    for (; o->from < o->len; o->from++) {
+        uint8_t *mark = &o->marks[o->from];
+        if (*mark == MARK_NEW) {
+            const bool awaited = o->call->watch != NULL && !o->over &&
+                                 runs_batch_awaits(o->call->api->node, o->batch, o->from);
+            *mark = awaited ? MARK_WAITS : MARK_ASK;
+        }
+        if (*mark == MARK_ASK || (*mark == MARK_WAITS && !o->wish.as_ended)) {
+            return;
+        }
+    }
+}
+
+/* Returns false if the client has to read before more is sent. */
+static bool send_recent(struct outputs *o)
+{
+    struct buf *text = &o->recent.text;
+
+    if (text->len == 0) {
+        return true;
+    }
+    begin_response(o);
+    const bool has_room = http_res_write(o->call->req, text->data, text->len);
+    buf_reset(text);
+    return has_room;
+}
+
 static void next(struct outputs *o)
 {
     struct api_call *c = o->call;
 
-    while (o->from < o->len && (o->marks[o->from] >= MARK_DONE ||
-                                (o->marks[o->from] == MARK_WAITS && o->wish.as_ended))) {
-        o->from++;
-    }
-    if (o->job->more) {
+    skip_runs(o);
+    if (o->recent.rc != 0 || buf_error(&o->recent.text) != 0) {
+        http_res_abort(c->req);
+    } else if (!send_recent(o)) {
+        o->blocked = true;
+    } else if (o->job->more) {
         read_more(o);
     } else if (!o->job->lines && o->found + (o->len - o->done) < o->expected) {
         fail_response(o, -ESTALE);
     } else if (o->done == o->len) {
         end_response(o);
     } else if (o->from < o->len && o->marks[o->from] == MARK_ASK) {
-        o->job->index = o->from;
+        o->job->index = o->fetched = o->from;
         o->marks[o->job->index] = MARK_WAITS;
         runs_get(c->api->node, ulid_plus(o->batch, (int64_t)o->job->index + 1), run_came, c);
     } else {
@@ -318,9 +372,41 @@ static void next(struct outputs *o)
 
 static void ask_again(struct outputs *o, uint32_t index)
 {
-    if (index < o->len && o->marks[index] == MARK_WAITS) {
+    if (index < o->len && o->marks[index] < MARK_DONE) {
         o->marks[index] = MARK_ASK;
         o->from = index < o->from ? index : o->from;
+    }
+}
+
+/* Makes the line of a run that has just ended, if that needs neither the store nor the pool. Only a
+ * run's owner knows that no further attempt follows. */
+static bool add_recent(struct outputs *o, const struct run *run)
+{
+    struct reading *r = &o->recent;
+    const uint32_t index = run->batch_index - 1;
+
+    if (!r->lines || !r->wish.as_ended || r->text.len > CHUNK || index >= o->len ||
+        o->marks[index] >= MARK_DONE || (!o->idle && index == o->fetched) ||
+        run_owner(run) != o->call->api->node->id32 ||
+        bodies_peek_output(&r->dirs, run->id, run->attempt, &r->out) != 0) {
+        return false;
+    }
+    r->run = *run;
+    r->index = index;
+    line_write(r);
+    r->out = sandbox_output_free(r->out);
+    mark_done(o, index, run);
+    return true;
+}
+
+static void end_idling(void *arg)
+{
+    struct outputs *o = arg;
+
+    if (o->idle) {
+        o->idle = false;
+        api_due_clear(o->call);
+        next(o);
     }
 }
 
@@ -332,15 +418,14 @@ static void on_changed(void *arg, const struct run *run)
     if (!run_is_ended(run) || !ulid_eq(run_batch(run), o->batch)) {
         return;
     }
-    if (run_is_of_batch(run)) {
+    if (run_is_of_batch(run) && !add_recent(o, run)) {
         ask_again(o, run->batch_index - 1);
     }
     if (o->idle && run_is_batch(run)) {
         ask_batch(c);
-    } else if (o->idle && o->from < o->len && o->marks[o->from] == MARK_ASK) {
-        o->idle = false;
-        api_due_clear(c);
-        next(o);
+    } else if (o->idle &&
+               (o->recent.text.len != 0 || (o->from < o->len && o->marks[o->from] == MARK_ASK))) {
+        scope_defer_post(c->scope, &o->send, end_idling, o); /* after all ends of one commit */
     }
 }
 
@@ -363,6 +448,8 @@ static bool begin(struct outputs *o, const struct answer_error *error, const str
         return false;
     }
     o->len = batch->batch_len;
+    o->from = o->done = o->found = o->wish.first < o->len ? o->wish.first : o->len;
+    memset(o->marks, MARK_DONE, o->from);
     c->watch = o->wish.follow ? watch_run(c->api->node, NULL, on_changed, c) : NULL;
     c->on_stop = api_abort;
     o->only_succeeded =
@@ -403,7 +490,7 @@ static void ask_batch(struct api_call *c)
 
 static void outputs_start(struct api_call *c, struct ulid batch, struct wish wish)
 {
-    struct outputs *o = api_reader_new(c, sizeof(*o), NULL);
+    struct outputs *o = api_reader_new(c, sizeof(*o), outputs_release);
     struct reading *job = o != NULL ? api_state_alloc(c, sizeof(*job), reading_release) : NULL;
 
     if (job == NULL) {
@@ -415,6 +502,7 @@ static void outputs_start(struct api_call *c, struct ulid batch, struct wish wis
     job->lines =
         str_among(http1_header(c->head, "Accept"), "application/x-ndjson application/jsonl");
     buf_init(&job->text, 16 * LINE_STREAM_MAX);
+    o->recent = *job;
     ask_batch(c);
 }
 
@@ -425,9 +513,10 @@ void api_outputs(struct api_call *c, struct ulid batch, enum sandbox_stream stre
 
 void api_batch_output(struct api_call *c)
 {
-    static const char *const names[] = { "follow", "order", "logs", NULL };
+    static const char *const names[] = { "follow", "order", "logs", "from", NULL };
     struct wish wish = { .stream = SANDBOX_STDOUT };
     char order[16];
+    uint64_t first = 0;
     struct ulid id;
     struct err e;
 
@@ -439,9 +528,11 @@ void api_batch_output(struct api_call *c)
     if (order[0] != '\0' && !str_among(str_of(order), "lines ended")) {
         api_fail(c, 400, "bad_request", "query parameter 'order' is not lines or ended");
     } else if (api_query_flag(c->head->query, "follow", &wish.follow, &e) != 0 ||
-               api_query_flag(c->head->query, "logs", &wish.logs, &e) != 0) {
+               api_query_flag(c->head->query, "logs", &wish.logs, &e) != 0 ||
+               api_query_u64(c->head->query, "from", 0, RUN_BATCH_MAX, 0, &first, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", e.text);
     } else {
+        wish.first = (uint32_t)first;
         outputs_start(c, id, wish);
     }
 }

@@ -98,26 +98,9 @@ static void wait_over(struct api_call *c)
     }
 }
 
-static void on_changed(void *arg, const struct run *run)
-{
-    if (run_is_ended(run)) {
-        wait_over(arg);
-    }
-}
-
 void api_batch_get(struct api_call *c)
 {
-    struct node *n = c->api->node;
-    const int64_t wait_s = api_prefer_wait(c->head, n->settings.http.wait_max_ms / 1000);
-    struct ulid id;
-
-    if (wait_s > 0 && ulid_parse_any(str_of(c->param), &id) == 0 && runs_is_mine(n, id) &&
-        (c->watch = watch_run(n, &id, on_changed, c)) != NULL) {
-        c->on_stop = wait_over;
-        api_due_set(c, (uint64_t)wait_s * 1000, wait_over);
-    } else {
-        wait_over(c);
-    }
+    api_wait_if_preferred(c, wait_over);
 }
 
 static void pause_set(struct api_call *c, bool paused)

@@ -167,8 +167,11 @@ static void drained(void *arg, struct http_req *req)
 
 static void begin_stream(struct result *r)
 {
+    const bool has_failed = run_is_ended(&r->run) && r->run.state != RUN_SUCCEEDED;
+
     r->streams = true;
-    headers(r, "running");
+    /* A client that repeats its call after a broken stream has to learn that the run has failed. */
+    headers(r, run_state_name(has_failed ? (enum run_state)r->run.state : RUN_RUNNING));
     http_res_header(r->call->req, "X-Accel-Buffering", "no");
     http_res_begin(r->call->req, r->job->said.status != 0 ? r->job->said.status : 200, type_of(r),
                    drained, r->call);

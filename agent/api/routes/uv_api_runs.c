@@ -157,12 +157,18 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     }
 }
 
-void api_run_get(struct api_call *c)
+static void send_run(struct api_call *c)
 {
     struct ulid id;
+    api_wait_end(c);
     if (api_param_run(c, &id)) {
         runs_get(c->api->node, id, run_came, c);
     }
+}
+
+void api_run_get(struct api_call *c)
+{
+    api_wait_if_preferred(c, send_run);
 }
 
 bool api_param_attempt(struct api_call *c, struct ulid *ret_run, uint32_t *ret_attempt)

@@ -212,6 +212,9 @@ void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes
     if (bytes.n == 0) {
         return;
     }
+    if (j->bytes == 0 && stream == SANDBOX_STDOUT) {
+        j->began_us = sys_mono_us(); /* the run's end is about to follow its answer */
+    }
     j->bytes += bytes.n;
     if (sandbox_piece_add(&j->gathered, &(struct sandbox_piece){ stream, sys_wall_us(), bytes }) !=
         0) {

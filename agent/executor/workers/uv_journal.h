@@ -23,7 +23,8 @@ struct journal *journal_new(struct node *n, struct ulid id, uint32_t attempt,
  * begun the files. */
 void journal_use_files(struct journal *j);
 /* Returns true if the journal has written no files and is less than JOURNAL_FLUSH_MS old, so that
- * it may still become a row of the store. The caller then postpones the flush. */
+ * it may still become a row of the store. The caller then postpones the flush. An answer to an
+ * empty journal restarts that time. */
 bool journal_is_young(const struct journal *j);
 /* Copies the bytes into the journal, even if it is full. */
 void journal_add(struct journal *j, enum sandbox_stream stream, struct str bytes);

@@ -738,6 +738,14 @@ uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run)
                                  : 0;
 }
 
+bool runs_batch_awaits(const struct node *n, struct ulid id, uint32_t index)
+{
+    const struct runs_batch *b = find(n, id);
+
+    return b != NULL && b->ready && index < b->progress.len &&
+           b->progress.states[index] == PROGRESS_MISSING;
+}
+
 void runs_batch_recover(struct node *n, const struct run *run)
 {
     struct job_event ev = { .type = JOB_EV_HELD, .id = run->id, .attempt = run->attempt };

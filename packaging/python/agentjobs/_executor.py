@@ -1,0 +1,76 @@
+"""A concurrent.futures.Executor whose calls are runs of a job."""
+import collections
+import concurrent.futures
+import itertools
+import time
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
+from typing import Any, Literal, ParamSpec, TypeVar
+
+from ._client import Client
+from ._pickles import ChunkCodec, PickledFunction, ValueCodec
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Executor(concurrent.futures.Executor):
+    """Runs functions in the workers of `job`, whose program calls serve(pickles=True). The results
+    are unpickled here, so the job has to be trusted.
+
+    `max_workers` limits the calls that run at a time; without it the cluster decides. `options`
+    are those of each run, such as timeout="5m"."""
+
+    def __init__(self, job: str, client: Client | None = None, *, max_workers: int | None = None,
+                 **options: Any) -> None:
+        self._dispatcher = (client or Client()).job(job)._build_dispatcher(options, max_workers)
+        self._max_workers = max_workers or 128  # Dask and joblib keep so many calls pending
+        self._is_shut_down = False
+
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        """The future can be cancelled until it has its result, which cancels the run."""
+        payload = PickledFunction(fn).build_payload([args], kwargs)
+        return self._submit_payloads([payload], ValueCodec())[0]
+
+    def map(self, fn: Callable[..., T], *iterables: Iterable[Any], timeout: float | None = None,
+            chunksize: int = 1, buffersize: int | None = None) -> Iterator[T]:
+        """Each run takes `chunksize` items. With `buffersize`, only so many runs are submitted
+        ahead of the results that have been yielded."""
+        if chunksize < 1 or (buffersize is not None and buffersize < 1):
+            raise ValueError("chunksize and buffersize must be at least 1")
+        deadline = None if timeout is None else time.monotonic() + timeout
+        function, items, codec = PickledFunction(fn), zip(*iterables), ChunkCodec()
+        payloads = (function.build_payload(chunk, {})
+                    for chunk in iter(lambda: list(itertools.islice(items, chunksize)), []))
+        futures = collections.deque(
+            self._submit_payloads(itertools.islice(payloads, buffersize), codec))
+
+        def yield_values() -> Iterator[T]:
+            try:
+                while futures:
+                    values = futures[0].result(deadline and deadline - time.monotonic())
+                    futures.popleft()
+                    if payload := next(payloads, None):
+                        futures.extend(self._submit_payloads([payload], codec))
+                    yield from values
+            finally:
+                for future in futures:
+                    future.cancel()
+        return yield_values()
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """`cancel_futures` also cancels the calls that are running."""
+        self._is_shut_down = True
+        if cancel_futures:
+            self._dispatcher.cancel_calls()
+        if wait:
+            self._dispatcher.await_calls()
+
+    def __exit__(self, exc_type: object, exc_val: object, exc_tb: object) -> Literal[False]:
+        self.shutdown(cancel_futures=isinstance(exc_val, KeyboardInterrupt))
+        return False
+
+    def _submit_payloads(self, payloads: Iterable[bytes], codec: ChunkCodec) -> list[Future[Any]]:
+        if self._is_shut_down:
+            raise RuntimeError("cannot schedule new futures after shutdown")
+        return self._dispatcher.submit_payloads(payloads, codec)

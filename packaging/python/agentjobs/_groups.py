@@ -1,0 +1,219 @@
+"""Calls that are submitted by one request: as a batch, or alone as a plain run. Each call is a run.
+_dispatcher.py decides when these methods are called, and by which thread."""
+import abc
+import base64
+import json
+import time
+import uuid
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future
+from dataclasses import dataclass
+from http.client import HTTPResponse
+from typing import Any
+
+from ._codec import Codec
+from ._errors import ApiError, Error, RunError
+from ._runs import ENDED, POLL_S, Run, build_run_error
+from ._transport import BROKEN, SILENCE_S, Request, Transport, format_query, read_json
+
+ULID_DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+LINES = "application/x-ndjson"
+
+
+class OutputLost(Error):
+    """A run has succeeded, but its output is on no live node."""
+
+
+@dataclass(eq=False, slots=True)
+class Call:
+    payload: bytes
+    codec: Codec
+    future: Future[Any]
+    submits: int = 0
+
+
+@dataclass
+class Target:
+    """Where calls go, and who learns their ends: on_end(call, value, exception)."""
+    transport: Transport
+    job_path: str
+    options: Mapping[str, Any]
+    on_end: Callable[[Call, Any, BaseException | None], None]
+
+
+def compute_run_id(batch_id: str, index: int) -> str:
+    """The ids of a batch's runs count up from its own."""
+    value = 0
+    for digit in batch_id:
+        value = value * 32 + ULID_DIGITS.index(digit)
+    return "".join(ULID_DIGITS[(value + index + 1) >> shift & 31] for shift in range(125, -1, -5))
+
+
+def read_lines(response: HTTPResponse) -> Iterator[bytes]:
+    """Unlike readline(), this raises an exception when the response breaks off."""
+    rest = b""
+    while piece := response.read1(1 << 20):
+        *lines, rest = (rest + piece).split(b"\n")
+        yield from lines
+
+
+class Group(abc.ABC):
+    def __init__(self, target: Target, calls: list[Call]) -> None:
+        self.target = target
+        self.calls = dict(enumerate(calls))  # those whose runs have not ended
+        self.id = ""
+        self.created = self.poll_at = time.monotonic()
+        self._cancels_sent: set[int] = set()
+
+    @abc.abstractmethod
+    def submit_calls(self, concurrency: int | None) -> None:
+        """Sets `id`."""
+
+    @abc.abstractmethod
+    def follow_ends(self) -> None:
+        """Reports each call's end when it comes, and returns after the last."""
+
+    @abc.abstractmethod
+    def poll_ends(self) -> None:
+        """Reports the ends that have come."""
+
+    def send_cancels(self) -> bool:
+        """Cancels the runs of cancelled futures. Returns False if it has to be called again, since
+        a batch has not created such a run yet. It may run beside the other methods."""
+        calls = self.calls.copy()
+        wanted = {index for index, call in calls.items() if call.future.cancelled()}
+        unsent = sorted(wanted - self._cancels_sent)
+        if unsent and len(wanted) == len(calls):
+            Run(self.target.transport, self.id, Codec()).cancel()
+            self._cancels_sent = wanted
+            return True
+        for index in unsent:
+            path = f"/v1/runs/{compute_run_id(self.id, index)}/cancel"
+            try:
+                self.target.transport.send(Request("POST", path), HTTPResponse.read)
+            except ApiError as error:
+                if error.status == 404:
+                    return False
+                if error.status != 409:
+                    raise
+            self._cancels_sent.add(index)
+        return True
+
+    def fail_calls(self, error: BaseException) -> None:
+        for index in list(self.calls):
+            self.target.on_end(self.calls.pop(index), None, error)
+
+    def _post_body(self, below: str, body: bytes, headers: dict[str, str]) -> None:
+        headers = {**headers, "Idempotency-Key": uuid.uuid4().hex}
+        self.id = self.target.transport.send(
+            Request("POST", self.target.job_path + below, body, headers), read_json)["id"]
+
+    def _end_call(self, index: int, run_id: str, state: str, output: bytes | None) -> None:
+        call, value, failure = self.calls[index], None, None
+        try:
+            if state == "succeeded" and output is not None:
+                value = call.codec.decode_output(output)
+            elif not call.future.cancelled():
+                run = Run(self.target.transport, run_id, call.codec)
+                value = fetch_result(run, call.codec, state, output)
+        except Exception as error:
+            failure = error
+        self.target.on_end(self.calls.pop(index), value, failure)
+
+
+def fetch_result(run: Run, codec: Codec, state: str, output: bytes | None) -> Any:
+    """Returns the value of a run that has ended, or raises its exception."""
+    try:
+        output = run.output() if output is None else output
+    except ApiError as error:
+        if error.status != 410:
+            raise
+        if state == "succeeded":
+            raise OutputLost(f"run {run.id}: {error}") from None
+        output = b""
+    if state == "succeeded":
+        return codec.decode_output(output)
+    failure = codec.decode_failure(run.id, output)
+    raise build_run_error(run, run.record()) if failure is None else failure
+
+
+class Single(Group):
+    def submit_calls(self, concurrency: int | None) -> None:
+        self._post_body("/runs" + format_query(spec=self.target.options), self.calls[0].payload, {})
+        self._run = Run(self.target.transport, self.id, Codec())
+
+    def follow_ends(self) -> None:
+        self._end_call(0, self.id, self._run.wait()["state"], None)
+
+    def poll_ends(self) -> None:
+        if (state := self._run.record()["state"]) in ENDED:
+            self._end_call(0, self.id, state, None)
+
+
+class Batch(Group):
+    _polled_ends = 0
+    _can_resume = True
+
+    def submit_calls(self, concurrency: int | None) -> None:
+        rules = {"concurrency": concurrency} if concurrency else {}
+        body = b"".join(b'{"payload_base64":"%s"}\n' % base64.b64encode(call.payload)
+                        for call in self.calls.values())
+        self._post_body("/batches" + format_query(spec=self.target.options, batch=rules), body,
+                        {"Content-Type": LINES})
+
+    def follow_ends(self) -> None:
+        while not self._fetch_ends(follow=True) and self.calls:
+            time.sleep(POLL_S)
+        if self.calls:  # the batch has ended before it created these runs
+            self.fail_calls(RunError(self._fetch_record()))
+
+    def poll_ends(self) -> None:
+        record = self._fetch_record()
+        ends = sum(record["counts"][state] for state in ENDED)
+        if record["state"] in ENDED:
+            self.follow_ends()
+        elif ends != self._polled_ends and self._fetch_ends(follow=False):
+            self._polled_ends = ends
+
+    def _fetch_record(self) -> dict[str, Any]:
+        return self.target.transport.send(
+            Request("GET", f"/v1/batches/{self.id}", run_exists=True), read_json)
+
+    def _fetch_ends(self, follow: bool) -> bool:
+        """Returns whether the response was complete."""
+        first = min(self.calls) if self._can_resume else 0
+        path = f"/v1/batches/{self.id}/output?order=ended&follow={json.dumps(follow)}"
+        request = Request("GET", path + (f"&from={first}" if first else ""), None,
+                          {"Accept": LINES}, run_exists=True)
+        try:
+            return self.target.transport.send(request, lambda got: self._read_ends(got, follow))
+        except ApiError as error:
+            if error.status != 400 or not first:
+                raise
+            self._can_resume = False  # a node of 0.4.0 does not know `from`
+            return False
+
+    def _read_ends(self, response: HTTPResponse, follow: bool) -> bool:
+        began, pending = time.monotonic(), len(self.calls)
+        try:
+            for line in read_lines(response):
+                end = json.loads(line.decode())
+                # Until the batch is over, a run without a record may be one that is failing over.
+                if end["index"] in self.calls and (follow or "state" in end):
+                    self._take_line(end)
+        except BROKEN:
+            # Only a stream that breaks soon and brings nothing counts as a failure of its node.
+            if len(self.calls) == pending and time.monotonic() - began < SILENCE_S / 2:
+                raise
+            return False
+        return True
+
+    def _take_line(self, end: dict[str, Any]) -> None:
+        if "state" not in end:
+            lost = OutputLost(f"run {end['run']}: its record is gone (store.retention)")
+            self.target.on_end(self.calls.pop(end["index"]), None, lost)
+            return
+        output = end["output"].encode() if "output" in end else None
+        if "output_base64" in end:
+            output = base64.b64decode(end["output_base64"])
+        self._end_call(end["index"], end["run"], end["state"], output)

@@ -1,0 +1,145 @@
+"""Handles of a run and of its pipeline. They hold no thread and no connection."""
+import contextlib
+import math
+import time
+import urllib.parse
+from collections.abc import Callable, Iterator
+from http.client import HTTPResponse
+from typing import Any
+
+from ._codec import Codec
+from ._errors import ApiError, Error, RunError, Unavailable
+from ._transport import WAIT_S, Request, Transport, quote_name, read_json
+
+FAILED = ("failed", "timed_out", "cancelled", "lost")
+ENDED = ("succeeded", *FAILED)
+LOG_LINES = 40
+POLL_S = 0.1
+
+
+@contextlib.contextmanager
+def cancel_on_interrupt(cancel: Callable[[], object]) -> Iterator[None]:
+    try:
+        yield
+    except KeyboardInterrupt as interrupt:
+        try:
+            cancel()
+        except Error as error:
+            raise interrupt from error
+        raise
+
+
+class Resource:
+    """What runs and pipelines have in common: a record with a state, which ends."""
+
+    def __init__(self, transport: Transport, path: str) -> None:
+        self._transport, self._path = transport, path
+
+    def record(self) -> dict[str, Any]:
+        """Reads the current record."""
+        return self._fetch_json("GET", "")
+
+    def cancel(self) -> bool:
+        """Asks for a cancel. Returns False if the end has come first."""
+        try:
+            self._fetch_json("POST", "/cancel")
+        except ApiError as error:
+            if error.status != 409:
+                raise
+            return False
+        return True
+
+    def _fetch_json(self, method: str, below: str) -> dict[str, Any]:
+        return self._transport.send(Request(method, self._path + below, run_exists=True), read_json)
+
+    def _await_end(self, timeout: float | None) -> dict[str, Any]:
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        while True:
+            wait_s = int(max(min(deadline - time.monotonic(), WAIT_S), 0))
+            try:
+                record = self._transport.send(
+                    Request("GET", self._path, None, {"Prefer": f"wait={wait_s}"},
+                            run_exists=True, deadline=deadline), read_json)
+            except Unavailable as error:
+                if time.monotonic() < deadline:
+                    raise
+                raise TimeoutError(str(error)) from error
+            if record["state"] in ENDED:
+                return record
+            if (left := deadline - time.monotonic()) <= 0:
+                raise TimeoutError(f"{record['id']} is still {record['state']} after {timeout} s")
+            time.sleep(min(left, POLL_S))  # a node may answer without waiting
+
+
+class Pipeline(Resource):
+    """A run and the steps that follow it."""
+
+    def wait(self, timeout: float | None = None) -> dict[str, Any]:
+        """Returns the record with all steps, or raises RunError. Ctrl-C cancels the pipeline."""
+        with cancel_on_interrupt(self.cancel):
+            record = self._await_end(timeout)
+        if record["state"] != "succeeded":
+            raise RunError(record)
+        return record
+
+    def retry(self, *, current: bool = False) -> None:
+        """Retries the steps that did not succeed; with `current`, by today's documents."""
+        self._fetch_json("POST", "/retry?current=true" if current else "/retry")
+
+
+class Run(Resource):
+    """A run that a node has accepted. Job.submit() and Client.run() return one."""
+
+    def __init__(self, transport: Transport, run_id: str, codec: Codec) -> None:
+        super().__init__(transport, f"/v1/runs/{quote_name(run_id)}")
+        self.id, self._codec = run_id, codec
+        self.pipeline = Pipeline(transport, f"{self._path}/pipeline")
+
+    def __repr__(self) -> str:
+        return f"<Run {self.id}>"
+
+    def wait(self, timeout: float | None = None) -> dict[str, Any]:
+        """Returns the record once the run has ended, in whichever state. Cancels nothing."""
+        return self._await_end(timeout)
+
+    def result(self, timeout: float | None = None) -> Any:
+        """Returns the output, or raises RunError. Ctrl-C cancels the run; a timeout does not."""
+        with cancel_on_interrupt(self.cancel):
+            record = self.wait(timeout)
+        if record["state"] != "succeeded":
+            raise build_run_error(self, record)
+        return self._codec.decode_output(self.output())
+
+    def output(self) -> bytes:
+        """Returns what the run has written so far."""
+        return self._fetch_bytes("/output")
+
+    def logs(self, tail: int | None = None) -> str:
+        """Returns the log so far, or its last `tail` lines."""
+        query = "" if tail is None else f"?tail={tail}"
+        return self._fetch_bytes(f"/logs{query}").decode(errors="replace")
+
+    def files(self) -> list[str]:
+        """Returns the paths of an ended run's result files."""
+        return [entry["path"] for entry in self._fetch_json("GET", "/files")["files"]
+                if entry["type"] == "file"]
+
+    def read_file(self, path: str) -> bytes:
+        """Returns the content of a result file."""
+        return self._fetch_bytes(f"/files/{urllib.parse.quote(path)}")
+
+    def retry(self, *, current: bool = False) -> "Run":
+        """Retries a run that did not succeed; with `current`, by the job's current document."""
+        record = self._fetch_json("POST", "/retry/current" if current else "/retry")
+        return Run(self._transport, record["id"], self._codec)
+
+    def _fetch_bytes(self, below: str) -> bytes:
+        return self._transport.send(Request("GET", self._path + below, run_exists=True),
+                                    HTTPResponse.read)
+
+
+def build_run_error(run: Run, record: dict[str, Any]) -> RunError:
+    try:
+        return RunError(record, run.logs(LOG_LINES))
+    except ApiError as error:
+        return RunError(record, f"the log cannot be read: {error}")

@@ -1,0 +1,109 @@
+"""serve(): the program of a job with "worker": "lambda"."""
+import json
+import os
+import re
+import socket
+import sys
+import time
+from collections.abc import Callable
+from typing import IO, Any, NoReturn
+
+from . import _pickles
+from ._errors import Error
+
+PATH = b"/2018-06-01/runtime/invocation/"
+NEXT = b"GET %snext HTTP/1.1\r\nHost: agent\r\n\r\n" % PATH
+ANSWER = b"POST %s%%s/%%s HTTP/1.1\r\nHost: agent\r\nContent-Length: %%d\r\n\r\n%%s" % PATH
+LENGTH = re.compile(rb"\nContent-Length: (\d{1,13})\r")
+REQUEST_ID = re.compile(rb"\nLambda-Runtime-Aws-Request-Id: (\S+)")
+RECONNECTS = 600
+RECONNECT_S = 0.1
+
+
+def read_response(stream: IO[bytes]) -> tuple[bytes, bytes]:
+    """Returns the head and the body. Only the node answers here, and always with a length;
+    http.client would take more processor time than all the rest of a short run."""
+    head = b""
+    while (line := stream.readline()) not in (b"\r\n", b""):
+        head += line
+    length = LENGTH.search(head)
+    if line and length and len(body := stream.read(int(length[1]))) == int(length[1]):
+        return head, body
+    raise ConnectionError("the node's response is incomplete")
+
+
+class Runtime:
+    """The connection to the node's runtime API. It outlives a restart of the agent."""
+
+    def __init__(self, address: str) -> None:
+        host, _, port = address.rpartition(":")
+        self._address = (host, int(port))
+        self._open: tuple[socket.socket, IO[bytes]] | None = None
+
+    def send_request(self, request: bytes) -> tuple[bytes, bytes]:
+        for _ in range(RECONNECTS):
+            try:
+                if self._open is None:
+                    connection = socket.socket()
+                    self._open = connection, connection.makefile("rb")
+                    connection.settimeout(None)  # whatever default the handler's code has set
+                    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    connection.connect(self._address)
+                self._open[0].sendall(request)
+                return read_response(self._open[1])
+            except OSError:
+                if self._open is not None:
+                    self._open[1].close()
+                    self._open[0].close()
+                    self._open = None
+                time.sleep(RECONNECT_S)
+        raise Error("the node's runtime API does not answer")
+
+
+def report_failure(error: BaseException, pickled: bool) -> bytes:
+    """Logs the traceback, and returns Lambda's error object."""
+    import traceback  # here, because it makes a worker's start slower
+    lines = traceback.format_exception(error)
+    sys.stderr.write("".join(lines))
+    failure = {"errorType": type(error).__name__, "errorMessage": str(error), "stackTrace": lines}
+    if pickled and (exception := _pickles.encode_exception(error)):
+        failure["pickle"] = exception
+    return json.dumps(failure).encode()
+
+
+def answer_payload(payload: bytes, handler: Callable[[Any], Any] | None,
+                   pickles: bool) -> tuple[bytes, bytes]:
+    """Returns the last segment of the answer's path, and its body."""
+    is_pickle = payload.startswith(_pickles.MARK)
+    try:
+        if is_pickle and not pickles:
+            raise Error("this job takes no pickles: an Executor needs serve(pickles=True)")
+        if is_pickle:
+            return b"response", _pickles.execute_payload(payload)
+        if handler is None:
+            raise Error("this job has no handler for JSON: call it through an Executor")
+        return b"response", json.dumps(handler(json.loads(payload))).encode()
+    except Exception as error:
+        return b"error", report_failure(error, is_pickle and pickles)
+
+
+def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False) -> NoReturn:
+    """Calls `handler` with each run's payload, parsed as JSON. Its result, as JSON, is the output,
+    and an exception fails the run.
+
+    With `pickles` the worker also executes the calls of an Executor. Whoever may call the job can
+    then run any code with the job's secrets."""
+    if handler is None and not pickles:
+        raise TypeError("serve() needs a handler, or pickles=True")
+    if "AWS_LAMBDA_RUNTIME_API" not in os.environ:
+        raise Error('serve() works only in a job with "worker": "lambda"')
+    runtime = Runtime(os.environ["AWS_LAMBDA_RUNTIME_API"])
+    while True:
+        head, payload = runtime.send_request(NEXT)
+        if not (request_id := REQUEST_ID.search(head)):
+            raise Error(f"the node gives this worker no run: {payload[:200]!r}")
+        kind, body = answer_payload(payload, handler, pickles)
+        sys.stdout.flush()  # what is printed after the answer may miss the run's log
+        sys.stderr.flush()
+        runtime.send_request(ANSWER % (request_id[1], kind, len(body), body))
+        del payload, body  # an idle worker's memory counts
