@@ -143,6 +143,9 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
                             const char *target, const struct buf *body, uint64_t deadline_ms,
                             peer_call_fn *fn, void *arg);
 struct peer_call *peer_cancel(struct peer_call *c); /* accepts NULL; returns NULL */
+/* Like peer_cancel(), but the request goes on until its scope ends. A cancel closes the connection,
+ * so the next request would pay for a TLS handshake. */
+struct peer_call *peer_ignore_answer(struct peer_call *c);
 
 /* Sends a file to a member with PUT. Ownership of fd passes to this function. Returns NULL if the
  * member's address is unknown. */

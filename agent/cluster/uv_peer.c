@@ -152,6 +152,14 @@ struct peer_call *peer_cancel(struct peer_call *c)
     return NULL;
 }
 
+struct peer_call *peer_ignore_answer(struct peer_call *c)
+{
+    if (c != NULL) {
+        c->fn = NULL;
+    }
+    return NULL;
+}
+
 /* ---- downloading into a file ---- */
 
 struct peer_fetch {

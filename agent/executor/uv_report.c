@@ -246,7 +246,7 @@ void report_end(struct attempt *a)
     if (a->put != NULL || a->working) {
         return;
     }
-    a->call = peer_cancel(a->call); /* a `started` report in flight is obsolete */
+    a->call = peer_ignore_answer(a->call); /* a `started` report in flight is obsolete */
     if (!a->report.gathered && !gather_now(a)) {
         a->gathering = base_alloc(scope_of(a), sizeof *a->gathering, gather_release);
         a->gathering->dirs = a->node->dirs;

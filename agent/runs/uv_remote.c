@@ -196,7 +196,7 @@ static void remote_taken(struct runs_remote *r)
                                           .cores_milli = r->cores_milli },
                              .offered = RUNS_OFFER_ACCEPTED };
 
-    r->offer = peer_cancel(r->offer);
+    r->offer = peer_ignore_answer(r->offer);
     r->state = REMOTE_TAKEN;
     r->heard_ms = loop_now_ms(n->loop);
     runs_placed(TAKE(r->placing));

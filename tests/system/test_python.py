@@ -28,7 +28,8 @@ from agentjobs import _client, _dispatcher, _login, _pickles, _worker
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory, image_tar):
-    node = Node(node__slots=3, sandbox__grace="1s", http__max_body_bytes="16MiB").start()
+    node = Node(node__slots=3, sandbox__grace="1s", http__max_body_bytes="16MiB",
+                sandbox__output_bytes="8MiB").start()
     try:
         node.cli("push", image_tar)
         deploy(node, tmp_path_factory.mktemp("code"), profile_key="/function")
@@ -143,6 +144,7 @@ def test_the_executor_passes_any_value(node, executor):
     assert list(executor.map(tasks.echo, values)) == values
     assert list(executor.map(pow, range(10), [2] * 9, chunksize=4)) == [x * x for x in range(9)]
     assert list(executor.map(abs, [])) == [] and executor.submit(lambda: 5).result() == 5
+    assert executor.submit(tasks.echo, lambda: 6).result()() == 6
     assert executor.submit(tasks.square, x=3).result() == 9
     assert list_runs(node, "job=py")[0]["profile_key"] == "tasks.square"
     assert list(itertools.islice(executor.map(abs, itertools.count(), buffersize=2), 4)) == \
@@ -157,6 +159,7 @@ def test_the_executor_raises_the_functions_exception(executor):
         with pytest.raises(KeyError) as caught:
             list(executor.map(tasks.fail, [KeyError], [text]))
         assert caught.value.args == (text,) and "in fail" in str(caught.value.__cause__)
+    assert "more than" in str(executor.submit(bytes, 20 << 20).exception())
     awkward, dead, lock, broken = [future.exception() for future in [
         executor.submit(tasks.fail, tasks.Awkward, "a", "b"), executor.submit(tasks.die),
         executor.submit(threading.Lock), executor.submit(tasks.fail, ConnectionError)]]
@@ -221,11 +224,11 @@ def test_a_batch_that_someone_cancels_fails_all_its_calls(node, client):
     assert [error.record["state"] for error in results] == ["cancelled"] * 4
 
 
-@pytest.mark.parametrize("number, code", enumerate([
+@pytest.mark.parametrize("number, code", list(enumerate([
     "Client().job('py').call({'hang': 1}, labels=labels)",
     "list(Client().job('py').map([{'hang': 1}] * 300, concurrency=1, labels=labels))",
     "with Executor('py', labels=labels) as e: e.submit(tasks.hang)",
-    "Executor('py', labels=labels).submit(tasks.hang).result()"]))
+    "Executor('py', labels=labels).submit(tasks.hang).result()"])))
 def test_ctrl_c_cancels(node, number, code):
     script = f"from agentjobs import *\nimport tasks\nlabels = {{'ctrl': '{number}'}}\n{code}"
     with subprocess.Popen([sys.executable, "-c", script],
@@ -243,6 +246,19 @@ def test_a_program_that_exits_waits_for_its_calls(node):
         "lambda future: print(future.result()))"
     assert subprocess.check_output([sys.executable, "-c", script],
                                    env={**ENV, "AGENT_ADDR": node.addr}) == b"4\n"
+
+
+def test_a_call_whose_output_is_lost_is_submitted_again(node, executor, monkeypatch):
+    output, asked = agentjobs.Run.output, []
+
+    def lose_output(run):
+        asked.append(run.id)
+        if len(asked) <= 4:
+            raise agentjobs.ApiError(410, "gone", "its node is away")
+        return output(run)
+    monkeypatch.setattr(agentjobs.Run, "output", lose_output)
+    assert "away" in str(executor.submit(abs, -1).exception()) and len(set(asked)) == 3
+    assert executor.submit(abs, -2).result() == 2
 
 
 def test_a_map_and_its_workers_outlive_a_restart_of_the_agent(node, executor):

@@ -2,6 +2,7 @@
 import concurrent.futures
 import contextlib
 import ctypes
+import re
 import socket
 import ssl
 import subprocess
@@ -15,6 +16,7 @@ from python_jobs import deploy
 
 import agentjobs
 import tasks
+from agentjobs._transport import Request
 
 
 @contextlib.contextmanager
@@ -85,6 +87,16 @@ def test_a_server_that_only_shows_the_pinned_certificate_gets_no_request(site, t
             agentjobs.Client("%s:%d" % server.getsockname(), pin=site.pin,
                              token=site.made["admin_token"]).job("py").call()
         assert not any(received)
+
+
+def test_short_runs_on_another_node_keep_the_nodes_connections(site):
+    def count_handshakes():
+        text = client._transport.send(Request("GET", "/metrics"), lambda response: response.read())
+        return sum(map(int, re.findall(rb"^agent_tls_handshakes_total.* (\d+)$", text, re.M)))
+    client = agentjobs.Client()
+    before = count_handshakes()
+    assert list(client.job("py").map(range(300), require=["node.name=n2"])) == list(range(300))
+    assert 0 < before <= count_handshakes() < before + 40
 
 
 @pytest.mark.parametrize("victim", [2, 0], ids=["another node", "the client's node"])

@@ -259,6 +259,17 @@ WORLD(a_batch_gets_workers_while_its_runs_keep_waiting)
     assert_in_range(j->starts, 7, 8);
 }
 
+WORLD(a_batch_of_brief_runs_gets_a_worker_for_each_processor)
+{
+    struct job *j = job_new(0, MS(50), 300);
+
+    x.all.cpus = 3;
+    for (unsigned came = 0; j->done < 10000; pass(300)) {
+        came += submit(j, 32 - (came - j->done));
+    }
+    assert_int_equal(j->starts, 3);
+}
+
 WORLD(the_worker_that_was_used_last_stays_and_the_others_go)
 {
     struct job *j = job_new(0, MS(10), S(1));

@@ -270,6 +270,7 @@ static void report_room(struct node *n)
     rules->capacity.memory_bytes = memory > held.memory_bytes ? memory - held.memory_bytes : 0;
     rules->capacity.disk_bytes =
         stock.disk_bytes > held.disk_bytes ? stock.disk_bytes - held.disk_bytes : 0;
+    rules->cpus = (capacity_size_of(n->executor->capacity)->cpu_milli + 999) / 1000;
     rules->max = h->worker_slots + h->extra_slots;
     rules->idle_max = (uint32_t)settings_idle_workers(&n->settings, h->slots);
     rules->draining = n->draining;

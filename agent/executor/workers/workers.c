@@ -7,6 +7,7 @@ enum {
     SECOND_US = 1000000,
     PAUSE_MAX_US = 60 * SECOND_US,
     EARLY_US = 10 * SECOND_US, /* an exit this soon after the start counts as an early exit */
+    NODE_RUN_US = 500,         /* about what a run costs the node itself */
     EARLY_EXITS = 3,
     RESUME_US = 10 * SECOND_US, /* a worker must ask for a payload this soon after a restart */
 };
@@ -136,6 +137,17 @@ void worker_open(struct worker *w, uint32_t open, uint64_t init_us, uint64_t now
     w->open = open;
 }
 
+/* Has the pool a worker for each processor, and ends runs as fast as the node can handle them? */
+static bool is_saturated(const struct worker_pool *p)
+{
+    uint32_t workers = 0;
+
+    LIST_EACH (pos, &p->workers) {
+        workers += LIST_ITEM(pos, struct worker, link)->reason == WORKER_LIVES;
+    }
+    return p->run_us < (uint64_t)workers * NODE_RUN_US && workers >= p->all->cpus;
+}
+
 void worker_done(struct worker *w, uint64_t took_us, uint64_t now_us)
 {
     REQUIRE(w->busy > 0);
@@ -145,6 +157,9 @@ void worker_done(struct worker *w, uint64_t took_us, uint64_t now_us)
     w->pool->early_exits = 0;
     if (took_us != 0) {
         learn(&w->pool->run_us, took_us);
+    }
+    if (took_us != 0 && is_saturated(w->pool)) {
+        w->pool->waiting_since_us = now_us;
     }
 }
 

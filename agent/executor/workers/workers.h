@@ -59,6 +59,7 @@ struct workers {
     /* the node's memory and disk, minus what runs without workers have reserved */
     struct worker_size capacity;
     bool draining, pressed;
+    uint32_t cpus; /* the node's processors */
 };
 
 struct worker_pool {
@@ -67,7 +68,7 @@ struct worker_pool {
     struct list workers, waits; /* both the oldest first */
     uint32_t waiting;
     /* Since when runs have been waiting without a new worker becoming ready. A short gap without
-     * waiting runs moves it forward by the gap's length. */
+     * waiting runs moves it forward by the gap's length, and a saturated pool restarts it. */
     uint64_t waiting_since_us;
     uint64_t handed_us;       /* when a payload was last handed to a worker */
     uint64_t paused_until_us; /* no worker starts before this time */

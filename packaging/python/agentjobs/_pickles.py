@@ -37,6 +37,14 @@ def dump_value(value: object) -> bytes:
     return bytes(find_pickler().dumps(value, pickle.HIGHEST_PROTOCOL))
 
 
+def dump_result(value: object) -> bytes:
+    """Importing cloudpickle makes a worker's first run slow, and few results need it."""
+    try:
+        return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
+    except Exception:
+        return dump_value(value)
+
+
 class PickledFunction:
     """A function that is pickled once for any number of payloads."""
 
@@ -68,12 +76,12 @@ def execute_payload(payload: bytes) -> bytes:
     pickles = io.BytesIO(rest or binascii.a2b_base64(head["pickle"]))
     function = pickle.load(pickles)
     chunk, kwargs = pickle.load(pickles)
-    return dump_value([function(*args, **kwargs) for args in chunk])
+    return dump_result([function(*args, **kwargs) for args in chunk])
 
 
 def encode_exception(error: BaseException) -> str | None:
     try:
-        return binascii.b2a_base64(dump_value(error), newline=False).decode()
+        return binascii.b2a_base64(dump_result(error), newline=False).decode()
     except Exception:  # the caller gets a RunError with the traceback
         return None
 

@@ -40,7 +40,9 @@ class Runtime:
         self._address = (host, int(port))
         self._open: tuple[socket.socket, IO[bytes]] | None = None
 
-    def send_request(self, request: bytes) -> tuple[bytes, bytes]:
+    def fetch_next(self, answer: bytearray) -> tuple[bytes, bytes]:
+        """Sends the request with the last run's answer, if any, in one write with NEXT. Empties
+        `answer` once the node has it."""
         for _ in range(RECONNECTS):
             try:
                 if self._open is None:
@@ -49,7 +51,10 @@ class Runtime:
                     connection.settimeout(None)  # whatever default the handler's code has set
                     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     connection.connect(self._address)
-                self._open[0].sendall(request)
+                self._open[0].sendall(answer + NEXT)
+                if answer:
+                    read_response(self._open[1])
+                    answer.clear()
                 return read_response(self._open[1])
             except OSError:
                 if self._open is not None:
@@ -98,12 +103,13 @@ def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False)
     if "AWS_LAMBDA_RUNTIME_API" not in os.environ:
         raise Error('serve() works only in a job with "worker": "lambda"')
     runtime = Runtime(os.environ["AWS_LAMBDA_RUNTIME_API"])
+    answer = bytearray()
     while True:
-        head, payload = runtime.send_request(NEXT)
+        head, payload = runtime.fetch_next(answer)
         if not (request_id := REQUEST_ID.search(head)):
             raise Error(f"the node gives this worker no run: {payload[:200]!r}")
         kind, body = answer_payload(payload, handler, pickles)
         sys.stdout.flush()  # what is printed after the answer may miss the run's log
         sys.stderr.flush()
-        runtime.send_request(ANSWER % (request_id[1], kind, len(body), body))
+        answer += ANSWER % (request_id[1], kind, len(body), body)
         del payload, body  # an idle worker's memory counts
