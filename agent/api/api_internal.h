@@ -233,10 +233,9 @@ bool api_page_may(struct api_call *c);
 bool api_origin_may(struct api_call *c); /* checks only Origin */
 bool api_host_may(struct api_call *c);   /* checks only Host */
 
-/* -- routes/uv_api_triggers.c: CORS for web hooks -- */
+/* -- uv_api_cors.c -- */
 
-/* If the hook lists the request's Origin, adds the CORS headers to the response and returns true.
- */
+/* If the hook lists the request's Origin, adds the response's CORS headers and returns true. */
 bool api_hook_admit_origin(struct api_call *c);
 /* Has api_hook_admit_origin() decided this response header, so that a handler's is left out? */
 bool api_hook_owns_header(const struct api_call *c, struct str name);

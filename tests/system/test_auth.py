@@ -157,6 +157,12 @@ def test_no_token_no_answer(world, method, path):
     assert answer.headers["WWW-Authenticate"].startswith(f'{scheme} realm="agent"')
 
 
+def test_no_request_to_a_hook_is_asked_for_a_token(world):
+    calls = ("PUT", ""), ("DELETE", "/1"), ("OPTIONS", ""), ("GET", "//a"), ("GET", "/..")
+    assert [world.http(method, f"/v1/hooks/no/such{path}").status for method, path in calls] == [
+        405, 404, 204, 404, 400]
+
+
 @pytest.mark.parametrize("path", ["/v1/events", "/v1/hooks/no/such"])
 def test_a_sender_of_events_may_ask_without_a_token(world, path):
     answer = world.http("OPTIONS", path, headers={"WebHook-Request-Origin": "sender.example.com"})

@@ -134,30 +134,6 @@ static bool is_for_handler(const struct api_call *c)
     return rules.is_open && rules.is_function_url && rules.serves;
 }
 
-bool api_hook_admit_origin(struct api_call *c)
-{
-    const struct str origin = http1_header(c->head, "Origin");
-    const char *listed = find_rules(c).origins;
-
-    if (origin.n == 0 || listed == NULL || !str_matches(origin, str_of(listed))) {
-        return false;
-    }
-    const struct str allowed = str_among(origin, listed) ? origin : STR("*");
-    http_res_headerf(c->req, "Access-Control-Allow-Origin", "%.*s", STR_ARG(allowed));
-    /* Any site can get the origin "null", so it may not read what a user's cookies give. */
-    if (!str_among(allowed, "* null")) {
-        http_res_header(c->req, "Access-Control-Allow-Credentials", "true");
-    }
-    c->has_listed_origin = true;
-    return true;
-}
-
-bool api_hook_owns_header(const struct api_call *c, struct str name)
-{
-    return c->has_listed_origin && (str_ieqs(name, "Access-Control-Allow-Origin") ||
-                                    str_ieqs(name, "Access-Control-Allow-Credentials"));
-}
-
 static void refuse_method(struct api_call *c, const char *methods)
 {
     AUTO_BUF struct buf allow = BUF_INIT(2 * strlen(methods) + 1);
