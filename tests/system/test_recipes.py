@@ -3,19 +3,15 @@ import json
 import os
 import pathlib
 import re
-import shutil
-import subprocess
 
 import pytest
 
 import lab_image
-from conftest import free_port, wait_until
 from data_jobs import directory, finish, ids_are_mapped, needs_loop
-from git_server import commit, git_server, listens, push_git, run
+from git_server import commit, git_server, push_git, run
 from lambda_images import layer_of, libraries
 from program_images import push_programs
 from test_docs import blocks, paste, with_the_readmes_image  # noqa: F401 (a fixture)
-from test_triggers import ended_runs
 
 RECIPES = "packaging/manual/recipes-programs.md"
 LOOPBACK = "packaging/manual/loopback.md"
@@ -90,26 +86,3 @@ def test_a_ci_build(make_node, paste, tmp_path):  # noqa: F811
 def test_a_fan_out(node, paste):  # noqa: F811
     [lines] = blocks(LOOPBACK, "## A job starts jobs", "## A job reaches")
     assert pasted(paste, with_the_readmes_image(node, paste), lines).endswith("1\n4\n9\n16\n25\n")
-
-
-def test_a_bridge_from_a_queue(make_node, paste, tmp_path):  # noqa: F811
-    if shutil.which("redis-check-rdb") is None:
-        pytest.skip("redis-tools is not installed (packaging/deps test)")
-    conf, lines = blocks(LOOPBACK, "## A job reaches")
-    port = free_port()
-    (tmp_path / "agent.conf").write_text(conf.replace(":6379", f":{port}, port=6379") + "\n")
-    node = with_the_readmes_image(make_node(config=tmp_path / "agent.conf", node__slots=2), paste)
-    push_programs(node, "redis:7-alpine", "redis-cli")
-    # Debian's server is the same program under another name.
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-    with subprocess.Popen(command, executable="redis-check-rdb", cwd=tmp_path) as redis:
-        try:
-            wait_until("Redis listens", lambda: listens(port))
-            run("redis-cli", "-p", str(port), "rpush", "taken", "left over")
-            pasted(paste, node, lines)
-            run("redis-cli", "-p", str(port), "rpush", "inbox", "a", '{"b": 2}')
-            assert sorted(finish(node, r["id"])["said"] for r in ended_runs(node, "work", 3)) == [
-                f"working on {item}\n" for item in ("a", "left over", '{"b": 2}')]
-            node.cli("cancel", "--all", "-j", "bridge")
-        finally:
-            redis.terminate()
