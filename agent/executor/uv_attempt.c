@@ -317,12 +317,30 @@ static void launch(struct attempt *a)
     }
 }
 
+static void on_announced(void *arg, bool in_time)
+{
+    struct attempt *a = arg;
+
+    if (a->image != NULL) { /* else attempt_not_started() came first */
+        launch(a);
+    }
+}
+
+static void announce_and_launch(struct attempt *a)
+{
+    if (attempt_is_own(a)) {
+        a->node->executor->owner->announce_start(a->node, scope_of(a), &a->run, on_announced, a);
+    } else {
+        launch(a);
+    }
+}
+
 static void on_image(void *arg, int rc, const char *why)
 {
     struct attempt *a = arg;
 
     if (rc == 0) {
-        launch(a);
+        announce_and_launch(a);
     } else {
         /* A full disk is this node's fault; any other error is the image's. */
         attempt_not_started(a,
@@ -340,7 +358,7 @@ void attempt_prepare(struct attempt *a)
     attempt_move(a, ATTEMPT_PREPARING);
     a->image = supply_reference_new(a->node, &a->run, a->owner, on_image, a, &ready);
     if (ready) {
-        launch(a);
+        announce_and_launch(a);
     }
 }
 

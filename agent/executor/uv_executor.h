@@ -43,6 +43,10 @@ struct executor_owner {
     /* Returns true if an attempt that this node accepted at taken_ms (0: before a restart) may
      * still start: the permit that it got under its job's cluster-wide limits has not lapsed. */
     bool (*permits)(struct node *n, const struct run *run, uint64_t taken_ms);
+    /* Calls fn, possibly at once, when an attempt of this node's own run may be launched: when its
+     * start will count against its job's rates even if this node dies. */
+    void (*announce_start)(struct node *n, struct scope *scope, const struct run *run,
+                           void (*fn)(void *arg, bool in_time), void *arg);
     /* An attempt of another node's run has begun here. */
     void (*remote_attempt_began)(struct node *n, const struct run *run);
     /* Such an attempt has ended, and its files are still here. */

@@ -98,7 +98,8 @@ struct lease_why {
 struct lease_config {
     uint32_t self;
     uint64_t lease_ms;
-    uint64_t boot; /* a random number that differs for each agent process */
+    uint64_t replicas; /* see lease_configure(); 0: every node */
+    uint64_t boot;     /* a random number that differs for each agent process */
     uint64_t k0, k1;
 };
 
@@ -106,7 +107,8 @@ struct lease;
 
 int lease_new(const struct lease_config *cfg, struct lease **ret);
 struct lease *lease_free(struct lease *l); /* NULL is fine; returns NULL */
-void lease_set_length(struct lease *l, uint64_t lease_ms);
+/* replicas: how many nodes have each run's record. */
+void lease_configure(struct lease *l, uint64_t lease_ms, uint64_t replicas);
 /* Sets the time and handles what has expired. now_ms is monotonic, and above 0. */
 void lease_tick(struct lease *l, uint64_t now_ms);
 /* Returns when this process last resumed after a stall (a long gap between two calls of

@@ -127,6 +127,7 @@ struct lease_shard {
      * NULL. `fence` holds the permit requests that wait for that node's lease to expire. */
     struct lease_link *silent;
     struct lease_counter fence;
+    uint64_t limited_ms; /* when a job that may have attempts last got new limits; 0: never */
 };
 
 struct lease {

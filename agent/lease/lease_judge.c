@@ -96,11 +96,30 @@ static bool needs_lease(const struct lease_entry *e)
     return e->permit->counters[LEASE_BY_RUN] != NULL;
 }
 
+/* Returns a silent member that may run attempts which began before their job had limits, and which
+ * no present member knows; or NULL. That takes as many silent members as a run has replicas. */
+static const struct lease_link *find_unreported(const struct lease *l, uint64_t limited_ms)
+{
+    const struct lease_link *found = NULL;
+    uint64_t silent = 0;
+
+    if (l->leases == 0 || limited_ms == 0 || l->cfg.replicas == 0) {
+        return NULL;
+    }
+    LIST_EACH (pos, &l->links) {
+        const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
+        silent += link->has_lease ? 1 : 0;
+        found = link->has_lease && link->absent_ms < limited_ms + l->cfg.lease_ms ? link : found;
+    }
+    return silent >= l->cfg.replicas ? found : NULL;
+}
+
 static struct lease_why judge_fence(const struct lease *l, const struct lease_entry *e)
 {
     const struct lease_link *silent = l->shards[e->shard].silent;
 
     CODE_PROBE_IF(lease_waits_for_silent_coordinator, silent != NULL);
+    silent = silent != NULL ? silent : find_unreported(l, l->shards[e->shard].limited_ms);
     return silent == NULL ? verdict(LEASE_GRANTED)
                           : (struct lease_why){ LEASE_EARLIER_COORDINATOR, silent->member.id,
                                                 silent->absent_ms + l->cfg.lease_ms };

@@ -582,8 +582,9 @@ int lease_new(const struct lease_config *cfg, struct lease **ret)
     return lease_set_members(l, &self, 1);
 }
 
-void lease_set_length(struct lease *l, uint64_t lease_ms)
+void lease_configure(struct lease *l, uint64_t lease_ms, uint64_t replicas)
 {
+    l->cfg.replicas = replicas;
     l->cfg.lease_ms = lease_ms;
 }
 

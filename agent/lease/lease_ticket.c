@@ -376,6 +376,9 @@ void lease_job_changed(struct lease *l, const struct lease_job *spec, bool reche
     const uint8_t shard = lease_shard_of(spec);
 
     l->recheck |= recheck ? lease_bit(shard) : 0;
+    if (recheck && spec->exclusive) {
+        l->shards[shard].limited_ms = l->now_ms;
+    }
     if (job == NULL) {
         return;
     }

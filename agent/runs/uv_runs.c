@@ -189,6 +189,17 @@ static bool exec_has(struct node *n, struct ulid run)
     return job_core_run(queue_of(n), run, &now) || runs_failover_takes(n, run);
 }
 
+/* A successor counts a start for a replica that says `preparing`. */
+static void announce_start(struct node *n, struct scope *scope, const struct run *run,
+                           runs_confirmed_fn *fn, void *arg)
+{
+    if (run->replica_nodes_len != 0 && runs_lease_coordinates_rate(n, run)) {
+        runs_await_replicas(n, scope, &run->id, 1, fn, arg);
+    } else {
+        fn(arg, true);
+    }
+}
+
 static const struct executor_owner as_owner = {
     .hello = exec_hello,
     .adopted = exec_adopted,
@@ -200,6 +211,7 @@ static const struct executor_owner as_owner = {
     .knows = exec_knows,
     .has = exec_has,
     .permits = runs_lease_permits,
+    .announce_start = announce_start,
     .remote_attempt_began = runs_lease_started,
     .remote_attempt_ended = runs_linked_keep,
     .link_payload = runs_linked_take,

@@ -62,9 +62,10 @@ static void say_lease(const struct node *n, const struct lease_why *why, struct 
     char time[TIME_CAP];
 
     if (why->verdict == LEASE_EARLIER_COORDINATOR) {
-        (void)buf_addf(out, "waits %s for the lease of node '%s', its job's missing coordinator",
-                       time_text(why->until_ms > now ? why->until_ms - now : 0, time),
-                       node_name(n, why->node));
+        (void)buf_addf(
+            out, "waits %s for the lease of node '%s', which is missing and may still run its job",
+            time_text(why->until_ms > now ? why->until_ms - now : 0, time),
+            node_name(n, why->node));
     } else {
         (void)buf_adds(out, "waits for its earlier attempt, which may still be running");
         add_silent_node(n, out);

@@ -77,6 +77,7 @@ static void begin(uint64_t seed, uint32_t nodes)
     virtual_box_began = on_began;
     memset(&seen, 0, sizeof seen);
     for (uint32_t i = 0; i < nodes; i++) {
+        virtual_hosts[i].wall_off_us = 0;
         virtual_node_start(&virtual_hosts[i]);
     }
     virtual_run(virtual_now_us() + 20 * (uint64_t)SECOND_US);
@@ -156,19 +157,15 @@ TEST(no_period_has_more_starts)
     }
 }
 
-/* What a coordinator started itself in its last moment nobody else may have heard of. */
 TEST(nor_when_nodes_are_killed)
 {
     uint64_t seed = test_seed("rate_sim");
-    unsigned more = 0;
 
     for (uint64_t i = 0; i < 3; i++) {
         live(seed + i, 100, 20);
-        assert_in_range(most(), 1, 2 * RATE);
-        more += most() > RATE;
+        assert_in_range(most(), 1, RATE);
         assert_true(seen.starts > 100 / PERIOD_S * RATE / 4);
     }
-    assert_in_range(more, 0, 1);
 }
 
 /* Submits runs to the first node until it has started `total`. Each submission makes the node check

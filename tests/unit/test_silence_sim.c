@@ -160,6 +160,24 @@ TEST(an_executor_reports_a_start_that_its_dead_owner_never_heard_of)
     }
 }
 
+/* One of the three nodes is owner, executor and coordinator at once. */
+TEST(a_rate_counts_the_start_of_a_nodes_last_moment)
+{
+    for (size_t i = 0; i < NODES; i++) {
+        char more[128];
+        (void)snprintf(more, sizeof more, RATE ",\"prefer\":[\"node.name=n%zu\"]", i);
+        begin(2, more);
+        submit(&virtual_hosts[i], "job", "");
+        submit(&virtual_hosts[i], "job", "");
+        await_starts(2);
+        assert_ptr_equal(seen.started_at, &virtual_hosts[i]);
+        virtual_node_kill(&virtual_hosts[i], true);
+        await_starts(3);
+        assert_rate_held();
+        virtual_cluster_stop();
+    }
+}
+
 TEST(an_executor_that_restarts_does_not_begin_an_attempt_with_an_old_permit)
 {
     struct run run = { .state = RUN_QUEUED };
@@ -245,6 +263,33 @@ static struct virtual_host *host_of(uint32_t id)
         assert_true(++i < NODES);
     }
     return &virtual_hosts[i];
+}
+
+/* Each node is the survivor in turn, so that it is the job's coordinator once. */
+TEST(a_new_limit_waits_while_a_run_and_its_replica_are_silent)
+{
+    for (size_t i = 0; i < NODES; i++) {
+        char more[128];
+        (void)snprintf(more, sizeof more, ",\"prefer\":[\"node.name=n%zu\"]", (i + 1) % NODES);
+        begin(2, more);
+        struct virtual_host *survivor = &virtual_hosts[i];
+        struct virtual_host *owner = &virtual_hosts[(i + 1) % NODES];
+        do {
+            pass_seconds(2);
+            seen.starts = 0;
+            submit(owner, "job", "");
+            await_starts(1);
+        } while (host_of(seen.accepted.replica_nodes[0]) == survivor);
+        virtual_boxes_prolong(owner, 50 * (uint64_t)SECOND_US);
+        owner->hung_until_us = virtual_now_us() + 45 * (uint64_t)SECOND_US;
+        virtual_hosts[(i + 2) % NODES].hung_until_us = owner->hung_until_us;
+        apply(survivor, "job", ",\"concurrency\":1");
+        submit(survivor, "job", "");
+        virtual_run(owner->hung_until_us);
+        assert_int_equal(seen.starts, 1);
+        await_starts(2);
+        virtual_cluster_stop();
+    }
 }
 
 static bool has_run(const struct virtual_host *h, struct ulid id)

@@ -124,6 +124,15 @@ bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms
     return taken_ms >= lease_resumed_ms(ticked(n)) || runs_limits_of(n, run->job, run, &job) == 0;
 }
 
+bool runs_lease_coordinates_rate(const struct node *n, const struct run *run)
+{
+    struct lease_job job;
+
+    (void)runs_limits_of(n, run->job, run, &job);
+    return (job.limits[LEASE_PER_JOB].starts | job.limits[LEASE_PER_KEY].starts) != 0 &&
+           lease_coordinator(n->runs->leases->core, &job) == n->id32;
+}
+
 void runs_lease_permit(struct node *n, const struct job_effect *fx)
 {
     struct lease_job job;
@@ -403,7 +412,7 @@ void runs_lease_tick(struct node *n)
     if (fitness_is_cut_off(n)) {
         stop_limited_attempts(n);
     }
-    lease_set_length(x->core, n->settings.cluster.lease_ms);
+    lease_configure(x->core, n->settings.cluster.lease_ms, n->settings.store.replicas);
     notify_members(x);
     x->observe = true;
 }

@@ -96,6 +96,8 @@ bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt);
 /* May the executor begin an attempt that it accepted at taken_ms? Not if the job has limits and
  * this process has stalled or restarted since. */
 bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms);
+/* Does the run's job have a rate that this node coordinates? Then no other node has its permits. */
+bool runs_lease_coordinates_rate(const struct node *n, const struct run *run);
 /* May the process exit? True once the coordinators have this node's last reports, or after a
  * timeout. */
 bool runs_lease_may_stop(struct node *n);

@@ -18,13 +18,14 @@ struct confirming {
     void *arg;
     struct scope_timer timer;
     uint64_t wait_ms, until_ms;
-    size_t len; /* runs whose cancel no replica node has confirmed yet */
+    size_t len; /* runs whose last change no replica node has confirmed yet */
     struct ulid ids[];
 };
 
-static bool is_confirmed(const struct node *n, struct ulid id)
+/* Also sends the run's last change at once, if that change still waits for others to join it. */
+static bool check_confirmed(const struct node *n, struct ulid id)
 {
-    const struct runs_replication *c = runs_replication_find(n, id);
+    struct runs_replication *c = runs_replication_find(n, id);
     bool awaited = false;
 
     for (unsigned i = 0; c != NULL && i < c->n; i++) {
@@ -33,6 +34,9 @@ static bool is_confirmed(const struct node *n, struct ulid id)
         }
         if (!c->to[i].dirty && !c->to[i].sending) {
             return true;
+        }
+        if (c->to[i].dirty) {
+            runs_send_mark(&c->to[i], true);
         }
         awaited = true;
     }
@@ -43,7 +47,7 @@ static void confirm(void *arg)
 {
     struct confirming *x = arg;
 
-    while (x->len != 0 && is_confirmed(x->node, x->ids[x->len - 1])) {
+    while (x->len != 0 && check_confirmed(x->node, x->ids[x->len - 1])) {
         x->len--;
     }
     if (x->len != 0 && loop_now_ms(x->node->loop) < x->until_ms) {
