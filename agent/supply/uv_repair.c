@@ -160,7 +160,10 @@ static int check_room(struct node *n, const struct supply_repair_wish *wish, str
     if (sys_space(n->dirs.spool, &disk) == 0) {
         const uint64_t keep = disk.total_bytes / 10 + n->settings.store.min_free_bytes;
         if (disk.free_bytes <= keep || bytes >= (disk.free_bytes - keep) / UNPACKED) {
-            return err_say(e, -ENOSPC, "less than a tenth of the disk would stay free");
+            return err_say(
+                e, -ENOSPC,
+                "less than a tenth of the disk and store.min_free_bytes would stay free, if the image takes %d times its size once it is unpacked",
+                UNPACKED);
         }
     }
     image_store_stats(n->images, &st);

@@ -310,3 +310,17 @@ def test_a_line_of_a_batch_has_one_number(node):
     answer = node.http("POST", "/v1/jobs/lines/batches", '{}\n  {"args": x}\n',
                        {"Content-Type": "application/x-ndjson"})
     assert answer.json()["detail"].startswith("line 2, column 12: ")
+
+
+def test_prune_does_not_start_the_waiting_runs_of_a_paused_job(shared_node, image, tmp_path):
+    document = {"image": IMAGE, "command": ["true"], "labels": {"app": "held"}}
+    (tmp_path / "job.json").write_text(json.dumps({"name": "held-kept", **document}))
+    prune = "apply", "-f", tmp_path / "job.json", "--prune", "-l", "app=held"
+    shared_node.http("PUT", "/v1/jobs/held", document)
+    shared_node.cli("pause", "held")
+    run = shared_node.submit("held")
+    p = shared_node.cli(*prune, check=False)
+    assert p.returncode == 1 and b"agent cancel --all -j held" in p.stderr
+    assert shared_node.run(run)["state"] == "queued"
+    shared_node.cli("cancel", "--all", "-j", "held")
+    assert b"job/held deleted" in shared_node.cli(*prune).stdout

@@ -67,8 +67,8 @@ def test_a_python_project_with_a_compiled_wheel(real, index, app):
     real.cli("secret", "set", "pip-index", stdin=f"http://{LOGIN}@{index.addr}/simple".encode())
     wheel, content = package_index.make_wheel("local", 7)
     fill(app, {".gitignore": ".env\n*.so\nlib/\n", ".env": "", f"wheels/{wheel}": content,
-               "requirements.txt": "-r lists/base.txt  # not ./main.sh\r\n".encode("utf-16"),
-               "lists/base.txt": f"fast==1\n./wheels/{wheel}\n",
+               "requirements.txt": "-r 'my lists/a.txt'  # not ./main.sh\r\n".encode("utf-16"),
+               "my lists/a.txt": f"fast==1\n./wheels/{wheel}\n",
                "main.sh": "fast; python3 -vc 'import local; print(local.answer())'"})
     git(app, "init")
     git(app, "add", ".")
@@ -88,8 +88,8 @@ def test_a_python_project_with_a_compiled_wheel(real, index, app):
     assert call(real, "py") == "1\n" and len(index.requests) == asked
 
     (app / "requirements.txt").unlink()
-    fill(app, {"pyproject.toml": '[project]\ndependencies = ["fast>=2"]\n'})
-    real.cli("apply", "-f", path)
+    fill(app, {"pyproject.toml": '[project]\ndependencies = ["fast>=2"]\n', "uv.lock": ""})
+    assert b"ignores the versions in uv.lock" in real.cli("apply", "-f", path).stderr
     assert call(real, "py") == "2\n"
     asked = len(index.requests)
     real.cli("rollback", "py")
@@ -101,7 +101,8 @@ def test_a_node_project(real, index, app):
     real.cli("secret", "set", "npmrc",
              stdin=f"registry=http://{index.addr}/\n//{index.addr}/:_authToken={TOKEN}\n".encode())
     project = {"dependencies": {"pad": "^1", "own": "file:libs/own"},
-               "scripts": {"prepare": "husky install"}}
+               "scripts": {"prepare": "husky install"}, "workspaces": ["parts/*"]}
+    fill(app, {"parts/u/package.json": '{"name": "u", "bin": {"u": "./u.js"}}', "parts/u/u.js": ""})
     fill(app, {"package.json": json.dumps(project), "libs/own/package.json": '{"name": "own"}',
                "libs/own/index.js": "exports.v = 'own'", "node_modules/pad/index.js": "of a Mac",
                "main.sh": "node_modules/.bin/pad; node -p 'require(\"own\").v'; cat package.json"})
@@ -110,6 +111,7 @@ def test_a_node_project(real, index, app):
     assert b"left out: node_modules/" in p.stderr
     assert call(real, "js") == "1.0.0\nown\n" + json.dumps(project)
     made = read_install_layer(real, "js")
+    assert b"app/node_modules/.bin/u\0" in made
     assert TOKEN.encode() not in made and b".npmrc" not in made and b"_cacache" not in made
 
 
@@ -182,6 +184,30 @@ def test_ctrl_c_cancels_the_install(real, app):
         assert p.wait(30) == 1
     (run,) = real.http("GET", "/v1/runs?job=stopped.install").json()["runs"]
     assert run["state"] == "cancelled" and not tags(real, "stopped")
+
+
+def test_an_edit_during_the_install_is_not_deployed(real, app):
+    path = write_job(app, "edited", {"command": "echo 1 >/made"})
+    real.cli("quota", "set", "edited", "--runs", 1)
+    real.http("PUT", "/v1/jobs/edited-first", {"image": IMAGE, "command": ["sleep", "600"]})
+    first = real.submit("edited-first")
+    wait_until("the quota is used", lambda: real.run(first)["state"] == "running")
+    with subprocess.Popen([AGENT, "apply", "--node", real.addr, "-f", path],
+                          stderr=subprocess.PIPE) as p:
+        assert any(INSTALLING in line for line in iter(p.stderr.readline, b""))
+        fill(app, {"main.sh": "half an edit"})
+        assert real.http("GET", "/v1/runs?job=edited.install&state=queued").json()["runs"]
+        real.cli("cancel", first)
+        assert p.wait(30) == 0
+    assert call(real, "edited") == "1\n"
+
+
+def test_a_dry_run_checks_the_install(real, app):
+    def preview(**members):
+        path = write_job(app, "dry", {"command": "true", **members})
+        return real.cli("apply", "--dry-run", "-f", path, check=False)
+    assert re.search(rb"warning: job 'dry': its install: .*gone", preview(secrets=["gone"]).stderr)
+    assert preview(memory="much").returncode == 1
 
 
 def test_several_clients_install_at_once(real, app):

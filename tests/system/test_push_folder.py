@@ -205,6 +205,10 @@ def test_a_file_that_is_sent_although_it_is_ignored_is_named(real, app, tmp_path
     assert ": z/.env, build/, l0.log, l1.log, l2.log, l3.log and 5 more" in said
 
 
+def test_an_env_file_that_nothing_ignores_is_named(real, app):
+    assert ".env is sent" in report(real, fill(app, {".env": ""}))
+
+
 @pytest.mark.parametrize("name", [".gitignore", ".dockerignore"])
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
 def test_an_ignore_file_in_utf16(real, app, name, encoding):

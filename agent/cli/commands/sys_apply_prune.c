@@ -10,8 +10,10 @@ int cli_set_check_labels(const struct cli_set *s, struct err *e)
         const struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
         const char *label = cli_find_missing_label(&s->ctx->args, json_root(d->doc));
         if (label != NULL) {
-            return err_say(e, -EINVAL, "%s: job '%s' lacks the label %s: add it to \"labels\"",
-                           d->file, d->name, label);
+            return err_say(
+                e, -EINVAL,
+                "%s: job '%s' lacks the label %s: add it to \"labels\", or --exclude the file if it is no job",
+                d->file, d->name, label);
         }
     }
     return 0;
@@ -55,17 +57,40 @@ static int keep_jobs(struct cli_ctx *ctx, const struct json *page, void *arg, st
     return 0;
 }
 
+/* The waiting runs of a deleted job still start, and a pause ends with its job. */
+static int check_waiting_runs(struct cli_ctx *ctx, const struct cli_document *d, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+
+    cli_target(&target, "/v1/runs?state=queued&limit=1&job=", str_of(d->name), "");
+    const int rc = cli_get(ctx, buf_cstr(&target), &doc, e);
+    if (rc != 0 || json_first(json_root(doc), "runs") == NULL) {
+        return rc;
+    }
+    if (json_flag(json_root(d->doc), "queue_paused")) {
+        return err_say(
+            e, -EBUSY,
+            "job '%s' is paused, and deleting it would start its waiting runs: first 'agent cancel --all -j %s', or resume it",
+            d->name, d->name);
+    }
+    return cli_fail(
+        0, "warning: job '%s': its waiting runs still start after --prune has deleted it", d->name);
+}
+
 int cli_set_find_obsolete(struct cli_set *s, struct err *e)
 {
     const struct cli_pages pages = { .target = "/v1/jobs", .key = "jobs" };
-    const int rc = check_node(s->ctx, e);
+    int rc = check_node(s->ctx, e);
 
-    if (rc != 0) {
-        return rc;
+    if (rc == 0 && cli_each_page(s->ctx, &pages, keep_jobs, s, e) != 0) {
+        return err_prefix(e, "--prune cannot list the jobs");
     }
-    return cli_each_page(s->ctx, &pages, keep_jobs, s, e) == 0
-               ? 0
-               : err_prefix(e, "--prune cannot list the jobs");
+    LIST_EACH (pos, &s->registered) {
+        const struct cli_document *d = LIST_ITEM(pos, struct cli_document, link);
+        rc = rc == 0 && d->is_obsolete ? check_waiting_runs(s->ctx, d, e) : rc;
+    }
+    return rc;
 }
 
 /* If-Match protects a job that has changed since it was listed: it may have other labels now. */

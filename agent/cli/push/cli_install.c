@@ -12,9 +12,11 @@ static const struct cli_install_tool tools[] = {
     { .name = "pip",
       .lists = { "requirements.txt", "pyproject.toml" },
       .inputs = "",
+      .lock = "requirements.txt",
+      .foreign_locks = { "uv.lock", "poetry.lock", "Pipfile.lock" },
       .script =
           "python=$(command -v python3 || echo python) list=requirements.txt\n"
-          "if [ ! -e $list ]; then list=/tmp/$list; $python >$list <<'END'\n"
+          "if [ ! -e $list -a ! -L $list ]; then list=/tmp/$list; $python >$list <<'END'\n"
           "import sys\n"
           "try: import tomllib\n"
           "except ImportError: from pip._vendor import tomli as tomllib\n"
@@ -28,7 +30,10 @@ static const struct cli_install_tool tools[] = {
     /* The script "prepare" usually needs development packages and sources, which are not there. */
     { .name = "npm",
       .lists = { "package.json" },
-      .inputs = "**/package.json\npackage-lock.json\nnpm-shrinkwrap.json\n.npmrc\npatches",
+      .more_lists = "**/package.json",
+      .inputs = "package-lock.json\nnpm-shrinkwrap.json\n.npmrc\npatches",
+      .lock = "package-lock.json",
+      .foreign_locks = { "yarn.lock", "pnpm-lock.yaml", "bun.lock" },
       .output = "node_modules",
       .script = "if grep -q '\"prepare\"' package.json; then npm pkg delete scripts.prepare; fi\n"
                 "[ -e package-lock.json ] || [ -e npm-shrinkwrap.json ] || verb=install\n"
@@ -193,6 +198,23 @@ const char *cli_install_find_list(const struct cli_install_tool *tool, const str
     for (size_t i = 0; i < ARRAY_LEN(tool->lists); i++) {
         if (has_at_top(f, tool->lists[i])) {
             return tool->lists[i];
+        }
+    }
+    return NULL;
+}
+
+const char *cli_install_find_unread_lock(const struct cli_install *install,
+                                         const struct cli_folder *f)
+{
+    const struct cli_install_tool *tool = install->tool;
+
+    if (tool == NULL || json_given(install->members, "command") != NULL ||
+        has_at_top(f, tool->lock)) {
+        return NULL;
+    }
+    for (size_t i = 0; i < ARRAY_LEN(tool->foreign_locks); i++) {
+        if (has_at_top(f, tool->foreign_locks[i])) {
+            return tool->foreign_locks[i];
         }
     }
     return NULL;

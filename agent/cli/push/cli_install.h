@@ -12,9 +12,12 @@
 struct cli_install_tool {
     const char *name;
     const char *script;
-    const char *lists[2]; /* the files that list dependencies; the first that exists counts */
-    const char *inputs;   /* lines of patterns for further inputs */
-    const char *output;   /* the name of directories that it fills, so that local ones stay out */
+    const char *lists[2];   /* the files that list dependencies; the first that exists counts */
+    const char *more_lists; /* a pattern for the lists of workspaces; or NULL */
+    const char *inputs;     /* lines of patterns for further inputs */
+    const char *lock;       /* the file that pins its versions */
+    const char *foreign_locks[3]; /* such files of other tools, which it does not read */
+    const char *output; /* the name of directories that it fills, so that local ones stay out */
 };
 
 struct cli_install {
@@ -31,6 +34,9 @@ int cli_install_parse(const struct json *v, struct cli_install *ret, struct err 
 void cli_install_write(const struct cli_install *install, const char *image, struct buf *out);
 /* Returns the tool's list of dependencies that the folder has, or NULL. */
 const char *cli_install_find_list(const struct cli_install_tool *tool, const struct cli_folder *f);
+/* Returns a lock file of the folder that the install will not obey, or NULL. */
+const char *cli_install_find_unread_lock(const struct cli_install *install,
+                                         const struct cli_folder *f);
 /* Returns a tool whose list the folder has and whose output it lacks, or NULL. */
 const struct cli_install_tool *cli_install_suggest_tool(const struct cli_folder *f);
 

@@ -19,26 +19,28 @@ struct marking {
     struct cli_ignore lists; /* the inputs that may refer to further inputs */
 };
 
-static bool is_whole_folder(struct str path)
+static void add_path(struct cli_ignore *to, struct str dir, struct str path)
 {
-    return str_among(path, ". ./");
+    AUTO_BUF struct buf line = BUF_INIT((size_t)2 * CLI_IGNORE_PATH_MAX);
+
+    if (path.n != 0) {
+        path = str_among(path, ". ./") ? STR("**") : path;
+        (void)buf_addf(&line, "/%.*s%.*s", STR_ARG(dir), STR_ARG(path));
+        (void)cli_ignore_add(to, 0, buf_str(&line), NULL);
+    }
 }
 
 /* Adds a path that a list in the directory `dir` names. Some options of pip count from there and
  * others from the top, so both are added. */
 static void add_reference(struct cli_ignore *to, struct str dir, struct str path)
 {
-    AUTO_BUF struct buf lines = BUF_INIT((size_t)3 * CLI_IGNORE_PATH_MAX);
-
-    if (path.n != 0) {
-        path = is_whole_folder(path) ? STR("**") : path;
-        (void)buf_addf(&lines, "/%.*s\n/%.*s%.*s", STR_ARG(path), STR_ARG(dir), STR_ARG(path));
-        (void)cli_ignore_add(to, 0, buf_str(&lines), NULL);
-    }
+    add_path(to, dir, path);
+    add_path(to, STR(""), path);
 }
 
-/* Takes the next word off a line. The word is empty at the line's end. */
-static struct str take_word(struct str *line)
+/* Takes the next word off a line. A quoted word that follows an option may have spaces. The word is
+ * empty at the line's end. */
+static struct str take_word(struct str *line, struct str previous)
 {
     static const char separators[] = " \t\r\"'=,;[]@";
     size_t from = 0;
@@ -46,8 +48,10 @@ static struct str take_word(struct str *line)
     while (from < line->n && strchr(separators, line->p[from]) != NULL) {
         from++;
     }
+    const bool is_quoted =
+        str_starts(previous, "-") && from > 0 && strchr("\"'", line->p[from - 1]) != NULL;
     size_t to = from;
-    while (to < line->n && strchr(separators, line->p[to]) == NULL) {
+    while (to < line->n && strchr(is_quoted ? "\"'[" : separators, line->p[to]) == NULL) {
         to++;
     }
     const struct str word = str_slice(*line, from, to - from);
@@ -60,8 +64,8 @@ static void read_line(struct marking *m, struct str dir, struct str line, bool i
 {
     struct str option = STR("");
 
-    for (struct str word = take_word(&line); word.n != 0 && word.p[0] != '#';
-         word = take_word(&line)) {
+    for (struct str word = take_word(&line, option); word.n != 0 && word.p[0] != '#';
+         word = take_word(&line, option)) {
         if (word.n > 2 && str_among(str_slice(word, 0, 2), "-r -c -e -f")) {
             option = str_slice(word, 0, 2);
             word = str_slice(word, 2, SIZE_MAX);
@@ -78,6 +82,23 @@ static void read_line(struct marking *m, struct str dir, struct str line, bool i
             add_reference(&m->inputs, dir, word);
         }
         option = word;
+    }
+}
+
+/* Adds the commands in a workspace's package.json: npm links only those whose files exist. */
+static void read_commands(struct marking *m, struct str dir, struct str text)
+{
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct str path;
+
+    if (json_parse(text.p, text.n, NULL, &doc, NULL) != 0) {
+        return; /* npm names the mistake */
+    }
+    const struct json *bin = json_get(json_root(doc), "bin");
+    const bool has_several = bin != NULL && bin->type == JSON_OBJECT;
+    for (const struct json *v = has_several ? bin->child : bin; json_str(v, &path);
+         v = has_several ? v->next : NULL) {
+        add_path(&m->inputs, dir, path);
     }
 }
 
@@ -103,6 +124,9 @@ static int read_new_lists(struct marking *m, cli_install_read_fn *read_file, voi
             add_reference(&m->lists, dir, cli_folder_link(m->folder, x));
         } else if (read_file(arg, path.p, &text, e) != 0) {
             return err_prefix(e, "%s", path.p);
+        }
+        if (str_ends(path, "/package.json")) {
+            read_commands(m, dir, buf_str(&text));
         }
         for (struct str rest = buf_str(&text); str_split(&rest, '\n', &line);) {
             read_line(m, dir, line, !str_ends(path, ".json") && !str_ends(path, ".toml"));
@@ -137,6 +161,7 @@ static int mark_tool_inputs(struct marking *m, const struct cli_install_tool *to
                        m->folder->ignore_file);
     }
     if (cli_ignore_add(&m->lists, 0, str_of(list), e) != 0 ||
+        cli_ignore_add(&m->lists, 0, str_of(tool->more_lists), e) != 0 ||
         cli_ignore_add(&m->inputs, 0, str_of(tool->inputs), e) != 0) {
         return -ENOMEM;
     }
@@ -171,7 +196,7 @@ int cli_install_mark_inputs(const struct cli_install *install, struct cli_folder
     int rc = install->tool != NULL ? mark_tool_inputs(&m, install->tool, read_file, arg, e) : 0;
     for (const struct json *v = json_first(install->members, "files"); rc == 0 && v != NULL;
          v = v->next) {
-        add_reference(&m.inputs, STR(""), v->u.s);
+        add_path(&m.inputs, STR(""), v->u.s);
         if (!mark_matches(&m)) {
             rc = err_say(e, -ENOENT, "files: the folder has no '%.*s', or %s leaves it out",
                          STR_ARG(str_slice(v->u.s, 0, 100)), f->ignore_file);

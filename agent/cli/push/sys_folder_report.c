@@ -44,6 +44,11 @@ static void warn_of_hidden(const struct cli_folder *f, const char *dir)
             if (x->is_hidden && is_env_file(path) == (pass == 0)) {
                 add_name(&list, path, x->type == USTAR_DIR);
             }
+            if (pass == 0 && !x->is_hidden && x->type == USTAR_FILE && str_eqs(path, ".env")) {
+                (void)cli_fail(
+                    0, "note: folder '%s': .env is sent; if it has passwords, list it in %s", dir,
+                    f->ignore_file);
+            }
             i = x->is_hidden ? x->end : i + 1;
         }
     }

@@ -47,8 +47,9 @@ static void reader_release(struct reader *r)
 
 static int changed(struct str path, struct err *e)
 {
-    return err_say(e, -EAGAIN, "'%s' changed while it was being pushed; try again, or ignore it",
-                   path.p);
+    return err_say(
+        e, -EAGAIN,
+        "'%s' changed while it was being pushed; try again, or list it in the ignore file", path.p);
 }
 
 static bool is_unchanged(int fd, const struct cli_entry *x)

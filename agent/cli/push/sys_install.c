@@ -32,6 +32,37 @@ struct installing {
 
 /* ---- the run ---- */
 
+/* Has the node check the run's document as if it were a job's, and prints what the run would lack.
+ */
+static int preview_run(const struct installing *x, const char *image, struct err *e)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_BUF struct buf body = BUF_INIT(CLI_ANSWER_MAX);
+    AUTO_JSON struct json_doc *answer = NULL;
+    const char *lock = cli_install_find_unread_lock(x->args->install, x->args->folder);
+    struct str text;
+
+    if (lock != NULL) {
+        (void)cli_fail(
+            0,
+            "warning: job '%s': its install ignores the versions in %s; add a %s, or set code.install.command",
+            x->args->job, lock, x->args->install->tool->lock);
+    }
+    cli_target(&target, "/v1/jobs/",
+               str_slice(str_of(x->args->job), 0, STR_NAME_MAX - strlen(".install")),
+               ".install/preview");
+    (void)buf_adds(&body, "{\"pushes_image\":true,\"document\":");
+    cli_install_write(x->args->install, image, &body);
+    (void)buf_addc(&body, '}');
+    const int rc =
+        cli_call(x->to->ctx, "POST", buf_cstr(&target), buf_str(&body), &answer, NULL, e);
+    for (const struct json *v = rc == 0 ? json_first(json_root(answer), "lacks") : NULL;
+         json_str(v, &text); v = v->next) {
+        (void)cli_fail(0, "warning: job '%s': its install: %.*s", x->args->job, STR_ARG(text));
+    }
+    return rc;
+}
+
 static int submit_run(const struct installing *x, const struct image_ref *image,
                       char id[ULID_TEXT_CAP], struct err *e)
 {
@@ -64,10 +95,13 @@ static int follow_run(const struct installing *x, const char *id, struct err *e)
     const int code = cli_wait_run(x->to->ctx, id, signals, &x->to->progress);
     (void)dup2(own_stdout, STDOUT_FILENO);
     cli_unblock_signals();
-    return code == 0 ? 0
-                     : err_say(e, -ECHILD,
-                               "run %s did not succeed (exit code %d), so the job stays as it was",
-                               id, code);
+    if (code != 0 && code < CLI_EXIT_AGENT) {
+        (void)cli_fail(
+            0,
+            "note: an install sees only its lists of packages and code.install.files, and of those nothing that is ignored or outside the folder; it may write up to code.install.disk; 'agent debug %s' opens a shell in its sandbox",
+            id);
+    }
+    return code == 0 ? 0 : err_say(e, -ECHILD, "run %s did not succeed (exit code %d)", id, code);
 }
 
 /* Runs the command on one platform's base. The temporary tag is random, because several clients may
@@ -221,11 +255,12 @@ int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args
     rc = cli_args_has(&to->ctx->args, "reinstall")
              ? -ENOENT
              : cli_image_get_base(to, &request, &installed, e);
-    if (rc == -ENOENT && args->dry) {
-        return cli_fail(1, "job '%s': its dependencies would be installed", args->job);
-    }
     if (rc == -ENOENT) {
-        rc = install_platforms(&x, json_root(*base), ref.tag, e);
+        rc = preview_run(&x, name, e);
+        if (rc == 0 && args->dry) {
+            return cli_fail(1, "job '%s': its dependencies would be installed", args->job);
+        }
+        rc = rc != 0 ? rc : install_platforms(&x, json_root(*base), ref.tag, e);
         rc = rc != 0 ? rc : cli_image_get_base(to, &request, &installed, e);
     }
     if (rc == 0) {

@@ -3,9 +3,9 @@
  *
  *   the folder is scanned and divided into layers
  *     -> the node fetches the base, mounts its layers, and responds with its manifests and configs
+ *     -> the layers are hashed, and those that the node lacks are sent
  *     -> with `code.install`, the base with the installed layer takes the base's place
- *     -> the layers are hashed, and a manifest and a config are written for each platform
- *     -> the blobs that the node lacks are sent, and then the manifests
+ *     -> the new image's manifest and config are written and sent, for each platform of the base
  */
 #include "agent/cli/push/sys_push_folder.h"
 
@@ -130,31 +130,32 @@ static int check_limits(const struct pushing *p, const struct json *limits, stru
     return rc;
 }
 
+/* This comes before an install, because the user may edit the files meanwhile. */
+static int send_layers(struct pushing *p, const struct cli_push_folder_args *args, struct err *e)
+{
+    int rc = 0;
+
+    for (size_t i = 0; rc == 0 && i < p->layers_len; i++) {
+        const struct cli_layer layer = layer_of(p, i);
+        if (cli_layer_measure(&layer, &p->layers[i], e) != 0) {
+            return err_prefix(e, "folder '%s'", args->dir);
+        }
+        rc = args->dry ? 0 : cli_layer_upload(&layer, &p->layers[i], p->to, e);
+    }
+    cli_progress_clear(&p->to->progress);
+    return rc;
+}
+
 /* ---- the image ---- */
 
 static int make_image(struct pushing *p, const struct json *base, struct err *e)
 {
     int rc = 0;
 
-    for (size_t i = 0; rc == 0 && i < p->layers_len; i++) {
-        const struct cli_layer layer = layer_of(p, i);
-        rc = cli_layer_measure(&layer, &p->layers[i], e);
-    }
     for (const struct json *v = json_first(base, "images"); rc == 0 && v != NULL; v = v->next) {
         rc = cli_image_add(&p->image, v, p->layers, p->layers_len, p->workdir, e);
     }
     return rc != 0 ? rc : cli_image_finish(&p->image, e);
-}
-
-static int send_all(struct pushing *p, struct err *e)
-{
-    int rc = 0;
-
-    for (size_t i = 0; rc == 0 && i < p->layers_len; i++) {
-        const struct cli_layer layer = layer_of(p, i);
-        rc = cli_layer_upload(&layer, &p->layers[i], p->to, e);
-    }
-    return rc != 0 ? rc : cli_image_send(&p->image, p->to, p->to->ref.tag, e);
 }
 
 int cli_push_base_check(const char *from, const struct image_ref *image, struct err *e)
@@ -191,6 +192,7 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
     rc = rc != 0 ? rc : scan_folder(&p, args, e);
     rc = rc != 0 ? rc : cli_image_get_base(to, &request, &base, e);
     rc = rc != 0 ? rc : check_limits(&p, json_get(json_root(base), "limits"), e);
+    rc = rc != 0 ? rc : send_layers(&p, args, e);
     if (rc != 0) {
         return rc;
     }
@@ -210,7 +212,7 @@ int cli_push_folder(struct cli_upload *to, const struct cli_push_folder_args *ar
         (void)snprintf(to->ref.tag, sizeof to->ref.tag, "%s%.*s", prefix, IMAGE_CODE_TAG_DIGITS,
                        is_digest_known ? digest_hex(&ret->digest, hex) : "new");
     }
-    return args->dry ? 0 : send_all(&p, e);
+    return args->dry ? 0 : cli_image_send(&p.image, to, to->ref.tag, e);
 }
 
 int cli_cmd_push_folder(struct cli_ctx *ctx)

@@ -105,8 +105,9 @@ static int nat_forwarding(const struct settings *s, struct nat *n, bool *ret_on,
     *ret_on = false;
     if (!on && !s->sandbox.nat_forwarding) {
         return err_say(e, -EPERM,
-                       "this machine does not forward packets, which network \"nat\" needs: set "
-                       "net.ipv4.ip_forward = 1 (sysctl), or sandbox.nat_forwarding = yes");
+                       "node '%s' does not forward packets, which network \"nat\" needs: set "
+                       "net.ipv4.ip_forward = 1 (sysctl), or sandbox.nat_forwarding = yes",
+                       s->node.name);
     }
     if (!on) {
         c->forward4_ours = *ret_on = true;
