@@ -56,11 +56,14 @@ static int preview_run(const struct installing *x, const char *image, struct err
     (void)buf_addc(&body, '}');
     const int rc =
         cli_call(x->to->ctx, "POST", buf_cstr(&target), buf_str(&body), &answer, NULL, e);
-    for (const struct json *v = rc == 0 ? json_first(json_root(answer), "lacks") : NULL;
-         json_str(v, &text); v = v->next) {
+    if (rc != 0) {
+        return rc;
+    }
+    for (const struct json *v = json_first(json_root(answer), "lacks"); json_str(v, &text);
+         v = v->next) {
         (void)cli_fail(0, "warning: job '%s': its install: %.*s", x->args->job, STR_ARG(text));
     }
-    return rc;
+    return 0;
 }
 
 static int submit_run(const struct installing *x, const struct image_ref *image,
