@@ -324,3 +324,14 @@ def test_prune_does_not_start_the_waiting_runs_of_a_paused_job(shared_node, imag
     assert shared_node.run(run)["state"] == "queued"
     shared_node.cli("cancel", "--all", "-j", "held")
     assert b"job/held deleted" in shared_node.cli(*prune).stdout
+
+
+def test_apply_warns_of_a_batch_that_keeps_its_revision(shared_node, image):
+    document = {"name": "mapped", "image": IMAGE, "command": ["sleep", "600"]}
+    shared_node.http("PUT", "/v1/jobs/mapped", document)
+    batch = shared_node.http("POST", "/v1/jobs/mapped/batches", {"count": 1}).json()["id"]
+    wait_until("the batch no longer counts as a waiting run", lambda: shared_node.http(
+        "GET", "/v1/batches?state=running&job=mapped").json()["batches"])
+    p = shared_node.cli("apply", "-f", "-", stdin=json.dumps({**document, "nice": 1}).encode())
+    shared_node.cli("cancel", batch)
+    assert f"batch {batch} goes on with an older revision" in p.stderr.decode()

@@ -23,7 +23,7 @@ from python_jobs import ENV, SERVE, deploy
 
 import agentjobs
 import tasks
-from agentjobs import _client, _dispatcher, _login, _pickles, _worker
+from agentjobs import _client, _dispatcher, _groups, _login, _pickles, _worker
 
 
 @pytest.fixture(scope="module")
@@ -302,3 +302,47 @@ def test_the_worker_takes_no_damaged_response_for_a_whole_one():
         except ConnectionError:
             continue
         assert b": %d\r" % len(body) in head
+
+
+@pytest.mark.parametrize("kept", [0, 1])
+def test_many_cancelled_calls_get_no_runs(node, client, kept):
+    with agentjobs.Executor("py", client, max_workers=1, labels={"kept": str(kept)}) as executor:
+        with executor._dispatcher._lock:  # so that these are one batch
+            futures = [executor.submit(tasks.hang) for _ in range(1000)]
+            last = executor.submit(abs, -7)
+        await_busy(node)
+        assert all(future.cancel() for future in futures)
+        assert last.result() == 7 if kept else last.cancel()
+    batch = list_runs(node, f"label=kept={kept}")[-1]["id"]
+    assert node.http("GET", f"/v1/runs/{_groups.compute_run_id(batch, 900)}").status == 404
+
+
+def test_a_forked_child_leaves_the_map_of_its_parent_alone(node):
+    script = """import agentjobs, os, signal
+results = agentjobs.Client().job('py').map([1, {'hang': 1}])
+next(results)
+if os.fork():
+    print(os.wait()[1])
+    results.close()
+signal.alarm(20)"""
+    assert subprocess.check_output([sys.executable, "-c", script],
+                                   env={**ENV, "AGENT_ADDR": node.addr}) == b"0\n"
+
+
+def test_a_full_quota_is_no_outage(node):
+    job = agentjobs.Client(node.addr, retry_for=0).apply({"name": "full", "image": "python:3"})
+    node.cli("quota", "set", "full", "--queued", 1)
+    run = job.submit(delay="1h")
+    with pytest.raises(agentjobs.ApiError, match="quota"):
+        job.submit(delay="1h")
+    run.cancel()
+
+
+@pytest.mark.parametrize("mistake, said", [
+    (lambda c: agentjobs.Executor(c.job("py")), "job's name"),
+    (lambda c: agentjobs.Executor("py", 4), "max_workers="),
+    (lambda c: agentjobs.Executor("py", c, initializer=print), "'initializer'"),
+    (lambda c: c.job("py").call(1, key="日本"), "ASCII")])
+def test_wrong_arguments_are_named(client, mistake, said):
+    with pytest.raises((TypeError, ValueError), match=said):
+        mistake(client)

@@ -222,6 +222,24 @@ static void print_results(const struct cli_set *s, bool is_dry)
 
 /* ---- warnings ---- */
 
+/* A batch creates its runs bit by bit, so they are not among the waiting runs. */
+static void warn_of_batch(struct cli_ctx *ctx, const struct json *job)
+{
+    AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
+    AUTO_JSON struct json_doc *doc = NULL;
+    struct err e;
+
+    cli_target(&target, "/v1/batches?state=running&limit=1&job=", cli_json_str(job, "name"), "");
+    const struct json *batch = cli_get(ctx, buf_cstr(&target), &doc, &e) == 0
+                                   ? json_first(json_root(doc), "batches")
+                                   : NULL;
+    if (batch != NULL && json_count(batch, "revision") != json_count(job, "revision")) {
+        (void)cli_fail(
+            0, "warning: job '%s': batch %s goes on with an older revision; see 'agent batches'",
+            json_text(job, "name"), json_text(batch, "id"));
+    }
+}
+
 void cli_warn_of_waiting(struct cli_ctx *ctx, const struct json *job)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -242,6 +260,7 @@ void cli_warn_of_waiting(struct cli_ctx *ctx, const struct json *job)
                        "'agent retry --current' moves a run to the new one",
                        json_text(job, "name"), waiting, waiting == 1 ? " keeps" : "s keep");
     }
+    warn_of_batch(ctx, job);
 }
 
 static void print_lacks(const char *job, const struct json *answer)

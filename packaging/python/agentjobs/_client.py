@@ -13,7 +13,8 @@ from ._dispatcher import Dispatcher
 from ._errors import ApiError, LoginError, RunError
 from ._login import Login, find_login
 from ._runs import FAILED, POLL_S, Run, cancel_on_interrupt
-from ._transport import WAIT_S, Request, Transport, format_query, quote_name, read_json
+from ._transport import (WAIT_S, Request, Transport, check_options, format_query, quote_name,
+                         read_json)
 
 
 class Client:
@@ -33,7 +34,7 @@ class Client:
         if address is not None:
             login.addresses = address if isinstance(address, str) else ",".join(address)
         login.token = login.token if token is None else token
-        login.ca, login.pin = os.fspath(ca or login.ca), pin or ""
+        login.ca, login.pin = os.fspath(ca or login.ca), (pin or "").strip().lower()
         self._transport = Transport(login, retry_for)
 
     def __enter__(self) -> "Client":
@@ -127,6 +128,9 @@ class Job:
         return Dispatcher(self._transport, self._path, options, concurrency)
 
     def _build_submit(self, data: Any, key: str | None, options: Mapping[str, Any]) -> Request:
+        check_options(options)
+        if key is not None and not key.isascii():
+            raise ValueError("key takes 1 to 255 printable ASCII characters")
         return Request("POST", f"{self._path}/runs{format_query(spec=options)}",
                        self._codec.encode_value(data),
                        {"Idempotency-Key": uuid.uuid4().hex if key is None else key})

@@ -19,8 +19,8 @@ from concurrent.futures import Future, InvalidStateError
 from typing import Any
 
 from ._codec import Codec
-from ._groups import Batch, Call, Group, OutputLost, Single, Target
-from ._transport import Transport
+from ._groups import Batch, Call, Group, OutputLost, Single, Target, Withdrawn
+from ._transport import Transport, check_options
 
 FOLLOWERS_MAX = 16
 LINE_PAYLOAD_MAX = 128 * 1024  # the API's limit for a run of a batch
@@ -48,6 +48,7 @@ class Dispatcher:
                  concurrency: int | None = None) -> None:
         if concurrency is not None and concurrency < 1:
             raise ValueError("concurrency must be at least 1")
+        check_options(options)
         self._target = Target(transport, job_path, options, self._end_call)
         self._concurrency = concurrency
         self._pid = os.getpid()
@@ -72,6 +73,8 @@ class Dispatcher:
         return [call.future for call in calls]
 
     def cancel_calls(self) -> None:
+        if self._pid != os.getpid():  # the calls are the parent's
+            return
         with self._lock:
             calls = list(self._pending)
         for call in calls:
@@ -202,6 +205,8 @@ class Dispatcher:
         with contextlib.suppress(InvalidStateError):  # the future is cancelled
             if is_repeated:
                 log.warning("%s; the call is submitted again", error)
+            elif isinstance(error, Withdrawn):
+                is_repeated = True
             elif error is None:
                 call.future.set_result(value)
             else:
@@ -221,6 +226,7 @@ class Dispatcher:
     def _notice_cancel(self, future: Future[Any]) -> None:
         if future.cancelled():
             future.set_running_or_notify_cancel()  # wakes wait() and as_completed()
+        if future.cancelled() and self._pid == os.getpid():
             self._wake_step(self._send_cancels)
 
     def _send_cancels(self) -> bool:

@@ -32,6 +32,9 @@ class RunError(Error):
         super().__init__(record, log)
         self.record, self.log = record, log
 
+    def __repr__(self) -> str:
+        return f"RunError({str(self).splitlines()[0]!r})"
+
     def __str__(self) -> str:
         code = self.record.get("exit_code")
         why = self.record.get("detail") or (code and f"exit code {code}")

@@ -23,6 +23,8 @@ class Executor(concurrent.futures.Executor):
 
     def __init__(self, job: str, client: Client | None = None, *, max_workers: int | None = None,
                  **options: Any) -> None:
+        if not isinstance(job, str) or not isinstance(client, Client | None):
+            raise TypeError("Executor() takes a job's name, a Client, and max_workers= by keyword")
         self._dispatcher = (client or Client()).job(job)._build_dispatcher(options, max_workers)
         self._max_workers = max_workers or 128  # Dask and joblib keep so many calls pending
         self._is_shut_down = False

@@ -18,10 +18,15 @@ from ._transport import BROKEN, SILENCE_S, Request, Transport, format_query, rea
 
 ULID_DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 LINES = "application/x-ndjson"
+CANCELS_MAX = 32  # of single runs, before the other groups get their turn
 
 
 class OutputLost(Error):
     """A run has succeeded, but its output is on no live node."""
+
+
+class Withdrawn(Error):
+    """The call's batch was cancelled for the sake of its other calls."""
 
 
 @dataclass(eq=False, slots=True)
@@ -64,6 +69,7 @@ class Group(abc.ABC):
         self.id = ""
         self.created = self.poll_at = time.monotonic()
         self._cancels_sent: set[int] = set()
+        self._is_withdrawn = False
 
     @abc.abstractmethod
     def submit_calls(self, concurrency: int | None) -> None:
@@ -78,16 +84,23 @@ class Group(abc.ABC):
         """Reports the ends that have come."""
 
     def send_cancels(self) -> bool:
-        """Cancels the runs of cancelled futures. Returns False if it has to be called again, since
-        a batch has not created such a run yet. It may run beside the other methods."""
+        """Cancels the runs of cancelled futures. Returns False if it has to be called again. It
+        may run beside the other methods.
+
+        A run can be cancelled only once its batch has created it, when it is about to start. So
+        many cancels take the whole batch, if the calls that stay can be submitted again."""
         calls = self.calls.copy()
         wanted = {index for index, call in calls.items() if call.future.cancelled()}
         unsent = sorted(wanted - self._cancels_sent)
-        if unsent and len(wanted) == len(calls):
-            Run(self.target.transport, self.id, Codec()).cancel()
-            self._cancels_sent = wanted
+        staying = calls.keys() - wanted
+        if not unsent:
             return True
-        for index in unsent:
+        if not staying or (len(unsent) > CANCELS_MAX and not self._has_run(min(staying))):
+            self._is_withdrawn = True
+            Run(self.target.transport, self.id, Codec()).cancel()
+            self._cancels_sent = set(calls)
+            return True
+        for index in unsent[:CANCELS_MAX]:
             path = f"/v1/runs/{compute_run_id(self.id, index)}/cancel"
             try:
                 self.target.transport.send(Request("POST", path), HTTPResponse.read)
@@ -97,11 +110,26 @@ class Group(abc.ABC):
                 if error.status != 409:
                     raise
             self._cancels_sent.add(index)
+        return len(unsent) <= CANCELS_MAX
+
+    def _has_run(self, index: int) -> bool:
+        try:
+            self.target.transport.send(
+                Request("GET", f"/v1/runs/{compute_run_id(self.id, index)}"), HTTPResponse.read)
+        except ApiError as error:
+            return error.status != 404
         return True
+
+    def _report_end(self, index: int, value: Any, error: BaseException | None) -> None:
+        call = self.calls.pop(index)
+        is_cancelled = isinstance(error, RunError) and error.record["state"] == "cancelled"
+        if self._is_withdrawn and is_cancelled and not call.future.cancelled():
+            error = Withdrawn()
+        self.target.on_end(call, value, error)
 
     def fail_calls(self, error: BaseException) -> None:
         for index in list(self.calls):
-            self.target.on_end(self.calls.pop(index), None, error)
+            self._report_end(index, None, error)
 
     def _post_body(self, below: str, body: bytes, headers: dict[str, str]) -> None:
         headers = {**headers, "Idempotency-Key": uuid.uuid4().hex}
@@ -118,7 +146,7 @@ class Group(abc.ABC):
                 value = fetch_result(run, call.codec, state, output)
         except Exception as error:
             failure = error
-        self.target.on_end(self.calls.pop(index), value, failure)
+        self._report_end(index, value, failure)
 
 
 def fetch_result(run: Run, codec: Codec, state: str, output: bytes | None) -> Any:
@@ -211,7 +239,7 @@ class Batch(Group):
     def _take_line(self, end: dict[str, Any]) -> None:
         if "state" not in end:
             lost = OutputLost(f"run {end['run']}: its record is gone (store.retention)")
-            self.target.on_end(self.calls.pop(end["index"]), None, lost)
+            self._report_end(end["index"], None, lost)
             return
         output = end["output"].encode() if "output" in end else None
         if "output_base64" in end:

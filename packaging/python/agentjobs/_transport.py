@@ -45,6 +45,14 @@ def quote_name(name: str) -> str:
     return urllib.parse.quote(name, safe="")
 
 
+def check_options(options: Mapping[str, Any]) -> None:
+    for name, value in options.items():
+        try:
+            json.dumps(value)
+        except TypeError:
+            raise TypeError(f"'{name}' is no option of a run, or its value is not JSON") from None
+
+
 def format_query(**documents: Mapping[str, Any]) -> str:
     query = urllib.parse.urlencode({name: json.dumps(value) for name, value in documents.items()
                                     if value}, quote_via=urllib.parse.quote)
@@ -101,7 +109,7 @@ class Transport:
         failures: dict[Address, Exception] = {}
         give_up_at, pause = request.deadline, 0.02
         while True:
-            addresses = self._addresses
+            addresses, full = self._addresses, None
             first = addresses.index(current) if (current := self._current) in addresses else 0
             for address in addresses[first:] + addresses[:first]:
                 try:
@@ -111,14 +119,17 @@ class Transport:
                     if not is_temporary(error, request):
                         raise
                     failures[address] = error
+                    full = error if error.code == "job_queue_full" else None
                 except BROKEN as error:
                     failures[address] = error
                 give_up_at = min(give_up_at, time.monotonic() + self._retry_for)
+                if full:  # another node would accept the run only until it hears of this queue
+                    break
             reasons = "; ".join(f"{address}: {why}" for address, why in failures.items())
             if all(isinstance(why, ssl.SSLCertVerificationError) for why in failures.values()):
                 raise LoginError(f"no node has proved its identity; check the pin or CA: {reasons}")
             if not self._was_answered or time.monotonic() >= give_up_at:
-                raise Unavailable(f"no node serves the request: {reasons}")
+                raise full or Unavailable(f"no node serves the request: {reasons}")
             time.sleep(pause * random.SystemRandom().uniform(0.5, 1))
             pause = min(2 * pause, 1.0)
 

@@ -109,7 +109,8 @@ def serve(handler: Callable[[Any], Any] | None = None, *, pickles: bool = False)
         if not (request_id := REQUEST_ID.search(head)):
             raise Error(f"the node gives this worker no run: {payload[:200]!r}")
         kind, body = answer_payload(payload, handler, pickles)
-        sys.stdout.flush()  # what is printed after the answer may miss the run's log
-        sys.stderr.flush()
+        for stream in sys.stdout, sys.stderr:
+            if not getattr(stream, "closed", False):
+                stream.flush()  # what is printed after the answer may miss the run's log
         answer += ANSWER % (request_id[1], kind, len(body), body)
         del payload, body  # an idle worker's memory counts
