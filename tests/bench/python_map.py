@@ -73,7 +73,7 @@ def start_nodes(stack, agent, count):
 
 
 def start_celery(stack, agent):
-    """Redis is the broker and keeps the results, in memory only."""
+    """Redis is the broker and keeps the results, in memory only. A group would cost no less."""
     import celery
     top = stack.enter_context(tempfile.TemporaryDirectory(prefix="agent-bench-"))
     socket = pathlib.Path(top, "redis.sock")
@@ -92,7 +92,7 @@ def start_celery(stack, agent):
     stack.callback(worker.join)
     stack.callback(worker.terminate)
     return System(f"Celery {celery.__version__}",
-                  lambda items: celery.group(task.s(x) for x in items)().get(),
+                  lambda items: [result.get() for result in list(map(task.delay, items))],
                   lambda x: task.delay(x).get())
 
 

@@ -11,6 +11,7 @@ import pytest
 from conftest import TOP
 from test_docs import blocks, paste  # noqa: F401 (a fixture)
 
+import package_index
 import python_image
 
 PAGE = "packaging/manual/python.md"
@@ -57,6 +58,17 @@ def test_the_source_archive_gives_the_same_wheel(shell):
         PYTHONPATH={python_image.PACKAGE} python3 -c 'import build_backend as b; b.build_sdist(".")'
         tar -xf agentjobs-*.tar.gz; python3 agentjobs-*/build_backend.py bin
         cmp *.whl bin/*.whl""")
+
+
+def test_a_worker_gets_the_wheel_by_install_pip(node, shell):
+    package_index.push_python(node, "python:3")
+    assert shell(f"""mkdir app; cd app; python3 {python_image.PACKAGE}/build_backend.py .
+        ls ./*.whl > requirements.txt
+        echo 'import agentjobs; agentjobs.serve(sum)' > main.py
+        printf '%s\\n' 'name: sum' 'worker: lambda' 'command: [python3, main.py]' \\
+            'code: {{from: "python:3", install: {{use: pip, network: none}}}}' > job.yaml
+        agent apply -f job.yaml
+        agent submit sum --wait -d '[1, 2]'""", AGENT_ADDR=node.addr).splitlines()[-1] == "3"
 
 
 def test_the_manual_can_be_pasted_with_asyncio_dask_and_joblib(make_node, shell, tmp_path):
