@@ -50,6 +50,9 @@ def site(cluster, monkeypatch):
     monkeypatch.setenv("XDG_CONFIG_HOME", f"{cluster.home.name}/.config")
     with enter_network(cluster.switch):
         yield cluster
+    for m in cluster.machines:
+        if m.process.poll() is not None:
+            m.start()  # its workers have outlived it, and only their node ends them
 
 
 def test_the_saved_login_a_pin_and_a_token_that_only_calls(site):
@@ -102,9 +105,6 @@ def test_short_runs_on_another_node_keep_the_nodes_connections(site):
 @pytest.mark.parametrize("victim", [2, 0], ids=["another node", "the client's node"])
 def test_a_map_is_right_although_a_node_is_killed(site, victim):
     """The client is told of the first node only."""
-    for m in site.machines:
-        if m.process.poll() is not None:
-            m.start()
     site.await_members(site.machines)
     wait_until("all nodes are active", lambda: all(
         n.get("fitness") == "active" for n in site.machines[0].json("status")["nodes"]))
