@@ -96,7 +96,7 @@ UNUSUAL = {
     "DELETE /v1/images/{name}": 422, "PUT /v1/secrets/{secret}": 422, "POST /v1/tokens": 422,
     "PUT /v1/notify": 422, "DELETE /v1/notify": 404, "POST /v1/notify/test": 404,
     "PUT /v1/quotas/{prefix}": 422, "POST /v1/images/fetch": 400,
-    "POST /v1/images/base/{name}": 400,
+    "POST /v1/images/base/{name}": 400, "POST /v1/jobs/{job}/installs": 400,
     "GET /v1/triggers/backfill/{trigger}": 400, "POST /v1/triggers/backfill/{trigger}": 400,
     "POST /v1/join": 409, "GET /v1/keys": 409, "POST /v1/keys/rotate": 409,  # it is not managed
 }
@@ -168,7 +168,9 @@ def test_a_sender_of_events_may_ask_without_a_token(world, path):
     answer = world.http("OPTIONS", path, headers={"WebHook-Request-Origin": "sender.example.com"})
     assert answer.status == 200
     assert answer.headers["WebHook-Allowed-Origin"] == "sender.example.com"
-    assert world.http("OPTIONS", path).status == 401
+    plain = world.http("OPTIONS", path)  # a hook's caller has no token, whatever its method
+    assert plain.status == (204 if "/hooks/" in path else 401)
+    assert "WebHook-Allowed-Origin" not in plain.headers
 
 
 @pytest.mark.parametrize("path", ["/", "/ui/app.js", "/healthz", "/readyz", "/openapi.json"])

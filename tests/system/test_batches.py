@@ -82,7 +82,7 @@ def test_one_payload_for_all(node):
 @pytest.mark.parametrize("body, type_, status, said", [
     ([{"payload": "a"}, {"timeout": "soon"}], None, 400, "line 2: "),
     ([{"payload": "a"}, [1]], None, 400, "line 2: an object is wanted"),
-    (b'{"payload": "a"}\n{"payload": ', None, 400, "line 2: "),
+    (b'{"payload": "a"}\n{"payload": ', None, 400, "line 2, column 12: "),
     ([{"batch": {"concurency": 1}}, {}], None, 400, "line 1: batch: there is no 'concurency'"),
     ([{"batch": {"stop_after": {"failed": 0}}}, {}], None, 400, "batch.stop_after.failed"),
     (b"\n", None, 400, "a batch has at least one run"),

@@ -146,7 +146,7 @@ SCENARIO(a_late_replica_does_not_bring_the_run_back)
     AUTO_BUF struct buf record = BUF_INIT(PEER_MSG_MAX);
     AUTO_BUF struct buf message = BUF_INIT(PEER_MSG_MAX);
     struct json_w w;
-    bool is_answered = false;
+    struct script_answer answer = { .came = false };
 
     begin_cluster(2, ONLY_ON("n0"));
     const struct run run = script_record(0, complete_run(2));
@@ -159,9 +159,9 @@ SCENARIO(a_late_replica_does_not_bring_the_run_back)
     struct node *owner = virtual_hosts[0].node;
     struct virtual_host *was = virtual_be(&virtual_hosts[0]);
     peer_post(owner, &owner->scope, "n1", "/v1/peer/replicate", &message,
-              RUNS_REPLICATION_ANSWER_MS, on_replicated, &is_answered);
+              RUNS_REPLICATION_ANSWER_MS, on_replicated, &answer.came);
     (void)virtual_be(was);
-    SCRIPT_AWAIT(is_answered);
+    SCRIPT_AWAIT(answer.came);
     assert_deleted(1, run.id);
     virtual_cluster_stop();
 }

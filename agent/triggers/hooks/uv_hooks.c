@@ -496,9 +496,10 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
         .headers_len = call->headers_len,
         .automatic = trigger_hook_header(&req, "X-Slack-Retry-Num").n != 0,
     };
-    if (known) {
-        arrival.known = id.len != 0 ? (struct trigger_hook_known){ .id = buf_str(&id) }
-                                    : trigger_hook_known(&h->rule, &req, payload);
+    if (known && id.len != 0) {
+        arrival.known.id = buf_str(&id);
+    } else if (known) {
+        arrival.known = trigger_hook_known(&h->rule, &req, payload);
     }
     if (arrival.known.id.n != 0) {
         write_identity(h, call, &req, &identity);
