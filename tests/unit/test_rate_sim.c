@@ -77,7 +77,7 @@ static void begin(uint64_t seed, uint32_t nodes)
     virtual_box_began = on_began;
     memset(&seen, 0, sizeof seen);
     for (uint32_t i = 0; i < nodes; i++) {
-        virtual_hosts[i].wall_off_us = 0;
+        virtual_hosts[i].wall_off_us = 0; /* a dead node's starts count by its own clock */
         virtual_node_start(&virtual_hosts[i]);
     }
     virtual_run(virtual_now_us() + 20 * (uint64_t)SECOND_US);

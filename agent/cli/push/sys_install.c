@@ -22,7 +22,8 @@
 #include "common/sys/sys.h"
 #include "common/text.h"
 
-struct installing {
+/* What the steps share during one call of cli_install_extend_base(), which blocks. */
+struct step_args {
     struct cli_upload *to;
     const struct cli_install_args *args;
     struct cli_layer inputs;
@@ -34,7 +35,7 @@ struct installing {
 
 /* Has the node check the run's document as if it were a job's, and prints what the run would lack.
  */
-static int preview_run(const struct installing *x, const char *image, struct err *e)
+static int preview_run(const struct step_args *x, const char *image, struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
     AUTO_BUF struct buf body = BUF_INIT(CLI_ANSWER_MAX);
@@ -66,7 +67,7 @@ static int preview_run(const struct installing *x, const char *image, struct err
     return 0;
 }
 
-static int submit_run(const struct installing *x, const struct image_ref *image,
+static int submit_run(const struct step_args *x, const struct image_ref *image,
                       char id[ULID_TEXT_CAP], struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -85,7 +86,7 @@ static int submit_run(const struct installing *x, const struct image_ref *image,
 }
 
 /* Copies both streams of the run to stderr, because stdout is for the result of `apply`. */
-static int follow_run(const struct installing *x, const char *id, struct err *e)
+static int follow_run(const struct step_args *x, const char *id, struct err *e)
 {
     AUTO_FD int own_stdout = fd_dup(STDOUT_FILENO, 3);
     AUTO_FD int signals = cli_catch_signals(e);
@@ -109,7 +110,7 @@ static int follow_run(const struct installing *x, const char *id, struct err *e)
 
 /* Runs the command on one platform's base. The temporary tag is random, because several clients may
  * install at once. A tenant could not name the image by its digest. */
-static int run_command(const struct installing *x, const struct json *base, char id[ULID_TEXT_CAP],
+static int run_command(const struct step_args *x, const struct json *base, char id[ULID_TEXT_CAP],
                        struct err *e)
 {
     AUTO_BUF struct buf target = BUF_INIT(CLI_TARGET_MAX);
@@ -180,7 +181,7 @@ static int push_result(struct cli_upload *to, const char *id, struct image_blob 
     return cli_upload_blob(to, &ret->digest, ret->size, read_piece, &t, e);
 }
 
-static int install_platforms(const struct installing *x, const struct json *base, const char *tag,
+static int install_platforms(const struct step_args *x, const struct json *base, const char *tag,
                              struct err *e)
 {
     AUTO_IMAGE struct cli_image image = { .platforms_len = 0 };
@@ -201,7 +202,7 @@ static int install_platforms(const struct installing *x, const struct json *base
 
 static int read_list(void *arg, const char *path, struct buf *out, struct err *e)
 {
-    const struct installing *x = arg;
+    const struct step_args *x = arg;
     AUTO_BUF struct buf raw = BUF_INIT(out->max + 1);
     const int rc = sys_read_file(x->args->fd, path, out->max, &raw, e);
 
@@ -209,7 +210,7 @@ static int read_list(void *arg, const char *path, struct buf *out, struct err *e
 }
 
 /* Sets the tag of *ref to the name of the install's result. */
-static int name_result(const struct installing *x, const struct json *base, struct image_ref *ref,
+static int name_result(const struct step_args *x, const struct json *base, struct image_ref *ref,
                        struct err *e)
 {
     AUTO_BUF struct buf all = BUF_INIT(CLI_ANSWER_MAX);
@@ -232,7 +233,7 @@ static int name_result(const struct installing *x, const struct json *base, stru
 int cli_install_extend_base(struct cli_upload *to, const struct cli_install_args *args,
                             struct json_doc **base, struct err *e)
 {
-    struct installing x = {
+    struct step_args x = {
         .to = to,
         .args = args,
         .inputs = { args->folder, args->fd, str_of(args->workdir + 1), CLI_INSTALL_INPUTS },
