@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "agent/cluster/uv_fitness.h"
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
@@ -57,7 +58,7 @@ enum fault { QUIT, STOP, KILL, STALL, POWER };
 static struct {
     struct virtual_limits_counts *n;
     bool rough, loaded, answered;
-    uint32_t next_host, version;
+    uint32_t next_host, version, deaths;
     uint64_t lease_s;
     uint64_t calm_us; /* no fault holds up a run from then on */
     struct {
@@ -403,6 +404,21 @@ static struct ledger_silence *silence(struct virtual_host *h, enum fault fault, 
     return ledger_silence_begins(h);
 }
 
+/* Nodes that have all restarted wait for the dead nodes, unless they are the majority. The operator
+ * ends that wait with `agent nodes activate`. */
+static void activate_minority(struct virtual_host *const *hosts, uint32_t len)
+{
+    if (len != count_up() || world.deaths < len) {
+        return;
+    }
+    pass_seconds(3);
+    for (uint32_t i = 0; i < len; i++) {
+        struct virtual_host *was = virtual_be(hosts[i]);
+        fitness_end_waits(hosts[i]->node);
+        (void)virtual_be(was);
+    }
+}
+
 /* So many nodes are away together. */
 static void interrupt(struct virtual_host *const *hosts, uint32_t len, uint64_t seconds)
 {
@@ -421,6 +437,9 @@ static void interrupt(struct virtual_host *const *hosts, uint32_t len, uint64_t 
     for (uint32_t i = 0; i < len; i++) {
         await_serving(hosts[i]);
         silences[i]->until_us = virtual_now_us();
+    }
+    if (fault != STALL) {
+        activate_minority(hosts, len);
     }
 }
 
@@ -477,6 +496,7 @@ static void die(struct virtual_host *h)
 {
     struct ledger_silence *s = silence(h, POWER, world.lease_s + NOTICED_S);
 
+    world.deaths++;
     world.n->outlasted++;
     pass_seconds(world.lease_s + NOTICED_S);
     s->until_us = virtual_now_us(); /* the other nodes do without it */

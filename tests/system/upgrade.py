@@ -496,6 +496,7 @@ def test_the_previous_release_takes_all_fields_that_it_knows(make_node, node_wit
         for method, path in ("PUT", "/v1/jobs/chat"), ("POST", "/v1/runs"):
             assert new.http(method, path, shell("true", callbacks=[callback])).status == 409
     assert new.http("PUT", "/v1/notify", url.encode()).status == 409
+    assert new.http("POST", "/v1/jobs/j/installs", shell("true")).status == 409
     for run in new.http("GET", "/v1/runs").json()["runs"]:  # each node owns one
         refusal = new.http("DELETE", f"/v1/runs/{run['id']}")
         assert refusal.status == 409 and b"upgrade old" in refusal.body
