@@ -198,7 +198,8 @@ static void on_last_revision(void *arg, int status, uint32_t last_stored)
     base_asked(job_store_take_job(n->store, scope_of(q), x->job, on_stored, x));
 }
 
-/* Refuses a change whose If-Match this node cannot check. Returns true if it did. */
+/* If-Match cannot be checked while this node lacks the job's latest revision. Returns true after
+ * refusing the change for that reason. */
 static bool refuse_if_behind(const struct change *x, const struct node_locked *locked)
 {
     if (!locked->is_behind || x->if_match == 0) {

@@ -10,7 +10,8 @@
 #include "common/mem.h"
 #include "common/sys/sys.h"
 
-enum { OTHERS_MAX = 10000 }; /* other jobs that a preview applies or deletes */
+/* The most jobs that a preview request may list as applied or deleted by the same deploy. */
+enum { OTHERS_MAX = 10000 };
 
 /* The state of the query. */
 struct lacks {

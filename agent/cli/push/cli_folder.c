@@ -61,6 +61,16 @@ struct str cli_folder_link(const struct cli_folder *f, const struct cli_entry *x
     return (struct str){ f->text.data + x->path_at + x->path_len + 1, x->link_len };
 }
 
+const struct cli_entry *cli_folder_find_at_top(const struct cli_folder *f, const char *name)
+{
+    for (size_t i = 1; name != NULL && i < cli_folder_len(f); i = cli_folder_at(f, i)->end) {
+        if (str_eqs(cli_folder_path(f, cli_folder_at(f, i)), name)) {
+            return cli_folder_at(f, i);
+        }
+    }
+    return NULL;
+}
+
 int cli_folder_add(struct cli_folder *f, const struct cli_entry *x, struct str path,
                    struct str link)
 {

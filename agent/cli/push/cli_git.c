@@ -16,7 +16,8 @@ struct parser {
     size_t path_len;
 };
 
-/* Reads how many bytes of the previous path an entry of version 4 drops. */
+/* An index of version 4 stores a path as the previous path, less n bytes at its end, plus a new
+ * ending. Reads that n. */
 static size_t read_dropped(struct cur *in)
 {
     unsigned byte = cur_u8(in);

@@ -183,20 +183,10 @@ void cli_install_write(const struct cli_install *install, const char *image, str
     json_w_end(&w);
 }
 
-static bool has_at_top(const struct cli_folder *f, const char *name)
-{
-    for (size_t i = 1; name != NULL && i < cli_folder_len(f); i = cli_folder_at(f, i)->end) {
-        if (str_eqs(cli_folder_path(f, cli_folder_at(f, i)), name)) {
-            return true;
-        }
-    }
-    return false;
-}
-
 const char *cli_install_find_list(const struct cli_install_tool *tool, const struct cli_folder *f)
 {
     for (size_t i = 0; i < ARRAY_LEN(tool->lists); i++) {
-        if (has_at_top(f, tool->lists[i])) {
+        if (cli_folder_find_at_top(f, tool->lists[i]) != NULL) {
             return tool->lists[i];
         }
     }
@@ -209,11 +199,11 @@ const char *cli_install_find_unread_lock(const struct cli_install *install,
     const struct cli_install_tool *tool = install->tool;
 
     if (tool == NULL || json_given(install->members, "command") != NULL ||
-        has_at_top(f, tool->lock)) {
+        cli_folder_find_at_top(f, tool->lock) != NULL) {
         return NULL;
     }
     for (size_t i = 0; i < ARRAY_LEN(tool->foreign_locks); i++) {
-        if (has_at_top(f, tool->foreign_locks[i])) {
+        if (cli_folder_find_at_top(f, tool->foreign_locks[i]) != NULL) {
             return tool->foreign_locks[i];
         }
     }
@@ -223,7 +213,8 @@ const char *cli_install_find_unread_lock(const struct cli_install *install,
 const struct cli_install_tool *cli_install_suggest_tool(const struct cli_folder *f)
 {
     for (size_t i = 0; i < ARRAY_LEN(tools); i++) {
-        if (cli_install_find_list(&tools[i], f) != NULL && !has_at_top(f, tools[i].output)) {
+        if (cli_install_find_list(&tools[i], f) != NULL &&
+            cli_folder_find_at_top(f, tools[i].output) == NULL) {
             return &tools[i];
         }
     }

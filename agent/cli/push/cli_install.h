@@ -15,8 +15,8 @@ struct cli_install_tool {
     const char *lists[2];   /* the files that list dependencies; the first that exists counts */
     const char *more_lists; /* a pattern for the lists of workspaces; or NULL */
     const char *inputs;     /* lines of patterns for further inputs */
-    const char *lock;       /* the file that pins its versions */
-    const char *foreign_locks[3]; /* such files of other tools, which it does not read */
+    const char *lock;       /* the file from which the tool takes exact package versions */
+    const char *foreign_locks[3]; /* other tools' lock files, which this tool ignores */
     const char *output; /* the name of directories that it fills, so that local ones stay out */
 };
 

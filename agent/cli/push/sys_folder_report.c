@@ -44,11 +44,6 @@ static void warn_of_hidden(const struct cli_folder *f, const char *dir)
             if (x->is_hidden && is_env_file(path) == (pass == 0)) {
                 add_name(&list, path, x->type == USTAR_DIR);
             }
-            if (pass == 0 && !x->is_hidden && x->type == USTAR_FILE && str_eqs(path, ".env")) {
-                (void)cli_fail(
-                    0, "note: folder '%s': .env is sent; if it has passwords, list it in %s", dir,
-                    f->ignore_file);
-            }
             i = x->is_hidden ? x->end : i + 1;
         }
     }
@@ -60,6 +55,17 @@ static void warn_of_hidden(const struct cli_folder *f, const char *dir)
             dir, finish_names(&list), f->ignore_file);
     }
     buf_release(&list.text);
+}
+
+/* A .env that no rule ignores may still have passwords. */
+static void note_env_file(const struct cli_folder *f, const char *dir)
+{
+    const struct cli_entry *x = cli_folder_find_at_top(f, ".env");
+
+    if (x != NULL && !x->is_hidden && x->type == USTAR_FILE) {
+        (void)cli_fail(0, "note: folder '%s': .env is sent; if it has passwords, list it in %s",
+                       dir, f->ignore_file);
+    }
 }
 
 void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, const char *dir)
@@ -91,5 +97,6 @@ void cli_folder_report(const struct cli_ctx *ctx, const struct cli_folder *f, co
                        left_out.len != 0 ? finish_names(&left_out) : "nothing");
     }
     buf_release(&left_out.text);
+    note_env_file(f, dir);
     warn_of_hidden(f, dir);
 }
