@@ -391,10 +391,9 @@ def node(make_node):
     return make_node()
 
 
-# It names nothing_left, so that it ends before that looks: pytest ends fixtures of one scope in the
-# order of their last use otherwise.
-@pytest.fixture(scope="session")
-def shared_node(nothing_left):
+@pytest.fixture(scope="module")
+def shared_node():
+    """No node serves two files: which files a worker gets differs from run to run."""
     node = Node().start()
     yield node
     node.close()
@@ -426,7 +425,7 @@ def make_cluster(image_tar):
         yield make
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def image(shared_node, image_tar):
     shared_node.cli("push", image_tar)
     return IMAGE
