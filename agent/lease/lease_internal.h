@@ -112,6 +112,9 @@ struct lease_link {
         bool syncing;                /* entries from earlier sessions have not been dropped yet */
         /* the latest lease.term that the member has echoed in a complete report */
         uint64_t confirmed;
+        /* Mask of the shards in which this node knows all of the member's permits: the member has
+         * confirmed a term, and no other coordinator can have granted since. */
+        uint64_t known_shards;
         uint64_t heard_ms, poll_ms;
         struct list entries, untold;
     } in;

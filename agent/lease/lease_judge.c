@@ -96,20 +96,30 @@ static bool needs_lease(const struct lease_entry *e)
     return e->permit->counters[LEASE_BY_RUN] != NULL;
 }
 
-/* Returns a silent member that may run attempts which began before their job had limits, and which
- * no present member knows; or NULL. That takes as many silent members as a run has replicas. */
-static const struct lease_link *find_unreported(const struct lease *l, uint64_t limited_ms)
+/* May the silent member have attempts in this shard that it has not reported to this node? They got
+ * their permits from an earlier coordinator, or began before their job had limits. */
+static bool may_have_unreported(const struct lease *l, const struct lease_link *link, size_t shard)
+{
+    const uint64_t limited_ms = l->shards[shard].limited_ms;
+
+    return (link->in.known_shards & lease_bit(shard)) == 0 ||
+           (limited_ms != 0 && link->absent_ms < limited_ms + l->cfg.lease_ms);
+}
+
+/* Returns a silent member that may run attempts which no present member knows, or NULL. That takes
+ * as many silent members as a run has replicas. */
+static const struct lease_link *find_unreported(const struct lease *l, size_t shard)
 {
     const struct lease_link *found = NULL;
     uint64_t silent = 0;
 
-    if (l->leases == 0 || limited_ms == 0 || l->cfg.replicas == 0) {
+    if (l->leases == 0 || l->cfg.replicas == 0) {
         return NULL;
     }
     LIST_EACH (pos, &l->links) {
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
         silent += link->has_lease ? 1 : 0;
-        found = link->has_lease && link->absent_ms < limited_ms + l->cfg.lease_ms ? link : found;
+        found = link->has_lease && may_have_unreported(l, link, shard) ? link : found;
     }
     return silent >= l->cfg.replicas ? found : NULL;
 }
@@ -119,7 +129,7 @@ static struct lease_why judge_fence(const struct lease *l, const struct lease_en
     const struct lease_link *silent = l->shards[e->shard].silent;
 
     CODE_PROBE_IF(lease_waits_for_silent_coordinator, silent != NULL);
-    silent = silent != NULL ? silent : find_unreported(l, l->shards[e->shard].limited_ms);
+    silent = silent != NULL ? silent : find_unreported(l, e->shard);
     return silent == NULL ? verdict(LEASE_GRANTED)
                           : (struct lease_why){ LEASE_EARLIER_COORDINATOR, silent->member.id,
                                                 silent->absent_ms + l->cfg.lease_ms };

@@ -118,10 +118,14 @@ static struct lease_link *first_for(const struct lease *l, size_t shard, bool or
 
 static void choose_coordinators(struct lease *l)
 {
+    uint64_t moved = 0;
+
     for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
         struct lease_link *first = first_for(l, shard, true);
         l->shards[shard].silent = first->member.present ? NULL : first;
-        l->shards[shard].coordinator = first_for(l, shard, false);
+        struct lease_link *coordinator = first_for(l, shard, false);
+        moved |= coordinator != l->shards[shard].coordinator ? lease_bit(shard) : 0;
+        l->shards[shard].coordinator = coordinator;
         lease_judge_wake(l, &l->shards[shard].fence);
     }
     LIST_EACH (pos, &l->links) {
@@ -130,6 +134,7 @@ static void choose_coordinators(struct lease *l)
         for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
             shards |= l->shards[shard].coordinator == link ? lease_bit(shard) : 0;
         }
+        link->in.known_shards &= link->member.present || link->has_lease ? ~moved : 0;
         if (shards != link->out.shards) {
             link->out.shards = shards;
             lease_tickets_resend(l, link);
@@ -419,6 +424,7 @@ static void confirm(struct lease *l, struct lease_link *link, const struct lease
     const bool agrees = was_confirmed || h->view == l->view || l->now_ms >= l->view_ms + VIEW_MS;
     const bool is_confirmed = is_whole && agrees && h->echo == l->term;
     link->in.shards = h->shards;
+    link->in.known_shards = is_confirmed ? h->shards : link->in.known_shards & h->shards;
     if (is_confirmed && !was_confirmed) {
         link->in.confirmed = l->term;
         lease_book_confirmed(l, link);
@@ -493,6 +499,7 @@ static void resume(struct lease *l)
         if (link->member.id != l->cfg.self) {
             CODE_PROBE(lease_resumed_after_stall);
             l->resumed_ms = l->now_ms;
+            link->in.known_shards = 0;
             lease_tickets_resend(l, link);
         }
     }

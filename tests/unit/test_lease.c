@@ -99,9 +99,12 @@ static void start(size_t run)
 /* A new process: it finds its attempts and its starts, as a node does. */
 static void boot(size_t node)
 {
-    const struct lease_config cfg = {
-        .self = (uint32_t)node + 1, .lease_ms = LEASE_MS, .boot = rng_u64(&w.rng), .k0 = 1, .k1 = 2
-    };
+    const struct lease_config cfg = { .self = (uint32_t)node + 1,
+                                      .lease_ms = LEASE_MS,
+                                      .replicas = 1, /* no run fails over here */
+                                      .boot = rng_u64(&w.rng),
+                                      .k0 = 1,
+                                      .k1 = 2 };
 
     lease_free(w.nodes[node]);
     assert_int_equal(lease_new(&cfg, &w.nodes[node]), 0);
@@ -346,6 +349,59 @@ SCENARIO(permits_of_a_silent_node_and_of_a_silent_coordinator_wait_for_the_lease
         assert_int_equal(w.runs[next].state, ENDED);
         end();
     }
+}
+
+/* Cuts off a node that runs job 0, and checks that the next run waits until the split ends. */
+static void check_wait_for_silent(size_t silent)
+{
+    split(1U << silent);
+    const size_t next = submit((silent + 1) % NODES, 0, 100);
+    pass(LEASE_MS / 2);
+    assert_int_equal(w.runs[next].state, WAITING);
+    split(0);
+    pass(2000);
+    assert_int_equal(w.runs[next].state, ENDED);
+}
+
+TEST(a_restarted_coordinator_waits_for_a_silent_member_that_has_not_reported)
+{
+    begin(2, (struct lease_limit){ .concurrency = 1 });
+    const size_t coordinator = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
+    const size_t member = (coordinator + 1) % NODES;
+    (void)submit(member, 0, 8000);
+    pass(2000);
+    boot(coordinator);
+    check_wait_for_silent(member);
+    end();
+}
+
+TEST(a_report_from_before_the_coordinators_drain_is_not_enough)
+{
+    begin(2, (struct lease_limit){ .concurrency = 1 });
+    const size_t coordinator = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
+    const size_t member = (coordinator + 1) % NODES;
+    (void)submit(member, 0, 100);
+    pass(2000);
+    drain(coordinator, true);
+    (void)submit(member, 0, 8000);
+    pass(2000);
+    w.side = 1U << member;
+    drain(coordinator, false);
+    check_wait_for_silent(member);
+    end();
+}
+
+TEST(a_silent_member_that_has_reported_no_permit_delays_no_run)
+{
+    begin(2, (struct lease_limit){ .concurrency = 1 });
+    const size_t coordinator = lease_coordinator(w.nodes[0], &w.jobs[0]) - 1;
+    (void)submit(coordinator, 0, 100);
+    pass(2000);
+    split(1U << (coordinator + 1) % NODES);
+    (void)submit(coordinator, 0, 100);
+    pass(2000);
+    assert_int_equal(count(0, ENDED), 2);
+    end();
 }
 
 SCENARIO(a_doubt_ends_when_the_doubted_node_reports)

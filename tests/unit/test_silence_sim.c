@@ -2,6 +2,7 @@
  * (tests/lib/virtual_cluster.h). */
 #include <stdio.h>
 
+#include "agent/cluster/uv_fitness.h"
 #include "agent/gossip/gossip.h"
 #include "agent/node/uv_node.h"
 #include "agent/runs/leases/uv_limits.h"
@@ -10,7 +11,7 @@
 #include "tests/lib/cases.h"
 #include "tests/lib/scenario.h"
 #include "tests/lib/seed.h"
-#include "tests/lib/virtual_cluster.h"
+#include "tests/lib/virtual_script.h"
 
 enum { NODES = 3, SECOND_US = 1000000, STEP_US = 50, STARTS_MAX = 32, PERIOD_S = 20 };
 #define RATE ",\"rate\":\"1/20s\""
@@ -290,6 +291,34 @@ TEST(a_new_limit_waits_while_a_run_and_its_replica_are_silent)
         await_starts(2);
         virtual_cluster_stop();
     }
+}
+
+TEST(a_restarted_coordinator_waits_while_a_run_without_a_replica_is_silent)
+{
+    const struct lease_job job = { .name = "job" };
+    char more[128];
+
+    begin(1, "");
+    struct virtual_host *coordinator =
+        host_of(lease_coordinator(virtual_hosts[0].node->runs->leases->core, &job));
+    struct virtual_host *owner = &virtual_hosts[(coordinator->i + 1) % NODES];
+    (void)snprintf(more, sizeof more, ",\"concurrency\":1,\"prefer\":[\"node.name=%s\"]",
+                   owner->name);
+    apply(owner, "job", more);
+    submit(owner, "job", "");
+    await_starts(1);
+    virtual_boxes_prolong(owner, 60 * (uint64_t)SECOND_US);
+    pass_seconds(2);
+    virtual_node_kill(coordinator, false);
+    pass_seconds(1);
+    virtual_node_start(coordinator);
+    SCRIPT_AWAIT(virtual_node_is_ready(coordinator) && fitness_is_active(coordinator->node));
+    owner->hung_until_us = virtual_now_us() + 45 * (uint64_t)SECOND_US;
+    submit(coordinator, "job", "");
+    virtual_run(owner->hung_until_us);
+    assert_int_equal(seen.starts, 1);
+    await_starts(2);
+    virtual_cluster_stop();
 }
 
 static bool has_run(const struct virtual_host *h, struct ulid id)
