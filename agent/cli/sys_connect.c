@@ -8,6 +8,7 @@
 #include "agent/cli/sys_cli.h"
 #include "common/digest.h"
 #include "common/keyring.h"
+#include "common/loop/tls_alias.h"
 #include "common/mem.h"
 #include "common/sys/sys.h"
 #include "common/sys/sys_keyring.h"
@@ -112,6 +113,10 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
         ctx->args.command == &cli_commands[CLI_LOGIN] && cli_args_has(&ctx->args, "tls-pin");
     int rc = has_pin ? set_pin(ctx, cli_args_value(&ctx->args, "tls-pin"), e)
                      : set_tls(ctx, ctx->ca, scheme, e);
+    /* The cluster's own authority identifies a member, whichever name or address led to it. */
+    if (ctx->tls != NULL && (has_pin || ctx->ca != NULL)) {
+        tls_context_accept_alias(ctx->tls, KEYRING_TLS_NAME);
+    }
     rc = rc == 0 ? set_token(ctx, e) : rc;
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }

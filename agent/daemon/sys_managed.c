@@ -9,40 +9,36 @@
 #include "common/sys/sys_cert.h"
 #include "common/sys/sys_keyring.h"
 
+enum { OWN_PLACES = 7 };
+
+/* The names and addresses that the certificate will be valid for. All of http.names fit. */
 struct names {
-    char texts[SYS_CERT_SANS_MAX][SETTINGS_TEXT_MAX];
+    char texts[SETTINGS_LIST_MAX + OWN_PLACES * SETTINGS_TEXT_MAX]; /* each ends with a NUL */
+    size_t texts_len;
     const char *v[SYS_CERT_SANS_MAX];
     size_t len;
 };
+_Static_assert(SETTINGS_LIST_MAX / 2 + OWN_PLACES <= SYS_CERT_SANS_MAX, "names of one letter");
 
-/* Adds a host name or address to those that the certificate will be valid for. Names that a
- * certificate cannot hold, such as patterns, are skipped. */
-static void name_add(struct names *names, struct str name)
-{
-    if (names->len == SYS_CERT_SANS_MAX || str_eqs(name, "0.0.0.0") || str_eqs(name, "::") ||
-        str_copy(names->texts[names->len], SETTINGS_TEXT_MAX, name) != 0 ||
-        !sys_cert_san_ok(names->texts[names->len])) {
-        return;
-    }
-    names->v[names->len] = names->texts[names->len];
-    names->len++;
-}
-
+/* Adds the host of "HOST[:PORT]", unless no client can connect to such a host. */
 static void host_add(struct names *names, struct str place)
 {
-    char host[SETTINGS_TEXT_MAX];
+    char *host = names->texts + names->texts_len;
     uint16_t port = 0;
 
-    if (outbound_host_parse(place, 0, host, sizeof host, &port) == 0) {
-        name_add(names, str_of(host));
+    if (outbound_host_parse(place, 0, host, sizeof names->texts - names->texts_len, &port) == 0 &&
+        !str_among(str_of(host), "0.0.0.0 ::") && sys_cert_san_ok(host)) {
+        names->v[names->len++] = host;
+        names->texts_len += strlen(host) + 1;
     }
 }
 
 int daemon_secrets_issue(const struct keyring *ring, const struct settings *s, const char *address,
                          struct daemon_secrets *ret, struct err *e)
 {
-    const char *const places[] = { KEYRING_TLS_NAME, "localhost",    "127.0.0.1",      "[::1]",
-                                   address,          s->http.listen, s->http.advertise };
+    const char *const places[OWN_PLACES] = { KEYRING_TLS_NAME, "localhost", "127.0.0.1",
+                                             "[::1]",          address,     s->http.listen,
+                                             s->http.advertise };
     struct names names = { .len = 0 };
     char keys[SEAL_KEYS_TEXT_CAP];
 

@@ -27,6 +27,7 @@ struct tls_context {
     struct tls_stats stats;
     struct list tickets; /* struct tls_ticket, most recently used first */
     unsigned tickets_len;
+    const char *alias; /* see tls_alias.h; NULL: none */
     char pin[65];
     struct buf pinned;
     struct buf refusal_comment;

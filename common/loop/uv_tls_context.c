@@ -8,6 +8,7 @@
 #include <openssl/err.h>
 #include <openssl/pem.h>
 
+#include "common/loop/tls_alias.h"
 #include "common/loop/tls_internal.h"
 #include "common/mem.h"
 
@@ -221,12 +222,36 @@ static bool allow_tls12(SSL_CTX *ssl)
            SSL_CTX_set_min_proto_version(ssl, TLS1_2_VERSION) == 1;
 }
 
+void tls_context_accept_alias(struct tls_context *c, const char *alias)
+{
+    c->alias = alias;
+}
+
+/* OpenSSL calls this with the result of each check of a server's certificate. */
+static int verify_alias(int has_passed, X509_STORE_CTX *verifying)
+{
+    const int error = X509_STORE_CTX_get_error(verifying);
+    if (error != X509_V_ERR_HOSTNAME_MISMATCH && error != X509_V_ERR_IP_ADDRESS_MISMATCH) {
+        return has_passed;
+    }
+    const SSL *ssl = X509_STORE_CTX_get_ex_data(verifying, SSL_get_ex_data_X509_STORE_CTX_idx());
+    const struct tls_session *s = SSL_get_app_data(ssl);
+    const unsigned exact = X509_CHECK_FLAG_NO_WILDCARDS | X509_CHECK_FLAG_NEVER_CHECK_SUBJECT;
+    X509 *cert = X509_STORE_CTX_get0_cert(verifying);
+    if (s->context->alias == NULL ||
+        X509_check_host(cert, s->context->alias, 0, exact, NULL) != 1) {
+        return 0;
+    }
+    X509_STORE_CTX_set_error(verifying, X509_V_OK);
+    return 1;
+}
+
 static void set_client(SSL_CTX *ssl)
 {
     (void)SSL_CTX_set_session_cache_mode(ssl, SSL_SESS_CACHE_CLIENT | SSL_SESS_CACHE_NO_INTERNAL);
     SSL_CTX_sess_set_new_cb(ssl, ticket_came);
     (void)SSL_CTX_set_alpn_protos(ssl, alpn, sizeof(alpn));
-    SSL_CTX_set_verify(ssl, SSL_VERIFY_PEER, NULL);
+    SSL_CTX_set_verify(ssl, SSL_VERIFY_PEER, verify_alias);
 }
 
 static int make(const struct tls_config *config, SSL_CTX **ret, int64_t *ret_not_after,

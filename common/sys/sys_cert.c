@@ -17,6 +17,7 @@
 #include "common/sys/sys_random.h"
 
 enum { CLOCK_SLACK_S = 3600, DAY_S = 24 * 3600, SERIAL_BYTES = 20 };
+enum { COMMON_NAME_MAX = 64, DNS_NAME_MAX = 253 };
 
 /* The OpenSSL objects of one operation, grouped so that work_release() frees them all. */
 struct work {
@@ -157,37 +158,28 @@ static bool set_name(X509_NAME *name, const char *cn)
                                       (const unsigned char *)cn, -1, -1, 0) == 1;
 }
 
-static bool name_ok(const char *name)
+static bool name_ok(const char *name, size_t max)
 {
     static const char set[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._";
     size_t n = strlen(name);
-    /* A common name may have at most 64 bytes. */
-    return n > 0 && n <= 64 && strspn(name, set) == n && name[0] != '.' && name[0] != '-';
+    return n > 0 && n <= max && strspn(name, set) == n && name[0] != '.' && name[0] != '-';
+}
+
+static bool is_address(const char *text)
+{
+    ASN1_OCTET_STRING *ip = a2i_IPADDRESS(text);
+    const bool is_valid = ip != NULL;
+    ASN1_OCTET_STRING_free(ip);
+    ERR_clear_error();
+    return is_valid;
 }
 
 /* Appends an IP address or a DNS name to a subjectAltName list. The entry is built directly,
  * because OpenSSL's configuration syntax would let a name inject further entries. */
-static bool add_san(GENERAL_NAMES *names, const char *text)
+static bool add_san(GENERAL_NAMES *names, int type, const char *text)
 {
-    GENERAL_NAME *g = GENERAL_NAME_new();
-    ASN1_OCTET_STRING *ip = a2i_IPADDRESS(text);
-    ERR_clear_error();
-    if (g == NULL) {
-        ASN1_OCTET_STRING_free(ip);
-        return false;
-    }
-    if (ip != NULL) {
-        GENERAL_NAME_set0_value(g, GEN_IPADD, ip);
-    } else {
-        ASN1_IA5STRING *dns = ASN1_IA5STRING_new();
-        if (dns == NULL || ASN1_STRING_set(dns, text, (int)strlen(text)) != 1) {
-            ASN1_IA5STRING_free(dns);
-            GENERAL_NAME_free(g);
-            return false;
-        }
-        GENERAL_NAME_set0_value(g, GEN_DNS, dns);
-    }
-    if (sk_GENERAL_NAME_push(names, g) <= 0) {
+    GENERAL_NAME *g = a2i_GENERAL_NAME(NULL, NULL, NULL, type, text, 0);
+    if (g == NULL || sk_GENERAL_NAME_push(names, g) <= 0) {
         GENERAL_NAME_free(g);
         return false;
     }
@@ -197,9 +189,12 @@ static bool add_san(GENERAL_NAMES *names, const char *text)
 static bool add_sans(X509 *cert, const struct sys_cert_request *r)
 {
     GENERAL_NAMES *names = sk_GENERAL_NAME_new_null();
-    bool done = names != NULL && add_san(names, r->name);
+    /* A server reads a node's name from the first DNS entry. A client that calls a node whose name
+     * is an address looks for an IP entry. */
+    bool done = names != NULL && add_san(names, GEN_DNS, r->name) &&
+                (!is_address(r->name) || add_san(names, GEN_IPADD, r->name));
     for (size_t i = 0; i < r->sans_len && done; i++) {
-        done = add_san(names, r->sans[i]);
+        done = add_san(names, is_address(r->sans[i]) ? GEN_IPADD : GEN_DNS, r->sans[i]);
     }
     done = done && X509_add1_ext_i2d(cert, NID_subject_alt_name, names, 0, 0) == 1;
     GENERAL_NAMES_free(names);
@@ -220,7 +215,7 @@ static bool begin(struct work *w, const struct sys_cert_request *r)
 int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *key, struct err *e)
 {
     AUTO_WORK struct work w = { .ca = NULL };
-    if (!name_ok(name)) {
+    if (!name_ok(name, COMMON_NAME_MAX)) {
         return err_say(e, -EINVAL, "'%s' is not a valid name for a certificate authority", name);
     }
     if (!begin(&w, &(struct sys_cert_request){ .name = name, .days = days }) ||
@@ -237,16 +232,12 @@ int sys_cert_ca(const char *name, unsigned days, struct buf *cert, struct buf *k
 
 bool sys_cert_san_ok(const char *text)
 {
-    ASN1_OCTET_STRING *ip = a2i_IPADDRESS(text);
-    bool ok = ip != NULL || name_ok(text);
-    ASN1_OCTET_STRING_free(ip);
-    ERR_clear_error();
-    return ok;
+    return is_address(text) || name_ok(text, DNS_NAME_MAX);
 }
 
 static int request_check(const struct sys_cert_request *r, struct err *e)
 {
-    if (!name_ok(r->name)) {
+    if (!name_ok(r->name, COMMON_NAME_MAX)) {
         return err_say(e, -EINVAL,
                        "'%s' is no name for a certificate: 1 to 64 letters, digits, '-', '.', '_' "
                        "are wanted",

@@ -19,7 +19,7 @@
 enum {
     SYS_CERT_NAME_CAP = 256,
     SYS_CERT_SERIAL_CAP = 43,    /* hex digits and NUL */
-    SYS_CERT_SANS_MAX = 32,      /* names and addresses in one certificate */
+    SYS_CERT_SANS_MAX = 2100,    /* names and addresses in one certificate */
     SYS_CERT_PEM_MAX = 1 << 20,  /* longest PEM text accepted, in bytes */
     SYS_CERT_ALWAYS = INT32_MAX, /* as `days`: valid from 1970 to 9999, whatever the clock says */
 };

@@ -70,6 +70,13 @@ def test_the_saved_login_a_pin_and_a_token_that_only_calls(site):
             agentjobs.Client(f"https://{first.ip}", token=token, **trust).job("py").call(4)
 
 
+def test_a_member_is_accepted_at_an_address_that_its_certificate_lacks(site):
+    with enter_network(site.machines[0].namespace):
+        for trust in {"pin": site.pin}, {"ca": str(site.ca_file())}:
+            client = agentjobs.Client("127.0.0.9", token=site.made["admin_token"], **trust)
+            assert client.job("py").call(1) == 1
+
+
 def test_a_server_that_only_shows_the_pinned_certificate_gets_no_request(site, tmp_path):
     for words in ["init"], ["issue", "other", "--out", tmp_path]:
         subprocess.run([AGENT, "ca", *words, "--dir", tmp_path], check=True)

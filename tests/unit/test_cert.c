@@ -59,17 +59,10 @@ TEST(issued)
 
 TEST(refused)
 {
-    static const char *const names[] = {
-        "",
-        "-a",
-        ".a",
-        "a b",
-        "a,DNS:evil",
-        "a\n",
-        "caf\xc3\xa9",
-        "*",
-        "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
-    };
+    char too_long[255] = "";
+    memset(too_long, 'a', sizeof too_long - 1);
+    const char *const names[] = { "",    "-a",          ".a", "a b",   "a,DNS:evil",
+                                  "a\n", "caf\xc3\xa9", "*",  too_long };
     struct certs_pair ca, other, out;
     struct err e = { .code = 0 };
     certs_ca(&ca, "cluster");
@@ -86,6 +79,12 @@ TEST(refused)
             -EINVAL);
         assert_int_equal(sys_cert_ca(names[i], 1, &out.cert, &out.key, &e), -EINVAL);
     }
+    too_long[65] = '\0'; /* too long only for a common name */
+    const struct sys_cert_request named = { .name = too_long, .days = 1 };
+    assert_int_equal(
+        sys_cert_issue(buf_str(&ca.cert), buf_str(&ca.key), &named, &out.cert, &out.key, &e),
+        -EINVAL);
+    assert_int_equal(sys_cert_ca(too_long, 1, &out.cert, &out.key, &e), -EINVAL);
     const struct sys_cert_request r = { .name = "a", .days = 1 };
     assert_int_equal(
         sys_cert_issue(buf_str(&ca.cert), buf_str(&other.key), &r, &out.cert, &out.key, &e),

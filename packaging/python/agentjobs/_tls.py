@@ -1,4 +1,5 @@
 """Decides which certificates to trust: those of a CA file, of a pinned CA, or of the system."""
+import contextlib
 import hashlib
 import re
 import socket
@@ -7,6 +8,9 @@ import sys
 
 from ._errors import LoginError
 from ._login import Address
+
+MEMBER_NAME = "node.agent.invalid"  # in the certificate of each node after `agent init` or `join`
+NAME_MISMATCHES = (62, 64)  # OpenSSL's codes for a wrong host name and a wrong address
 
 
 def fetch_chain(address: Address, timeout: float) -> list[bytes]:
@@ -28,6 +32,7 @@ class Trust:
         if pin and not re.fullmatch("[0-9a-f]{32}", pin):
             raise LoginError("a pin is the 32 hex digits that 'agent key show' prints")
         self._pin = pin
+        self._has_own_authority = bool(ca or pin)
         try:
             self._context = ssl.create_default_context(cafile=ca) if ca and not pin else None
         except OSError as error:
@@ -40,6 +45,22 @@ class Trust:
             authority = self._fetch_pinned(address, timeout) if self._pin else None
             self._context = ssl.create_default_context(cadata=authority)
         return self._context
+
+    def open_socket(self, address: Address, timeout: float) -> ssl.SSLSocket:
+        """The cluster's own authority identifies a member, whichever name or address led to it."""
+        context = self.get_context(address, timeout)
+
+        def connect_to(name: str) -> ssl.SSLSocket:
+            with socket.create_connection((address.host, address.port), timeout) as plain:
+                plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                return context.wrap_socket(plain, server_hostname=name)
+        try:
+            return connect_to(address.host)
+        except ssl.SSLCertVerificationError as error:
+            if self._has_own_authority and error.verify_code in NAME_MISMATCHES:
+                with contextlib.suppress(ssl.SSLCertVerificationError):
+                    return connect_to(MEMBER_NAME)
+            raise
 
     def _fetch_pinned(self, address: Address, timeout: float) -> bytes:
         for certificate in fetch_chain(address, timeout):

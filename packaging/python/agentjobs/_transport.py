@@ -186,7 +186,9 @@ class Transport:
         if address.tls:
             connection = HTTPSConnection(address.host, address.port, timeout=CONNECT_S,
                                          context=self._trust.get_context(address, CONNECT_S))
-        connection.connect()
+            connection.sock = self._trust.open_socket(address, CONNECT_S)
+        else:
+            connection.connect()
         connection.sock.settimeout(SILENCE_S)
         return connection
 
