@@ -181,9 +181,9 @@ demo-pipeline:
 
 .PHONY: demo-dashboard
 demo-dashboard:
-	packaging/deps bench
-	$(MAKE) -j$(JOBS) B=$(B) all $(B)/demo/crypt
-	$(PYTHON) tests/demo/dashboard.py --agent $(abspath $(B)/agent) --crypt $(B)/demo/crypt
+	packaging/deps demo-routing
+	$(MAKE) -j$(JOBS) B=$(B) all
+	$(PYTHON) tests/demo/dashboard.py --agent $(abspath $(B)/agent)
 
 $(B)/demo/crypt: tests/demo/crypt.c packaging/link
 	@mkdir -p $(@D); echo "  LINK    $@"
