@@ -12,7 +12,7 @@ scrape_configs:
   - job_name: agent
     scheme: https
     tls_config:
-      ca_file: agent-ca.pem # a copy of ca/ca.pem
+      ca_file: agent-ca.pem # the cluster's authority
     authorization:
       credentials_file: agent-token # from: agent token create --name prometheus --scope read
     static_configs:

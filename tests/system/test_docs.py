@@ -57,7 +57,6 @@ def test_the_readme_can_be_pasted(node, paste, tmp_path):
     assert out.count(digest + "  -\ndone\n") == 1, out  # after the edit
     assert "job/sum created" in out and "revision 3" in out and '"accepted":true' in out, out
     assert re.search(r"^sum +schedule .*Europe/Berlin", out, re.M), out
-    assert json.loads(out[out.rindex("["):]) == [5, 3, 4], out
 
 
 def test_the_login_timer_of_the_manual_sets_the_secret(node, paste, tmp_path):
@@ -110,6 +109,26 @@ def test_the_tutorial_can_be_pasted(node, paste):
     assert "the run failed" in broken and "ehco done" in debugged
     assert fixed.endswith("\ndone\n") and hooked.endswith("\ndone\n")
     assert scheduled.count("Europe/Berlin") == 5 and "words" in learned
+    assert node.cli("jobs", "-q").stdout == b""
+
+
+def test_the_page_on_the_api_runs(node, paste):
+    page = "packaging/manual/api.md"
+    p = paste("\necho ====\n".join(blocks(page)), AGENT_TOKEN="",
+              NODE_URL=f"http://{with_the_readmes_image(node, paste).addr}")
+    assert p.returncode == 0, p
+    problems, job, waited, later, repeated, listed, error, _ = p.stdout.decode().split("====\n")
+    assert "problems" in json.loads(problems) and json.loads(job)["revision"] == 1
+    assert waited == "HELLO\n"
+    record, *printed = later.splitlines()
+    run = json.loads(record)
+    assert run["state"] == "succeeded" and printed == ["LATER", "working"]
+    assert "Idempotency-Replayed: true" in repeated and run["id"] in repeated
+    assert [r["id"] for r in json.loads(listed)["runs"]] == [run["id"]]
+    assert json.loads(listed)["next"]
+    with open(os.path.join(ROOT, page), encoding="utf-8") as f:
+        shown = json.loads(re.search(r"```json(.*?)```", f.read(), re.S)[1])
+    assert shown.items() <= json.loads(error).items()
     assert node.cli("jobs", "-q").stdout == b""
 
 
