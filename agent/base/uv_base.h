@@ -223,7 +223,7 @@ struct query {
     struct scope_hook unlink;
     struct node *node;
     void *arg; /* the caller's argument for fn */
-    bool forgotten;
+    bool is_cancellable;
     struct ulid id;   /* the run that the request is about */
     uint32_t attempt; /* which attempt of that run; 0: the last */
     struct scope_defer later;
@@ -236,19 +236,27 @@ struct query {
         answer_runs_fn *runs;
         answer_found_fn *found;
         answer_text_fn *text;
-    } fn;
+    } fn;            /* NULL once the caller has gone */
     struct buf text; /* the response text, which may be built in several steps */
     struct json_w json;
     void *state; /* state between those steps; freed with the query */
 };
 /* Creates a query, which ends when query_answer() or one of its relatives passes the response to
- * fn. For a response that is not a text, pass NULL as fn; then set a member of q->fn, call it
- * unless q->forgotten (the requester has gone), and free the query. */
+ * fn. Its work completes even if the caller goes. For a response that is not a text, pass NULL as
+ * fn and set a member of q->fn. */
 struct query *query_new(struct node *n, answer_text_fn *fn, void *arg);
+/* Like query_new(), for work that only serves the caller: the query ends when the caller goes. So
+ * everything that points to the query must belong to its scope, and may call q->fn directly. */
+struct query *query_new_cancellable(struct node *n, answer_text_fn *fn, void *arg);
 void query_free(struct query *q); /* frees it and cancels its pending operations */
 /* Passes q->error, or else q->text, to the query's callback at once and frees the query. Call it
  * only from a callback of the event loop, never inside the call that made the request. */
 void query_answer(struct query *q);
+/* Like query_answer(), with the response as arguments. `arg` is the query, so these can be the
+ * callback of another request. */
+answer_text_fn query_answer_text;
+answer_run_fn query_answer_run;
+answer_job_fn query_answer_job;
 void query_text(struct query *q); /* like query_answer(), but deferred to the event loop */
 void query_refuse(struct query *q, enum answer_code code, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
@@ -257,7 +265,7 @@ void query_not_durable(struct query *q, int status);
 /* The completion callback for a write that the query `arg` waits for. Responds with "{}" if status
  * is 0, else calls query_not_durable(). */
 void query_written(void *arg, int status);
-/* Cancels all pending callbacks with this arg, because their caller has gone away. */
+/* The caller with this arg has gone: ends its cancellable queries, and all its callbacks. */
 void query_forget(struct node *n, const void *arg);
 
 /* -- uv_watch.c: subscriptions to the state changes of runs -- */

@@ -19,7 +19,7 @@ static void query_unlink(void *arg)
 {
     struct query *q = arg;
 
-    q->forgotten = true;
+    q->fn.text = NULL;
     list_remove(&q->link);
 }
 
@@ -36,9 +36,49 @@ struct query *query_new(struct node *n, answer_text_fn *fn, void *arg)
     return q;
 }
 
+struct query *query_new_cancellable(struct node *n, answer_text_fn *fn, void *arg)
+{
+    struct query *q = query_new(n, fn, arg);
+
+    q->is_cancellable = true;
+    return q;
+}
+
 void query_free(struct query *q)
 {
     (void)scope_end(scope_of(q));
+}
+
+void query_answer_text(void *arg, const struct answer_error *error, struct str text)
+{
+    struct query *q = arg;
+
+    if (q->fn.text != NULL) {
+        q->fn.text(q->arg, error, text);
+    }
+    query_free(q);
+}
+
+void query_answer_run(void *arg, const struct answer_error *error, const struct run *run,
+                      bool replayed)
+{
+    struct query *q = arg;
+
+    if (q->fn.run != NULL) {
+        q->fn.run(q->arg, error, run, replayed);
+    }
+    query_free(q);
+}
+
+void query_answer_job(void *arg, const struct answer_error *error, const struct job *job,
+                      bool created, bool changed)
+{
+    struct query *q = arg;
+
+    if (q->fn.job != NULL) {
+        q->fn.job(q->arg, error, job, created, changed);
+    }
+    query_free(q);
 }
 
 void query_answer(struct query *q)
@@ -50,10 +90,7 @@ void query_answer(struct query *q)
         (void)snprintf(q->error.detail, sizeof q->error.detail, "no room for the answer: %s",
                        err_name(rc));
     }
-    if (!q->forgotten) {
-        q->fn.text(q->arg, q->error.code != ANSWER_OK ? &q->error : NULL, buf_str(&q->text));
-    }
-    query_free(q);
+    query_answer_text(q, q->error.code != ANSWER_OK ? &q->error : NULL, buf_str(&q->text));
 }
 
 static void answer_later(void *q)
@@ -80,9 +117,21 @@ void query_refuse(struct query *q, enum answer_code code, const char *fmt, ...)
 
 void query_forget(struct node *n, const void *arg)
 {
-    LIST_EACH (pos, &n->queries) {
-        struct query *q = LIST_ITEM(pos, struct query, link);
-        q->forgotten = q->forgotten || q->arg == arg;
+    struct list gone; /* collected first, because the end of one query may end others */
+
+    list_init(&gone);
+    LIST_EACH_SAFE (pos, &n->queries) {
+        if (LIST_ITEM(pos, struct query, link)->arg == arg) {
+            list_remove(pos);
+            list_push_back(&gone, pos);
+        }
+    }
+    while (!list_empty(&gone)) {
+        struct query *q = LIST_ITEM(gone.next, struct query, link);
+        query_unlink(q);
+        if (q->is_cancellable) {
+            query_free(q);
+        }
     }
     BASE_NOTIFY(n, forget, n, arg);
 }

@@ -36,16 +36,12 @@ int node_job_write_row(struct node *n, const struct job *job, table_done_fn *don
 
 static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
 {
-    struct query *q = arg;
+    struct answer_error e = { 0 };
 
-    if (!q->forgotten) {
-        struct answer_error e = { 0 };
-        if (status != 0) {
-            e = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
-        }
-        q->fn.job(q->arg, status != 0 ? &e : NULL, status != 0 ? NULL : job, created, changed);
+    if (status != 0) {
+        e = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
     }
-    query_free(q);
+    query_answer_job(arg, status != 0 ? &e : NULL, status != 0 ? NULL : job, created, changed);
 }
 
 struct change {
@@ -139,10 +135,7 @@ static int revision_choose(struct change *x, const struct job *now, uint32_t las
 /* Responds with q->error, and frees the query. */
 static void refuse(struct query *q)
 {
-    if (!q->forgotten) {
-        q->fn.job(q->arg, &q->error, NULL, false, false);
-    }
-    query_free(q);
+    query_answer_job(q, &q->error, NULL, false, false);
 }
 
 static void refuse_row(struct query *q, int rc, const struct err *e)
@@ -234,10 +227,7 @@ static void answer_parsed(void *arg)
     const struct change *x = arg;
     struct query *q = x->query;
 
-    if (!q->forgotten) {
-        q->fn.job(q->arg, x->job == NULL ? &q->error : NULL, x->job, false, false);
-    }
-    query_free(q);
+    query_answer_job(q, x->job == NULL ? &q->error : NULL, x->job, false, false);
 }
 
 /* Parses and checks a document. If that fails, or if `answer` is set, it schedules the response and
@@ -283,7 +273,7 @@ void node_job_check(struct node *n, const struct caller *caller, struct str name
 
 void node_job_get(struct node *n, struct str name, uint32_t revision, answer_job_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, NULL, arg);
+    struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.job = fn;
     base_asked(job_store_get_job(n->store, scope_of(q), name, revision, on_job, q));
@@ -378,21 +368,19 @@ void node_job_delete(struct node *n, struct str name, uint32_t if_match, answer_
 static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t n, bool more)
 {
     struct query *q = arg;
+    struct answer_error e = { 0 };
 
-    if (!q->forgotten) {
-        struct answer_error e = { 0 };
-        if (status != 0) {
-            e = answer_of_store(status, ANSWER_INTERNAL, "job");
-        }
-        q->fn.jobs(q->arg, status != 0 ? &e : NULL, jobs, status != 0 ? 0 : n,
-                   status == 0 && more && n > 0 ? jobs[n - 1]->name : NULL);
+    if (status != 0) {
+        e = answer_of_store(status, ANSWER_INTERNAL, "job");
     }
+    q->fn.jobs(q->arg, status != 0 ? &e : NULL, jobs, status != 0 ? 0 : n,
+               status == 0 && more && n > 0 ? jobs[n - 1]->name : NULL);
     query_free(q);
 }
 
 void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, NULL, arg);
+    struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.jobs = fn;
     base_asked(job_store_list_jobs(n->store, scope_of(q), after, limit, on_jobs, q));
@@ -401,7 +389,7 @@ void node_job_list(struct node *n, struct str after, size_t limit, answer_jobs_f
 void node_job_list_revisions(struct node *n, struct str name, uint32_t below, size_t limit,
                              answer_jobs_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, NULL, arg);
+    struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.jobs = fn;
     base_asked(job_store_list_revisions(n->store, scope_of(q), name, below, limit, on_jobs, q));

@@ -89,18 +89,16 @@ static void submit(struct again *x, struct job *job)
     char name[64] = "";
     int rc = 0;
 
-    if (!q->forgotten && job != NULL && is_debug) {
+    if (job != NULL && is_debug) {
         make_debug(x, job);
     }
-    if (!q->forgotten && x->error.code == ANSWER_OK && run->payload_bytes != 0 &&
+    if (x->error.code == ANSWER_OK && run->payload_bytes != 0 &&
         (rc = payload_share(q->node, run->id, &payload, name)) != 0) {
         refuse(x, ANSWER_CONFLICT, "the run's payload is not here any more: %s", err_name(rc));
     }
-    if (q->forgotten || job == NULL || x->error.code != ANSWER_OK) {
+    if (job == NULL || x->error.code != ANSWER_OK) {
         job_free(job);
-        if (!q->forgotten) {
-            runs_refuse(q->node, &x->error, q->fn.run, q->arg);
-        }
+        runs_refuse(q->node, &x->error, q->fn.run, q->arg);
         query_free(q);
         return;
     }
@@ -189,7 +187,7 @@ static struct json_doc *command_copy(const struct json *command)
 void runs_again(struct node *n, struct ulid id, const struct runs_again_args *args,
                 answer_run_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, NULL, arg);
+    struct query *q = query_new_cancellable(n, NULL, arg);
     struct again *x = base_alloc(scope_of(q), sizeof *x + args->term.n, again_release);
 
     q->id = id;

@@ -188,17 +188,25 @@ void runs_pause(struct node *n, const struct caller *caller, struct str job, boo
     log_info("the queue of job '%.*s' %s", STR_ARG(job), paused ? "is paused" : "goes on");
 }
 
+static void answer_with_batch(void *arg)
+{
+    struct query *q = arg;
+
+    if (q->error.code != ANSWER_OK) {
+        query_answer_run(q, &q->error, NULL, false);
+    } else {
+        runs_get(q->node, q->id, query_answer_run, q);
+    }
+}
+
 static void on_batch_written(void *arg, int status)
 {
     struct query *q = arg;
 
-    if (!q->forgotten && (status == 0 || status == -ENOENT)) {
-        runs_get(q->node, q->id, q->fn.run, q->arg);
-    } else if (!q->forgotten) {
-        const struct answer_error e = answer_of_store(status, ANSWER_INTERNAL, "batch");
-        runs_refuse(q->node, &e, q->fn.run, q->arg);
+    if (status != 0 && status != -ENOENT) {
+        q->error = answer_of_store(status, ANSWER_INTERNAL, "batch");
     }
-    query_free(q);
+    scope_defer_post(scope_of(q), &q->later, answer_with_batch, q);
 }
 
 /* Refuses to pause or resume a batch that is not active here. The error says either that the id is
@@ -208,12 +216,8 @@ static void on_idle_batch(void *arg, const struct answer_error *error, const str
 {
     static const struct answer_error idle = { .code = ANSWER_CONFLICT,
                                               .detail = "no batch with this id is at work" };
-    struct query *q = arg;
 
-    if (!q->forgotten) {
-        runs_refuse(q->node, error != NULL ? error : &idle, q->fn.run, q->arg);
-    }
-    query_free(q);
+    query_answer_run(arg, error != NULL ? error : &idle, NULL, false);
 }
 
 void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,

@@ -43,9 +43,7 @@ static void report(void *arg)
     struct node *n = q->node;
     struct run run;
 
-    if (q->forgotten) {
-        query_free(q);
-    } else if (!job_core_run(queue_of(n), q->id, &run)) {
+    if (!job_core_run(queue_of(n), q->id, &run)) {
         base_asked(
             job_store_set_progress(n->store, scope_of(q), q->id, &x->progress, on_stored, x));
     } else if (run_is_ended(&run)) {
@@ -61,7 +59,7 @@ static void report(void *arg)
 void runs_set_progress(struct node *n, struct ulid id, const struct run_progress *progress,
                        answer_text_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, fn, arg);
+    struct query *q = query_new_cancellable(n, fn, arg);
     struct reporting *x = base_alloc(scope_of(q), sizeof *x, NULL);
 
     q->id = id;

@@ -52,19 +52,14 @@ void runs_refresh_record(struct node *n, struct run *run)
 
 static void answer_run(struct query *q, int status, const struct run *run)
 {
-    struct run now;
-
-    if (!q->forgotten) {
-        struct answer_error e = { 0 };
-        if (status != 0) {
-            e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
-        } else {
-            now = *run;
-            runs_refresh_record(q->node, &now);
-        }
-        q->fn.run(q->arg, status != 0 ? &e : NULL, status != 0 ? NULL : &now, false);
+    if (status != 0) {
+        const struct answer_error e = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
+        query_answer_run(q, &e, NULL, false);
+        return;
     }
-    query_free(q);
+    struct run now = *run;
+    runs_refresh_record(q->node, &now);
+    query_answer_run(q, NULL, &now, false);
 }
 
 static void on_tombstone(void *arg, int status, const struct run *tombstone, const struct job *spec)
@@ -73,12 +68,11 @@ static void on_tombstone(void *arg, int status, const struct run *tombstone, con
                                                  .detail = "the run was deleted" };
     struct query *q = arg;
 
-    if (status != 0 || q->forgotten) {
+    if (status != 0) {
         answer_run(q, -ENOENT, NULL);
         return;
     }
-    q->fn.run(q->arg, &deleted, NULL, false);
-    query_free(q);
+    query_answer_run(q, &deleted, NULL, false);
 }
 
 /* Responds with the run's record from the store, or with that of an attempt that runs here for
@@ -109,7 +103,7 @@ static void on_run(void *arg, int status, const struct run *run, bool own)
 
 void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, NULL, arg);
+    struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->id = id;
     q->fn.run = fn;
@@ -119,20 +113,18 @@ void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 static void on_runs(void *arg, int status, const struct run *runs, size_t n, bool more)
 {
     struct query *q = arg;
+    struct answer_error e = { 0 };
 
-    if (!q->forgotten) {
-        struct answer_error e = { 0 };
-        if (status != 0) {
-            e = answer_of_store(status, ANSWER_INTERNAL, "run");
-        }
-        q->fn.runs(q->arg, status != 0 ? &e : NULL, runs, status != 0 ? 0 : n, more);
+    if (status != 0) {
+        e = answer_of_store(status, ANSWER_INTERNAL, "run");
     }
+    q->fn.runs(q->arg, status != 0 ? &e : NULL, runs, status != 0 ? 0 : n, more);
     query_free(q);
 }
 
 void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, NULL, arg);
+    struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.runs = fn;
     base_asked(job_store_attempts(n->store, scope_of(q), id, on_runs, q));
@@ -147,10 +139,10 @@ static void on_found(void *arg, int status, struct job_store_found *found)
             say_more(q->node, &found->runs[i]);
         }
     }
-    if (!q->forgotten && status != 0) {
+    if (status != 0) {
         const struct answer_error e = answer_of_store(status, ANSWER_INTERNAL, "run");
         q->fn.found(q->arg, &e, NULL);
-    } else if (!q->forgotten) {
+    } else {
         q->fn.found(q->arg, NULL, found);
     }
     query_free(q);
@@ -158,7 +150,7 @@ static void on_found(void *arg, int status, struct job_store_found *found)
 
 void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, NULL, arg);
+    struct query *q = query_new_cancellable(n, NULL, arg);
     uint32_t others[MEMBERS_MAX];
     struct job_store_members members = { .self = n->id32, .others = others };
 

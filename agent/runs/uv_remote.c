@@ -447,6 +447,18 @@ static void on_barrier(void *arg, int status)
     }
 }
 
+/* An executor's report that waits until the run's end is durable. */
+struct end_wait {
+    struct list link;
+    struct scope_hook unlink;
+    struct query *query;
+};
+
+static void unlink_end_wait(void *arg)
+{
+    list_remove(&((struct end_wait *)arg)->link);
+}
+
 /* Responds "kept" to the executor once the attempt's end is durable. */
 static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
 {
@@ -455,9 +467,11 @@ static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
     if (!job_core_run(queue_of(n), id, &now)) {
         executor_say(q, PEER_SAYS_KEPT); /* the run has already ended durably */
     } else if (run_is_ended(&now)) {
+        struct end_wait *w = base_alloc(scope_of(q), sizeof *w, NULL);
         q->id = id;
-        list_remove(&q->link);
-        list_push_back(&n->runs->remotes.end_waits, &q->link);
+        w->query = q;
+        list_push_back(&n->runs->remotes.end_waits, &w->link);
+        scope_hook_add(scope_of(q), &w->unlink, unlink_end_wait, w);
     } else {
         /* The run is queued again. That change went to the store earlier, so write the record once
          * more: when this write is durable, the earlier one is too. */
@@ -468,12 +482,11 @@ static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
 static void end_waits_answer(struct node *n, struct ulid id, bool kept)
 {
     LIST_EACH_SAFE (pos, &n->runs->remotes.end_waits) {
-        struct query *q = LIST_ITEM(pos, struct query, link);
+        struct query *q = LIST_ITEM(pos, struct end_wait, link)->query;
         if (!ulid_eq(q->id, id)) {
             continue;
         }
-        list_remove(&q->link);
-        list_push_back(&n->queries, &q->link);
+        list_remove(pos);
         if (kept) {
             executor_say(q, PEER_SAYS_KEPT);
         } else {
@@ -604,14 +617,6 @@ void runs_remote_drop(struct node *n, struct ulid id)
     end_waits_answer(n, id, false);
     if (r != NULL) {
         remote_free(r);
-    }
-}
-
-void runs_remote_forget(struct node *n, const void *arg)
-{
-    LIST_EACH (pos, &n->runs->remotes.end_waits) {
-        struct query *q = LIST_ITEM(pos, struct query, link);
-        q->forgotten = q->forgotten || q->arg == arg;
     }
 }
 

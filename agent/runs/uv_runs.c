@@ -402,12 +402,6 @@ static void on_job_gone(struct node *n, const char *name)
     runs_job_changed(n, str_of(name));
 }
 
-static void forget(struct node *n, const void *arg)
-{
-    runs_requests_forget(n, arg);
-    runs_remote_forget(n, arg);
-}
-
 static void release(struct node *n)
 {
     struct runs *r = n->runs;
@@ -436,6 +430,6 @@ const struct node_part runs_part = {
     .job = on_job,
     .job_gone = on_job_gone,
     .run_ended = runs_pause_ended,
-    .forget = forget,
+    .forget = runs_requests_forget,
     .release = release,
 };

@@ -65,7 +65,7 @@ struct runs {
     struct { /* uv_remote.c: this node's runs that have an attempt on a peer */
         struct list list;
         struct map by_run;
-        /* struct query: end reports that get their response once the end is durable */
+        /* struct end_wait: end reports that get their response once the end is durable */
         struct list end_waits;
         uint64_t check_ms; /* when the peers are next asked about their attempts */
     } remotes;
@@ -235,7 +235,6 @@ void runs_remote_recover(struct node *n, const struct run *run);
 void runs_remote_ended(struct node *n, const struct run *run);
 void runs_remote_peer_gone(struct node *n, const char *peer);
 void runs_remote_tick(struct node *n);
-void runs_remote_forget(struct node *n, const void *arg);
 /* After a failover: tracks the attempt on run->node, and sends that node the new epoch at the next
  * tick. */
 void runs_remote_adopt(struct node *n, const struct run *run);

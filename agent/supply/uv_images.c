@@ -13,10 +13,7 @@ static void answer(struct query *q, int status, const struct err *e, struct str 
 
     (void)snprintf(error.detail, sizeof(error.detail), "%s",
                    e != NULL ? err_text(e) : err_name(status));
-    if (!q->forgotten) {
-        q->fn.text(q->arg, status != 0 ? &error : NULL, text);
-    }
-    query_free(q);
+    query_answer_text(q, status != 0 ? &error : NULL, text);
 }
 
 static void on_list(void *arg, int status, struct str text, const struct err *e)

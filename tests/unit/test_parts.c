@@ -200,6 +200,28 @@ TEST(an_answer_that_does_not_fit)
     world_free(w);
 }
 
+TEST(a_caller_that_goes_ends_only_its_cancellable_queries)
+{
+    struct world *w = world_new();
+    struct node *n = &w->node;
+    enum answer_code gone = ANSWER_STARTING;
+    enum answer_code stays = ANSWER_STARTING;
+    list_init(&n->queries);
+    n->parts = (const struct node_part *const[]){ NULL };
+    struct query *reading = query_new_cancellable(n, on_text, &gone);
+    struct query *writing = query_new(n, on_text, &gone);
+    struct query *other = query_new_cancellable(n, on_text, &stays);
+    query_forget(n, &gone);
+    assert_true(scope_ended(scope_of(reading)));
+    assert_false(scope_ended(scope_of(writing)));
+    query_answer(writing);
+    query_answer(other);
+    assert_int_equal(gone, ANSWER_STARTING);
+    assert_int_equal(stays, ANSWER_OK);
+    assert_true(list_empty(&n->queries));
+    world_free(w);
+}
+
 static int one_thread(void **state)
 {
     return setenv("UV_THREADPOOL_SIZE", "1", 1);

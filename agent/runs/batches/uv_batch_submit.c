@@ -77,10 +77,7 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
         run = &warned;
     }
     b->taking = scope_free(b->taking);
-    if (!q->forgotten) {
-        q->fn.run(q->arg, error, run, replayed);
-    }
-    query_free(q);
+    query_answer_run(q, error, run, replayed);
 }
 
 static void refuse(struct batch_submit *b, enum answer_code code)

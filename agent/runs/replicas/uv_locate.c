@@ -250,7 +250,7 @@ static void located(void *arg, const char *name, const struct run *run)
 
 void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, fn, arg);
+    struct query *q = query_new_cancellable(n, fn, arg);
 
     runs_locate(n, scope_of(q), id, far, located, q);
 }
@@ -258,17 +258,13 @@ void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, vo
 static void located_record(void *arg, const char *name, const struct run *run)
 {
     const struct answer_error e = answer_of_store(-ENOENT, ANSWER_UNKNOWN_RUN, "run");
-    struct query *q = arg;
 
-    if (!q->forgotten) {
-        q->fn.run(q->arg, run == NULL ? &e : NULL, run, false);
-    }
-    query_free(q);
+    query_answer_run(arg, run == NULL ? &e : NULL, run, false);
 }
 
 void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 {
-    struct query *q = query_new(n, NULL, arg);
+    struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.run = fn;
     runs_locate(n, scope_of(q), id, true, located_record, q);

@@ -258,10 +258,7 @@ static void answer_retry(struct query *q, const struct run *run, const char *why
     (void)snprintf(
         error.detail, sizeof error.detail,
         "the step cannot be started again: %s; `agent retry --new` repeats a step before it", why);
-    if (!q->forgotten) {
-        q->fn.run(q->arg, run == NULL ? &error : NULL, run, false);
-    }
-    query_free(q);
+    query_answer_run(q, run == NULL ? &error : NULL, run, false);
 }
 
 /* Finishes a pending start without a new run. */

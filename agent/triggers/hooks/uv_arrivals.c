@@ -79,10 +79,7 @@ static void on_run(void *arg, const struct answer_error *error, const struct run
                             : replayed    ? DELIVERY_REPLAYED
                                           : DELIVERY_ACCEPTED,
                             error == NULL ? &run->id : NULL, error != NULL ? error->detail : "");
-    if (!q->forgotten && q->fn.run != NULL) {
-        q->fn.run(q->arg, error, run, replayed);
-    }
-    query_free(q);
+    query_answer_run(q, error, run, replayed);
 }
 
 static void submit(struct arrival *a)

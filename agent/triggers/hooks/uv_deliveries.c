@@ -429,11 +429,12 @@ static void was_read(void *arg)
     if (r->again != NULL) {
         if (job->rc == 0) {
             (void)str_copy(job->found->asked_by, sizeof job->found->asked_by, str_of(q->state));
-            r->again(q->node, TAKE(job->found), q->forgotten ? NULL : q->fn.run, q->arg);
-        } else if (!q->forgotten) {
-            triggers_refuse(q->node, code, why, q->fn.run, q->arg);
+            r->again(q->node, TAKE(job->found), query_answer_run, q);
+        } else {
+            q->error.code = code;
+            (void)str_copy(q->error.detail, sizeof q->error.detail, str_of(why));
+            query_answer_run(q, &q->error, NULL, false);
         }
-        query_free(q);
     } else if (job->rc != 0) {
         query_refuse(q, code, "%s", why);
     } else {

@@ -27,10 +27,8 @@ static void poll_state(void *arg)
 {
     struct request *r = arg;
 
-    if (r->query->forgotten) {
-        query_free(r->query);
-    } else if (loop_now_ms(r->node->loop) >= r->until_ms ||
-               !pipelines_is_open_here(r->node, r->command.run)) {
+    if (loop_now_ms(r->node->loop) >= r->until_ms ||
+        !pipelines_is_open_here(r->node, r->command.run)) {
         read_view(r);
     }
 }
@@ -158,7 +156,7 @@ void pipelines_get(struct node *n, const struct caller *caller, struct ulid run,
 {
     const struct pipelines_command none = { PIPELINES_VERBS, run, .caller = *caller };
 
-    begin_request(query_new(n, fn, arg), &none, wait_ms);
+    begin_request(query_new_cancellable(n, fn, arg), &none, wait_ms);
 }
 
 void pipelines_cancel(struct node *n, const struct caller *caller, struct ulid run,

@@ -1,5 +1,4 @@
-/* Rewrites a document's schedules into the form that every release reads (plain.h), where one
- * exists. */
+/* Rewrites a document's schedules into plain cron syntax (plain.h), where possible. */
 #include <errno.h>
 
 #include "agent/triggers/schedules/plain.h"
