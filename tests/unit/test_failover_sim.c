@@ -45,6 +45,20 @@ SCENARIO(a_replica_node_that_fails_during_the_acceptance_is_replaced)
     virtual_cluster_stop();
 }
 
+SCENARIO(a_former_replica_node_is_listed_again_when_its_replacement_dies)
+{
+    begin_cluster(3, 2, ONLY_ON("n0"));
+    const struct run run = start_run();
+    const size_t first = script_host_of(run.replica_nodes[0]);
+    script_power_off(first);
+    SCRIPT_AWAIT(script_record(0, run.id).replica_nodes[0] != run.replica_nodes[0]);
+    virtual_node_start(&virtual_hosts[first]);
+    script_pass(10);
+    script_power_off(script_host_of(script_record(0, run.id).replica_nodes[0]));
+    SCRIPT_AWAIT(script_record(0, run.id).replica_nodes[0] == run.replica_nodes[0]);
+    virtual_cluster_stop();
+}
+
 SCENARIO(a_replica_node_with_a_new_disk_gets_the_whole_run_again)
 {
     begin_cluster(2, 2, ONLY_ON("n0"));

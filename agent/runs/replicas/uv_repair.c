@@ -107,7 +107,8 @@ static void repair_unfinished(struct node *n)
             continue;
         }
         for (unsigned i = 0; i < c->n; i++) {
-            if (!c->to[i].drop && runs_ids_have(good, good_len, c->to[i].id)) {
+            if (runs_replication_is_listed(&c->to[i]) &&
+                runs_ids_have(good, good_len, c->to[i].id)) {
                 replica_nodes[chosen++] = c->to[i].id;
                 confirmed += c->to[i].has || c->run != NULL ? 1 : 0;
             }

@@ -90,6 +90,9 @@ static void sync_replica_nodes(struct runs_replication *c, const struct run *run
         (void)replica_node_at(c, run->replica_nodes[i], has, run->replica_nodes,
                               run->replica_nodes_len);
     }
+    for (unsigned i = 0; i < c->n; i++) {
+        c->to[i].is_listed = runs_ids_have(run->replica_nodes, run->replica_nodes_len, c->to[i].id);
+    }
 }
 
 static struct runs_replication *runs_replication_new(struct node *n, const struct run *run,
@@ -183,11 +186,17 @@ static size_t order_of(const struct node *n, const struct run *run, uint32_t *re
                                   want - len);
 }
 
+bool runs_replication_is_listed(const struct runs_replication_at *h)
+{
+    /* While the run is being accepted, its record is written from the entries. */
+    return !h->drop && (h->is_listed || h->copy->run != NULL);
+}
+
 static bool is_replica_node(struct runs_replication *c, uint32_t id)
 {
     const struct runs_replication_at *h = runs_replication_at_node(c, id);
 
-    return h != NULL && !h->drop;
+    return h != NULL && runs_replication_is_listed(h);
 }
 
 uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed)
@@ -410,7 +419,7 @@ void runs_replication_failed(struct runs_replication_at *h)
     uint32_t next = runs_replication_next_node(c, h->id);
     if (next != 0) {
         CODE_PROBE(replica_node_replaced_in_acceptance);
-        *h = (struct runs_replication_at){ .copy = c, .id = next };
+        *h = (struct runs_replication_at){ .copy = c, .id = next, .is_listed = true };
         list_init(&h->link);
     } else {
         unsigned at = (unsigned)(h - c->to);

@@ -49,6 +49,7 @@ struct runs_replication_at {
     bool sending;
     uint8_t comparison; /* enum runs_comparison */
     bool drop;          /* the node is no longer a replica node, and is told to drop its replica */
+    bool is_listed;     /* the run's record names the node; a former replica node is just told */
     bool whole;         /* the node is or becomes the owner, and gets outputs of any size */
 };
 
@@ -87,6 +88,8 @@ struct runs_replication {
 };
 
 /* -- uv_replication.c -- */
+/* Is the node one of the run's replica nodes, which take the run over when its owner dies? */
+bool runs_replication_is_listed(const struct runs_replication_at *h);
 /* Chooses the replica nodes of a new run, and writes them into its record. */
 void runs_replication_choose(const struct node *n, struct run *run);
 /* Are enough members alive to give a new run store.replicas_min replicas? */
