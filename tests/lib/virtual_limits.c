@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "agent/cluster/uv_fitness.h"
+#include "agent/gossip/uv_gossip.h"
 #include "common/insist.h"
 #include "common/log.h"
 #include "common/mem.h"
@@ -459,14 +460,22 @@ static void restart_all(bool at_once)
     }
 }
 
-/* A split lasts until gossip has found the other side again. */
+static bool is_alive_at(const struct virtual_host *h, const struct virtual_host *other)
+{
+    struct gossip_view v;
+
+    return gossip_find(gossip_shell_core(h->gossip), str_of(other->name), &v) &&
+           v.state == GOSSIP_ALIVE;
+}
+
+/* A split lasts until gossip has found the other side again. Two nodes that still suspect each
+ * other have not: they may declare each other dead a moment after the network is repaired. */
 static bool is_split(void)
 {
     for (uint32_t i = 0; i < HOSTS * HOSTS; i++) {
         const struct virtual_host *a = &virtual_hosts[i / HOSTS];
         const struct virtual_host *b = &virtual_hosts[i % HOSTS];
-        if (is_serving(a) && is_serving(b) && !virtual_node_sees(a, b) &&
-            !virtual_node_sees(b, a)) {
+        if (a != b && is_serving(a) && is_serving(b) && !is_alive_at(a, b) && !is_alive_at(b, a)) {
             return true;
         }
     }
