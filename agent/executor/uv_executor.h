@@ -47,7 +47,8 @@ struct executor_owner {
      * start will count against its job's rates even if this node dies. */
     void (*announce_start)(struct node *n, struct scope *scope, const struct run *run,
                            void (*fn)(void *arg, bool in_time), void *arg);
-    /* An attempt of another node's run has begun here. */
+    /* An attempt of another node's run was accepted here, and has begun here. */
+    void (*remote_attempt_taken)(struct node *n, const struct run *run);
     void (*remote_attempt_began)(struct node *n, const struct run *run);
     /* Such an attempt has ended, and its files are still here. */
     void (*remote_attempt_ended)(struct node *n, const struct run *run, const char *owner);

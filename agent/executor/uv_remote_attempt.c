@@ -515,6 +515,7 @@ void executor_offered(struct node *n, struct query *q, struct str from, struct s
             if (o.link.bytes != 0) {
                 n->executor->owner->link_payload(n, &o, owner);
             }
+            n->executor->owner->remote_attempt_taken(n, &o.run);
             take(n, q, &o, owner);
         } else {
             executor_say(q, says);

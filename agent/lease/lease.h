@@ -157,6 +157,9 @@ int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 /* Like lease_started(), but called on the attempt's executor. An owner that restarts may place an
  * attempt a second time, so each executor's start counts. */
 int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ago_ms);
+/* Call when the attempt may start again, because its owner has restarted or changed. An earlier
+ * start moves to a ticket of its own, so that rates count both. lease_ask() does this itself. */
+int lease_detach_start(struct lease *l, struct lease_id id);
 struct lease_left_start {
     struct lease_id id;
     char job[LEASE_NAME_CAP], key[LEASE_NAME_CAP];

@@ -9,6 +9,9 @@
 #include "common/rendezvous.h"
 
 enum { IN_USE = LEASE_LINE_WANTS | LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS };
+/* Added to an attempt's number to name an earlier start of that attempt. Odd, so that repeated
+ * additions reach every number. */
+enum { DETACHED_STEP = 0x1000001 };
 
 uint8_t lease_shard_of(const struct lease_job *job)
 {
@@ -183,9 +186,31 @@ static unsigned with(const struct ticket *t, unsigned set, unsigned clear)
 
 /* ---- calls from the run's owner and its executor ---- */
 
+int lease_detach_start(struct lease *l, struct lease_id id)
+{
+    const unsigned start_bits = LEASE_LINE_STARTED | LEASE_LINE_HERE;
+    struct ticket *t = find(l, &id);
+
+    if (t == NULL || (t->state & LEASE_LINE_STARTED) == 0) {
+        return 0;
+    }
+    struct lease_use use = { .id = id, .job = &t->job->spec, .key = t->key };
+    while (find(l, &use.id) != NULL) {
+        use.id.attempt += DETACHED_STEP;
+    }
+    struct ticket *detached = get(l, &use);
+    if (detached == NULL) {
+        return -ENOMEM;
+    }
+    detached->started_ms = t->started_ms;
+    update(l, detached, t->state & start_bits);
+    update(l, t, with(t, 0, start_bits | LEASE_LINE_ENDED));
+    return 0;
+}
+
 int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsigned flags)
 {
-    struct ticket *t = get(l, use);
+    struct ticket *t = lease_detach_start(l, use->id) == 0 ? get(l, use) : NULL;
 
     if (t == NULL) {
         return -ENOMEM;

@@ -212,6 +212,7 @@ static const struct executor_owner as_owner = {
     .has = exec_has,
     .permits = runs_lease_permits,
     .announce_start = announce_start,
+    .remote_attempt_taken = runs_lease_detach_start,
     .remote_attempt_began = runs_lease_started,
     .remote_attempt_ended = runs_linked_keep,
     .link_payload = runs_linked_take,

@@ -315,6 +315,23 @@ TEST(a_rate_holds_through_restarts_and_drains)
     }
 }
 
+TEST(an_attempt_that_asks_again_after_its_start_counts_each_start)
+{
+    begin(1, (struct lease_limit){ .starts = 3, .period_ms = 10000 });
+    const size_t run = submit(0, 0, 100);
+    for (unsigned i = 0; i < 3; i++) {
+        pass(2000);
+        assert_int_equal(w.runs[run].state, ENDED);
+        w.runs[run] = (struct attempt){ .state = WAITING, .ends_ms = 100 };
+        ask(run);
+    }
+    pass(2000);
+    assert_int_equal(w.runs[run].state, WAITING);
+    pass(4000);
+    assert_int_equal(w.runs[run].state, ENDED);
+    end();
+}
+
 TEST(the_oldest_run_goes_first_also_at_a_new_coordinator)
 {
     begin(1, (struct lease_limit){ .concurrency = 1 });

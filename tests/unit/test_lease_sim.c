@@ -81,3 +81,37 @@ SCENARIO(an_attempt_on_an_unreachable_node_keeps_its_permit_for_one_lease)
     assert_int_equal(script_seen.starts, 2);
     virtual_cluster_stop();
 }
+
+SCENARIO(both_starts_count_when_a_restarted_owner_places_an_attempt_on_the_same_node_again)
+{
+    script_begin(&(struct script_cluster){ test_seed("lease"), 2, 1, 1 });
+    script_pass(2);
+    const size_t executor = find_coordinator(0);
+    const size_t owner = 1 - executor;
+    apply_on_host(executor, "\"rate\":\"2/60s\"");
+    script_intercept(owner, executor, "lease", VIRTUAL_RESET);
+    const struct ulid id = script_accept(owner, "").id;
+    script_pass(1);
+    virtual_disk_set(&virtual_hosts[owner], VIRTUAL_DISK_HANGS); /* the placement is not stored */
+    script_intercept(owner, executor, NULL, VIRTUAL_DELIVERED);
+    script_intercept(executor, owner, "started", VIRTUAL_RESET);
+    SCRIPT_AWAIT(script_seen.starts == 1);
+    const uint64_t started_us = virtual_now_us();
+    virtual_node_kill(&virtual_hosts[owner], true);
+    virtual_hosts[owner].writes_left = 0;
+    virtual_disk_set(&virtual_hosts[owner], VIRTUAL_DISK_WORKS);
+    script_intercept(owner, executor, "lease", VIRTUAL_RESET);
+    script_intercept(executor, owner, NULL, VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(virtual_node_is_down(&virtual_hosts[owner]));
+    virtual_node_start(&virtual_hosts[owner]);
+    SCRIPT_AWAIT(!virtual_boxes_have(&virtual_hosts[executor], id, true));
+    script_pass(2);
+    script_intercept(owner, executor, NULL, VIRTUAL_DELIVERED);
+    SCRIPT_AWAIT(script_seen.starts == 2);
+    assert_int_equal(script_record(owner, id).attempt, 1);
+    (void)script_accept(owner, "");
+    virtual_run(started_us + 59000000);
+    assert_int_equal(script_seen.starts, 2);
+    SCRIPT_AWAIT(script_seen.starts == 3);
+    virtual_cluster_stop();
+}

@@ -62,6 +62,16 @@ void runs_lease_started(struct node *n, const struct run *run)
     }
 }
 
+void runs_lease_detach_start(struct node *n, const struct run *run)
+{
+    struct lease_job job;
+    struct lease_use use;
+
+    if (runs_lease_use(n, run, &job, &use) != 0) {
+        runs_lease_asked(lease_detach_start(runs_lease(n), use.id));
+    }
+}
+
 void runs_lease_hold(struct node *n, const struct run *run, bool started)
 {
     struct lease_job job;
