@@ -9,8 +9,6 @@
 
 #define EXEC "exec:"
 
-enum { COMMON_NAME_MAX = 64 }; /* of a certificate (RFC 5280) */
-
 static bool is_separator(char c)
 {
     return c == ',' || c == ' ' || c == '\t' || c == '\r' || c == '\n';
@@ -76,10 +74,6 @@ int settings_managed_check(const struct settings *s, struct err *e)
     if (!s->cluster.managed) {
         return s->cluster.token[0] != '\0' ? err_say(e, -EINVAL, "cluster.token needs cluster.join")
                                            : 0;
-    }
-    if (strlen(s->node.name) > COMMON_NAME_MAX) {
-        return err_say(e, -EINVAL, "node.name has more than %d bytes, the limit of a certificate",
-                       COMMON_NAME_MAX);
     }
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         if (files[i].value[0] != '\0') {

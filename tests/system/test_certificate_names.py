@@ -53,6 +53,6 @@ def test_a_node_may_be_named_by_an_address(site, image_tar):
         asked.cli("submit", "--wait", "--require", f"node.name={runner.name}", IMAGE, "true")
 
 
-def test_a_name_that_fits_no_certificate_is_refused_before_the_join(site):
-    assert "node.name has more than 64 bytes" in refused(
-        site.machine(node__name="n" * 65), "join", f"{NET}.1", "--token", site.made["join_token"])
+def test_the_refusal_of_a_long_node_name_states_the_limit(site):
+    assert "node.name must have 1 to 63" in refused(
+        site.machine(node__name="n" * 64), "join", f"{NET}.1", "--token", site.made["join_token"])

@@ -139,7 +139,8 @@ static void join_body(void *arg, struct http_req *req, int status, struct str bo
     const struct str name = json_slice(json_root(doc), "name");
     const struct member *m = member_find(c->api->node, name);
     if (!is_node_name(name)) {
-        api_fail(c, 422, "invalid_document", "name: must be the name of the node that joins");
+        api_fail(c, 422, "invalid_document",
+                 "name: node.name must have 1 to %d printable characters", RUN_NODE_CAP - 1);
     } else if (!json_flag(json_root(doc), "again") &&
                (base_is_self(c->api->node, name) || (m != NULL && m->alive))) {
         api_fail(
