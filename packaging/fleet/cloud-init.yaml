@@ -13,6 +13,8 @@ write_files:
       labels = pool=spot
       [cluster]
       leave_on_stop = yes
+      [sandbox]
+      nat_forwarding = yes
 packages: [curl, ca-certificates]
 runcmd:
   - |

@@ -192,6 +192,19 @@ if [ "$(id -u)" -eq 0 ]; then
         [ -e "$root/$left" ] && fail "/$left is left after purge"
     done
 
+    # The settings of `agent init` need the keys that a purge deletes. A file written by hand stays.
+    in_root -i "$deb"
+    chmod 711 "$dir" # the user nobody writes the keys
+    HOME=$dir XDG_CONFIG_HOME='' "$build/agent" init --config "$root/etc/agent/agent.conf" \
+        --node.data_dir="$root/var/lib/agent" --node.user=nobody \
+        --gossip.advertise=127.0.0.1:7946 >/dev/null || fail "agent init failed"
+    in_root -P agent
+    [ -e "$root/etc/agent" ] && fail "the settings of agent init are left after purge"
+    in_root -i "$deb"
+    echo '[node]' >"$root/etc/agent/conf.d/cluster.conf"
+    in_root -P agent
+    [ -e "$root/etc/agent/conf.d/cluster.conf" ] || fail "purge took a file written by hand"
+
     # 'make install' on a machine without the user: in an /etc of its own.
     cp -a /etc "$dir/etc"
     sed -i '/^agent:/d' "$dir"/etc/{passwd,group,shadow,gshadow}
