@@ -108,9 +108,24 @@ static bool is_in_domain(struct str host, struct str domain)
     return strncasecmp(host.p + at, domain.p, domain.n) == 0 && (at == 0 || host.p[at - 1] == '.');
 }
 
+/* As in curl, the address in "ADDRESS/BITS" may be any address of the network. */
+static bool is_in_network(uint8_t kind, const uint8_t ip[16], struct str network)
+{
+    const ptrdiff_t slash = str_find(network, '/');
+    uint64_t bits = kind == EGRESS_IP4 ? 32 : 128;
+    uint8_t other[16];
+
+    if (kind_of(str_slice(network, 0, slash >= 0 ? (size_t)slash : network.n), other) != kind ||
+        (slash >= 0 &&
+         str_u64_in(str_slice(network, (size_t)slash + 1, SIZE_MAX), 0, bits, &bits) != 0)) {
+        return false;
+    }
+    return memcmp(ip, other, bits / 8) == 0 &&
+           (bits % 8 == 0 || (ip[bits / 8] ^ other[bits / 8]) >> (8 - bits % 8) == 0);
+}
+
 static bool is_named(struct str entry, struct str host, uint16_t port)
 {
-    struct egress_net net;
     uint8_t ip[16];
     uint64_t only_port = 0;
     const uint8_t kind = kind_of(host, ip);
@@ -118,18 +133,18 @@ static bool is_named(struct str entry, struct str host, uint16_t port)
     if (!split_port(&entry, &only_port) || (only_port != 0 && only_port != port)) {
         return false;
     }
-    return str_eqs(entry, "*") || (kind == EGRESS_NAME ? is_in_domain(host, entry)
-                                                       : egress_net_parse(entry, &net, NULL) == 0 &&
-                                                             egress_net_holds(&net, kind, ip));
+    return str_eqs(entry, "*") ||
+           (kind == EGRESS_NAME ? is_in_domain(host, entry) : is_in_network(kind, ip, entry));
 }
 
 static bool is_listed(struct str list, struct str host, uint16_t port)
 {
-    for (struct str words; str_split(&list, ',', &words);) {
-        for (struct str entry; str_split(&words, ' ', &entry);) {
-            if (is_named(entry, host, port)) {
+    for (size_t from = 0, at = 0; at <= list.n; at++) {
+        if (at == list.n || strchr(", \t\n", list.p[at]) != NULL) {
+            if (is_named(str_slice(list, from, at - from), host, port)) {
                 return true;
             }
+            from = at + 1;
         }
     }
     return false;

@@ -18,7 +18,7 @@ enum { OUTBOUND_HOST_CAP = 256, OUTBOUND_ACCOUNT_CAP = 512, OUTBOUND_LIST_CAP = 
 
 struct outbound_proxy {
     char host[OUTBOUND_HOST_CAP]; /* "": no proxy. An IPv6 address has no brackets */
-    uint16_t port;
+    uint16_t port;                /* 0: the variable named in `host` is unusable; fail */
     /* "user:password", percent-decoded; "": none. Never log it. */
     char account[OUTBOUND_ACCOUNT_CAP];
 };
@@ -28,7 +28,7 @@ struct outbound {
     struct outbound_proxy plain, tls; /* http_proxy, https_proxy */
     char no_proxy[OUTBOUND_LIST_CAP];
     char bundle[1024];          /* path of the system's CA bundle; the file may be missing */
-    char problem[ERR_TEXT_MAX]; /* why an environment variable was ignored; "": none was */
+    char problem[ERR_TEXT_MAX]; /* why a proxy is unusable; "": no problem */
 };
 
 /* Parses "HOST" or "HOST:PORT". An IPv6 address needs brackets only with a port. Returns 0 or

@@ -38,6 +38,7 @@
     ROW(CERTIFICATE_ENDS, "certificate_ends", NODE, WARNING, "agent ca issue") \
     ROW(CERTIFICATE_ENDED, "certificate_ended", NODE, CRITICAL, "agent ca issue") \
     ROW(BROKER_UNREACHABLE, "broker_unreachable", NODE, WARNING, "agent trigger ls") \
+    ROW(PROXY_UNUSABLE, "proxy_unusable", NODE, WARNING, PROBLEM_HELP_DOCTOR) \
     ROW(INSECURE, "insecure", NODE, INFO, "agent init") \
     ROW(SANDBOX_LIMITED, "sandbox_limited", NODE, INFO, PROBLEM_HELP_DOCTOR) \
     ROW(COUNTS_INCOMPLETE, "counts_incomplete", NODE, INFO, "agent runs -j JOB") \

@@ -140,6 +140,17 @@ static void report_mismatch(struct node *n, const struct problem_sink *sink)
     }
 }
 
+static void report_proxy(struct node *n, const struct problem_sink *sink)
+{
+    const char *name = n->settings.node.name;
+    const int64_t started_us = convert_loop_time(n, n->started_ms);
+
+    if (n->settings.outbound.problem[0] != '\0') {
+        problem_report(sink, make_node_problem(PROBLEM_PROXY_UNUSABLE, name, started_us), "%s: %s",
+                       name, n->settings.outbound.problem);
+    }
+}
+
 static void report_paused_queues(struct node *n, const struct problem_sink *sink)
 {
     struct job_job_counts c;
@@ -257,6 +268,7 @@ static const struct {
     { report_doubt, NODE_PROBLEMS_OWN },
     { report_own_warnings, NODE_PROBLEMS_OWN },
     { report_mismatch, NODE_PROBLEMS_OWN },
+    { report_proxy, NODE_PROBLEMS_OWN },
     { node_risks_report, NODE_PROBLEMS_CLUSTER },
     { report_rotation, NODE_PROBLEMS_CLUSTER },
     { node_notify_report, NODE_PROBLEMS_CLUSTER },

@@ -224,14 +224,23 @@ static void open_later(struct http_due *due)
     dial_answered(&d->connect, 0);
 }
 
+static void refuse_proxy_later(struct http_due *due)
+{
+    struct http_link *l = CONTAINER_OF(due, struct http_link, later);
+    http_link_lost(l, -EHOSTUNREACH,
+                   "connect to %.100s: the node's %s cannot be used (see 'agent status')",
+                   l->place->host, l->place->proxy->host);
+}
+
 void http_dial_start(struct http_link *l)
 {
     const struct addrinfo hints = { .ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM };
     const struct http_client_options *opt = &l->client->opt;
     const char *host = dialed_host(l->place);
-    if (l->client->opt.open != NULL) {
+    const bool is_unusable = l->place->proxy != NULL && l->place->proxy->port == 0;
+    if (is_unusable || opt->open != NULL) {
         l->state = HTTP_LINK_CONNECT;
-        l->later.fn = open_later;
+        l->later.fn = is_unusable ? refuse_proxy_later : open_later;
         (void)http_client_due(l->client, &l->later, 0); /* if this fails, the connect times out */
         return;
     }

@@ -1,5 +1,6 @@
 #include "common/sys/sys_outbound.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -8,11 +9,12 @@
 #include "common/insist.h"
 #include "common/sys/sys_proc.h"
 
-enum { PLAIN, TLS, EXCEPTIONS, VARIABLES };
+enum { PLAIN, TLS, FALLBACK, EXCEPTIONS, VARIABLES };
 
 static const char *const names[VARIABLES][2] = {
     [PLAIN] = { "http_proxy", "HTTP_PROXY" },
     [TLS] = { "https_proxy", "HTTPS_PROXY" },
+    [FALLBACK] = { "all_proxy", "ALL_PROXY" },
     [EXCEPTIONS] = { "no_proxy", "NO_PROXY" },
 };
 
@@ -30,12 +32,23 @@ static const char *name_in_force(size_t variable)
 
 static void read_proxy(size_t variable, struct outbound_proxy *ret, struct outbound *o)
 {
-    const char *name = name_in_force(variable);
+    const bool is_set = value_of(name_in_force(variable))[0] != '\0';
+    const char *name = name_in_force(is_set ? variable : FALLBACK);
+    const char *exceptions = name_in_force(EXCEPTIONS);
     struct err e = { .code = 0 };
 
-    if (value_of(name)[0] != '\0' && outbound_proxy_parse(str_of(value_of(name)), ret, &e) != 0) {
-        (void)snprintf(o->problem, sizeof o->problem, "%s is ignored: %.150s", name, err_text(&e));
+    if (value_of(name)[0] == '\0') {
+        return;
     }
+    if (str_copy(o->no_proxy, sizeof o->no_proxy, str_of(value_of(exceptions))) != 0) {
+        name = exceptions;
+        (void)err_say(&e, -E2BIG, "it is longer than %d bytes", OUTBOUND_LIST_CAP - 1);
+    } else if (outbound_proxy_parse(str_of(value_of(name)), ret, &e) == 0) {
+        return;
+    }
+    /* The port stays 0, so requests fail. They must not take a way that the operator excluded. */
+    (void)str_copy(ret->host, sizeof ret->host, str_of(name));
+    (void)snprintf(o->problem, sizeof o->problem, "%s cannot be used: %.150s", name, err_text(&e));
 }
 
 static const char *find_bundle(void)
@@ -61,18 +74,8 @@ static const char *find_bundle(void)
 
 void sys_outbound_read(struct outbound *ret)
 {
-    const char *exceptions = name_in_force(EXCEPTIONS);
-
     memset(ret, 0, sizeof *ret);
     (void)snprintf(ret->bundle, sizeof ret->bundle, "%s", find_bundle());
-    /* If no_proxy is too long to store, use no proxy at all. Otherwise the proxy would get requests
-     * for hosts that no_proxy excludes, which must not leave the site. */
-    if (str_copy(ret->no_proxy, sizeof ret->no_proxy, str_of(value_of(exceptions))) != 0) {
-        (void)snprintf(ret->problem, sizeof ret->problem,
-                       "no proxy is used: %s is longer than %d bytes", exceptions,
-                       OUTBOUND_LIST_CAP - 1);
-        return;
-    }
     read_proxy(PLAIN, &ret->plain, ret);
     read_proxy(TLS, &ret->tls, ret);
 }

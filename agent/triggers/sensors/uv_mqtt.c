@@ -60,6 +60,7 @@ struct trigger_mqtt {
     bool looking, tls;
     char *host;       /* the host to connect to: the broker or the proxy */
     struct buf proxy; /* the proxy in paho's syntax; empty: none */
+    bool is_proxy_unusable;
     MQTTAsync client;
     MQTTAsync_SSLOptions ssl;
     struct list topics; /* struct topic; used only on the loop */
@@ -300,6 +301,9 @@ static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int ref
         [5] = "it does not let this user in",
     };
 
+    if (m->is_proxy_unusable) {
+        return "the node's proxy setting cannot be used (see 'agent status')";
+    }
     if (is_denied) {
         return "it refuses the subscription";
     }
@@ -486,7 +490,8 @@ static void look_up(struct loop_timer *t)
         subscribe_all(m, false, 0);
         return;
     }
-    if (uv_getaddrinfo(m->owner.loop->uv, &m->lookup, looked_up, m->host, NULL, NULL) != 0) {
+    if (m->is_proxy_unusable ||
+        uv_getaddrinfo(m->owner.loop->uv, &m->lookup, looked_up, m->host, NULL, NULL) != 0) {
         state(m, false);
         return;
     }
@@ -534,6 +539,7 @@ static void choose_proxy(struct trigger_mqtt *m, const char *url)
     if (p == NULL) {
         return;
     }
+    m->is_proxy_unusable = p->port == 0;
     for (const char *c = p->account; *c != '\0'; c++) {
         (void)(*c == '@' || *c == '%' ? buf_addf(&m->proxy, "%%%02X", (unsigned)*c)
                                       : buf_addc(&m->proxy, *c));
