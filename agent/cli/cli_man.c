@@ -116,7 +116,8 @@ void cli_man(struct buf *out)
         { "AGENT_CA", "Speak TLS, and trust the authorities in this file; --tls-ca wins." },
         { "AGENT_TOKEN", "The token to show to the node; --token-file wins." },
         { "AGENT_CONTEXT", "The context of 'agent login' to use, when none of these three is set." },
-        { "AGENT_CONFIG", "For root without a login: the settings of this machine's node (default /etc/agent/agent.conf)." },
+        { "AGENT_CONFIG", "For doctor, backup, restore, and root without a login: the settings of this machine's node (default /etc/agent/agent.conf)." },
+        { "AGENT_PROXY", "Reach the node through this proxy, http://[USER:PASSWORD@]HOST:PORT, unless no_proxy lists the node." },
         { "NO_COLOR", "When set and not empty, no colours." },
         { "TMPDIR", "Where 'push' puts temporary files (default /tmp)." },
     }, codes[] = {

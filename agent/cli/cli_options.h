@@ -572,7 +572,7 @@ static const struct cli_example keygen_examples[] = {
 };
 
 static const struct cli_option doctor_options[] = {
-    { "config", 'c', "FILE", false, "look at the settings of this agent.conf" },
+    { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
     { "output", 'o', "FORMAT", false, "table (default) or json" },
     { "no-headers", 0, NULL, false, "leave out a table's heading line" },
 };
@@ -592,7 +592,7 @@ static const struct cli_example completion_examples[] = {
 };
 
 static const struct cli_option backup_options[] = {
-    { "config", 'c', "FILE", false, "the node's agent.conf" },
+    { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
     { "images", 0, NULL, false, "include images" },
     { "keys", 0, NULL, false,
       "include the key files, certificates and tokens that agent.conf names" },
@@ -603,7 +603,7 @@ static const struct cli_example backup_examples[] = {
     { "agent backup --cluster /backup/cluster", "from any machine, with an admin token" },
 };
 static const struct cli_option restore_options[] = {
-    { "config", 'c', "FILE", false, "the node's agent.conf" },
+    { "config", 'c', "FILE", false, "the node's agent.conf (default: /etc/agent/agent.conf)" },
     { "keys", 0, "DIR", false, "create DIR and unpack the backup's key files into it" },
     { "secrets-key", 0, "FILE", false, "the old cluster's secrets key, if this one has another" },
 };

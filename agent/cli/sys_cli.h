@@ -13,6 +13,7 @@
 #include "agent/cli/cli_internal.h"
 #include "common/http1.h"
 #include "common/loop/tls.h"
+#include "common/outbound.h"
 #include "common/token.h"
 
 enum {
@@ -46,6 +47,7 @@ struct cli_ctx {
     struct tls_context *tls;    /* NULL: plain HTTP */
     const char *tls_name;       /* the name required in the node's certificate; NULL: host */
     char root_at[TLS_NAME_CAP]; /* the node whose login for root is in use; "": another login */
+    struct outbound outbound;   /* AGENT_PROXY and no_proxy; zeroed: no proxy */
     unsigned answer_ms;         /* timeout for a response; 0: none */
     struct cli_http *http;      /* the connection for cli_call(); set if the command uses a node */
     const char *ca;             /* path of the file of trusted CA certificates, or NULL */
@@ -147,9 +149,23 @@ bool cli_can_redraw(int fd);
 /* Appends a progress bar of 20 columns, like "[#####     ]". */
 void cli_progress_bar(struct buf *out, uint64_t done, uint64_t total);
 
+/* ---- the settings of this machine's node (sys_node_settings.c, doctor/sys_doctor_pool.c) ---- */
+
+/* Returns the path of agent.conf: `given`, or else AGENT_CONFIG, the target of CLI_CONFIG_LINK (in
+ * dst), CLI_CONFIG_DEFAULT if that file is readable, or NULL. */
+const char *cli_settings_find(const char *given, char dst[PATH_MAX]);
+/* If `config` ends in /agent/agent.conf and has an agent.env beside it, replaces the variables
+ * `names` (separated by spaces) of this process with those of that file. */
+void cli_settings_use_variables(const char *config, const char *names);
+/* Calls sys_settings_load() with the variables of agent.env. */
+int cli_settings_load(const char *config, const char *const *overrides, size_t overrides_len,
+                      struct settings *ret, struct err *e);
+/* Fails if sandbox.nat_pool4 is too small for the slots, or overlaps a network of this machine. */
+int cli_settings_check_pool(const struct settings *s, struct err *e);
+
 /* ---- HTTP (uv_http.c, sys_dial.c) ---- */
 
-/* Connects to ctx->host; blocks. The error message says how to start a node or name another. */
+/* Connects to ctx->host or its proxy; blocks. The error message says what to do. */
 int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e);
 
 struct cli_http; /* a connection to the node; connects when it is needed */

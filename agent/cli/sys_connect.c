@@ -91,6 +91,24 @@ static int set_pin(struct cli_ctx *ctx, const char *pin, struct err *e)
                          "--tls-pin: a pin is the 32 hex digits that 'agent key show' prints");
 }
 
+/* https_proxy is not followed: it usually leads to the Internet, and not to a cluster. */
+static int set_proxy(struct outbound *o, struct err *e)
+{
+    const char *url = cli_variable("AGENT_PROXY");
+    const char *list = cli_variable(cli_variable("no_proxy") != NULL ? "no_proxy" : "NO_PROXY");
+
+    if (url == NULL) {
+        return 0;
+    }
+    if (outbound_proxy_parse(str_of(url), &o->tls, e) != 0) {
+        return err_prefix(e, "AGENT_PROXY");
+    }
+    o->plain = o->tls;
+    return str_copy(o->no_proxy, sizeof o->no_proxy, str_of(list)) == 0
+               ? 0
+               : err_say(e, -E2BIG, "no_proxy is longer than %d bytes", OUTBOUND_LIST_CAP - 1);
+}
+
 /* TLS is used if the address begins with https://, or if it has no scheme and a CA file is given.
  */
 int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct err *e)
@@ -117,6 +135,7 @@ int cli_connect(struct cli_ctx *ctx, const char *addr, const char *from, struct 
     if (ctx->tls != NULL && (has_pin || ctx->ca != NULL)) {
         tls_context_accept_alias(ctx->tls, KEYRING_TLS_NAME);
     }
+    rc = rc == 0 ? set_proxy(&ctx->outbound, e) : rc;
     rc = rc == 0 ? set_token(ctx, e) : rc;
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }
@@ -161,15 +180,6 @@ static int connect_as_root(struct cli_ctx *ctx, const struct sys_root_login *log
     return rc == 0 ? cli_http_new(ctx, &ctx->http, e) : rc;
 }
 
-static const char *find_node_settings(char dst[PATH_MAX])
-{
-    AUTO_BUF struct buf link = BUF_INIT(PATH_MAX);
-    const bool is_linked = cli_config_path(&link, CLI_CONFIG_LINK, NULL, NULL) == 0 &&
-                           realpath(buf_cstr(&link), dst) != NULL;
-
-    return is_linked ? dst : CLI_CONFIG_DEFAULT;
-}
-
 /* Sets ctx->http if this machine's node has a login for root. Having none is no error. */
 static int try_root_login(struct cli_ctx *ctx, struct err *e)
 {
@@ -177,9 +187,10 @@ static int try_root_login(struct cli_ctx *ctx, struct err *e)
     char linked[PATH_MAX];
     struct sys_root_login login;
     struct settings s;
-    int rc = sys_settings_read(AT_FDCWD, given != NULL ? given : find_node_settings(linked), NULL,
-                               0, &s, e);
+    const char *config = cli_settings_find(NULL, linked);
 
+    cli_settings_use_variables(config, SETTINGS_JOIN_VARIABLE);
+    int rc = sys_settings_read(AT_FDCWD, config, NULL, 0, &s, e);
     if (rc != 0 && given != NULL) {
         return err_prefix(e, "AGENT_CONFIG");
     }

@@ -50,8 +50,18 @@ static int connect_one(const struct addrinfo *a, int *ret_fd)
     return 0;
 }
 
+static const struct outbound_proxy *find_proxy(const struct cli_ctx *ctx)
+{
+    return outbound_proxy_for(&ctx->outbound, ctx->tls != NULL, ctx->host, ctx->port);
+}
+
 static int nobody(const struct cli_ctx *ctx, int code, const char *why, struct err *e)
 {
+    const struct outbound_proxy *proxy = find_proxy(ctx);
+    if (proxy != NULL) {
+        return err_say(e, code, "no proxy answers at %s:%u: %s (check AGENT_PROXY)", proxy->host,
+                       proxy->port, why);
+    }
     return err_say(e, code,
                    "no node answers at %s: %s (start one with 'agent serve', or name another with "
                    "--node or AGENT_ADDR)",
@@ -60,11 +70,12 @@ static int nobody(const struct cli_ctx *ctx, int code, const char *why, struct e
 
 int cli_dial(const struct cli_ctx *ctx, int *ret_fd, struct err *e)
 {
+    const struct outbound_proxy *proxy = find_proxy(ctx);
     char port[8];
-    (void)snprintf(port, sizeof(port), "%u", (unsigned)ctx->port);
+    (void)snprintf(port, sizeof(port), "%u", (unsigned)(proxy != NULL ? proxy->port : ctx->port));
     const struct addrinfo hints = { .ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV };
     struct addrinfo *list = NULL;
-    int rc = getaddrinfo(ctx->host, port, &hints, &list);
+    int rc = getaddrinfo(proxy != NULL ? proxy->host : ctx->host, port, &hints, &list);
     if (rc != 0) {
         return nobody(ctx, -EHOSTUNREACH, gai_strerror(rc), e);
     }

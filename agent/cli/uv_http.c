@@ -76,6 +76,7 @@ int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e
         .response_timeout_ms = ctx->answer_ms != 0 ? ctx->answer_ms : UINT_MAX,
         .body_timeout_ms = ctx->answer_ms != 0 ? ctx->answer_ms : UINT_MAX,
         .user_agent = "agent",
+        .outbound = &ctx->outbound,
         .open = take_socket,
         .arg = h
     };

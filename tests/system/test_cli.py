@@ -131,8 +131,8 @@ def test_manual_names_the_environment():
     page = agent(None, "help", "--man").stdout.decode()
     section = page.split(".SH ENVIRONMENT")[1].split(".SH")[0]
     assert re.findall(r"fB(\w+)", section) == ["AGENT_ADDR", "AGENT_CA", "AGENT_TOKEN",
-                                                "AGENT_CONTEXT", "AGENT_CONFIG", "NO_COLOR",
-                                               "TMPDIR"]
+                                                "AGENT_CONTEXT", "AGENT_CONFIG", "AGENT_PROXY",
+                                               "NO_COLOR", "TMPDIR"]
 
 
 def test_completion_scripts(node):

@@ -89,3 +89,17 @@ def test_no_way_out(lab):
     lab.node.run("ip", "route", "del", "default")
     row = firewall_row(lab)
     assert row["verdict"] == "warn" and "route" in row["found"], row
+
+
+def test_a_pool_that_is_too_small_or_in_use_is_named(lab):
+    lab.node.sh("ip link add office type veth peer name ag123abc-0; ip link set office up; "
+                "ip link set ag123abc-0 up; ip addr add 10.9.0.1/20 dev office; "
+                "ip addr add 10.8.0.0/31 dev ag123abc-0; ip route add 10.0.0.0/8 via 10.9.0.2; "
+                "ip route add 10.7.1.0/24 via 10.9.0.2")
+    for pool, said in (("10.8.0.0/28", ""), ("10.8.0.0/29", "has addresses for 4 of 8 slots"),
+                       ("10.9.1.0/24", "overlaps the route to 10.9.0.0/20 on office"),
+                       ("10.7.0.0/16", "overlaps the route to 10.7.1.0/24 on office")):
+        settings = [f"--sandbox.nat_pool4={pool}", "--node.slots=8"]
+        warning = lab.node.run(AGENT, "config", "check", *settings).stderr
+        assert said in warning and bool(said) == bool(warning)
+    assert said in lab.node.run(AGENT, "doctor", "-o", "json", *settings, check=False).stdout

@@ -3,6 +3,9 @@
 Only the proxy knows the name far.test, so a node that connected directly would not get there.
 """
 import base64
+import contextlib
+import json
+import os
 import pathlib
 import shutil
 import socket
@@ -13,6 +16,7 @@ import pytest
 
 import lab_image
 from conftest import AGENT, free_port, wait_until
+from managed import NET, Site
 from mock_registry import Registry
 from test_callbacks import Receiver
 from test_sensors import Broker, subscribed
@@ -106,6 +110,63 @@ def test_a_refusal_of_the_proxy_is_named(make_node, proxy):
     assert b"wrong" not in p.stderr
 
 
+@pytest.fixture
+def site():
+    with contextlib.closing(Site()) as s:
+        yield s
+
+
+@pytest.mark.parametrize("variable, value", [
+    ("http_proxy", f"https://joe:{PASSWORD}@127.0.0.1:1"), ("ALL_PROXY", "socks5://127.0.0.1:1"),
+    ("no_proxy", "a.test," * 2000)], ids=["https", "socks", "long"])
+def test_an_unusable_proxy_is_a_problem_and_nothing_goes_direct(site, variable, value):
+    server = f"{NET}.1:5000"
+    m = site.machine(registry__upstreams=f"hub=http://{server}", mqtt__url=f"mqtt://{server}")
+    m.namespace.run("nft", "table ip t { chain c { type filter hook output priority 0; "
+                    "tcp dport 5000 counter; }; }")
+    m.setup("init")
+    unset = {name: "" for name in os.environ if name.lower().endswith("_proxy")}
+    m.start(env={**unset, "ALL_PROXY": "127.0.0.1:1", variable: value})
+    p = m.cli("submit", "hub/lab/busybox:1", "--wait", check=False)
+    assert "packets 0 " in m.namespace.run("nft", "list", "table", "ip", "t").stdout
+    assert f"{variable} cannot be used" in p.stderr.decode()
+    job = {"name": "x", "image": "hub/lab/busybox:1",
+           "triggers": {"sensors": [{"mqtt": "t", "when": "value > 1"}]}}
+    m.cli("apply", "-f", "-", stdin=json.dumps(job).encode())
+    wait_until("the sensor says why", lambda: "proxy setting" in str(m.json("trigger", "ls")))
+    assert "packets 0 " in m.namespace.run("nft", "list", "table", "ip", "t").stdout
+    status = str(m.json("status"))
+    assert "proxy_unusable" in status and f"n1: {variable} cannot be used" in status
+    assert PASSWORD not in status + m.log()
+
+
+def test_the_command_uses_a_proxy_on_request(make_node, proxy, pki, image_tar):
+    node = make_node(start=False, http__names="far.test", http__tls_cert=pki / "cert.pem",
+                     http__tls_key=pki / "key.pem")
+    node.start(wait=False)
+    wait_until("the node serves", lambda: " serves on " in node.log())
+    far = node.addr.replace("127.0.0.1", "far.test")
+
+    def run(*args, **env):
+        """Without the proxy, far.test is an address where nothing listens."""
+        (pki / "own-hosts").write_text("127.0.0.9 far.test\n")
+        return subprocess.run(
+            ["unshare", "--mount", "sh", "-c", 'mount --bind own-hosts /etc/hosts && exec "$@"',
+             "sh", AGENT, *args], cwd=pki, input="", text=True, capture_output=True, timeout=60,
+            env={"PATH": os.environ["PATH"], "AGENT_ADDR": far, "AGENT_CA": "ca/ca.pem", **env})
+    url = proxy.env()["http_proxy"]
+    assert "no node answers" in run("jobs", **proxy.env()).stderr
+    assert "no node answers" in run("jobs", AGENT_PROXY=url, no_proxy="far.test").stderr
+    assert "Request" not in proxy.log()
+    assert run("push", image_tar, "a:1", AGENT_PROXY=url).returncode == 0
+    assert run("submit", "--wait", "a:1", "echo", "hi", AGENT_PROXY=url).stdout == "hi\n"
+    assert f"CONNECT {far} " in proxy.log()
+    for bad, said in ((proxy.env("wrong")["http_proxy"], "the proxy answers 40"),
+                      ("socks5://127.0.0.1:1", "AGENT_PROXY: only proxies with http://"),
+                      (f"127.0.0.9:{proxy.port}", "no proxy answers at 127.0.0.9")):
+        assert said in run("jobs", AGENT_PROXY=bad).stderr
+
+
 def test_loopback_and_peers_do_not_use_the_proxy(make_node, proxy, image_tar):
     broker = Broker(proxy.log_path.parent)
     broker.start()
@@ -157,5 +218,5 @@ def test_the_doctor_shows_proxies_and_authorities(node, pki):
     assert "https through proxy.test:3128; not for near.test" in shown["proxy"]
     assert str(pki / "ca/ca.pem") in shown["authorities"] and PASSWORD not in str(shown)
     shown = rows(https_proxy="socks5://proxy.test:1080", SSL_CERT_FILE=str(pki / "none"))
-    assert "warn" in shown["proxy"] and "https_proxy is ignored" in shown["proxy"]
+    assert "warn" in shown["proxy"] and "https_proxy cannot be used" in shown["proxy"]
     assert "warn" in shown["authorities"]

@@ -396,14 +396,15 @@ static int backup(struct backup *b, struct cli_ctx *ctx, struct err *e)
 {
     const struct cli_args *a = &ctx->args;
     const char *to = a->pos[0];
+    char found[PATH_MAX];
+    const char *config = cli_settings_find(cli_args_value(a, "config"), found);
     if (strlen(to) >= SETTINGS_PATH_MAX) {
         return err_set(e, -ENAMETOOLONG, "'%.64s'", to);
     }
     (void)snprintf(b->file, sizeof(b->file), "%s.part", to);
     (void)snprintf(b->copy, sizeof(b->copy), "%s.copy", to);
     int rc = b->of_cluster ? cli_use_node(ctx, e)
-                           : sys_settings_load(cli_args_value(a, "config"), a->pos + 1,
-                                               a->pos_len - 1, &b->settings, e);
+                           : cli_settings_load(config, a->pos + 1, a->pos_len - 1, &b->settings, e);
     rc = rc == 0 ? digest_ctx_new(DIGEST_SHA256, &b->hash) : rc;
     if (rc != 0) {
         return rc;

@@ -262,8 +262,10 @@ static int verify(struct restore *r, struct err *e)
 
 static int load_settings(struct restore *r, const struct cli_args *a, struct err *e)
 {
-    return sys_settings_load(cli_args_value(a, "config"), a->pos + 1, a->pos_len - 1, &r->settings,
-                             e);
+    char found[PATH_MAX];
+    const char *config = cli_settings_find(cli_args_value(a, "config"), found);
+
+    return cli_settings_load(config, a->pos + 1, a->pos_len - 1, &r->settings, e);
 }
 
 static int restore_node(struct restore *r, const struct cli_args *a, struct err *e)

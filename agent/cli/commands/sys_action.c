@@ -316,11 +316,17 @@ int cli_cmd_config(struct cli_ctx *ctx)
     struct settings *s = mem_zalloc(sizeof(*s));
     int rc = s == NULL || overrides == NULL
                  ? err_set(&e, -ENOMEM, "check")
-                 : sys_settings_load(file, overrides, overrides_len, s, &e);
+                 : cli_settings_load(file, overrides, overrides_len, s, &e);
     rc = rc == 0 ? cli_config_words(s, &e) : rc;
     rc = rc == 0 ? ctx->files(s, &e) : rc;
     if (rc == 0) {
         settings_obstacles_each(s, doubt);
+        if (s->outbound.problem[0] != '\0') {
+            doubt(s->outbound.problem);
+        }
+        if (cli_settings_check_pool(s, &e) != 0) {
+            doubt(e.text);
+        }
     }
     mem_free(s);
     mem_free(overrides);

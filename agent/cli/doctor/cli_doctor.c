@@ -86,7 +86,7 @@ static const struct {
     [CLI_CHECK_TLS] = { "certificate",
                         "clients and other nodes cannot, or soon cannot, talk to this one",
                         "agent ca issue NAME, and put the files in place: no restart is needed" },
-    [CLI_CHECK_PROXY] = { "proxy", "pulls, call-backs, traces and MQTT connect directly",
+    [CLI_CHECK_PROXY] = { "proxy", "pulls, call-backs, traces and MQTT that need the proxy fail",
                           "https_proxy=http://HOST:PORT, and so http_proxy, in /etc/agent/agent.env" },
     [CLI_CHECK_AUTHORITIES] = { "authorities",
                                 "no https registry, receiver, collector or broker is trusted without its ca_file",

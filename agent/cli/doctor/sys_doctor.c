@@ -10,7 +10,6 @@
 #include "common/mem.h"
 #include "common/settings.h"
 #include "common/sys/sys_outbound.h"
-#include "common/sys/sys_settings.h"
 
 /* Copies the path dir to dst, or its nearest existing ancestor if dir does not exist. */
 static void existing_part(const char *dir, char *dst, size_t cap)
@@ -127,15 +126,27 @@ static void data_rows(struct cli_ctx *ctx, struct cli_doctor *d, const struct se
 static void load(struct cli_ctx *ctx, struct cli_doctor *d, struct settings *s)
 {
     const struct cli_args *a = &ctx->args;
-    const char *file = cli_args_value(a, "config");
+    char found[PATH_MAX];
+    const char *file = cli_settings_find(cli_args_value(a, "config"), found);
     struct err e;
-    if (sys_settings_load(file, a->pos, a->pos_len, s, &e) == 0) {
+    if (cli_settings_load(file, a->pos, a->pos_len, s, &e) == 0) {
         cli_doctor_note(d, CLI_CHECK_SETTINGS, CLI_OK, "%s", file != NULL ? file : "the defaults");
         return;
     }
     cli_doctor_note(d, CLI_CHECK_SETTINGS, CLI_BAD, "%s", e.text);
     settings_defaults(s);
     sys_outbound_read(&s->outbound);
+}
+
+static void check_pool(struct cli_doctor *d, const struct settings *s)
+{
+    struct err e;
+
+    if (cli_settings_check_pool(s, &e) != 0) {
+        cli_doctor_note(d, CLI_CHECK_VETH, CLI_WARN, "%s", e.text);
+        cli_doctor_fix(d, CLI_CHECK_VETH,
+                       "set sandbox.nat_pool4 to an unused network with two addresses per slot");
+    }
 }
 
 int cli_cmd_doctor(struct cli_ctx *ctx)
@@ -153,6 +164,7 @@ int cli_cmd_doctor(struct cli_ctx *ctx)
         existing_part(s->node.data_dir, path, sizeof(path));
         cli_doctor_kernel(d, path, s->sandbox.uid_base);
         cli_doctor_network(d, s);
+        check_pool(d, s);
         hardware_rows(d, s, path);
         cli_doctor_machine(d, s, path);
         data_rows(ctx, d, s, path);

@@ -79,7 +79,7 @@ static void proxy_row(struct cli_doctor *d, const struct outbound *o)
     cli_doctor_note(d, CLI_CHECK_PROXY, o->problem[0] != '\0' ? CLI_WARN : CLI_OK, "%s",
                     o->problem[0] != '\0' ? o->problem
                     : text.len != 0       ? buf_cstr(&text)
-                                          : "none in this command's environment");
+                                          : "none");
 }
 
 static void authorities_row(struct cli_doctor *d, const struct outbound *o)

@@ -1,0 +1,112 @@
+/* Finds the settings of this machine's node as its service has them: agent.conf, and the variables
+ * that systemd reads from agent.env beside that file. */
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "agent/cli/sys_cli.h"
+#include "common/digest.h"
+#include "common/sys/sys.h"
+#include "common/sys/sys_settings.h"
+
+enum { FILE_MAX = 256 * 1024 };
+
+#define ALL_VARIABLES \
+    SETTINGS_JOIN_VARIABLE " SSL_CERT_FILE http_proxy HTTP_PROXY https_proxy HTTPS_PROXY " \
+                           "all_proxy ALL_PROXY no_proxy NO_PROXY"
+
+const char *cli_settings_find(const char *given, char dst[PATH_MAX])
+{
+    AUTO_BUF struct buf link = BUF_INIT(PATH_MAX);
+
+    given = given != NULL ? given : cli_variable("AGENT_CONFIG");
+    if (given != NULL) {
+        return given;
+    }
+    if (cli_config_path(&link, CLI_CONFIG_LINK, NULL, NULL) == 0 &&
+        realpath(buf_cstr(&link), dst) != NULL) {
+        return dst;
+    }
+    return access(CLI_CONFIG_DEFAULT, R_OK) == 0 ? CLI_CONFIG_DEFAULT : NULL;
+}
+
+/* Takes a value off the start of *rest, in the syntax of EnvironmentFile= (systemd.exec(5)). */
+static void take_value(struct str *rest, struct buf *value)
+{
+    char quote = '\0';
+    size_t at = 0;
+
+    for (; at < rest->n && (quote != '\0' || rest->p[at] != '\n'); at++) {
+        const char c = rest->p[at];
+        if (c == quote) {
+            quote = '\0';
+        } else if (quote == '\0' && (c == '"' || c == '\'') && str_trim(buf_str(value)).n == 0) {
+            quote = c;
+        } else if (c == '\\' && quote != '\'' && at + 1 < rest->n) {
+            at++;
+            (void)buf_add(value, rest->p + at, rest->p[at] != '\n' ? 1 : 0);
+        } else {
+            (void)buf_addc(value, c);
+        }
+    }
+    *rest = str_slice(*rest, at, SIZE_MAX);
+}
+
+static void set_variable(struct str name, struct str value)
+{
+    AUTO_BUF struct buf both = BUF_INIT(FILE_MAX);
+
+    if (buf_addf(&both, "%.*s%c%.*s", STR_ARG(name), '\0', STR_ARG(value)) == 0) {
+        (void)setenv(both.data, both.data + name.n + 1, 1); /* NOLINT(concurrency-mt-unsafe) */
+    }
+}
+
+static void apply_assignments(struct str text, const char *names)
+{
+    for (struct str from = text, line; str_split(&text, '\n', &line); from = text) {
+        AUTO_WIPED struct buf value = BUF_INIT(FILE_MAX);
+        const ptrdiff_t equals = str_find(line, '=');
+        const struct str name = str_trim(str_slice(line, 0, equals > 0 ? (size_t)equals : 0));
+        if (name.n == 0 || name.p[0] == '#' || name.p[0] == ';') {
+            continue;
+        }
+        text = str_slice(from, (size_t)equals + 1, SIZE_MAX);
+        take_value(&text, &value);
+        if (str_among(name, names)) {
+            set_variable(name, str_trim(buf_str(&value)));
+        }
+    }
+}
+
+void cli_settings_use_variables(const char *config, const char *names)
+{
+    AUTO_WIPED struct buf text = BUF_INIT(FILE_MAX);
+    char path[PATH_MAX];
+    struct err e = { .code = 0 };
+
+    if (config == NULL || sys_settings_path(config, path) != 0 ||
+        !str_ends(str_of(path), "/agent/agent.conf")) {
+        return;
+    }
+    memcpy(path + strlen(path) - strlen("conf"), "env", sizeof "env");
+    const int rc = sys_read_file(AT_FDCWD, path, FILE_MAX, &text, &e);
+    if (rc == 0) {
+        for (struct str rest = str_of(names), name; str_split(&rest, ' ', &name);) {
+            set_variable(name, STR("")); /* the service does not get the shell's variables */
+        }
+        apply_assignments(buf_str(&text), names);
+    } else if (rc != -ENOENT) {
+        (void)cli_fail(0,
+                       "warning: the service may have a cluster and a proxy that this command "
+                       "cannot see: %s",
+                       e.text);
+    }
+}
+
+int cli_settings_load(const char *config, const char *const *overrides, size_t overrides_len,
+                      struct settings *ret, struct err *e)
+{
+    cli_settings_use_variables(config, ALL_VARIABLES);
+    return sys_settings_load(config, overrides, overrides_len, ret, e);
+}

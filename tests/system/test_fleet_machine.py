@@ -1,0 +1,76 @@
+"""A machine with the files of packaging/fleet/cloud-init.yaml, and root's commands on it."""
+import contextlib
+import json
+import pathlib
+import re
+import subprocess
+import textwrap
+
+import pytest
+
+from conftest import AGENT, IMAGE
+from managed import Site
+from test_root_login import run_as_root
+
+CLOUD_INIT = pathlib.Path(__file__).parents[2] / "packaging/fleet/cloud-init.yaml"
+
+
+def boot_machine(site):
+    m = site.machine()
+    text = CLOUD_INIT.read_text().replace("=MEMBERS_NAME_OR_ADDRESS", f"={site.made['address']}")
+    text = text.replace("=JOIN_TOKEN", f"={site.made['join_token']}")
+    for name, content in re.findall(r"path: /(\S+)[^|]+\|\n((?: {6}.*\n)+)", text):
+        (m.dir / name).parent.mkdir(parents=True, exist_ok=True)
+        (m.dir / name).write_text(textwrap.dedent(content))
+    # This http.listen is valid only together with AGENT_JOIN.
+    m.config.write_text(f"[node]\nname = {m.name}\ndata_dir = {m.data}\nuser = nobody\n"
+                        f"[http]\nlisten = {m.addr}\n")
+    m.namespace.sh("echo 0 >/proc/sys/net/ipv4/ip_forward")
+    lines = m.config.with_name("agent.env").read_text().splitlines()
+    return m.start(env=dict(line.split("=") for line in lines))
+
+
+@pytest.fixture(scope="module")
+def machine():
+    with contextlib.closing(Site()) as site:
+        site.await_members([site.found(), boot_machine(site)])
+        yield site.machines[1]
+
+
+def ask_doctor(machine, config, **env):
+    p = subprocess.run(machine.inside(AGENT, "doctor", "-o", "json", "--sandbox.allow_nat=no"),
+                       capture_output=True, timeout=60,
+                       env={"PATH": machine.site.env["PATH"], "AGENT_CONFIG": config, **env})
+    return {row["name"]: str(row) for row in json.loads(p.stdout)["checks"]}
+
+
+def test_a_job_gets_the_network_nat(machine, image_tar):
+    machine.cli("push", image_tar, IMAGE)
+    job = {"name": "nat", "image": IMAGE, "command": ["true"], "network": "nat",
+           "retries": {"max": 0}, "require": [f"node.name={machine.name}"]}
+    machine.cli("apply", "-f", "-", stdin=json.dumps(job).encode())
+    machine.cli("submit", "--wait", "nat")
+
+
+def test_local_commands_know_that_the_node_has_joined(machine, tmp_path):
+    assert "the node makes and renews it" in ask_doctor(machine, machine.config)["certificate"]
+    run_as_root(machine, "config", "check", machine.config)
+    assert "has all keys of the cluster" in run_as_root(machine, "backup", tmp_path / "backup")
+
+
+def test_the_doctor_shows_the_proxy_of_the_service_and_not_of_the_shell(machine, tmp_path):
+    config = tmp_path / "agent/agent.conf"
+    config.parent.mkdir()
+    config.touch()
+    config.with_name("agent.env").write_text(
+        '# http_proxy=no.test\nHTTPS_PROXY=first.test\n\n HTTPS_PROXY = "http://last.test:1"\r\n'
+        "no_proxy=a.test,\\\nb.test")
+    row = ask_doctor(machine, config, https_proxy="shell.test")["proxy"]
+    assert "https through last.test:1; not for a.test,b.test" in row
+
+
+def test_root_lets_a_spot_machine_leave(machine):
+    spot = boot_machine(machine.site)
+    machine.site.await_members(machine.site.machines)
+    assert "nothing depends on it" in run_as_root(spot, "leave", "--deadline", "110s")
+    assert spot.process.wait(30) == 0
