@@ -78,6 +78,10 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e);
 void api_set_tokens(struct api *a, struct token_table *tokens);
 /* Applies the connection timeouts from the node's reloaded settings. */
 void api_reload(struct api *a);
+/* The last step of a leave: moves the acts in the audit trail to a member that stays. Calls fn from
+ * the loop when they have moved or cannot move; GET /v1/nodes/NODE/leave says which. Needs
+ * keeps_trail. */
+void api_audit_hand_over(struct api *a, void (*fn)(void *arg), void *arg);
 
 /* ---- for code that translates another API into this one (uv_api_iron.c) ---- */
 

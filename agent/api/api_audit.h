@@ -14,7 +14,15 @@
 
 enum { API_AUDIT_LINE_MAX = 8192, API_AUDIT_PATH_MAX = 300 };
 
+/* What a request did. The first two kinds are called acts. */
+enum api_audit_kind {
+    API_AUDIT_CHANGE, /* it needed the scope apply or push */
+    API_AUDIT_ADMIN,  /* it needed the scope admin or join */
+    API_AUDIT_CALL,   /* it read, started or cancelled runs, or it was rejected */
+};
+
 struct api_audit_record {
+    enum api_audit_kind kind; /* selects the record's file; it is not in the line */
     struct ulid id;
     int64_t at_us;
     const char *node;

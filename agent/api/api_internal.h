@@ -32,6 +32,19 @@ enum {
     API_HEARTBEAT_MS = 15000,
 };
 
+/* The hand-over of the audit trail's acts in a leave (uv_api_audit_leave.c). */
+struct api_audit_leave {
+    bool has_begun, has_ended;
+    bool has_failed;  /* the leave is not safe */
+    struct err error; /* why acts stay on this node; its code is 0 if none do */
+    unsigned failures;
+    char receiver[RUN_NODE_CAP];
+    struct api_trail_cursor cursor;
+    struct scope_timer timer;
+    void (*fn)(void *arg);
+    void *arg;
+};
+
 struct api {
     struct loop_owner owner;
     struct scope scope; /* the parent of all requests */
@@ -57,6 +70,7 @@ struct api {
     struct scope_timer trail_timer; /* runs while the trail holds records in memory */
     struct log_limit trail_limit;
     struct ulid_gen audit_ids;
+    struct api_audit_leave audit_leave;
     struct share_pool requests, event_clients, followers;
     uint64_t event_drops_total; /* event readers that were dropped for being too slow */
     uint64_t spool_next;
@@ -243,6 +257,9 @@ bool api_hook_owns_header(const struct api_call *c, struct str name);
 /* -- uv_api_audit.c -- */
 
 int api_audit_start(struct api *a, struct err *e);
+struct ulid api_audit_make_id(struct api *a, int64_t now_us);
+/* Serves POST /v1/peer/audit: stores a chunk of a leaving node's acts durably. */
+void api_audit_take_chunk(struct api_call *c, struct str chunk);
 /* Marks the request for auditing if it needs a record. Call it before authorization, with c->route
  * set if there is one. */
 void api_audit_begin(struct api_call *c);

@@ -15,8 +15,10 @@
 #include "common/sys/sys.h"
 
 #define OPEN_END "+now" /* suffix of a file that is still appended to; sorts after every id */
+#define CALLS "calls-"
+#define REFUSED "refused"
 enum { FILES = 64, FILE_MAX = 1 << 30 };
-enum { NAME_CAP = 100, PREFIX_SHOWN = 32 }; /* a backup cannot hold longer file names */
+enum { NAME_CAP = API_TRAIL_NAME_CAP, PREFIX_SHOWN = 32 };
 
 /* ---- the folder ---- */
 
@@ -57,43 +59,69 @@ static bool is_same_series(const struct dirent *a, const struct dirent *b)
     return strncmp(a->d_name, b->d_name, strcspn(a->d_name, "+") + 1) == 0;
 }
 
+/* The files of release 0.4.0 have acts and calls together, and count as acts. */
+static bool holds_acts(struct str name)
+{
+    return !str_starts(name, CALLS) && !str_starts(name, REFUSED);
+}
+
 /* ---- writing ---- */
 
-/* If the trail's files exceed bytes_max, removes the oldest file of the largest series and returns
- * 1. Returns 0 if all files fit, or -Exxx. */
+/* If the trail's files exceed bytes_max, removes one as sys_trail.h says and returns 1. Returns 0
+ * if all files fit, or -Exxx. */
 static int drop_one(int dir, uint64_t bytes_max)
 {
     AUTO_LISTING struct listing l = { NULL, 0 };
     const int rc = listing_read(dir, &l);
-    uint64_t all = 0;
-    uint64_t most = 0;
+    struct half {
+        uint64_t bytes, largest_bytes;
+        int oldest; /* the first file of the largest series */
+    } acts = { 0 }, calls = { 0 };
     uint64_t series = 0;
-    int oldest = 0;
 
     for (int i = 0, first = 0; i < l.len; i++) {
+        struct half *h = holds_acts(str_of(l.v[i]->d_name)) ? &acts : &calls;
         struct stat st = { .st_size = 0 };
         (void)fstatat(dir, l.v[i]->d_name, &st, 0);
         first = is_same_series(l.v[first], l.v[i]) ? first : i;
         series = (first == i ? 0 : series) + (uint64_t)st.st_size;
-        all += (uint64_t)st.st_size;
-        oldest = series > most ? first : oldest;
-        most = series > most ? series : most;
+        h->bytes += (uint64_t)st.st_size;
+        if (series > h->largest_bytes) {
+            h->largest_bytes = series;
+            h->oldest = first;
+        }
     }
-    if (rc != 0 || all <= bytes_max) {
+    if (rc != 0 || acts.bytes + calls.bytes <= bytes_max) {
         return rc;
     }
+    const int oldest = acts.bytes > calls.bytes ? acts.oldest : calls.oldest;
     return unlinkat(dir, l.v[oldest]->d_name, 0) == 0 ? 1 : -errno;
 }
 
-/* Builds the name of the record's file: its series, then `end`. Each token prefix has its own
- * series of files. So have anonymous and refused requests, so that they cannot push other records
- * out. */
+/* Each token prefix has its own series. So have anonymous and refused requests, so that they cannot
+ * push other records out. */
+static const char *choose_series(const struct api_audit_record *r)
+{
+    const bool is_call = r->kind == API_AUDIT_CALL;
+
+    if (r->prefix[0] != '\0') {
+        return is_call ? CALLS "prefix-" : "prefix-";
+    }
+    if (r->status == 401 || r->status == 403) {
+        return REFUSED;
+    }
+    if (r->kind == API_AUDIT_ADMIN) {
+        return "admin";
+    }
+    if (r->token[0] != '\0') {
+        return is_call ? CALLS "operator" : "operator";
+    }
+    return is_call ? CALLS "anyone" : "anyone";
+}
+
+/* Builds the name of the record's file: its series, then `end`. */
 static void series_name(const struct api_audit_record *r, const char *end, char dst[NAME_CAP])
 {
-    const char *kind = r->prefix[0] != '\0'                   ? "prefix-"
-                       : r->status == 401 || r->status == 403 ? "refused"
-                       : r->token[0] != '\0'                  ? "operator"
-                                                              : "anyone";
     const size_t len = strlen(r->prefix);
     char hash[24] = "";
 
@@ -101,7 +129,8 @@ static void series_name(const struct api_audit_record *r, const char *end, char 
         (void)snprintf(hash, sizeof hash, "~%016llx",
                        (unsigned long long)map_hash(0, 0, r->prefix, len));
     }
-    (void)snprintf(dst, NAME_CAP, "%s%.*s%s%s", kind, PREFIX_SHOWN, r->prefix, hash, end);
+    (void)snprintf(dst, NAME_CAP, "%s%.*s%s%s", choose_series(r), PREFIX_SHOWN, r->prefix, hash,
+                   end);
     for (char *slash; (slash = strchr(dst, '/')) != NULL;) {
         *slash = '%';
     }
@@ -187,6 +216,122 @@ int api_trail_flush(struct api_trail *t, uint64_t bytes_max)
     return dropped;
 }
 
+/* ---- moving acts to another node ---- */
+
+/* Names the open file of the series that `file` belongs to, and its name once closed at `id`. */
+static int name_entry(struct str file, struct ulid id, struct entry *x)
+{
+    char text[ULID_TEXT_CAP];
+    struct str series;
+
+    if (!str_split(&file, '+', &series) || series.n + 1 + sizeof text > NAME_CAP) {
+        return -EINVAL;
+    }
+    ulid_format(id, text);
+    (void)snprintf(x->name, NAME_CAP, "%.*s" OPEN_END, STR_ARG(series));
+    (void)snprintf(x->closed, NAME_CAP, "%.*s+%s", STR_ARG(series), text);
+    return 0;
+}
+
+static bool is_closed_acts(struct str name)
+{
+    struct str series;
+    struct ulid last;
+
+    return holds_acts(name) && str_split(&name, '+', &series) && str_rfind(series, '/') < 0 &&
+           str_rfind(series, '\0') < 0 && ulid_parse(name, &last) == 0;
+}
+
+int api_trail_close_acts(int dir, struct ulid now)
+{
+    AUTO_LISTING struct listing l = { NULL, 0 };
+    int rc = listing_read(dir, &l);
+
+    for (int i = 0; rc == 0 && i < l.len; i++) {
+        const struct str name = str_of(l.v[i]->d_name);
+        struct entry x;
+        if (holds_acts(name) && str_ends(name, OPEN_END) && name_entry(name, now, &x) == 0) {
+            rc = renameat(dir, x.name, dir, x.closed) == 0 ? 0 : -errno;
+        }
+    }
+    return rc;
+}
+
+/* Points the cursor at the first closed file of acts. Returns 1, 0 if there is none, or -Exxx. */
+static int find_closed_acts(int dir, struct api_trail_cursor *at)
+{
+    AUTO_LISTING struct listing l = { NULL, 0 };
+    const int rc = listing_read(dir, &l);
+
+    *at = (struct api_trail_cursor){ .moved = 0 };
+    for (int i = 0; i < l.len; i++) {
+        const struct str name = str_of(l.v[i]->d_name);
+        if (name.n < sizeof at->name && is_closed_acts(name)) {
+            (void)str_copy(at->name, sizeof at->name, name);
+            return 1;
+        }
+    }
+    return rc;
+}
+
+/* Returns 1 with a chunk in `out`, 0 at the file's end or if the file was dropped, or -Exxx. */
+static int read_at_cursor(int dir, struct api_trail_cursor *at, struct buf *out)
+{
+    enum { TEXT_MAX = API_TRAIL_CHUNK_MAX - NAME_CAP - 1 };
+    AUTO_FD int fd = openat(dir, at->name, O_RDONLY | O_CLOEXEC);
+
+    if (fd < 0) {
+        return errno == ENOENT ? 0 : -errno;
+    }
+    AUTO_MEM char *text = mem_alloc(TEXT_MAX);
+    if (text == NULL) {
+        return -ENOMEM;
+    }
+    const ssize_t got = pread(fd, text, TEXT_MAX, (off_t)at->moved);
+    if (got <= 0) {
+        return got < 0 ? -errno : 0;
+    }
+    const ptrdiff_t newline = str_rfind((struct str){ text, (size_t)got }, '\n');
+    const size_t len = newline >= 0 ? (size_t)newline + 1 : (size_t)got;
+    at->read = at->moved + len;
+    (void)buf_addf(out, "%s\n", at->name);
+    (void)buf_add(out, text, len);
+    (void)buf_adds(out, newline >= 0 ? "" : "\n");
+    return buf_error(out) != 0 ? buf_error(out) : 1;
+}
+
+int api_trail_read_chunk(int dir, struct api_trail_cursor *at, struct buf *out)
+{
+    int rc = at->name[0] != '\0' ? 1 : find_closed_acts(dir, at);
+
+    while (rc == 1 && (rc = read_at_cursor(dir, at, out)) == 0) {
+        if (unlinkat(dir, at->name, 0) != 0 && errno != ENOENT) {
+            return -errno;
+        }
+        rc = find_closed_acts(dir, at);
+    }
+    return rc;
+}
+
+int api_trail_add_chunk(struct api_trail *t, uint64_t bytes_max, struct str chunk, struct ulid now,
+                        int *ret_fd)
+{
+    struct str name;
+    struct entry x;
+
+    if (!str_split(&chunk, '\n', &name) || !is_closed_acts(name) ||
+        name_entry(name, now, &x) != 0) {
+        return -EINVAL;
+    }
+    x.len = chunk.n;
+    AUTO_FD int fd = openat(t->dir, x.name, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    const int rc = fd < 0 ? -errno : write_entry(t, bytes_max, &x, chunk.p);
+    if (rc >= 0) {
+        *ret_fd = fd_take(&fd);
+    }
+    return rc;
+}
+
 /* ---- searching ---- */
 
 /* The newest matching records so far: up to the limit, plus one to tell whether there are more. */
@@ -208,8 +353,13 @@ static void found_release(struct found *f)
 
 static int found_add(struct found *f, struct ulid id, struct str line)
 {
+    /* A chunk that was sent again has left its records twice. */
+    for (size_t i = f->len; i > 0 && ulid_cmp(f->v[i - 1].id, id) <= 0; i--) {
+        if (ulid_eq(f->v[i - 1].id, id)) {
+            return 0;
+        }
+    }
     char *copy = mem_strndup(line.p, line.n);
-
     if (copy == NULL) {
         return -ENOMEM;
     }

@@ -10,13 +10,15 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "agent/api/api_internal.h"
 #include "agent/api/api_invoke.h"
 #include "common/sys/sys.h"
 
 enum { HELD_MAX = 8 << 20, FLUSH_MS = 250 };
-enum mark { NO_RECORD, RECORD_DUE, RECORD_WRITTEN };
+/* A request whose record is due has the mark RECORD_DUE plus its enum api_audit_kind. */
+enum mark { NO_RECORD, RECORD_WRITTEN, RECORD_DUE };
 
 int api_audit_start(struct api *a, struct err *e)
 {
@@ -66,10 +68,43 @@ static bool is_audited(const struct api_call *c)
     return !api_is_registry(c) || str_eqs(c->head->method, "DELETE") || has(path, "/manifests/");
 }
 
+/* Does a write to this path of IronWorker's API change codes, schedules or credentials? */
+static bool is_iron_change(struct str path)
+{
+    struct str segment = STR("");
+
+    for (int i = 0; i < 5; i++) { /* "/2/projects/ID/codes" */
+        if (!str_split(&path, '/', &segment)) {
+            return false;
+        }
+    }
+    return str_among(segment, "codes schedules credentials") && !has(path, "/cancel_all");
+}
+
+static enum api_audit_kind classify_request(const struct api_call *c)
+{
+    const unsigned scopes = c->route != NULL ? c->route->scopes : 0;
+
+    if ((scopes & (TOKEN_ADMIN | TOKEN_JOIN)) != 0) {
+        return API_AUDIT_ADMIN;
+    }
+    const bool is_change = (scopes & (TOKEN_APPLY | TOKEN_PUSH)) != 0 || api_is_registry(c) ||
+                           (api_is_iron(c) && is_iron_change(c->head->path));
+    return is_change && !is_read(c->head->method) ? API_AUDIT_CHANGE : API_AUDIT_CALL;
+}
+
+/* A rejected request is no act, because any caller can send one. */
+static enum api_audit_kind classify_record(const struct http_req *req, int status)
+{
+    return http_req_mark(req) < RECORD_DUE || status / 100 == 4
+               ? API_AUDIT_CALL
+               : (enum api_audit_kind)(http_req_mark(req) - RECORD_DUE);
+}
+
 void api_audit_begin(struct api_call *c)
 {
     if (is_audited(c)) {
-        http_req_set_mark(c->req, RECORD_DUE);
+        http_req_set_mark(c->req, RECORD_DUE + (unsigned)classify_request(c));
         http_req_keep(c->req, !is_read(c->head->method));
     }
 }
@@ -97,11 +132,17 @@ static void flush_held(void *arg)
     }
 }
 
+struct ulid api_audit_make_id(struct api *a, int64_t now_us)
+{
+    return ulid_next(&a->audit_ids, (uint64_t)now_us / 1000, sys_random_u64());
+}
+
 static void record(struct api *a, const struct http_req *req, int status, struct str made)
 {
     const int64_t now_us = sys_wall_us();
     const struct api_audit_record r = {
-        .id = ulid_next(&a->audit_ids, (uint64_t)now_us / 1000, sys_random_u64()),
+        .kind = classify_record(req, status),
+        .id = api_audit_make_id(a, now_us),
         .at_us = now_us,
         .node = a->node->settings.node.name,
         .token = http_req_user(req),
@@ -153,7 +194,7 @@ void api_audit_accepted(struct api_call *c, const struct run *run, int status)
     char made[32 + ULID_TEXT_CAP];
     char id[ULID_TEXT_CAP];
 
-    if (http_req_mark(c->req) == RECORD_DUE) {
+    if (http_req_mark(c->req) >= RECORD_DUE) {
         (void)snprintf(made, sizeof made, "/v1/%s/%s", run_is_batch(run) ? "batches" : "runs",
                        base_id_text(run->id, id));
         act_done(c->api, c->req, status, str_of(made));
@@ -175,7 +216,7 @@ void api_audit(void *arg, const struct http_req *req, int status)
         return;
     }
     if (!is_refused || http_req_is_inner(req)) {
-        if (http_req_mark(req) == RECORD_DUE) {
+        if (http_req_mark(req) >= RECORD_DUE) {
             act_done(a, req, status, http_res_header_value(req, "Location"));
         }
         return;
@@ -199,6 +240,62 @@ void api_audit_tls(void *arg, const char *peer, int rc, const char *why)
         log_debug("TLS with %s: %s", peer, why); /* port scanners, or other TLS versions */
     } else if (log_limit_ok(&a->refused_limit, loop_now_ms(a->loop), &dropped)) {
         log_warn("audit: refused TLS from %s: %s (%u more were not logged)", peer, why, dropped);
+    }
+}
+
+/* ---- the acts of a node that leaves ---- */
+
+struct chunk_sync {
+    int dir, file;
+    int rc;
+};
+
+static void release_chunk(void *p)
+{
+    fd_close(((struct chunk_sync *)p)->file);
+}
+
+static void sync_chunk(void *p)
+{
+    struct chunk_sync *s = p;
+
+    s->rc = fdatasync(s->file) == 0 && fsync(s->dir) == 0 ? 0 : -errno;
+}
+
+static void answer_chunk(void *arg)
+{
+    struct api_call *c = arg;
+    const struct chunk_sync *s = c->state;
+
+    if (s->rc == -EINVAL) {
+        api_fail(c, 400, "bad_request", "the first line must name a file of the audit trail");
+    } else if (s->rc < 0) {
+        api_fail(c, 500, "internal", "the records could not be stored: %s", err_name(s->rc));
+    } else {
+        api_send_text(c, 200, "application/json", STR("{}\n"));
+    }
+}
+
+void api_audit_take_chunk(struct api_call *c, struct str chunk)
+{
+    struct api *a = c->api;
+
+    if (!a->opt.keeps_trail || a->audit_leave.has_begun || a->opt.is_disk_stalled(a->node)) {
+        api_fail(c, 409, "conflict", "this node is leaving, or cannot write its audit trail");
+        return;
+    }
+    struct chunk_sync *s = api_state_new(c, sizeof *s, release_chunk);
+    if (s == NULL) {
+        return;
+    }
+    *s = (struct chunk_sync){ .dir = a->trail.dir, .file = -1 };
+    s->rc = api_trail_add_chunk(&a->trail, a->node->settings.audit.max_bytes, chunk,
+                                api_audit_make_id(a, sys_wall_us()), &s->file);
+    report_write(a, s->rc);
+    if (s->rc < 0) {
+        answer_chunk(c);
+    } else {
+        api_state_work(c, sync_chunk, answer_chunk);
     }
 }
 

@@ -19,6 +19,7 @@
  *   POST /v1/peer/claim                        which run has this idempotency key?
  *   POST /v1/peer/adopt|lacking|recheck        runs that change their owner (agent/runs/README.md)
  *   POST /v1/peer/lease                        member to coordinator: permits, as bytes
+ *   POST /v1/peer/audit                        from a leaving node: a chunk of its audit trail
  *   GET  /v1/peer/keyring                      a managed cluster's keys, for any node certificate
  *
  * These routes are not for clients: they are not in openapi.json, and only nodes are served.
@@ -121,6 +122,10 @@ static void question_came(void *arg, struct http_req *req, int status, struct st
     struct api_call *c = arg;
     struct str from;
     if (!api_body_ok(c, status, PEER_BODY_MAX)) {
+        return;
+    }
+    if (strcmp(c->param, "audit") == 0) {
+        api_audit_take_chunk(c, body);
         return;
     }
     for (size_t i = 0; i < ARRAY_LEN(asks); i++) {

@@ -163,6 +163,15 @@ static void on_handed_over(void *arg)
     scope_timer_start(&d->node->scope, &d->linger, LINGER_MS, 0, on_drained, d);
 }
 
+static void on_runs_handed_over(void *arg)
+{
+    struct daemon *d = arg;
+
+    if (!d->closing) {
+        api_audit_hand_over(d->api, on_handed_over, d);
+    }
+}
+
 static void hand_over(struct daemon *d, uint64_t grace_ms)
 {
     d->draining = true;
@@ -172,7 +181,7 @@ static void hand_over(struct daemon *d, uint64_t grace_ms)
         log_info("leaving the cluster: no new runs; those that run get %llu ms",
                  (unsigned long long)grace_ms);
     }
-    runs_leave(d->node, grace_ms, on_handed_over, d);
+    runs_leave(d->node, grace_ms, on_runs_handed_over, d);
 }
 
 /* Handles the first stop signal if the setting cluster.leave_on_stop is on: the node begins, or

@@ -27,13 +27,13 @@ def token(world, name, *scopes, **more):
     return Caller(made["token"], world.nodes)
 
 
-def begin(caller, method, path, headers=""):
-    """Sends a request without a body, and returns its socket."""
+def begin(caller, method, path, headers="", length=0):
+    """Sends the head of a request, and returns its socket."""
     node = caller.nodes[0]
     s = node.tls.wrap_socket(socket.create_connection((node.ip, node.port), 60),
                              server_hostname=node.ip)
-    s.sendall(f"{method} {path} HTTP/1.1\r\nHost: {node.ip}\r\nContent-Length: 0\r\n{headers}"
-              f"Authorization: Bearer {caller.token}\r\n\r\n".encode())
+    s.sendall(f"{method} {path} HTTP/1.1\r\nHost: {node.ip}\r\nContent-Length: {length}\r\n"
+              f"{headers}Authorization: Bearer {caller.token}\r\n\r\n".encode())
     return s
 
 
@@ -52,8 +52,8 @@ def poster(caller):
     node = caller.nodes[0]
     connection = http.client.HTTPSConnection(node.ip, node.port, timeout=120, context=node.tls)
 
-    def post(path):
-        connection.request("POST", path, headers={"Authorization": f"Bearer {caller.token}"})
+    def post(path, method="POST"):
+        connection.request(method, path, headers={"Authorization": f"Bearer {caller.token}"})
         answer = connection.getresponse()
         answer.body = answer.read()
         return answer

@@ -104,3 +104,37 @@ def test_a_full_trail_keeps_the_operators_records_and_goes_into_a_backup(nothing
                  "--node.user=nobody")
         assert {f.name for f in (node.dir / "restored/db/audit").iterdir()} == {
             f.name for f in (node.data / "db/audit").iterdir()}
+
+
+def test_reads_and_calls_push_no_act_out_and_a_leave_hands_the_acts_over(nothing_left, tmp_path):
+    with site(tmp_path, audit__max_bytes="1MiB") as world:
+        world.red.apply("red-j", **job("true"))
+        world.admin.apply("own", **job("true"))
+        run = world.admin.ended(world.admin.submit("own"))["id"]
+        user = token(world, "user", "read", "call")
+
+        def find_acts():
+            return [r for path in ("/v1/tokens", "/v1/jobs/red-j", "/manifests/")
+                    for r in records(world, path)]
+        acts = find_acts()
+        assert len(acts) == 5 and {r["node"] for r in acts} == {"n0"}
+        for caller in user, world.red:
+            with poster(caller) as send:
+                for _ in range(800):
+                    send(f"/v1/runs/{run}/files/{'x' * 280}", "GET")
+                    send(f"/v1/jobs/{'x' * 280}/runs")
+        assert "drops its oldest records" in world.nodes[0].log()
+        assert find_acts() == acts
+        world.admin.cli("leave", "n0", "--wait")
+        world.nodes[0].process.wait(30)
+        assert find_acts() == acts and len(records(world, "/n0/leave")) == 1
+
+
+def test_a_leave_says_that_no_node_has_stored_its_acts(nothing_left, tmp_path):
+    with site(tmp_path) as world:
+        (world.nodes[1].data / "db/audit").chmod(0o500)
+        left = world.admin.cli("leave", "n0", "--wait", check=False)
+        assert left.returncode == 1
+        assert b"keep the disk of n0: node 'n1' answered the audit trail with 500" in left.stderr
+        assert any("red-token" in f.read_text()
+                   for f in (world.nodes[0].data / "db/audit").iterdir())

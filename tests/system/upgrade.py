@@ -594,6 +594,14 @@ def test_the_stored_state_of_triggers_follows_them_through_an_edit(make_node, im
     assert len(runs_of(node, "j")) == 3
 
 
+def test_a_leave_ends_although_an_older_member_takes_no_audit_trail(make_node):
+    new = make_node(node__name="new", gossip__profile="local")
+    node_of(PREVIOUS, make_node, node__name="old", gossip__profile="local",
+            gossip__join=new.settings["gossip.listen"])
+    wait_for(lambda: b"node_older" in new.http("GET", "/v1/problems").body)
+    assert b"copy db/audit from new" in new.cli("leave", "new", "--wait").stderr
+
+
 def test_an_older_member_takes_over_a_missed_run(make_node):
     new = make_node(node__name="new", gossip__profile="local")
     old = node_of(PREVIOUS, make_node, node__name="old", gossip__profile="local",

@@ -1,4 +1,5 @@
 /* The audit trail's files: their bound, whose records go first, and the search. */
+#include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
@@ -71,4 +72,47 @@ TEST(a_busy_prefix_drops_only_its_own_records)
     assert_int_equal(paged, all);
     (void)close(t.dir);
     assert_int_equal(sys_remove_tree(AT_FDCWD, dir, NULL), 0);
+}
+
+TEST(acts_move_in_chunks_and_a_repeated_chunk_shows_once)
+{
+    enum { ACTS = 2000, LARGE = 64 << 20 };
+    char dirs[2][32] = { "/tmp/agent-trail-XXXXXX", "/tmp/agent-trail-XXXXXX" };
+    struct api_trail from = { .dir = sys_open_dir(AT_FDCWD, mkdtemp(dirs[0]), false) };
+    struct api_trail to = { .dir = sys_open_dir(AT_FDCWD, mkdtemp(dirs[1]), false) };
+    struct api_audit_record r = { .node = "n",
+                                  .token = "t",
+                                  .prefix = "",
+                                  .from = "",
+                                  .via = "",
+                                  .method = STR("PUT"),
+                                  .path = STR("/v1/jobs/j") };
+    const struct api_audit_filter all = { .limit = 2 * ACTS };
+    AUTO_BUF struct buf chunk = BUF_INIT(API_TRAIL_CHUNK_MAX);
+    struct api_trail_cursor at = { .moved = 0 };
+    struct ulid_gen ids = { .node = 1 };
+    struct ulid last;
+    unsigned chunks = 0;
+    int fd = -1;
+
+    for (unsigned i = 0; i <= ACTS; i++) {
+        r.id = ulid_next(&ids, 1000, 1);
+        r.kind = i < ACTS ? API_AUDIT_CHANGE : API_AUDIT_CALL;
+        assert_int_equal(api_trail_append(&from, LARGE, &r), 0);
+    }
+    assert_int_equal(api_trail_close_acts(from.dir, r.id), 0);
+    for (; api_trail_read_chunk(from.dir, &at, &chunk) == 1; buf_reset(&chunk)) {
+        assert_int_equal(api_trail_add_chunk(&to, LARGE, buf_str(&chunk), r.id, &fd), 0);
+        (void)close(fd);
+        at.moved = chunks++ == 0 ? at.moved : at.read; /* the first answer is lost */
+    }
+    assert_int_equal(chunks, 3);
+    assert_int_equal(count(&to, all, &last), ACTS);
+    assert_int_equal(count(&from, all, &last), 1);
+    const struct str in_folder = STR("a/b+00000000000000000000000000\n");
+    assert_int_equal(api_trail_add_chunk(&to, LARGE, in_folder, r.id, &fd), -EINVAL);
+    for (size_t i = 0; i < 2; i++) {
+        (void)close(i == 0 ? from.dir : to.dir);
+        assert_int_equal(sys_remove_tree(AT_FDCWD, dirs[i], NULL), 0);
+    }
 }

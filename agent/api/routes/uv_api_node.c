@@ -363,7 +363,10 @@ void api_node_leave_get(struct api_call *c)
     if (api_proxy_node(c) || !param_is_self(c)) {
         return;
     }
+    const struct api_audit_leave *audit = &c->api->audit_leave;
     runs_leave_progress(c->api->node, &p);
+    p.ended = p.ended && (audit->has_ended || !audit->has_begun);
+    p.safe = p.safe && !audit->has_failed;
     json_w_begin(&w, &b);
     json_kv_cstr(&w, "state",
                  !p.leaving ? "none"
@@ -374,6 +377,9 @@ void api_node_leave_get(struct api_call *c)
     json_kv_u64(&w, "ended_runs", p.ended_runs);
     json_kv_u64(&w, "replicas", p.replicas);
     json_kv_u64(&w, "images", p.images);
+    if (audit->error.code != 0) {
+        json_kv_cstr(&w, "audit_error", err_text(&audit->error));
+    }
     json_w_end(&w);
     api_send_json(c, 200, &b);
 }

@@ -55,8 +55,18 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
                             STR_ARG(node), left, e.text);
         }
         const struct str state = cli_json_str(json_root(doc), "state");
+        const struct str audit_error = cli_json_str(json_root(doc), "audit_error");
         heard_ms = now;
         describe(json_root(doc), left);
+        if (audit_error.n != 0 && !str_eqs(state, "safe")) {
+            return cli_fail(CLI_EXIT_FAILED,
+                            "keep the disk of %.*s: %.*s (left: %s, the audit trail)",
+                            STR_ARG(node), STR_ARG(audit_error), left);
+        }
+        if (audit_error.n != 0) {
+            (void)cli_fail(CLI_EXIT_OK, "copy db/audit from %.*s if you need it: %.*s",
+                           STR_ARG(node), STR_ARG(audit_error));
+        }
         if (str_eqs(state, "safe")) {
             await_stop(ctx, buf_cstr(&target), deadline_ms);
             cli_text_safe(&ctx->out, node);
