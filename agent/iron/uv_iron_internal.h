@@ -12,6 +12,7 @@
 #include "agent/iron/uv_iron.h"
 #include "common/map.h"
 #include "common/mem.h"
+#include "common/share.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -29,7 +30,7 @@ struct iron {
     struct http_client *inner; /* the client for requests to this node's own /v1 */
     struct iron_plan *plan;
     bool stopped;
-    unsigned packages;
+    struct share_pool packages; /* zips that are being uploaded */
     /* Runs one package build at a time, because the pool's other threads are needed for payloads
      * and outputs. */
     struct scope_queue builds;

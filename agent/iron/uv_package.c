@@ -173,7 +173,7 @@ static void package_release(void *arg)
     struct iron_package *p = arg;
 
     buf_release(&p->fill);
-    p->call->iron->packages--;
+    share_give(&p->claim);
 }
 
 static void write_start(struct iron_package *p, scope_fn *work, scope_fn *done)
@@ -235,8 +235,9 @@ static void written(void *arg)
 struct iron_package *iron_package_new(struct iron_call *c)
 {
     const struct settings *s = &c->node->settings;
+    struct share_claim claim = { .pool = NULL };
 
-    if (c->iron->packages >= IRON_PACKAGES_MAX) {
+    if (!share_take(&c->iron->packages, IRON_PACKAGES_MAX, &claim, c->project.prefix, 1)) {
         return NULL;
     }
     struct iron_package *p = base_alloc(scope_of(c), sizeof *p, package_release);
@@ -250,7 +251,7 @@ struct iron_package *iron_package_new(struct iron_call *c)
         .fds = { -1, -1 },
         .blob = -1,
     };
-    c->iron->packages++;
+    share_move(&claim, &p->claim, c->project.prefix);
     return p;
 }
 

@@ -31,12 +31,14 @@ struct iron_package_job {
 
 struct iron_package {
     struct iron_call *call;
-    iron_step_fn *then; /* NULL until the request's body has ended */
+    iron_step_fn *then;       /* NULL until the request's body has ended */
+    struct share_claim claim; /* on iron.packages */
     struct buf fill;
     struct iron_package_job *job;
 };
 
-/* Begins the upload of a zip. Returns NULL if IRON_PACKAGES_MAX uploads are already under way. */
+/* Begins the upload of a zip. Returns NULL if the caller's prefix has its share of
+ * IRON_PACKAGES_MAX. */
 struct iron_package *iron_package_new(struct iron_call *c);
 void iron_package_add(struct iron_package *p, struct str bytes);
 /* Once enough bytes of the zip are buffered, pauses the request and writes them to disk. Call it

@@ -181,7 +181,9 @@ static void part_begins(struct iron_call *c, struct str name)
     if (u->part == ZIP && u->package != NULL) {
         (void)err_say(&u->e, -EINVAL, "the form has two parts 'file'");
     } else if (u->part == ZIP && (u->package = iron_package_new(c)) == NULL) {
-        (void)err_say(&u->e, -EAGAIN, "%d zips are being uploaded already", IRON_PACKAGES_MAX);
+        (void)err_say(&u->e, -EAGAIN,
+                      "this token has its share of the %d zips that a node receives at a time",
+                      IRON_PACKAGES_MAX);
     }
 }
 
