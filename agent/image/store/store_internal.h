@@ -90,6 +90,7 @@ struct image_store {
 
     pthread_mutex_t lock; /* guards db, and adding and removing files under blobs/ */
     struct image_db db;
+    bool has_is_kept;                       /* db has the SQL function is_kept() */
     struct image_memo memo[IMAGE_MEMO_MAX]; /* guarded by lock */
     struct image_pushed pushed;             /* guarded by lock */
     struct image_untagged untagged;         /* guarded by lock */
@@ -177,9 +178,9 @@ int image_blob_delete(struct image_store *s, const char *repo, const struct dige
  * -ENOSPC if the disk is full or the store is at its limit. */
 int image_store_room(struct image_store *s, uint64_t there, uint64_t n, struct err *e);
 /* Checks that the repositories with this name prefix ("": no check) may grow by n bytes. Their
- * quota is a part of limit_bytes: what share_left() of common/share.h allows one user of an empty
- * store. What others hold is ignored, because a store is usually full of images that can be
- * evicted. Returns 0 or -ENOSPC. */
+ * quota is a part of limit_bytes: what share_left() of common/share.h allows beside the images of
+ * others. Images that can be evicted count as free space, because a store is usually full of them.
+ * Returns 0 or -ENOSPC. */
 int image_store_share(struct image_store *s, const char *prefix, uint64_t n, struct err *e);
 
 /* ---- sys_store_manifests.c ---- */

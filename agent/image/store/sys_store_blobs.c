@@ -387,19 +387,56 @@ static int prefix_bytes(struct image_store *s, const char *prefix, uint64_t *ret
     return r < 0 ? r : 0;
 }
 
+/* The SQL function is_kept(digest): is the manifest exempt from eviction? */
+static void answer_is_kept(sqlite3_context *ctx, int argc, sqlite3_value **argv)
+{
+    struct image_store *s = sqlite3_user_data(ctx);
+    const char *digest = (const char *)sqlite3_value_text(argv[0]);
+
+    sqlite3_result_int(ctx, digest != NULL && (image_store_is_pinned(s, digest) ||
+                                               image_store_is_protected(s, digest)));
+}
+
+/* Sums the blobs outside the prefix that no eviction would remove now (image_store_collect()). */
+static int count_kept_bytes(struct image_store *s, const char *prefix, uint64_t *ret, struct err *e)
+{
+    if (!s->has_is_kept && sqlite3_create_function(s->db.handle, "is_kept", 1, SQLITE_UTF8, s,
+                                                   answer_is_kept, NULL, NULL) != SQLITE_OK) {
+        return err_set(e, -ENOMEM, "measure the image store");
+    }
+    s->has_is_kept = true;
+    sqlite3_stmt AUTO_QUERY *q = image_db_query(
+        &s->db, "WITH RECURSIVE kept(digest) AS ("
+                " SELECT digest FROM holds WHERE pushed >= ?2 OR used >= ?2 OR is_kept(digest)"
+                " UNION SELECT r.digest FROM kept k JOIN refs r ON r.manifest = k.digest"
+                "  WHERE r.kind <> 4)"
+                " SELECT coalesce(sum(size), 0) FROM blobs WHERE digest IN ("
+                " SELECT digest FROM kept UNION SELECT digest FROM links WHERE added >= ?2"
+                " EXCEPT SELECT l.digest FROM repos r JOIN links l ON l.repo = r.id"
+                "  WHERE r.name GLOB ?1 || '*')");
+    image_db_text(q, 1, prefix);
+    image_db_int(q, 2, sys_wall_us() - (int64_t)s->opt.grace_ms * 1000);
+    const int r = image_db_step(&s->db, q, e);
+    *ret = r == 1 ? (uint64_t)sqlite3_column_int64(q, 0) : 0;
+    return r < 0 ? r : 0;
+}
+
 int image_store_share(struct image_store *s, const char *prefix, uint64_t n, struct err *e)
 {
     struct image_store_stats stats;
     uint64_t held = 0;
+    uint64_t others = 0;
 
     image_store_stats(s, &stats);
-    const uint64_t most = share_left(stats.limit_bytes, 0, 0);
+    uint64_t most = share_left(stats.limit_bytes, 0, 0);
     if (prefix[0] == '\0' || stats.limit_bytes == 0 || (n <= most && stats.bytes <= most - n)) {
         return 0;
     }
     pthread_mutex_lock(&s->lock);
-    const int r = prefix_bytes(s, prefix, &held, e);
+    int r = prefix_bytes(s, prefix, &held, e);
+    r = r == 0 ? count_kept_bytes(s, prefix, &others, e) : r;
     pthread_mutex_unlock(&s->lock);
+    most = share_left(stats.limit_bytes, others, 0);
     return r != 0 || (n <= most && held <= most - n)
                ? r
                : err_say(e, -ENOSPC, "'%s' has its share of the image store (%llu of %llu bytes)",
