@@ -39,6 +39,7 @@ struct spec_input {
     const char *devices;              /* the devices reserved for the run; NULL: none */
     const struct json_doc *inventory; /* describes those devices */
     const char *token;                /* for the API on the sandbox's loopback; NULL: no API */
+    const char *tenant;               /* the prefix of the job's tenant; NULL or "": none */
     bool decrypted; /* an IronWorker task's decrypted payload is passed as a secret */
 };
 

@@ -18,6 +18,7 @@ void spec_data_make(const struct spec_input *in, struct sandbox_spec *s)
     s->job = in->run->job;
     s->mounts = n != NULL ? n->mounts : NULL;
     s->mounts_len = n != NULL ? n->mounts_len : 0;
+    s->tenant_len = s->mounts_len != 0 ? (uint8_t)str_of(in->tenant).n : 0;
     s->devices = in->devices;
     s->files = in->job->files;
     if (l->disk_files != 0) {

@@ -2,6 +2,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/base/uv_tenants.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/uv_executor_internal.h"
 #include "common/code_probe.h"
@@ -208,6 +209,7 @@ static int ask_launcher(struct attempt *a, struct str secrets, struct err *e)
         .mask = &n->facts.masked,
         .now_us = sys_wall_us(),
         .memory_ceiling_bytes = executor_memory_ceiling(n, a->run.job, &a->run.limits),
+        .tenant = base_tenant_of(n, str_of(a->run.job)),
         .decrypted = a->decrypted,
         .devices = capacity_devices_of(n->executor->capacity, a->run.id),
         .inventory = inventory_document(capacity_inventory(n->executor->capacity)),

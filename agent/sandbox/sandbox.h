@@ -158,7 +158,8 @@ struct sandbox_spec {
     struct sandbox_limits limits;
     struct sandbox_egress egress; /* all zero unless limits.network is NAT */
     /* Its data (DATA.md). Volumes and devices are names of the node's inventory. */
-    const char *job; /* whose volumes and caches they are; "": a one-off's */
+    const char *job;    /* whose volumes and caches they are; "": a one-off's */
+    uint8_t tenant_len; /* so many bytes of `job` are its tenant's prefix */
     const struct needs_mount *mounts;
     size_t mounts_len;
     const char *devices; /* "kind=name", with commas between */

@@ -49,6 +49,7 @@ struct cache_holds {
 
 struct cache_order {
     const char *job, *name;
+    uint8_t tenant_len; /* as in struct sandbox_spec */
     uint64_t bytes;
     uint32_t owner;      /* owner of a new cache's root directory */
     uint64_t room_bytes; /* size limit of all caches together, including this one */
@@ -63,10 +64,10 @@ void sandbox_cache_rest(struct cache_holds *h);
 /* Releases the caches in `h` that have been unused for a minute or were deleted. Returns the
  * milliseconds until the next check is due, or -1 if none is needed. */
 int sandbox_cache_check(struct cache_holds *h);
-/* Deletes caches that no run uses, least recently used first, until the total is at most
- * room_bytes. Returns how many were deleted. */
+/* Deletes caches that no run uses, the largest tenant's least recently used first, until the total
+ * is at most room_bytes. Returns how many were deleted. */
 unsigned sandbox_cache_trim(int dir, uint64_t room_bytes);
-/* Deletes the least recently used cache. Returns false if there is no idle cache to delete. */
+/* Deletes the first cache in that order. Returns false if there is no idle cache to delete. */
 bool sandbox_cache_drop_one(int dir);
 /* The total size of all caches. */
 uint64_t sandbox_cache_bytes(int dir);

@@ -168,13 +168,63 @@ static uint64_t end_at(const struct worker *w, uint64_t now_us, enum worker_reas
 struct usage {
     struct worker_size size; /* of workers that are not ending */
     uint32_t idle, ending;
-    struct worker *idlest; /* NULL: none is idle */
-    struct worker *idlest_on_disk;
 };
 
-static struct worker *older(struct worker *a, struct worker *b)
+/* A worker that is starting ahead of demand counts as idle. */
+static bool counts_as_idle(const struct worker *w)
 {
-    return a == NULL || b->used_us < a->used_us ? b : a;
+    return is_idle(w) || (w->state == WORKER_STARTING && w->pool->waiting == 0);
+}
+
+enum resource { RESOURCE_SLOTS, RESOURCE_MEMORY, RESOURCE_DISK };
+
+/* Returns how much of the resource a worker holds while it is idle; 0 if it is not idle. */
+static uint64_t measure_idle(const struct worker *w, enum resource r)
+{
+    const uint64_t amounts[] = { 1, max_of(w->size.memory_bytes, 1), w->size.disk_bytes };
+
+    return counts_as_idle(w) ? amounts[r] : 0;
+}
+
+static uint64_t measure_tenant(const struct workers *all, uint64_t tenant, enum resource r)
+{
+    uint64_t held = 0;
+
+    LIST_EACH (at, &all->pools) {
+        const struct worker_pool *p = LIST_ITEM(at, struct worker_pool, link);
+        if (p->tenant == tenant) {
+            LIST_EACH (pos, &p->workers) {
+                held += measure_idle(LIST_ITEM(pos, struct worker, link), r);
+            }
+        }
+    }
+    return held;
+}
+
+/* Returns the longest idle worker of the tenant whose idle workers hold most of the resource, or
+ * NULL if no idle worker holds any. */
+static struct worker *choose_victim(const struct workers *all, enum resource r)
+{
+    struct worker *victim = NULL;
+    uint64_t most = 0;
+
+    LIST_EACH (at, &all->pools) {
+        const struct worker_pool *p = LIST_ITEM(at, struct worker_pool, link);
+        LIST_EACH (pos, &p->workers) {
+            struct worker *w = LIST_ITEM(pos, struct worker, link);
+            if (measure_idle(w, r) == 0) {
+                continue;
+            }
+            const uint64_t held = victim != NULL && victim->pool->tenant == p->tenant
+                                      ? most
+                                      : measure_tenant(all, p->tenant, r);
+            if (victim == NULL || held > most || (held == most && w->used_us < victim->used_us)) {
+                victim = w;
+                most = held;
+            }
+        }
+    }
+    return victim;
 }
 
 static struct usage usage_of(const struct workers *all)
@@ -191,13 +241,7 @@ static struct usage usage_of(const struct workers *all)
             }
             u.size.memory_bytes += w->size.memory_bytes;
             u.size.disk_bytes += w->size.disk_bytes;
-            /* A worker that is starting ahead of demand counts as idle. */
-            if (is_idle(w) || (w->state == WORKER_STARTING && p->waiting == 0)) {
-                u.idle++;
-                u.idlest = older(u.idlest, w);
-                u.idlest_on_disk =
-                    w->size.disk_bytes != 0 ? older(u.idlest_on_disk, w) : u.idlest_on_disk;
-            }
+            u.idle += counts_as_idle(w);
         }
     }
     return u;
@@ -208,14 +252,15 @@ static struct usage usage_of(const struct workers *all)
 static struct worker *yielder(const struct workers *all, const struct usage *u,
                               struct worker_size more)
 {
-    if (u->size.disk_bytes + more.disk_bytes > all->capacity.disk_bytes &&
-        u->idlest_on_disk != NULL) {
-        return u->idlest_on_disk;
+    struct worker *w = NULL;
+
+    if (u->size.disk_bytes + more.disk_bytes > all->capacity.disk_bytes) {
+        w = choose_victim(all, RESOURCE_DISK);
     }
-    return u->size.memory_bytes + more.memory_bytes > all->capacity.memory_bytes ||
-                   u->idle > all->idle_max
-               ? u->idlest
-               : NULL;
+    if (w == NULL && u->size.memory_bytes + more.memory_bytes > all->capacity.memory_bytes) {
+        w = choose_victim(all, RESOURCE_MEMORY);
+    }
+    return w == NULL && u->idle > all->idle_max ? choose_victim(all, RESOURCE_SLOTS) : w;
 }
 
 /* Returns true if another worker of the pool fits without displacing any. Only then does one start
@@ -305,8 +350,9 @@ static bool next_start(struct worker_pool *p, const struct usage *u, uint64_t no
         p->spare = false; /* a retired worker is replaced now, or else only when a run needs one */
         return ahead;
     }
-    struct worker *yields =
-        all->len >= all->max && u->ending == 0 ? u->idlest : yielder(all, u, p->size);
+    struct worker *yields = all->len >= all->max && u->ending == 0
+                                ? choose_victim(all, RESOURCE_SLOTS)
+                                : yielder(all, u, p->size);
     if (yields != NULL) {
         return end(yields, WORKER_ROOM, ret);
     }

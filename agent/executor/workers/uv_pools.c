@@ -2,6 +2,7 @@
  * workers.h. */
 #include <errno.h>
 
+#include "agent/base/uv_tenants.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/workers/uv_workers_internal.h"
 #include "common/mem.h"
@@ -81,6 +82,8 @@ struct executor_pool *executor_pool_of(struct node *n, const struct run *run, st
     struct executor_pool *known = map_get(&workers_of(n)->pools, key_of(&key));
     struct executor_pool *p = known != NULL ? known : pool_new(n, &key, doc);
     const struct run_limits before = p->run.limits;
+    const char *tenant = base_tenant_of(n, str_of(run->job));
+    p->rules.tenant = map_hash(0, 0, tenant, strlen(tenant));
     p->run = *run;
     if (p->rules.waiting != 0 &&
         (before.memory_bytes > run->limits.memory_bytes ||

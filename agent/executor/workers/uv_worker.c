@@ -2,6 +2,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/base/uv_tenants.h"
 #include "agent/executor/spec.h"
 #include "agent/executor/workers/uv_workers_internal.h"
 #include "common/mem.h"
@@ -335,6 +336,7 @@ static int ask_launcher(struct executor_worker *w, struct str secrets, struct er
         .settings = &n->settings,
         .mask = &n->facts.masked,
         .memory_ceiling_bytes = executor_memory_ceiling(n, run.job, &w->limits),
+        .tenant = base_tenant_of(n, str_of(run.job)),
         .devices = w->pool->devices,
         .inventory = inventory_document(capacity_inventory(n->executor->capacity)),
     };

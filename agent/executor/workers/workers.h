@@ -78,6 +78,7 @@ struct worker_pool {
     /* stale: worker_pool_outdate() was called. lingers: a run has still arrived since. */
     bool stale, lingers;
     /* The caller sets these after worker_pool_init(). */
+    uint64_t tenant;   /* the same number for all pools of one tenant */
     uint32_t max_runs; /* 0: any number */
     uint32_t concurrency;
     /* its runs use devices: start a worker only for a waiting run, and only if there is no other

@@ -96,6 +96,7 @@ static void gather_cache(struct sandbox_job *job, const struct needs_mount *m,
 {
     const struct cache_order order = { .job = job->spec.job,
                                        .name = m->name,
+                                       .tenant_len = job->spec.tenant_len,
                                        .bytes = m->cache_bytes,
                                        .owner = job->box->storage_id,
                                        .room_bytes = room_for_caches(job) };

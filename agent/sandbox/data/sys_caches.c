@@ -7,6 +7,9 @@
  *   lock on its first byte   a run uses the cache, so it is not deleted for space or age
  *
  * Unlinking a mounted cache is harmless: its space is freed when the last mount goes.
+ *
+ * ext4 does not use the file's first byte. That byte says how much of the file's name is the prefix
+ * of a tenant.
  */
 #include <dirent.h>
 #include <errno.h>
@@ -44,6 +47,7 @@ struct cache {
     char name[CACHE_NAME_CAP];
     uint64_t bytes;
     int64_t used_us;
+    uint8_t tenant_len;
     bool busy;
 };
 
@@ -118,6 +122,7 @@ static struct caches *list_read(int dir)
             c->bytes = (uint64_t)st.st_size;
             c->used_us = (int64_t)st.st_mtim.tv_sec * 1000000 + st.st_mtim.tv_nsec / 1000;
             c->busy = fcntl(fd, F_OFD_GETLK, &lock) == 0 && lock.l_type != F_UNLCK;
+            (void)sys_pread_full(fd, &c->tenant_len, 1, 0);
             all->bytes += c->bytes;
             all->len++;
         }
@@ -129,33 +134,80 @@ static struct caches *list_read(int dir)
     return all;
 }
 
-/* Deletes caches that no run uses: those last used before before_us, and the least recently used
- * until at most `most` caches of at most room_bytes remain. Removes them from the list, and returns
- * how many were deleted. */
-static unsigned list_trim(int dir, struct caches *all, uint64_t room_bytes, size_t most,
-                          int64_t before_us)
+static struct str get_tenant(const struct cache *c)
 {
-    size_t kept = 0;
+    return str_slice(str_of(c->name), 0, c->tenant_len);
+}
+
+/* Chooses the cache to delete for room: the least recently used idle cache of the tenant that holds
+ * most, in bytes or else in number. `wanted` (may be NULL) is a cache about to be created. It
+ * counts for its tenant, and displaces no cache of those who hold less. Returns all->len for none.
+ */
+static size_t choose_victim(const struct caches *all, const struct cache *wanted, bool by_bytes)
+{
+    uint64_t held[ARRAY_LEN(all->v)] = { 0 }; /* at the index of each tenant's first cache */
+    uint16_t first[ARRAY_LEN(all->v)] = { 0 };
+    const uint64_t more = wanted != NULL && by_bytes ? wanted->bytes : 1;
+    uint64_t own = more;
+    size_t victim = all->len;
+
     for (size_t i = 0; i < all->len; i++) {
-        const struct cache *c = &all->v[i];
-        const bool too_much = all->bytes > room_bytes || all->len - (i - kept) > most;
-        if (!c->busy && (too_much || c->used_us < before_us)) {
-            drop(dir, c->name, c->used_us < before_us ? WHY_AGE : WHY_ROOM);
-            all->bytes -= c->bytes;
-        } else {
-            memmove(&all->v[kept++], c, sizeof(*c));
+        const struct str tenant = get_tenant(&all->v[i]);
+        while (first[i] < i && !str_eq(get_tenant(&all->v[first[i]]), tenant)) {
+            first[i]++;
+        }
+        held[first[i]] += by_bytes ? all->v[i].bytes : 1;
+        if (wanted != NULL && str_eq(tenant, get_tenant(wanted))) {
+            held[first[i]] += first[i] == i ? more : 0;
+            own = held[first[i]];
         }
     }
-    const unsigned gone = (unsigned)(all->len - kept);
-    all->len = kept;
-    return gone;
+    uint64_t least = wanted != NULL && wanted->tenant_len != 0 ? own : 0;
+    for (size_t i = 0; i < all->len; i++) {
+        if (!all->v[i].busy && held[first[i]] >= least) {
+            victim = i;
+            least = held[first[i]] + 1;
+        }
+    }
+    return victim;
+}
+
+static void list_drop(int dir, struct caches *all, size_t i, enum why why)
+{
+    drop(dir, all->v[i].name, why);
+    all->bytes -= all->v[i].bytes;
+    all->len--;
+    memmove(&all->v[i], &all->v[i + 1], (all->len - i) * sizeof(all->v[0]));
+}
+
+/* Deletes caches that no run uses: those last used before before_us, and then more until at most
+ * room_bytes remain and CACHES_MAX leaves a place for `wanted` (may be NULL). Removes them from the
+ * list, and returns how many were deleted. */
+static unsigned list_trim(int dir, struct caches *all, uint64_t room_bytes,
+                          const struct cache *wanted, int64_t before_us)
+{
+    const size_t had = all->len;
+
+    for (size_t i = all->len; i > 0; i--) {
+        if (!all->v[i - 1].busy && all->v[i - 1].used_us < before_us) {
+            list_drop(dir, all, i - 1, WHY_AGE);
+        }
+    }
+    while (all->bytes > room_bytes || all->len + (wanted != NULL) > CACHES_MAX) {
+        const size_t victim = choose_victim(all, wanted, all->bytes > room_bytes);
+        if (victim == all->len) {
+            break;
+        }
+        list_drop(dir, all, victim, WHY_ROOM);
+    }
+    return (unsigned)(had - all->len);
 }
 
 unsigned sandbox_cache_trim(int dir, uint64_t room_bytes)
 {
     AUTO_FD int lock = lock_directory(dir);
     AUTO_MEM struct caches *all = lock < 0 ? NULL : list_read(dir);
-    return all == NULL ? 0 : list_trim(dir, all, room_bytes, CACHES_MAX, 0);
+    return all == NULL ? 0 : list_trim(dir, all, room_bytes, NULL, 0);
 }
 
 bool sandbox_cache_drop_one(int dir)
@@ -231,7 +283,7 @@ void sandbox_cache_scan(int dir, uint64_t room_bytes, uint64_t age_ms, struct js
 
     if (all != NULL) {
         remove_forgotten(dir);
-        (void)list_trim(dir, all, room_bytes, CACHES_MAX, sys_wall_us() - (int64_t)age_ms * 1000);
+        (void)list_trim(dir, all, room_bytes, NULL, sys_wall_us() - (int64_t)age_ms * 1000);
     }
     AUTO_FD int fd = openat(dir, counts, O_RDONLY | O_CLOEXEC | O_NOFOLLOW);
     counts_read(fd, n);
@@ -262,11 +314,13 @@ static int cache_make(int dir, const char *name, const struct cache_order *o,
      * contents, so the new cache's metadata may exceed the limit. */
     const uint64_t others = o->room_bytes > o->bytes ? o->room_bytes - o->bytes : 0;
     AUTO_MEM struct caches *all = list_read(dir);
+    struct cache wanted = { .bytes = size, .tenant_len = o->tenant_len };
+    (void)str_copy(wanted.name, sizeof(wanted.name), str_of(name));
     if (all != NULL && o->bytes <= o->room_bytes) {
         (void)list_trim(dir, all, others > size - o->bytes ? others - (size - o->bytes) : 0,
-                        CACHES_MAX - 1, 0);
+                        &wanted, 0);
     }
-    if (all == NULL || o->bytes > o->room_bytes || all->bytes > others) {
+    if (all == NULL || o->bytes > o->room_bytes || all->bytes > others || all->len >= CACHES_MAX) {
         return err_say(e, -ENOSPC, "caches have no room for it (caches.max_bytes, node.disk)");
     }
     (void)unlinkat(dir, making, 0);
@@ -282,9 +336,20 @@ static int cache_make(int dir, const char *name, const struct cache_order *o,
     return rc < 0 ? rc : fd_take(&file);
 }
 
+/* The cache must not be mounted: its file system would write the old byte back. */
+static void write_tenant(int file, uint8_t tenant_len)
+{
+    uint8_t stored = 0;
+
+    (void)sys_pread_full(file, &stored, 1, 0);
+    if (stored != tenant_len) {
+        (void)sys_pwrite_full(file, &tenant_len, 1, 0);
+    }
+}
+
 /* Mounts an existing cache. Returns -ESTALE if it cannot be trusted: without a journal, only a
  * clean unmount leaves the file system consistent. */
-static int cache_mount(int dir, const char *name, struct err *e)
+static int cache_mount(int dir, const char *name, uint8_t tenant_len, struct err *e)
 {
     const struct timespec pause = { .tv_nsec = 10 * 1000 * 1000 };
     AUTO_FD int file = openat(dir, name, O_RDWR | O_NOFOLLOW | O_CLOEXEC);
@@ -293,6 +358,7 @@ static int cache_mount(int dir, const char *name, struct err *e)
 
     for (int i = 0; rc == -ENXIO && i < AGAIN_TRIES; i++) {
         if (flock(file, LOCK_EX | LOCK_NB) == 0) {
+            write_tenant(file, tenant_len);
             (void)sys_pread_full(file, &state, 1, EXT4_STATE_AT);
             rc = state == 1 ? sandbox_disk_mount(file, true, e) : -ESTALE;
             return rc == -EINVAL || rc == -EUCLEAN || rc == -EBADMSG ? -ESTALE : rc;
@@ -307,14 +373,14 @@ static int cache_mount(int dir, const char *name, struct err *e)
 
 /* Mounts the cache if it exists. One that is damaged or has another size is deleted. Returns the
  * mount, -ENOENT if there is no usable cache, or another -Exxx. */
-static int cache_find(int dir, const char *name, uint64_t size, struct err *e)
+static int cache_find(int dir, const char *name, uint8_t tenant_len, uint64_t size, struct err *e)
 {
     struct stat st;
     if (fstatat(dir, name, &st, AT_SYMLINK_NOFOLLOW) < 0) {
         return -ENOENT;
     }
     const bool same_size = (uint64_t)st.st_size == size;
-    int mount = same_size ? cache_mount(dir, name, e) : -ESTALE;
+    int mount = same_size ? cache_mount(dir, name, tenant_len, e) : -ESTALE;
     if (mount == -ESTALE) {
         drop(dir, name, same_size ? WHY_DAMAGED : WHY_RESIZED);
         return -ENOENT;
@@ -364,11 +430,11 @@ int sandbox_cache_open(int dir, const struct cache_order *o, struct cache_holds 
         return err_set(e, lock < 0 ? lock : -EFBIG, "look at the caches");
     }
     snprintf(name, sizeof(name), "%s+%s", o->job, o->name);
-    int mount = cache_find(dir, name, sandbox_ext4_size(&shape), e);
+    int mount = cache_find(dir, name, o->tenant_len, sandbox_ext4_size(&shape), e);
     *ret_made = mount == -ENOENT;
     if (mount == -ENOENT) {
         AUTO_FD int made = cache_make(dir, name, o, &shape, e);
-        mount = made < 0 ? made : cache_mount(dir, name, e);
+        mount = made < 0 ? made : cache_mount(dir, name, o->tenant_len, e);
     }
     if (mount >= 0) {
         hold_add(h, openat(dir, name, O_RDONLY | O_NOFOLLOW | O_CLOEXEC), mount);
