@@ -55,6 +55,7 @@
     ROW(AFTER_UNKNOWN, "after_unknown", JOB, WARNING, "agent trigger ls") \
     ROW(AFTER_CIRCLE, "after_circle", JOB, WARNING, "agent trigger ls") \
     ROW(SENSOR_BLOCKED, "sensor_blocked", JOB, WARNING, "agent trigger ls") \
+    ROW(TRIGGER_STATE_FULL, "trigger_state_full", JOB, WARNING, "agent trigger ls") \
     ROW(CALLBACK_REFUSED, "callback_refused", JOB, WARNING, "agent callback retry {}")
 /* clang-format on */
 #define PROBLEM_HELP_LOG "journalctl -u agent on {}"

@@ -100,13 +100,23 @@ bool base_caller_could_apply(const struct node *n, const struct caller *caller,
     return caller_has(caller, TOKEN_APPLY) && base_tenant_fits(n, caller, job, &problems, &unused);
 }
 
+uint64_t base_rows_count_bytes(const struct node *n, const char *prefix, unsigned type)
+{
+    struct table_walk walk = { .type = type, .with_deleted = true };
+    struct table_row_view row;
+    uint64_t held = 0;
+
+    while (table_next(table_core(n->table), &walk, &row)) {
+        held += str_starts(row.key, prefix) ? row.key.n + row.value.n : 0;
+    }
+    return held;
+}
+
 int base_rows_admit(const struct node *n, const char *prefix, unsigned type, struct str key,
                     size_t bytes, struct err *e)
 {
     const struct table_type_info *info = table_type_info(type);
-    struct table_walk walk = { .type = type, .with_deleted = true };
     struct table_row_view row;
-    uint64_t held = 0;
 
     if (prefix[0] == '\0' || n->table == NULL) {
         return 0;
@@ -118,9 +128,7 @@ int base_rows_admit(const struct node *n, const char *prefix, unsigned type, str
         (table_get(t, type, STR(""), key, &row) && bytes <= row.value.n + 1)) {
         return 0;
     }
-    while (table_next(t, &walk, &row)) {
-        held += str_starts(row.key, prefix) ? row.key.n + row.value.n : 0;
-    }
+    const uint64_t held = base_rows_count_bytes(n, prefix, type);
     return share_admits(info->rows_bytes, used, held, key.n + bytes)
                ? 0
                : err_say(e, -EDQUOT,

@@ -20,6 +20,8 @@ bool base_tenant_fits(const struct node *n, const struct caller *caller, const s
 bool base_caller_could_apply(const struct node *n, const struct caller *caller,
                              const struct job *job);
 
+/* Sums the shared table's rows of this type whose keys begin with the prefix, deleted ones too. */
+uint64_t base_rows_count_bytes(const struct node *n, const char *prefix, unsigned type);
 /* Checks that a caller with this name prefix may write a value of `bytes` bytes to a row of the
  * cluster's shared table, by the fair-share rule of common/share.h. A row counts for the prefix
  * that its key begins with. Call this right before the write. Returns 0, or -EDQUOT with a message.

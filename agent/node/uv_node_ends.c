@@ -10,6 +10,7 @@
 #include <stdio.h>
 
 #include "agent/node/uv_node_internal.h"
+#include "agent/triggers/uv_rows.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -115,7 +116,7 @@ bool node_end_publish(struct node *n, const char *job, const struct node_end *en
         json_w_end(&w);
     }
     json_w_end(&w);
-    if (table_write(n->table, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
+    if (triggers_write_row(n, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
         base_may_warn(n)) {
         log_warn("the list of problems lacks the last run of job '%s': %s", job, err_text(&e));
     }

@@ -6,6 +6,7 @@
 #include "agent/node/uv_node_notify.h"
 #include "agent/runs/uv_firing.h"
 #include "agent/triggers/uv_problems.h"
+#include "agent/triggers/uv_rows.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -282,6 +283,7 @@ static const struct {
     { runs_firings_report, NODE_PROBLEMS_OWN },
     { triggers_report_circles, NODE_PROBLEMS_OWN },
     { triggers_report_sensors, NODE_PROBLEMS_OWN },
+    { triggers_report_refused_rows, NODE_PROBLEMS_OWN },
     { callbacks_report_refused, NODE_PROBLEMS_OWN },
     { report_paused_queues, NODE_PROBLEMS_OWN },
     { report_published_warnings, NODE_PROBLEMS_ALL },

@@ -124,8 +124,8 @@ static void add_skips(struct node *n, const struct firing *f, const char *mark)
 
     (void)snprintf(row, sizeof row, "%llu %lld %.*s%.*s", (unsigned long long)s.count + f->skips,
                    (long long)f->created_us, MARK_LEN, mark, (MARKS_MAX - 1) * MARK_LEN, s.marks);
-    (void)table_write(n->table, TABLE_FIRED, format_skips_key(name, f->key, n->id32), str_of(row),
-                      NULL, NULL, NULL);
+    (void)triggers_write_row(n, TABLE_FIRED, format_skips_key(name, f->key, n->id32), str_of(row),
+                             NULL, NULL, NULL);
 }
 
 static bool has_mark(const struct node *n, const struct firing *f, uint32_t node, const char *mark)
@@ -240,8 +240,8 @@ static void write_some(struct node *n, size_t most)
             add_skips(n, f, "");
         }
         if (f->run[0] != '\0' && str_eqs(last_of(n, str_of(f->key)), f->run)) {
-            (void)table_write(n->table, TABLE_FIRED, str_of(f->key), str_of(f->run), NULL, NULL,
-                              NULL);
+            (void)triggers_write_row(n, TABLE_FIRED, str_of(f->key), str_of(f->run), NULL, NULL,
+                                     NULL);
         }
         firing_free(n->firings, f);
     }

@@ -43,12 +43,12 @@ static void publish_run(struct node *n, const struct run *run)
     json_kv_ulid(&w, "run", run->id);
     run_write_missed(&w, &missed);
     json_w_end(&w);
-    (void)table_write(n->table, TABLE_FIRED, format_key(key, run->job, ""), buf_str(&value), NULL,
-                      NULL, NULL);
+    (void)triggers_write_row(n, TABLE_FIRED, format_key(key, run->job, ""), buf_str(&value), NULL,
+                             NULL, NULL);
     if (run->trigger == RUN_TRIGGER_SCHEDULE) {
-        (void)table_write(n->table, TABLE_FIRED,
-                          format_key(key, run->job, run_read_trigger_id(run, id)), buf_str(&value),
-                          NULL, NULL, NULL);
+        (void)triggers_write_row(n, TABLE_FIRED,
+                                 format_key(key, run->job, run_read_trigger_id(run, id)),
+                                 buf_str(&value), NULL, NULL, NULL);
     }
 }
 

@@ -26,6 +26,7 @@
 #include "agent/triggers/identity.h"
 #include "agent/triggers/kind.h"
 #include "agent/triggers/options.h"
+#include "agent/triggers/uv_rows.h"
 #include "agent/triggers/uv_triggers.h"
 #include "common/log.h"
 #include "common/share.h"
@@ -83,6 +84,7 @@ struct triggers {
     bool loaded;                          /* all job documents are loaded */
     /* this node is writing a row of a fan-in, so its own watch skips the change */
     bool recording;
+    struct triggers_row_usage row_usages[TRIGGERS_ROW_USAGES];
 };
 
 /* -- uv_index.c -- */

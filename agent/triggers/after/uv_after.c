@@ -594,7 +594,7 @@ static void on_row_durable(void *arg, int status)
 
 int triggers_after_write(struct node *n, struct str key, struct str value, struct err *e)
 {
-    int rc = table_write(n->table, TABLE_SCHEDULE, key, value, on_row_durable, n, e);
+    int rc = triggers_write_row(n, TABLE_SCHEDULE, key, value, on_row_durable, n, e);
 
     own(n)->rows_written += rc == 0 ? 1 : 0;
     return rc;

@@ -5,6 +5,7 @@
 #include "agent/cluster/rows.h"
 #include "agent/triggers/callbacks/uv_callbacks_internal.h"
 #include "agent/triggers/chat.h"
+#include "agent/triggers/uv_rows.h"
 
 enum { ROW_MAX = 256, TESTS_MAX = 16, KEY_CAP = RUN_JOB_CAP + 8 };
 
@@ -37,7 +38,7 @@ static void write_row(struct node *n, const char *key, const struct trigger_chat
     json_kv_u64(&w, "revision", revision);
     json_kv_cstr(&w, "sent", sent);
     json_w_end(&w);
-    if (table_write(n->table, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
+    if (triggers_write_row(n, TABLE_FIRED, str_of(key), buf_str(&value), NULL, NULL, &e) != 0 &&
         base_may_warn(n)) {
         log_warn("chat messages may repeat, because '%s' is not stored: %s", key, err_text(&e));
     }

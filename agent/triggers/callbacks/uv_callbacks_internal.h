@@ -38,6 +38,7 @@ struct callbacks_delivery {
     char secret[TRIGGER_NAME_MAX + 1];
     char detail[CALLBACKS_DELIVERY_DETAIL_CAP]; /* why the last try in this process failed */
     struct share_claim waiting;                 /* its claim on callbacks.waiting */
+    struct share_claim flying;                  /* its claim on callbacks.flying */
     char tenant[TOKEN_TENANT_MAX + 1];
     char *url; /* as it is shown: the URL, or CALLBACKS_SECRET_SCHEME and a secret's name */
     bool is_chat;
@@ -97,9 +98,10 @@ struct callbacks {
     struct share_pool waiting; /* waiting deliveries per tenant; CALLBACKS_MAX in total */
     struct share_pool tests;   /* test messages in flight, per tenant */
     struct list over;          /* finished deliveries, in the order in which they finished */
-    struct list blocked;       /* due, but their host has CALLBACKS_TO_ONE requests in flight */
+    struct list blocked;       /* due, but their host or tenant has too many requests in flight */
     struct list flights;
-    unsigned flying;
+    struct share_pool flying;      /* `flights` per tenant; CALLBACKS_FLYING in total */
+    bool may_unblock;              /* a request has ended since `blocked` was last searched */
     struct scope_timer timer;      /* fires when the next delivery is due */
     struct scope_queue queue;      /* serializes all pool jobs */
     struct callbacks_trust *trust; /* NULL while a pool thread uses it */

@@ -18,19 +18,6 @@ enum {
 
 static void pump(struct callbacks *c);
 
-/* Requeues the next delivery that was held back because its host had too many requests in flight.
- * place is the hash of that host and port. */
-static void unblock(struct callbacks *c, uint64_t place)
-{
-    LIST_EACH (l, &c->blocked) {
-        struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
-        if (d->place == place) {
-            callbacks_delivery_wait(c, d, d->entry.at_us);
-            return;
-        }
-    }
-}
-
 static void judged(struct callbacks *c, struct callbacks_delivery *d,
                    const struct callbacks_request *f, bool final)
 {
@@ -60,10 +47,10 @@ static void judged(struct callbacks *c, struct callbacks_delivery *d,
 static void request_end(struct callbacks_request *f)
 {
     f->d->flight = NULL;
-    f->c->flying--;
+    share_give(&f->d->flying);
     list_remove(&f->link);
     (void)scope_end(scope_of(f));
-    unblock(f->c, f->d->place);
+    f->c->may_unblock = true;
 }
 
 void callbacks_let_go(struct node *n, struct ulid run)
@@ -75,8 +62,6 @@ void callbacks_let_go(struct node *n, struct ulid run)
         if (d->flight != NULL) {
             request_end(d->flight);
         }
-        /* d may just have been given its host's free turn: pass the turn on */
-        unblock(c, d->place);
         callbacks_delivery_forget(d);
         callbacks_pump_soon(c);
     }
@@ -404,7 +389,6 @@ static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
     f->d = d;
     d->flight = f;
     list_push_back(&c->flights, &f->link);
-    c->flying++;
     f->to.is_chat = d->is_chat;
     memcpy(f->to.secret, d->secret, sizeof f->to.secret);
     if (str_starts(str_of(d->url), CALLBACKS_SECRET_SCHEME)) {
@@ -441,7 +425,7 @@ static void timer_set(struct callbacks *c, int64_t now_us)
     const struct heap_node *first = heap_min(&c->due);
     uint64_t ms = TICK_MS;
 
-    if (first != NULL && c->flying < CALLBACKS_FLYING) {
+    if (first != NULL && c->flying.used < CALLBACKS_FLYING) {
         int64_t left = (int64_t)first->key - now_us;
         ms = left <= 0 ? 0 : left / 1000 + 1 < TICK_MS ? (uint64_t)left / 1000 + 1 : TICK_MS;
     }
@@ -455,6 +439,47 @@ static bool is_due(int64_t due_us, int64_t now_us)
     return due_us <= now_us || due_us - now_us > INT64_C(2) * TRIGGER_CALLBACK_WAIT_MAX_S * 1000000;
 }
 
+enum obstacle { OBSTACLE_NONE, OBSTACLE_HOST, OBSTACLE_TENANT };
+
+/* Sends a due delivery, or ends it if its receiver is switched off. Otherwise returns which limit
+ * on requests in flight the delivery has to wait for. */
+static enum obstacle try_delivery(struct callbacks *c, struct callbacks_delivery *d)
+{
+    if (flying_to(c, d->place) >= CALLBACKS_TO_ONE) {
+        return OBSTACLE_HOST;
+    }
+    if (!share_take(&c->flying, CALLBACKS_FLYING, &d->flying, d->tenant, 1)) {
+        return OBSTACLE_TENANT;
+    }
+    list_remove(&d->link);
+    if (is_off(c, d)) {
+        share_give(&d->flying);
+        callbacks_delivery_over(c, d, RUN_OUTBOX_OFF);
+        callbacks_delivery_save(d);
+    } else {
+        request_begin(c, d);
+    }
+    return OBSTACLE_NONE;
+}
+
+static void send_blocked(struct callbacks *c)
+{
+    /* The list can be long, and most of it waits for the same host or tenant. */
+    const uint64_t *full_host = NULL;
+    const char *full_tenant = NULL;
+
+    c->may_unblock = false;
+    LIST_EACH_SAFE (l, &c->blocked) {
+        struct callbacks_delivery *d = LIST_ITEM(l, struct callbacks_delivery, link);
+        if ((full_host == NULL || *full_host != d->place) &&
+            (full_tenant == NULL || strcmp(full_tenant, d->tenant) != 0)) {
+            const enum obstacle obstacle = try_delivery(c, d);
+            full_host = obstacle == OBSTACLE_HOST ? &d->place : full_host;
+            full_tenant = obstacle == OBSTACLE_TENANT ? d->tenant : full_tenant;
+        }
+    }
+}
+
 /* Sends the due deliveries, as far as the limits on requests in flight allow. */
 static void pump(struct callbacks *c)
 {
@@ -466,21 +491,18 @@ static void pump(struct callbacks *c)
     if (!fitness_may_work(c->node)) {
         return;
     }
-    while (c->flying < CALLBACKS_FLYING) {
+    if (c->may_unblock) {
+        send_blocked(c);
+    }
+    while (c->flying.used < CALLBACKS_FLYING) {
         struct heap_node *first = heap_min(&c->due);
         if (first == NULL || !is_due((int64_t)first->key, now_us)) {
             break;
         }
         struct callbacks_delivery *d = CONTAINER_OF(first, struct callbacks_delivery, due);
         heap_remove(&c->due, first);
-        if (is_off(c, d)) {
-            callbacks_delivery_over(c, d, RUN_OUTBOX_OFF);
-            callbacks_delivery_save(d);
-            unblock(c, d->place);
-        } else if (flying_to(c, d->place) >= CALLBACKS_TO_ONE) {
+        if (try_delivery(c, d) != OBSTACLE_NONE) {
             list_push_back(&c->blocked, &d->link);
-        } else {
-            request_begin(c, d);
         }
     }
     timer_set(c, now_us);

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <sqlite3.h>
 
+#include "common/buf.h"
 #include "common/mem.h"
 #include "common/sys/sys_sqlite.h"
 
@@ -22,34 +23,19 @@ static const char *const migrations[DELIVERIES_DB_VERSION] = {
 
 #define HEAD "id, job, hook, sender, at, result, run, detail, bytes"
 
-enum statement {
-    ST_ADD,
-    ST_OLD,
-    ST_MANY,
-    ST_REFUSED,
-    ST_LARGE,
-    ST_LIST,
-    ST_GET,
-    ST_DELETE,
-    ST_COUNT_
-};
+enum statement { ST_ADD, ST_OLD, ST_SIZES, ST_DROP, ST_LIST, ST_GET, ST_DELETE, ST_COUNT_ };
 
 static const char *const statements[ST_COUNT_] = {
     [ST_ADD] = "INSERT OR REPLACE INTO delivery(" HEAD ", headers, query, body)"
                " VALUES(?,?,?,?,?,?,?,?,?,?,?,?)",
     [ST_OLD] = "DELETE FROM delivery WHERE at < ?",
-    [ST_MANY] = "DELETE FROM delivery WHERE result <> 4 AND id <="
-                " (SELECT id FROM delivery WHERE result <> 4 ORDER BY id DESC LIMIT 1 OFFSET ?)",
-    [ST_REFUSED] = "DELETE FROM delivery WHERE result = 4 AND id <="
-                   " (SELECT id FROM delivery WHERE result = 4 ORDER BY id DESC LIMIT 1 OFFSET ?)",
-    [ST_LARGE] = "DELETE FROM delivery WHERE id <= (SELECT max(id) FROM (SELECT id,"
-                 " sum(length(body)) OVER (ORDER BY id DESC) AS sum FROM delivery) WHERE sum > ?)",
+    [ST_SIZES] = "SELECT rowid, job, result, length(body) FROM delivery ORDER BY id",
+    [ST_DROP] = "DELETE FROM delivery WHERE rowid = ?",
     [ST_LIST] = "SELECT " HEAD " FROM delivery WHERE (?1 = '' OR job GLOB ?1)"
                 " AND (?2 = '' OR hook = ?2) ORDER BY id DESC LIMIT ?3",
     [ST_GET] = "SELECT " HEAD ", headers, query, body FROM delivery WHERE id = ?",
     [ST_DELETE] = "DELETE FROM delivery WHERE run = ?",
 };
-_Static_assert(DELIVERY_REFUSED == 4, "as the statements say");
 
 struct deliveries_db {
     struct sys_sqlite db;
@@ -131,6 +117,84 @@ static int trim(struct deliveries_db *db, enum statement which, int64_t limit)
     return sys_sqlite_run(&u);
 }
 
+enum pool { POOL_VERIFIED, POOL_REFUSED, POOL_BYTES, POOLS };
+
+/* What one stored delivery takes of each limit. */
+struct usage {
+    int64_t rowid;
+    size_t tenant;
+    uint64_t amount[POOLS];
+};
+
+/* Returns the place in the list, from 1, of the job's longest prefix; 0 if the list has none. */
+static size_t find_tenant(struct str tenants, struct str job)
+{
+    struct str prefix;
+    size_t longest = 0;
+    size_t found = 0;
+
+    for (size_t i = 1; str_split(&tenants, ',', &prefix); i++) {
+        if (prefix.n > longest && str_eq(str_slice(job, 0, prefix.n), prefix)) {
+            longest = prefix.n;
+            found = i;
+        }
+    }
+    return found;
+}
+
+/* Deletes deliveries until the pool holds at most `limit`. v is sorted, oldest first. */
+static int trim_pool(struct deliveries_db *db, struct usage *v, size_t len, size_t tenants,
+                     enum pool pool, uint64_t limit)
+{
+    AUTO_MEM uint64_t *held = mem_calloc(tenants, sizeof *held);
+    uint64_t used = 0;
+    int rc = held != NULL ? 0 : -ENOMEM;
+
+    for (size_t i = 0; rc == 0 && i < len; i++) {
+        held[v[i].tenant] += v[i].amount[pool];
+        used += v[i].amount[pool];
+    }
+    while (rc == 0 && used > limit) {
+        struct usage *victim = v;
+        for (struct usage *x = v; x < v + len; x++) {
+            if (x->amount[pool] != 0 &&
+                (victim->amount[pool] == 0 || held[x->tenant] > held[victim->tenant])) {
+                victim = x;
+            }
+        }
+        held[victim->tenant] -= victim->amount[pool];
+        used -= victim->amount[pool];
+        rc = trim(db, ST_DROP, victim->rowid);
+        *victim = (struct usage){ .rowid = 0 };
+    }
+    return rc;
+}
+
+static int enforce_limits(struct deliveries_db *db, const struct delivery_limits *limits)
+{
+    const uint64_t most[POOLS] = { limits->count, limits->refused, limits->bytes };
+    AUTO_BUF struct buf all = BUF_INIT(VALUE_MAX);
+    struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_SIZES);
+    size_t tenants = 1;
+
+    while (sys_sqlite_row(&u)) {
+        struct usage x = { .rowid = sqlite3_column_int64(u.st, 0),
+                           .tenant = find_tenant(limits->tenants, sys_sqlite_column(&u, 1)) };
+        x.amount[sqlite3_column_int(u.st, 2) == DELIVERY_REFUSED ? POOL_REFUSED : POOL_VERIFIED] =
+            1;
+        x.amount[POOL_BYTES] = (uint64_t)sqlite3_column_int64(u.st, 3);
+        tenants = x.tenant < tenants ? tenants : x.tenant + 1;
+        (void)buf_add(&all, &x, sizeof x);
+    }
+    int rc = sys_sqlite_end(&u);
+    rc = rc == 0 ? buf_error(&all) : rc;
+    for (enum pool pool = 0; rc == 0 && pool < POOLS; pool++) {
+        rc = trim_pool(db, (void *)all.data, all.len / sizeof(struct usage), tenants, pool,
+                       most[pool]);
+    }
+    return rc;
+}
+
 int trigger_deliveries_add(struct deliveries_db *db, const struct delivery_row *rows, size_t n,
                            const struct delivery_limits *limits)
 {
@@ -140,9 +204,7 @@ int trigger_deliveries_add(struct deliveries_db *db, const struct delivery_row *
         rc = add(db, &rows[i]);
     }
     rc = rc == 0 ? trim(db, ST_OLD, limits->after_us) : rc;
-    rc = rc == 0 ? trim(db, ST_MANY, (int64_t)limits->count) : rc;
-    rc = rc == 0 ? trim(db, ST_REFUSED, (int64_t)limits->refused) : rc;
-    rc = rc == 0 ? trim(db, ST_LARGE, (int64_t)limits->bytes) : rc;
+    rc = rc == 0 ? enforce_limits(db, limits) : rc;
     rc = rc == 0 ? sys_sqlite_exec(&db->db, "COMMIT") : rc;
     if (rc != 0 && sqlite3_get_autocommit(db->db.c) == 0) {
         (void)sqlite3_exec(db->db.c, "ROLLBACK", NULL, NULL, NULL);

@@ -44,12 +44,14 @@ struct delivery_row {
     uint64_t bytes; /* size of the body */
 };
 
-/* Retention limits. The oldest deliveries beyond them are deleted. */
+/* Retention limits. Beyond a count or size, the oldest delivery of the tenant that holds most is
+ * deleted. */
 struct delivery_limits {
     uint64_t count;
     uint64_t refused;
     uint64_t bytes; /* total size of all bodies */
     int64_t after_us;
+    struct str tenants; /* the tenants' prefixes, each followed by a comma */
 };
 
 struct deliveries_db;

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "agent/base/uv_tenants.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/base64.h"
 #include "common/log.h"
@@ -14,6 +15,7 @@ enum {
     WAITING_BYTES_MAX = 64 * 1024 * 1024, /* beyond this backlog, deliveries are dropped */
     WAITING_MAX = 4096,
     HEADERS_MAX = 256 * 1024,
+    TENANTS_BYTES_MAX = 1024 * 1024,
     QUERY_MAX = 16 * 1024,
 };
 
@@ -26,6 +28,7 @@ struct write_job {
     struct delivery *rows[WRITE_ROWS_MAX];
     size_t len;
     struct delivery_limits limits;
+    struct buf tenants; /* limits.tenants points into it */
     int rc;
 };
 
@@ -248,6 +251,7 @@ static void write_release(void *p)
     for (size_t i = 0; i < job->len; i++) {
         triggers_delivery_free(job->rows[i]);
     }
+    buf_release(&job->tenants);
 }
 
 static void flush(void *arg);
@@ -281,7 +285,10 @@ static void flush(void *arg)
         struct write_job *job = base_alloc(scope_of(w), sizeof *job, write_release);
         *w = (struct writing){ x, job };
         job->db = x->db;
+        buf_init(&job->tenants, TENANTS_BYTES_MAX);
+        base_tenants_write(x->node, &job->tenants);
         job->limits = (struct delivery_limits){
+            .tenants = buf_str(&job->tenants),
             .count = DELIVERIES_MAX,
             .refused = DELIVERIES_REFUSED_MAX,
             .bytes = DELIVERIES_BYTES_MAX,

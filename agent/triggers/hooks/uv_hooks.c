@@ -210,8 +210,8 @@ static void refused(struct node *n, const struct trigger_hook *h,
         json_kv_cstr(&w, "from", d->sender);
         json_kv_cstr(&w, "detail", why);
         json_w_end(&w);
-        (void)table_write(n->table, TABLE_SCHEDULE, refusal_key(key, d->job, h->name),
-                          buf_str(&value), NULL, NULL, NULL);
+        (void)triggers_write_row(n, TABLE_SCHEDULE, refusal_key(key, d->job, h->name),
+                                 buf_str(&value), NULL, NULL, NULL);
     }
     triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_REFUSED, NULL, why);
 }

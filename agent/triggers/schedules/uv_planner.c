@@ -107,8 +107,8 @@ int triggers_planner_write(struct triggers_planner *p, struct str job, struct st
     }
     json_w_end(&w);
     base_asked(buf_error(&text));
-    return table_write(p->node->table, TABLE_SCHEDULE, p->ops->format_key(key, job, id),
-                       buf_str(&text), NULL, NULL, e);
+    return triggers_write_row(p->node, TABLE_SCHEDULE, p->ops->format_key(key, job, id),
+                              buf_str(&text), NULL, NULL, e);
 }
 
 void triggers_planner_hear(struct triggers_planner *p, struct str job, struct str id)

@@ -22,7 +22,7 @@ void triggers_refused_note(struct node *n, const char *job, const char *id, cons
 
     (void)key_of(key, job, id);
     if (why != NULL) {
-        (void)table_write(n->table, TABLE_FIRED, str_of(key), str_of(why), NULL, NULL, NULL);
+        (void)triggers_write_row(n, TABLE_FIRED, str_of(key), str_of(why), NULL, NULL, NULL);
     } else if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), NULL)) {
         (void)table_remove(n->table, TABLE_FIRED, str_of(key), NULL, NULL, NULL);
     }

@@ -2,9 +2,11 @@
 
 #include <stdio.h>
 
+#include "agent/base/uv_tenants.h"
 #include "agent/runs/uv_firing.h"
 #include "agent/triggers/uv_triggers_internal.h"
 #include "common/rendezvous.h"
+#include "common/share.h"
 #include "common/sys/sys.h"
 
 enum {
@@ -38,6 +40,27 @@ struct sensor_firing {
 static size_t count_bytes(const struct sensor_firing *f)
 {
     return sizeof *f + f->topic.n + f->payload.n;
+}
+
+/* Does the firing, which all->bytes includes, fit into its tenant's share of `capacity`? */
+static bool fits_share(const struct sensor_firing *f, uint64_t capacity)
+{
+    const uint64_t more = count_bytes(f);
+    const uint64_t used = f->all->bytes - more;
+    uint64_t held = 0;
+
+    if (share_admits(capacity, used, used, more)) {
+        return true;
+    }
+    const char *tenant = base_tenant_of(f->all->node, str_of(f->job));
+    if (tenant[0] == '\0') {
+        return used + more <= capacity;
+    }
+    LIST_EACH (l, &f->all->all) {
+        const struct sensor_firing *other = LIST_ITEM(l, struct sensor_firing, link);
+        held += other != f && str_starts(str_of(other->job), tenant) ? count_bytes(other) : 0;
+    }
+    return share_admits(capacity, used, held, more);
 }
 
 static struct sensor_firing *create_firing(struct trigger_sensor_firings *all,
@@ -261,7 +284,7 @@ static void keep_refused(struct runs_firing *firing)
     if (firing->failure != RUN_REASON_NONE || f->is_kept || f->missed.count != 0) {
         return;
     }
-    f->is_kept = f->all->bytes <= WAITING_BYTES_MAX && store_firing(f);
+    f->is_kept = fits_share(f, WAITING_BYTES_MAX) && store_firing(f);
     if (!f->is_kept) {
         count_as_missed(f);
     }
@@ -287,7 +310,7 @@ void trigger_sensor_fire(struct trigger_sensor_firings *all, const struct trigge
 {
     struct sensor_firing *f = create_firing(all, m);
 
-    if (all->bytes > BYTES_MAX) {
+    if (!fits_share(f, BYTES_MAX)) {
         runs_firing_begin(&f->firing, &source);
         count_as_missed(f);
     } else if (changes_state && store_firing(f)) {

@@ -167,10 +167,11 @@ bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x
     }
     row_write(ss, x, rule, &value);
     x->has_row =
-        buf_error(&value) == 0 && table_write(ss->node->table, TABLE_SENSOR, str_of(x->key),
-                                              buf_str(&value), NULL, NULL, &e) == 0;
+        buf_error(&value) == 0 && triggers_write_row(ss->node, TABLE_SENSOR, str_of(x->key),
+                                                     buf_str(&value), NULL, NULL, &e) == 0;
     if (!x->has_row) {
-        no_room(ss, "the state of sensor", x->key, "kept for the next start: the table is full");
+        no_room(ss, "the state of sensor", x->key,
+                "kept for the next start: the table or its tenant's share is full");
     }
     return true;
 }

@@ -88,7 +88,7 @@ void triggers_unparsable_heard(struct map *known, struct node *n, const char *jo
         topic.n = str_utf8_span(topic);
         (void)snprintf(text, sizeof text, "its condition makes nothing of '%.*s': %s",
                        STR_ARG(topic), part.found);
-        (void)table_write(n->table, TABLE_SCHEDULE, str_of(x->key), str_of(text), NULL, NULL, NULL);
+        (void)triggers_write_row(n, TABLE_SCHEDULE, str_of(x->key), str_of(text), NULL, NULL, NULL);
     }
 }
 
