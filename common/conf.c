@@ -323,7 +323,7 @@ static int assign_named(const struct conf_key *k, const char *where, struct str 
         return err_say(e, -EINVAL, "%sa name in [%s] has %s", where, k->section, STR_NAME_RULE);
     }
     if (old.n != 0 && own != NULL && (size_t)(old.p - lines) >= len - *own) {
-        return err_say(e, -EINVAL, "%s%s.%.*s is there twice", where, k->section, STR_ARG(name));
+        return err_say(e, -EINVAL, "%s%s.%.*s appears twice", where, k->section, STR_ARG(name));
     }
     if (!str_is_utf8(value) || str_find(value, '\n') >= 0) {
         return bad_value(k, where, value, e);
@@ -420,7 +420,7 @@ static const char *line_problem(struct str line)
         ptrdiff_t close = str_find(text, ']');
         struct str behind = str_trim(str_slice(text, close < 0 ? 0 : (size_t)close + 1, SIZE_MAX));
         bool ok = close > 1 && (behind.n == 0 || behind.p[0] == '#' || behind.p[0] == ';');
-        return ok ? NULL : "a section line is '[name]'";
+        return ok ? NULL : "a section line must be '[name]'";
     }
     ptrdiff_t equals = str_find(text, '=');
     ptrdiff_t colon = str_find(text, ':');
@@ -486,7 +486,7 @@ static int on_assignment(void *arg, const char *section, const char *key, const 
         return 0;
     }
     if (section[0] == '\0') {
-        (void)reader_fail(rd, "'%.64s' stands before the first [section]", key);
+        (void)reader_fail(rd, "'%.64s' comes before the first [section]", key);
         return 0;
     }
     (void)snprintf(where, sizeof where, "%s:%u: ", rd->name, rd->line);

@@ -19,12 +19,11 @@ static const struct {
     { "-i -it -ti --interactive --tty tty stdin_open",
       "runs have no terminal, but 'agent debug RUN' has; with --wait stdin goes to the run, and stdout comes back" },
     { "exec attach cp",
-      "nobody gets into a run; 'agent debug RUN' opens a shell in a new sandbox like it, and 'agent "
-      "output', 'agent logs' and 'agent files' show what it made" },
+      "a run cannot be entered; 'agent debug RUN' opens a shell in a new sandbox like it, and 'agent output', 'agent logs' and 'agent files' show what it made" },
     { "build", "images are built elsewhere: docker build, then docker save IMAGE | agent push -; "
                "a folder needs no build: agent push DIR NAME --from BASE" },
-    { "pull", "images come by 'agent push', and by themselves from registries "
-              "(registry.upstreams)" },
+    { "pull", "upload images with 'agent push'; the node pulls others automatically from "
+              "registries (registry.upstreams)" },
     { "tag rmi", "'agent push' names an image, 'agent images rm' removes one" },
     { "up down compose", "each job has a document of its own, which 'agent apply' takes" },
     { "networks", "a job says \"network\": \"nat\" when it needs one" },
@@ -33,13 +32,13 @@ static const struct {
       "jobs end, they are no services; \"retries\" repeats one that failed, \"triggers\" start it "
       "anew" },
     { "--gpus --device gpus",
-      "a job's document asks for them: \"devices\": {\"nvidia.com/gpu\": 1}" },
+      "request devices in the job's document: \"devices\": {\"nvidia.com/gpu\": 1}" },
     { "--privileged --cap-add privileged cap_add", "jobs have no privileges" },
-    { "cmd args", "the words behind the entrypoint are \"command\" here" },
+    { "cmd args", "the entrypoint's arguments are \"command\" here" },
     { "environment envs variables",
       "variables are \"env\" here, an object: {\"NAME\": \"value\"}" },
     { "schedule schedules cron",
-      "schedules stand in \"triggers\": {\"schedules\": [{\"cron\": …}]}" },
+      "schedules belong in \"triggers\": {\"schedules\": [{\"cron\": …}]}" },
     { "working_dir workingDir", "the working directory is \"workdir\" here" },
     { "mem_limit resources", "limits are \"memory\" and \"cpus\" here" },
     { "depends_on", "a job that follows others says so in \"triggers\": {\"after\": …}" },

@@ -151,7 +151,7 @@ int egress_net_parse(struct str text, struct egress_net *ret, struct err *e)
     }
     r.prefix = (uint8_t)prefix;
     if (!prefix_fits(r.addr, bits / 8, r.prefix)) {
-        return err_say(e, -EINVAL, "the address has bits behind its prefix of %u", r.prefix);
+        return err_say(e, -EINVAL, "the address has bits set beyond its prefix of %u", r.prefix);
     }
     *ret = r;
     return 0;
@@ -209,9 +209,10 @@ int egress_name_parse(struct str text, char dst[EGRESS_NAME_CAP], struct err *e)
                 ? label == 0
                 : !((c >= 'a' && c <= 'z') || is_digit(c) || c == '_' || (c == '-' && !edge)) ||
                       label == 63) {
-            return err_say(e, -EINVAL,
-                           "the host is no address and no DNS name (letters, digits, '-', '_' and "
-                           "dots; \"*.\" only in front)");
+            return err_say(
+                e, -EINVAL,
+                "the host is neither an address nor a DNS name (letters, digits, '-', '_' "
+                "and dots; \"*.\" only in front)");
         }
         digits = c == '.' || (digits && is_digit(c));
         label = c == '.' ? 0 : label + 1;
@@ -219,7 +220,7 @@ int egress_name_parse(struct str text, char dst[EGRESS_NAME_CAP], struct err *e)
     }
     dst[text.n] = '\0';
     return digits ? err_say(e, -EINVAL,
-                            "the host ends with a number, but is no IPv4 address (four numbers "
+                            "the host ends with a number, but is not an IPv4 address (four numbers "
                             "from 0 to 255)")
                   : 0;
 }
@@ -248,9 +249,9 @@ static int parse_ports(struct str s, struct egress_net *r, struct err *e)
         return 0;
     }
     if (number(first, 65535, &a) != 0 || number(last, 65535, &b) != 0 || a == 0 || a > b) {
-        return err_say(e, -EINVAL,
-                       "the ports behind ':' are not one of 1 to 65535, a range such as 8000-8099, "
-                       "or '*'");
+        return err_say(
+            e, -EINVAL,
+            "the ports after ':' are not one of 1 to 65535, a range such as 8000-8099, or '*'");
     }
     r->port_first = (uint16_t)a;
     r->port_last = (uint16_t)b;
@@ -270,7 +271,7 @@ static int parse_host(struct str s, bool bracketed, struct egress_rule *r, struc
     if (bracketed || slash || str_find(s, ':') >= 0 || egress_ip4_parse(s, net.addr) == 0) {
         int rc = egress_net_parse(s, &net, e);
         if (rc == 0 && bracketed && net.kind != EGRESS_IP6) {
-            rc = err_say(e, -EINVAL, "only IPv6 stands in brackets");
+            rc = err_say(e, -EINVAL, "only an IPv6 address may be in brackets");
         }
         if (rc == 0) {
             net.proto = r->net.proto;
@@ -321,7 +322,7 @@ int egress_parse(struct str text, struct egress_rule *ret, struct err *e)
         ports = str_slice(text, (size_t)end + 1, text.n);
         has_ports = ports.n != 0;
         if (has_ports && ports.p[0] != ':') {
-            return err_say(e, -EINVAL, "behind ']' comes nothing, or ':' and ports");
+            return err_say(e, -EINVAL, "only ':' and ports may follow ']'");
         }
         ports = str_slice(ports, 1, ports.n);
     } else if (colon >= 0 && str_find(text, ':') == colon) {

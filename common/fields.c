@@ -474,7 +474,7 @@ int fields_read(const struct json *o, const struct fields_row *rows, void *s, bo
     int rc = read_object(&r, rows, o, s);
 
     if (rc == -EINVAL) {
-        return err_say(e, rc, "%s: '%s' is not what it should be", what, r.bad);
+        return err_say(e, rc, "%s: '%s' is missing or invalid", what, r.bad);
     }
     return rc == 0 ? 0 : err_set(e, rc, "%s", what);
 }

@@ -383,7 +383,8 @@ static int chunk_waste(struct http1 *h, struct err *e)
     h->waste += h->overhead;
     h->waste -= h->waste < fair ? h->waste : fair;
     if (h->waste > CHUNK_WASTE_MAX) {
-        return http1_fail(h, -E2BIG, 400, e, "chunk extensions outweigh the body");
+        return http1_fail(h, -E2BIG, 400, e,
+                          "chunk extensions are too large for the size of the body");
     }
     return 0;
 }
@@ -524,7 +525,7 @@ int http1_feed(struct http1 *h, const char *p, size_t n, size_t *ret_used, struc
     *ret_used = 0;
     *ret_body = (struct str){ NULL, 0 };
     if (h->state == HTTP1_S_FAILED) {
-        return err_say(e, h->failure, "the connection failed before");
+        return err_say(e, h->failure, "the connection is unusable after an earlier error");
     }
     if (h->state == HTTP1_S_DONE) {
         return HTTP1_END;

@@ -326,7 +326,7 @@ static int parse_target(struct http1 *h, struct err *e)
     struct str rest = h->head.target;
 
     if (hosts > 1 || (hosts == 0 && h->head.minor == 1)) {
-        return http1_fail(h, -EPROTO, 400, e, hosts > 1 ? "more than one Host" : "no Host");
+        return http1_fail(h, -EPROTO, 400, e, hosts > 1 ? "more than one Host" : "no Host header");
     }
     if (!host_ok(host)) {
         return http1_fail(h, -EBADMSG, 400, e, "malformed Host");

@@ -493,7 +493,7 @@ static int json_run(struct json_parser *p, struct err *e)
     yajl_alloc_funcs memory = { yajl_block_new, yajl_block_resize, yajl_block_free, p };
 
     if (setjmp(p->no_memory) != 0) {
-        return err_set(e, -ENOMEM, "parse JSON");
+        return err_set(e, -ENOMEM, "cannot parse JSON");
     }
     p->yajl = yajl_alloc(&callbacks, &memory, p);
     yajl_config(p->yajl, yajl_allow_comments, 0);
@@ -506,7 +506,7 @@ static int json_run(struct json_parser *p, struct err *e)
         return 0;
     }
     if (p->error == -ENOMEM) {
-        return err_set(e, -ENOMEM, "parse JSON");
+        return err_set(e, -ENOMEM, "cannot parse JSON");
     }
     if (p->error != 0) {
         return json_fail(p, json_error_at(p), p->error, p->why, e);
@@ -527,7 +527,7 @@ int json_parse(const void *text, size_t n, const struct json_limits *limits,
     struct json_parser *p = mem_zalloc(sizeof *p + depth_max * sizeof p->levels[0]);
     int r = -ENOMEM;
     if (doc == NULL || p == NULL) {
-        (void)err_set(e, -ENOMEM, "parse JSON");
+        (void)err_set(e, -ENOMEM, "cannot parse JSON");
         goto out;
     }
     struct str all = text_unmarked((struct str){ n != 0 ? text : "", n });

@@ -14,7 +14,7 @@ static const struct {
     { "//", "JSON has no comments" },
     { "/*", "JSON has no comments" },
     { "```", "a Markdown code fence: remove the lines with ```" },
-    { "'", "text stands in double quotes, not in single ones" },
+    { "'", "strings need double quotes, not single ones" },
     { "\xe2\x80\x98", "a curly quote: JSON wants the straight one, \"" },
     { "\xe2\x80\x99", "a curly quote: JSON wants the straight one, \"" },
     { "\xe2\x80\x9a", "a curly quote: JSON wants the straight one, \"" },
@@ -56,13 +56,13 @@ const char *json_mistake(struct str text, size_t at)
         }
     }
     if (last == ',' && (c == '}' || c == ']')) {
-        return "a comma stands before the closing bracket";
+        return "remove the comma before the closing bracket";
     }
     if (c == ',' && (last == ',' || last == '[' || last == '{')) {
-        return "nothing stands before this comma";
+        return "a value is missing before this comma";
     }
     if (before.n != 0 && ends_value(last) && (c == '"' || c == '{' || c == '[')) {
         return "a comma or a colon is missing before this";
     }
-    return is_letter(c) && !ends_value(last) ? "text and names stand in double quotes" : NULL;
+    return is_letter(c) && !ends_value(last) ? "strings and names need double quotes" : NULL;
 }

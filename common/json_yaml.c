@@ -170,13 +170,13 @@ static int alias(struct yaml *y, const yaml_event_t *ev)
         a = strcmp(y->anchors[i - 1].name, name) == 0 ? &y->anchors[i - 1] : NULL;
     }
     if (a == NULL) {
-        return refuse(y, ev->start_mark,
-                      "there is no anchor '&%.40s' before this; text that "
-                      "begins with '*' stands in quotes",
-                      name);
+        return refuse(
+            y, ev->start_mark,
+            "there is no anchor '&%.40s' before this; text that begins with '*' must be in quotes",
+            name);
     }
     if (a->len == 0) {
-        return refuse(y, ev->start_mark, "'*%.40s' stands within itself", name);
+        return refuse(y, ev->start_mark, "the alias '*%.40s' refers to itself", name);
     }
     if (separate(y)) {
         return refuse(y, ev->start_mark, "a key cannot be an alias");
@@ -186,7 +186,8 @@ static int alias(struct yaml *y, const yaml_event_t *ev)
         return refuse(y, ev->start_mark, "aliases add more than %d bytes", (int)COPIED_MAX);
     }
     AUTO_MEM char *copy = mem_dup(y->out->data + a->at, a->len);
-    return copy != NULL ? buf_add(y->out, copy, a->len) : err_set(y->e, -ENOMEM, "read YAML");
+    return copy != NULL ? buf_add(y->out, copy, a->len)
+                        : err_set(y->e, -ENOMEM, "cannot read YAML");
 }
 
 /* ---- scalars ---- */
@@ -275,7 +276,7 @@ static int put_number(struct yaml *y, struct str s, bool whole, yaml_mark_t mark
         struct str plain = s.p[0] == '+' ? str_slice(s, 1, SIZE_MAX) : s;
         return str_i64(plain, &i) == 0
                    ? buf_addf(y->out, "%lld", (long long)i)
-                   : refuse(y, mark, "number %.*s does not fit 64 bits: text stands in quotes",
+                   : refuse(y, mark, "number %.*s does not fit 64 bits: text must be in quotes",
                             STR_ARG(str_slice(s, 0, 40)));
     }
     size_t at = y->out->len;
@@ -336,7 +337,7 @@ static int scalar(struct yaml *y, const yaml_event_t *ev)
     bool plain = ev->data.scalar.style == YAML_PLAIN_SCALAR_STYLE;
     int anchor;
     if (ev->data.scalar.tag != NULL) {
-        return refuse(y, ev->start_mark, "tags are not taken, such as '%.40s'",
+        return refuse(y, ev->start_mark, "YAML tags are not supported, such as '%.40s'",
                       (const char *)ev->data.scalar.tag);
     }
     if (y->depth == 0) {
@@ -394,13 +395,13 @@ static int open_level(struct yaml *y, bool map, const yaml_char_t *tag, const ya
 {
     int anchor;
     if (tag != NULL) {
-        return refuse(y, mark, "tags are not taken, such as '%.40s'", (const char *)tag);
+        return refuse(y, mark, "YAML tags are not supported, such as '%.40s'", (const char *)tag);
     }
     if (y->depth == DEPTH_MAX) {
         return refuse(y, mark, "nested deeper than %d", (int)DEPTH_MAX);
     }
     if (separate(y)) {
-        return refuse(y, mark, "a key is a text: has '{' or '[' to stand in quotes?");
+        return refuse(y, mark, "a key must be a string: put text with '{' or '[' in quotes");
     }
     int rc = open_anchor(y, name, mark, &anchor);
     const bool of_texts = map && is_env(y);
@@ -479,7 +480,7 @@ static int malformed(struct yaml *y, const yaml_parser_t *p)
     yaml_mark_t mark = of_alias ? p->context_mark : p->problem_mark;
     char c = char_at(y->text, mark);
     if (p->error == YAML_MEMORY_ERROR) {
-        return err_set(y->e, -ENOMEM, "read YAML");
+        return err_set(y->e, -ENOMEM, "cannot read YAML");
     }
     if (p->error == YAML_READER_ERROR) {
         return err_say(y->e, -EINVAL, "byte %zu: %s", p->problem_offset, problem);
@@ -488,7 +489,7 @@ static int malformed(struct yaml *y, const yaml_parser_t *p)
         return refuse(y, mark, "a tab: YAML is indented with blanks");
     }
     if (c != '\0' && strchr("*@`%&", c) != NULL) {
-        return refuse(y, mark, "text that begins with '%c' stands in quotes", c);
+        return refuse(y, mark, "text that begins with '%c' must be in quotes", c);
     }
     return refuse(y, mark, "%s%s%s", problem, p->context != NULL ? " " : "",
                   p->context != NULL ? p->context : "");
@@ -522,7 +523,7 @@ static int from_yaml(struct str text, const char *wanted, bool of_job, struct bu
     struct yaml *y = mem_zalloc(sizeof *y);
     if (y == NULL || !yaml_parser_initialize(&parser)) {
         mem_free(y);
-        return err_set(e, -ENOMEM, "read YAML");
+        return err_set(e, -ENOMEM, "cannot read YAML");
     }
     y->text = text;
     y->wanted = wanted;

@@ -108,7 +108,7 @@ static int read_line(struct multipart *f, struct err *e)
             return err_say(e, -EBADMSG, "the form has more than %u parts", f->parts_max);
         }
         return line.n == 0 ? MULTIPART_MORE
-                           : err_say(e, -EBADMSG, "the form has text behind a boundary");
+                           : err_say(e, -EBADMSG, "the form has text after a boundary");
     }
     if (line.n == 0) {
         f->state = CONTENT;
@@ -127,7 +127,7 @@ static int read_head(struct multipart *f, char c, struct err *e)
     if (f->state == DASH) {
         f->state = c == '-' ? OVER : DASH;
         return c == '-' ? MULTIPART_END
-                        : err_say(e, -EBADMSG, "the form has text behind a boundary");
+                        : err_say(e, -EBADMSG, "the form has text after a boundary");
     }
     if (f->state == MARKED && f->head_len == 0 && c == '-') {
         f->state = DASH;

@@ -43,7 +43,7 @@ const char *needs_place_problem(struct str at)
     static const char *const own[] = { "/dev", "/proc", "/sys", "/run/agent" };
 
     if (str_among(at, "/ /etc /run")) {
-        return "holds files of the sandbox's own: name a directory below it";
+        return "is reserved for the sandbox's own files: name a directory below it";
     }
     if (at.n >= NEEDS_PATH_CAP || !str_starts(at, "/") ||
         !needs_is_below(str_slice(at, 1, SIZE_MAX))) {

@@ -201,7 +201,7 @@ static int check_mqtt(const struct settings_mqtt *m, struct err *e)
         return 0;
     }
     if (!str_starts(url, "mqtt://") && !str_starts(url, "mqtts://")) {
-        return err_say(e, -EINVAL, "mqtt.url begins with mqtt:// or mqtts://");
+        return err_say(e, -EINVAL, "mqtt.url must begin with mqtt:// or mqtts://");
     }
     if (given(m->key_file) && !given(m->cert_file)) {
         return err_say(e, -EINVAL, "mqtt.key_file needs mqtt.cert_file");
@@ -210,8 +210,9 @@ static int check_mqtt(const struct settings_mqtt *m, struct err *e)
         return err_say(e, -EINVAL, "mqtt.cert_file needs an mqtt.url that begins with mqtts://");
     }
     if (str_find(url, '@') >= 0) {
-        return err_say(e, -EINVAL,
-                       "mqtt.url holds no account: set mqtt.username and mqtt.password_file");
+        return err_say(
+            e, -EINVAL,
+            "mqtt.url must not contain credentials: set mqtt.username and mqtt.password_file");
     }
     return 0;
 }
@@ -342,7 +343,7 @@ int settings_parse_files(const struct settings_file *files, size_t files_len,
 {
     AUTO_MEM struct settings *s = mem_alloc(sizeof *s);
     if (s == NULL) {
-        return err_set(e, -ENOMEM, "read the settings");
+        return err_set(e, -ENOMEM, "cannot read the settings");
     }
     settings_defaults(s);
     int r = take_all(files, files_len, overrides, overrides_len, s, e);

@@ -138,10 +138,10 @@ int token_scopes_parse(struct str text, unsigned *ret, struct err *e)
         }
         if (i == ARRAY_LEN(scopes)) {
             piece = has_mark(piece) ? STR("agt_...") : piece; /* never show a secret */
-            return err_say(
-                e, -EINVAL,
-                "'%.*s' is no scope; read, call, submit, apply, push, admin and join are",
-                (int)(piece.n < 32 ? piece.n : 32), piece.p);
+            return err_say(e, -EINVAL,
+                           "unknown scope '%.*s'; the scopes are read, call, submit, apply, push, "
+                           "admin and join",
+                           (int)(piece.n < 32 ? piece.n : 32), piece.p);
         }
         found |= scopes[i].scope;
     }
@@ -298,9 +298,9 @@ static int take_option(struct str word, struct token *t, bool *hashed, struct er
         return 0;
     }
     /* The message does not quote the word, because it may be the token itself. */
-    return err_say(e, -EINVAL,
-                   "a word that is not prefix=, tenant=, expires=, created=, by= or sha256:, or "
-                   "is there twice");
+    return err_say(
+        e, -EINVAL,
+        "a field is repeated, or is not prefix=, tenant=, expires=, created=, by= or sha256:");
 }
 
 int token_line_parse(struct str line, struct token *ret, struct err *e)
@@ -329,7 +329,8 @@ int token_line_parse(struct str line, struct token *ret, struct err *e)
         r = err_say(e, -EINVAL, "there is no sha256:HEX ('agent token new' prints the line)");
     }
     if (r == 0 && t->prefix[0] != '\0' && (t->scopes & TOKEN_ADMIN) != 0) {
-        r = err_say(e, -EINVAL, "admin reaches everything: it takes no prefix");
+        r = err_say(e, -EINVAL,
+                    "a prefix cannot be combined with the scope admin, which covers all names");
     }
     if (r == 0) {
         *ret = token;
@@ -356,7 +357,7 @@ int token_table_add(struct token_table *t, const struct token *token, struct err
 {
     for (size_t i = 0; i < t->len; i++) {
         if (strcmp(t->items[i].name, token->name) == 0) {
-            return err_say(e, -EEXIST, "the name '%s' is there twice", token->name);
+            return err_say(e, -EEXIST, "the name '%s' appears twice", token->name);
         }
         if (memcmp(t->items[i].hash, token->hash, TOKEN_HASH_BYTES) == 0) {
             return err_say(e, -EEXIST, "'%s' is the same token as '%s'", token->name,
@@ -370,7 +371,7 @@ int token_table_add(struct token_table *t, const struct token *token, struct err
         size_t cap = t->cap == 0 ? 8 : t->cap * 2;
         struct token *items = mem_realloc(t->items, cap * sizeof(*items));
         if (items == NULL) {
-            return err_set(e, -ENOMEM, "read the tokens");
+            return err_set(e, -ENOMEM, "cannot read the tokens");
         }
         t->items = items;
         t->cap = cap;

@@ -59,10 +59,11 @@ int api_invoke_wishes(const struct http1_head *head, struct api_invoke_wishes *r
     } else if (str_eqs(type, "DryRun")) {
         w.type = API_INVOKE_DRY_RUN;
     } else if (type.p != NULL && !str_eqs(type, "RequestResponse")) {
-        return err_say(e, -EINVAL, "X-Amz-Invocation-Type is RequestResponse, Event or DryRun");
+        return err_say(e, -EINVAL,
+                       "X-Amz-Invocation-Type must be RequestResponse, Event or DryRun");
     }
     if (log.p != NULL && !str_eqs(log, "Tail") && !str_eqs(log, "None")) {
-        return err_say(e, -EINVAL, "X-Amz-Log-Type is None or Tail");
+        return err_say(e, -EINVAL, "X-Amz-Log-Type must be None or Tail");
     }
     w.tail = w.type == API_INVOKE_WAITS && str_eqs(log, "Tail");
     if (w.key.p == NULL) {

@@ -206,7 +206,8 @@ static void check_image(const struct checking *c, struct str image)
 
     image.n = strcspn(image.p, ":"); /* cut the tag; a parsed document has no registry port */
     if (by_digest) { /* refused, because a digest would match an image in any repository */
-        job_problem_add(c->problems, "image", "a tenant names an image by its tag, not its digest");
+        job_problem_add(c->problems, "image",
+                        "a tenant must name an image by its tag, not its digest");
     } else if (!api_tenant_has_image(c->tenant, image)) {
         (void)snprintf(detail, sizeof detail,
                        "the repository must begin with '%.62s', or be one of registry.shared",
@@ -245,7 +246,7 @@ static int check_iron(const struct checking *c, const char *text)
     int rc = json_parse(text, strlen(text), NULL, &doc, NULL);
 
     if (rc == 0 && !str_starts(str_of(json_text(json_root(doc), "prefix")), c->tenant->prefix)) {
-        job_problem_add(c->problems, "iron.prefix", "must begin with the tenant's");
+        job_problem_add(c->problems, "iron.prefix", "must begin with the tenant's prefix");
     }
     return rc;
 }
@@ -268,7 +269,8 @@ int api_tenant_check(const struct api_tenant *t, const struct job *job,
     }
     int rc = job->callbacks != NULL ? check_callbacks(&c, job->callbacks) : 0;
     rc = rc == 0 && job->iron != NULL ? check_iron(&c, job->iron) : rc;
-    return rc == 0 ? job_problems_say(problems, e) : err_set(e, -ENOMEM, "check the document");
+    return rc == 0 ? job_problems_say(problems, e)
+                   : err_set(e, -ENOMEM, "cannot check the document");
 }
 
 /* ---- filtering responses ---- */

@@ -15,11 +15,11 @@ static int take_scopes(const struct json *v, unsigned *ret, struct err *e)
         return token_scopes_parse(s, ret, e);
     }
     if (v->type != JSON_ARRAY) {
-        return err_say(e, -EINVAL, "scopes: a list such as [\"read\", \"submit\"] is wanted");
+        return err_say(e, -EINVAL, "scopes: expected a list such as [\"read\", \"submit\"]");
     }
     JSON_EACH (item, v) {
         if (!json_str(item, &s) || str_find(s, ',') >= 0) {
-            return err_say(e, -EINVAL, "scopes: a list of words is wanted");
+            return err_say(e, -EINVAL, "scopes: expected a list of words");
         }
         (void)buf_adds(&text, text.len > 0 ? "," : "");
         (void)buf_addstr(&text, s);
@@ -39,9 +39,9 @@ static int take_expires(struct str s, int64_t now_us, int64_t *ret_us, struct er
         *ret_us = (now_us + (int64_t)ms * 1000 + 999999) / 1000000 * 1000000;
         return 0;
     }
-    return err_say(e, -EINVAL,
-                   "expires: a duration such as 30d, or a time to come such as "
-                   "2027-01-31T00:00:00Z, is wanted");
+    return err_say(
+        e, -EINVAL,
+        "expires: expected a duration such as 30d, or a future time such as 2027-01-31T00:00:00Z");
 }
 
 static int take_text(const struct json *v, struct token *t, bool *hashed, int64_t now_us,
@@ -49,19 +49,20 @@ static int take_text(const struct json *v, struct token *t, bool *hashed, int64_
 {
     struct str s;
     if (!json_str(v, &s)) {
-        return err_say(e, -EINVAL, "%.*s: text is wanted", STR_ARG(str_slice(v->key, 0, 32)));
+        return err_say(e, -EINVAL, "%.*s: expected text", STR_ARG(str_slice(v->key, 0, 32)));
     }
     if (str_eqs(v->key, "name")) {
-        return token_name_ok(s) ? str_copy(t->name, sizeof(t->name), s)
-                                : err_say(e, -EINVAL,
-                                          "name: 1 to 64 letters, digits, '.', '_', '@', '-', "
-                                          "beginning with a letter or digit, are wanted");
+        return token_name_ok(s)
+                   ? str_copy(t->name, sizeof(t->name), s)
+                   : err_say(e, -EINVAL,
+                             "name: expected 1 to 64 letters, digits, '.', '_', '@', '-', "
+                             "beginning with a letter or digit");
     }
     if (str_eqs(v->key, "prefix")) {
         return s.n == 0 || token_prefix_ok(s)
                    ? str_copy(t->prefix, sizeof(t->prefix), s)
                    : err_say(e, -EINVAL,
-                             "prefix: 1 to 128 letters, digits, '.', '_', '/', '-' are wanted");
+                             "prefix: expected 1 to 128 letters, digits, '.', '_', '/', '-'");
     }
     if (str_eqs(v->key, "expires")) {
         return take_expires(s, now_us, &t->expires_us, e);
@@ -69,7 +70,7 @@ static int take_text(const struct json *v, struct token *t, bool *hashed, int64_
     *hashed = true;
     return s.n == (size_t)2 * TOKEN_HASH_BYTES && str_unhex(s, t->hash, TOKEN_HASH_BYTES) == 0
                ? 0
-               : err_say(e, -EINVAL, "sha256: 64 hex digits are wanted");
+               : err_say(e, -EINVAL, "sha256: expected 64 hex digits");
 }
 
 /* Reads "tenant". If it is absent (v is NULL), a token with a prefix is a tenant's. */
@@ -77,7 +78,7 @@ static int take_tenant(const struct json *v, struct token *t, struct err *e)
 {
     t->tenant = t->prefix[0] != '\0';
     if (v != NULL && !json_bool(v, &t->tenant)) {
-        return err_say(e, -EINVAL, "tenant: true or false is wanted");
+        return err_say(e, -EINVAL, "tenant: expected true or false");
     }
     if (t->tenant && (t->prefix[0] == '\0' || strlen(t->prefix) > TOKEN_TENANT_MAX)) {
         return err_say(e, -EINVAL, "prefix: a tenant needs one of 1 to %d bytes", TOKEN_TENANT_MAX);
@@ -95,7 +96,7 @@ int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *re
     bool hashed = false;
     int rc = json_parse(text.p, text.n, &limits, &doc, e);
     if (rc == 0 && json_root(doc)->type != JSON_OBJECT) {
-        rc = err_say(e, -EINVAL, "a JSON object is wanted");
+        rc = err_say(e, -EINVAL, "expected a JSON object");
     }
     if (rc != 0) {
         return rc;
@@ -109,8 +110,9 @@ int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *re
             known = str_eqs(v->key, texts[i]);
         }
         if (!known) {
-            return err_say(e, -EINVAL,
-                           "name, scopes, prefix, tenant, expires and sha256 are known here");
+            return err_say(
+                e, -EINVAL,
+                "unknown field; the fields are name, scopes, prefix, tenant, expires and sha256");
         }
         rc = str_eqs(v->key, "scopes") ? take_scopes(v, &t.scopes, e)
                                        : take_text(v, &t, &hashed, now_us, e);
@@ -119,10 +121,11 @@ int api_token_parse(struct str text, int64_t now_us, struct token *ret, bool *re
         }
     }
     if (t.name[0] == '\0' || t.scopes == 0) {
-        return err_say(e, -EINVAL, "name and scopes are wanted");
+        return err_say(e, -EINVAL, "name and scopes are required");
     }
     if (t.prefix[0] != '\0' && (t.scopes & TOKEN_ADMIN) != 0) {
-        return err_say(e, -EINVAL, "prefix: admin reaches everything, it takes no prefix");
+        return err_say(e, -EINVAL,
+                       "prefix: cannot be combined with the scope admin, which covers all names");
     }
     rc = take_tenant(json_get(json_root(doc), "tenant"), &t, e);
     if (rc != 0) {

@@ -138,7 +138,7 @@ static void call_dispatch(struct api_call *c, enum api_found found, const struct
             api_headers(c);
             http_res_send(c->req, 204, NULL, NULL, 0);
         } else {
-            api_fail(c, 405, "method_not_allowed", "allowed here: %s", m->allow);
+            api_fail(c, 405, "method_not_allowed", "method not allowed; use %s", m->allow);
         }
     } else if (found == API_BAD_PATH) {
         api_fail(c, 400, "bad_request",
@@ -162,7 +162,8 @@ static bool request_admit(struct api_call *c)
         return true;
     }
     http_res_header(c->req, "Retry-After", "1");
-    api_fail(c, 429, "queue_full", "'%s' has its share of open requests (http.max_connections)",
+    api_fail(c, 429, "queue_full",
+             "'%s' has used up its share of open requests (http.max_connections)",
              c->caller.prefix);
     return false;
 }
@@ -274,7 +275,7 @@ int api_start(const struct api_options *opt, struct api **ret, struct err *e)
     if (a == NULL) {
         (void)fd_close(opt->listen_fd);
         (void)token_table_free(opt->tokens);
-        return err_set(e, -ENOMEM, "start the API");
+        return err_set(e, -ENOMEM, "cannot start the API");
     }
     a->opt = *opt;
     a->refused_limit = (struct log_limit){ .period_ms = 10000, .burst = 20 };

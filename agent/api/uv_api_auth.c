@@ -91,7 +91,8 @@ bool api_origin_may(struct api_call *c)
 {
     struct str origin = http1_header(c->head, "Origin");
     if (origin.p != NULL && !api_origin_ok(origin, http1_header(c->head, "Host"))) {
-        api_fail(c, 403, "forbidden_origin", "requests from other web pages are not answered");
+        api_fail(c, 403, "forbidden_origin",
+                 "cross-origin requests from other web pages are refused");
         return false;
     }
     return true;
@@ -155,8 +156,9 @@ static const struct token *token_of(struct api_call *c, struct token *root)
     }
     if (rc != 0) {
         refuse_token(c, true,
-                     rc == -EILSEQ ? "the token is mistyped: its check does not fit"
-                                   : "what was sent is not a token of an agent");
+                     rc == -EILSEQ
+                         ? "the token is mistyped: its checksum is wrong"
+                         : "the credentials are not a token of an agent, which begins with agt_");
         return NULL;
     }
     const struct token *t = token_table_find(c->api->tokens, hash);

@@ -32,8 +32,8 @@ int api_token_find(struct api *a, struct http_req *req, struct str text, struct 
     a->auth_refused_total++;
     return err_say(e, -EACCES, "%s",
                    text.n == 0     ? "a token is needed: set IRON_TOKEN (see 'agent iron env')"
-                   : rc == -EILSEQ ? "the token is mistyped: its check does not fit"
-                   : rc != 0   ? "what was sent is not a token of an agent (see 'agent iron env')"
+                   : rc == -EILSEQ ? "the token is mistyped: its checksum is wrong"
+                   : rc != 0 ? "the credentials are not a token of an agent (see 'agent iron env')"
                    : t != NULL ? "the token has expired"
                                : "the token is not known here (revoked, or of another node)");
 }
@@ -68,7 +68,8 @@ const struct token *api_inner_token(struct api_call *c)
         str_copy(t->name, sizeof t->name, name) != 0 ||
         str_copy(t->prefix, sizeof t->prefix, rest) != 0) {
         c->api->auth_refused_total++;
-        api_fail(c, 401, "unauthorized", "what was sent is not a token of an agent");
+        api_fail(c, 401, "unauthorized",
+                 "the credentials are not a token of an agent, which begins with agt_");
         return NULL;
     }
     return t;
@@ -89,7 +90,7 @@ bool api_iron_may(struct api_call *c, struct str document)
     const struct json *iron = doc != NULL ? json_get(json_root(doc), "iron") : NULL;
     if (iron != NULL && iron->type == JSON_OBJECT &&
         !str_starts(str_of(json_text(iron, "prefix")), c->caller.prefix)) {
-        api_fail(c, 403, "forbidden_scope", "iron.prefix: must begin with the token's, '%s'",
+        api_fail(c, 403, "forbidden_scope", "iron.prefix: must begin with the token's prefix '%s'",
                  c->caller.prefix);
         return false;
     }

@@ -106,7 +106,8 @@ bool api_peer_is_member(struct api_call *c)
     /* A node that has just joined will be known in a moment, so ask it to retry. */
     c->api->auth_refused_total++;
     http_res_header(c->req, "Retry-After", "1");
-    api_fail(c, 503, "unknown_peer", "gossip knows no node '%.*s' here", STR_ARG(from));
+    api_fail(c, 503, "unknown_peer", "node '%.*s' is not a known member of this cluster",
+             STR_ARG(from));
     return false;
 }
 
@@ -148,7 +149,7 @@ static void payload_send(struct api_call *c, struct str from)
     }
     int fd = runs_peer_payload(c->api->node, from, id, &bytes);
     if (fd < 0) {
-        api_fail(c, 404, "unknown_run", "no such run of yours");
+        api_fail(c, 404, "unknown_run", "no such run is assigned to the requesting node");
         return;
     }
     c->on_stop = NULL;
@@ -170,7 +171,7 @@ static void result_send(struct api_call *c, bool files)
     if (api_query_u64(c->head->query, "attempt", 1, RUN_ATTEMPT_MAX, 0, &attempt, NULL) != 0 ||
         api_query_u64(c->head->query, "bytes", 1, INT64_MAX, 0, &bytes, NULL) != 0 ||
         attempt == 0 || bytes == 0) {
-        api_fail(c, 400, "bad_request", "attempt and bytes are needed");
+        api_fail(c, 400, "bad_request", "the query parameters 'attempt' and 'bytes' are required");
         return;
     }
     const int fd = (files ? runs_results_open : bodies_open_stdout)(&c->api->node->dirs, id,
@@ -206,7 +207,7 @@ static void put_done(struct api_call *c, int rc, const struct api_payload *file)
                                  name);
     }
     if (rc == -ESTALE) {
-        api_fail(c, 409, "conflict", "this attempt is not yours any more");
+        api_fail(c, 409, "conflict", "this attempt is no longer assigned to the requesting node");
     } else if (rc == -ENOSPC || rc == -EDQUOT) {
         api_fail(c, 507, "disk_full", "there is no room for the file");
     } else if (rc != 0) {
@@ -232,7 +233,8 @@ static void file_take(struct api_call *c, struct str from, bool copy)
     if (api_query_u64(c->head->query, "attempt", 1, RUN_ATTEMPT_MAX, 0, &attempt, &e) != 0 ||
         attempt == 0 || http1_query(c->head->query, "file", 0, p->file, sizeof(p->file)) != 0 ||
         !c->head->has_length) {
-        api_fail(c, 400, "bad_request", "attempt, file and Content-Length are needed");
+        api_fail(c, 400, "bad_request",
+                 "Content-Length and the query parameters 'attempt' and 'file' are required");
         return;
     }
     p->attempt = (uint32_t)attempt;

@@ -135,7 +135,7 @@ void api_reply_serve(struct api_call *c)
         api_query_u64(query, "wait_ms", 0, UINT32_MAX, 0, &reply->wait_ms, NULL) != 0 ||
         http1_query(query, "text", 0, reply->text, sizeof reply->text) != 0 ||
         (reply->text[0] != '\0' && !api_key_ok(str_of(reply->text)))) {
-        api_fail(c, 400, "bad_request", "form, wait_ms or text is not valid");
+        api_fail(c, 400, "bad_request", "query parameter 'form', 'wait_ms' or 'text' is not valid");
         return;
     }
     reply->form = (enum api_reply_form)form;

@@ -90,13 +90,15 @@ void api_socket_go(struct api_call *c)
         api_fail(c, 403, "forbidden", "job '%s' does not list '%.64s' in \"submits\"",
                  c->socket->job, c->param);
     } else if (starts && http1_header(c->head, "X-Callback-Url").p != NULL) {
-        api_fail(c, 403, "forbidden", "a run cannot ask for a call-back: the node would send it");
+        api_fail(c, 403, "forbidden",
+                 "a run cannot ask for a call-back when it submits a job: put \"callbacks\" "
+                 "into that job's document");
     } else if (starts) {
         aim_at(c, c->param);
         api_call_go(c);
     } else if (!follows) {
         api_fail(c, 403, "forbidden",
-                 "a run can start the jobs in its \"submits\", and read or cancel their runs");
+                 "a run can only start the jobs in its \"submits\", and read or cancel their runs");
     } else if (api_param_run(c, &id)) {
         runs_get_anywhere(c->api->node, id, run_came, c);
     }

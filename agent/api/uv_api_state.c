@@ -75,7 +75,7 @@ bool api_reader_admit(struct api_call *c)
 void *api_reader_new(struct api_call *c, size_t size, scope_fn *release)
 {
     if (!api_reader_admit(c)) { /* Pool: each token prefix gets only its share. */
-        api_fail(c, 503, "queue_full", "too many clients read outputs");
+        api_fail(c, 503, "queue_full", "too many clients are reading outputs; try again later");
         return NULL;
     }
     return api_state_new(c, size, release);

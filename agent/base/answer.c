@@ -86,7 +86,8 @@ struct answer_error answer_of_store(int status, enum answer_code not_found, cons
         (void)snprintf(e.detail, sizeof e.detail, "the store of this node is busy");
         break;
     default:
-        (void)snprintf(e.detail, sizeof e.detail, "the store says %s", err_name(status));
+        (void)snprintf(e.detail, sizeof e.detail,
+                       "the node's database failed with %s; see the node's log", err_name(status));
         break;
     }
     return e;

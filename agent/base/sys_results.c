@@ -26,7 +26,8 @@ static int walk_with(struct image_tar *t, int fd, char *piece, entry_fn *fn, voi
              * buffer as it is: the tar parser only counts content bytes. */
             ssize_t n = content_end >= at + CHUNK ? CHUNK : sys_pread_full(fd, piece, CHUNK, at);
             if (n <= 0) {
-                return n < 0 ? err_set(e, (int)n, "read the results") : image_tar_finish(t, e);
+                return n < 0 ? err_set(e, (int)n, "cannot read the results")
+                             : image_tar_finish(t, e);
             }
             rest = (struct str){ piece, (size_t)n };
         }
@@ -51,8 +52,9 @@ static int walk(int fd, entry_fn *fn, void *arg, struct err *e)
 {
     AUTO_IMAGE_TAR struct image_tar *t = NULL;
     char *piece = mem_alloc(CHUNK);
-    int rc = piece == NULL || image_tar_new(&t) != 0 ? err_set(e, -ENOMEM, "read the results")
-                                                     : walk_with(t, fd, piece, fn, arg, e);
+    int rc = piece == NULL || image_tar_new(&t) != 0
+                 ? err_set(e, -ENOMEM, "cannot read the results")
+                 : walk_with(t, fd, piece, fn, arg, e);
 
     mem_free(piece);
     return rc;
@@ -131,7 +133,7 @@ int files_results_find(int tar_fd, struct str path, uint64_t *ret_at, uint64_t *
 
     (void)buf_addstr(&s.path, unslashed(path));
     for (int i = 0; rc == 1 && s.type == IMAGE_TAR_SYMLINK && i <= LINKS_MAX; i++) {
-        rc = buf_error(&s.path) != 0 ? err_set(e, buf_error(&s.path), "read the results")
+        rc = buf_error(&s.path) != 0 ? err_set(e, buf_error(&s.path), "cannot read the results")
                                      : walk(tar_fd, find_one, &s, e);
     }
     buf_release(&s.path);

@@ -27,7 +27,7 @@ static int open_row(const struct node_dirs *from, struct job_body_key key, bool 
         (void)body_bytes(&row, &bytes);
         rc = sandbox_output_of_row(bytes, ret);
     }
-    return rc != 0 ? err_set(e, rc, "read the run's output from the store") : 0;
+    return rc != 0 ? err_set(e, rc, "cannot read the run's output from the store") : 0;
 }
 
 /* Looks in the database first, because a power cut may leave an unsynced directory of the same

@@ -87,8 +87,8 @@ void query_answer(struct query *q)
 
     if (q->error.code == ANSWER_OK && rc != 0) {
         q->error.code = ANSWER_INTERNAL;
-        (void)snprintf(q->error.detail, sizeof q->error.detail, "no room for the answer: %s",
-                       err_name(rc));
+        (void)snprintf(q->error.detail, sizeof q->error.detail,
+                       "cannot build the response, which may be too large: %s", err_name(rc));
     }
     query_answer_text(q, q->error.code != ANSWER_OK ? &q->error : NULL, buf_str(&q->text));
 }
@@ -139,7 +139,7 @@ void query_forget(struct node *n, const void *arg)
 void query_not_durable(struct query *q, int status)
 {
     query_refuse(q, status == -ENOSPC ? ANSWER_DISK_FULL : ANSWER_INTERNAL,
-                 "it could not be made durable: %s", err_name(status));
+                 "the change could not be written to disk: %s", err_name(status));
 }
 
 void query_written(void *arg, int status)

@@ -60,7 +60,7 @@ static int check_reach(const char *prefix, const struct job *job, struct job_pro
         }
     }
     if (job_iron_read(job, &iron) != 0) {
-        return err_set(e, -ENOMEM, "check the document");
+        return err_set(e, -ENOMEM, "cannot check the document");
     }
     if (job->iron != NULL && !str_starts(str_of(iron.prefix), prefix)) {
         job_problem_add(problems, "iron.prefix", detail);
@@ -132,7 +132,7 @@ int base_rows_admit(const struct node *n, const char *prefix, unsigned type, str
     return share_admits(info->rows_bytes, used, held, key.n + bytes)
                ? 0
                : err_say(e, -EDQUOT,
-                         "'%s' has its share of the cluster's %u MiB for rows of the type %s: "
-                         "delete some first",
+                         "'%s' has used up its share of the cluster's %u MiB for rows of the type "
+                         "%s: delete some first",
                          prefix, info->rows_bytes >> 20, info->name);
 }

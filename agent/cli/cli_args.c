@@ -169,7 +169,7 @@ static int check_count(const struct cli_args *a, struct err *e)
         words += is_setting(c, a->pos[i]) ? 0 : 1;
     }
     if (a->rest_given && !c->rest) {
-        return err_say(e, -EINVAL, "'agent %s' takes nothing behind '--'", c->name);
+        return err_say(e, -EINVAL, "'agent %s' takes nothing after '--'", c->name);
     }
     if (words < c->args_min) {
         return err_say(e, -EINVAL, "missing argument: agent %s %s", c->name, c->usage);

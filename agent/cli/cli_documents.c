@@ -127,7 +127,7 @@ int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e)
         return 0;
     }
     if (s.p[0] != '{' && s.p[0] != '[') {
-        return err_say(e, -EINVAL, "a JSON object or an array of them is wanted, not '%c'",
+        return err_say(e, -EINVAL, "expected a JSON object or an array of them, not '%c'",
                        s.p[0] >= 0x20 && s.p[0] < 0x7f ? s.p[0] : '?');
     }
     ptrdiff_t end = value_end(s);
@@ -145,7 +145,7 @@ int cli_documents_next(struct str *rest, struct str *ret_doc, struct err *e)
 
 int cli_yaml_to_json(struct str text, struct buf *out, struct err *e)
 {
-    return json_from_job_yaml(text, "a job's document is wanted, such as 'name: NAME'", out, e);
+    return json_from_job_yaml(text, "expected a job's document, such as 'name: NAME'", out, e);
 }
 
 static int add_yaml(const struct json *root, struct buf *out)

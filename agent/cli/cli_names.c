@@ -7,7 +7,7 @@ enum { DEFAULT_PORT = 7575 };
 
 static int bad_addr(const char *text, const char *why, struct err *e)
 {
-    return err_say(e, -EINVAL, "'%s' is no address: %s (such as 127.0.0.1:7575)", text, why);
+    return err_say(e, -EINVAL, "'%s' is not an address: %s (such as 127.0.0.1:7575)", text, why);
 }
 
 int cli_addr_parse(const char *text, char *host, size_t host_cap, uint16_t *ret_port,
@@ -35,7 +35,7 @@ int cli_addr_parse(const char *text, char *host, size_t host_cap, uint16_t *ret_
         name = str_slice(s, 1, (size_t)end - 1);
         struct str tail = str_slice(s, (size_t)end + 1, s.n);
         if (tail.n > 0 && tail.p[0] != ':') {
-            return bad_addr(text, "a port belongs behind ']'", e);
+            return bad_addr(text, "expected a port after ']'", e);
         }
         port = str_slice(tail, 1, tail.n);
     } else if (str_find(s, ':') != str_rfind(s, ':')) {
@@ -50,7 +50,7 @@ int cli_addr_parse(const char *text, char *host, size_t host_cap, uint16_t *ret_
     }
     uint64_t number = DEFAULT_PORT;
     if (port.n > 0 && str_u64_in(port, 1, 65535, &number) != 0) {
-        return bad_addr(text, "a port is 1 to 65535", e);
+        return bad_addr(text, "the port must be 1 to 65535", e);
     }
     if (name.n == 0) {
         name = STR("127.0.0.1");
@@ -58,7 +58,7 @@ int cli_addr_parse(const char *text, char *host, size_t host_cap, uint16_t *ret_
     for (size_t i = 0; i < name.n; i++) {
         unsigned char c = (unsigned char)name.p[i];
         if (c <= ' ' || c >= 0x7f || c == '/' || c == '@' || c == '?' || c == '#') {
-            return bad_addr(text, "host:port is wanted", e);
+            return bad_addr(text, "expected host:port", e);
         }
     }
     if (str_copy(host, host_cap, name) != 0) {

@@ -117,7 +117,7 @@ static int write_number(struct json_w *w, const char *member, const char *option
                         struct err *e)
 {
     if (!is_number(value)) {
-        return err_say(e, -EINVAL, "'--%s %s': a number is wanted", option, value);
+        return err_say(e, -EINVAL, "'--%s %s': expected a number", option, value);
     }
     AUTO_BUF struct buf number = BUF_INIT(32);
     (void)buf_addf(&number, "%s%s", value[0] == '.' ? "0" : "", value);
@@ -192,7 +192,7 @@ static int write_pairs(struct json_w *w, const struct cli_args *a, const char *o
         struct str pair = str_of(value);
         ptrdiff_t eq = str_find(pair, '=');
         if (eq <= 0) {
-            return err_say(e, -EINVAL, "'--%s %s': KEY=VALUE is wanted", option, value);
+            return err_say(e, -EINVAL, "'--%s %s': expected KEY=VALUE", option, value);
         }
         bool later = false;
         size_t j = i;
@@ -402,7 +402,7 @@ int cli_run_exit(const struct json *run, struct buf *why)
         return CLI_EXIT_TIMEOUT;
     }
     if (str_eqs(reason, "oom")) {
-        why_of(run, "was ended for want of memory (SIGKILL)", why);
+        why_of(run, "was ended for lack of memory (SIGKILL)", why);
         return 128 + SIGKILL;
     }
     if (str_eqs(state, "cancelled")) {

@@ -25,10 +25,10 @@ int cli_use_token(struct cli_ctx *ctx, struct str text, const char *from, struct
     }
     int rc = token_text_check(text); /* error messages must never contain the token */
     if (rc == -EILSEQ) {
-        return err_say(e, -EINVAL, "%s: the token is mistyped: its check does not fit", from);
+        return err_say(e, -EINVAL, "%s: the token is mistyped: its checksum is wrong", from);
     }
     if (rc != 0) {
-        return err_say(e, -EINVAL, "%s: that is no token; one begins with agt_ ('agent token new')",
+        return err_say(e, -EINVAL, "%s: not a token; a token begins with agt_ ('agent token new')",
                        from);
     }
     return str_copy(ctx->token, sizeof(ctx->token), text);

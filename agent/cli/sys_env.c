@@ -63,7 +63,7 @@ static int take(struct cli_access *to, struct str name, struct str text, const c
         rc = buf_addf(&path, "%s%s%.*s", beside ? dir : "", beside ? "/" : "", STR_ARG(text));
         rc = rc == 0 ? str_copy(to->ca, sizeof to->ca, buf_str(&path)) : rc;
     } else {
-        return err_say(e, -EINVAL, "AGENT_ADDR=, AGENT_CA= or AGENT_TOKEN= is wanted");
+        return err_say(e, -EINVAL, "expected AGENT_ADDR=, AGENT_CA= or AGENT_TOKEN=");
     }
     return rc == 0 ? 0 : err_say(e, -EINVAL, "%.*s is too long", STR_ARG(name));
 }

@@ -80,7 +80,7 @@ int cli_print(struct cli_ctx *ctx, int code)
     if (rc != 0) {
         struct err e;
         ctx->closed = true;
-        (void)err_set(&e, rc, "write to stdout");
+        (void)err_set(&e, rc, "cannot write to stdout");
         return cli_fail(CLI_EXIT_FAILED, "%s", e.text);
     }
     return code;
@@ -96,7 +96,7 @@ int cli_wants_progress(const struct cli_ctx *ctx, bool *ret, struct err *e)
     } else if (strcmp(when, "never") == 0) {
         *ret = false;
     } else {
-        return err_say(e, -EINVAL, "'--progress %s': auto, always or never is wanted", when);
+        return err_say(e, -EINVAL, "'--progress %s': expected auto, always or never", when);
     }
     return 0;
 }

@@ -20,8 +20,9 @@ void cli_warn_of_partial(const struct json *root)
     if (names.len != 0) {
         (void)cli_fail(0, "warning: %s of %s may be missing%s",
                        json_get(root, "revisions") != NULL ? "revisions" : "runs", buf_cstr(&names),
-                       cli_json_null(root, "left_out") ? ""
-                                                       : ": an earlier release cannot filter so");
+                       cli_json_null(root, "left_out")
+                           ? ""
+                           : ": an earlier release does not support this filter");
     }
 }
 
@@ -155,7 +156,7 @@ static int page_show(struct cli_ctx *ctx, const struct json *root, void *arg, st
     s->begun = true;
     int rc = cli_write(STDOUT_FILENO, text.p, text.n);
     buf_reset(&ctx->out);
-    return rc == 0 ? 0 : err_set(e, rc, "write to stdout");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write to stdout");
 }
 
 int cli_show_pages(struct cli_ctx *ctx, const struct cli_pages *p)

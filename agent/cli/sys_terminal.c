@@ -80,9 +80,9 @@ int cli_read_secret(const char *prompt, struct buf *out, struct err *e)
     }
     if (tty && key == CTRL_C) {
         (void)raise(SIGINT);
-        return err_set(e, -EINTR, "read stdin");
+        return err_set(e, -EINTR, "cannot read stdin");
     }
-    return got >= 0 ? 0 : err_set(e, (int)got, "read stdin");
+    return got >= 0 ? 0 : err_set(e, (int)got, "cannot read stdin");
 }
 
 void cli_progress_init(struct cli_progress *p, bool on)

@@ -69,7 +69,7 @@ int cli_http_new(const struct cli_ctx *ctx, struct cli_http **ret, struct err *e
     int rc = h != NULL ? uv_loop_init(&h->uv) : -ENOMEM;
     if (rc != 0) {
         mem_free(h);
-        return err_set(e, rc, "open a connection");
+        return err_set(e, rc, "cannot open a connection");
     }
     const struct http_client_options options = {
         .connect_timeout_ms = CLI_CONNECT_MS,
@@ -254,7 +254,7 @@ static int stream_body(struct cli_http *h, const struct cli_request *req, uint64
             return (int)got;
         }
         if (got == 0 && left != UINT64_MAX) {
-            return err_say(e, -EIO, "the payload became shorter meanwhile");
+            return err_say(e, -EIO, "the payload's file shrank while it was being sent");
         }
         (void)http_call_write(h->call, p, (size_t)got);
         left = got == 0 ? 0 : left == UINT64_MAX ? left : left - (uint64_t)got;
@@ -311,7 +311,8 @@ int cli_http_begin(struct cli_http *h, const struct cli_request *req, struct err
     int rc = h->reused ? 0 : cli_dial(h->ctx, &h->dialed, e);
     if (rc == 0) {
         h->call = http_call_new(h->client, &to, req->method, req->target, UINT64_MAX, &events);
-        rc = h->call != NULL ? send_request(h, req, e) : err_set(e, -ENOMEM, "send a request");
+        rc = h->call != NULL ? send_request(h, req, e)
+                             : err_set(e, -ENOMEM, "cannot send a request");
     }
     if (rc != 0) {
         h->call = http_call_cancel(h->call);

@@ -32,7 +32,7 @@ const char *peer_says_name(enum peer_says s)
 static int open_object(struct str text, struct json_doc **ret, struct err *e)
 {
     if (text.n > PEER_MSG_MAX) {
-        return err_say(e, -EINVAL, "a message of %zu bytes", text.n);
+        return err_say(e, -EINVAL, "the peer's message is too large: %zu bytes", text.n);
     }
     int rc = json_parse(text.p, text.n, NULL, ret, e);
     if (rc == 0 && json_root(*ret)->type != JSON_OBJECT) {
@@ -283,7 +283,7 @@ static int samples_of(const struct json *root, struct bytes *ret, struct err *e)
         return 0;
     }
     if (!json_str(v, &s) || s.n > PEER_MSG_SAMPLES_MAX) {
-        return err_say(e, -EINVAL, "the samples are no text, or too long");
+        return err_say(e, -EINVAL, "the run's samples are not a string, or are too long");
     }
     /* Check that the samples are valid JSON, because clients get them unchanged. */
     int rc = json_parse(s.p, s.n, &(struct json_limits){ .nodes_max = SAMPLES_NODES_MAX }, &doc, e);
@@ -305,7 +305,7 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
         return rc;
     }
     if (r.run.state != RUN_RUNNING && !run_is_ended(&r.run)) {
-        return err_say(e, -EINVAL, "the reported run neither runs nor has it ended");
+        return err_say(e, -EINVAL, "the reported run is neither running nor ended");
     }
     const struct json *root = json_root(doc);
     r.uncharged = json_flag(root, "innocent");
@@ -396,7 +396,7 @@ int peer_capacity_parse(struct str text, struct peer_capacity *ret, struct err *
 
     for (size_t i = 0; rc == 0 && i < r.devices_len; i++) {
         if (!needs_is_kind(str_of(r.devices[i].kind))) {
-            rc = err_say(e, -EINVAL, "devices[%zu] of the claim is no kind of device", i);
+            rc = err_say(e, -EINVAL, "devices[%zu] of the claim is not a valid device kind", i);
         }
     }
     if (rc == 0) {
@@ -444,7 +444,7 @@ int peer_about_parse(struct str text, struct peer_about *v, size_t max, size_t *
         return err_say(e, -EINVAL, "the message has no runs");
     }
     if (runs->count > max) {
-        return err_say(e, -E2BIG, "%zu runs in one message", runs->count);
+        return err_say(e, -E2BIG, "too many runs in one message: %zu", runs->count);
     }
     JSON_EACH (item, runs) {
         struct peer_about a = { .known = false };

@@ -94,7 +94,7 @@ static int record_parse(struct job_replica *v, const struct ulid *id, struct err
 
     rc = rc == 0 ? run_from_json(json_root(doc), &v->run, e) : rc;
     if (rc == 0 && !ulid_eq(v->run.id, *id)) {
-        rc = err_say(e, -EINVAL, "a record of another run");
+        rc = err_say(e, -EINVAL, "a replica's record does not match its run id");
     }
     return rc == -E2BIG ? -EINVAL : rc;
 }
@@ -125,7 +125,8 @@ int peer_replica_parse(struct str body, size_t max, struct peer_replicas *ret, s
     cur_init(&c, body.p, body.n);
     struct str head = cur_bytes(&c, sizeof(magic));
     if (!cur_ok(&c) || memcmp(head.p, magic, sizeof(magic)) != 0) {
-        return err_say(e, -EINVAL, "not a message of records, or of another version");
+        return err_say(e, -EINVAL,
+                       "the replication message is malformed, or has an unknown version");
     }
     int rc = count_entries(c, max, &n, e);
     if (rc == 0 && n != 0) {
@@ -188,7 +189,7 @@ static int answer_one(const struct json *item, struct peer_replica_answer *ret, 
     memset(ret, 0, sizeof(*ret));
     if (!json_str(json_get(item, "id"), &id) || ulid_parse(id, &ret->id) != 0 ||
         !json_str(json_get(item, "said"), &said)) {
-        return err_say(e, -EINVAL, "an answer names no run");
+        return err_say(e, -EINVAL, "an entry of the replication response has no run id");
     }
     ret->said = str_eqs(said, "wanted") ? JOB_REPLICA_WANTED : JOB_REPLICA_REFUSED;
     if (ret->said == JOB_REPLICA_WANTED) {
@@ -196,7 +197,8 @@ static int answer_one(const struct json *item, struct peer_replica_answer *ret, 
     }
     int rc = run_from_json(json_get(item, "run"), &ret->stands, e);
     return rc == 0 && !ulid_eq(ret->stands.id, ret->id)
-               ? err_say(e, -EINVAL, "an answer with the record of another run")
+               ? err_say(e, -EINVAL,
+                         "a record in the replication response does not match its run id")
                : rc;
 }
 
@@ -215,7 +217,8 @@ int peer_replica_answer_parse(struct str text, size_t max, struct peer_replica_a
     const struct json *others = json_get(json_root(doc), "others");
     if (!json_int(json_get(json_root(doc), "v"), &version) || version != 1 || others == NULL ||
         others->type != JSON_ARRAY || others->count > max) {
-        return err_say(e, -EINVAL, "not an answer about records, or of another version");
+        return err_say(e, -EINVAL,
+                       "the replication response is malformed, or has an unknown version");
     }
     if (others->count != 0 && (v = mem_calloc(others->count, sizeof(*v))) == NULL) {
         return err_set(e, -ENOMEM, "an answer about records");

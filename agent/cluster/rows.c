@@ -225,7 +225,7 @@ static const struct row_warning_view warnings[] = {
     { ROW_WARN_NAME, PROBLEM_NODE_TWIN, "name",
       "another node has the same name: the cluster knows one of them only (node.name)" },
     { ROW_WARN_SHARED_IDS, PROBLEM_SANDBOX_LIMITED, "user_ids",
-      "all jobs run under the same user ids: this kernel or file system maps none" },
+      "all jobs run under the same user ids: this kernel or file system has no id-mapped mounts" },
     { ROW_WARN_BROKER, PROBLEM_BROKER_UNREACHABLE, "",
       "the MQTT broker lets no messages through: 'agent trigger ls' and the log say why" },
     { ROW_WARN_OUTDATED, PROBLEM_MEMBER_OUTDATED, "",

@@ -166,8 +166,8 @@ static struct member *add(struct node *n, const struct member *from)
     }
     if (c->names.len >= MEMBERS_MAX && (!from->alive || oldest == NULL)) {
         if (from->alive && base_may_warn(n)) {
-            log_warn("member '%s' is left out: this node has %d others already", from->name,
-                     MEMBERS_MAX);
+            log_warn("member '%s' is ignored: this node has reached its limit of %d other members",
+                     from->name, MEMBERS_MAX);
         }
         return NULL;
     }

@@ -167,8 +167,9 @@ const char *roster_doubt_text(enum roster_doubt doubt)
 {
     static const char *const texts[] = {
         [ROSTER_NO_DOUBT] = "",
-        [ROSTER_NOT_JOINED] = "this node has not been in step with its cluster yet: check "
-                              "gossip.join, gossip.key_file and gossip.label",
+        [ROSTER_NOT_JOINED] =
+            "this node has not synchronized with its cluster yet: check gossip.join, "
+            "gossip.key_file and gossip.label",
         [ROSTER_TWIN] = "another node has this node's name or a copy of its data directory: give "
                         "this node its own node.name and an empty node.data_dir",
         [ROSTER_JOINS_OTHER_CLUSTER] = "the nodes of gossip.join belong to another cluster: their "

@@ -88,7 +88,7 @@ static void store_or_warn(struct cluster_keyring *k, const struct keyring_file *
     struct err e = { .code = 0 };
 
     if (store(k, next, &e) != 0 && base_may_warn(k->node)) {
-        log_warn("the cluster's keys stay as they were on this node: %s", err_text(&e));
+        log_warn("cannot update the cluster's keys on this node: %s", err_text(&e));
     }
 }
 

@@ -219,8 +219,8 @@ static void fetch_done(void *arg, struct http_call *call, int rc, int status, co
 
     f->http = NULL;
     if (rc != 0 || status != 200 || f->left != 0) {
-        (void)snprintf(text, sizeof(text), "%s (status %d)", why != NULL ? why : "not whole",
-                       status);
+        (void)snprintf(text, sizeof(text), "%s (status %d)",
+                       why != NULL ? why : "the download is incomplete", status);
         rc = status == 404 ? -ENOENT : rc;
         fetch_over(f, rc != 0 ? rc : -EPROTO, text);
     } else {

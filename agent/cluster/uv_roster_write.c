@@ -36,7 +36,7 @@ static void put(struct node *n, struct str key, struct str value, table_done_fn 
         return;
     }
     if (table_write(n->table, TABLE_ROSTER, key, value, done, n, &e) != 0 && base_may_warn(n)) {
-        log_warn("the roster's row '%.*s' is not written: %s", STR_ARG(key), err_text(&e));
+        log_warn("cannot write '%.*s' to the cluster's roster: %s", STR_ARG(key), err_text(&e));
     }
 }
 

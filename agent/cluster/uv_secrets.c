@@ -220,7 +220,8 @@ static int make_variable(struct str name, struct str *bytes, struct buf *texts, 
     bytes->n -= str_ends(*bytes, "\r") ? 1 : 0;
     return str_find(*bytes, '\0') < 0
                ? 0
-               : err_say(e, -EINVAL, "secret '%.*s' has a zero byte, which no variable can have",
+               : err_say(e, -EINVAL,
+                         "secret '%.*s' has a zero byte, so it cannot be an environment variable",
                          STR_ARG(name));
 }
 
@@ -250,7 +251,7 @@ int cluster_secrets_of(struct node *n, const struct job *job, const struct sandb
     const size_t recoded = room * 3 / 2;
     if (buf_reserve(&plain, room + recoded) == NULL ||
         buf_reserve(out, SANDBOX_SECRETS_HEAD + recoded + more_bytes) == NULL) {
-        return err_set(e, -ENOMEM, "the run's secrets");
+        return err_set(e, -ENOMEM, "cannot collect the run's secrets");
     }
     for (size_t i = 0; rc == 0 && i < job->secrets.n && i < JOB_SECRETS_MAX; i++) {
         struct str name;

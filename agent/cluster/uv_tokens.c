@@ -61,7 +61,7 @@ static int remove_join_scope(struct node *n, struct token *t, struct err *e)
     }
     token_line_write(&line, t);
     if (buf_error(&line) != 0) {
-        return err_set(e, buf_error(&line), "write the token '%s'", t->name);
+        return err_set(e, buf_error(&line), "cannot write the token '%s'", t->name);
     }
     return cluster_token_put(n, str_of(t->name), str_trim(buf_str(&line)), NULL, NULL, e);
 }
@@ -74,7 +74,8 @@ int cluster_tokens_revoke_join(struct node *n, struct err *e)
     /* Copy the join tokens first, because the table must not change during an iteration. The
      * table's budget for tokens bounds the size of the copy. */
     cluster_token_each(n, collect_join_token, &found);
-    int rc = buf_error(&found) == 0 ? 0 : err_set(e, buf_error(&found), "list the join tokens");
+    int rc =
+        buf_error(&found) == 0 ? 0 : err_set(e, buf_error(&found), "cannot list the join tokens");
     for (size_t at = 0; rc == 0 && at < found.len; at += sizeof t) {
         memcpy(&t, found.data + at, sizeof t);
         rc = remove_join_scope(n, &t, e);

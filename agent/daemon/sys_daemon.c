@@ -118,7 +118,7 @@ static int listen_on(const char *addr, int *ret_fd, struct err *e)
     AUTO_FD int fd = socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) != 0 ||
         bind_patiently(fd, found) != 0 || listen(fd, BACKLOG) != 0) {
-        rc = err_set(e, -errno, "listen on '%s' (http.listen)", addr);
+        rc = err_set(e, -errno, "cannot listen on '%s' (http.listen)", addr);
     }
     freeaddrinfo(found);
     if (rc == 0) {
@@ -144,7 +144,7 @@ static int settings_hand(const struct settings *s, struct err *e)
         fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK | F_SEAL_GROW | F_SEAL_WRITE | F_SEAL_SEAL) != 0) {
         int rc = -errno;
         fd_close(fd);
-        return err_set(e, rc, "hand the settings over");
+        return err_set(e, rc, "cannot pass the settings to the agent process");
     }
     return fd;
 }
@@ -229,7 +229,7 @@ static int data_dir_reach(const struct settings *s, struct err *e)
     int rc = sys_user_find(s->node.user, &uid, &gid, e);
 
     if (rc != 0 || setgroups(0, NULL) != 0) {
-        return rc != 0 ? rc : err_set(e, -errno, "look at folders as '%s'", s->node.user);
+        return rc != 0 ? rc : err_set(e, -errno, "cannot inspect folders as '%s'", s->node.user);
     }
     (void)setfsgid(gid);
     (void)setfsuid(uid);
@@ -305,7 +305,7 @@ static int open_agent_fds(const struct settings *s, struct sandbox_launcher_conf
     }
     fds[DAEMON_FD_STATUS] = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (fds[DAEMON_FD_STATUS] < 0) {
-        return err_set(e, -errno, "make an eventfd");
+        return err_set(e, -errno, "cannot create an eventfd");
     }
     config->listen_fds_len = DAEMON_FD_GOSSIP_UDP;
     if (s->gossip.listen[0] != '\0') {
@@ -339,8 +339,8 @@ static int start(const struct daemon_options *opt, struct settings *s,
     }
     if (geteuid() != 0) {
         return err_say(e, -EPERM,
-                       "agent serve needs root: it builds sandboxes. The part that meets the "
-                       "network runs as node.user ('%s')",
+                       "agent serve needs root: it builds sandboxes. Its network-facing process "
+                       "runs as node.user ('%s')",
                        s->node.user);
     }
     /* Check the certificate, key and token files now rather than in the agent process, so that the

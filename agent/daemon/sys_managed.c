@@ -60,6 +60,6 @@ int daemon_secrets_issue(const struct keyring *ring, const struct settings *s, c
     mem_wipe(keys, sizeof keys);
     return rc == 0 && (buf_error(&ret->items[DAEMON_TLS_CLIENT_CA]) != 0 ||
                        buf_error(&ret->items[DAEMON_GOSSIP_KEYS]) != 0)
-               ? err_set(e, -ENOMEM, "make this node's certificate")
+               ? err_set(e, -ENOMEM, "cannot create this node's certificate")
                : rc;
 }

@@ -160,7 +160,7 @@ static int memory_write(int fd, const struct daemon_secrets *s, struct err *e)
     rc = rc == 0 ? sys_write_full(fd, &sum, MEMORY_HEAD) : rc;
     rc = rc == 0 ? sys_write_full(fd, body.data, body.len) : rc;
     buf_wipe(&body);
-    return rc == 0 ? 0 : err_set(e, rc, "hand certificates and keys over");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot pass certificates and keys to the agent process");
 }
 
 static int memory_parse(struct str body, struct daemon_secrets *ret, struct err *e)
@@ -176,7 +176,7 @@ static int memory_parse(struct str body, struct daemon_secrets *ret, struct err 
         }
         int rc = buf_addstr(&ret->items[i], item);
         if (rc != 0) {
-            return err_set(e, rc, "take certificates and keys");
+            return err_set(e, rc, "cannot receive certificates and keys from the launcher");
         }
     }
     return 0;
@@ -194,7 +194,7 @@ int daemon_secrets_take(int fd, struct daemon_secrets *ret, struct err *e)
     size_t n = (size_t)st.st_size;
     char *text = mem_alloc(n);
     if (text == NULL) {
-        return err_set(e, -ENOMEM, "take certificates and keys");
+        return err_set(e, -ENOMEM, "cannot receive certificates and keys from the launcher");
     }
     int rc = 0;
     const bool whole = sys_pread_full(fd, text, n, 0) == (ssize_t)n;
@@ -300,7 +300,7 @@ static int files_as_user(const struct settings *s, struct err *e)
     int rc = geteuid() == 0 ? sys_user_find(s->node.user, &uid, &gid, e) : 0;
     if (rc == 0 && uid != 0) {
         if (setgroups(0, NULL) != 0) {
-            return err_set(e, -errno, "look at files as '%s'", s->node.user);
+            return err_set(e, -errno, "cannot inspect files as '%s'", s->node.user);
         }
         (void)setfsgid(gid);
         (void)setfsuid(uid);
@@ -313,7 +313,9 @@ static int open_as_user(const struct settings *s, const char *path, struct err *
     int rc = files_as_user(s, e);
     if (rc == 0) {
         AUTO_FD int fd = open(path, O_RDONLY | O_CLOEXEC);
-        rc = fd >= 0 ? 0 : err_set(e, -errno, "open '%s' as '%s' (node.user)", path, s->node.user);
+        rc = fd >= 0
+                 ? 0
+                 : err_set(e, -errno, "cannot open '%s' as '%s' (node.user)", path, s->node.user);
     }
     (void)setfsuid(geteuid());
     (void)setfsgid(getegid());
@@ -354,7 +356,8 @@ int daemon_files_check(const struct settings *s, struct err *e)
     AUTO_MEM struct daemon_vault *v = mem_zalloc(sizeof(*v));
     AUTO_FD int root = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     daemon_secrets_init(&secrets);
-    int rc = v != NULL && root >= 0 ? vault_paths(v, s, e) : err_set(e, -ENOMEM, "look at files");
+    int rc =
+        v != NULL && root >= 0 ? vault_paths(v, s, e) : err_set(e, -ENOMEM, "cannot inspect files");
     rc = rc == 0 ? files_read(v, root, &secrets, e) : rc;
     rc = rc == 0 ? daemon_secrets_check(&secrets, s, e) : rc;
     return rc == 0 ? own_files_check(s, e) : rc;
@@ -369,7 +372,7 @@ static int vault_memory(struct daemon_vault *v, int *ret_fd, struct err *e)
     (void)snprintf(path, sizeof(path), "/proc/self/fd/%d", v->memory);
     if (v->memory < 0 || fchmod(v->memory, 0400) != 0 ||
         (*ret_fd = open(path, O_RDONLY | O_CLOEXEC)) < 0) {
-        return err_set(e, -errno, "make a memory file for certificates and keys");
+        return err_set(e, -errno, "cannot create a memory file for certificates and keys");
     }
     return memory_write(v->memory, &v->secrets, e);
 }
@@ -381,7 +384,7 @@ int daemon_vault_open(const struct settings *s, struct daemon_vault **ret, int *
     AUTO_FD int root = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     if (v == NULL || root < 0) {
         mem_free(v);
-        return err_set(e, -ENOMEM, "keep certificates and keys");
+        return err_set(e, -ENOMEM, "cannot store certificates and keys");
     }
     v->settings = s;
     v->memory = -1;
@@ -434,7 +437,7 @@ bool daemon_vault_refresh(void *vault, int root, bool asked)
     }
     memcpy(v->read, now, sizeof(now));
     if (files_read(v, root, &next, &e) != 0) {
-        log_error("certificates and keys stay as they were: %s", err_text(&e));
+        log_error("certificates and keys were not reloaded: %s", err_text(&e));
         return false;
     }
     if (secrets_equal(&next, &v->secrets)) {
@@ -444,7 +447,7 @@ bool daemon_vault_refresh(void *vault, int root, bool asked)
      * one could not start. */
     if (daemon_secrets_check(&next, v->settings, &e) != 0 ||
         memory_write(v->memory, &next, &e) != 0) {
-        log_error("certificates and keys stay as they were: %s", err_text(&e));
+        log_error("certificates and keys were not reloaded: %s", err_text(&e));
         return false;
     }
     struct daemon_secrets old = v->secrets;

@@ -246,7 +246,7 @@ static int tokens_load(const struct daemon *d, const struct settings *s, struct 
 
     if (rc == 0 && *ret == NULL && d->settings.cluster.managed &&
         (*ret = token_table_new()) == NULL) {
-        return err_set(e, -ENOMEM, "keep tokens");
+        return err_set(e, -ENOMEM, "cannot store tokens");
     }
     return rc;
 }
@@ -356,7 +356,7 @@ static void renew(void *arg)
     struct err e = { .code = 0 };
 
     if (!d->closing && secrets_take(d, &e) != 0) {
-        log_error("certificate and keys stay as they were: %s", err_text(&e));
+        log_error("certificate and keys were not reloaded: %s", err_text(&e));
     }
 }
 
@@ -382,7 +382,7 @@ static void on_usr1(uv_signal_t *h, int signum)
         return;
     }
     if (secrets_take(d, &e) != 0) {
-        log_error("certificates and keys stay as they were: %s", err_text(&e));
+        log_error("certificates and keys were not reloaded: %s", err_text(&e));
     } else {
         log_info("audit: certificates and keys were read again");
     }
@@ -405,7 +405,7 @@ static void on_hup(uv_signal_t *h, int signum)
         return; /* the API may be gone already */
     }
     if (reload(d, &taken, &kept, &tokens, &e) != 0) {
-        log_error("SIGHUP: configuration and tokens stay as they were: %s", err_text(&e));
+        log_error("SIGHUP: configuration and tokens were not reloaded: %s", err_text(&e));
         return;
     }
     size_t known = tokens != NULL ? token_table_len(tokens) : 0;

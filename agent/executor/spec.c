@@ -242,7 +242,7 @@ static int env_make(const struct spec_input *in, const struct image_strv *argv,
     if (is_worker) {
         spec_worker_env(in, argv, &data);
     } else if (job_is_task(in->job) && spec_task_env(in, &data) != 0) {
-        return err_set(e, -ENOMEM, "the run's environment");
+        return err_set(e, -ENOMEM, "cannot build the run's environment");
     }
     struct own_env *o = mem_zalloc(sizeof *o);
     /* `data` holds at most data.len / 2 variables: each has at least one character and a NUL. */
@@ -266,7 +266,7 @@ static int env_make(const struct spec_input *in, const struct image_strv *argv,
     }
     mem_free(v);
     mem_free(o);
-    return rc == -ENOMEM ? err_set(e, rc, "the run's environment") : rc;
+    return rc == -ENOMEM ? err_set(e, rc, "cannot build the run's environment") : rc;
 }
 
 static int argv_make(const struct spec_input *in, struct image_strv *ret, struct err *e)
@@ -338,7 +338,7 @@ static int egress_make(const struct spec_input *in, struct spec *s, struct err *
     s->spec.egress.limited = true;
     s->egress = mem_calloc(list->n + 1, sizeof s->egress[0]);
     if (s->egress == NULL) {
-        return err_set(e, -ENOMEM, "the run's destinations");
+        return err_set(e, -ENOMEM, "cannot build the run's egress rules");
     }
     for (size_t i = 0; i < list->n; i++) {
         struct egress_rule rule;
@@ -379,7 +379,7 @@ static int secret_links_make(const struct job *job, struct spec *s, struct err *
         const struct str file = job_secret_file(job->secrets.v[i], &name);
         (void)snprintf(link, sizeof link, "%.*s=%.*s", STR_ARG(file), STR_ARG(at));
         if (at.n != 0 && job_list_add(&s->secret_links, str_of(link)) != 0) {
-            return err_set(e, -ENOMEM, "the paths of the run's secrets");
+            return err_set(e, -ENOMEM, "cannot build the paths of the run's secrets");
         }
     }
     s->spec.secret_links = (const char *const *)s->secret_links.v;
@@ -400,7 +400,7 @@ int spec_make(const struct spec_input *in, struct spec *ret, struct err *e)
     }
     s.layers = mem_dup(in->layers, in->layers_len * sizeof in->layers[0]);
     if (s.layers == NULL) {
-        return err_set(e, -ENOMEM, "the run's layers");
+        return err_set(e, -ENOMEM, "cannot list the run's layers");
     }
     rc = argv_make(in, &s.argv, e);
     if (rc == 0) {

@@ -248,8 +248,10 @@ static bool may_begin(struct attempt *a)
         return false;
     }
     if (!n->executor->owner->permits(n, &a->run, a->taken_ms)) {
-        attempt_not_started(a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_NODE_LOST,
-                            "its permit lapsed while this node stalled or restarted");
+        attempt_not_started(
+            a, attempt_is_own(a) ? RUN_REASON_NONE : RUN_REASON_NODE_LOST,
+            "the attempt's permit under its job's limits lapsed while this node stalled "
+            "or restarted");
         return false;
     }
     attempt_choose_disk(a);
@@ -285,7 +287,8 @@ void attempt_refused(struct attempt *a, int rc, const char *why)
 
     if (rc == -EEXIST) {
         CODE_PROBE(failover_attempt_number_taken);
-        attempt_not_started(a, RUN_REASON_NODE_LOST, "another owner had an attempt of this number");
+        attempt_not_started(a, RUN_REASON_NODE_LOST,
+                            "the run's previous owner node had already used this attempt number");
     } else if (rc == -ENOSPC) {
         telemetry_count(a->node->metrics, TELEMETRY_DISK_REFUSED_TOTAL, TELEMETRY_NO_LABELS, 1);
         attempt_not_started(a, RUN_REASON_QUOTA, why);

@@ -40,8 +40,8 @@ static void say_out(const struct json *before, const struct json *now, const cha
         if (old == NULL && json_get(v, why_key) != NULL) {
             struct str own = { NULL, 0 };
             (void)json_str(json_first(v, "names"), &own);
-            log_warn("%s '%.*s%s%.*s' is out: %s", what, STR_ARG(name), own.n != 0 ? "=" : "",
-                     STR_ARG(own), json_text(v, why_key));
+            log_warn("%s '%.*s%s%.*s' is unavailable: %s", what, STR_ARG(name),
+                     own.n != 0 ? "=" : "", STR_ARG(own), json_text(v, why_key));
         }
     }
 }

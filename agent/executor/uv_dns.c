@@ -33,7 +33,7 @@ void executor_dns_started(struct node *n, bool known, const struct job *job,
     size_t len = rules_of(job, &rules);
     int rc = sandbox_dns_serve(n->executor->dns, s->run, s->attempt, s->dns_fd, rules, len);
     if (rc != 0) {
-        log_warn("the DNS questions of a run stay without answer: %s", err_name(rc));
+        log_warn("cannot answer the DNS queries of a run: %s", err_name(rc));
     }
     sandbox_dns_serve_tcp(n->executor->dns, s->run, s->attempt, s->dns_tcp_fd);
     mem_free(rules);

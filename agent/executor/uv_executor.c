@@ -110,7 +110,7 @@ void executor_adopt(struct node *n)
     }
     if (buf_error(&x->unfinished) == -ENOMEM ||
         sandbox_client_adopt(n->launcher, buf_str(&x->unfinished)) != 0) {
-        n->on_broken(n->arg, "the launcher could not be asked what runs");
+        n->on_broken(n->arg, "cannot get the list of running sandboxes from the launcher");
     }
     buf_release(&x->unfinished);
 }
@@ -199,7 +199,7 @@ static int start(struct node *n, struct err *e)
     facts_make(&n->settings, &n->facts, n->class_id, &x->facts);
     x->own_facts = x->facts.len;
     int rc = capacity_new(n->settings.node.name, sys_random_u64(), sys_random_u64(), &x->capacity);
-    rc = rc == 0 ? learn_start(n, e) : err_set(e, rc, "the capacity for runs");
+    rc = rc == 0 ? learn_start(n, e) : err_set(e, rc, "cannot set up the capacity for runs");
     rc = rc == 0 ? sandbox_client_start(n->loop, n->launcher_fd, &executor_launcher_events, n,
                                         &n->launcher, e)
                  : rc;

@@ -17,7 +17,8 @@ static void on_hello(void *arg, const struct sandbox_hello *h)
         n->executor->said_hello = true;
         executor_publish_capacity(n);
         if (remote_attempts_load(n) != 0 || n->executor->hooks->load(n) != 0) {
-            n->on_broken(n->arg, "the notes about workers and other nodes' runs could not be read");
+            n->on_broken(n->arg,
+                         "the saved state of workers and of other nodes' runs could not be read");
         } else {
             n->executor->owner->hello(n);
         }

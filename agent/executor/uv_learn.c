@@ -86,7 +86,7 @@ static void row_take(struct node *n, const struct table_row_view *row)
         return;
     }
     if (route_row_key_parse(row->key, &keyed) != 0 || !str_eqs(row->owner, keyed.origin)) {
-        odd_row(n, row->owner, "it speaks for another node");
+        odd_row(n, row->owner, "its key names another node than its writer");
     } else if (route_learn_put(learn_model(n), row->key, row->value, &e) != 0) {
         odd_row(n, row->owner, err_text(&e));
     }

@@ -262,7 +262,8 @@ void remote_attempt_not_started(struct attempt *a, enum run_reason reason, const
         attempt_move(a, ATTEMPT_WAITING);
         due_in(a, AGAIN_MS);
     } else {
-        end_as(a, RUN_REASON_NODE_LOST, true, "there was no slot for it after all");
+        end_as(a, RUN_REASON_NODE_LOST, true,
+               "the node accepted the run, but then had no free slot");
     }
 }
 
@@ -377,7 +378,7 @@ static void note_done(void *arg)
     a->noting = scope_free(a->noting);
     if (rc != 0 || a->unwanted || a->stage == ATTEMPT_OVER) {
         if (rc != 0) {
-            log_warn("a run of '%s' is not taken: %s", a->owner, err_name(rc));
+            log_warn("a run offered by node '%s' is refused: %s", a->owner, err_name(rc));
         }
         executor_say(q, PEER_SAYS_BUSY);
         remote_attempt_over(a);

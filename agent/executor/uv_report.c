@@ -30,13 +30,13 @@ static void again(struct attempt *a, const char *why)
     char id[ULID_TEXT_CAP];
 
     if (a->tries++ == 2) {
-        log_warn("the end of run %s is not taken by '%s' yet: %s", base_id_text(a->run.id, id),
-                 a->owner, why);
+        log_warn("the result of run %s has not been accepted by node '%s' yet: %s",
+                 base_id_text(a->run.id, id), a->owner, why);
     }
     if (a->stage == ATTEMPT_ENDED && (p == NULL || !p->alive) && keep != 0 &&
         now - a->ended_ms > keep) {
-        log_warn("run %s is forgotten: '%s' did not come back", base_id_text(a->run.id, id),
-                 a->owner);
+        log_warn("run %s is dropped: its owner node '%s' did not come back",
+                 base_id_text(a->run.id, id), a->owner);
         remote_attempt_over(a);
         return;
     }

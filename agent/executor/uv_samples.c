@@ -179,7 +179,8 @@ static void on_record(void *arg, int status, const struct run *run, const struct
         samples_write(n, &q->text, &a->series);
     } else if (status != 0) {
         query_refuse(q, status == -ENOENT ? ANSWER_UNKNOWN_RUN : ANSWER_INTERNAL,
-                     status == -ENOENT ? "there is no such run" : "the store says %s",
+                     status == -ENOENT ? "there is no such run"
+                                       : "the node's database failed with %s; see the node's log",
                      err_name(status));
         return;
     } else if (samples_read(n, q->id, q->attempt != 0 ? q->attempt : run->attempt, &q->text) != 0) {

@@ -28,7 +28,7 @@ static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, str
     if (a->run.payload_bytes != 0 && a->run.payload_bytes <= ENCRYPTED_MAX &&
         (attempt_open_payload(a, &payload) != 0 ||
          body_read(&payload, ENCRYPTED_MAX, &sealed) != 0)) {
-        return err_set(e, -EIO, "read the payload");
+        return err_set(e, -EIO, "cannot read the payload");
     }
     rc = spec_task_decrypt(buf_str(&key), buf_str(&sealed), plain);
     a->decrypted = rc == 0;
@@ -36,10 +36,10 @@ static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, str
         return err_say(e, rc, "the payload could not be decrypted");
     }
     if (rc == -EINVAL) {
-        return err_say(e, rc, "secret '%s' is no RSA private key in PEM without a passphrase",
+        return err_say(e, rc, "secret '%s' is not an RSA private key in PEM without a passphrase",
                        name);
     }
-    return rc == -ENOMEM ? err_set(e, rc, "decrypt the payload") : 0;
+    return rc == -ENOMEM ? err_set(e, rc, "cannot decrypt the payload") : 0;
 }
 
 int attempt_secrets(struct attempt *a, struct buf *out, struct err *e)
@@ -53,7 +53,7 @@ int attempt_secrets(struct attempt *a, struct buf *out, struct err *e)
 
     a->decrypted = false;
     if (job->iron != NULL && job->worker.speaks == JOB_NO_WORKER) {
-        rc = job_iron_read(job, &iron) != 0 ? err_set(e, -ENOMEM, "the task's files")
+        rc = job_iron_read(job, &iron) != 0 ? err_set(e, -ENOMEM, "cannot prepare the task's files")
                                             : decrypt(a, iron.prefix, &plain, e);
     }
     if (job_iron_has_config(job)) {

@@ -653,7 +653,7 @@ int gossip_new(const struct gossip_config *c, struct gossip **ret, struct err *e
     }
     struct gossip *g = mem_zalloc(sizeof(*g));
     if (g == NULL) {
-        return err_set(e, -ENOMEM, "start gossip");
+        return err_set(e, -ENOMEM, "cannot start gossip");
     }
     g->magic = GOSSIP_MAGIC;
     g->p = c->params;
@@ -670,7 +670,7 @@ int gossip_new(const struct gossip_config *c, struct gossip **ret, struct err *e
     buf_init(&g->arena, ARENA_MAX);
     if (self_init(g, c) != 0) {
         gossip_free(g);
-        return err_set(e, -ENOMEM, "start gossip");
+        return err_set(e, -ENOMEM, "cannot start gossip");
     }
     g->tokens = 8;
     g->tokens_ms = g->now;

@@ -59,7 +59,7 @@ static int key_add(struct gossip_keys *k, struct str line, unsigned number, stru
     } else if (k->len == GOSSIP_KEYS_MAX) {
         rc = err_say(e, -EINVAL, "more than %d keys", GOSSIP_KEYS_MAX);
     } else if ((rc = key_init(&k->v[k->len++], bytes, n)) != 0) {
-        rc = err_set(e, rc, "take a gossip key");
+        rc = err_set(e, rc, "cannot load a gossip key");
     }
     mem_wipe(bytes, sizeof(bytes));
     return rc;
@@ -70,7 +70,7 @@ int gossip_keys_parse(struct str text, struct gossip_keys **ret, struct err *e)
     struct gossip_keys *k = mem_zalloc(sizeof(*k));
     struct str line;
     unsigned number = 0;
-    int rc = k == NULL ? err_set(e, -ENOMEM, "take the gossip keys") : 0;
+    int rc = k == NULL ? err_set(e, -ENOMEM, "cannot load the gossip keys") : 0;
 
     while (rc == 0 && str_split(&text, '\n', &line)) {
         line = str_trim(line);
@@ -80,7 +80,7 @@ int gossip_keys_parse(struct str text, struct gossip_keys **ret, struct err *e)
         }
     }
     if (rc == 0 && k->len == 0) {
-        rc = err_say(e, -EINVAL, "there is no key in it");
+        rc = err_say(e, -EINVAL, "the file contains no key");
     }
     if (rc != 0) {
         gossip_keys_free(k);

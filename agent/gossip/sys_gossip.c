@@ -197,5 +197,5 @@ int gossip_sock_listen(const char *listen_addr, int *ret_udp, int *ret_tcp, stru
         rc = open_both(found, true, ret_udp, ret_tcp);
     }
     freeaddrinfo(found);
-    return rc == 0 ? 0 : err_set(e, rc, "listen on '%s' (gossip.listen)", listen_addr);
+    return rc == 0 ? 0 : err_set(e, rc, "cannot listen on '%s' (gossip.listen)", listen_addr);
 }

@@ -110,7 +110,8 @@ static void log_note(const struct gossip_effect *fx)
         log_warn("gossip: two nodes use the name '%.*s'; the other is at %s", STR_ARG(name), addr);
         break;
     case GOSSIP_NOTE_MERGE_REFUSED:
-        log_warn("gossip: another's list was refused: protocol versions (gossip.vsn) differ");
+        log_warn("gossip: another node's member list was refused: protocol versions "
+                 "(gossip.vsn) differ");
         break;
     case GOSSIP_NOTE_FULL:
         log_warn("gossip: the list of members is full: others are ignored");
@@ -123,7 +124,9 @@ static void log_note(const struct gossip_effect *fx)
                  STR_ARG(name));
         break;
     case GOSSIP_NOTE_INCARNATION:
-        log_warn("gossip: an impossible incarnation of '%.*s' was ignored", STR_ARG(name));
+        log_warn(
+            "gossip: a message about '%.*s' was ignored: its incarnation number is implausible",
+            STR_ARG(name));
         break;
     case GOSSIP_NOTE_PROTOCOL:
         log_warn("gossip: %s answered with an error", addr);
@@ -378,7 +381,7 @@ static int core_start(struct gossip_shell *s, const struct gossip_options *opt,
 
     s->pool = gossip_pool_new(sys_random_u64(), sys_random_u64());
     if (s->pool == NULL) {
-        return err_set(e, -ENOMEM, "start gossip");
+        return err_set(e, -ENOMEM, "cannot start gossip");
     }
     int rc = advertised(s, bound, &c.addr, e);
     if (rc != 0) {
@@ -402,7 +405,7 @@ static int shell_new(const struct gossip_options *opt, struct gossip_shell **ret
     uint8_t nonce[GOSSIP_NONCE_PREFIX];
 
     if (s == NULL) {
-        return err_set(e, -ENOMEM, "start gossip");
+        return err_set(e, -ENOMEM, "cannot start gossip");
     }
     list_init(&s->reported);
     list_init(&s->streams);

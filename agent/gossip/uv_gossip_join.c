@@ -51,7 +51,7 @@ static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
 
     j->busy = false;
     if (status != 0 && !s->closing && !j->failed_before) {
-        log_warn("gossip: no address for '%s' (gossip.join): %s; trying on", j->host,
+        log_warn("gossip: no address for '%s' (gossip.join): %s; retrying", j->host,
                  uv_strerror(status));
     }
     j->failed_before = status != 0;

@@ -496,7 +496,7 @@ int hardware_cdi_report(const struct hardware_cdi *c, const struct hardware_cdi_
 {
     AUTO_MEM struct report *r = mem_zalloc(sizeof *r);
     if (r == NULL) {
-        return err_set(e, -ENOMEM, "list the CDI devices");
+        return err_set(e, -ENOMEM, "cannot list the CDI devices");
     }
     r->c = c;
     r->unhealthy = unhealthy;
@@ -513,5 +513,5 @@ int hardware_cdi_report(const struct hardware_cdi *c, const struct hardware_cdi_
     for (size_t i = 0; i < c->len; i++) {
         json_free(r->docs[i]);
     }
-    return rc != 0 ? err_set(e, rc, "list the CDI devices") : 0;
+    return rc != 0 ? err_set(e, rc, "cannot list the CDI devices") : 0;
 }

@@ -79,7 +79,7 @@ static void put_node(struct cdi_edits *d, const struct cdi_pair *p)
     if (str_starts(str_of(p->at), "/dev/")) {
         hardware_cdi_put(d, d->nodes, &d->nodes_len, HARDWARE_CDI_NODES_MAX, "nodes", p);
     } else {
-        hardware_cdi_out(d, "the node %s is not below /dev", p->at);
+        hardware_cdi_out(d, "the device node %s is not below /dev", p->at);
     }
 }
 
@@ -91,7 +91,7 @@ static void add_node(struct cdi_edits *d, const struct json *node, struct cdi_lo
                           .no_write = rights.n != 0 && str_find(rights, 'w') < 0 };
 
     if (strspn(rights.p, "rwm") != rights.n && !str_eqs(rights, "none")) {
-        hardware_cdi_out(d, "a node has the unknown permissions '%.*s'", CDI_SHOWN(rights));
+        hardware_cdi_out(d, "a device node has the unknown permissions '%.*s'", CDI_SHOWN(rights));
     }
     if (!hardware_cdi_clean(d, "node", hardware_cdi_text(node, "path"), p.at) ||
         !hardware_cdi_clean(d, "node", hardware_cdi_node_host(node), p.from)) {
@@ -101,7 +101,7 @@ static void add_node(struct cdi_edits *d, const struct json *node, struct cdi_lo
     if (look->error != 0) {
         take_out_missing(d, "node", look);
     } else if (!S_ISCHR(look->mode) || (type.n != 0 && !str_among(type, "c u"))) {
-        hardware_cdi_out(d, "the node %s is no character device", p.from);
+        hardware_cdi_out(d, "the device node %s is not a character device", p.from);
     }
     put_node(d, &p);
 }
@@ -214,12 +214,12 @@ static void check_place(struct cdi_edits *d, const char *at, struct cdi_lookups 
         ours = ours || needs_path_within(str_of(at), str_of(closed[i]));
     }
     if (ours) {
-        hardware_cdi_out(d, "the place %s belongs to the sandbox", at);
+        hardware_cdi_out(d, "the path %s is reserved for the sandbox", at);
     }
     for (const struct cdi_pair *m = d->mounts; m < d->mounts + d->mounts_len; m++) {
         if (m->at != at && needs_path_within(str_of(at), str_of(m->at)) &&
             S_ISDIR(hardware_cdi_lookup(looks, m->from)->mode)) {
-            hardware_cdi_out(d, "the place %s lies in the mount at %s", at, m->at);
+            hardware_cdi_out(d, "the path %s is inside the mount at %s", at, m->at);
         }
     }
 }

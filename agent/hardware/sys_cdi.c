@@ -163,7 +163,7 @@ static int read_file(struct reading *r, int dir_fd, const char *name, struct buf
     AUTO_FD int fd = open_regular(dir_fd, name, &st);
 
     if (fd < 0) {
-        return fd == -EINVAL ? err_say(e, fd, "it is no regular file")
+        return fd == -EINVAL ? err_say(e, fd, "it is not a regular file")
                              : err_set(e, fd, "the agent cannot open the file");
     }
     int rc = check_owner(&st, "file", e);
@@ -248,7 +248,7 @@ int hardware_cdi_read(const char *dirs, struct hardware_cdi **ret, struct err *e
     }
     if (rc != 0) {
         hardware_cdi_free(r.c);
-        return err_set(e, rc, "read the CDI files");
+        return err_set(e, rc, "cannot read the CDI files");
     }
     *ret = r.c;
     return 0;

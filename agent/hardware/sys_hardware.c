@@ -204,11 +204,11 @@ static int probe_affinity(struct hardware_facts *f, struct err *e)
     int r = 0;
 
     if (set == NULL) {
-        return err_set(e, -ENOMEM, "read the CPU affinity");
+        return err_set(e, -ENOMEM, "cannot read the CPU affinity");
     }
     CPU_ZERO_S(size, set);
     if (sched_getaffinity(0, size, set) != 0) {
-        r = err_set(e, -errno, "read the CPU affinity");
+        r = err_set(e, -errno, "cannot read the CPU affinity");
     } else {
         f->cpus_usable = (uint32_t)CPU_COUNT_S(size, set);
     }
@@ -442,7 +442,7 @@ int hardware_probe(struct hardware_facts *ret, const struct hardware_options *op
 
     opt = opt != NULL ? opt : &defaults;
     if (p == NULL || big == NULL) {
-        return err_set(e, -ENOMEM, "look at the hardware");
+        return err_set(e, -ENOMEM, "cannot inspect the hardware");
     }
     root = open(opt->root != NULL ? opt->root : "/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     proc = root < 0 ? -1 : openat(root, "proc/self", O_PATH | O_DIRECTORY | O_CLOEXEC);

@@ -20,7 +20,7 @@ int iron_upload_name(const struct json *data, struct str *ret, struct err *e)
         name = tag > str_rfind(name, '/') ? str_slice(name, 0, (size_t)tag) : name;
     }
     if (rc == 0 && name.n == 0) {
-        return err_say(e, -EINVAL, "name: is missing, and so is image");
+        return err_say(e, -EINVAL, "name: is required if there is no image");
     }
     *ret = name;
     return rc;

@@ -38,7 +38,8 @@ int iron_job_name(const struct iron_project *p, struct str code, char dst[RUN_JO
     struct digest hash;
 
     if (code.n == 0 || code.n > JOB_IRON_NAME_MAX) {
-        return err_say(e, -EINVAL, "the name of a code has 1 to %d bytes", JOB_IRON_NAME_MAX);
+        return err_say(e, -EINVAL, "the name of a code package must have 1 to %d bytes",
+                       JOB_IRON_NAME_MAX);
     }
     (void)snprintf(text, sizeof text, "%s%.*s", p->prefix, STR_ARG(code));
     if (job_name_ok(str_of(text))) {

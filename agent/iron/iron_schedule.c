@@ -39,7 +39,7 @@ int iron_schedule_read(const struct json *o, int64_t now_us, struct iron_schedul
     rc = rc != 0 ? rc : iron_read_time(o, "end_at", &s->end_us, e);
     rc = rc != 0 ? rc : read_start(o, now_us, s, e);
     if (rc == 0 && s->every_s != 0 && s->every_s < IRON_EVERY_MIN_S) {
-        return err_say(e, -EINVAL, "run_every: is %llu; %d is the least",
+        return err_say(e, -EINVAL, "run_every: is %llu; the minimum is %d",
                        (unsigned long long)s->every_s, IRON_EVERY_MIN_S);
     }
     if (name.n != 0) {

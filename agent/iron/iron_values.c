@@ -24,7 +24,7 @@ int iron_read_text(const struct json *o, const char *key, size_t max, struct str
         return err_say(e, -EINVAL, "%s: must be a string, not %s", key, json_type_name(v->type));
     }
     if (v->u.s.n > max) {
-        return err_say(e, -EINVAL, "%s: has %zu bytes; %zu are the most", key, v->u.s.n, max);
+        return err_say(e, -EINVAL, "%s: has %zu bytes; the limit is %zu", key, v->u.s.n, max);
     }
     *ret = v->u.s;
     return 0;
@@ -54,7 +54,7 @@ int iron_read_count(const struct json *o, const char *key, uint64_t max, uint64_
         return err_say(e, -EINVAL, "%s: must be a number, not %s", key, json_type_name(v->type));
     }
     if (number > (double)max) {
-        return err_say(e, -EINVAL, "%s: is %.0f; %llu is the most", key, number,
+        return err_say(e, -EINVAL, "%s: is %.0f; the limit is %llu", key, number,
                        (unsigned long long)max);
     }
     const uint64_t whole = number > 0 ? (uint64_t)number : 0;

@@ -63,10 +63,11 @@ static int find_directory(struct str zip, struct cur *ret, size_t *ret_len, stru
         cur_init(ret, directory.p, directory.n);
         return 0;
     }
-    return err_say(e, -EINVAL, "file is no zip archive%s",
-                   str_starts(zip, "b'PK") || str_starts(zip, "b\"PK")
-                       ? ": it is Python's text for one; upload with the iron command line"
-                       : "");
+    return err_say(
+        e, -EINVAL, "file is not a zip archive%s",
+        str_starts(zip, "b'PK") || str_starts(zip, "b\"PK")
+            ? ": it is a Python string representation of one; upload with the iron command line"
+            : "");
 }
 
 /* Reads the Zip64 extra field, which has the sizes and offset that did not fit in 32 bits or were

@@ -132,7 +132,7 @@ bool iron_body_parse(struct iron_call *c, struct str text)
     c->body = json_free(c->body);
     int rc = json_parse(text.p, text.n, &limits, &c->body, &e);
     if (rc != 0) {
-        (void)err_prefix(&e, "the request is no JSON");
+        (void)err_prefix(&e, "the request is not JSON");
     } else if (json_root(c->body)->type != JSON_OBJECT) {
         rc = err_say(&e, -EINVAL, "the request must be a JSON object");
     }

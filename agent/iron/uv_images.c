@@ -164,7 +164,7 @@ static int make_documents(struct iron_call *c, const char *job, char dst[RUN_IMA
     (void)snprintf(dst, RUN_IMAGE_CAP, "%.64siron-packages:%.64s-%.16s", c->project.prefix, job,
                    digest_hex(&x->image.manifest.blob.digest, hex));
     return image_ref_parse(str_of(dst), &x->ref, e) != 0
-               ? err_prefix(e, "no repository can begin with the token's prefix")
+               ? err_prefix(e, "the token's prefix is not valid at the start of a repository name")
                : 0;
 }
 

@@ -81,7 +81,8 @@ static void page_came(struct iron_call *c)
     }
     json_w_end(&c->w);
     if (next[0] != '\0') {
-        json_kv_cstr(&c->w, "msg", "older tasks were not looked at: ask with code_name or to_time");
+        json_kv_cstr(&c->w, "msg",
+                     "older tasks were not searched: filter with code_name or to_time");
     } else if (l->partial) {
         json_kv_cstr(&c->w, "msg", "tasks may be missing: not every node has answered");
     }

@@ -47,7 +47,7 @@ static void write_chunk(void *job)
     rc = rc != 0 ? rc : write_at(p, ZIP_LAYER, buf_str(&p->flush), USTAR_BLOCK + p->zip_bytes);
     p->zip_bytes += p->flush.len;
     if (rc != 0) {
-        (void)err_set(&p->e, rc, "keep the zip");
+        (void)err_set(&p->e, rc, "cannot store the zip");
     } else if (p->zip_bytes > IRON_PACKAGE_BYTES_MAX) {
         (void)err_say(&p->e, -EINVAL, "file: has more than %d bytes", IRON_PACKAGE_BYTES_MAX);
     }
@@ -133,7 +133,7 @@ static int read_document(struct iron_package_job *p, struct json_doc **ret)
 static void note_error(struct iron_package_job *p, int rc)
 {
     if (rc != 0 && p->e.code == 0) {
-        (void)err_set(&p->e, rc, "make an image of the zip");
+        (void)err_set(&p->e, rc, "cannot create an image of the zip");
     }
 }
 
@@ -184,7 +184,7 @@ static void write_start(struct iron_package *p, scope_fn *work, scope_fn *done)
     p->fill = empty;
     buf_reset(&p->fill);
     if (buf_error(&p->job->flush) != 0) {
-        (void)err_set(&p->job->e, -ENOMEM, "keep the zip");
+        (void)err_set(&p->job->e, -ENOMEM, "cannot store the zip");
     }
     SCOPE_WORK(&p->job, work, done, p);
 }

@@ -133,7 +133,7 @@ static bool find_route(struct iron_call *c)
     }
     if (allow.len != 0) {
         http_res_header(c->req, "Allow", buf_cstr(&allow));
-        iron_say(c, 405, "allowed here: %s", buf_cstr(&allow));
+        iron_say(c, 405, "method not allowed; use %s", buf_cstr(&allow));
     } else {
         iron_say(c, 404, "IronWorker's API has no such path");
     }

@@ -119,8 +119,9 @@ static bool has_room(struct iron_call *c, size_t more)
     if (c->project.prefix[0] != '\0' &&
         !share_admits(table_type_info(TABLE_IRON)->rows_bytes, used, held + more, more)) {
         iron_say(c, 403,
-                 "the project has its share of the room for schedules; those that have ended count "
-                 "until store.retention is over; deleting their code frees their payloads");
+                 "the project has used up its share of the room for schedules; those that "
+                 "have ended count until store.retention is over; deleting their code frees "
+                 "their payloads");
         return false;
     }
     return true;
@@ -149,7 +150,8 @@ static bool write_row(struct iron_call *c, const char *id, struct str row)
 
     if (rc != 0) {
         table_forget(c->node->table, c);
-        iron_say(c, rc == -EDQUOT ? 403 : 503, "the schedule was not kept: %s", err_text(&e));
+        iron_say(c, rc == -EDQUOT ? 403 : 503, "the schedule could not be stored: %s",
+                 err_text(&e));
     }
     c->done += rc == 0 ? 1 : 0;
     return rc == 0;

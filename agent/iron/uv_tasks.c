@@ -223,7 +223,7 @@ static bool pass_progress(struct iron_call *c, struct str node)
 static void progress_kept(void *arg, const struct answer_error *error, struct str text)
 {
     if (error != NULL) {
-        iron_say(arg, 503, "the progress was not kept: %s", error->detail);
+        iron_say(arg, 503, "the progress could not be stored: %s", error->detail);
     } else {
         iron_say(arg, 200, "Progress set");
     }

@@ -143,7 +143,7 @@ int batch_rules_are(struct str line, struct batch_rules *ret, struct err *e)
     if (v == NULL) {
         return 0;
     }
-    int rc = json_root(doc)->count != 1 ? bad(e, "batch", "has a line of its own")
+    int rc = json_root(doc)->count != 1 ? bad(e, "batch", "must be on a line of its own")
                                         : batch_rules_read(v, ret, e);
     return rc != 0 ? rc : 1;
 }
@@ -158,10 +158,11 @@ int batch_one(struct str body, struct batch_rules *ret, struct buf *line, struct
     int rc = job_json_parse(body, &doc, e);
 
     if (rc != 0 || json_root(doc)->type != JSON_OBJECT) {
-        return rc != 0 ? rc
-                       : err_say(e, -EINVAL,
-                                 "an object with \"count\" is wanted; lines of JSON have the type "
-                                 "application/x-ndjson");
+        return rc != 0
+                   ? rc
+                   : err_say(e, -EINVAL,
+                             "expected an object with \"count\"; for lines of JSON use the type "
+                             "application/x-ndjson");
     }
     *ret = (struct batch_rules){ 0 };
     json_w_begin(&w, line);
@@ -182,7 +183,7 @@ int batch_one(struct str body, struct batch_rules *ret, struct buf *line, struct
     (void)buf_addc(line, '\n');
     ret->count = count != 0 ? count : ret->count;
     if (rc == 0 && ret->count == 0) {
-        rc = bad(e, "count", "a batch has at least one run");
+        rc = bad(e, "count", "a batch needs at least one run");
     }
     return rc != 0 ? rc : buf_error(line);
 }
@@ -241,7 +242,7 @@ int batch_run(struct str line, const struct job *job, const struct settings *set
     int rc = problems == NULL ? err_set(e, -ENOMEM, "a batch") : job_json_parse(line, &doc, e);
 
     if (rc == 0 && json_root(doc)->type != JSON_OBJECT) {
-        rc = err_say(e, -EINVAL, "an object is wanted, with what one run gets");
+        rc = err_say(e, -EINVAL, "expected a JSON object with the payload and options of one run");
     }
     if (rc == 0) {
         *ret_differs = differs(json_root(doc));

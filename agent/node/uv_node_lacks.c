@@ -99,10 +99,11 @@ static void check_prior(struct query *q, const char *name, bool needs_files,
         deleted = deleted->next;
     }
     if (applied == NULL && (deleted != NULL || !has(q->node, TABLE_JOB, str_of(name)))) {
-        lack(q, "there is no job '%s' yet that it could come after", name);
+        lack(q, "triggers.after: there is no job '%s' yet", name);
     } else if (needs_files && (applied != NULL ? json_given(applied, "files") == NULL
                                                : keeps_no_files(q->node, name))) {
-        lack(q, "job '%s' names no folder as \"files\": it has none to hand on", name);
+        lack(q, "job '%s' names no folder as \"files\", so it has no files to pass to this job",
+             name);
     }
 }
 

@@ -167,7 +167,8 @@ static void add_problem(struct node_notices *all, const char *source, const stru
                    json_text(p, "part"));
     struct notice *x = get_notice(all, str_of(key));
     if (x == NULL && (x = get_notice(all, STR(OVERFLOW_KEY))) != NULL) {
-        list_notice(x, STR("there are too many problems to send each"), STR("agent status"));
+        list_notice(x, STR("there are too many problems to send a message for each"),
+                    STR("agent status"));
     }
     if (x == NULL || x->is_listed) {
         return;

@@ -46,7 +46,8 @@ static const struct {
     enum problem_code code;
     const char *text; /* for a member: gossip carries only the reason */
 } reasons[] = {
-    [FITNESS_CATCHING_UP] = { PROBLEM_NODE_CATCHING_UP, "it has yet to compare its data" },
+    [FITNESS_CATCHING_UP] = { PROBLEM_NODE_CATCHING_UP,
+                              "it has not synchronized its data with the cluster yet" },
     [FITNESS_DISK] = { PROBLEM_NODE_DISK, "its disk is full or fails, or a database is damaged" },
     [FITNESS_CLOCK] = { PROBLEM_NODE_CLOCK, "its clock differs from the cluster's" },
     [FITNESS_UNREACHABLE] = { PROBLEM_NODE_UNREACHABLE,
@@ -231,8 +232,8 @@ static void report_published_warnings(struct node *n, const struct problem_sink 
         report_warnings(n, m->name, t.warnings, sink);
         if (t.jobs_left_out != 0) {
             problem_report(sink, make_node_problem(PROBLEM_COUNTS_INCOMPLETE, m->name, 0),
-                           "%s has counts of %u more jobs than it tells others", m->name,
-                           t.jobs_left_out);
+                           "%s has too many jobs: the cluster's run counts omit %u of them",
+                           m->name, t.jobs_left_out);
         }
     }
 }

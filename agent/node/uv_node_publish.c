@@ -483,7 +483,8 @@ static void published_write(struct node *n, struct json_w *w, struct str owner,
     row_warnings_write(w, t->warnings);
     if (t->jobs_left_out != 0) {
         char text[96];
-        (void)snprintf(text, sizeof(text), "it has counts of %u more jobs than it tells others",
+        (void)snprintf(text, sizeof(text),
+                       "it has too many jobs: the cluster's run counts omit %u of them",
                        t->jobs_left_out);
         json_w_cstr(w, text);
     }

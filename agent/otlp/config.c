@@ -28,7 +28,7 @@ int otlp_endpoint_parse(struct str url, struct otlp_endpoint *ret, struct err *e
         u.target.n--;
     }
     if (str_ends(u.target, paths[OTLP_TRACES]) || str_ends(u.target, paths[OTLP_LOGS])) {
-        return err_say(e, -EINVAL, "otlp.endpoint ends before /v1: the agent adds %s and %s",
+        return err_say(e, -EINVAL, "otlp.endpoint must end before /v1: the agent adds %s and %s",
                        paths[OTLP_TRACES], paths[OTLP_LOGS]);
     }
     *ret = (struct otlp_endpoint){ .tls = u.tls, .port = u.port };

@@ -287,7 +287,7 @@ static void reload(struct node *n)
     struct err e = { 0 };
 
     if (n->otlp != NULL && otlp_headers_load(&n->settings.otlp, &n->otlp->headers, &e) != 0) {
-        log_error("the collector's headers stay as they were: %s", err_text(&e));
+        log_error("the collector's headers were not reloaded: %s", err_text(&e));
     }
 }
 

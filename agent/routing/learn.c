@@ -355,7 +355,7 @@ int route_learn_put(struct route_learn *l, struct str key, struct str value, str
     struct route_entry *entry;
 
     if (route_row_key_parse(key, &row) != 0) {
-        return err_say(e, -EINVAL, "'%.*s' is no key of a profile row",
+        return err_say(e, -EINVAL, "'%.*s' is not a valid key of a job's profile",
                        (int)(key.n < 64 ? key.n : 64), key.n != 0 ? key.p : "");
     }
     int rc = route_row_decode(value, &row, e);

@@ -267,7 +267,7 @@ int route_row_decode(struct str value, struct route_row *ret, struct err *e)
     cur_init(&c, value.p, value.n);
     uint8_t version = cur_u8(&c);
     if (version == 0 || version > VERSION) {
-        return err_say(e, -EINVAL, "a profile row of another version");
+        return err_say(e, -EINVAL, "a job's profile has an unknown format version");
     }
     copy_key(&r, ret);
     r.features.bits = cur_u8(&c);
@@ -289,7 +289,7 @@ int route_row_decode(struct str value, struct route_row *ret, struct err *e)
     get_hist(&c, ROUTE_CORES_BUCKETS, &r.cores);
     if (!cur_done(&c) || r.features.bits > FEATURE_BITS_ALL || !sums_hold(&r.time, y_max) ||
         !sums_hold(&r.cpu, y_max) || !sums_hold(&r.memory_line, line_mib_max)) {
-        return err_say(e, -EINVAL, "a profile row that is no sum of measurements");
+        return err_say(e, -EINVAL, "a job's profile contains invalid measurements");
     }
     *ret = r;
     return 0;

@@ -287,7 +287,7 @@ static const char *why_not(const struct route_verdict *v, const struct route_req
     case ROUTE_BUSY:
     case ROUTE_DRAINING:
     case ROUTE_REFUSED:
-        (void)err_say(e, -ENOENT, "no node takes it");
+        (void)err_say(e, -ENOENT, "no node accepts the run");
         break;
     }
     return err_text(e);

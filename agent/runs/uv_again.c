@@ -70,7 +70,8 @@ static void make_debug(struct again *x, struct job *job)
     struct err e = { .code = 0 };
 
     if (!base_caller_could_apply(n, &x->caller, job)) {
-        refuse(x, ANSWER_FORBIDDEN, "the run's document has more than this token could apply");
+        refuse(x, ANSWER_FORBIDDEN,
+               "the run's document uses settings that this token may not apply");
     } else if (run_is_batch(&x->run)) {
         refuse(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
     } else if (job_make_debug(job, &debug, &e) != 0) {

@@ -240,7 +240,7 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
     if (n->runs->requests.by_token.len > RUNS_REQUESTS_MAX) {
         /* Pool: this limit is above the API's own limit on requests, which is shared between
          * tenants. */
-        query_refuse(q, ANSWER_QUEUE_FULL, "%d requests wait for their answer already",
+        query_refuse(q, ANSWER_QUEUE_FULL, "%d requests are already in progress; try again later",
                      RUNS_REQUESTS_MAX);
         return;
     }

@@ -161,7 +161,8 @@ static void on_asked(void *arg, int status, const struct job_claim *claim)
     struct query *q = arg;
 
     if (status != 0) {
-        query_refuse(q, ANSWER_STARTING, "the claim could not be stored: %s", err_name(status));
+        query_refuse(q, ANSWER_STARTING, "the idempotency key could not be stored: %s",
+                     err_name(status));
         return;
     }
     const struct job_claim answer = as_answer(claim);

@@ -122,7 +122,8 @@ void runs_claims_take(struct node *n, struct query *q, const struct json *claims
     struct err e = { .code = 0 };
 
     if (claims->count == 0 || claims->count > JOB_STORE_KEYS_PAGE) {
-        query_refuse(q, ANSWER_BAD_JSON, "an array has 1 to %d claims", JOB_STORE_KEYS_PAGE);
+        query_refuse(q, ANSWER_BAD_JSON, "expected an array of 1 to %d claims of idempotency keys",
+                     JOB_STORE_KEYS_PAGE);
         return;
     }
     JSON_EACH (v, claims) {

@@ -132,7 +132,7 @@ static void on_batch(void *arg, const char *node, const struct run *batch)
 
     if (batch != NULL) {
         query_refuse(d->query, ANSWER_CONFLICT,
-                     "the run's batch needs it, and holds its payload: delete the whole batch, %s",
+                     "a run of a batch cannot be deleted alone: delete the whole batch, %s",
                      base_id_text(batch->id, id));
     } else {
         check_pipeline(d);

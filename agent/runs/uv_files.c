@@ -89,7 +89,8 @@ enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid 
         (void)snprintf(e.detail, sizeof(e.detail), "this node is starting");
     } else if (r == NULL || r->attempt != attempt) {
         e.code = ANSWER_CONFLICT;
-        (void)snprintf(e.detail, sizeof(e.detail), "this attempt is not yours (any more)");
+        (void)snprintf(e.detail, sizeof(e.detail),
+                       "this attempt is not assigned to the requesting node");
     } else if (!is_file(file) || bytes > most) {
         e.code = ANSWER_CONFLICT;
         (void)snprintf(e.detail, sizeof(e.detail), "invalid file name, or file too large: '%.64s'",

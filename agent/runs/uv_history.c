@@ -232,18 +232,18 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
     struct history_sum *sum = NULL;
 
     if (first > last || last - first > KEPT + 1) {
-        return err_say(e, -EINVAL, "since: the history has the last %d days", HISTORY_DAYS);
+        return err_say(e, -EINVAL, "since: the history has only the last %d days", HISTORY_DAYS);
     }
     /* Default: a step of 15 minutes for each requested day, which gives about 96 steps. */
     if (step_ms == 0) {
         step_ms = (uint64_t)(1 + (last - first - 2) / HISTORY_QUARTERS) * QUARTER_MS;
     }
     if (step_ms % QUARTER_MS != 0 || step_ms / QUARTER_MS > KEPT) {
-        return err_say(e, -EINVAL, "step: a multiple of 15m is wanted, up to %dd", HISTORY_DAYS);
+        return err_say(e, -EINVAL, "step: must be a multiple of 15m, up to %dd", HISTORY_DAYS);
     }
     int rc = history_sum_new(first, last, (uint32_t)(step_ms / QUARTER_MS), &sum);
     if (rc == -E2BIG) {
-        return err_say(e, -EINVAL, "step: an answer has %d steps at most; take longer ones",
+        return err_say(e, -EINVAL, "step: a response has %d steps at most; choose a longer step",
                        HISTORY_BUCKETS_MAX);
     }
     rc = rc == 0 ? add_days(n, sum) : rc;
@@ -251,7 +251,7 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
         history_sum_write(sum, w);
     }
     history_sum_free(sum);
-    return rc == 0 ? 0 : err_set(e, rc, "add the history up");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot sum up the history");
 }
 
 /* ---- start and end ---- */

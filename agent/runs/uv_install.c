@@ -30,7 +30,7 @@ static bool check_members(struct request *r, struct str document)
     for (const struct json *m = root->type == JSON_OBJECT ? root->child : NULL; m != NULL;
          m = m->next) {
         if (!str_among(m->key, MEMBERS)) {
-            request_fail(r, ANSWER_INVALID_DOCUMENT, 0, NULL, "%.*s: means nothing for an install",
+            request_fail(r, ANSWER_INVALID_DOCUMENT, 0, NULL, "%.*s: cannot be set for an install",
                          STR_ARG(str_slice(m->key, 0, 50)));
             return false;
         }

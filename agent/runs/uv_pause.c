@@ -215,7 +215,7 @@ static void on_idle_batch(void *arg, const struct answer_error *error, const str
                           bool replayed)
 {
     static const struct answer_error idle = { .code = ANSWER_CONFLICT,
-                                              .detail = "no batch with this id is at work" };
+                                              .detail = "no batch with this id is in progress" };
 
     query_answer_run(arg, error != NULL ? error : &idle, NULL, false);
 }

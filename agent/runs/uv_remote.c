@@ -111,7 +111,7 @@ static void on_cancelled(void *arg, const struct peer_call_end *end)
     struct runs_remote *r =
         match(c.node, str_of(c.peer), c.about.id, c.about.epoch, c.about.attempt);
     if (r != NULL && r->state == REMOTE_TAKEN && !r->ending) {
-        give_up_attempt(r, "the node that had it does not know it any more", 0);
+        give_up_attempt(r, "the node that ran the attempt has no record of it any more", 0);
     }
 }
 
@@ -443,7 +443,8 @@ static void on_barrier(void *arg, int status)
     if (status == 0 || status == -ESTALE || status == -ENOENT) {
         executor_say(q, PEER_SAYS_KEPT);
     } else {
-        query_refuse(q, ANSWER_STARTING, "the end could not be stored: %s", err_name(status));
+        query_refuse(q, ANSWER_STARTING, "the attempt's result could not be stored: %s",
+                     err_name(status));
     }
 }
 
@@ -555,7 +556,8 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
     if (r == NULL || r->ending) {
         struct run now;
         if (r != NULL) {
-            query_refuse(q, ANSWER_STARTING, "this end is being stored");
+            query_refuse(q, ANSWER_STARTING,
+                         "the attempt's result is still being stored; try again");
         } else if (job_core_run(queue_of(n), run->id, &now) && run_is_ended(&now) &&
                    now.epoch == run->epoch && now.attempt == run->attempt) {
             /* a repeated report of an end that is not durable yet, as when the disk is full */
@@ -654,7 +656,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
         }
         r->heard_ms = loop_now_ms(n->loop);
         if (!v[i].known) {
-            give_up_attempt(r, "the node does not know it any more", 0);
+            give_up_attempt(r, "the executing node has no record of the attempt any more", 0);
         } else if (r->is_adopting) {
             r->is_adopting = false;
             if (r->stop) {

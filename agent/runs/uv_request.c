@@ -137,8 +137,8 @@ void request_fail_store(struct request *r, int status)
         return;
     case -EUSERS:
         request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL,
-                     "the job has its share of this node's queue: 7/8 of what other jobs leave of "
-                     "store.max_queued, which is %llu",
+                     "the job has used up its share of this node's queue: 7/8 of what other jobs "
+                     "leave of store.max_queued, which is %llu",
                      most);
         return;
     case -EHOSTUNREACH:
@@ -213,7 +213,7 @@ bool request_may_wait(struct request *r, const char *job)
 
     if (tenant != NULL) { /* Pool: the queue is shared between tenants by prefix. */
         request_fail(r, ANSWER_JOB_QUEUE_FULL, RETRY_AFTER_S, NULL,
-                     "'%s' has its share of this node's queue (store.max_queued)", tenant);
+                     "'%s' has used up its share of this node's queue (store.max_queued)", tenant);
         return false;
     }
     if (runs_quota_is_full(r->node, job, why)) {
@@ -254,8 +254,8 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
          * tenants' shares. */
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = RETRY_AFTER_S;
-        (void)snprintf(e.detail, sizeof e.detail, "%d requests wait for their answer already",
-                       RUNS_REQUESTS_MAX);
+        (void)snprintf(e.detail, sizeof e.detail,
+                       "%d requests are already in progress; try again later", RUNS_REQUESTS_MAX);
     } else if (waiting >= n->settings.store.max_queued) {
         e.code = ANSWER_QUEUE_FULL;
         e.retry_after_s = RETRY_AFTER_S;
@@ -340,7 +340,8 @@ static void answer_change(struct request *r, const struct job_effect *fx)
     } else if (fx->status == -EBUSY) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
     } else if (fx->status == -ERANGE) {
-        request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has had %d attempts, the most there are",
+        request_fail(r, ANSWER_CONFLICT, 0, NULL,
+                     "the run has had %d attempts, which is the limit: submit a new run",
                      RUN_ATTEMPT_MAX);
     } else {
         request_fail_store(r, fx->status);

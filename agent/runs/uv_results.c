@@ -153,7 +153,7 @@ static void on_own_page(void *arg, int status, const struct job_store_batched *v
     struct err e = { 0 };
 
     if (status != 0) {
-        (void)err_set(&e, status, "read the batch's runs");
+        (void)err_set(&e, status, "cannot read the batch's runs");
         x->fn(x->arg, &e, 0);
         return;
     }
@@ -263,7 +263,7 @@ void runs_asked_for_results(struct node *n, struct query *q, struct str from, st
     if (json_parse(body.p, body.n, NULL, &doc, NULL) != 0 ||
         ulid_parse(json_slice(json_root(doc), "after"), &after) != 0 ||
         !json_uint(json_get(json_root(doc), "count"), PAGE, &count)) {
-        query_refuse(q, ANSWER_BAD_JSON, "after and count are needed");
+        query_refuse(q, ANSWER_BAD_JSON, "the fields 'after' and 'count' are required");
         return;
     }
     base_asked(job_store_batched(n->store, scope_of(q), after, (uint32_t)count, send_page, q));

@@ -127,12 +127,12 @@ static void on_replica(void *arg, int status, const struct run *run, const struc
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "the run has not ended");
     } else if (run_is_of_batch(run)) { /* on this error the batch creates the run again */
         request_fail(r, ANSWER_UNKNOWN_RUN, 0, NULL,
-                     "the node that owned run %s is not there: retry its batch", id);
+                     "the node that owned run %s is missing: retry its batch", id);
     } else {
         const char *owner = member_name(r->node, run_owner(run));
         request_fail(r, ANSWER_CONFLICT, 0, NULL,
                      "only the node that owns run %s can retry it, and that node%s%s%s is not "
-                     "there: start it again, or submit the job anew",
+                     "there: start it again, or submit the job again",
                      id, owner != NULL ? " (" : "", owner != NULL ? owner : "",
                      owner != NULL ? ")" : "");
     }
@@ -205,8 +205,7 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
     } else if (gone != 0) {
         request_fail(
             r, ANSWER_CONFLICT, 0, NULL,
-            "the store no longer has %u of the batch's runs that succeeded (store.retention), and a retry "
-            "would execute them again: retry the failed runs by their own ids, or submit the batch anew",
+            "the store no longer has %u of the batch's runs that succeeded (store.retention), and a retry would execute them again: retry the failed runs by their own ids, or submit the batch again",
             gone);
     } else {
         base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run, r));

@@ -145,7 +145,7 @@ static void on_new(void *arg, int status, const struct job *job, bool created, b
     } else if (job->revision == x->run.revision) {
         keep_document(x);
     } else if (x->old == NULL && (status = derive_old(x, job)) != 0) {
-        refuse(x, status, "has no record of the run's revision on this node: submit the job anew");
+        refuse(x, status, "has no record of the run's revision on this node: submit the job again");
     } else {
         finish(x, revise(x, job));
     }

@@ -41,7 +41,7 @@ bool runs_may_repeat(const struct node *n, const struct caller *caller, const ch
         *ret = (struct answer_error){ .code = ANSWER_CONFLICT };
         (void)snprintf(ret->detail, sizeof ret->detail,
                        "the run had %.300s, which was withdrawn: job '%s' %s", err_text(&what),
-                       name, now != NULL ? "has it no more; submit the job anew" : "is deleted");
+                       name, now != NULL ? "no longer has it; submit the job again" : "is deleted");
     }
     job_free(now);
     return may;

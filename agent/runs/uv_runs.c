@@ -50,7 +50,7 @@ static bool forget_unconfirmed(struct node *n, const struct run *run)
                         NULL) != -ENOENT) {
         return false;
     }
-    log_warn("run %s was not accepted to the end when this node was stopped: it is forgotten", id);
+    log_warn("run %s is dropped: this node was stopped before it had accepted the run", id);
     base_asked(job_store_forget(n->store, &n->scope, run->id, on_unconfirmed, n));
     return true;
 }
@@ -300,7 +300,7 @@ static int start(struct node *n, struct err *e)
     int rc = runs_limits_start(n);
     rc = rc == 0 ? runs_core_new(&core, &r->core) : rc;
     if (rc != 0) {
-        return err_set(e, rc, "the queue");
+        return err_set(e, rc, "cannot create the queue");
     }
     runs_core_set_learn(r->core, learn_model(n));
     runs_core_set_policy(r->core, (enum route_policy)n->settings.routing.policy);

@@ -160,13 +160,13 @@ static void on_claimed(void *arg, enum answer_code code, const struct run *run)
     } else if (code == ANSWER_KEY_REUSED) {
         request_fail_reused(r);
     } else if (code == ANSWER_KEY_IN_FLIGHT) {
-        request_fail(r, code, 0, NULL, "a run %s is just being accepted elsewhere",
+        request_fail(r, code, 0, NULL, "a run %s is being accepted by another node; try again",
                      r->run.trigger == RUN_TRIGGER_API ? "with this Idempotency-Key"
                                                        : "for this delivery");
     } else {
         request_fail(r, code, RETRY_AFTER_S, NULL, "the nodes that know %s cannot be reached now",
                      r->run.trigger == RUN_TRIGGER_API ? "the Idempotency-Key"
-                                                       : "whether this has come before");
+                                                       : "whether this delivery is a duplicate");
     }
 }
 
@@ -464,7 +464,7 @@ static bool put_off(struct request *r, int64_t now_us)
         return true;
     }
     if (at_us - now_us > (int64_t)RUN_DELAY_MAX_MS * 1000) {
-        request_fail(r, ANSWER_INVALID_OPTIONS, 0, NULL, "at: 90 days from now are the most");
+        request_fail(r, ANSWER_INVALID_OPTIONS, 0, NULL, "at: must be at most 90 days from now");
         return false;
     }
     r->run.retry_at_us = r->run.scheduled_us = at_us;
@@ -753,7 +753,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
     }
     if (!job_name_ok(s->job)) {
         error = (struct answer_error){ .code = ANSWER_UNKNOWN_JOB };
-        (void)snprintf(error.detail, sizeof error.detail, "no job can have this name");
+        (void)snprintf(error.detail, sizeof error.detail, "the job's name is not valid");
         request_refuse(r, &error);
         return;
     }

@@ -85,7 +85,7 @@ static void say_rate(const struct node *n, const struct lease_why *why, struct b
 
 static void say_quota(const struct node *n, const struct run *run, struct buf *out)
 {
-    char lack[LACK_CAP] = "it is not its turn yet";
+    char lack[LACK_CAP] = "other runs are ahead of it";
     struct quota most;
     const char *prefix = runs_quota_of(n, run->job, &most);
 

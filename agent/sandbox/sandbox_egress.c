@@ -17,7 +17,7 @@ int sandbox_egress_check(const struct sandbox_egress *g, struct err *e)
                        g->nets_len, SANDBOX_EGRESS_MAX);
     }
     if (!g->limited && g->nets_len != 0) {
-        return err_say(e, -EINVAL, "the sandbox has destinations, but is not limited to them");
+        return err_say(e, -EINVAL, "the sandbox has egress rules, but its egress filter is off");
     }
     for (size_t i = 0; i < g->nets_len; i++) {
         if (!egress_net_ok(&g->nets[i])) {

@@ -37,7 +37,8 @@ int sandbox_secrets_encode(const struct sandbox_secret *v, size_t n, struct buf 
     struct buf AUTO_BUF head = BUF_INIT(SANDBOX_SECRETS_HEAD);
     uint64_t total = 0;
     if (n < 1 || n > SANDBOX_SECRETS_MAX) {
-        return err_say(e, -EINVAL, "%zu secrets, not 1 to %d", n, SANDBOX_SECRETS_MAX);
+        return err_say(e, -EINVAL, "the run has %zu secrets; expected 1 to %d", n,
+                       SANDBOX_SECRETS_MAX);
     }
     buf_add_le32(&head, SECRETS_MAGIC);
     buf_add_le32(&head, (uint32_t)n);
@@ -62,7 +63,7 @@ int sandbox_secrets_encode(const struct sandbox_secret *v, size_t n, struct buf 
         buf_addstr(out, v[i].bytes);
     }
     return buf_error(&head) != 0 || buf_error(out) != 0
-               ? err_set(e, -ENOMEM, "encode the run's secrets")
+               ? err_set(e, -ENOMEM, "cannot encode the run's secrets")
                : 0;
 }
 

@@ -165,7 +165,7 @@ static int data_check(const struct sandbox_spec *s, struct err *e)
     }
     for (size_t i = 0; i < s->mounts_len; i++) {
         if (!mount_ok(s, &s->mounts[i])) {
-            return err_say(e, -EINVAL, "mount %zu has a wrong name, place or size", i + 1);
+            return err_say(e, -EINVAL, "mount %zu has an invalid name, path or size", i + 1);
         }
     }
     return 0;
@@ -195,7 +195,7 @@ static int links_check(const struct sandbox_spec *s, struct err *e)
         struct str file = STR("");
         (void)str_split(&path, '=', &file);
         if (!str_is_name(file) || needs_secret_place_problem(path) != NULL) {
-            return err_say(e, -EINVAL, "the link to secret %zu has a wrong name or place", i + 1);
+            return err_say(e, -EINVAL, "the link to secret %zu has an invalid name or path", i + 1);
         }
     }
     return 0;
@@ -233,7 +233,8 @@ int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
         return err_say(e, -EINVAL, "more than %d environment entries", SANDBOX_ENV_MAX);
     }
     if (s->layers_len < 1 || s->layers_len > SANDBOX_LAYERS_MAX) {
-        return err_say(e, -EINVAL, "%zu layers, not 1 to %d", s->layers_len, SANDBOX_LAYERS_MAX);
+        return err_say(e, -EINVAL, "the image has %zu layers; expected 1 to %d", s->layers_len,
+                       SANDBOX_LAYERS_MAX);
     }
     for (size_t i = 0; i < s->layers_len; i++) {
         if (digest_len(s->layers[i].algo) == 0) {
@@ -269,7 +270,7 @@ int sandbox_spec_check(const struct sandbox_spec *s, struct err *e)
     rc = rc < 0 ? rc : limits_check(newer_limits(), &s->limits, e);
     if (rc == 0 && s->limits.network != SANDBOX_NETWORK_NAT &&
         (s->egress.limited || s->egress.nets_len != 0)) {
-        rc = err_say(e, -EINVAL, "only a sandbox with network \"nat\" has destinations");
+        rc = err_say(e, -EINVAL, "egress rules need network \"nat\"");
     }
     return rc < 0 ? rc : sandbox_egress_check(&s->egress, e);
 }
@@ -381,7 +382,7 @@ int sandbox_spec_encode(const struct sandbox_spec *s, struct buf *out, struct er
     }
     add_links_and_ports(out, s);
     if (buf_error(out) == -ENOMEM) {
-        return err_set(e, -ENOMEM, "encode the sandbox's spec");
+        return err_set(e, -ENOMEM, "cannot encode the sandbox's spec");
     }
     if (buf_error(out) < 0 || out->len - before > SANDBOX_SPEC_MAX) {
         return err_say(e, -E2BIG, "arguments and environment take more than %d KiB",
@@ -556,7 +557,7 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     struct sandbox_spec s = { 0 };
     cur_init(&c, p, n);
     if (n > SANDBOX_SPEC_MAX || cur_le32(&c) != SPEC_MAGIC || cur_le32(&c) != SPEC_VERSION) {
-        return err_say(e, -EINVAL, "not a sandbox's spec");
+        return err_say(e, -EINVAL, "the sandbox's spec has an unknown format");
     }
     cur_copy(&c, s.run.b, sizeof(s.run.b));
     s.attempt = cur_le32(&c);
@@ -580,7 +581,7 @@ int sandbox_spec_decode(const void *p, size_t n, struct sandbox_spec *ret, struc
     s.door = (enum sandbox_door)(flags % SPEC_GROWS / SPEC_DOOR);
     int rc = decode_body(&c, flags, &s);
     if (rc < 0) {
-        err_set(e, rc, "decode the sandbox's spec");
+        err_set(e, rc, "cannot decode the sandbox's spec");
     } else if (!cur_done(&c)) {
         rc = err_say(e, -EINVAL, "the sandbox's spec is broken");
     } else {

@@ -63,14 +63,14 @@ int sandbox_door_open(struct sandbox_job *job, struct err *e)
     AUTO_FD int door = job->spec.door == SANDBOX_DOOR_LISTENS ? door_listen(SANDBOX_DOOR_PORT)
                                                               : door_pair(&job->dial_fd);
     if (door < 0) {
-        return err_set(e, door, "make the worker's socket");
+        return err_set(e, door, "cannot create the worker's socket");
     }
     if (dup3(door, INIT_FD_DOOR, O_CLOEXEC) < 0 ||
         (has_log && dup3(job->err_pipe[0], INIT_FD_LOG, O_CLOEXEC) < 0)) {
-        return err_set(e, -errno, "keep the worker's socket");
+        return err_set(e, -errno, "cannot store the worker's socket");
     }
     const int rc = sys_send_fds(job->fd[SPAWN_FD_SOCK], &report, sizeof(report), fds, 2);
-    return rc < 0 ? err_set(e, rc, "hand the worker's socket over") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot hand the worker's socket over") : 0;
 }
 
 void sandbox_door_serve(int dial_fd)
@@ -91,7 +91,8 @@ int sandbox_ports_open(const struct sandbox_job *job, struct err *e)
         int rc = fd < 0 ? fd : dup3(fd, INIT_FD_PORTS + (int)i, O_CLOEXEC) < 0 ? -errno : 0;
         rc = rc < 0 ? rc : sys_send_fds(job->fd[SPAWN_FD_SOCK], &report, sizeof(report), &fd, 1);
         if (rc < 0) {
-            return err_set(e, rc, "listen at port %u of the run's loopback", job->spec.ports[i]);
+            return err_set(e, rc, "cannot listen at port %u of the run's loopback",
+                           job->spec.ports[i]);
         }
     }
     return 0;

@@ -44,7 +44,7 @@ void supply_upstream_reload(struct node *n)
     struct err e = { 0 };
 
     if (image_puller_reload(n->supply->puller, &opt, &e) != 0) {
-        log_error("upstream registries stay as they were: %s", err_text(&e));
+        log_error("upstream registries were not reloaded: %s", err_text(&e));
     }
 }
 
@@ -190,7 +190,7 @@ static void on_pulled(void *arg, int rc, const struct image_fetched *got, const 
         rc = image_store_resolve(x->node->images, scope_of(x), &x->ref, on_pulled_resolved, x);
         why = "out of memory";
     } else {
-        log_warn("can not pull %s: %s", image_ref_format(&x->ref, ref), why);
+        log_warn("cannot pull %s: %s", image_ref_format(&x->ref, ref), why);
     }
     if (rc != 0) {
         resolve_failed(x, rc, why);

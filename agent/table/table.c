@@ -196,7 +196,7 @@ int table_new(const struct table_config *cfg, struct table **ret, struct err *e)
     }
     struct table *t = mem_zalloc(sizeof *t);
     if (t == NULL) {
-        return err_set(e, -ENOMEM, "make the shared table");
+        return err_set(e, -ENOMEM, "cannot create the shared table");
     }
     t->cfg = *cfg;
     memcpy(t->name, cfg->name.p, cfg->name.n);
@@ -220,7 +220,7 @@ int table_new(const struct table_config *cfg, struct table **ret, struct err *e)
     }
     if (table_own_nodes(t) != 0) {
         table_free(t);
-        return err_set(e, -ENOMEM, "make the shared table");
+        return err_set(e, -ENOMEM, "cannot create the shared table");
     }
     *ret = t;
     return 0;

@@ -491,7 +491,8 @@ static int put_owned(struct table *t, unsigned type, struct str key, struct str 
     const struct table_type_info *i = table_type_info(type);
 
     if (i == NULL || i->ownership == TABLE_OF_CLUSTER) {
-        return err_say(e, -EINVAL, "type %u holds no rows of single nodes", type);
+        return err_say(e, -EINVAL,
+                       "row type %u of the shared table is not for rows of single nodes", type);
     }
     struct table_staged *g = i->interval_ms != 0 ? staged_find(t, type, key) : NULL;
     if (g == NULL && i->yields) {
@@ -534,7 +535,8 @@ int table_put(struct table *t, uint64_t now_ms, int64_t wall_ms, unsigned type, 
     table_begin(t, now_ms, wall_ms);
     table_check_clock(t);
     if (i == NULL || i->ownership != TABLE_OF_CLUSTER) {
-        rc = err_say(e, -EINVAL, "type %u holds no rows of the cluster", type);
+        rc = err_say(e, -EINVAL, "row type %u of the shared table is not for cluster-wide rows",
+                     type);
     } else {
         rc = write_row(t, i, type, key, value, 0, e);
     }

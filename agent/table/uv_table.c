@@ -113,7 +113,7 @@ static void batch_failed(struct table_shell *s, uint64_t seq, int status)
 
     s->commit_failures++;
     if (log_limit_ok(&s->fail_limit, loop_now_ms(s->loop), &more)) {
-        log_error("the shared table is not kept on disk for now: %s", table_db_error(s->db));
+        log_error("cannot write the shared table to disk at present: %s", table_db_error(s->db));
     }
     answer_up_to(s, seq, status);
     if (s->closing) {
@@ -424,7 +424,7 @@ static int keep_for_later(struct table_shell *s, const struct table_later *what,
     struct table_later *l = mem_alloc(sizeof *l + key.n + value.n);
 
     if (l == NULL) {
-        return err_set(e, -ENOMEM, "write into the shared table");
+        return err_set(e, -ENOMEM, "cannot write into the shared table");
     }
     *l = *what;
     l->key_n = key.n;
@@ -441,7 +441,7 @@ int table_write_node(struct table_shell *s, unsigned type, struct str key, struc
     struct table_effects fx;
 
     if (s->closing) {
-        return err_set(e, -ECANCELED, "write into the shared table");
+        return err_set(e, -ECANCELED, "cannot write into the shared table");
     }
     if (s->telling) {
         const struct table_later later = { .op = TABLE_LATER_NODE, .type = type };
@@ -478,7 +478,7 @@ static int write_shared(struct table_shell *s, write_fn *fn, unsigned type, stru
     struct table_effects fx;
 
     if (s->closing) {
-        return err_set(e, -ECANCELED, "write into the shared table");
+        return err_set(e, -ECANCELED, "cannot write into the shared table");
     }
     if (s->telling) {
         const struct table_later later = {
@@ -491,7 +491,7 @@ static int write_shared(struct table_shell *s, write_fn *fn, unsigned type, stru
     }
     struct table_waiter *w = mem_zalloc(sizeof *w);
     if (w == NULL) {
-        return err_set(e, -ENOMEM, "write into the shared table");
+        return err_set(e, -ENOMEM, "cannot write into the shared table");
     }
     list_init(&w->link);
     w->done = done;
@@ -685,8 +685,7 @@ static int load_all(struct table_shell *s, const struct table_options *opt, stru
         rc = rc != 0 ? err_say(e, rc, "%s", table_db_error(s->db)) : 0;
     }
     if (l.bad != 0) {
-        log_warn("table.db: %llu records made no sense and were left out",
-                 (unsigned long long)l.bad);
+        log_warn("table.db: %llu invalid records were skipped", (unsigned long long)l.bad);
     }
     return rc;
 }
@@ -713,7 +712,7 @@ int table_start(const struct table_options *opt, struct table_shell **ret, struc
     struct table_shell *s = mem_zalloc(sizeof *s);
 
     if (s == NULL) {
-        return err_set(e, -ENOMEM, "make the shared table");
+        return err_set(e, -ENOMEM, "cannot create the shared table");
     }
     s->loop = opt->loop;
     s->send = opt->send;

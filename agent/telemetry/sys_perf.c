@@ -37,7 +37,7 @@ int telemetry_perf_open_events(pid_t pid, uint32_t type, const uint64_t *events,
     }
     if (rc < 0) {
         telemetry_perf_close(ret);
-        return err_set(e, rc, "count a processor's cycles");
+        return err_set(e, rc, "cannot count a processor's cycles");
     }
     return 0;
 }

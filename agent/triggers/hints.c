@@ -20,7 +20,8 @@ const char *trigger_hint_condition(struct str word)
 {
     static const char body[] = "; the body is `payload`";
     static const char size[] = "; write size(payload.list)";
-    static const char patterns[] = "; there are no patterns: contains, starts_with, ends_with";
+    static const char patterns[] =
+        "; patterns are not supported: use contains, starts_with, ends_with";
     static const struct hint rows[] = {
         { "body", body },
         { "data", body },

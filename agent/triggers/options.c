@@ -30,7 +30,7 @@ static void read_reply(struct trigger_doc *d, const struct json *v, struct trigg
     o->says_reply = true;
     o->replies = json_str(v, &s) && str_eqs(s, "output");
     if (!o->replies && !str_eqs(s, "id")) {
-        trigger_doc_problem(d, "reply", "is \"id\", or \"output\": the run's own");
+        trigger_doc_problem(d, "reply", "must be \"id\", or \"output\" for the run's output");
     }
 }
 
@@ -151,7 +151,10 @@ static void read_env(struct trigger_doc *d, const struct json *v, struct trigger
 {
     JSON_EACH (m, v) {
         if (str_starts(m->key, "HOOK_")) {
-            trigger_doc_problem(d, "env", "HOOK_... are the call's headers: choose another name");
+            trigger_doc_problem(
+                d, "env",
+                "variables named HOOK_... are reserved for the request's headers: choose "
+                "another name");
         }
     }
 }

@@ -67,9 +67,9 @@ void trigger_doc_stranger(struct trigger_doc *d, const struct json *m, const cha
 
     (void)snprintf(name, sizeof name, "%.*s", STR_ARG(str_slice(m->key, 0, 20)));
     if (best != NULL) {
-        trigger_doc_problem(d, name, "is not a member here; did you mean \"%s\"?", best);
+        trigger_doc_problem(d, name, "is not a known field; did you mean \"%s\"?", best);
     } else {
-        trigger_doc_problem(d, name, "is not a member here");
+        trigger_doc_problem(d, name, "is not a known field");
     }
 }
 
@@ -292,7 +292,8 @@ static void schedule_expression(struct trigger_doc *d, const struct schedule_tex
         text = str_of(every);
         s->start_us = 0;
     } else {
-        trigger_doc_problem(d, "cron", "is missing: when is it to run?");
+        trigger_doc_problem(d, "cron",
+                            "is missing: a schedule needs its times, such as \"0 3 * * *\"");
         return;
     }
     int rc =
@@ -551,10 +552,10 @@ int trigger_topic_check(struct str filter, struct err *e)
         bool first = i == 0 || filter.p[i - 1] == '/';
         bool last = i + 1 == filter.n || filter.p[i + 1] == '/';
         if (c == '+' && !(first && last)) {
-            return err_say(e, -EINVAL, "'+' in a topic filter stands for a whole level");
+            return err_say(e, -EINVAL, "'+' in a topic filter must be a whole level");
         }
         if (c == '#' && !(first && i + 1 == filter.n)) {
-            return err_say(e, -EINVAL, "'#' in a topic filter is its last level");
+            return err_say(e, -EINVAL, "'#' in a topic filter must be its last level");
         }
     }
     return 0;
@@ -607,7 +608,7 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
             d, "", "has to have one of mqtt (a topic filter) and node (a reading of the nodes)");
     }
     if (s->when == NULL) {
-        trigger_doc_problem(d, "when", "is missing: at which readings does it go off?");
+        trigger_doc_problem(d, "when", "is missing: give the condition on which the sensor fires");
     }
 }
 
@@ -643,7 +644,7 @@ void trigger_read_event(struct trigger_doc *d, const struct json *v, void *item)
     }
     if (t->type[0] == '\0' && t->source[0] == '\0' && t->subject[0] == '\0' && t->when == NULL) {
         trigger_doc_problem(d, "type",
-                            "is missing: type, source, subject or when has to say which events");
+                            "is missing: select the events with type, source, subject or when");
     }
 }
 
@@ -704,7 +705,7 @@ static void read_after_batch(struct trigger_doc *d, const struct json *v, struct
 static void check_after(struct trigger_doc *d, const struct json *v, const struct trigger_after *a)
 {
     if (a->jobs_len == 0 && d->problems->n == 0) {
-        trigger_doc_problem(d, "job", "is missing: after which job?");
+        trigger_doc_problem(d, "job", "is missing: name the job that this job follows");
     }
     if (a->of_pipeline) {
         JSON_EACH (m, v) {
@@ -730,7 +731,7 @@ static void check_after(struct trigger_doc *d, const struct json *v, const struc
     for (size_t i = 1; (a->payload || a->when != NULL) && i < a->jobs_len; i++) {
         for (size_t k = 0; k < i; k++) {
             if (strcmp(a->jobs[i], a->jobs[k]) == 0) {
-                trigger_doc_problem(d, "job", "'%s' is there twice", a->jobs[i]);
+                trigger_doc_problem(d, "job", "'%s' appears twice", a->jobs[i]);
                 return;
             }
         }
@@ -840,7 +841,7 @@ static void check_names(struct trigger_doc *d, size_t kind, const char *member)
         for (size_t j = 0; j < i; j++) {
             if (strcmp(name, trigger_at(s, kind, j)->name) == 0) {
                 (void)snprintf(d->where, sizeof d->where, "triggers.%s[%zu]", member, i);
-                trigger_doc_problem(d, "name", "'%s' is there twice", name);
+                trigger_doc_problem(d, "name", "'%s' appears twice", name);
                 return;
             }
         }

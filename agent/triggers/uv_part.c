@@ -29,7 +29,7 @@ static void on_end(void *arg, int status, const struct run *run, const struct jo
     if (status == 0 && run->outbox.len == RUN_OUTBOX_MAX &&
         run->outbox.entries[run->outbox.entries[0].role == RUN_ROLE_PIPELINE ? 1 : 0].state ==
             RUN_OUTBOX_WAITING) {
-        log_warn("the outbox of run %s is full: what its oldest ends still have to trigger may be "
+        log_warn("run %s has too many pending call-backs and job starts: the oldest may be "
                  "lost when this node stops",
                  base_id_text(run->id, id));
     }

@@ -73,7 +73,7 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
 
     *ret = NULL;
     const int rc = job->triggers != NULL ? load_set(job, ret, &problems) : 0;
-    return rc == 0 ? 0 : err_set(e, rc, "read the triggers");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot read the triggers");
 }
 
 void triggers_assign_ids(const struct node *n, const struct job *old, struct job *job)
@@ -417,7 +417,7 @@ int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
     int rc = 0;
 
     if (t == NULL) {
-        return err_set(e, -ENOMEM, "the triggers");
+        return err_set(e, -ENOMEM, "cannot start the triggers");
     }
     t->node = n;
     triggers_index_init(t, k0, k1);
@@ -426,7 +426,7 @@ int triggers_new(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
         const struct trigger_kind *kind = triggers_kinds[k];
         t->own[k] = mem_zalloc(kind->own_size + 1);
         if (t->own[k] == NULL) {
-            return err_set(e, -ENOMEM, "the triggers");
+            return err_set(e, -ENOMEM, "cannot start the triggers");
         }
         rc = kind->start != NULL ? kind->start(n, t->own[k], e) : 0;
     }

@@ -149,7 +149,7 @@ static bool link_step(struct http_link *l, const char *p, size_t n, size_t *ret_
         return false;
     }
     if (call == NULL && n > 0) {
-        http_link_lost(l, -EPROTO, "bytes that nobody asked for");
+        http_link_lost(l, -EPROTO, "unexpected data from the server");
         return false;
     }
     if (call == NULL || l->state != HTTP_LINK_OPEN || (call->paused && n > 0)) {
@@ -254,7 +254,7 @@ void http_link_timeout(struct http_due *due)
     static const char *const waits[] = {
         [HTTP_LINK_WAIT_NONE] = "it",
         [HTTP_LINK_WAIT_IDLE] = "it",
-        [HTTP_LINK_WAIT_OUT] = "the request to leave",
+        [HTTP_LINK_WAIT_OUT] = "the request to be sent",
         [HTTP_LINK_WAIT_ANSWER] = "its answer",
         [HTTP_LINK_WAIT_IN] = "the rest of its answer",
     };

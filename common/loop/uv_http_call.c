@@ -253,7 +253,7 @@ static void call_overdue(struct http_due *due)
                         : call->link->state != HTTP_LINK_OPEN ? "before it was connected"
                         : call->status == 0                   ? "before its answer"
                                                               : "in the middle of its answer";
-    http_call_fail(call, -ETIMEDOUT, "%s:%u: the call's time was over %s", call->host, call->port,
+    http_call_fail(call, -ETIMEDOUT, "%s:%u: the request timed out %s", call->host, call->port,
                    stage);
 }
 
@@ -415,8 +415,8 @@ static void file_next(struct http_call *call)
     const int rc = file_sender_flow(call->file, (uv_stream_t *)l->tcp, l->tls == NULL);
     call->body_ended = rc == 0;
     if (rc == -ENODATA) {
-        http_call_fail(call, -EIO, "%s:%u: the file that was to be sent is shorter", call->host,
-                       call->port);
+        http_call_fail(call, -EIO, "%s:%u: the file to send is shorter than its declared size",
+                       call->host, call->port);
     } else if (rc != 0 && rc != -EAGAIN) {
         http_call_fail(call, rc, "%s:%u: read the file that was to be sent: %s", call->host,
                        call->port, uv_strerror(rc));
@@ -474,7 +474,7 @@ void http_call_write_end(struct http_call *call)
     call->want_drain = false;
     call->drain_due = false;
     if (call->stream_left != 0 && call->stream_left != UINT64_MAX) {
-        http_call_fail(call, -EPIPE, "%s:%u: the request's body is shorter than was said",
+        http_call_fail(call, -EPIPE, "%s:%u: the request's body is shorter than its Content-Length",
                        call->host, call->port);
         return;
     }

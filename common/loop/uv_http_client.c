@@ -179,7 +179,7 @@ int http_client_start(struct loop *loop, const struct http_client_options *opt,
     struct http_client *c = mem_alloc(sizeof(*c));
     const struct http_client_options *o = opt != NULL ? opt : &none;
     if (c == NULL) {
-        return err_set(e, -ENOMEM, "start the HTTP client");
+        return err_set(e, -ENOMEM, "cannot start the HTTP client");
     }
     /* Zero all but the large read buffers at the struct's end, so that their pages stay untouched:
      * most clients never read anything. */
@@ -187,7 +187,7 @@ int http_client_start(struct loop *loop, const struct http_client_options *opt,
     c->user_agent = mem_strdup(o->user_agent != NULL ? o->user_agent : "");
     if (c->user_agent == NULL) {
         mem_free(c);
-        return err_set(e, -ENOMEM, "start the HTTP client");
+        return err_set(e, -ENOMEM, "cannot start the HTTP client");
     }
     c->loop = loop;
     c->opt = *o;

@@ -407,7 +407,7 @@ int http_server_start(uv_loop_t *loop, int fd, const struct http_server_options 
         mem_free(s);
         mem_free(plain);
         mem_free(rbuf);
-        return err_set(e, -ENOMEM, "start HTTP server");
+        return err_set(e, -ENOMEM, "cannot start HTTP server");
     }
     s->loop = loop;
     s->listen_fd = -1;

@@ -124,10 +124,10 @@ static int load_own(SSL_CTX *ssl, const struct tls_config *config, int64_t *ret_
     } else if (key == NULL) {
         rc = err_say(e, -EINVAL, "the key is not a PEM private key without a pass phrase");
     } else if (SSL_CTX_use_certificate(ssl, cert) != 1) {
-        rc = err_say(e, -EINVAL, "the certificate can not be used: %s",
+        rc = err_say(e, -EINVAL, "the certificate cannot be used: %s",
                      ERR_reason_error_string(ERR_peek_last_error()));
     } else if (SSL_CTX_use_PrivateKey(ssl, key) != 1 || SSL_CTX_check_private_key(ssl) != 1) {
-        rc = err_say(e, -EINVAL, "the key is not the certificate's");
+        rc = err_say(e, -EINVAL, "the key does not match the certificate");
     } else if (ASN1_TIME_to_tm(X509_get0_notAfter(cert), &tm) != 1) {
         rc = err_say(e, -EINVAL, "the certificate's expiry date cannot be read");
     } else {
@@ -139,7 +139,7 @@ static int load_own(SSL_CTX *ssl, const struct tls_config *config, int64_t *ret_
     while (rc == 0 && (cert = PEM_read_bio_X509(in, NULL, refuse_pass, NULL)) != NULL) {
         if (SSL_CTX_add0_chain_cert(ssl, cert) != 1) {
             X509_free(cert);
-            rc = err_say(e, -EINVAL, "an intermediate certificate can not be used");
+            rc = err_say(e, -EINVAL, "an intermediate certificate cannot be used");
         }
     }
     if (rc == 0 && !pem_ended()) {
@@ -164,7 +164,9 @@ static int load_ca(SSL_CTX *ssl, const struct tls_config *config, struct err *e)
         X509_free(cert);
     }
     (void)BIO_free(in);
-    return pem_ended() && n > 0 ? 0 : err_say(e, -EINVAL, "the CA is not PEM certificates");
+    return pem_ended() && n > 0
+               ? 0
+               : err_say(e, -EINVAL, "the CA file does not contain PEM certificates");
 }
 
 static int load_crl(SSL_CTX *ssl, const struct tls_config *config, struct err *e)
@@ -263,7 +265,7 @@ static int make(const struct tls_config *config, SSL_CTX **ret, int64_t *ret_not
         (config->foreign && !config->server && !allow_tls12(ssl))) {
         SSL_CTX_free(ssl);
         ERR_clear_error();
-        return err_set(e, -ENOMEM, "make a TLS context");
+        return err_set(e, -ENOMEM, "cannot create a TLS context");
     }
     (void)SSL_CTX_set_mode(ssl, SSL_MODE_RELEASE_BUFFERS);
     (void)SSL_CTX_set_max_cert_list(ssl, 32 * 1024);
@@ -349,7 +351,7 @@ int tls_context_new(const struct tls_config *config, struct tls_context **ret, s
 {
     struct tls_context *c = mem_zalloc(sizeof(*c));
     if (c == NULL) {
-        return err_set(e, -ENOMEM, "make a TLS context");
+        return err_set(e, -ENOMEM, "cannot create a TLS context");
     }
     c->refs = 1;
     c->server = config->server;
@@ -358,7 +360,7 @@ int tls_context_new(const struct tls_config *config, struct tls_context **ret, s
     buf_init(&c->refusal_comment, 1024);
     c->bio = tls_bio_method();
     int rc = c->bio != NULL ? make(config, &c->ssl, &c->not_after, e)
-                            : err_set(e, -ENOMEM, "make a TLS context");
+                            : err_set(e, -ENOMEM, "cannot create a TLS context");
     if (rc != 0) {
         (void)tls_context_unref(c);
         return rc;

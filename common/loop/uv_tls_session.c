@@ -123,7 +123,7 @@ static int session_new(struct tls_context *c, struct tls_session **ret, struct e
         (void)BIO_free(bio);
         SSL_free(ssl);
         ERR_clear_error();
-        return err_set(e, -ENOMEM, "begin TLS");
+        return err_set(e, -ENOMEM, "cannot begin TLS");
     }
     BIO_set_data(bio, s);
     BIO_set_init(bio, 1);
@@ -196,7 +196,7 @@ int tls_session_client(struct tls_context *c, const char *name, uint16_t port,
     if (good != 1 || name[0] == '\0') {
         (void)tls_session_free(s);
         ERR_clear_error();
-        return err_say(e, -EINVAL, "'%s' can not be the name in a certificate", name);
+        return err_say(e, -EINVAL, "'%s' cannot be the name in a certificate", name);
     }
     (void)snprintf(s->key, sizeof(s->key), "%s:%u", name, port);
     tls_context_resume(c, s);
@@ -271,7 +271,7 @@ int tls_session_feed(struct tls_session *s, const void *p, size_t n, char *plain
     REQUIRE(cap >= n + TLS_RECORD_MAX);
     *ret_n = 0;
     if (s->failed) {
-        return err_say(e, -EPROTO, "the connection failed before");
+        return err_say(e, -EPROTO, "the connection is unusable after an earlier error");
     }
     if (s->closed) {
         return 0;
@@ -303,7 +303,7 @@ int tls_session_write(struct tls_session *s, const void *p, size_t n, struct buf
     size_t done = 0;
     REQUIRE(s->ready);
     if (s->failed) {
-        return err_say(e, -EPROTO, "the connection failed before");
+        return err_say(e, -EPROTO, "the connection is unusable after an earlier error");
     }
     if (n == 0) {
         return 0;

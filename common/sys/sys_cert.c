@@ -78,7 +78,7 @@ static int bio_to_buf(BIO *out, int written, struct buf *dst, struct err *e)
     long n = out != NULL ? BIO_get_mem_data(out, &p) : 0;
     int rc = written == 1 && n > 0 ? buf_add(dst, p, (size_t)n) : -ENOMEM;
     (void)BIO_free(out);
-    return rc == 0 ? 0 : err_set(e, rc, "write PEM");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write PEM");
 }
 
 static int cert_write(X509 *cert, struct buf *dst, struct err *e)
@@ -107,7 +107,7 @@ static int ca_of(struct work *w, struct str ca_cert, struct str ca_key, struct e
                        "the authority's key is not a PEM private key without a pass phrase");
     }
     if (X509_check_private_key(w->ca, w->ca_key) != 1) {
-        return err_say(e, -EINVAL, "the authority's key is not its certificate's");
+        return err_say(e, -EINVAL, "the authority's key does not match its certificate");
     }
     return 0;
 }
@@ -238,10 +238,10 @@ bool sys_cert_san_ok(const char *text)
 static int request_check(const struct sys_cert_request *r, struct err *e)
 {
     if (!name_ok(r->name, COMMON_NAME_MAX)) {
-        return err_say(e, -EINVAL,
-                       "'%s' is no name for a certificate: 1 to 64 letters, digits, '-', '.', '_' "
-                       "are wanted",
-                       r->name);
+        return err_say(
+            e, -EINVAL,
+            "'%s' is not a name for a certificate: expected 1 to 64 letters, digits, '-', '.', '_'",
+            r->name);
     }
     if (r->sans_len > SYS_CERT_SANS_MAX) {
         return err_say(e, -EINVAL, "more than %d names and addresses", SYS_CERT_SANS_MAX);
@@ -445,7 +445,7 @@ int sys_cert_read(struct str pem, size_t nth, struct sys_cert_info *ret, struct 
         unsigned long code = ERR_peek_last_error();
         bool ended = i > 0 && ERR_GET_REASON(code) == PEM_R_NO_START_LINE;
         ERR_clear_error();
-        return ended ? err_say(e, -ENOENT, "there are %zu certificates only", i)
+        return ended ? err_say(e, -ENOENT, "the file has only %zu certificates", i)
                      : err_say(e, -EINVAL, "this is not a PEM certificate");
     }
     int rc = info_fill(cert, &info, e);

@@ -32,7 +32,7 @@ pid_t sys_child_fork(const char *user, struct err *e)
     const pid_t pid = rc == 0 ? fork() : rc;
 
     if (pid != 0) {
-        return pid < 0 && rc == 0 ? err_set(e, -errno, "start a process") : pid;
+        return pid < 0 && rc == 0 ? err_set(e, -errno, "cannot start a process") : pid;
     }
     if ((is_root && (setgroups(0, NULL) != 0 || setresgid(gid, gid, gid) != 0 ||
                      setresuid(uid, uid, uid) != 0)) ||
@@ -78,7 +78,7 @@ int sys_child_call(const char *user, sys_child_fn *fn, void *arg, struct buf *ou
     int ends[2];
 
     if (pipe2(ends, O_CLOEXEC) != 0) {
-        return err_set(e, -errno, "make a pipe");
+        return err_set(e, -errno, "cannot create a pipe");
     }
     AUTO_FD int from = ends[0];
     const pid_t pid = sys_child_fork(user, e);
@@ -107,7 +107,7 @@ int sys_child_output(const char *program, unsigned seconds, struct buf *out, str
     int ends[2];
 
     if (pipe2(ends, O_CLOEXEC) != 0) {
-        return err_set(e, -errno, "make a pipe");
+        return err_set(e, -errno, "cannot create a pipe");
     }
     AUTO_FD int from = ends[0];
     const pid_t pid = fork();

@@ -175,7 +175,7 @@ int sys_write_file_atomic(int dirfd, const char *name, const void *data, size_t 
 {
     AUTO_FD int dir = open_parent(dirfd, name);
     if (dir < 0) {
-        return err_set(e, dir, "open the directory of '%s'", name);
+        return err_set(e, dir, "cannot open the directory of '%s'", name);
     }
     const char *slash = strrchr(name, '/');
     const char *base = slash != NULL ? slash + 1 : name;
@@ -184,7 +184,7 @@ int sys_write_file_atomic(int dirfd, const char *name, const void *data, size_t 
                    (unsigned long long)sys_random_u64());
     AUTO_FD int fd = open_file(dir, temporary, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, 0600);
     if (fd < 0) {
-        return err_set(e, fd, "make a temporary file for '%s'", name);
+        return err_set(e, fd, "cannot create a temporary file for '%s'", name);
     }
     int r = sys_write_full(fd, data, n);
     if (r == 0 && fchmod(fd, mode) < 0) {
@@ -201,7 +201,7 @@ int sys_write_file_atomic(int dirfd, const char *name, const void *data, size_t 
         return err_set(e, r, "write '%s'", name);
     }
     r = sys_fsync_dir(dir);
-    return r != 0 ? err_set(e, r, "flush the directory of '%s'", name) : 0;
+    return r != 0 ? err_set(e, r, "cannot flush the directory of '%s'", name) : 0;
 }
 
 int sys_mkdirs(int dirfd, const char *path, mode_t mode, struct err *e)
@@ -209,7 +209,7 @@ int sys_mkdirs(int dirfd, const char *path, mode_t mode, struct err *e)
     char copy[4096];
     int r = str_copy(copy, sizeof copy, str_of(path));
     if (r != 0 || copy[0] == '\0') {
-        return err_set(e, r != 0 ? r : -ENOENT, "make directory '%s'", path);
+        return err_set(e, r != 0 ? r : -ENOENT, "cannot create directory '%s'", path);
     }
     for (char *at = copy + 1;; at++) {
         if (*at != '/' && *at != '\0') {
@@ -221,10 +221,10 @@ int sys_mkdirs(int dirfd, const char *path, mode_t mode, struct err *e)
         if (mkdirat(dirfd, copy, mode) < 0) {
             r = -errno;
             if (fstatat(dirfd, copy, &st, 0) < 0) {
-                return err_set(e, r, "make directory '%s'", copy);
+                return err_set(e, r, "cannot create directory '%s'", copy);
             }
             if (!S_ISDIR(st.st_mode)) {
-                return err_set(e, -ENOTDIR, "make directory '%s'", copy);
+                return err_set(e, -ENOTDIR, "cannot create directory '%s'", copy);
             }
         }
         *at = saved;

@@ -33,7 +33,7 @@ int sys_keyring_authority(struct keyring_authority *ret, struct err *e)
     (void)str_copy(ret->key, sizeof ret->key, buf_str(&key));
     return sys_cert_pin(buf_str(&cert), ret->pin, sizeof ret->pin)
                ? 0
-               : err_set(e, -ENOMEM, "make an authority");
+               : err_set(e, -ENOMEM, "cannot create an authority");
 }
 
 int sys_keyring_new(struct keyring *ret, struct err *e)
@@ -106,7 +106,9 @@ int sys_keyring_issue(const struct keyring *r, const struct sys_cert_request *re
     whole.starts_early = true;
     whole.days = time(NULL) < CLOCK_SET_S ? SYS_CERT_ALWAYS : whole.days;
     const int rc = sys_cert_issue(str_of(a->cert), str_of(a->key), &whole, cert, key, e);
-    return rc == 0 && buf_adds(cert, a->cert) != 0 ? err_set(e, -ENOMEM, "make a certificate") : rc;
+    return rc == 0 && buf_adds(cert, a->cert) != 0
+               ? err_set(e, -ENOMEM, "cannot create a certificate")
+               : rc;
 }
 
 void sys_keyring_trusted(const struct keyring *r, struct buf *out)

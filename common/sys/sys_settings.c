@@ -113,7 +113,7 @@ static int list_entries(DIR *dir, const char *dir_path, struct files *f, struct 
         }
         r = snprintf(path, sizeof path, "%s/%s", dir_path, entry->d_name) < PATH_MAX
                 ? files_add(f, path, e)
-                : err_set(e, -ENAMETOOLONG, "open '%s' in '%s'", entry->d_name, dir_path);
+                : err_set(e, -ENAMETOOLONG, "cannot open '%s' in '%s'", entry->d_name, dir_path);
     }
     return r;
 }
@@ -214,7 +214,7 @@ int sys_settings_read(int root, const char *path, const char *const *overrides,
     const char *variable = getenv(SETTINGS_JOIN_VARIABLE);
     size_t len = 0;
     if (r != 0 || all == NULL) {
-        return r != 0 ? r : err_set(e, -ENOMEM, "read the settings");
+        return r != 0 ? r : err_set(e, -ENOMEM, "cannot read the settings");
     }
     if (variable != NULL && variable[0] != '\0') {
         if (buf_addf(&join, "--cluster.join=%s", variable) != 0) {

@@ -306,7 +306,7 @@ int sys_sqlite_open(const char *dir, const struct sys_sqlite_file *f, bool write
     int n = snprintf(path, sizeof path, "%s/%s", dir, f->name);
 
     if (n < 0 || (size_t)n >= sizeof path) {
-        return err_set(e, -ENAMETOOLONG, "open %s in '%.80s…'", f->name, dir);
+        return err_set(e, -ENAMETOOLONG, "cannot open %s in '%.80s…'", f->name, dir);
     }
     int flags = SQLITE_OPEN_READWRITE | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_EXRESCODE |
                 SQLITE_OPEN_NOFOLLOW | SQLITE_OPEN_PRIVATECACHE;

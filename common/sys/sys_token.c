@@ -17,11 +17,10 @@ int sys_token_load(const char *path, const char *user, struct token_table **ret,
     }
     int rc = sys_read_file(AT_FDCWD, path, TOKEN_FILE_MAX, &text, &why);
     if (rc == -EACCES || rc == -EPERM) {
-        return err_say(
-            e, rc,
-            "auth.tokens_file: '%s' can not be read by '%s' (node.user): chgrp it to the "
-            "user's group, chmod 640, and let the directories above be searched",
-            path, user);
+        return err_say(e, rc,
+                       "auth.tokens_file: '%s' cannot be read by '%s' (node.user): chgrp it to the "
+                       "user's group, chmod 640, and let the directories above be searched",
+                       path, user);
     }
     if (rc != 0) {
         return err_say(e, rc, "auth.tokens_file: %s", err_text(&why));

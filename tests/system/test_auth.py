@@ -382,7 +382,7 @@ def test_sighup_adds_and_revokes(make_node):
     assert (status(first), status(second)) == (401, 200)
     keys.write()
     keys.path.chmod(0o600)
-    reload("can not be read by 'nobody'")
+    reload("cannot be read by 'nobody'")
     assert (status(first), status(second)) == (401, 200)
     assert first not in node.log() and second not in node.log()
 
@@ -414,7 +414,7 @@ def test_a_bad_file_at_the_start(make_node, text, mode, word):
 
 def test_new_says_what_is_wrong():
     for args, word in ((["--scope", "read"], b"--name"), (["--name", "x"], b"--scope"),
-                       (["--name", "x", "--scope", "all"], b"'all' is no scope"),
+                       (["--name", "x", "--scope", "all"], b"unknown scope 'all'"),
                        (["--name", "x y", "--scope", "read"], b"--name"),
                        (["--name", "x", "--scope", "read", "--expires", "soon"], b"--expires"),
                        (["--name", "x", "--scope", "read", "--expires", "2001-01-01T00:00:00Z"],

@@ -67,7 +67,8 @@ def test_into_a_cluster_with_another_key(saved, tmp_path):
         admin = new.admin
         admin.everywhere("the nodes have joined", "/v1/backup/jobs")
         other = key_file(tmp_path, "other", key())
-        for more, why in ([], b"--secrets-key FILE"), (["--secrets-key", other], b"does not open"):
+        for more, why in (([], b"--secrets-key FILE"),
+                          (["--secrets-key", other], b"does not decrypt")):
             p = admin.cli("restore", saved.file, *more, check=False)
             assert p.returncode == 1 and b"nothing was restored" in p.stderr and why in p.stderr
         assert admin.ok("GET", "/v1/backup/images")["records"] == []

@@ -81,12 +81,12 @@ def test_one_payload_for_all(node):
 
 @pytest.mark.parametrize("body, type_, status, said", [
     ([{"payload": "a"}, {"timeout": "soon"}], None, 400, "line 2: "),
-    ([{"payload": "a"}, [1]], None, 400, "line 2: an object is wanted"),
+    ([{"payload": "a"}, [1]], None, 400, "line 2: expected a JSON object"),
     (b'{"payload": "a"}\n{"payload": ', None, 400, "line 2, column 12: "),
     ([{"batch": {"concurency": 1}}, {}], None, 400, "line 1: batch: there is no 'concurency'"),
     ([{"batch": {"stop_after": {"failed": 0}}}, {}], None, 400, "batch.stop_after.failed"),
-    (b"\n", None, 400, "a batch has at least one run"),
-    (b"", None, 400, "a batch has at least one run"),
+    (b"\n", None, 400, "a batch needs at least one run"),
+    (b"", None, 400, "a batch needs at least one run"),
     (b"x", "image/png", 415, "text/plain"),
     (b'{"count": 0}', "application/json", 400, "count"),
     (b'{"count": 100001}', "application/json", 400, "1 to 100,000"),
@@ -197,7 +197,7 @@ def test_the_command_line(node):
     assert table[0].split()[:4] == ["BATCH", "JOB", "STATE", "RUNS"] and table[1].startswith(b)
     assert len(node.cli("runs", "--batch", b, "-q").stdout.split()) == 3
     p = node.cli("submit", "--each", "cat", "-j", "none", stdin=b"x", check=False)
-    assert p.returncode == 2 and b"'--concurrency none': 1 to 100000 is wanted" in p.stderr
+    assert p.returncode == 2 and b"'--concurrency none': expected 1 to 100000" in p.stderr
 
 
 def test_outputs_and_logs_as_gnu_parallel_shows_them(node):

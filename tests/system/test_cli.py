@@ -86,14 +86,14 @@ def test_wrong_command_suggests(word, meant):
     (["runs", "extra"], "unexpected argument 'extra'"),
     (["logs"], "missing"),
     (["logs", "--follow=1", "x"], "takes no value"),
-    (["cancel", "--", "x"], "nothing behind '--'"),
+    (["cancel", "--", "x"], "nothing after '--'"),
     (["status", "-o", "xml"], "table, json, yaml or name"),
     (["status", "--node", "host:99999"], "1 to 65535"),
-    (["status", "--node", "ftp://a"], "a port is"),
+    (["status", "--node", "ftp://a"], "the port must be"),
     (["submit", "job", "--pids", "7"], "is for images"),
     (["delete", "job"], "'agent jobs rm JOB' deletes a job"),
-    (["submit", "job", "--cpus", "x"], "a number is wanted"),
-    (["submit", "a/b:1", "--cpus", "x"], "a number is wanted"),
+    (["submit", "job", "--cpus", "x"], "expected a number"),
+    (["submit", "a/b:1", "--cpus", "x"], "expected a number"),
     (["submit", "a/b:1", "--env", "x"], "KEY=VALUE"),
     (["submit", "A/b:1"], "lower-case"),
     (["submit", "x", "--wait", "--detach"], "exclude"),
@@ -324,7 +324,7 @@ def test_inspect(node):
     assert text(agent(node, "inspect", "j")).startswith("job ")
     assert f"run             {run.id}" in text(agent(node, "inspect", run.id[-6:]))
     p = agent(node, "inspect", "01JD00000")
-    assert p.returncode == 1 and b"means 3 runs" in p.stderr
+    assert p.returncode == 1 and b"matches 3 runs" in p.stderr
     p = agent(node, "inspect", "nothing")
     assert p.returncode == 1 and b"no run and no job 'nothing'" in p.stderr
     # What never began took no time, rather than 0 us.
@@ -813,7 +813,7 @@ def test_reader_goes_away(job, command):
     os.read(r, 1)
     os.close(r)
     try:
-        assert p.wait(4) == 1 and p.stderr.read() == b"agent: write to stdout: Broken pipe\n"
+        assert p.wait(4) == 1 and p.stderr.read() == b"agent: cannot write to stdout: Broken pipe\n"
     finally:
         p.kill()
 
@@ -956,7 +956,7 @@ def test_push_says_what_is_wrong(node, layout, tmp_path):
         return p.stderr.decode()
     assert "say REPOSITORY:TAG" in refused(layout)
     assert "No such file" in refused(tmp_path / "none", "a:1")
-    assert "is no OCI layout" in refused(tmp_path, "a:1")
+    assert "is not an OCI layout" in refused(tmp_path, "a:1")
     assert "did the command before it fail?" in refused("-", "a:1")
     root = tmp_path / "root.tar"
     subprocess.run(["tar", "-cf", str(root), "-C", str(layout), "index.json"], check=True)

@@ -38,9 +38,10 @@ def test_apply(node, tmp_path):
     (b'services: {web: {image: x}}', "a document describes one job"),
     (b'apiVersion: batch/v1\nkind: CronJob\nmetadata: {name: x}', "a document describes one job"),
     (b'', "no document"),
-    (b'hello', "stdin: line 1, column 1: a job's document is wanted"),
-    (b'name: a\ncron: */5 * * * *', "line 2, column 7: text that begins with '*' stands in quotes"),
-    (b'{"name": "a", image: x}', "stdin: line 1, column 15: text and names stand in double quotes"),
+    (b'hello', "stdin: line 1, column 1: expected a job's document"),
+    (b'name: a\ncron: */5 * * * *',
+     "line 2, column 7: text that begins with '*' must be in quotes"),
+    (b'{"name": "a", image: x}', "stdin: line 1, column 15: strings and names need double quotes"),
     (b'{"name":"a","imagee":"x"}', "job 'a': the document has mistakes; imagee: unknown field"),
     (b'{"name":"a","image":"x:1"} trailing', "not 't'"),
 ])
@@ -74,7 +75,7 @@ def test_apply_dry_run(node):
     assert not [r for r in node.requests if r[0] == "PUT"]
     node.checks = False
     p = agent(node, "apply", "-f", "-", "--dry-run", input=documents)
-    assert p.returncode == 1 and b"checks nothing" in p.stderr
+    assert p.returncode == 1 and b"too old to check" in p.stderr
 
 
 @pytest.mark.parametrize("saved", [

@@ -84,7 +84,7 @@ def test_a_token_that_may_not_read_is_saved(closed, client):
 def test_a_login_that_fails_saves_nothing(closed, client, tmp_path):
     unknown = new_token(tmp_path / "others", "bob", "read").encode()
     trusting = ("--tls-ca", closed.ca)
-    for args, given, said in ((trusting, b"", b"wants a token"), (trusting, b"x\n", b"is no token"),
+    for args, given, said in ((trusting, b"", b"wants a token"), (trusting, b"x\n", b"not a token"),
                               (trusting, unknown, b"token"), ((), unknown, b"TLS"),
                               ((*trusting, "--name", "../x"), unknown, b"a name has")):
         p = client("login", closed.addr, *args, input=given)

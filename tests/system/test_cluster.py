@@ -485,7 +485,7 @@ def test_an_executor_tells_no_end_that_the_owner_has_not_taken(own_cluster):
     run = running(a, faults.PAUSE, "beta")
     faults.kill_all_but_sandboxes(a)
     faults.go_on([b])
-    wait_until("beta cannot hand the end over", lambda: "is not taken by 'alpha'" in b.log())
+    wait_until("beta cannot hand the end over", lambda: "accepted by node 'alpha'" in b.log())
     wait_states(b, {"alpha": "dead"})
     r = b.http("GET", f"/v1/runs/{run}")
     assert (r.status, r.json().get("state")) == (200, "running"), r.body
@@ -568,7 +568,7 @@ def test_the_owner_restarts_and_takes_its_run_up_again(own_cluster, ends, return
     faults.kill_both(g)
     if ends == "while it is away":
         faults.go_on([b])
-        wait_until("beta cannot hand the end over", lambda: "is not taken by 'gamma'" in b.log()
+        wait_until("beta cannot hand the end over", lambda: "accepted by node 'gamma'" in b.log()
                    or f"run {run} is this node's now" in a.log() + b.log())
     if returns == "after a failover":
         wait_until("the run has failed over",

@@ -69,7 +69,7 @@ def test_nodes(pair):
     lines = text(pair["gamma"], "nodes").splitlines()
     assert lines[0].split()[-2:] == ["DISK", "HAS"]
     assert lines[1].startswith("alpha") and lines[1].endswith(" data(ro),1*example.com/toy")
-    assert lines[3].startswith("alpha: device example.com/toy=gone is out: ")
+    assert lines[3].startswith("alpha: device example.com/toy=gone is unavailable: ")
     assert "broken.json has a problem: " in lines[4]
     one = rows(pair["gamma"], "nodes", "alpha")
     assert one["volume"] == "data, read-only" and one["device"] == "example.com/toy=good, free"
@@ -114,7 +114,7 @@ def test_doctor(cdi):
     assert checks["devices"]["verdict"] == "warn"
     assert checks["devices"]["found"] == "1*example.com/toy"
     gone, broken = checks["devices"]["out"]
-    assert "toy=gone is out" in gone and "broken.json" in broken
+    assert "toy=gone is unavailable" in gone and "broken.json" in broken
     p = subprocess.run([AGENT, "doctor", f"--devices.dirs={cdi}", "--node.disk=0"],
                        capture_output=True, text=True)
     assert gone in p.stdout and "node.disk is 0" in p.stdout
@@ -141,4 +141,4 @@ def test_caches_are_listed_and_removed_on_all_nodes(pair):
     a.kill()
     p = g.cli("cache", "rm", "other", check=False)
     assert (p.returncode, p.stdout) == (1, b"other/pip removed on gamma\n")
-    assert b"alpha could not be asked" in p.stderr
+    assert b"alpha could not be reached" in p.stderr

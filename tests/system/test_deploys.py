@@ -85,13 +85,13 @@ def test_the_documents_of_a_project(node, tmp_path):
 
 @pytest.mark.parametrize("name, content, said", [
     ("z.yaml", "name: z\nimage: [", "z.yaml: line"),
-    ("z.yaml", "", "no document in it"),
+    ("z.yaml", "", "contains no document"),
     ("compose.yaml", "name: compose\nimage: [", "add --exclude compose.yaml"),
     ("z.yaml", "nmae: z\nimage: x:1\nlabels: {app: shop}", 'with a "name"'),
     ("z/job.yaml", "services: {}", 'with a "name"'),
     ("z.json", job("early"), "job 'early' has two documents"),
     ("z.json", job("z", labels={"app": "other"}), "lacks the label app=shop"),
-    ("z.json", job("z", {"job": "z"}), "a circle"),
+    ("z.json", job("z", {"job": "z"}), "a cycle"),
 ])
 def test_a_mistake_is_found_before_any_push(node, tmp_path, name, content, said):
     apply(node, job("old"))

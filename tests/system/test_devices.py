@@ -100,7 +100,7 @@ def test_devices_that_are_gone_unhealthy_or_kept_for_others_are_out(node_with_im
     assert [said(node, SHOW, **ONE) for _ in range(2)] == [f"{KIND}=1 /dev/card1\n"] * 2
     (vendor.top / "card1").unlink()
     node.reload()
-    await_log(node, f"device '{KIND}=1' is out: the node {vendor.top}/card1 is missing")
+    await_log(node, f"device '{KIND}=1' is unavailable: the node {vendor.top}/card1 is missing")
     run = start(node, SHOW, **ONE)
     await_placement(node, run, f"has no {KIND}")
     (vendor.top / "unhealthy").unlink()
@@ -298,7 +298,7 @@ def test_a_vendors_hook_is_never_run(node, vendor):
     program.write_text(f"#!/bin/sh\ntouch {vendor.top}/ran\n")
     program.chmod(0o755)
     vendor.write(second={"hooks": [hook(path=str(program))]})
-    await_log(node, f"device '{KIND}=1' is out")
+    await_log(node, f"device '{KIND}=1' is unavailable")
     assert str(program) in node.log()
     assert said(node, SHOW, **ONE) == f"{KIND}=CARD-a /dev/card0\n"
     assert not (vendor.top / "ran").exists()

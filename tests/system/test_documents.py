@@ -67,7 +67,7 @@ def test_users_that_no_sandbox_has(shared_node, image, tmp_path):
     tar = tmp_path / "user.tar"
     tiny_image.write_docker_save(str(tar), "openshift:1", config={"User": "1000650000"})
     p = shared_node.cli("push", tar, check=False)
-    assert p.returncode != 0 and b"USER: '1000650000' is no user of a sandbox" in p.stderr, p
+    assert p.returncode != 0 and b"USER: '1000650000' is not a valid user" in p.stderr, p
     assert shared_node.http("GET", "/v2/openshift/manifests/1").status == 404
 
 

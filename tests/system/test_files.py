@@ -211,7 +211,7 @@ def test_what_cannot_be_handed_on(node):
                   triggers={"after": [{"jobs": ["plain", "makes"], "payload": "output"}]})
     assert '"output" is for one job' in problem["detail"]
     put(node, "hopes", triggers={"after": [{"job": "plain", "payload": "files"}]})
-    assert "none to hand on" in node.http("GET", "/v1/jobs/hopes/lacks").json()["lacks"][0]
+    assert "no files to pass" in node.http("GET", "/v1/jobs/hopes/lacks").json()["lacks"][0]
 
 
 def test_too_many_bytes_and_forgetting(node_with_image):

@@ -89,8 +89,8 @@ def test_zips_that_are_refused(iron):
     for file, words in ((zip_of({"a/../../x": ""}), "leads out"), (zip_of({"/x": ""}), "leads out"),
                         (zip_of({"l": ("/etc", stat.S_IFLNK | 0o777)}), "link"),
                         (claiming(0xF0000000), "when unpacked"), (claiming(10), "damaged"),
-                        (good.replace(b"text", b"test"), "damaged"), (b"", "no zip"),
-                        (repr(good).encode(), "Python's text")):
+                        (good.replace(b"text", b"test"), "damaged"), (b"", "not a zip"),
+                        (repr(good).encode(), "Python string")):
         r = iron.upload({"name": "bad", "image": IMAGE}, file)
         assert r.status == 400 and words in r.json()["msg"], r.body
     assert "push it first" in iron.upload({"image": "no/such"}, good).json()["msg"]

@@ -183,7 +183,7 @@ def test_a_node_that_is_catching_up_admits_only_with_a_new_token(site):
         "curl", "-s", "--noproxy", "*", "--cacert", site.ca_file(), "-X", "POST", "-H",
         f"Authorization: Bearer {site.made['join_token'].split('.')[0]}",
         f"https://{a.addr}/v1/join").stdout
-    assert "not in step with its cluster" in old
+    assert "not synchronized with its cluster" in old
     token = a.cli("token", "create", "--name", "again", "--scope", "join").stdout.decode().strip()
     b.setup("join", a.ip, "--token", token)
     site.await_members([a, b.start()])

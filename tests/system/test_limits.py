@@ -175,7 +175,7 @@ def test_a_start_on_a_full_disk(small_disk):
     else:
         node.wait_ready(40)
     assert node.run(run)["state"] == "succeeded"
-    assert "message that is none" not in node.log()
+    assert "malformed message" not in node.log()
     works_again(node)
 
 
@@ -212,10 +212,10 @@ def test_a_run_without_a_slot_rests(make_node, image_tar):
     for group in groups:
         os.rmdir(group)
     run = node.http("POST", "/v1/runs", shell("true")).json()["id"]
-    wait_for(lambda: "make cgroup" in node.log())
+    wait_for(lambda: "create cgroup" in node.log())
     time.sleep(3)
     assert node.run(run)["ended_at"] is None
-    assert 1 <= node.log().count("make cgroup") <= 10, node.log()[-3000:]
+    assert 1 <= node.log().count("create cgroup") <= 10, node.log()[-3000:]
 
 
 def test_nice(shared_node, image):

@@ -109,7 +109,7 @@ def test_encrypted_and_rotated(make_node, tmp_path):
 
     key_file(tmp_path, "keys", "nonsense")
     a.reload()
-    wait_for(lambda: "keys stay as they were" in a.log(), 10)
+    wait_for(lambda: "keys were not reloaded" in a.log(), 10)
     assert states(a)["n1"] == "alive"
     pid = a.agent_pid()
     os.kill(pid, signal.SIGKILL)  # the next agent process begins with the keys that were good

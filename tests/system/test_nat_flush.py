@@ -68,7 +68,7 @@ def test_removed_rules_are_made_again_at_once(lab, fresh):  # noqa: F811
     box = fresh()
     unprotected(lab, box)
     assert flushed_often(lab, box) == ["world yes node no"]
-    assert box.log_text().count("it is there again") >= 10
+    assert box.log_text().count("it has been restored") >= 10
 
 
 def test_each_run_has_its_own_list_again(lab, fresh):  # noqa: F811

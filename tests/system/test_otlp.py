@@ -224,7 +224,7 @@ def test_tls_and_headers_that_change(node_with_image, receiver, tmp_path):
         headers.write_text(text)
         node.reload()
         wait_for(lambda: node.log().count("SIGHUP: ") == n)
-    assert "headers stay as they were: otlp.headers_file: line 1" in node.log()
+    assert "headers were not reloaded: otlp.headers_file: line 1" in node.log()
     of_run(collector, "traces", call(node, "work"), 4)
     assert (collector.came[1][1]["X-Key"], collector.came[1][1]["Authorization"]) == ("new", None)
     assert KEY not in node.log()
@@ -232,7 +232,7 @@ def test_tls_and_headers_that_change(node_with_image, receiver, tmp_path):
 
 @pytest.mark.parametrize("endpoint, said", [
     ("localhost:4318", "https:// or http://"), (f"http://joe:{KEY}@localhost", "otlp.headers_file"),
-    ("http://localhost:4318/v1/traces", "ends before /v1")], ids=["scheme", "account", "path"])
+    ("http://localhost:4318/v1/traces", "end before /v1")], ids=["scheme", "account", "path"])
 def test_a_wrong_endpoint_is_refused(shared_node, endpoint, said):
     p = shared_node.cli("config", "check", "--node.user=nobody", f"--otlp.endpoint={endpoint}",
                         check=False)

@@ -103,7 +103,7 @@ def images(world, others):
         return world.red.http("POST", f"/v2/red-x/blobs/uploads/?digest=sha256:{digest}", blob,
                               basic(world.red.token))
     answer, taken = until_refused(push, 14)
-    assert b"has its share of the image store" in answer.body and taken == 6
+    assert b"has used up its share of the image store" in answer.body and taken == 6
     others.go_on()
 
 

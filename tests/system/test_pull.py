@@ -193,7 +193,7 @@ def test_redirects(registry, certificate, make_node):
                      registry__ca_file=certificate / "ca.pem")
     before = len(registry.asked)
     p = node.cli("submit", "hub/lab/busybox:1", "--wait", check=False)
-    assert p.returncode == 125 and b"from TLS" in p.stderr and len(registry.asked) == before
+    assert p.returncode == 125 and b"from https" in p.stderr and len(registry.asked) == before
     secure.close()
 
 

@@ -91,7 +91,7 @@ def test_a_run_says_that_it_waits_and_goes_on_when_the_quota_does(world):
     admin.everywhere("all know of that run", "/v1/quotas",
                      lambda a: shown(a, "wait-")["used"]["runs"] == 1)
     second, third = admin.submit("wait-a", at=2), admin.submit("wait-a", at=2)
-    waits(world, second, "1 of 1 runs are at work")
+    waits(world, second, "1 of 1 runs are active")
     assert b"the run waits for the quota of 'wait-'" in admin.cli("explain", second).stdout
     assert "the quota of 'wait-'" in admin.ok("GET", f"/v1/runs/{third}")["detail"]
     used = {"runs": 1, "queued": 2, "memory_bytes": 64 << 20, "disk_bytes": 0}

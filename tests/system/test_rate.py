@@ -138,9 +138,9 @@ def test_a_batch_keeps_to_the_rate(node_with_image):
 
 def test_rates_that_cannot_be(node_with_image):
     node = node_with_image()
-    for fields, problem in (({"rate": "0/m"}, "rate: at least 1; 'agent pause JOB' holds a job"),
+    for fields, problem in (({"rate": "0/m"}, "rate: must allow at least 1 start; 'agent pause"),
                             ({"rate": 10}, 'rate: must be a text such as "10/m", not an integer'),
-                            ({"rate": "10/fortnight"}, "rate: '10/fortnight' is no rate"),
+                            ({"rate": "10/fortnight"}, "rate: '10/fortnight' is not a rate"),
                             ({"rate_per_key": "5/s"}, "rate_per_key: needs a profile_key")):
         r = node.http("PUT", "/v1/jobs/sync", {"image": "lab/busybox:1", **fields})
         assert r.status == 422 and problem in r.json()["detail"], r.body

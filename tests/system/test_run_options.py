@@ -112,13 +112,13 @@ def test_a_delayed_run_can_be_cancelled(node):
     ({"timeout": "soon"}, 400, "timeout: 'soon' is not a duration"),
     ({"priority": 101}, 400, "priority"),
     ({"delay": "91d"}, 400, "delay"),
-    ({"at": "2999-01-01T00:00:00Z"}, 400, "at: 90 days from now are the most"),
+    ({"at": "2999-01-01T00:00:00Z"}, 400, "at: must be at most 90 days from now"),
     ({"at": "2027-01-01T08:00"}, 400, "is not a time with its offset"),
     ({"delay": "1m", "at": "2027-01-01T08:00Z"}, 400, "delay, at: only one of them"),
     ({"image": "a:1"}, 400, "image: cannot be changed for one run"),
     ({"pids": 7}, 400, "pids: cannot be changed for one run"),
     ({"arg": ["x"]}, 400, 'did you mean "args"'),
-    ({"labels": {str(n): "x" for n in range(16)}}, 400, "with the job's there are 17 labels"),
+    ({"labels": {str(n): "x" for n in range(16)}}, 400, "the job's labels there are 17 labels"),
     ({"env": {"A": "x" * 8192}}, 414, "longer than"),
 ])
 def test_bad_options(node, options, status, said):

@@ -89,7 +89,7 @@ def test_an_order_that_init_has_no_room_for(fresh, again):
         room(1000)
     end = box.wait_ended(r)
     assert (end["reason"], end["exit_code"]) == ("stopped", 3 if again else 137), end
-    assert again or time.monotonic() - before >= 0.5 and "no order" in end["text"]
+    assert again or time.monotonic() - before >= 0.5 and "not accept" in end["text"]
 
 
 def test_core_limit_of_the_unit(fresh):
@@ -355,7 +355,7 @@ def test_isolated_from_sibling_threads(fresh):
     end, out, _ = run(box, "probe_abuse", "cookie", isolate=True)
     if b"EINVAL" in kernel:
         assert (end["reason"], end["exit_code"], out) == ("setup", 125, b""), end
-        assert "sibling threads" in end["text"]
+        assert "core scheduling" in end["text"]
     elif b"ENODEV" in kernel:
         assert out == kernel, end
     else:

@@ -147,7 +147,7 @@ def test_an_order_beside_full_queues(box):
     assert int(box.output(r).split()[1]) <= 16384 + 16
     box.send(sc.encode(sc.STOP, r, 1))
     e = box.wait_ended(r, 10)
-    assert e["reason"] == "stopped" and "no order" not in e["text"], e
+    assert e["reason"] == "stopped" and "not accept" not in e["text"], e
 
 
 def test_an_id_that_no_slot_has(box):

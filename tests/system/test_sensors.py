@@ -150,7 +150,7 @@ def test_each_message(sensing, broker):
     assert (len(runs_of(sensing, "all")), len(runs_of(sensing, "single"))) == (4, 3)
     p = sensing.http("PUT", "/v1/jobs/no", {"image": "lab/busybox:1", "triggers": {
         "sensors": [{"node": "load1"}]}})
-    assert p.status == 422 and b"at which readings does it go off" in p.body, p.body
+    assert p.status == 422 and b"condition on which the sensor fires" in p.body, p.body
 
 
 def test_devices_write_readings_and_topics_as_they_like(sensing, broker):
@@ -243,7 +243,7 @@ def test_a_sensor_that_can_make_nothing_of_what_comes(sensing, broker):
     subscribed(sensing, "room/+")
     broker.publish("room/1", '{"celsius": 85}')
     wait_for(problem)
-    assert problem() == "its condition makes nothing of 'room/1': value is an object of 1"
+    assert problem() == "its condition cannot be evaluated for 'room/1': value is an object of 1"
     assert b"an object of 1" in sensing.cli("trigger", "ls").stdout
     assert b"hot is not started by its sensor" in sensing.cli("status").stdout
     again(sensing, sensing.kill)
@@ -325,7 +325,7 @@ def test_a_broker_that_is_not_there_yet(node_with_image, broker):
     broker.stop()
     node = node_with_image(mqtt__url=f"mqtt://localhost:{broker.port}")
     put(node, "later", "cat", triggers={"sensors": [{"mqtt": "later", "when": "value > 1"}]})
-    wait_for(lambda: "'later': it is not reached" in node.log(), 20)
+    wait_for(lambda: "'later': it cannot be reached" in node.log(), 20)
     broker.start()
     subscribed(node, "later")
     broker.publish("later", 2)
@@ -367,7 +367,7 @@ def test_a_broker_url_that_is_none(make_node):
     node = make_node(start=False, mqtt__url=f"http://127.0.0.1:{free_port()}")
     node.start(wait=False)
     assert node.process.wait(20) != 0
-    assert "mqtt.url begins with mqtt:// or mqtts://" in node.log()
+    assert "mqtt.url must begin with mqtt:// or mqtts://" in node.log()
 
 
 def test_a_broker_whose_certificate_has_an_authority_of_its_own(make_node, tmp_path):
@@ -407,7 +407,7 @@ def test_a_login_and_its_refusal(make_node, tmp_path):
                                       stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         for text, said in (("pw-one\nsecond line\n", "connected to the broker"),
-                           ("pw-two\n", "it does not let this user in")):
+                           ("pw-two\n", "it does not authorize this user")):
             node = make_node(start=False, mqtt__url=f"mqtt://127.0.0.1:{broker.port}",
                              mqtt__username="joe")
             (node.dir / "password").write_text(text)

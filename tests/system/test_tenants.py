@@ -260,7 +260,7 @@ def test_a_tenants_tags_leave_room_for_the_others(world):
     def http(method, path, body=None, headers=None):
         return lime.http(method, path, body, {**basic(lime.token), **(headers or {})})
     r, count = fill_with_tags(http, "lime-image", http("GET", "/v2/lime-image/manifests/1"))
-    assert r.status == 507 and b"has its share" in r.body and 10_000 < count < 13_000
+    assert r.status == 507 and b"used up its share" in r.body and 10_000 < count < 13_000
     world.admin.push(world.directory, "public/more:1")
     lime.ok("DELETE", "/v1/images/lime-image")
     lime.push(world.directory, "lime-image:2")

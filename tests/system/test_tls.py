@@ -287,7 +287,7 @@ def test_renewal_and_rotation_without_restart(make_node, tmp_path):
     good = key.read_bytes()
     authority.issue("other")
     key.write_bytes((tmp_path / "other.key").read_bytes())
-    wait_for(lambda: "not the certificate's" in node.log())
+    wait_for(lambda: "does not match the certificate" in node.log())
     assert served_serial(node, authority.context()) == third
     assert node.agent_pid() == pid
     # Nor does it keep the next agent process from beginning.

@@ -156,7 +156,7 @@ def test_schedules_of_elsewhere_are_kept_as_every_release_reads_them(busy):
     assert listed[6]["next"] == [{"at": "2030-07-01T08:00:00.000000Z",
                                   "local": "2030-07-01T10:00:00+02:00"}]
     r = put(busy, "report", triggers={"schedules": [{"cron": "0 0 * * * /bin/x"}]}, status=(422,))
-    assert "the program is `command`" in r["detail"], r
+    assert "the program goes into `command`" in r["detail"], r
 
 
 def test_lines_of_everyday_crontabs(node):
@@ -227,7 +227,7 @@ def test_a_circle_of_two_that_came_at_once_does_not_run_for_ever(busy):
     assert {j["name"] for j in busy.http("GET", "/v1/jobs").json()["jobs"]} == {"hen", "egg"}
     trigger(busy, "hen")
     ended_runs(busy, "hen", 1)
-    wait_until("the circle is noticed", lambda: b"in a circle" in busy.cli("status").stdout)
+    wait_until("the circle is noticed", lambda: b"form a cycle" in busy.cli("status").stdout)
     time.sleep(1)
     assert len(runs_of(busy, "hen") + runs_of(busy, "egg")) == 1
 
@@ -296,13 +296,13 @@ def test_documents_that_cannot_be(busy):
         put(busy, "good", triggers={"schedules": [{"cron": "@daily", "time_zone": name}]})
     put(busy, "first", triggers={"after": [{"job": "second"}]})
     r = put(busy, "second", status=(422,), triggers={"after": [{"job": "first"}]})
-    assert "circle" in r["errors"][0]["detail"]
+    assert "cycle" in r["errors"][0]["detail"]
     # As long as you like, and with two ways from each job to the next: 2^80 in all.
     for i in range(1, 81):
         put(busy, f"link{i}", triggers={"after": [{"job": f"link{i - 1}"},
                                                   {"job": f"link{i - 1}", "on": "failed"}]})
     r = put(busy, "link0", status=(422,), triggers={"after": [{"job": "link80"}]})
-    assert "circle" in r["errors"][0]["detail"]
+    assert "cycle" in r["errors"][0]["detail"]
 
 
 # ---- secrets, web hooks, events ----
@@ -386,7 +386,7 @@ def test_hook_test_prints_what_the_sender_would_do(hooked):
     assert b" -H 'X-A: it'\\''s' -H 'X-B: 2' " in hooked.cli(
         "hook", "test", "deploy/github", "-H", "X-A: it's", "-H", "X-B: 2").stdout
     p = hooked.cli("hook", "test", "deploy/github", "-H", "@file", check=False)
-    assert p.returncode == 2 and b"'@file' is no header" in p.stderr
+    assert p.returncode == 2 and b"'@file' is not a header" in p.stderr
 
 
 def test_secrets_are_never_shown(hooked):
@@ -636,7 +636,7 @@ def test_a_test_shows_what_each_part_met(many):
               for x in ("-H", f"ce-{n}")]
     assert ask("e", *binary, body=b'{"price":9}')[1].endswith("payload.price is 9\n")
     p = many.cli("trigger", "test", "t/h", "-H", "no header", check=False)
-    assert p.returncode == 1 and b"'no header' is no header" in p.stderr
+    assert p.returncode == 1 and b"'no header' is not a header" in p.stderr
 
 
 def test_a_missing_member_is_neither_equal_nor_unequal(node):
@@ -656,14 +656,14 @@ def test_senders_hear_which_part_did_not_hold(many):
     r = many.http("POST", "/v1/hooks/t/h?key=wrong", b"{}")
     assert r.status == 200 and r.json() == {
         "accepted": False,
-        "detail": "the condition does not hold: query.key is not what it asks for"}
+        "detail": "the condition does not hold: query.key does not have the required value"}
     r = many.http("POST", "/v1/hooks/t/h?key=s3cret", b"{}")
     assert 'payload[\'a "b"\']' in r.json()["detail"]
     r = many.http("POST", "/v1/events", json.dumps(event(type="t", data={"n": 1})),
                   {"Content-Type": "application/cloudevents+json"})
     assert r.json() == {"runs": [], "matched": 0, "ignored": [{
         "job": "t", "name": "e",
-        "detail": "the condition does not hold: payload.n is not what it asks for"}]}
+        "detail": "the condition does not hold: payload.n does not have the required value"}]}
 
 
 def test_names_that_are_not_clear(many):

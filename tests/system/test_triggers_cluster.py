@@ -127,7 +127,7 @@ def test_a_schedule_goes_on_when_its_run_was_taken_over(own_cluster):  # noqa: F
         wait_for(lambda: any("is this node's now" in n.log() for n in others), 60, 0.1)
     finally:
         os.kill(pid, signal.SIGCONT)
-    wait_for(lambda: "this node lets it go" in node.log(), 30, 0.1)
+    wait_for(lambda: "this node drops it" in node.log(), 30, 0.1)
     (run,) = before
     taker = next(n for n in others if "is this node's now" in n.log())
     state = taker.http("GET", f"/v1/runs/{run}").json()["state"]

@@ -234,7 +234,7 @@ def test_what_a_job_writes_to_a_volume_is_not_its_disk(node):
     ("sockets", "it holds the socket 'docker.sock'"), ("gone", "find '"),
     ("inner", "it lies below the volume 'outer'"), ("etc", "'/etc' would show jobs '/etc'")])
 def test_a_volume_that_cannot_be_given_is_out(node, name, why):
-    await_log(node, f"volume '{name}' is out: {why}")
+    await_log(node, f"volume '{name}' is unavailable: {why}")
     run = start(node, "true", name, mounts=mount(name))
     await_placement(node, run, f"has no volume '{name}'")
     node.cli("cancel", run)
@@ -250,7 +250,7 @@ def test_a_volume_is_for_the_jobs_that_it_names(node):
 
 
 @pytest.mark.parametrize("mounts, words", [
-    (mount("/srv"), "is a name, no path"), (mount("data", "v"), "mounts[0].at"),
+    (mount("/srv"), "name, not a path"), (mount("data", "v"), "mounts[0].at"),
     (mount("data", "/"), "mounts[0].at"), (mount("data", "/proc/x"), "mounts[0].at"),
     (mount("data", "/a/../../b"), "mounts[0].at"), (mount("data", path="../x"), "must lie below"),
     (mount("data") + mount("all", "/v/in"), "overlap"), (mount("data", ro=True), "mounts[0].ro"),

@@ -75,7 +75,7 @@ TEST(one_for_all)
     assert_string_equal(buf_cstr(&line), "{\"args\":[\"x\"]}\n");
     assert_true(r.count == 7 && r.concurrency == 1);
     assert_int_equal(batch_one(STR("{}"), &r, &line, &e), -EINVAL);
-    assert_string_equal(err_text(&e), "count: a batch has at least one run");
+    assert_string_equal(err_text(&e), "count: a batch needs at least one run");
 }
 
 /* ---- progress ---- */

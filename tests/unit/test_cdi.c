@@ -338,8 +338,8 @@ static const struct {
     { "deviceNodes: [" NODE("gone") "]", "the node /dev/gone is missing" },
     { "deviceNodes: [{path: /dev/gone, type: c, major: 1, minor: 3}]", "is missing on the host" },
     { "deviceNodes: [" NODE("secret") "]", "cannot look at the node /dev/secret (EACCES)" },
-    { "deviceNodes: [" NODE("disk") "]", "no character device" },
-    { "deviceNodes: [{path: /dev/a, type: b}]", "no character device" },
+    { "deviceNodes: [" NODE("disk") "]", "not a character device" },
+    { "deviceNodes: [{path: /dev/a, type: b}]", "not a character device" },
     { "deviceNodes: [{path: /device/a, hostPath: /dev/a}]", "not below /dev" },
     { "deviceNodes: [{path: /dev, hostPath: /dev/a}]", "not below /dev" },
     { "deviceNodes: [" NODE("../etc/a") "]", "has '..'" },
@@ -350,10 +350,10 @@ static const struct {
     { "mounts: [{hostPath: /a, containerPath: /.}]", "is the root directory" },
     { "mounts: [{hostPath: tmpfs, containerPath: /a, type: tmpfs}]", "the type 'tmpfs'" },
     { "mounts: [{hostPath: /a, containerPath: /a, options: [bind, rshared]}]", "the option 'rshared'" },
-    { "mounts: [" MOUNT("/proc/driver/a") "]", "/proc/driver/a belongs to the sandbox" },
-    { "mounts: [{hostPath: /folder, containerPath: /etc}]", "/etc belongs to the sandbox" },
+    { "mounts: [" MOUNT("/proc/driver/a") "]", "/proc/driver/a is reserved for the sandbox" },
+    { "mounts: [{hostPath: /folder, containerPath: /etc}]", "/etc is reserved for the sandbox" },
     { "mounts: [{hostPath: /a, containerPath: /folder/a}, " MOUNT("/folder") "]",
-      "/folder/a lies in the mount at /folder" },
+      "/folder/a is inside the mount at /folder" },
     { "deviceNodes: [{path: /dev/a, permissions: rx}]", "unknown permissions 'rx'" },
     { "intelRdt: {closID: x}", "intelRdt" },
     { "hooks: [" HOOK("chmod, --mode, '700', --path, /dev/dri") "]", "--mode 700" },
@@ -751,7 +751,7 @@ CASE(only_files_of_root_are_read)
     assert_int_equal(problems()->count, 5);
     problem_says(0, in_root("b.json"), "mode 0664");
     problem_says(1, "c.json", "belongs to user 1");
-    problem_says(2, "d.yml", "no regular file");
+    problem_says(2, "d.yml", "not a regular file");
     problem_says(3, "e.json", "more than 1048576 bytes");
     problem_says(4, "f.json", "cannot open");
     assert_int_equal(chmod(root, 0777), 0);

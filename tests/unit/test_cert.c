@@ -89,7 +89,7 @@ TEST(refused)
     assert_int_equal(
         sys_cert_issue(buf_str(&ca.cert), buf_str(&other.key), &r, &out.cert, &out.key, &e),
         -EINVAL);
-    assert_non_null(strstr(e.text, "not its certificate's"));
+    assert_non_null(strstr(e.text, "does not match its certificate"));
     assert_int_equal(sys_cert_issue(STR("x"), buf_str(&ca.key), &r, &out.cert, &out.key, &e),
                      -EINVAL);
     assert_int_equal(sys_cert_issue(buf_str(&ca.cert), STR("x"), &r, &out.cert, &out.key, &e),

@@ -116,8 +116,8 @@ TEST(errors_suggest)
         { "agent stat", "did you mean 'agent status'" },
         { "agent tasks", "did you mean 'agent runs'" },
         { "agent restart", "did you mean 'agent retry'" },
-        { "agent exec x sh", "nobody gets into a run" },
-        { "agent pull x", "images come by 'agent push'" },
+        { "agent exec x sh", "a run cannot be entered" },
+        { "agent pull x", "upload images with 'agent push'" },
     };
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {
         assert_int_equal(parse(cases[i].line), -EINVAL);

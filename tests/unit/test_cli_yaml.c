@@ -104,7 +104,7 @@ TEST(anchors)
             "{\"a\":{\"b\":[1,2]},\"c\":{\"b\":[1,2]},\"d\":[{\"b\":[1,2]},{\"b\":[1,2]}]}\n");
     becomes("a: &x 5\nb: &x 6\nc: *x\n", "{\"a\":5,\"b\":6,\"c\":6}\n");
     bad("a: &x 1\n---\nb: *x\n", "line 3, column 4: there is no anchor '&x'");
-    bad("a: &x [*x]", "within itself");
+    bad("a: &x [*x]", "refers to itself");
     bad("&a a: 1\n*a : 2\n", "cannot be an alias");
     bad("a: &x {b: 1}\n<<: *x\n", "line 2, column 1: '<<' merges in YAML 1.1 only");
     /* Each line is ten times the one before. */
@@ -124,16 +124,16 @@ TEST(refusals)
 {
     bad("a: 1\nb: 2\na: 3\n", "line 3, column 1: 'a' appears twice");
     bad("- {a: 1, 'a': 2}\n", "line 1, column 10: 'a' appears twice");
-    bad("a: !!str 5", "tags are not taken");
-    bad("a: !x {}", "tags are not taken");
+    bad("a: !!str 5", "tags are not supported");
+    bad("a: !x {}", "tags are not supported");
     bad("a:\n\tb: 1\n", "line 2, column 1: a tab");
-    bad("cron: */5 * * * *\n", "line 1, column 7: text that begins with '*' stands in quotes");
-    bad("cron: * * * * *\n", "text that begins with '*' stands in quotes");
-    bad("cron: @every 5m\n", "text that begins with '@' stands in quotes");
+    bad("cron: */5 * * * *\n", "line 1, column 7: text that begins with '*' must be in quotes");
+    bad("cron: * * * * *\n", "text that begins with '*' must be in quotes");
+    bad("cron: @every 5m\n", "text that begins with '@' must be in quotes");
     bad("a: b: c\n", "line 1, column 5");
     bad("a: [1, 2\n", "line 2");
-    bad("{a: 1}: 2\n", "a key is a text");
-    bad("hello", "line 1, column 1: a job's document is wanted");
+    bad("{a: 1}: 2\n", "a key must be a string");
+    bad("hello", "line 1, column 1: expected a job's document");
     bad("a: \"\\0\"", "a NUL byte");
     bad("\xff", "byte 0");
     AUTO_BUF struct buf deep = BUF_INIT(1 << 16);

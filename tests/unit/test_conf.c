@@ -241,7 +241,7 @@ TEST(messages)
     bad("[first]\n\nflag = x", "t.conf:3: unknown key 'flag' in [first]; there is one in [second]");
     bad("[frist]\nname = x", "t.conf:1: unknown section [frist]; did you mean [first]?");
     bad("[other]\n", "t.conf:1: unknown section [other]");
-    bad("name = x", "t.conf:1: 'name' stands before the first [section]");
+    bad("name = x", "t.conf:1: 'name' comes before the first [section]");
     bad("[first]\nname = x\nname = y", "t.conf:3: first.name was set in line 2 already");
     bad("[first]\nname = x\n[second]\n[first]\nname = x",
         "t.conf:5: first.name was set in line 2 already");
@@ -249,9 +249,9 @@ TEST(messages)
     bad("[first]\nname: x", "t.conf:2: expected 'key = value', '[section]' or a comment");
     bad("[first]\n= x", "t.conf:2: there is no key before '='");
     bad("[first]\nname =;x", "t.conf:2: a value cannot begin with ';'");
-    bad("[first\nname = x", "t.conf:1: a section line is '[name]'");
-    bad("[]\n", "t.conf:1: a section line is '[name]'");
-    bad("[first] x\n", "t.conf:1: a section line is '[name]'");
+    bad("[first\nname = x", "t.conf:1: a section line must be '[name]'");
+    bad("[]\n", "t.conf:1: a section line must be '[name]'");
+    bad("[first] x\n", "t.conf:1: a section line must be '[name]'");
     bad("[first]\nname = \xff", "t.conf:2: not valid UTF-8");
     bad("[first]\nname = 12345678901",
         "t.conf:2: first.name: '12345678901' is not allowed; it takes text, at most 10 bytes");

@@ -142,7 +142,7 @@ TEST(a_list_never_outgrows_its_array)
     struct all a;
 
     assert_int_equal(read_text(text, false, &a, &e), -EINVAL);
-    assert_string_equal(err_text(&e), "all: 'points' is not what it should be");
+    assert_string_equal(err_text(&e), "all: 'points' is missing or invalid");
     assert_int_equal(read_text(text, true, &a, NULL), 0);
     assert_int_equal(a.points_len, 2);
 }

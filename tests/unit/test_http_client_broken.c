@@ -180,7 +180,7 @@ TEST(timeouts)
     fd = take(&w);
     shot_land(&s);
     assert_int_equal(s.rc, -ETIMEDOUT);
-    HAS(s.why, "to leave");
+    HAS(s.why, "to be sent");
     (void)close(fd);
     calls_stop(&w);
 }

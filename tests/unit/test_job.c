@@ -198,9 +198,9 @@ static const struct {
     { "\"secrets\":[1]", "secrets[0]", "must be a string" },
     { "\"secrets\":[\"a\",\".b\"]", "secrets[1]", "begin with" },
     { "\"secrets\":{\"a\":\"x/y\"}", "secrets[0]", "letters" },
-    { "\"secrets\":{\"a\":\"x\",\"b\":\"x\"}", "secrets[1]", "twice" },
-    { "\"secrets\":[\"a\",\"a\"]", "secrets[1]", "twice" },
-    { "\"secrets\":{\"a\":{\"env\":\"X\"},\"b\":{\"env\":\"X\"}}", "secrets[1]", "twice" },
+    { "\"secrets\":{\"a\":\"x\",\"b\":\"x\"}", "secrets[1]", "the same" },
+    { "\"secrets\":[\"a\",\"a\"]", "secrets[1]", "the same" },
+    { "\"secrets\":{\"a\":{\"env\":\"X\"},\"b\":{\"env\":\"X\"}}", "secrets[1]", "the same" },
     { "\"secrets\":{\"a\":{\"env\":\"1X\"}}", "secrets[0]", "no digit first" },
     { "\"secrets\":{\"a\":{\"file\":\"x\"}}", "secrets[0]", "or {\"env\"" },
     { "\"secrets\":{\"a\":{\"env\":\"AGENT_RUN_ID\"}}", "secrets[0]", "set by the agent" },
@@ -213,7 +213,7 @@ static const struct {
     { "\"egress\":\"*:443\"", "egress", "must be a list" },
     { "\"egress\":[\"*:443\",7]", "egress[1]", "must be a string" },
     { "\"egress\":[\"*:443\",\"10.0.0.0/8:x\"]", "egress[1]", "1 to 65535" },
-    { "\"egress\":[\"10.0.0.1/8\"]", "egress[0]", "behind its prefix" },
+    { "\"egress\":[\"10.0.0.1/8\"]", "egress[0]", "beyond its prefix" },
     { "\"egress\":[\"http://example.org\"]", "egress[0]", "1 to 65535" },
     { "\"timeout\":\"soon\"", "timeout", "not a duration" },
     { "\"timeout\":0", "timeout", "must be" },
@@ -237,7 +237,7 @@ static const struct {
     { "\"init\":\"no\"", "init", "true or false" },
     { "\"concurrency_per_key\":2", "concurrency_per_key", "needs a profile_key" },
     { "\"rate\":10", "rate", "must be a text such as" },
-    { "\"rate\":\"0/m\"", "rate", "at least 1; 'agent pause JOB'" },
+    { "\"rate\":\"0/m\"", "rate", "at least 1 start; 'agent pause JOB'" },
     { "\"rate_per_key\":\"5/s\"", "rate_per_key", "needs a profile_key" },
     { "\"retries\":{\"max\":101}", "retries.max", "0 to 100" },
     { "\"retries\":{\"max\":-1}", "retries.max", "0 to 100" },
@@ -260,7 +260,7 @@ static const struct {
     { "\"profile_key\":\"header:X Y\"", "profile_key", "header" },
     { "\"profile_key\":\"header:Authorization\"", "profile_key", "credentials" },
     { "\"profile_key\":\"header:X-Amz-Security-Token\"", "profile_key", "credentials" },
-    { "\"payload\":\"x\"", "payload", "belongs to a submit" },
+    { "\"payload\":\"x\"", "payload", "pass it with the submit" },
     { "\"entrypoint\":[],\"command\":[]", "command", "nothing would run" },
 };
 
@@ -353,13 +353,13 @@ TEST(caps_hold)
         at += (size_t)snprintf(big + at, n - at, ",\"x\"");
     }
     (void)snprintf(big + at, n - at, "]}");
-    bad(JOB_REGISTERED, big, "command", "1025 elements; 1024");
+    bad(JOB_REGISTERED, big, "command", "1025 elements; the limit is 1024");
     at = (size_t)snprintf(big, n, "{\"image\":\"a:1\",\"labels\":{\"x\":\"\"");
     for (int i = 0; i < JOB_LABELS_MAX; i++) {
         at += (size_t)snprintf(big + at, n - at, ",\"l%d\":\"\"", i);
     }
     (void)snprintf(big + at, n - at, "}}");
-    bad(JOB_REGISTERED, big, "labels", "17 labels; 16");
+    bad(JOB_REGISTERED, big, "labels", "17 labels; the limit is 16");
     at = (size_t)snprintf(big, n, "{\"image\":\"a:1\",\"labels\":{\"x\":\"\"");
     for (int i = 0; i < 9; i++) {
         at += (size_t)snprintf(big + at, n - at, ",\"l%d\":\"%060d\"", i, i);
@@ -602,9 +602,9 @@ TEST(payloads_are_of_one_offs)
     assert_true(j->has_payload && j->payload_len == 0);
     job_free(j);
     bad(JOB_ONE_OFF, "{\"image\":\"a:1\",\"payload\":\"\",\"payload_base64\":\"\"}",
-        "payload_base64", "already");
+        "payload_base64", "cannot be combined");
     bad(JOB_ONE_OFF, "{\"image\":\"a:1\",\"payload_base64\":\"\",\"payload\":\"\"}", "payload",
-        "already");
+        "cannot be combined");
     static const char *const broken[] = { "A",    "AA",   "AAA",  "A===",     "AAB=", "AB==",
                                           "AA=A", "AAA*", "=AAA", "AA==AAAA", "AA A" };
     for (size_t i = 0; i < ARRAY_LEN(broken); i++) {
@@ -719,7 +719,7 @@ TEST(callers_set_what_the_job_lets_them)
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"callers\":[\"args.x\"]}", "callers[0]", "option");
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"callers\":[\"env.\"]}", "callers[0]", "option");
     bad(JOB_REGISTERED, "{\"image\":\"a:1\",\"callers\":\"args\"}", "callers", "array");
-    bad(JOB_ONE_OFF, "{\"image\":\"a:1\",\"callers\":[]}", "callers", "means nothing");
+    bad(JOB_ONE_OFF, "{\"image\":\"a:1\",\"callers\":[]}", "callers", "only for a registered job");
 }
 
 TEST(normal_form_is_a_fixed_point)

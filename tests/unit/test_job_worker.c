@@ -136,7 +136,7 @@ TEST(what_is_wrong_is_named)
         { HTTP("\"path\":\"/a#b\""), "worker.path", "percent-encoded" },
         { HTTP("\"path\":\"/a\\r\\nX:1\""), "worker.path", "" },
         { "\"worker\":\"http\",\"network\":\"host\"", "network", "loopback" },
-        { "\"worker\":\"http\",\"files\":\"/out\"", "files", "does not go with a worker" },
+        { "\"worker\":\"http\",\"files\":\"/out\"", "files", "cannot be used with a worker" },
     };
     struct job *j = NULL;
 
@@ -152,10 +152,10 @@ TEST(what_is_wrong_is_named)
 TEST(a_call_cannot_change_a_program_that_runs)
 {
     static const struct refusal refusals[] = {
-        { "\"args\":[\"x\"]", "args", "cannot reach a worker" },
-        { "\"command\":[\"x\"]", "command", "cannot reach a worker" },
-        { "\"memory\":\"64MiB\"", "memory", "cannot reach a worker" },
-        { "\"cpus\":1", "cpus", "cannot reach a worker" },
+        { "\"args\":[\"x\"]", "args", "one run of a job with a worker" },
+        { "\"command\":[\"x\"]", "command", "one run of a job with a worker" },
+        { "\"memory\":\"64MiB\"", "memory", "one run of a job with a worker" },
+        { "\"cpus\":1", "cpus", "one run of a job with a worker" },
         { "\"env\":{\"LEVEL\":\"debug\"}", "env.LEVEL", "put it into the payload" },
         { "\"worker\":\"http\"", "worker", "cannot be changed" },
     };

@@ -99,13 +99,13 @@ TEST(malformed_text_names_its_place)
     bad("{\"a\":", "ends too early");
     bad("\"abc", "ends too early");
     bad("tru", "double quotes");
-    bad("[1,,2]", "line 1, column 4: nothing stands before this comma");
+    bad("[1,,2]", "line 1, column 4: a value is missing before this comma");
     bad("[1 2]", "line 1, column 4: parse error");
     bad("{\n  \"a\": 1,\n  \"b\" 2\n}", "line 3, column 7: parse error");
-    bad("{\"a\":1,}", "line 1, column 8: a comma stands before the closing bracket");
-    bad("[1,]", "line 1, column 4: a comma stands before");
-    bad("{a:1}", "line 1, column 2: text and names stand in double quotes");
-    bad("{'a':1}", "not in single ones");
+    bad("{\"a\":1,}", "line 1, column 8: remove the comma before the closing bracket");
+    bad("[1,]", "line 1, column 4: remove the comma before");
+    bad("{a:1}", "line 1, column 2: strings and names need double quotes");
+    bad("{'a':1}", "not single ones");
     bad("nul", "double quotes");
     bad("nulx", "double quotes");
     bad("True", "small letters only");

@@ -128,7 +128,7 @@ SCENARIO(a_successors_cancel_ends_the_run_only_with_its_program)
     script_intercept(1, 2, "check", VIRTUAL_DELIVERED);
     SCRIPT_AWAIT(script_record(1, root).state == RUN_CANCELLED);
     const struct run end = script_record(1, root);
-    assert_null(strstr(end.detail, "does not know"));
+    assert_null(strstr(end.detail, "has no record"));
     virtual_cluster_stop();
 }
 

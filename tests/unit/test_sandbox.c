@@ -255,9 +255,9 @@ TEST(spec_ranges)
         refuse(s, word); \
     } while (0)
     static const struct egress_net outside[] = { { .kind = EGRESS_IP4, .prefix = 33 } };
-    WITH(s.limits.network = SANDBOX_NETWORK_NONE, "destinations");
+    WITH(s.limits.network = SANDBOX_NETWORK_NONE, "egress rules");
     WITH(s.limits.network = (enum sandbox_network)3, "network");
-    WITH(s.egress.limited = false, "not limited");
+    WITH(s.egress.limited = false, "filter is off");
     WITH(s.egress.nets = outside; s.egress.nets_len = 1, "destination 1");
     WITH(s.egress.nets_len = SANDBOX_EGRESS_MAX + 1, "at most");
     WITH(s.attempt = 0, "attempt");

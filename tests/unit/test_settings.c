@@ -164,7 +164,7 @@ TEST(rules_between_keys)
     bad("[sandbox]\nnetwork = nat\nallow_nat = no", "needs sandbox.allow_nat");
     good("[sandbox]\nnat_pool4 = 172.31.0.0/20\nnat_pool6 = none", &s);
     good("[sandbox]\nnat_pool6 = fd12:3456:789a::/64", &s);
-    bad("[sandbox]\nnat_pool4 = 10.0.0.1/8", "behind its prefix");
+    bad("[sandbox]\nnat_pool4 = 10.0.0.1/8", "beyond its prefix");
     bad("[sandbox]\nnat_pool4 = 10.0.0.0/32", "8 to 31");
     bad("[sandbox]\nnat_pool4 = fd00::/48", "8 to 31");
     bad("[sandbox]\nnat_pool6 = fd00::/113", "16 to 112");

@@ -712,11 +712,11 @@ TEST_IN_PLACE(mistakes_in_conf_d_name_their_file)
     put_conf_d(p, "[volumes]\na = /a\n[node]\n", path);
     AUTO_FD int dir = sys_open_dir(p->fd, "agent/conf.d", false);
     put(dir, "x.conf", "slots = 1\n");
-    refused(path, "conf.d/x.conf:1: 'slots' stands before the first [section]");
+    refused(path, "conf.d/x.conf:1: 'slots' comes before the first [section]");
     put(dir, "x.conf", "[node]\nslots = 1\nslots = 2\n");
     refused(path, "conf.d/x.conf:3: node.slots was set in line 2 already");
     put(dir, "x.conf", "[volumes]\na = /b\nb = /c\na = /d\n");
-    refused(path, "conf.d/x.conf:4: volumes.a is there twice");
+    refused(path, "conf.d/x.conf:4: volumes.a appears twice");
     assert_int_equal(unlinkat(dir, "x.conf", 0), 0);
     assert_int_equal(mkfifoat(dir, "x.conf", 0600), 0);
     refused(path, "conf.d/x.conf' is not a regular file");

@@ -366,7 +366,7 @@ TEST(rotation)
     assert_non_null(strstr(e.text, "revocation list"));
     mixed.key = buf_str(&node_b.key);
     assert_int_equal(tls_context_reload(server, &mixed, &e), -EINVAL);
-    assert_non_null(strstr(e.text, "not the certificate's"));
+    assert_non_null(strstr(e.text, "does not match the certificate"));
     assert_int_equal(handshake(&p, client, server, "node-a"), 0); /* as it was */
     pipe_close(&p);
     /* Both authorities are trusted for a while. */

@@ -173,18 +173,18 @@ TEST(bad_files)
     bad("#\n\nci read", "f:3: there is no sha256");
     bad("ci read sha256:" HEX, "64 hex");
     bad("ci read sha256:" HEX "g", "64 hex");
-    bad("ci read sha256:" HEX "1 sha256:" HEX "1", "twice");
-    bad("ci read prefix=a prefix=b sha256:" HEX "1", "twice");
+    bad("ci read sha256:" HEX "1 sha256:" HEX "1", "repeated");
+    bad("ci read prefix=a prefix=b sha256:" HEX "1", "repeated");
     bad("ci read prefix= sha256:" HEX "1", "a prefix has");
     bad("ci read prefix=a* sha256:" HEX "1", "a prefix has");
     bad("ci read expires=tomorrow sha256:" HEX "1", "expires= takes");
-    bad("ci write sha256:" HEX "1", "'write' is no scope");
-    bad("ci sha256:" HEX "1", "is no scope");
+    bad("ci write sha256:" HEX "1", "unknown scope 'write'");
+    bad("ci sha256:" HEX "1", "unknown scope");
     bad("-ci read sha256:" HEX "1", "a token's name");
     bad("c:i read sha256:" HEX "1", "a token's name");
     bad("agt_abc read sha256:" HEX "1", "a token's name");
-    bad("ci admin prefix=a sha256:" HEX "1", "takes no prefix");
-    bad("a read sha256:" HEX "1\na push sha256:" HEX "2", "f:2: the name 'a' is there twice");
+    bad("ci admin prefix=a sha256:" HEX "1", "prefix cannot be combined");
+    bad("a read sha256:" HEX "1\na push sha256:" HEX "2", "f:2: the name 'a' appears twice");
     bad("a read sha256:" HEX "1\nb push sha256:" HEX "1", "f:2: 'b' is the same token as 'a'");
 }
 

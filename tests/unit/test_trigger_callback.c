@@ -66,7 +66,7 @@ TEST(bad_documents_are_named)
         { "[{\"url\":\"http://h\",\"secret\":\"\"}]", "callbacks[0].secret", "name of a secret" },
         { "[{\"url\":\"http://h\",\"on\":\"started\"}]", "callbacks[0].on", "succeeded" },
         { "[{\"url\":\"http://h\",\"on\":[]}]", "callbacks[0].on", "empty" },
-        { "[{\"url\":\"http://h\",\"retries\":3}]", "callbacks[0]", "not a member" },
+        { "[{\"url\":\"http://h\",\"retries\":3}]", "callbacks[0]", "unknown field" },
         { "[1,1,1,1,1,1,1,1,1]", "callbacks", "at most 8" },
     };
 
@@ -408,7 +408,7 @@ TEST(an_empty_attribute_is_not_taken_twice)
     assert_int_equal(trigger_event_from_headers(headers, 5, STR("x"), &ev, &e), 0);
     trigger_event_release(&ev);
     assert_int_equal(trigger_event_from_headers(headers, 6, STR("x"), &ev, &e), -EINVAL);
-    assert_non_null(strstr(err_text(&e), "'note' is there twice"));
+    assert_non_null(strstr(err_text(&e), "'note' appears twice"));
 }
 
 /* Control characters would make a run's document of them six times as long. */

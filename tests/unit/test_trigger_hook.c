@@ -262,7 +262,7 @@ TEST(bad_rules_are_named)
         { "{\"kind\":\"github\",\"prefix\":\"x\"}", "\"hmac\" only" },
         { "{\"kind\":\"slack\",\"tolerance\":\"2d\"}", "tolerance must be" },
         { "{\"kind\":\"hmac\",\"header\":\"X\",\"algorithm\":\"md5\"}", "sha1, sha256, sha512" },
-        { "{\"kind\":\"hmac\",\"header\":\"X\",\"more\":1}", "not a member" },
+        { "{\"kind\":\"hmac\",\"header\":\"X\",\"more\":1}", "not a known field" },
         { "3", "must be one of" },
     };
 

@@ -97,11 +97,11 @@ TEST(what_is_wrong_is_named)
         { "{\"schedule/0\":{\"paylod\":\"\"}}", "trigger_options.schedule/0.paylod",
           "did you mean \"payload\"?" },
         { "{\"schedule/0\":{\"delay\":1}}", "trigger_options.schedule/0.delay",
-          "is not a member here" },
+          "is not a known field" },
         { "{\"hook/push\":{\"env\":{\"HOOK_X\":\"\"}}}", "trigger_options.hook/push.env",
           "choose another name" },
         { "{\"event/hot\":{\"payload\":\"\"}}", "trigger_options.event/hot.payload",
-          "is not a member here" },
+          "is not a known field" },
     };
 
     for (size_t i = 0; i < ARRAY_LEN(cases); i++) {

@@ -435,7 +435,7 @@ static const struct {
     const char *text, *field, *says;
 } bad_documents[] = {
     { "[]", "triggers", "must be an object" },
-    { "{\"cron\":[]}", "triggers.cron", "not a member" },
+    { "{\"cron\":[]}", "triggers.cron", "not a known field" },
     { "{\"schedules\":{}}", "triggers.schedules", "must be an array" },
     { "{\"schedule\":[]}", "triggers.schedule", "did you mean \"schedules\"?" },
     { "{\"schedules\":[{\"cron\":\"@daily\",\"timeZone\":\"UTC\"}]}",
@@ -446,7 +446,7 @@ static const struct {
       "did you mean \"cron\"?" },
     { "{\"hooks\":[{\"verify\":\"none\",\"verfy\":\"\"}]}", "triggers.hooks[0].verfy",
       "did you mean \"verify\"?" },
-    { "{\"schedules\":[{}]}", "triggers.schedules[0].cron", "when is it to run" },
+    { "{\"schedules\":[{}]}", "triggers.schedules[0].cron", "needs its times" },
     { "{\"schedules\":[{\"cron\":\"30 2 31 2 *\"}]}", "triggers.schedules[0].cron", "29 days" },
     { "{\"schedules\":[{\"cron\":\"@daily\",\"overlap\":\"maybe\"}]}",
       "triggers.schedules[0].overlap", "allow, forbid, replace" },
@@ -532,7 +532,7 @@ TEST(near_names_are_known)
         assert_int_equal(json_parse(text, strlen(text), NULL, &doc, NULL), 0);
         assert_int_equal(
             trigger_set_parse(triggers_kinds, json_root(doc), STR("j"), &set, &problems), -EINVAL);
-        assert_null(strstr(problems.items[0].detail, "not a member"));
+        assert_null(strstr(problems.items[0].detail, "not a known field"));
     }
 }
 

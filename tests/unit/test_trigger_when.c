@@ -341,7 +341,7 @@ TEST(bad_conditions_are_named)
         { "value > 1.2.3", "not a number" },
         { "value in 3", "needs a list" },
         { "value in [1, 2", "] is missing" },
-        { "payload.", "behind the dot" },
+        { "payload.", "after the dot" },
         { "payload[x]", "inside [ ]" },
         { "((((((((((((((((((value))))))))))))))))))", "too deep" },
         { "exists(exists(exists(exists(exists(exists(exists(exists(exists(exists(exists(exists("
@@ -351,11 +351,11 @@ TEST(bad_conditions_are_named)
         { "value > 1 AND value < 3", "write `and`" },
         { "body.action == 'x'", "the body is `payload`" },
         { "payload.x === 1", "write == for equal" },
-        { "payload.x == opened", "text stands in quotes" },
+        { "payload.x == opened", "text must be in quotes" },
         { "payload.x.startsWith('a')", "write payload.ref starts_with" },
         { "$.x == 1", "the body is `payload`" },
-        { "payload.x =~ 'a'", "there are no patterns" },
-        { "payload.x matches 'a'", "there are no patterns" },
+        { "payload.x =~ 'a'", "patterns are not supported" },
+        { "payload.x matches 'a'", "patterns are not supported" },
         { "payload.x startsWith 'a'", "write payload.ref starts_with" },
         { "len(payload.x) > 0", "write size(" },
     };

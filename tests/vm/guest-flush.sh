@@ -39,7 +39,7 @@ done
 wait $job
 equal "the world" 40 "$(grep -c world /tmp/said)"
 equal "the node" 0 "$(grep -c node /tmp/said)"
-check "made again" grep -q "it is there again" /tmp/agent.log
+check "made again" grep -q "it has been restored" /tmp/agent.log
 
 # The world sends a line while the launcher stands still, and one when the rules are back.
 mkfifo /tmp/lines

@@ -14,7 +14,7 @@ static bool base_allowed(struct api_call *c, const struct image_ref *base)
     }
     if (base->digest.algo != DIGEST_NONE) { /* a digest matches in any repository */
         api_fail(c, 403, "forbidden_scope",
-                 "a token with a prefix names the base image by its tag, not its digest");
+                 "a token with a prefix must name the base image by its tag, not its digest");
         return false;
     }
     if (!api_tenant_has_image(&t, str_of(base->repository))) {

@@ -526,7 +526,7 @@ void api_batch_output(struct api_call *c)
     }
     wish.as_ended = strcmp(order, "ended") == 0;
     if (order[0] != '\0' && !str_among(str_of(order), "lines ended")) {
-        api_fail(c, 400, "bad_request", "query parameter 'order' is not lines or ended");
+        api_fail(c, 400, "bad_request", "query parameter 'order' must be 'lines' or 'ended'");
     } else if (api_query_flag(c->head->query, "follow", &wish.follow, &e) != 0 ||
                api_query_flag(c->head->query, "logs", &wish.logs, &e) != 0 ||
                api_query_u64(c->head->query, "from", 0, RUN_BATCH_MAX, 0, &first, &e) != 0) {

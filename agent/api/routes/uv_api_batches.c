@@ -136,8 +136,9 @@ void api_batch_retry(struct api_call *c)
     struct ulid id;
 
     if (c->head->has_length && c->head->length > sizeof "{}") {
-        api_fail(c, 400, "bad_request",
-                 "this takes no body: all runs that did not succeed begin again");
+        api_fail(
+            c, 400, "bad_request",
+            "this request takes no body: it retries all runs of the batch that did not succeed");
     } else if (api_param_run(c, &id)) {
         runs_retry(c->api->node, &c->caller, id, false, batch_came, c);
     }

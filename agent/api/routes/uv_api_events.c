@@ -174,7 +174,7 @@ void api_events(struct api_call *c)
     }
     if (!share_take(&c->api->event_clients, API_EVENT_CLIENTS_MAX, &c->as_event_client,
                     c->caller.prefix, 1)) {
-        api_fail(c, 503, "queue_full", "too many clients read events");
+        api_fail(c, 503, "queue_full", "too many clients are reading events; try again later");
         return;
     }
     f = api_state_new(c, sizeof *f, NULL);

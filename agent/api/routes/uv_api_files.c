@@ -52,7 +52,7 @@ static void work_read(void *job)
     struct reading *r = job;
     r->fd = runs_results_open(&r->dirs, r->id, r->attempt, r->bytes);
     if (r->fd < 0) {
-        r->rc = err_set(&r->why, r->fd, "open them");
+        r->rc = err_set(&r->why, r->fd, "cannot open them");
     } else if (r->wanted == WANTED_LIST) {
         r->rc = list_write(r);
     } else if (r->wanted == WANTED_FILE) {
@@ -109,7 +109,7 @@ static void attempts_came(void *arg, const struct answer_error *error, const str
             return;
         }
     }
-    api_fail(c, 410, "gone", "this node keeps nothing of attempt %lu", (unsigned long)r->attempt);
+    api_fail(c, 410, "gone", "this node has no files of attempt %lu", (unsigned long)r->attempt);
 }
 
 static void run_came(void *arg, const struct answer_error *error, const struct run *run,
@@ -120,7 +120,8 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
     if (error != NULL) {
         api_fail_node(c, error);
     } else if (r->attempt > run->attempt) {
-        api_fail(c, 404, "not_found", "the run has %lu attempts", (unsigned long)run->attempt);
+        api_fail(c, 404, "not_found", "no such attempt: the run has %lu attempts",
+                 (unsigned long)run->attempt);
     } else if (r->attempt != 0 && r->attempt < run->attempt) {
         runs_attempts(c->api->node, r->id, attempts_came, c);
     } else if (!run_is_ended(run) && !run_is_batch(run)) {

@@ -82,7 +82,8 @@ static void was_read(void *arg)
         return;
     }
     if (r->rc != 0) {
-        api_fail(c, 502, "bad_result", "the run's output is no result of a function URL: %s",
+        api_fail(c, 502, "bad_result",
+                 "the run's output is not a valid response for a function URL: %s",
                  err_text(&r->error)[0] != '\0' ? err_text(&r->error) : err_name(r->rc));
         return;
     }

@@ -356,7 +356,7 @@ static void first_came(void *arg, const struct answer_error *error, const struct
         mem_equal_ct(keyed, run->request_hash, sizeof keyed)) {
         wait_begin(c, run, true, hash);
     } else {
-        api_fail(c, 404, "unknown_run", "this node has no run of such a call");
+        api_fail(c, 404, "unknown_run", "this node has no run for this invocation");
     }
 }
 

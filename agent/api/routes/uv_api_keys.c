@@ -112,7 +112,8 @@ bool api_join_may(struct api_call *c)
         (fitness_of_node(n) == FITNESS_CATCHING_UP && !has_fresh_token(c)) ||
         (cluster_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");
-        api_fail(c, 503, "starting", "this node is not in step with its cluster yet");
+        api_fail(c, 503, "starting",
+                 "this node has not synchronized with its cluster yet; try again later");
         return false;
     }
     return true;
@@ -196,7 +197,8 @@ static void rotate_body(void *arg, struct http_req *req, int status, struct str 
     const struct json *given = json_get(json_root(doc), "authority");
     if (json_root(doc)->count != (given != NULL ? 1 : 0) ||
         (given != NULL && !json_bool(given, &with_authority))) {
-        api_fail(c, 422, "invalid_document", "the only member is \"authority\": true or false");
+        api_fail(c, 422, "invalid_document",
+                 "the body takes only the field \"authority\": true or false");
         return;
     }
     const int rc = cluster_keyring_rotate(c->api->node, with_authority, &e);

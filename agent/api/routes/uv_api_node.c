@@ -74,7 +74,7 @@ void api_ready(struct api_call *c)
         api_fail(c, 503, doubt == ROSTER_TWIN ? "twin" : "other_cluster", "%s",
                  roster_doubt_text(doubt));
     } else if (!c->api->node->ready || c->api->node->loading) {
-        api_fail(c, 503, "not_ready", "still starting: the store or the launcher is not there yet");
+        api_fail(c, 503, "not_ready", "still starting: the store or the launcher is not ready yet");
     } else if (doubt == ROSTER_NOT_JOINED) {
         api_fail(c, 503, "not_joined", "%s", roster_doubt_text(doubt));
     } else if (c->api->node->draining) {
@@ -289,7 +289,8 @@ static void drain_body(void *arg, struct http_req *req, int status, struct str b
     }
     struct node *n = c->api->node;
     if (!draining && roster_state_of(n, n->id32) == ROSTER_LEAVING) {
-        api_fail(c, 409, "conflict", "this node is leaving: only a restart ends that");
+        api_fail(c, 409, "conflict",
+                 "this node is leaving the cluster; restart it to cancel the leave");
         return;
     }
     if (keep ? roster_state_of(n, n->id32) < ROSTER_LEAVING : !draining && roster_keeps_drain(n)) {

@@ -629,7 +629,8 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         return;
     }
     if (f->attempt_given && f->sel.attempt > run->attempt) {
-        api_fail(c, 404, "not_found", "the run has %lu attempts", (unsigned long)run->attempt);
+        api_fail(c, 404, "not_found", "no such attempt: the run has %lu attempts",
+                 (unsigned long)run->attempt);
         return;
     }
     if (!f->changed) {
@@ -655,7 +656,8 @@ static void follow_start(struct follow *f)
         if (c->watch == NULL) {
             /* Pool: each request has at most one watch, and open requests are limited per
              * prefix. */
-            api_fail(c, 503, "queue_full", "too many watches");
+            api_fail(c, 503, "queue_full",
+                     "too many clients are waiting for runs; try again later");
             return;
         }
     }

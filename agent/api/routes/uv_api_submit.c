@@ -480,8 +480,9 @@ static bool form_read(struct submit *s)
         }
     }
     api_fail(s->call, 415, "unsupported_media_type",
-             "the body is application/x-ndjson (a JSON object for each run), text/plain (a payload "
-             "in each line), or application/json ({\"count\": 1000})");
+             "the body must be application/x-ndjson (a JSON object for each run), "
+             "text/plain (a payload in each line), or application/json ({\"count\": "
+             "1000})");
     return false;
 }
 
@@ -494,7 +495,7 @@ void api_batch_submit(struct api_call *c)
     }
     s->is_batch = true;
     if (body_is_empty(c->head)) {
-        api_fail(c, 400, "bad_request", "a batch has at least one run");
+        api_fail(c, 400, "bad_request", "a batch needs at least one run");
     } else {
         submit_begin(s);
     }

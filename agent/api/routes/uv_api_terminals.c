@@ -163,7 +163,7 @@ void api_terminal_read(struct api_call *c)
     struct api_terminal *t = api_proxy_node(c) ? NULL : terminal_of(c);
 
     if (t != NULL && (t->reader != NULL || !str_eqs(c->head->method, "GET"))) {
-        api_fail(c, 409, "conflict", "a terminal has one reader, which uses GET");
+        api_fail(c, 409, "conflict", "only one client may read a terminal, and it must use GET");
         return;
     }
     struct reader *r = t != NULL ? api_reader_new(c, sizeof *r, NULL) : NULL;

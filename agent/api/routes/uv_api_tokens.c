@@ -59,8 +59,8 @@ static int tokens_gather(struct api *a, struct token_table **ret)
         return g.rc;
     }
     if (g.bad + g.clashing > 0) {
-        log_warn("tokens: %u of the cluster's are not readable here, %u have the name or the hash "
-                 "of another",
+        log_warn("tokens: %u of the cluster's tokens cannot be read by this node, and %u "
+                 "duplicate the name or the hash of another token",
                  g.bad, g.clashing);
     }
     *ret = g.table;
@@ -153,7 +153,7 @@ static void tokens_renew(struct api *a)
 {
     struct token_table *next = NULL;
     if (a->file_tokens != NULL && tokens_gather(a, &next) != 0) {
-        log_error("tokens stay as they were: out of memory");
+        log_error("cannot reload the tokens: out of memory");
         return;
     }
     a->tokens = token_table_free(a->tokens);
@@ -177,7 +177,7 @@ int api_tokens_start(struct api *a, struct token_table *tokens, struct err *e)
 {
     a->file_tokens = tokens;
     if (tokens != NULL && tokens_gather(a, &a->tokens) != 0) {
-        return err_set(e, -ENOMEM, "gather the tokens");
+        return err_set(e, -ENOMEM, "cannot gather the tokens");
     }
     a->node->tokens = a->tokens;
     a->node->tenant_check = api_tenant_check_job;
@@ -197,8 +197,8 @@ bool api_tokens_in_use(struct api_call *c)
 {
     if (c->api->file_tokens == NULL) {
         api_fail(c, 409, "no_tokens",
-                 "this node asks nobody for a token: set auth.tokens_file (one admin token of "
-                 "'agent token new' in it is enough) and start it again");
+                 "authentication is off on this node: set auth.tokens_file (one admin token "
+                 "of 'agent token new' in it is enough) and restart the node");
         return false;
     }
     return true;
@@ -242,9 +242,9 @@ static void made_wipe(void *made)
 static bool write_ok(struct api_call *c, int status)
 {
     if (status == -ENOSPC || status == -EDQUOT) {
-        api_fail(c, 507, "disk_full", "the token could not be kept: the disk is full");
+        api_fail(c, 507, "disk_full", "the token could not be stored: the disk is full");
     } else if (status != 0) {
-        api_fail(c, 500, "internal", "the token could not be kept: %s", err_name(status));
+        api_fail(c, 500, "internal", "the token could not be stored: %s", err_name(status));
     }
     return status == 0;
 }
@@ -391,7 +391,8 @@ void api_token_restore(struct api_call *c, struct str name, const struct json *v
     }
     if (!json_str(value, &line) || token_line_parse(str_trim(line), &t, NULL) != 0 ||
         !str_eqs(name, t.name)) {
-        api_fail(c, 422, "invalid_token", "value: must be the line of the token of that name");
+        api_fail(c, 422, "invalid_token",
+                 "value: must be this token's line, in the format of auth.tokens_file");
         return;
     }
     const struct token *named = token_table_named(all, name);
@@ -435,8 +436,9 @@ void api_token_revoke(struct api_call *c)
     }
     if (token_table_named(c->api->file_tokens, name) != NULL) {
         api_fail(c, 409, "file_token",
-                 "'%.64s' stands in auth.tokens_file of this node: remove its line from that file. "
-                 "A token of the cluster with that name stays valid until you revoke it afterwards",
+                 "'%.64s' is listed in auth.tokens_file of this node: remove its line from "
+                 "that file. A token of the cluster with that name stays valid until you "
+                 "revoke it afterwards",
                  c->param);
     } else if (token_table_named(c->api->tokens, name) == NULL) {
         api_fail(c, 404, "unknown_token", "no token '%.64s'", c->param);

@@ -332,7 +332,7 @@ static void sign_body(void *arg, struct http_req *req, int status, struct str bo
     }
     const char *secret = triggers_hook_secret(c->api->node, job, hook);
     if (secret[0] != '\0' && !api_tenant_sees(c, secret)) {
-        api_fail(c, 403, "forbidden", "the hook's secret is not one of this tenant's");
+        api_fail(c, 403, "forbidden", "the hook's secret does not belong to this tenant");
         return;
     }
     int rc = triggers_hook_sign(c->api->node, job, hook, body, &lines, &e);
@@ -617,7 +617,8 @@ static bool secret_name_ok(struct api_call *c)
     if (job_name_ok(str_of(c->param))) {
         return true;
     }
-    api_fail(c, 422, "bad_name", "a secret's name is letters, digits, '.', '_', '-', at most %d",
+    api_fail(c, 422, "bad_name",
+             "a secret's name must consist of letters, digits, '.', '_', '-', at most %d",
              JOB_NAME_MAX);
     return false;
 }
@@ -631,7 +632,7 @@ static void secret_body(void *arg, struct http_req *req, int status, struct str 
     }
     body = text_unmarked(body);
     if (body.n == 0) {
-        api_fail(c, 422, "empty", "a secret has 1 to %d bytes", CLUSTER_SECRET_MAX);
+        api_fail(c, 422, "empty", "a secret must have 1 to %d bytes", CLUSTER_SECRET_MAX);
         return;
     }
     struct err e = { .code = 0 };

@@ -47,11 +47,11 @@ static int take_line(struct str line, struct cli_ca_entry *entry, struct err *e)
     memset(entry, 0, sizeof(*entry));
     if (!str_split(&line, ' ', &word) || !serial_ok(word) ||
         str_copy(entry->serial, sizeof(entry->serial), word) != 0) {
-        return err_say(e, -EINVAL, "a line begins with a serial number in hex");
+        return err_say(e, -EINVAL, "each line must begin with a serial number in hex");
     }
     if (!str_split(&line, ' ', &word) || word.n == 0 ||
         str_copy(entry->name, sizeof(entry->name), word) != 0) {
-        return err_say(e, -EINVAL, "behind the serial number a name is wanted");
+        return err_say(e, -EINVAL, "expected a name after the serial number");
     }
     while (str_split(&line, ' ', &word)) {
         if (word.n > 0 && take_option(word, entry) != 0) {
@@ -60,7 +60,7 @@ static int take_line(struct str line, struct cli_ca_entry *entry, struct err *e)
         }
     }
     if (entry->until_s == 0 || entry->by[0] == '\0') {
-        return err_say(e, -EINVAL, "until= and by= are wanted");
+        return err_say(e, -EINVAL, "until= and by= are required");
     }
     return 0;
 }
@@ -74,7 +74,7 @@ int cli_ca_add(struct cli_ca_list *list, const struct cli_ca_entry *entry, struc
         size_t cap = list->cap == 0 ? 16 : list->cap * 2;
         struct cli_ca_entry *items = mem_realloc(list->items, cap * sizeof(*items));
         if (items == NULL) {
-            return err_set(e, -ENOMEM, "list certificates");
+            return err_set(e, -ENOMEM, "cannot list certificates");
         }
         list->items = items;
         list->cap = cap;

@@ -43,7 +43,7 @@ static int blob_note(struct saving *s, const char *path, struct err *e)
         mem_free(copy);
         s->broken = true;
         return rc == -ENOBUFS ? err_say(e, rc, "a backup takes %d blobs at most", BLOBS_MAX)
-                              : err_set(e, rc, "write the backup");
+                              : err_set(e, rc, "cannot write the backup");
     }
     return 0;
 }
@@ -53,7 +53,7 @@ static int blob_chunk(void *arg, struct str data, struct err *e)
     struct saving *s = arg;
 
     if (data.n > s->left) {
-        return err_say(e, -EBADMSG, "it is longer than its manifest says");
+        return err_say(e, -EBADMSG, "the blob is longer than its manifest says");
     }
     s->left -= data.n;
     digest_ctx_update(s->hash, data.p, data.n);
@@ -237,7 +237,7 @@ static int page_get(struct saving *s, const char *kind, const char *after, struc
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
     int rc = cli_http_call(s->ctx->http, &req, text, &status, e);
     if (rc == 0 && status == 404) {
-        return err_say(e, -ENOTSUP, "the node at %s makes no backup of its cluster: upgrade it",
+        return err_say(e, -ENOTSUP, "the node at %s is too old to back up its cluster: upgrade it",
                        s->ctx->addr);
     }
     if (rc == 0 && status != 200) {

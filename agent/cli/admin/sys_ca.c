@@ -53,7 +53,7 @@ static int days_of(const struct cli_ctx *ctx, unsigned fallback, unsigned *ret, 
     const char *text = cli_args_value(&ctx->args, "days");
     uint64_t n = fallback;
     if (text != NULL && str_u64_in(str_of(text), 1, DAYS_MAX, &n) != 0) {
-        return err_say(e, -EINVAL, "--days '%s': 1 to %d is wanted", text, DAYS_MAX);
+        return err_say(e, -EINVAL, "--days '%s': expected 1 to %d", text, DAYS_MAX);
     }
     *ret = (unsigned)n;
     return 0;
@@ -65,7 +65,8 @@ static int ca_lock(struct ca *ca, struct err *e)
 {
     ca->dir = open(ca->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (ca->dir < 0) {
-        return err_set(e, -errno, "open '%s' ('agent ca init' makes an authority)", ca->path);
+        return err_set(e, -errno, "cannot open '%s' ('agent ca init' makes an authority)",
+                       ca->path);
     }
     return flock(ca->dir, LOCK_EX) == 0 ? 0 : err_set(e, -errno, "lock '%s'", ca->path);
 }
@@ -99,7 +100,7 @@ static int list_write(const struct ca *ca, struct err *e)
     AUTO_BUF struct buf text = BUF_INIT(CLI_CA_FILE_MAX);
     cli_ca_write(&ca->list, &text);
     return buf_error(&text) != 0
-               ? err_set(e, buf_error(&text), "list certificates")
+               ? err_set(e, buf_error(&text), "cannot list certificates")
                : sys_write_file_atomic(ca->dir, "issued", text.data, text.len, 0600, e);
 }
 
@@ -109,7 +110,7 @@ static int crl_of(const struct ca *ca, const char *serial, struct str cert, stru
     struct sys_cert_revoked *list = mem_calloc(ca->list.len + 1, sizeof(*list));
     size_t n = 0;
     if (list == NULL) {
-        return err_set(e, -ENOMEM, "make a revocation list");
+        return err_set(e, -ENOMEM, "cannot create a revocation list");
     }
     for (size_t i = 0; i < ca->list.len; i++) {
         const struct cli_ca_entry *entry = &ca->list.items[i];
@@ -490,7 +491,7 @@ static int ca_show(struct ca *ca, struct err *e)
         rc = cli_table_render(&t, &ctx->view);
     }
     cli_table_release(&t);
-    return rc == 0 ? 0 : err_set(e, rc, "print the list");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot print the list");
 }
 
 /* ---- the command ---- */
@@ -529,7 +530,7 @@ int cli_cmd_ca(struct cli_ctx *ctx)
         }
         return cli_print(ctx, CLI_EXIT_OK);
     }
-    return cli_fail(CLI_EXIT_USAGE, "'agent ca %s': init, issue, revoke, rotate and show are known",
+    return cli_fail(CLI_EXIT_USAGE, "'agent ca %s': expected init, issue, revoke, rotate or show",
                     ctx->args.pos[0]);
 }
 

@@ -203,7 +203,7 @@ static int ask_as_user(void *arg, struct buf *out, struct err *e)
     struct attempt *a = arg;
     char program[SETTINGS_PATH_MAX];
 
-    (void)err_say(&a->worst, -EHOSTUNREACH, "cluster.join leads to no address");
+    (void)err_say(&a->worst, -EHOSTUNREACH, "cluster.join resolves to no address");
     for (struct str rest = str_of(a->settings->cluster.join), place;
          str_split(&rest, ',', &place);) {
         if (settings_place_program(place, program) ? ask_program(a, program, out)
@@ -229,7 +229,7 @@ static int ask_patiently(struct attempt *a, unsigned seconds, struct buf *out, s
             return rc;
         }
         if (seconds == 0 && pause_s == 1) {
-            log_warn("this node has not joined yet: %s; trying on", err_text(e));
+            log_warn("this node has not joined yet: %s; retrying", err_text(e));
         }
         sys_sleep_ms(pause_s * 1000);
     }

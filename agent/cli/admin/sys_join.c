@@ -349,7 +349,7 @@ static int init(struct cli_ctx *ctx, struct setup *s, struct err *e)
          token_add(&s->keys,
                    (struct token){ .name = "join", .scopes = TOKEN_JOIN, .expires_us = expires_us },
                    join) != 0)) {
-        rc = err_set(e, -ENOMEM, "make the first tokens");
+        rc = err_set(e, -ENOMEM, "cannot create the first tokens");
     }
     rc = rc == 0 ? cli_keyring_store(&s->settings, &s->keys, e) : rc;
     if (rc == 0) { /* the tokens are valid now, so print them even if a later step fails */

@@ -121,5 +121,5 @@ int cli_cmd_key(struct cli_ctx *ctx)
     }
     return strcmp(verb, "show") == 0
                ? cli_show(ctx, "/v1/keys", keys_view)
-               : cli_fail(CLI_EXIT_USAGE, "'agent key %s': show and rotate are known", verb);
+               : cli_fail(CLI_EXIT_USAGE, "'agent key %s': expected show or rotate", verb);
 }

@@ -76,7 +76,7 @@ static int await_safe(struct cli_ctx *ctx, struct str node, uint64_t deadline_ms
         if (!str_eqs(state, "leaving")) {
             return cli_fail(CLI_EXIT_FAILED, "keep the disk of %.*s: %s (left: %s)", STR_ARG(node),
                             str_eqs(state, "none") ? "it is being stopped, or was started again"
-                                                   : "no other node serves",
+                                                   : "no other node is available to take its data",
                             left);
         }
         if (now - said_ms >= SAY_MS) {

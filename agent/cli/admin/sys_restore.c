@@ -123,8 +123,11 @@ static int checked(struct restore *r, const struct backup_entry *entry, struct e
     for (size_t i = n; i < (size_t)3 * BACKUP_BLOCK && rc == 0; i++) {
         rc = r->buf[i] == 0 ? 0 : -EBADMSG;
     }
-    return rc == 0 ? 0
-                   : err_say(e, rc, "'%s': the checksum does not fit: damaged or changed", r->file);
+    return rc == 0
+               ? 0
+               : err_say(e, rc,
+                         "'%s': the checksum does not match: the file is damaged or was changed",
+                         r->file);
 }
 
 /* Makes one pass over the archive: verifies it, and unpacks it if r->dir is open. */
@@ -147,7 +150,8 @@ static int pass(struct restore *r, struct err *e)
         r->of_cluster = first ? of_cluster : r->of_cluster;
         if (first != (of_cluster || strcmp(entry.name, BACKUP_FIRST) == 0) ||
             (!r->of_cluster && strncmp(entry.name, "records/", 8) == 0)) {
-            return err_say(e, -EBADMSG, "'%s' is no backup that this agent knows", r->file);
+            return err_say(e, -EBADMSG, "'%s' is not in a backup format that this agent can read",
+                           r->file);
         }
         if (strcmp(entry.name, BACKUP_LAST) == 0) {
             return checked(r, &entry, e);
@@ -275,7 +279,7 @@ static int restore_node(struct restore *r, const struct cli_args *a, struct err 
     rc = rc == 0 ? sys_user_find(r->settings.node.user, &r->uid, &r->gid, e) : rc;
     if (rc == 0 && keys != NULL) {
         r->keys = mkdir(keys, 0700) == 0 ? sys_open_dir(AT_FDCWD, keys, false) : -errno;
-        rc = r->keys >= 0 ? 0 : err_set(e, r->keys, "make '%s' for the keys", keys);
+        rc = r->keys >= 0 ? 0 : err_set(e, r->keys, "cannot create '%s' for the keys", keys);
     }
     rc = rc == 0 ? unpack(r, e) : rc;
     if (rc != 0 && r->keys >= 0) {

@@ -135,9 +135,10 @@ static int record_post(struct restoring *r, const char *kind, const struct json 
         r->refused_tokens += r->check_only ? 0 : 1;
         return 0;
     }
-    return status != 404 ? rc
-                         : err_say(e, -ENOTSUP, "the node at %s restores no backup: upgrade it",
-                                   r->ctx->addr);
+    return status != 404
+               ? rc
+               : err_say(e, -ENOTSUP, "the node at %s is too old to restore a backup: upgrade it",
+                         r->ctx->addr);
 }
 
 static int record_restore(struct restoring *r, size_t kind, const struct json *record,
@@ -151,7 +152,7 @@ static int record_restore(struct restoring *r, size_t kind, const struct json *r
         if (rc != -ENOKEY) {
             return rc == 0 ? 1 : rc;
         }
-        return err_say(e, rc, "the key of --secrets-key does not open it");
+        return err_say(e, rc, "the key of --secrets-key does not decrypt it");
     }
     return record_post(r, cli_backup_kinds[kind], record, e);
 }

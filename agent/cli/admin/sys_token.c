@@ -29,8 +29,8 @@ static int expiry_parse(const char *text, int64_t now_us, int64_t *ret_us, struc
         return 0;
     }
     return err_say(e, -EINVAL,
-                   "--expires '%s': a duration such as 30d, or a time to come such as "
-                   "2027-01-31T00:00:00Z, is wanted",
+                   "--expires '%s': expected a duration such as 30d, or a future time such as "
+                   "2027-01-31T00:00:00Z",
                    text);
 }
 
@@ -45,8 +45,8 @@ static int fields_parse(const struct cli_args *a, int64_t now_us, struct token *
     }
     if (!token_name_ok(str_of(name))) {
         return err_say(e, -EINVAL,
-                       "--name: 1 to 64 letters, digits, '.', '_', '@', '-', beginning with a "
-                       "letter or digit, are wanted");
+                       "--name: expected 1 to 64 letters, digits, '.', '_', '@', '-', beginning "
+                       "with a letter or digit");
     }
     (void)str_copy(t->name, sizeof(t->name), str_of(name));
     int rc = token_scopes_parse(str_of(scope), &t->scopes, e);
@@ -55,14 +55,16 @@ static int fields_parse(const struct cli_args *a, int64_t now_us, struct token *
     }
     if (prefix != NULL && !token_prefix_ok(str_of(prefix))) {
         return err_say(e, -EINVAL,
-                       "--prefix: 1 to 128 letters, digits, '.', '_', '/', '-' are wanted");
+                       "--prefix: expected 1 to 128 letters, digits, '.', '_', '/', '-'");
     }
     if (prefix != NULL && (t->scopes & TOKEN_ADMIN) != 0) {
-        return err_say(e, -EINVAL, "--prefix: admin reaches everything, it takes no prefix");
+        return err_say(e, -EINVAL,
+                       "--prefix: cannot be combined with the scope admin, which covers all names");
     }
     t->tenant = prefix != NULL && !cli_args_has(a, "no-tenant");
     if (t->tenant && strlen(prefix) > TOKEN_TENANT_MAX) {
-        return err_say(e, -EINVAL, "--prefix: a tenant's has at most %d bytes", TOKEN_TENANT_MAX);
+        return err_say(e, -EINVAL, "--prefix: a tenant's prefix has at most %d bytes",
+                       TOKEN_TENANT_MAX);
     }
     (void)str_copy(t->prefix, sizeof(t->prefix), str_of(prefix));
     return expires != NULL ? expiry_parse(expires, now_us, &t->expires_us, e) : 0;
@@ -84,7 +86,7 @@ static int append(const char *file, const struct token *t, struct err *e)
     }
     if (made && geteuid() == 0 && sys_user_find("agent", &uid, &gid, NULL) == 0 &&
         fchown(fd, (uid_t)-1, gid) != 0) {
-        return err_set(e, -errno, "give '%s' to the group of the user agent", file);
+        return err_set(e, -errno, "cannot give '%s' to the group of the user agent", file);
     }
     if (st.st_size > 0 && pread(fd, &last, 1, st.st_size - 1) == 1 && last != '\n') {
         (void)buf_addc(&line, '\n');
@@ -345,6 +347,6 @@ int cli_cmd_token(struct cli_ctx *ctx)
                        : verbs[i].run(ctx);
         }
     }
-    return cli_fail(CLI_EXIT_USAGE, "'agent token %s': new, create, ls and revoke are known",
+    return cli_fail(CLI_EXIT_USAGE, "'agent token %s': expected new, create, ls or revoke",
                     ctx->args.pos[0]);
 }

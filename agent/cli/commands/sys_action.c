@@ -300,7 +300,7 @@ int cli_cmd_config(struct cli_ctx *ctx)
         return cli_print(ctx, CLI_EXIT_OK);
     }
     if (strcmp(a->pos[0], "check") != 0) {
-        return cli_fail(CLI_EXIT_USAGE, "'agent config %s': example or check is wanted", a->pos[0]);
+        return cli_fail(CLI_EXIT_USAGE, "'agent config %s': expected example or check", a->pos[0]);
     }
     const char *file = NULL;
     const char **overrides = mem_calloc(a->pos_len, sizeof(*overrides));

@@ -105,9 +105,12 @@ static int check_document(struct cli_set *s, struct cli_document *d, struct err 
         rc = send_document(s, d, true, &d->preview, &status, e);
     }
     if (status == 404 || status == 405) {
-        return is_dry ? err_say(e, rc, "the node at %s is of a release that checks nothing",
-                                s->ctx->addr)
-                      : 0;
+        return is_dry
+                   ? err_say(e, rc,
+                             "the node at %s is too old to check a document without applying it: "
+                             "upgrade it",
+                             s->ctx->addr)
+                   : 0;
     }
     return rc;
 }
@@ -309,8 +312,8 @@ static void print_warnings(const struct cli_set *s, bool is_dry)
     }
     cli_set_warn_of_followers(s, is_dry);
     if (is_old_node) {
-        (void)cli_fail(0,
-                       "note: the node's release cannot tell a dry run what the jobs would lack");
+        (void)cli_fail(
+            0, "note: the node is too old to report missing images, secrets or nodes in a dry run");
     }
 }
 

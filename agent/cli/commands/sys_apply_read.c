@@ -87,7 +87,7 @@ static int visit_documents(struct cli_set *s, const char *file, visit_fn *fn, st
     struct str value;
 
     if (rc == 0 && str_trim(rest).n == 0) {
-        return err_say(e, -EINVAL, "there is no document in it");
+        return err_say(e, -EINVAL, "the file contains no document");
     }
     while (rc == 0 && (rc = cli_documents_next(&rest, &value, e)) > 0) {
         AUTO_JSON struct json_doc *doc = NULL;
@@ -118,7 +118,7 @@ static int read_file(struct cli_set *s, const char *file, struct err *e)
     int rc = visit_documents(s, file, add_document, e);
 
     if (rc == 0 && s->len == before) {
-        rc = err_say(e, -EINVAL, "there is no document in it");
+        rc = err_say(e, -EINVAL, "the file contains no document");
     }
     return rc == 0 ? 0 : err_prefix(e, "%s", name_file(file));
 }

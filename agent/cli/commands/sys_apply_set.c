@@ -42,7 +42,7 @@ int cli_set_add(struct cli_set *s, const char *file, const struct json *document
     struct json_w w;
 
     if (d == NULL) {
-        return err_set(e, -ENOMEM, "keep a document");
+        return err_set(e, -ENOMEM, "cannot store a document");
     }
     list_init(&d->link);
     list_init(&d->order);
@@ -61,7 +61,7 @@ int cli_set_add(struct cli_set *s, const char *file, const struct json *document
     d->earlier = map_remove(&s->jobs, str_of(d->name));
     if (d->name == NULL || (file != NULL && d->file == NULL) ||
         map_add(&s->jobs, str_of(d->name), d) != 0) {
-        return err_set(e, -ENOMEM, "keep a document");
+        return err_set(e, -ENOMEM, "cannot store a document");
     }
     return json_parse(text.data, text.len, &limits, &d->doc, e);
 }
@@ -110,9 +110,11 @@ static int order_job(struct cli_set *s, struct cli_document *d, struct err *e)
     for (struct cli_priors it = { 0 }; cli_priors_next(json_root(d->doc), &it);) {
         const struct cli_document *known = map_get(&s->jobs, it.name);
         if (known != NULL && known->state == CLI_ON_PATH) {
-            return err_say(e, -ELOOP,
-                           "job '%s': triggers.after: '%s' would run after this job: a circle",
-                           d->name, known->name);
+            return err_say(
+                e, -ELOOP,
+                "job '%s': triggers.after: '%s' would run after this job: the jobs would "
+                "form a cycle",
+                d->name, known->name);
         }
         int rc = known == NULL ? fetch_job(s, it.name, e) : 0;
         rc = rc == 0 ? order_job(s, map_get(&s->jobs, it.name), e) : rc;

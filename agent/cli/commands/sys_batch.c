@@ -38,7 +38,7 @@ static int write_number(struct json_w *w, const struct cli_args *a, const char *
     uint64_t n = 0;
 
     if (value != NULL && str_u64_in(str_of(value), 1, CLI_BATCH_MAX, &n) != 0) {
-        return err_say(e, -EINVAL, "'--%s %s': 1 to %d is wanted", option, value, CLI_BATCH_MAX);
+        return err_say(e, -EINVAL, "'--%s %s': expected 1 to %d", option, value, CLI_BATCH_MAX);
     }
     if (value != NULL) {
         json_kv_u64(w, member, n);
@@ -122,7 +122,7 @@ static int read_lines(struct batch *b, size_t *ret_n, struct err *e)
         }
         ssize_t n = cli_read(b->fd, room, CHUNK);
         if (n < 0) {
-            return err_set(e, (int)n, "read the input");
+            return err_set(e, (int)n, "cannot read the input");
         }
         buf_grow(&b->input, (size_t)n);
         b->ended = n == 0;
@@ -211,7 +211,7 @@ static int post(struct batch *b, struct buf *body, const char *type, struct err 
                                      .body = buf_str(body) };
     rc = cli_call_as(ctx, &req, &doc, NULL, e);
     if (rc == 0 && json_flag(json_root(doc), "deleted")) {
-        return err_say(e, -ESTALE, "this key has started batch %s, which was deleted",
+        return err_say(e, -ESTALE, "this idempotency key has started batch %s, which was deleted",
                        json_text(json_root(doc), "id"));
     }
     if (rc == 0 && str_starts(cli_json_str(json_root(doc), "detail"), "then: ")) {

@@ -69,7 +69,7 @@ static int show(void *arg, struct str data, struct err *e)
         rc = cli_write_foreign(s->fd, data);
         cli_progress_wrote(s->batch->progress, s->fd, data);
     }
-    return rc == 0 ? 0 : err_set(e, rc, "write a run's result");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write a run's result");
 }
 
 static struct str member(const struct json *run, const char *stream, const char *form)
@@ -156,7 +156,7 @@ static int sink(void *arg, struct str data, struct err *e)
     }
     (void)buf_addstr(&b->line, data);
     b->contact_ms = sys_mono_ms();
-    return b->broken == 0 ? 0 : err_set(e, -ECANCELED, "show the results");
+    return b->broken == 0 ? 0 : err_set(e, -ECANCELED, "cannot show the results");
 }
 
 /* ---- the batch ---- */
@@ -312,10 +312,10 @@ static int wait(struct batch *b)
                : b->broken == -EPIPE ? 128 + SIGPIPE
                                      : cli_fail(CLI_EXIT_AGENT, "%s", b->why.text);
     }
-    return cli_fail(CLI_EXIT_AGENT,
-                    "the node at %s does not answer any more; 'agent output -f %s' takes the batch "
-                    "up again",
-                    b->ctx->addr, b->id);
+    return cli_fail(
+        CLI_EXIT_AGENT,
+        "the node at %s does not answer any more; 'agent output -f %s' resumes following the batch",
+        b->ctx->addr, b->id);
 }
 
 int cli_wait_batch(struct cli_ctx *ctx, const char *id, struct str lines, int signals,

@@ -45,7 +45,7 @@ static int remove_one(struct cli_ctx *ctx, const char *word)
     }
     cli_silent_nodes(&silent, json_root(doc));
     if (silent.len != 0) {
-        return cli_fail(CLI_EXIT_FAILED, "%s: %s could not be asked; what is there stays", word,
+        return cli_fail(CLI_EXIT_FAILED, "%s: %s could not be reached, and keeps its caches", word,
                         buf_cstr(&silent));
     }
     if (first == NULL) {

@@ -16,7 +16,7 @@ static int list(struct cli_ctx *ctx)
         (void)buf_adds(&target, "limit=1000");
     }
     return cli_show_list(ctx, buf_cstr(&target), cli_view_callbacks,
-                         "--job and --state choose among them");
+                         "filter with --job and --state");
 }
 
 static int retry(struct cli_ctx *ctx, const char *id)
@@ -44,7 +44,8 @@ int cli_cmd_callback(struct cli_ctx *ctx)
     if (ctx->args.pos_len == 0 || strcmp(ctx->args.pos[0], "ls") == 0) {
         return ctx->args.pos_len <= 1
                    ? list(ctx)
-                   : cli_fail(CLI_EXIT_USAGE, "agent callback ls takes no more words: see --job");
+                   : cli_fail(CLI_EXIT_USAGE,
+                              "agent callback ls takes no arguments: filter with --job");
     }
     if (strcmp(ctx->args.pos[0], "retry") != 0 || ctx->args.pos_len < 2) {
         return cli_fail(CLI_EXIT_USAGE, "agent callback: ls, or retry ID ...");

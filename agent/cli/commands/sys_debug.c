@@ -156,7 +156,7 @@ static int take_output(void *arg, struct str data, struct err *e)
         rest = str_slice(rest, FRAME_HEAD + len, SIZE_MAX);
     }
     buf_consume(&s->frames, s->frames.len - rest.n);
-    return rc == 0 ? 0 : err_set(e, rc, "write the output");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write the output");
 }
 
 /* ---- input ---- */

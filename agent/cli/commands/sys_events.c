@@ -71,7 +71,7 @@ static int flush(struct reader *r, struct err *e)
     rc = rc == 0 ? cli_write(STDOUT_FILENO, out->data, out->len) : rc;
     buf_reset(out);
     r->ctx->closed = rc != 0;
-    return rc == 0 ? 0 : err_set(e, rc, "write to stdout");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write to stdout");
 }
 
 static int line_came(struct reader *r, struct str line, struct err *e)
@@ -128,7 +128,7 @@ static int follow(struct reader *r, const char *target)
             return CLI_EXIT_OK;
         }
         if (rc == 0) {
-            rc = err_say(&e, -ECONNRESET, "the node has ended the feed");
+            rc = err_say(&e, -ECONNRESET, "the node has closed the event stream");
         }
         /* Only a lost connection is worth a retry. */
         bool broken = status == 0 || (status == 200 && !r->ctx->closed &&
@@ -150,11 +150,11 @@ int cli_cmd_events(struct cli_ctx *ctx)
     const char *count = cli_args_value(&ctx->args, "count");
 
     if (count != NULL && str_u64_in(str_of(count), 1, UINT64_MAX, &r.want) != 0) {
-        return cli_fail(CLI_EXIT_USAGE, "'--count %s': a number from 1 on is wanted", count);
+        return cli_fail(CLI_EXIT_USAGE, "'--count %s': expected a number of at least 1", count);
     }
     if (after != NULL &&
         (str_copy(r.last, sizeof r.last, str_of(after)) != 0 || strpbrk(after, "\r\n") != NULL)) {
-        return cli_fail(CLI_EXIT_USAGE, "'--after %.40s': an event's id is wanted", after);
+        return cli_fail(CLI_EXIT_USAGE, "'--after %.40s': expected an event's id", after);
     }
     (void)buf_adds(&target, "/v1/events");
     cli_target_option(ctx, &target, "type");

@@ -106,7 +106,7 @@ static int list(struct cli_ctx *ctx, const char *hook)
         cli_target(&target, "&hook=", rest, "");
     }
     return cli_show_list(ctx, buf_cstr(&target), cli_view_deliveries,
-                         "--limit shows up to 1000, JOB/HOOK chooses among them");
+                         "--limit shows up to 1000, JOB/HOOK filters them");
 }
 
 static int redeliver(struct cli_ctx *ctx, const char *id)

@@ -30,7 +30,7 @@ static int to_stdout(void *arg, struct str data, struct err *e)
     int rc = cli_write_stored(data);
     if (rc != 0) {
         s->closed = true;
-        return err_set(e, rc, "write to stdout");
+        return err_set(e, rc, "cannot write to stdout");
     }
     s->seen += data.n;
     return 0;
@@ -93,7 +93,7 @@ static int look(struct cli_ctx *ctx, const char *run, int64_t *ret_attempt, bool
             return 0;
         }
         if (status != 0 || tries >= TRIES_MAX) {
-            return rc != 0 ? rc : err_say(e, -EBADMSG, "the node's answer is no run");
+            return rc != 0 ? rc : err_say(e, -EBADMSG, "the node's answer is not a run");
         }
         sys_sleep_ms(PAUSE_MS);
     }
@@ -144,7 +144,7 @@ static int add_number(const struct cli_ctx *ctx, const char *option, struct buf 
         return 0;
     }
     if (str_u64(str_of(value), &n) != 0) {
-        return cli_fail(CLI_EXIT_USAGE, "'--%s %s': a number is wanted", option, value);
+        return cli_fail(CLI_EXIT_USAGE, "'--%s %s': expected a number", option, value);
     }
     (void)buf_addf(target, "&%s=%llu", option, (unsigned long long)n);
     return 0;

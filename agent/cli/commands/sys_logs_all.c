@@ -40,7 +40,7 @@ static int collect_runs(struct cli_ctx *ctx, const struct json *page, void *arg,
             continue; /* a batch's log consists of its runs' logs */
         }
         if (ulid_parse(json_slice(run, "id"), &listed.id) != 0) {
-            return err_say(e, -EBADMSG, "the node's answer is no list of runs");
+            return err_say(e, -EBADMSG, "the node's answer is not a list of runs");
         }
         if (buf_add(&p->runs, &listed, sizeof listed) != 0) {
             return err_say(e, -E2BIG, "there are too many runs: select some with --since");
@@ -71,7 +71,7 @@ static int print_lines(void *arg, struct str data, struct err *e)
         }
     }
     p->is_closed = rc != 0;
-    return rc == 0 ? 0 : err_set(e, rc, "write to stdout");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write to stdout");
 }
 
 /* A node sends an empty log for an attempt whose executor was lost, or of which only a former owner

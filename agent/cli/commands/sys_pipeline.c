@@ -200,7 +200,7 @@ static int write_output(void *arg, struct str data, struct err *e)
         w->failing_since_ms = 0;
         w->write_error = cli_write_foreign(STDOUT_FILENO, str_slice(data, skipped, data.n));
     }
-    return w->write_error == 0 ? 0 : err_set(e, w->write_error, "write to stdout");
+    return w->write_error == 0 ? 0 : err_set(e, w->write_error, "cannot write to stdout");
 }
 
 /* Prints a step's output, and resumes it if the response breaks off. Returns the exit code. */

@@ -142,7 +142,7 @@ int cli_read_limit(const struct cli_ctx *ctx, uint64_t standard, uint64_t *ret)
     const char *given = cli_args_value(&ctx->args, "limit");
     *ret = standard;
     if (given != NULL && str_u64(str_of(given), ret) != 0) {
-        return cli_fail(CLI_EXIT_USAGE, "'--limit %s': a number is wanted", given);
+        return cli_fail(CLI_EXIT_USAGE, "'--limit %s': expected a number", given);
     }
     return 0;
 }
@@ -284,7 +284,7 @@ int cli_cmd_batches(struct cli_ctx *ctx)
     cli_target_option(ctx, &target, "state");
     cli_target_option(ctx, &target, "limit");
     return cli_show_list(ctx, buf_cstr(&target), cli_view_batches,
-                         "-n shows up to 1000, -j and -s choose among them");
+                         "-n shows up to 1000, -j and -s filter them");
 }
 
 /* ---- runs that have used up their retries ---- */
@@ -400,8 +400,7 @@ int cli_cmd_jobs(struct cli_ctx *ctx)
     }
     if (strcmp(word, "ls") != 0 || a->pos_len > 1) {
         return cli_fail(CLI_EXIT_USAGE,
-                        "'agent jobs %s': ls or rm is wanted ('agent inspect JOB' "
-                        "shows one job)",
+                        "'agent jobs %s': expected ls or rm ('agent inspect JOB' shows one job)",
                         word);
     }
     struct cli_pages p = {
@@ -509,7 +508,7 @@ int cli_cmd_images(struct cli_ctx *ctx)
     if (strcmp(word, "prune") == 0 && ctx->args.pos_len < 2) {
         return prune_images(ctx);
     }
-    return cli_fail(CLI_EXIT_USAGE, "'agent images %s': ls, rm or prune is wanted", word);
+    return cli_fail(CLI_EXIT_USAGE, "'agent images %s': expected ls, rm or prune", word);
 }
 
 /* ---- resolving the user's name for a run ---- */
@@ -540,7 +539,7 @@ static int search_runs(const struct json *root, struct str word, char *dst, size
         }
     }
     if (found > 1) {
-        return err_say(e, -EEXIST, "'%.*s' means %zu runs: %s%s", STR_ARG(word), found,
+        return err_say(e, -EEXIST, "'%.*s' matches %zu runs: %s%s", STR_ARG(word), found,
                        buf_cstr(&several), found > 4 ? ", ..." : "");
     }
     return found == 1 ? 0 : -ENOENT;

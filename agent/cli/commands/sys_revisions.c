@@ -80,7 +80,7 @@ static int list_revisions(struct cli_ctx *ctx)
     struct err e;
 
     if (given != NULL && str_u64_in(str_of(given), 0, INT32_MAX, &limit) != 0) {
-        return cli_fail(CLI_EXIT_USAGE, "'--limit %s': a number is wanted", given);
+        return cli_fail(CLI_EXIT_USAGE, "'--limit %s': expected a number", given);
     }
     limit = limit != 0 ? limit : INT32_MAX;
     /* The last row is compared with one more revision. */

@@ -30,7 +30,7 @@ static ssize_t payload_source(void *arg, void *p, size_t n, struct err *e)
     ssize_t got =
         load->in_place ? sys_pread_full(load->fd, p, n, load->sent) : cli_read(load->fd, p, n);
     if (got < 0) {
-        return err_set(e, (int)got, "read the payload");
+        return err_set(e, (int)got, "cannot read the payload");
     }
     load->sent += (uint64_t)got;
     if (cli_progress_due(load->progress)) {
@@ -56,7 +56,7 @@ static int measure(struct payload *load, struct err *e)
 {
     struct stat st;
     if (fstat(load->fd, &st) != 0) {
-        return err_set(e, -errno, "read the payload");
+        return err_set(e, -errno, "cannot read the payload");
     }
     if (S_ISDIR(st.st_mode)) {
         return err_say(e, -EISDIR, "the payload is a directory");
@@ -131,7 +131,7 @@ static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, st
         const char *flag = cli_submit_image_flag(&ctx->args);
         if (flag != NULL) {
             return err_say(e, -EINVAL,
-                           "'--%s' is for images; '%s' is a job, whose document says this (the "
+                           "'--%s' is for images; '%s' is a job, so set this in its document (the "
                            "image is %s:latest)",
                            flag, ctx->args.pos[0], ctx->args.pos[0]);
         }
@@ -143,9 +143,10 @@ static int address(struct cli_ctx *ctx, bool has_payload, struct buf *target, st
             cli_escape_url(target, buf_str(&options), false);
         }
         if (bad == 0 && target->len > CLI_SUBMIT_MAX) {
-            return err_say(e, -E2BIG,
-                           "the options and words of the run are too long; its payload may have "
-                           "any length");
+            return err_say(
+                e, -E2BIG,
+                "the options and arguments of the run are too long; send large data as its "
+                "payload");
         }
         return bad;
     }
@@ -184,7 +185,7 @@ int cli_submit_headers(const struct cli_ctx *ctx, unsigned nth, struct buf *head
         }
     }
     if (!str_is_printable(str_of(key))) {
-        return err_say(e, -EINVAL, "'--idempotency-key': printable ASCII is wanted");
+        return err_say(e, -EINVAL, "'--idempotency-key': expected printable ASCII");
     }
     if (key != NULL && nth == 0) {
         (void)buf_addf(headers, "Idempotency-Key: %s\r\n", key);
@@ -329,7 +330,8 @@ int cli_cmd_submit(struct cli_ctx *ctx)
         return cli_fail(wait ? CLI_EXIT_AGENT : CLI_EXIT_FAILED, "the node's answer names no run");
     }
     if (wait && json_flag(json_root(doc), "deleted")) {
-        return cli_fail(CLI_EXIT_AGENT, "this key has started run %s, which was deleted", id);
+        return cli_fail(CLI_EXIT_AGENT,
+                        "this idempotency key has started run %s, which was deleted", id);
     }
     if (wait) {
         AUTO_FD int signals = cli_catch_signals(&e);

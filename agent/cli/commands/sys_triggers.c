@@ -38,7 +38,8 @@ int cli_check_headers(const struct cli_args *a, struct err *e)
     while ((text = cli_args_next(a, "header", &i)) != NULL) {
         ptrdiff_t colon = str_find(str_of(text), ':');
         if (colon < 1 || strpbrk(text, "\r\n") != NULL || strcspn(text, " \t") < (size_t)colon) {
-            return err_say(e, -EINVAL, "'%s' is no header: write -H 'X-GitHub-Event: push'", text);
+            return err_say(e, -EINVAL, "'%s' is not a header: write -H 'X-GitHub-Event: push'",
+                           text);
         }
     }
     return 0;
@@ -168,7 +169,10 @@ static int call_backfill(struct cli_ctx *ctx, const char *at, struct str payload
                                      .body = payload };
     int rc = cli_http_call(ctx->http, &req, &answer, &status, e);
     if (rc != 0) {
-        return at != NULL ? err_prefix(e, "no answer for %s, which may have a run", at) : rc;
+        return at != NULL
+                   ? err_prefix(e, "no answer for %s; a run may have been started for that time",
+                                at)
+                   : rc;
     }
     if (status / 100 == 2) {
         return json_parse(buf_cstr(&answer), answer.len, NULL, ret_doc, e);

@@ -30,7 +30,7 @@ static int file_end(struct unpacking *u, struct err *e)
     }
     const struct timespec times[] = { { .tv_nsec = UTIME_OMIT }, u->modified };
     (void)futimens(u->file, times);
-    return close(fd_take(&u->file)) == 0 ? 0 : err_set(e, -errno, "write into '%s'", u->dir);
+    return close(fd_take(&u->file)) == 0 ? 0 : err_set(e, -errno, "cannot write into '%s'", u->dir);
 }
 
 static int make(struct unpacking *u, const struct image_tar_entry *x, int dir, const char *name)
@@ -84,7 +84,7 @@ static int entry_begin(struct unpacking *u, const struct image_tar_entry *x, str
                                            0, SYS_NO_SYMLINKS);
         rc = dir < 0 ? dir : make(u, x, dir, path + slash + 1);
     }
-    return rc == 0 ? 0 : err_set(e, rc, "make '%.150s' in '%s'", x->path.p, u->dir);
+    return rc == 0 ? 0 : err_set(e, rc, "cannot create '%.150s' in '%s'", x->path.p, u->dir);
 }
 
 static int on_data(void *arg, struct str rest, struct err *e)
@@ -101,7 +101,7 @@ static int on_data(void *arg, struct str rest, struct err *e)
         if (event == IMAGE_TAR_ENTRY) {
             rc = entry_begin(u, image_tar_entry(u->tar), e);
         } else if (event == IMAGE_TAR_DATA && (rc = sys_write_full(u->file, data.p, data.n)) != 0) {
-            (void)err_set(e, rc, "write into '%s'", u->dir);
+            (void)err_set(e, rc, "cannot write into '%s'", u->dir);
         } else if (event < 0) {
             rc = event;
         }

@@ -80,7 +80,8 @@ static int write_stream(void *arg, struct str data, struct err *e)
     int rc = cli_write_foreign(f->fd, data);
     if (rc != 0) {
         f->w->broken = rc;
-        return err_set(e, -ECANCELED, "write to %s", f->fd == STDOUT_FILENO ? "stdout" : "stderr");
+        return err_set(e, -ECANCELED, "cannot write to %s",
+                       f->fd == STDOUT_FILENO ? "stdout" : "stderr");
     }
     cli_progress_wrote(f->w->progress, f->fd, data);
     f->seen += data.n;
@@ -140,10 +141,9 @@ static void next_attempt(struct wait *w, int64_t attempt)
         (void)lseek(STDOUT_FILENO, w->stdout_start, SEEK_SET);
     } else if (w->streams[0].seen > 0) {
         cli_progress_clear(w->progress);
-        (void)cli_fail(0,
-                       "run %s: attempt %lld begins; what came out above is of an attempt that "
-                       "failed",
-                       w->id, (long long)attempt);
+        (void)cli_fail(
+            0, "run %s: attempt %lld begins; the output above is from an attempt that failed",
+            w->id, (long long)attempt);
         written = false;
     }
     if (written && w->ctx->tty_err) {
@@ -342,7 +342,7 @@ static int leave(struct wait *w)
     if (w->broken == -EINTR) {
         return 128 + w->interrupted;
     }
-    (void)err_set(&e, w->broken, "write the run's output");
+    (void)err_set(&e, w->broken, "cannot write the run's output");
     AUTO_BUF struct buf target = BUF_INIT(TARGET_MAX);
     struct err ignored;
     (void)buf_addf(&target, "/v1/runs/%s/cancel", w->id);
@@ -377,11 +377,10 @@ static int follow_to_end(struct wait *w)
         /* Read the clock again: look() may have just set contact_ms to a time after `now`. */
         if (waiting && sys_mono_ms() - w->contact_ms > LOST_MS) {
             cli_progress_clear(w->progress);
-            return cli_fail(
-                CLI_EXIT_AGENT,
-                "the node at %s does not answer any more; 'agent output -f %s' takes the "
-                "run up again",
-                w->ctx->addr, w->id);
+            return cli_fail(CLI_EXIT_AGENT,
+                            "the node at %s does not answer any more; 'agent output -f %s' resumes "
+                            "following the run",
+                            w->ctx->addr, w->id);
         }
         show_progress(w);
     }
@@ -416,7 +415,7 @@ int cli_catch_signals(struct err *e)
     const sigset_t set = get_stop_signals();
 
     if (sigprocmask(SIG_BLOCK, &set, NULL) != 0 || signal(SIGPIPE, SIG_IGN) == SIG_ERR) {
-        return err_set(e, -errno, "block signals");
+        return err_set(e, -errno, "cannot block signals");
     }
     const int fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
     return fd >= 0 ? fd : err_set(e, -errno, "signalfd");

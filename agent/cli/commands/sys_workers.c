@@ -22,7 +22,7 @@ static int search(struct cli_ctx *ctx, struct str part, struct ulid *ret, struct
         found += cli_run_matches(text, part) && ulid_parse(text, &id) == 0 ? 1 : 0;
     }
     if (found > 1) {
-        return err_say(e, -EEXIST, "'%.*s' means %zu workers", STR_ARG(part), found);
+        return err_say(e, -EEXIST, "'%.*s' matches %zu workers", STR_ARG(part), found);
     }
     if (found == 0) {
         return err_say(e, -ENOENT, "there is no such worker (see 'agent workers')");

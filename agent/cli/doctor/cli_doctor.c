@@ -22,7 +22,7 @@ static const struct {
                                "sysctl user.max_{mnt,pid,net,ipc,uts,cgroup}_namespaces; a kernel "
                                "with all of them" },
     [CLI_CHECK_IDMAP] = { "id-mapped layers",
-                          "all jobs run under the same user ids, parted by namespaces alone",
+                          "all jobs run under the same user ids, isolated only by namespaces",
                           "Linux 5.19 or newer, and a data directory on ext4, xfs or btrfs" },
     [CLI_CHECK_OVERLAY] = { "overlay", "no run can start", "modprobe overlay" },
     [CLI_CHECK_TMPFS] = { "tmpfs", "no run can start", "a kernel with CONFIG_TMPFS" },
@@ -65,7 +65,7 @@ static const struct {
     [CLI_CHECK_VOLUMES] = { "volumes",
                             "a local user can become the owner of a set-uid file that a job leaves",
                             "mount the volume nosuid, or close a folder above it to others (chmod o-x)" },
-    [CLI_CHECK_DEVICES] = { "devices", "no run gets a device that is out",
+    [CLI_CHECK_DEVICES] = { "devices", "runs cannot use the unavailable devices",
                             "correct the CDI files in devices.dirs, or let the vendor's tool write them anew" },
     [CLI_CHECK_MEMORY] = { "memory", "few or no runs fit beside what is running",
                            "more memory, or less beside the agent" },

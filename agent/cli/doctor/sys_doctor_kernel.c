@@ -51,7 +51,7 @@ static int in_child(int (*fn)(const struct probe *p), const struct probe *p)
 static const char *why(int code)
 {
     const char *text = strerrordesc_np(code);
-    return text != NULL ? text : "it died";
+    return text != NULL ? text : "the test process died";
 }
 
 static int try_unshare(const struct probe *p)

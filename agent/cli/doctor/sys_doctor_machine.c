@@ -49,7 +49,8 @@ static void clock_row(struct cli_doctor *d)
         cli_doctor_note(d, CLI_CHECK_CLOCK, CLI_WARN, "it jumped by %lld ms just now",
                         (long long)(jump / 1000));
     } else if (state == TIME_ERROR || (t.status & STA_UNSYNC) != 0) {
-        cli_doctor_note(d, CLI_CHECK_CLOCK, CLI_WARN, "the kernel does not know it synchronised");
+        cli_doctor_note(d, CLI_CHECK_CLOCK, CLI_WARN,
+                        "the kernel does not report the clock as synchronised");
     } else {
         cli_doctor_note(d, CLI_CHECK_CLOCK, CLI_OK, "synchronised, error at most %ld ms",
                         (long)t.maxerror / 1000);

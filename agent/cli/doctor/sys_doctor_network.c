@@ -116,7 +116,7 @@ static void one(struct cli_doctor *d, enum cli_check check, int (*fn)(const stru
     if (code == 0) {
         cli_doctor_note(d, check, CLI_OK, "%s", text);
     } else {
-        cli_doctor_note(d, check, CLI_WARN, "%s", why != NULL ? why : "it died");
+        cli_doctor_note(d, check, CLI_WARN, "%s", why != NULL ? why : "the test process died");
     }
 }
 

@@ -42,7 +42,7 @@ static void judge(struct cli_doctor *d, const struct settings *s, const struct f
     int64_t days = (own->not_after_s - now) / 86400;
     struct err e = { .code = 0 };
     if (!sys_cert_matches(buf_str(&f->cert), buf_str(&f->key))) {
-        cli_doctor_note(d, CLI_CHECK_TLS, CLI_BAD, "http.tls_key is not the certificate's");
+        cli_doctor_note(d, CLI_CHECK_TLS, CLI_BAD, "http.tls_key does not match the certificate");
     } else if (f->ca.len > 0 && sys_cert_read(buf_str(&f->ca), 0, &ca, &e) != 0) {
         cli_doctor_note(d, CLI_CHECK_TLS, CLI_BAD, "http.tls_client_ca: %s", err_text(&e));
     } else if (f->ca.len > 0 && strcmp(own->name, s->node.name) != 0) {
@@ -54,7 +54,8 @@ static void judge(struct cli_doctor *d, const struct settings *s, const struct f
         cli_doctor_note(d, CLI_CHECK_TLS, CLI_BAD, "'%s' is not valid yet", own->name);
     } else if (days < SOON_DAYS || ca.not_after_s - now < (int64_t)SOON_DAYS * 86400) {
         cli_doctor_note(d, CLI_CHECK_TLS, CLI_WARN, "'%s' ends in %lld days%s", own->name,
-                        (long long)days, days < SOON_DAYS ? "" : ", its authority before long");
+                        (long long)days,
+                        days < SOON_DAYS ? "" : ", and its CA certificate expires soon");
     } else {
         cli_doctor_note(d, CLI_CHECK_TLS, CLI_OK, "'%s' of %s, %lld days left", own->name,
                         own->issuer, (long long)days);

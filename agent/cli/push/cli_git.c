@@ -72,7 +72,7 @@ static int read_index(struct parser *p, struct cli_git_index *ret, struct err *e
 
     p->version = cur_be32(&p->in);
     if (!is_index || p->version < 2 || p->version > 4) {
-        return err_say(e, -EINVAL, "it is no index of version 2, 3 or 4");
+        return err_say(e, -EINVAL, "it is not an index of version 2, 3 or 4");
     }
     for (uint32_t n = cur_be32(&p->in); n > 0; n--) {
         if (!read_entry(p)) {
@@ -81,7 +81,7 @@ static int read_index(struct parser *p, struct cli_git_index *ret, struct err *e
         int rc = buf_add(&ret->offsets, &ret->text.len, sizeof ret->text.len);
         rc = rc != 0 ? rc : buf_add(&ret->text, p->path, p->path_len + 1);
         if (rc != 0) {
-            return err_set(e, rc, "list its paths");
+            return err_set(e, rc, "cannot list its paths");
         }
     }
     return has_extension(p, "link")

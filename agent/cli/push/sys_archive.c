@@ -52,7 +52,7 @@ static int add_entry(struct cli_archive *a, const char *name, const char *link, 
     size_t link_n = link != NULL ? strlen(link) + 1 : 0;
     struct entry *entry = mem_alloc(sizeof(*entry) + name_n + link_n);
     if (entry == NULL) {
-        return err_set(e, -ENOMEM, "read the archive");
+        return err_set(e, -ENOMEM, "cannot read the archive");
     }
     entry->offset = offset;
     entry->size = size;
@@ -67,7 +67,7 @@ static int add_entry(struct cli_archive *a, const char *name, const char *link, 
         mem_free(entry);
         /* A full index (-ENOBUFS) is not an error: only the tar file of a root file system has so
          * many members, and that is pushed as a whole, without looking members up. */
-        return rc == -ENOBUFS ? 0 : err_set(e, rc, "read the archive");
+        return rc == -ENOBUFS ? 0 : err_set(e, rc, "cannot read the archive");
     }
     return 0;
 }
@@ -78,7 +78,8 @@ static int take_entry(struct cli_archive *a, const struct image_tar_entry *t, ui
     char name[IMAGE_PATH_MAX];
     char link[IMAGE_PATH_MAX];
     if (image_archive_name(t->path, name) != 0) {
-        return err_say(e, -EBADMSG, "the archive has a member '%.*s'", STR_ARG(t->path));
+        return err_say(e, -EBADMSG, "the archive has an entry with the unusable name '%.*s'",
+                       STR_ARG(t->path));
     }
     switch (t->type) {
     case IMAGE_TAR_FILE: /* a sparse file is skipped: it is not stored contiguously */
@@ -103,13 +104,13 @@ static int scan(struct cli_archive *a, struct err *e)
     AUTO_IMAGE_TAR struct image_tar *tar = NULL;
     AUTO_MEM char *piece = mem_alloc(CHUNK);
     if (piece == NULL || image_tar_new(&tar) != 0) {
-        return err_set(e, -ENOMEM, "read the archive");
+        return err_set(e, -ENOMEM, "cannot read the archive");
     }
     uint64_t at = 0; /* the file offset of the next chunk */
     for (;;) {
         ssize_t got = sys_pread_full(a->fd, piece, CHUNK, at);
         if (got < 0) {
-            return err_set(e, (int)got, "read the archive");
+            return err_set(e, (int)got, "cannot read the archive");
         }
         if (got == 0) {
             return image_tar_finish(tar, e);
@@ -142,7 +143,7 @@ int cli_open_scratch(struct err *e)
         dir = "/tmp";
     }
     int fd = open(dir, O_TMPFILE | O_RDWR | O_CLOEXEC, 0600);
-    return fd >= 0 ? fd : err_set(e, -errno, "make a file in '%s' (TMPDIR)", dir);
+    return fd >= 0 ? fd : err_set(e, -errno, "cannot create a file in '%s' (TMPDIR)", dir);
 }
 
 /* Copies a stream, which can be read only once, to a temporary file that replaces a->fd. */
@@ -151,17 +152,17 @@ static int spool(struct cli_archive *a, struct err *e)
     AUTO_FD int scratch = cli_open_scratch(e);
     AUTO_MEM char *piece = mem_alloc(CHUNK);
     if (scratch < 0 || piece == NULL) {
-        return scratch < 0 ? scratch : err_set(e, -ENOMEM, "read the archive");
+        return scratch < 0 ? scratch : err_set(e, -ENOMEM, "cannot read the archive");
     }
     ssize_t n;
     while ((n = cli_read(a->fd, piece, CHUNK)) > 0) {
         int rc = sys_write_full(scratch, piece, (size_t)n);
         if (rc != 0) {
-            return err_set(e, rc, "write the archive to TMPDIR");
+            return err_set(e, rc, "cannot write the archive to TMPDIR");
         }
     }
     if (n < 0) {
-        return err_set(e, (int)n, "read the archive");
+        return err_set(e, (int)n, "cannot read the archive");
     }
     fd_close(a->fd);
     a->fd = fd_take(&scratch);
@@ -177,7 +178,7 @@ static int open_tar(struct cli_archive *a, bool stream, struct err *e)
     }
     if (rc == 0 && compressed) {
         if (lseek(a->fd, 0, SEEK_SET) != 0) {
-            return err_set(e, -errno, "read the archive");
+            return err_set(e, -errno, "cannot read the archive");
         }
         AUTO_FD int scratch = cli_open_scratch(e);
         if (scratch < 0) {
@@ -213,7 +214,7 @@ int cli_archive_open(const char *path, struct cli_archive **ret, struct err *e)
         S_ISFIFO(st.st_mode) || S_ISSOCK(st.st_mode) || (S_ISCHR(st.st_mode) && isatty(a->fd) != 1);
     a->is_dir = S_ISDIR(st.st_mode);
     if (!a->is_dir && !S_ISREG(st.st_mode) && !stream) {
-        return err_say(e, -EINVAL, "'%s' is no file, directory or pipe", path);
+        return err_say(e, -EINVAL, "'%s' is not a file, directory or pipe", path);
     }
     rc = a->is_dir ? 0 : open_tar(a, stream, e);
     if (rc != 0) {
@@ -229,7 +230,7 @@ static int dir_member(const struct cli_archive *a, const char *name, struct cli_
     struct stat st;
     AUTO_FD int fd = sys_open_beneath(a->fd, name, O_RDONLY | O_NONBLOCK, 0, 0);
     if (fd < 0 || fstat(fd, &st) != 0) {
-        return err_set(e, fd < 0 ? fd : -errno, "open '%s' of the layout", name);
+        return err_set(e, fd < 0 ? fd : -errno, "cannot open '%s' of the layout", name);
     }
     if (!S_ISREG(st.st_mode)) {
         return err_say(e, -EINVAL, "'%s' of the layout is not a file", name);
@@ -271,7 +272,7 @@ int cli_archive_member(const struct cli_archive *a, const char *name, struct cli
     }
     AUTO_FD int fd = fd_dup(a->fd, 3);
     if (fd < 0 || fstat(fd, &st) != 0) {
-        return err_set(e, fd < 0 ? fd : -errno, "read the archive");
+        return err_set(e, fd < 0 ? fd : -errno, "cannot read the archive");
     }
     *ret = (struct cli_member){ .offset = whole ? 0 : entry->offset,
                                 .size = whole ? (uint64_t)st.st_size : entry->size };

@@ -56,7 +56,8 @@ static int names_read(const struct json *document, struct cli_code *ret, struct 
         return image_name_ok(str_of(ret->image.repository))
                    ? 0
                    : err_say(e, -EINVAL,
-                             "image: is needed, as no repository can have the job's name");
+                             "image: is required, because the job's name is not a valid repository "
+                             "name");
     }
     if (!json_str(image, &said)) {
         return err_say(e, -EINVAL, "image: must be a string, not %s", json_type_name(image->type));
@@ -104,7 +105,7 @@ static int with_image(const struct json *document, const struct image_ref *image
     }
     json_kv_cstr(&w, "image", image_ref_format(image, name));
     json_w_end(&w);
-    return buf_error(&text) != 0 ? err_set(e, buf_error(&text), "write the document")
+    return buf_error(&text) != 0 ? err_set(e, buf_error(&text), "cannot write the document")
                                  : json_parse(text.data, text.len, &limits, ret, e);
 }
 

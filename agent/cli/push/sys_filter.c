@@ -163,7 +163,7 @@ static int read_rules_above(struct cli_filter *f, const char *dir, struct cli_ve
     char real[PATH_MAX];
 
     if (realpath(dir, real) == NULL) {
-        return err_set(e, -errno, "find the folder's path");
+        return err_set(e, -errno, "cannot find the folder's path");
     }
     const ptrdiff_t top = find_work_tree(str_of(real));
     struct str rest = top >= 0 ? str_slice(str_of(real), (size_t)top + 1, SIZE_MAX) : STR("");

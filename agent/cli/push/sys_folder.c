@@ -74,7 +74,7 @@ static int add(struct scan *s, int dir, const char *name, const struct stat *st,
     const ssize_t len = x.type == USTAR_LINK ? readlinkat(dir, name, link, sizeof link) : 0;
 
     if (len < 0) {
-        return err_set(e, -errno, "read the link '%s'", path);
+        return err_set(e, -errno, "cannot read the link '%s'", path);
     }
     if (str_starts(str_of(name), ".wh.")) {
         return err_say(e, -EINVAL,
@@ -87,7 +87,7 @@ static int add(struct scan *s, int dir, const char *name, const struct stat *st,
         return err_say(e, -E2BIG, "it has over %d files; leave some out with .dockerignore",
                        CLI_FOLDER_ENTRIES_MAX);
     }
-    return rc == 0 ? 0 : err_set(e, rc, "list the files");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot list the files");
 }
 
 static int scan_dir(struct scan *s, int dir, size_t dir_len, struct cli_verdict v, struct err *e);
@@ -137,7 +137,7 @@ static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
         /* A file may vanish during the scan, such as an editor's temporary file. */
         return errno == ENOENT
                    ? 0
-                   : err_set(e, -errno, "look at '%s'", s->filter.path + s->filter.top_len);
+                   : err_set(e, -errno, "cannot inspect '%s'", s->filter.path + s->filter.top_len);
     }
     const bool is_dir = S_ISDIR(st.st_mode);
     const struct cli_verdict v = cli_filter_judge(&s->filter, above, is_dir);
@@ -148,7 +148,7 @@ static int scan_entry(struct scan *s, int dir, size_t dir_len, const char *name,
         (!v.is_tracked && str_eq(str_of(name), str_of(s->installed)))) {
         const int rc = buf_addf(&s->folder->left_out, "%s%s%c", s->filter.path + s->filter.top_len,
                                 is_dir ? "/" : "", '\0');
-        return rc == 0 ? 0 : err_set(e, rc, "list the ignored files");
+        return rc == 0 ? 0 : err_set(e, rc, "cannot list the ignored files");
     }
     if (!is_dir && !S_ISREG(st.st_mode) && !S_ISLNK(st.st_mode)) {
         return cli_fail(0, "warning: '%s' is left out: it is a socket, a FIFO or a device",
@@ -225,7 +225,7 @@ int cli_folder_scan(int fd, const char *dir, const char *installed, struct cli_f
     struct stat st;
 
     if (fstat(fd, &st) != 0) {
-        return err_set(e, -errno, "look at the folder");
+        return err_set(e, -errno, "cannot inspect the folder");
     }
     int rc = cli_filter_open(&s.filter, fd, dir, &top, e);
     f->ignore_file = s.filter.has_dockerignore ? ".dockerignore" : ".gitignore";

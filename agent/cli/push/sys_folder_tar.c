@@ -172,7 +172,7 @@ static ssize_t reader_read(void *arg, void *p, size_t n, struct err *e)
             got = r->left != 0 ? content_read(r, (char *)p + done, n - done, e) : advance(r, e);
         }
         if (got < 0 || buf_error(&r->due) != 0) {
-            return got < 0 ? got : err_set(e, buf_error(&r->due), "pack the files");
+            return got < 0 ? got : err_set(e, buf_error(&r->due), "cannot pack the files");
         }
         done += (size_t)got;
     }
@@ -201,7 +201,7 @@ static int hash_layer(const struct cli_layer *layer, struct digest_ctx *hash,
     ssize_t n;
 
     if (piece == NULL) {
-        return err_set(e, -ENOMEM, "pack the files");
+        return err_set(e, -ENOMEM, "cannot pack the files");
     }
     for (ret->size = 0; (n = reader_read(&r, piece, CHUNK, e)) > 0; ret->size += (uint64_t)n) {
         digest_ctx_update(hash, piece, (size_t)n);
@@ -298,7 +298,7 @@ int cli_layer_measure(const struct cli_layer *layer, struct image_blob *ret, str
     struct slot found;
 
     if (digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return err_set(e, -ENOMEM, "pack the files");
+        return err_set(e, -ENOMEM, "cannot pack the files");
     }
     AUTO_FD int cache = key_make(layer, hash, &key) ? cache_open() : -1;
     const uint64_t at = ((uint64_t)key.b[0] << 8 | key.b[1]) % CACHE_SLOTS * sizeof found;

@@ -149,7 +149,7 @@ static int write_piece(void *arg, struct str data, struct err *e)
 
     digest_ctx_update(t->hash, data.p, data.n);
     t->size += data.n;
-    return rc == 0 ? 0 : err_set(e, rc, "write the layer to TMPDIR");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write the layer to TMPDIR");
 }
 
 static ssize_t read_piece(void *arg, void *p, size_t n, struct err *e)
@@ -157,7 +157,7 @@ static ssize_t read_piece(void *arg, void *p, size_t n, struct err *e)
     const struct transfer *t = arg;
     const ssize_t got = sys_read(t->file, p, n);
 
-    return got >= 0 ? got : err_set(e, (int)got, "read the layer from TMPDIR");
+    return got >= 0 ? got : err_set(e, (int)got, "cannot read the layer from TMPDIR");
 }
 
 static int push_result(struct cli_upload *to, const char *id, struct image_blob *ret, struct err *e)
@@ -168,7 +168,7 @@ static int push_result(struct cli_upload *to, const char *id, struct image_blob 
     int status = 0;
 
     if (file < 0 || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return file < 0 ? file : err_set(e, -ENOMEM, "hash the layer");
+        return file < 0 ? file : err_set(e, -ENOMEM, "cannot hash the layer");
     }
     cli_target(&target, "/v1/runs/", str_of(id), "/files.tar");
     const struct cli_request req = { .method = "GET", .target = buf_cstr(&target) };
@@ -223,7 +223,7 @@ static int name_result(const struct step_args *x, const struct json *base, struc
         (void)buf_addstr(&all, json_slice(v, "manifest"));
     }
     if (buf_error(&all) != 0 || digest_of(DIGEST_SHA256, all.data, all.len, &key) != 0) {
-        return err_set(e, -ENOMEM, "hash the inputs");
+        return err_set(e, -ENOMEM, "cannot hash the inputs");
     }
     (void)snprintf(ref->tag, sizeof ref->tag, "%s" IMAGE_INSTALL_TAG "%.*s", x->tag_prefix,
                    IMAGE_INSTALL_TAG_DIGITS, digest_hex(&key, text));

@@ -32,7 +32,7 @@ static ssize_t member_source(void *arg, void *data, size_t n, struct err *e)
     struct cli_member *rest = arg;
     ssize_t got = sys_pread_full(rest->fd, data, rest->size < n ? rest->size : n, rest->offset);
     if (got < 0) {
-        return err_set(e, (int)got, "read the archive");
+        return err_set(e, (int)got, "cannot read the archive");
     }
     rest->offset += (uint64_t)got;
     rest->size -= (uint64_t)got;
@@ -354,7 +354,7 @@ static int measure(struct push *p, const char *member, bool is_layer, struct ima
     AUTO_MEM unsigned char *piece = mem_alloc(CHUNK);
     struct cli_member m = { .fd = -1 };
     if (piece == NULL || digest_ctx_new(DIGEST_SHA256, &hash) != 0) {
-        return err_set(e, -ENOMEM, "read the archive");
+        return err_set(e, -ENOMEM, "cannot read the archive");
     }
     int rc = cli_archive_member(p->archive, member, &m, e);
     if (rc != 0) {
@@ -400,7 +400,7 @@ static int push_made(struct push *p, const struct image_descriptor *config,
         rc = digest_of(DIGEST_SHA256, manifest.data, manifest.len, &d);
     }
     if (rc != 0) {
-        return err_set(e, rc, "make the manifest");
+        return err_set(e, rc, "cannot create the manifest");
     }
     rc = cli_upload_manifest(&p->to, buf_str(&manifest), IMAGE_TYPE_OCI_MANIFEST,
                              reference_of(p, &d, text), e);
@@ -497,7 +497,7 @@ static int push_config(struct push *p, const struct digest *layer, struct image_
     ret->size = text.len;
     rc = rc == 0 ? digest_of(DIGEST_SHA256, text.data, text.len, &ret->digest) : rc;
     if (rc != 0) {
-        return err_set(e, rc, "make the image's configuration");
+        return err_set(e, rc, "cannot create the image's configuration");
     }
     return cli_upload_text(&p->to, &ret->digest, buf_str(&text), e);
 }
@@ -509,8 +509,7 @@ static int push_root(struct push *p, const char *file, const char *name, struct 
     if (cli_archive_is_dir(p->archive)) {
         return err_say(
             e, -EINVAL,
-            "'%s' is no OCI layout; to put it on top of an image, add --from BASE; if it is a root file system: tar -C '%s' -c . | "
-            "agent push - REPOSITORY:TAG",
+            "'%s' is not an OCI layout; to put it on top of an image, add --from BASE; if it is a root file system: tar -C '%s' -c . | agent push - REPOSITORY:TAG",
             file, file);
     }
     if (cli_archive_is_empty(p->archive)) {
@@ -547,7 +546,8 @@ static int push(struct push *p, const char *file, const char *name, struct err *
     }
     if (rc == -ENOENT && name == NULL && cli_is_image(str_of(file))) {
         return err_say(
-            e, rc, "there is no file '%s'; an image comes as one: docker save %s | agent push -",
+            e, rc,
+            "there is no file '%s'; to push an image from Docker: docker save %s | agent push -",
             file, file);
     }
     if (rc != 0) {

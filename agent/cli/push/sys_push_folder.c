@@ -64,7 +64,7 @@ static int scan_folder(struct pushing *p, const struct cli_push_folder_args *arg
 
     p->fd = open(args->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (p->fd < 0) {
-        return err_set(e, -errno, "open the folder '%s'", args->dir);
+        return err_set(e, -errno, "cannot open the folder '%s'", args->dir);
     }
     if (cli_folder_scan(p->fd, args->dir, tool != NULL ? tool->output : NULL, &p->folder, e) != 0) {
         return err_prefix(e, "folder '%s'", args->dir);

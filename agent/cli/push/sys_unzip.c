@@ -27,7 +27,7 @@ static int refill(struct unzip *u, struct err *e)
 {
     ssize_t n = sys_read(u->in_fd, u->in, sizeof(u->in));
     if (n < 0) {
-        return err_set(e, (int)n, "read the archive");
+        return err_set(e, (int)n, "cannot read the archive");
     }
     u->len = (size_t)n;
     return 0;
@@ -36,7 +36,7 @@ static int refill(struct unzip *u, struct err *e)
 static int put(struct unzip *u, size_t n, struct err *e)
 {
     int rc = sys_write_full(u->out_fd, u->out, n);
-    return rc == 0 ? 0 : err_set(e, rc, "write the archive's content to TMPDIR");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write the archive's content to TMPDIR");
 }
 
 static int gunzip(struct unzip *u, struct err *e)
@@ -110,7 +110,7 @@ int cli_unzip(int in_fd, int out_fd, bool *ret_compressed, struct err *e)
     unsigned char magic[4] = { 0 };
     ssize_t n = sys_pread_full(in_fd, magic, sizeof(magic), 0);
     if (n < 0) {
-        return err_set(e, (int)n, "read the archive");
+        return err_set(e, (int)n, "cannot read the archive");
     }
     bool is_gzip = n >= 2 && magic[0] == 0x1f && magic[1] == 0x8b;
     /* A zstd file begins with a frame or with a skippable frame. */
@@ -123,7 +123,7 @@ int cli_unzip(int in_fd, int out_fd, bool *ret_compressed, struct err *e)
     }
     struct unzip *u = mem_alloc(sizeof(*u));
     if (u == NULL) {
-        return err_set(e, -ENOMEM, "unpack the archive");
+        return err_set(e, -ENOMEM, "cannot unpack the archive");
     }
     u->in_fd = in_fd;
     u->out_fd = out_fd;

@@ -53,7 +53,7 @@ static int open_upload(struct cli_upload *u, const struct digest *d, struct buf 
         where = slash >= 0 ? str_slice(rest, (size_t)slash, rest.n) : STR("/");
     }
     if (status == 202 && !str_starts(where, "/")) {
-        return err_say(e, -EPROTO, "the node does not say where to upload to");
+        return err_say(e, -EPROTO, "the node's response has no upload location");
     }
     (void)buf_addstr(location, where);
     (void)buf_addf(location, "%cdigest=%s", str_find(where, '?') >= 0 ? '&' : '?', text);

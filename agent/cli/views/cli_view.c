@@ -16,7 +16,7 @@ int cli_format_parse(const char *text, enum cli_format *ret, bool *ret_yaml, str
     } else if (strcmp(text, "name") == 0) {
         *ret = CLI_FORMAT_NAME;
     } else {
-        return err_say(e, -EINVAL, "'-o %s': table, json, yaml or name is wanted", text);
+        return err_say(e, -EINVAL, "'-o %s': expected table, json, yaml or name", text);
     }
     return 0;
 }

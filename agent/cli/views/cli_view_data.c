@@ -60,7 +60,8 @@ void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str
     for (const struct json *v = json_first(node, "volumes"); v != NULL; v = v->next) {
         if (!cli_json_null(v, "out")) {
             buf_reset(&b);
-            (void)buf_addf(&b, "volume %s is out: %s", json_text(v, "name"), json_text(v, "out"));
+            (void)buf_addf(&b, "volume %s is unavailable: %s", json_text(v, "name"),
+                           json_text(v, "out"));
             fn(arg, buf_str(&b));
         } else if (!cli_json_null(v, "warning")) {
             buf_reset(&b);
@@ -73,7 +74,7 @@ void cli_data_each_out(const struct json *node, void (*fn)(void *arg, struct str
             buf_reset(&b);
             (void)buf_adds(&b, "device ");
             cli_data_device(&b, d);
-            (void)buf_addf(&b, " is out: %s", json_text(d, "out"));
+            (void)buf_addf(&b, " is unavailable: %s", json_text(d, "out"));
             fn(arg, buf_str(&b));
         }
     }

@@ -71,13 +71,13 @@ static bool end_and_open(struct executor_worker *w)
         return false;
     }
     if (v != NULL && v->stage != INVOCATION_ANSWERED && v->resumed) {
-        invocation_lost(v, "the agent was restarted, and its answer did not arrive");
+        invocation_lost(v, "the agent was restarted, and the worker's answer did not arrive");
     } else if (v != NULL && v->stage != INVOCATION_ANSWERED) {
         invocation_answered(
             v, SANDBOX_EXIT, 1,
             v->stage == INVOCATION_HANDED
                 ? "no answer: its worker asked for the next payload"
-                : "no answer: it broke off, and its worker asked for the next payload",
+                : "no answer: the response was cut off, and its worker asked for the next payload",
             0);
     }
     if (v != NULL && v->due_after_limits_us != 0) {
@@ -248,9 +248,10 @@ static void on_answer_end(void *arg, struct http_req *req, int status)
     http_req_set_arg(req, NULL, NULL);
     if (status == -EFBIG) {
         invocation_too_long(v, CLEAN_UP_US);
-        lambda_refuse(req, 413, "RequestEntityTooLarge", "the answer is over sandbox.output_bytes");
+        lambda_refuse(req, 413, "RequestEntityTooLarge",
+                      "the response is larger than sandbox.output_bytes");
     } else if (status != 0) {
-        lambda_refuse(req, 400, "InvalidRequest", "the answer did not arrive whole");
+        lambda_refuse(req, 400, "InvalidRequest", "the response is incomplete");
     } else {
         answer_outcome(v, req);
         lambda_accept(req);
@@ -273,7 +274,8 @@ static void on_answer(struct executor_worker *w, struct http_req *req, struct st
     const bool is_ours =
         v != NULL && ulid_eq(id, v->id) && (said.n == 0 || str_eqs(said, fence_of(v, fence)));
     if (!is_ours && said.n != 0) {
-        lambda_refuse(req, 410, "InvocationEnded", "this run is over, or was never this worker's");
+        lambda_refuse(req, 410, "InvocationEnded",
+                      "this run has ended, or was never assigned to this worker");
     } else if (!is_ours) {
         lambda_refuse(req, 400, "InvalidRequestID", "this worker has no run of that id");
     } else if (v->stage != INVOCATION_HANDED) {
@@ -347,8 +349,9 @@ static void on_request(void *arg, struct http_req *req)
         lambda_extensions_request(w, req, route);
         return;
     case INVOKE_UNKNOWN:
-        lambda_refuse(req, 404, "NotFound",
-                      "this is Lambda's Runtime API 2018-06-01 and Extensions API 2020-01-01");
+        lambda_refuse(
+            req, 404, "NotFound",
+            "no such path in Lambda's Runtime API 2018-06-01 or Extensions API 2020-01-01");
         return;
     }
 }

@@ -273,7 +273,7 @@ static void on_register(void *arg, struct http_req *req, int status, struct str 
         lambda_refuse(req, 403, "Extension.InvalidExtensionName", "Lambda-Extension-Name is empty");
     } else if (status != 0 || invoke_extension_events(body, &events) != 0) {
         lambda_refuse(req, 403, "Extension.InvalidEventType",
-                      "the body is a JSON object whose events are INVOKE and SHUTDOWN");
+                      "the body must be a JSON object whose events are INVOKE and SHUTDOWN");
     } else if ((x = extension_named(w, name)) == NULL) {
         lambda_refuse(req, 403, "Extension.TooManyExtensions", "a worker has up to 10 extensions");
     } else {

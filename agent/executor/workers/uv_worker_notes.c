@@ -247,10 +247,11 @@ void executor_workers_recovered(struct node *n, const struct run *run)
 static void settle_run(struct node *n, struct executor_recovered r, bool was_handed)
 {
     static const struct telemetry_totals unmeasured;
-    struct sandbox_result end = { .reason = SANDBOX_LOST,
-                                  .signal = SIGTERM,
-                                  .text =
-                                      "the agent was restarted, and its answer did not arrive" };
+    struct sandbox_result end = {
+        .reason = SANDBOX_LOST,
+        .signal = SIGTERM,
+        .text = "the agent was restarted, and the worker's answer did not arrive"
+    };
     struct sandbox_output *o = NULL;
     struct run_worker worker = { .number = 0 };
     bool is_row = false;

@@ -139,8 +139,9 @@ int image_url_follow(const struct image_url *base, struct str location, struct i
     }
     if (str_starts(to, "//")) {
         (void)buf_addf(&text, "%s:%.*s", base->https ? "https" : "http", STR_ARG(to));
-        return buf_error(&text) < 0 ? err_say(e, -EINVAL, "a Location that is too long")
-                                    : image_url_parse(buf_str(&text), ret, e);
+        return buf_error(&text) < 0
+                   ? err_say(e, -EINVAL, "the redirect's Location header is too long")
+                   : image_url_parse(buf_str(&text), ret, e);
     }
     if (to.n > 0 && to.p[0] != '/') {
         size_t n = strcspn(base->path, "?");
@@ -152,7 +153,7 @@ int image_url_follow(const struct image_url *base, struct str location, struct i
     (void)buf_addstr(&text, to);
     if (to.n == 0 || !plain_text(to) || buf_error(&text) < 0 ||
         str_copy(url.path, sizeof(url.path), buf_str(&text)) < 0) {
-        return err_say(e, -EINVAL, "a Location that can not be followed");
+        return err_say(e, -EINVAL, "the redirect's Location header is not a usable URL");
     }
     drop_dots(url.path);
     *ret = url;
@@ -310,7 +311,7 @@ int image_token_url(const struct image_challenge *c, const char *repository, con
     add_scope(&path, c, repository);
     if (buf_error(&path) < 0) {
         return err_say(e, buf_error(&path) == -ENOMEM ? -ENOMEM : -EINVAL,
-                       "the URL that gives tokens is too long");
+                       "the URL of the registry's token service is too long");
     }
     r = str_copy(url.path, sizeof(url.path), buf_str(&path));
     INSIST(r == 0);
@@ -345,7 +346,7 @@ int image_token_parse(struct str text, char dst[IMAGE_SECRET_MAX], struct err *e
         return err_say(e, -EINVAL, "the answer holds no token");
     }
     if (!plain_text(token) || str_copy(dst, IMAGE_SECRET_MAX, token) < 0) {
-        return err_say(e, -EINVAL, "the token can not be used");
+        return err_say(e, -EINVAL, "the token cannot be used");
     }
     return 0;
 }

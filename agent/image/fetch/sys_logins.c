@@ -41,7 +41,7 @@ int image_logins_open(struct image_logins *l, const char *file, struct err *e)
     }
     l->file = mem_strdup(file);
     if (l->file == NULL) {
-        return err_set(e, -ENOMEM, "read registry.credentials_file");
+        return err_set(e, -ENOMEM, "cannot read registry.credentials_file");
     }
     (void)stat(file, &l->seen);
     return read_all(l, e);

@@ -23,11 +23,11 @@ static int take_mirrors(struct str text, struct image_upstream *u, struct err *e
             (void)str_copy(url->host, sizeof(url->host), STR("registry-1.docker.io"));
         }
         if (strchr(url->path, '?') != NULL) {
-            return err_say(e, -EINVAL, "an upstream's URL has no query");
+            return err_say(e, -EINVAL, "an upstream's URL must not have a query");
         }
         u->mirrors_len++;
     }
-    return u->mirrors_len > 0 ? 0 : err_say(e, -EINVAL, "an upstream without a URL");
+    return u->mirrors_len > 0 ? 0 : err_say(e, -EINVAL, "an upstream needs a URL");
 }
 
 static int take_upstream(struct str text, struct image_upstream *u, struct err *e)
@@ -62,7 +62,7 @@ int image_upstreams_parse(struct str text, struct image_upstreams *ret, struct e
         if (more == NULL) {
             int r = u.n == IMAGE_UPSTREAMS_MAX ? -E2BIG : -ENOMEM;
             image_upstreams_release(&u);
-            return err_set(e, r, "read the list of upstreams");
+            return err_set(e, r, "cannot read the list of upstreams");
         }
         u.v = more;
         memset(&u.v[u.n], 0, sizeof(*u.v));

@@ -384,8 +384,8 @@ static int check_document(struct fetch_job *job, struct err *e)
     if (r == 0 && want->algo != DIGEST_NONE && !digest_eq(want, &got)) {
         char a[DIGEST_TEXT_CAP];
         char b[DIGEST_TEXT_CAP];
-        return err_say(e, -EBADMSG, "what came as %s is %s", digest_format(want, a),
-                       digest_format(&got, b));
+        return err_say(e, -EBADMSG, "digest mismatch: expected %s, received %s",
+                       digest_format(want, a), digest_format(&got, b));
     }
     if (r == 0) {
         r = image_manifest_parse(text, str_of(job->type), &doc->m, e);
@@ -523,7 +523,7 @@ static void answer_done(void *arg, int rc, const char *why, uint64_t wait_ms)
     }
     if (rc == 0 && buf_error(&doc_of(t->job)->text) < 0) {
         rc = buf_error(&doc_of(t->job)->text) == -ENOMEM ? -ENOMEM : -EFBIG;
-        why = "the manifest does not fit";
+        why = "the manifest is too large";
     }
     if (rc < 0) {
         err_say(&t->error, rc, "%s", why);
@@ -600,7 +600,7 @@ static void source_failed(struct image_fetch *t, int rc, uint64_t wait_ms)
 
 static void too_late(void *t)
 {
-    fetch_fail(t, -ETIMEDOUT, "the image did not come in time");
+    fetch_fail(t, -ETIMEDOUT, "the download of the image timed out");
 }
 
 /* ---- starting a fetch ---- */
@@ -615,8 +615,8 @@ static int check_request(const struct image_fetch_request *req, struct err *e)
         return err_say(e, -EINVAL, "neither a tag nor a digest to fetch");
     }
     if (req->sources_len == 0 || req->sources_len > IMAGE_SOURCES_MAX) {
-        return err_say(e, -EINVAL, "%zu sources; 1 to %d are possible", req->sources_len,
-                       IMAGE_SOURCES_MAX);
+        return err_say(e, -EINVAL, "an image fetch has %zu sources, but needs 1 to %d",
+                       req->sources_len, IMAGE_SOURCES_MAX);
     }
     return 0;
 }
@@ -674,8 +674,8 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
     struct image_fetch *t = r < 0 ? NULL : fetch_new(f, req, origins);
     if (t == NULL) {
         image_origins_unref(origins);
-        return r == -EINVAL ? err_say(e, r, "a source can not be asked")
-                            : err_set(e, -ENOMEM, "fetch an image");
+        return r == -EINVAL ? err_say(e, r, "the address of an image source is not usable")
+                            : err_set(e, -ENOMEM, "cannot fetch an image");
     }
     if (req->digest.algo == DIGEST_NONE) {
         ask_document(t);
@@ -683,7 +683,7 @@ int image_fetch_start(struct image_fetcher *f, const struct image_fetch_request 
         SCOPE_WORK(&t->job, load_work, load_done, t);
     }
     if (t->state == FETCH_ENDED) {
-        return err_set(e, -ENOMEM, "fetch an image");
+        return err_set(e, -ENOMEM, "cannot fetch an image");
     }
     t->fn = fn;
     t->arg = arg;
@@ -715,7 +715,7 @@ int image_fetcher_new(struct loop *l, struct image_store *store, struct http_cli
     uint64_t key[2];
     struct image_fetcher *f = scope_open(scope_of(store), sizeof(*f), fetcher_release);
     if (f == NULL) {
-        return err_set(e, -ENOMEM, "start fetching");
+        return err_set(e, -ENOMEM, "cannot start fetching");
     }
     opt = opt != NULL ? opt : &none;
     f->store = store;

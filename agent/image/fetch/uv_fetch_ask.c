@@ -77,7 +77,7 @@ static void end_refused(void *arg)
     struct image_ask *a = arg;
     char why[IMAGE_HOST_MAX + 64];
     a->call = http_call_cancel(a->call);
-    snprintf(why, sizeof(why), "%s gave an answer that does not fit", a->place.host);
+    snprintf(why, sizeof(why), "%s sent a response that does not match the request", a->place.host);
     ask_end(a, a->refused, why);
 }
 
@@ -193,14 +193,14 @@ int image_ask_may_lead(const struct image_origin *o, const struct image_url *fro
                        const struct image_url *to, struct err *e)
 {
     if (from->https && !to->https) {
-        return err_say(e, -EOPNOTSUPP, "%s sends from TLS to %s, which has none", from->host,
-                       to->host);
+        return err_say(e, -EOPNOTSUPP, "%s redirects from https to %s, which has no TLS",
+                       from->host, to->host);
     }
     if (to->https && o->tls == NULL) {
-        return err_say(e, -EOPNOTSUPP,
-                       "%s sends to %s, which has TLS, and no authorities are known to check it "
-                       "(registry.ca_file)",
-                       from->host, to->host);
+        return err_say(
+            e, -EOPNOTSUPP,
+            "%s redirects to %s, but there are no CA certificates to verify it (registry.ca_file)",
+            from->host, to->host);
     }
     return 0;
 }

@@ -230,7 +230,7 @@ static void finish_done(void *arg)
         }
         return;
     }
-    err_say(&b->error, -EBADMSG, "what came as %s is %s", b->text,
+    err_say(&b->error, -EBADMSG, "digest mismatch: expected %s, received %s", b->text,
             digest_format(&b->file->got, text));
     b->wrong = true;
     b->restart = true;

@@ -273,7 +273,7 @@ static int find_place(const struct image_puller *p, const struct image_upstream 
         .identity = place->login.identity,
         .nobody = place->nobody.code != 0 ? err_text(&place->nobody) : NULL,
     };
-    return r < 0 ? err_set(e, r, "pull an image") : 0;
+    return r < 0 ? err_set(e, r, "cannot pull an image") : 0;
 }
 
 static int begin_fetch(struct image_puller *p, struct pull_job *job, struct err *e)
@@ -315,7 +315,7 @@ static int new_job(struct image_puller *p, const struct image_ref *ref, bool dig
 {
     struct pull_job *job = scope_open(scope_of(p), sizeof(*job), NULL);
     if (job == NULL) {
-        return err_set(e, -ENOMEM, "pull an image");
+        return err_set(e, -ENOMEM, "cannot pull an image");
     }
     job->puller = p;
     job->ref = *ref;
@@ -354,7 +354,8 @@ static int pull_start(struct image_puller *p, const struct image_ref *ref, bool 
     INSIST(job != NULL);
     struct image_pull *w = scope_alloc(scope_of(job), sizeof(*w), NULL);
     if (w == NULL) {
-        return err_set(e, -ENOMEM, "pull an image"); /* the fetch continues; a retry can join it */
+        return err_set(e, -ENOMEM,
+                       "cannot pull an image"); /* the fetch continues; a retry can join it */
     }
     w->job = job;
     w->fn = fn;
@@ -429,7 +430,7 @@ int image_puller_new(struct loop *l, struct image_store *store,
     const struct image_fetcher_options fetcher = { .fetches_max = PULLS_MAX };
     struct image_puller *p = scope_open(scope_of(store), sizeof(*p), puller_release);
     if (p == NULL) {
-        return err_set(e, -ENOMEM, "start pulling");
+        return err_set(e, -ENOMEM, "cannot start pulling");
     }
     list_init(&p->jobs);
     int r = setup_read(&p->setup, opt, e);

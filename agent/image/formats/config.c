@@ -241,7 +241,7 @@ int image_user_check(struct str user, struct err *e)
 
     for (struct str rest = user; str_split(&rest, ':', &part);) {
         if (str_u64_in(part, 0, IMAGE_ID_MAX, &id) == -ERANGE) {
-            return err_say(e, -ENOTSUP, "'%.*s' is no user of a sandbox: its ids go up to %d",
+            return err_say(e, -ENOTSUP, "'%.*s' is not a valid user: a sandbox's ids go up to %d",
                            STR_ARG(str_slice(user, 0, 60)), IMAGE_ID_MAX);
         }
     }

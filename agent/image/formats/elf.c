@@ -438,14 +438,15 @@ int image_elf_read(const void *p, size_t n, struct image_elf *ret, struct err *e
     struct cur c;
 
     if (!image_elf_is(p, n)) {
-        return err_say(e, -EBADMSG, "it is no ELF file");
+        return err_say(e, -EBADMSG, "it is not an ELF file");
     }
     cur_init(&c, p, n);
     cur_skip(&c, 4);
     uint8_t class_is = cur_u8(&c);
     uint8_t order = cur_u8(&c);
     if (class_is < 1 || class_is > 2 || order < 1 || order > 2) {
-        return err_say(e, -EBADMSG, "an ELF file of class %u and byte order %u", class_is, order);
+        return err_say(e, -EBADMSG, "unsupported ELF file: class %u, byte order %u", class_is,
+                       order);
     }
     in.wide = class_is == 2;
     in.big = order == 2;
@@ -464,7 +465,8 @@ int image_elf_read(const void *p, size_t n, struct image_elf *ret, struct err *e
         return err_say(e, -EBADMSG, "the ELF header is cut off");
     }
     if (count != 0 && each < (in.wide ? 56u : 32u)) {
-        return err_say(e, -EBADMSG, "ELF program headers of %u bytes", (unsigned)each);
+        return err_say(e, -EBADMSG, "unsupported size of ELF program headers: %u bytes",
+                       (unsigned)each);
     }
     size_t len = segments_read(&in, at, each, count, segments);
     if (len < count && len < HEADERS_MAX) {

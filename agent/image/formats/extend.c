@@ -13,7 +13,7 @@ static int finish(struct image_document *d, struct err *e)
     }
     d->blob.size = d->text.len;
     rc = rc != 0 ? rc : digest_of(DIGEST_SHA256, d->text.data, d->text.len, &d->blob.digest);
-    return rc == 0 ? 0 : err_set(e, rc, "write a document of the new image");
+    return rc == 0 ? 0 : err_set(e, rc, "cannot write a document of the new image");
 }
 
 /* Copies the members of an object, except those with these names. */
@@ -157,7 +157,7 @@ int image_extend(const struct image_extend_args *args, struct image_extended *re
     }
     const size_t layers = write_manifest(args, &ret->config.blob, &ret->manifest.text);
     if (layers > IMAGE_LAYERS_MAX) {
-        return err_say(e, -E2BIG, "with its base the image has %zu layers; %d are the most", layers,
+        return err_say(e, -E2BIG, "with its base the image has %zu layers; the limit is %d", layers,
                        IMAGE_LAYERS_MAX);
     }
     return finish(&ret->manifest, e);

@@ -179,8 +179,8 @@ static int decide_type(const struct json *root, struct str type, struct image_ma
     }
     struct str own = str_of(m->media_type);
     if (own.n > 0 && type.n > 0 && !str_eq(own, type)) {
-        return err_say(e, -EINVAL, "its mediaType is '%.*s', but it came as '%.*s'", STR_ARG(own),
-                       STR_ARG(type));
+        return err_say(e, -EINVAL, "its mediaType is '%.*s', but its Content-Type is '%.*s'",
+                       STR_ARG(own), STR_ARG(type));
     }
     if (own.n == 0 && type.n == 0) {
         type = json_given(root, "manifests") != NULL ? str_of(index_types[0])
@@ -192,7 +192,7 @@ static int decide_type(const struct json *root, struct str type, struct image_ma
         return err_say(e, -EINVAL, "'%.*s' is not a manifest's type", STR_ARG(effective));
     }
     if (own.n == 0 && str_copy(m->media_type, sizeof(m->media_type), type) < 0) {
-        return err_say(e, -EINVAL, "the type is too long");
+        return err_say(e, -EINVAL, "the media type is too long");
     }
     bool mixed = m->index ? json_given(root, "layers") != NULL || json_given(root, "config") != NULL
                           : json_given(root, "manifests") != NULL;

@@ -107,7 +107,7 @@ int image_programs_parse(const struct json *v, struct image_programs *ret, struc
     struct image_programs p = { .features = IMAGE_FEATURES_ALL };
 
     if (v == NULL || v->type != JSON_OBJECT || !json_bool(json_get(v, "scanned"), &p.known)) {
-        return err_say(e, -EINVAL, "an image's facts say nothing of a scan");
+        return err_say(e, -EINVAL, "the saved list of the image's programs is malformed");
     }
     if (p.known) {
         (void)fields_read(v, scan_fields, &p, true, "", NULL); /* no member is required */

@@ -47,7 +47,7 @@ static int refill(struct inflater *f, struct err *e)
     }
     ssize_t n = sys_read(f->in_fd, f->in, IN_SIZE);
     if (n < 0) {
-        return err_set(e, (int)n, "read the layer");
+        return err_set(e, (int)n, "cannot read the layer");
     }
     f->in_at = 0;
     f->in_len = (size_t)n;
@@ -75,7 +75,7 @@ static int emit(struct inflater *f, const void *p, size_t n, struct err *e)
     }
     digest_ctx_update(f->digest, p, n);
     int r = sys_write_full(f->out_fd, p, n);
-    return r < 0 ? err_set(e, r, "write the layer's stream") : 0;
+    return r < 0 ? err_set(e, r, "cannot write the layer's stream") : 0;
 }
 
 static int copy_plain(struct inflater *f, struct err *e)
@@ -104,7 +104,7 @@ static int check_padding(struct inflater *f, struct err *e)
         }
         for (; f->in_at < f->in_len; f->in_at++) {
             if (f->in[f->in_at] != 0) {
-                return err_say(e, -EBADMSG, "gzip: something else follows the last member");
+                return err_say(e, -EBADMSG, "gzip: unexpected data after the end of the stream");
             }
         }
     }
@@ -221,7 +221,7 @@ static int inflate_by_magic(struct inflater *f, struct err *e)
 {
     ssize_t n = sys_read_full(f->in_fd, f->in, 4);
     if (n < 0) {
-        return err_set(e, (int)n, "read the layer");
+        return err_set(e, (int)n, "cannot read the layer");
     }
     f->in_len = (size_t)n;
     f->counts.in_bytes = (uint64_t)n;
@@ -242,7 +242,7 @@ int image_decompress_stream(int in_fd, int out_fd, enum digest_algo algo,
     uint8_t AUTO_MEM *out = mem_alloc(OUT_SIZE);
     struct digest_ctx AUTO_DIGEST_CTX *digest = NULL;
     if (in == NULL || out == NULL || digest_ctx_new(algo, &digest) < 0) {
-        return err_set(e, -ENOMEM, "decompress a layer");
+        return err_set(e, -ENOMEM, "cannot decompress a layer");
     }
     struct inflater f = {
         .in_fd = in_fd,
@@ -254,7 +254,7 @@ int image_decompress_stream(int in_fd, int out_fd, enum digest_algo algo,
     };
     int r = inflate_by_magic(&f, e);
     if (r < 0) {
-        return r == -ENOMEM ? err_set(e, r, "decompress a layer") : r;
+        return r == -ENOMEM ? err_set(e, r, "cannot decompress a layer") : r;
     }
     digest_ctx_final(digest, ret_diff_id);
     if (ret_counts != NULL) {

@@ -74,7 +74,7 @@ static int set_xattrs(struct unpack *u, int fd, bool dir, struct err *e)
         /* Drop the attribute if the file system has no user attributes, or if a capability is
          * malformed or we may not set it. */
         if (errno != ENOTSUP && errno != EPERM && errno != EINVAL) {
-            return err_set(e, -errno, "set attribute '%s' of '%s'", name, u->path);
+            return err_set(e, -errno, "cannot set attribute '%s' of '%s'", name, u->path);
         }
         u->report.xattrs_dropped++;
     }
@@ -86,10 +86,10 @@ static int set_attributes(struct unpack *u, int fd, bool dir, struct err *e)
 {
     const struct image_tar_entry *entry = u->entry;
     if (fchown(fd, u->uid, u->gid) < 0) {
-        return err_set(e, -errno, "set the owner of '%s'", u->path);
+        return err_set(e, -errno, "cannot set the owner of '%s'", u->path);
     }
     if (fchmod(fd, (mode_t)entry->mode) < 0) {
-        return err_set(e, -errno, "set the mode of '%s'", u->path);
+        return err_set(e, -errno, "cannot set the mode of '%s'", u->path);
     }
     int r = set_xattrs(u, fd, dir, e);
     if (r < 0) {
@@ -97,7 +97,7 @@ static int set_attributes(struct unpack *u, int fd, bool dir, struct err *e)
     }
     struct timespec times[2] = { entry_mtime(entry), entry_mtime(entry) };
     if (futimens(fd, times) < 0) {
-        return err_set(e, -errno, "set the times of '%s'", u->path);
+        return err_set(e, -errno, "cannot set the times of '%s'", u->path);
     }
     return 0;
 }
@@ -109,15 +109,15 @@ static int set_attributes_at(struct unpack *u, const char *base, struct err *e)
     int dir = u->tree.parent;
     u->report.xattrs_dropped += entry->xattrs_len;
     if (fchownat(dir, base, u->uid, u->gid, AT_SYMLINK_NOFOLLOW) < 0) {
-        return err_set(e, -errno, "set the owner of '%s'", u->path);
+        return err_set(e, -errno, "cannot set the owner of '%s'", u->path);
     }
     /* fchmodat() follows links, so call it only for a FIFO. Symbolic links have no mode. */
     if (entry->type == IMAGE_TAR_FIFO && fchmodat(dir, base, (mode_t)entry->mode, 0) < 0) {
-        return err_set(e, -errno, "set the mode of '%s'", u->path);
+        return err_set(e, -errno, "cannot set the mode of '%s'", u->path);
     }
     struct timespec times[2] = { entry_mtime(entry), entry_mtime(entry) };
     if (utimensat(dir, base, times, AT_SYMLINK_NOFOLLOW) < 0) {
-        return err_set(e, -errno, "set the times of '%s'", u->path);
+        return err_set(e, -errno, "cannot set the times of '%s'", u->path);
     }
     return 0;
 }
@@ -203,7 +203,7 @@ static void index_file(struct unpack *u)
 static int finish_file(struct unpack *u, struct err *e)
 {
     if (u->file_at < u->entry->size && ftruncate(u->file, (off_t)u->entry->size) < 0) {
-        return err_set(e, -errno, "give '%s' its size", u->path);
+        return err_set(e, -errno, "cannot give '%s' its size", u->path);
     }
     index_file(u);
     int r = set_attributes(u, u->file, false, e);
@@ -237,7 +237,7 @@ static int unpack_dir(struct unpack *u, const char *base, struct err *e)
     }
     int AUTO_FD fd = openat(u->tree.parent, base, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     if (fd < 0) {
-        return err_set(e, -errno, "open directory '%s'", u->path);
+        return err_set(e, -errno, "cannot open directory '%s'", u->path);
     }
     u->report.dirs++;
     return set_attributes(u, fd, true, e);
@@ -251,7 +251,7 @@ static int unpack_root(struct unpack *u, struct err *e)
     image_tree_leave(&u->tree);
     int AUTO_FD fd = openat(u->tree.root, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) {
-        return err_set(e, -errno, "open the layer's root");
+        return err_set(e, -errno, "cannot open the layer's root");
     }
     u->report.dirs++;
     return set_attributes(u, fd, true, e);
@@ -367,7 +367,7 @@ static int whiteout(struct unpack *u, struct str parent, const char *base, struc
     }
     struct stat st;
     if (errno != EEXIST || fstatat(u->tree.parent, name, &st, AT_SYMLINK_NOFOLLOW) < 0) {
-        return err_set(e, -errno, "make the whiteout '%s'", u->path);
+        return err_set(e, -errno, "cannot create the whiteout '%s'", u->path);
     }
     if (!S_ISDIR(st.st_mode)) {
         return 0; /* this layer's own file of that name already hides the lower one */
@@ -509,7 +509,7 @@ static int unpack_all(struct unpack *u, int in_fd, struct image_tar *tar, char *
     for (;;) {
         ssize_t n = sys_read(in_fd, bytes, READ_SIZE);
         if (n < 0) {
-            return err_set(e, (int)n, "read the layer's stream");
+            return err_set(e, (int)n, "cannot read the layer's stream");
         }
         if (n == 0) {
             return image_tar_finish(tar, e);
@@ -529,7 +529,7 @@ int image_unpack_stream(int in_fd, int root_dirfd, const struct image_limits *li
     struct unpack AUTO_MEM *u = mem_zalloc(sizeof(*u));
     struct image_tar AUTO_IMAGE_TAR *tar = NULL;
     if (bytes == NULL || u == NULL || image_tar_new(&tar) < 0) {
-        return err_set(e, -ENOMEM, "unpack a layer");
+        return err_set(e, -ENOMEM, "cannot unpack a layer");
     }
     u->tree = (struct image_tree){
         .root = root_dirfd,

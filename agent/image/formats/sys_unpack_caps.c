@@ -58,7 +58,7 @@ int image_mend_layer(int root_dirfd, uint64_t *ret_mended, struct err *e)
     *ret_mended = 0;
     FTS *tree = fchdir(root_dirfd) < 0 ? NULL : fts_open(tops, FTS_PHYSICAL, NULL);
     if (tree == NULL) {
-        return err_set(e, -errno, "enter the layer");
+        return err_set(e, -errno, "cannot enter the layer");
     }
     errno = 0;
     for (const FTSENT *at; rc >= 0 && (at = fts_read(tree)) != NULL; errno = 0) {
@@ -69,11 +69,11 @@ int image_mend_layer(int root_dirfd, uint64_t *ret_mended, struct err *e)
             rc = -at->fts_errno;
         }
         if (rc < 0) {
-            err_set(e, rc, "look at '%s'", at->fts_path);
+            err_set(e, rc, "cannot inspect '%s'", at->fts_path);
         }
     }
     if (rc >= 0 && errno != 0) {
-        rc = err_set(e, -errno, "read the layer");
+        rc = err_set(e, -errno, "cannot read the layer");
     }
     (void)fts_close(tree);
     return rc < 0 ? rc : 0;

@@ -149,10 +149,10 @@ static int walk_mkdir(struct walk *w, int dir, const char *part, bool whiteout, 
     }
     bool timed = fstat(dir, &st) == 0;
     if (whiteout && unlinkat(dir, part, 0) < 0) {
-        return err_set(e, -errno, "replace the whiteout of '%s'", part);
+        return err_set(e, -errno, "cannot replace the whiteout of '%s'", part);
     }
     if (mkdirat(dir, part, 0755) < 0) {
-        return err_set(e, -errno, "make directory '%s' for an entry", part);
+        return err_set(e, -errno, "cannot create directory '%s' for an entry", part);
     }
     if (timed) {
         restore_mtime(dir, st.st_mtim);
@@ -165,15 +165,16 @@ static int walk_component(struct walk *w, const char *part, struct err *e)
     struct stat st;
     int AUTO_FD dir = open_done(w);
     if (dir < 0) {
-        return err_set(e, dir, "open directory '%s' of the layer", w->done);
+        return err_set(e, dir, "cannot open directory '%s' of the layer", w->done);
     }
     bool missing = fstatat(dir, part, &st, AT_SYMLINK_NOFOLLOW) < 0;
     if (missing && errno != ENOENT) {
-        return err_set(e, -errno, "look at '%s/%s' of the layer", w->done, part);
+        return err_set(e, -errno, "cannot inspect '%s/%s' of the layer", w->done, part);
     }
     if (!missing && S_ISLNK(st.st_mode)) {
         int r = walk_link(w, dir, part);
-        return r < 0 ? err_set(e, r, "follow the link '%s/%s' of the layer", w->done, part) : 0;
+        return r < 0 ? err_set(e, r, "cannot follow the link '%s/%s' of the layer", w->done, part)
+                     : 0;
     }
     bool whiteout = !missing && image_tree_is_whiteout(&st);
     if (!missing && !whiteout && !S_ISDIR(st.st_mode)) {
@@ -181,7 +182,7 @@ static int walk_component(struct walk *w, const char *part, struct err *e)
     }
     int r = missing || whiteout ? walk_mkdir(w, dir, part, whiteout, e) : 0;
     if (r == 0 && walk_push(w, part) < 0) {
-        r = err_set(e, -ENAMETOOLONG, "make the directories of an entry");
+        r = err_set(e, -ENAMETOOLONG, "cannot create the directories of an entry");
     }
     if (r == 0 && whiteout) {
         r = image_tree_add_opaque(w->tree, str_of(w->done), e);
@@ -210,11 +211,11 @@ static int open_parent_making(struct image_tree *t, struct str path, int *ret_fd
         }
     }
     if (r < 0) {
-        return err_set(e, r, "make the directories of '%.*s'", STR_ARG(path));
+        return err_set(e, r, "cannot create the directories of '%.*s'", STR_ARG(path));
     }
     int fd = open_done(&w);
     if (fd < 0) {
-        return err_set(e, fd, "open directory '%s' of the layer", w.done);
+        return err_set(e, fd, "cannot open directory '%s' of the layer", w.done);
     }
     *ret_fd = fd;
     return 0;
@@ -237,11 +238,11 @@ int image_tree_enter(struct image_tree *t, struct str path, struct err *e)
             return r;
         }
     } else if (fd < 0) {
-        return err_set(e, fd, "open directory '%s' of the layer", t->parent_path);
+        return err_set(e, fd, "cannot open directory '%s' of the layer", t->parent_path);
     }
     struct stat st;
     if (fstat(fd, &st) < 0) {
-        return err_set(e, -errno, "look at directory '%s' of the layer", t->parent_path);
+        return err_set(e, -errno, "cannot inspect directory '%s' of the layer", t->parent_path);
     }
     t->parent_mtime = st.st_mtim;
     t->parent = fd_take(&fd);
@@ -254,7 +255,7 @@ int image_tree_clear(struct image_tree *t, const char *base, bool want_dir, bool
     struct stat st;
     *ret_whiteout = false;
     if (fstatat(t->parent, base, &st, AT_SYMLINK_NOFOLLOW) < 0) {
-        return errno == ENOENT ? 0 : err_set(e, -errno, "look at '%s' of the layer", base);
+        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot inspect '%s' of the layer", base);
     }
     if (S_ISDIR(st.st_mode) && want_dir) {
         return 0;
@@ -267,7 +268,7 @@ int image_tree_clear(struct image_tree *t, const char *base, bool want_dir, bool
             return r;
         }
     } else if (unlinkat(t->parent, base, 0) < 0) {
-        return err_set(e, -errno, "replace '%s' of the layer", base);
+        return err_set(e, -errno, "cannot replace '%s' of the layer", base);
     }
     return 0;
 }

@@ -179,7 +179,7 @@ static int take_numbers(struct image_tar *t, struct err *e)
         return bad(e, "a number in a header is malformed");
     }
     if ((uid < 0 && !pax->has_uid) || (gid < 0 && !pax->has_gid)) {
-        return bad(e, "a negative owner");
+        return bad(e, "an entry has a negative user or group id");
     }
     t->entry.mode = (uint32_t)mode & 07777;
     t->entry.uid = pax->has_uid ? pax->uid : (uint64_t)uid;
@@ -212,10 +212,10 @@ static int take_type(struct image_tar *t, struct err *e)
     /* Reject a size on anything but a file: some tar readers skip that many bytes, others parse
      * them as the next header. */
     if (entry->type != IMAGE_TAR_FILE && entry->size != 0) {
-        return bad(e, "an entry that is no file has a size");
+        return bad(e, "an entry has a size, but is not a regular file");
     }
     if (entry->type != IMAGE_TAR_FILE && t->sparse.said) {
-        return bad(e, "an entry that is no file is sparse");
+        return bad(e, "an entry is sparse, but is not a regular file");
     }
     return 0;
 }
@@ -492,7 +492,7 @@ static int feed_step(struct image_tar *t, const char *p, size_t n, size_t *used,
         return IMAGE_TAR_END;
     case TAR_FAILED:
     default:
-        return bad(e, "it failed before");
+        return bad(e, "cannot continue after an earlier error");
     }
 }
 
@@ -536,6 +536,6 @@ int image_tar_finish(struct image_tar *t, struct err *e)
         return bad(e, "it is cut off in an entry");
     case TAR_FAILED:
     default:
-        return bad(e, "it failed before");
+        return bad(e, "cannot continue after an earlier error");
     }
 }

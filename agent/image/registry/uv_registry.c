@@ -282,7 +282,7 @@ static int open_blob(struct image_reg_job *job, const struct digest *d)
 {
     int fd = image_store_blob_open(job->store, d, &job->size);
     if (fd < 0) {
-        return err_say(&job->error, fd, "its blob is not here");
+        return err_say(&job->error, fd, "the manifest's blob is missing on this node");
     }
     job->fd = fd;
     return 0;
@@ -454,7 +454,7 @@ static int check_digest(struct image_reg_job *job)
     enum digest_algo algo = want->algo != DIGEST_NONE ? want->algo : DIGEST_SHA256;
     int r = digest_of(algo, text.p, text.n, &job->info.digest);
     if (r == 0 && want->algo != DIGEST_NONE && !digest_eq(want, &job->info.digest)) {
-        r = err_say(&job->error, -EBADMSG, "the manifest has another digest");
+        r = err_say(&job->error, -EBADMSG, "the manifest does not match the digest in the request");
     }
     return r;
 }
@@ -542,7 +542,7 @@ static void manifest_body(void *arg, struct http_req *req, int status, struct st
     }
     if (status < 0) {
         char text[64];
-        snprintf(text, sizeof(text), "at most %llu bytes",
+        snprintf(text, sizeof(text), "the manifest is too large: at most %llu bytes",
                  (unsigned long long)op->registry->store->opt.manifest_bytes_max);
         image_registry_error(req, status == -EFBIG ? 413 : 500,
                              status == -EFBIG ? "SIZE_INVALID" : "UNKNOWN",
@@ -665,7 +665,7 @@ static void list_names(struct image_registry *r, struct http_req *req,
         return;
     }
     if (n[0] != '\0' && str_u64(str_of(n), &op->job->n) < 0) {
-        image_registry_error(req, 400, "UNSUPPORTED", "n is not a number");
+        image_registry_error(req, 400, "UNSUPPORTED", "query parameter 'n' is not a number");
         image_reg_op_free(op);
         return;
     }
@@ -849,7 +849,7 @@ int image_registry_new(struct loop *l, struct image_store *store, struct image_r
 {
     struct image_registry *r = scope_open(scope_of(store), sizeof(*r), registry_release);
     if (r == NULL) {
-        return err_set(e, -ENOMEM, "start the registry");
+        return err_set(e, -ENOMEM, "cannot start the registry");
     }
     r->store = store;
     r->loop = l;

@@ -370,7 +370,7 @@ static bool take_wishes(struct image_reg_op *op, bool sees_all)
                                                       : DIGEST_NONE;
     }
     if (op->job->algo == DIGEST_NONE) {
-        image_registry_error(req, 400, "UNSUPPORTED", "digest-algorithm is sha256 or sha512");
+        image_registry_error(req, 400, "UNSUPPORTED", "digest-algorithm must be sha256 or sha512");
         return false;
     }
     /* ?mount= asks to reuse a stored blob instead of uploading it. Treat it as an ordinary upload

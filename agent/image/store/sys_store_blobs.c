@@ -61,7 +61,7 @@ int image_upload_create(struct image_store *s, char ret_name[IMAGE_UPLOAD_NAME_C
     str_hex(ret_name, id, sizeof(id));
     int fd = openat(s->uploads, ret_name, O_RDWR | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0) {
-        return err_set(e, -errno, "make an upload's file");
+        return err_set(e, -errno, "cannot create an upload's file");
     }
     *ret_fd = fd;
     return 0;
@@ -86,12 +86,12 @@ static int blob_dir(struct image_store *s, const char *name, int *ret_fd, struct
         int AUTO_FD parent = sys_open_dir(s->blobs, algo, false);
         r = parent < 0 ? parent : sys_fsync_dir(parent);
         if (r < 0) {
-            return err_set(e, r, "sync the blob directory '%s'", algo);
+            return err_set(e, r, "cannot sync the blob directory '%s'", algo);
         }
         fd = sys_open_dir(s->blobs, name, false);
     }
     if (fd < 0) {
-        return err_set(e, fd, "open the blob directory '%s'", name);
+        return err_set(e, fd, "cannot open the blob directory '%s'", name);
     }
     *ret_fd = fd;
     return 0;
@@ -156,7 +156,7 @@ int image_upload_commit(struct image_store *s, const char *name, int fd, const s
     blob_name(d, dir, path);
     digest_format(d, text);
     if (fsync(fd) < 0) {
-        return err_set(e, -errno, "sync a blob");
+        return err_set(e, -errno, "cannot sync a blob");
     }
     int r = blob_dir(s, dir, &dirfd, e);
     if (r < 0) {
@@ -167,12 +167,12 @@ int image_upload_commit(struct image_store *s, const char *name, int fd, const s
     pthread_mutex_lock(&s->lock);
     bool named = renameat(s->uploads, name, s->blobs, path) == 0;
     if (!named) {
-        r = err_set(e, -errno, "name a blob");
+        r = err_set(e, -errno, "cannot rename a blob into place");
     }
     if (r == 0) {
         r = sys_fsync_dir(dirfd);
         if (r < 0) {
-            err_set(e, r, "sync the blob directory '%s'", dir);
+            err_set(e, r, "cannot sync the blob directory '%s'", dir);
         }
     }
     if (r == 0) {
@@ -199,7 +199,7 @@ int image_blob_write(struct image_store *s, const struct digest *d, const void *
     }
     r = sys_write_full(fd, p, n);
     if (r < 0) {
-        err_set(e, r, "write a blob");
+        err_set(e, r, "cannot write a blob");
     } else {
         r = image_upload_commit(s, name, fd, d, n, NULL, e);
     }
@@ -257,11 +257,11 @@ int image_blob_load(struct image_store *s, const struct digest *d, size_t max, s
     }
     char *p = buf_reserve(out, (size_t)size);
     if (p == NULL) {
-        return err_set(e, -ENOMEM, "read blob %s", text);
+        return err_set(e, -ENOMEM, "cannot read blob %s", text);
     }
     ssize_t n = sys_read_full(fd, p, (size_t)size);
     if (n < 0) {
-        return err_set(e, (int)n, "read blob %s", text);
+        return err_set(e, (int)n, "cannot read blob %s", text);
     }
     buf_grow(out, (size_t)n);
     int r = digest_of(d->algo, p, (size_t)n, &got);
@@ -439,7 +439,8 @@ int image_store_share(struct image_store *s, const char *prefix, uint64_t n, str
     most = share_left(stats.limit_bytes, others, 0);
     return r != 0 || (n <= most && held <= most - n)
                ? r
-               : err_say(e, -ENOSPC, "'%s' has its share of the image store (%llu of %llu bytes)",
+               : err_say(e, -ENOSPC,
+                         "'%s' has used up its share of the image store (%llu of %llu bytes)",
                          prefix, (unsigned long long)held, (unsigned long long)most);
 }
 

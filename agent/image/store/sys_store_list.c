@@ -77,7 +77,7 @@ int image_store_list_json(struct image_store *s, struct buf *out, struct err *e)
     json_kv_u64(&w, "bytes", stats.bytes);
     json_kv_u64(&w, "limit_bytes", stats.limit_bytes);
     json_w_end(&w);
-    return buf_error(out) < 0 ? err_set(e, buf_error(out), "list the images") : 0;
+    return buf_error(out) < 0 ? err_set(e, buf_error(out), "cannot list the images") : 0;
 }
 
 /* ---- listing only the tags ---- */
@@ -144,7 +144,7 @@ int image_store_tags_json(struct image_store *s, bool all, struct buf *out, stru
     pthread_mutex_unlock(&s->lock);
     json_w_end(&w);
     json_w_end(&w);
-    return r == 0 && buf_error(out) < 0 ? err_set(e, buf_error(out), "list the tags") : r;
+    return r == 0 && buf_error(out) < 0 ? err_set(e, buf_error(out), "cannot list the tags") : r;
 }
 
 int image_store_holds_text(struct image_store *s, struct buf *out, struct err *e)
@@ -163,7 +163,7 @@ int image_store_holds_text(struct image_store *s, struct buf *out, struct err *e
         }
     }
     pthread_mutex_unlock(&s->lock);
-    return r == 0 && buf_error(out) < 0 ? err_set(e, buf_error(out), "list the images") : r;
+    return r == 0 && buf_error(out) < 0 ? err_set(e, buf_error(out), "cannot list the images") : r;
 }
 
 /* ---- layers and totals ---- */

@@ -87,8 +87,8 @@ static int load_manifest(struct image_store *s, const struct image_manifest_info
         return r;
     }
     if (text.len != at->size) {
-        return err_say(e, -EINVAL, "a manifest has %zu bytes, not %llu as said", text.len,
-                       (unsigned long long)at->size);
+        return err_say(e, -EINVAL, "a manifest has %zu bytes, but its descriptor says %llu",
+                       text.len, (unsigned long long)at->size);
     }
     return image_manifest_parse(buf_str(&text), str_of(at->media_type), ret, e);
 }
@@ -239,7 +239,7 @@ int image_store_resolve_now(struct image_store *s, const struct image_ref *ref,
     const struct digest found = at.digest;
     struct image_resolved *image = mem_zalloc(sizeof(*image));
     if (image == NULL) {
-        return err_set(e, -ENOMEM, "resolve an image");
+        return err_set(e, -ENOMEM, "cannot resolve an image");
     }
     image->digest = at.digest;
     image->tagged_us = at.tagged_us;

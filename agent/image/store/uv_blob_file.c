@@ -89,7 +89,7 @@ void image_blob_file_write(void *file)
     if (f->rc == 0 && f->chunk.len > 0) {
         f->rc = sys_pwrite_full(f->fd, f->chunk.data, f->chunk.len, f->size);
         if (f->rc < 0) {
-            err_set(&f->error, f->rc, "write a blob");
+            err_set(&f->error, f->rc, "cannot write a blob");
             return;
         }
         digest_ctx_update(f->hash, f->chunk.data, f->chunk.len);
@@ -105,12 +105,12 @@ static int rehash(struct image_blob_file *f)
     struct digest_ctx AUTO_DIGEST_CTX *ctx = NULL;
     char AUTO_MEM *bytes = mem_alloc(REHASH_BYTES);
     if (bytes == NULL || digest_ctx_new(f->want.algo, &ctx) < 0) {
-        return err_set(&f->error, -ENOMEM, "hash an upload");
+        return err_set(&f->error, -ENOMEM, "cannot hash an upload");
     }
     for (uint64_t at = 0; at < f->size;) {
         ssize_t n = sys_pread_full(f->fd, bytes, REHASH_BYTES, at);
         if (n <= 0) {
-            return err_set(&f->error, n < 0 ? (int)n : -EIO, "read an upload back");
+            return err_set(&f->error, n < 0 ? (int)n : -EIO, "cannot read an upload back");
         }
         digest_ctx_update(ctx, bytes, (size_t)n);
         at += (uint64_t)n;
@@ -135,6 +135,7 @@ void image_blob_file_commit(void *file)
     f->rc = digest_eq(&f->got, &f->want)
                 ? image_upload_commit(f->store, f->name, f->fd, &f->want, f->size, f->repository,
                                       &f->error)
-                : err_say(&f->error, -EBADMSG, "the content is %s", digest_format(&f->got, text));
+                : err_say(&f->error, -EBADMSG, "digest mismatch: the content is %s",
+                          digest_format(&f->got, text));
     f->committed = f->rc == 0;
 }

@@ -301,7 +301,7 @@ int image_store_open(struct scope *parent, const struct image_store_options *opt
 {
     struct image_store *s = scope_open(parent, sizeof(*s), store_release);
     if (s == NULL) {
-        return err_set(e, -ENOMEM, "open the image store");
+        return err_set(e, -ENOMEM, "cannot open the image store");
     }
     int r = image_store_init(s, opt, e);
     if (r < 0) {

@@ -119,7 +119,8 @@ static void mount_name(struct job_parse *p, const char *field, const struct json
         return;
     }
     if (str_find(s, '/') >= 0) {
-        job_parse_bad(p, field, "is a name, no path: [volumes] in a node's agent.conf names them");
+        job_parse_bad(p, field,
+                      "must be a volume's name, not a path: see [volumes] in a node's agent.conf");
     } else if (!str_is_name(s)) {
         job_parse_bad(p, field, "a name has %s", STR_NAME_RULE);
     } else {
@@ -179,18 +180,18 @@ static void mount_check(struct job_parse *p, const char *field, const struct nee
     char most[24];
 
     if (m->cache_bytes != 0 && p->mode == JOB_ONE_OFF) {
-        job_parse_bad(p, field, "a cache belongs to a registered job; a one-off has none");
+        job_parse_bad(p, field, "a cache needs a registered job; a one-off run cannot have one");
     } else if (!p->stored && m->cache_bytes > p->cache_max) {
         job_parse_bad(p, field, "is larger than all caches of a node may be: %s (caches.max_bytes)",
                       str_fmt_size(most, sizeof most, p->cache_max));
     }
     for (const struct needs_mount *o = n->mounts; o < m; o++) {
         if (m->cache_bytes != 0 && o->cache_bytes != 0 && strcmp(m->name, o->name) == 0) {
-            job_parse_bad(p, field, "the cache '%s' is there twice", m->name);
+            job_parse_bad(p, field, "the cache '%s' appears twice", m->name);
         } else if (needs_path_within(str_of(m->at), str_of(o->at)) ||
                    needs_path_within(str_of(o->at), str_of(m->at))) {
-            job_parse_bad(p, field, "'%.50s' and '%.50s' overlap: no mount lies in another", m->at,
-                          o->at);
+            job_parse_bad(p, field, "'%.50s' and '%.50s' overlap: a mount cannot be inside another",
+                          m->at, o->at);
         }
     }
 }
@@ -275,7 +276,7 @@ static struct needs_device *device_of(struct job_parse *p, const char *field, st
         }
     }
     if (n == NULL || n->devices_len == NEEDS_KINDS_MAX) {
-        job_parse_bad(p, field, "%d kinds of devices are the most", NEEDS_KINDS_MAX);
+        job_parse_bad(p, field, "at most %d kinds of devices are allowed", NEEDS_KINDS_MAX);
         return NULL;
     }
     struct needs_device *d = &n->devices[n->devices_len++];
@@ -428,7 +429,7 @@ void job_parse_check_data(struct job_parse *p)
                       str_fmt_size(memory, sizeof memory, l->memory_bytes));
     }
     if (l->disk_files > FILES_ANY_DISK && l->disk_files > l->disk_bytes / 1024) {
-        job_parse_bad(p, "disk.files", "may be %d, or one for each KiB of its size",
+        job_parse_bad(p, "disk.files", "may be at most %d, or one for each KiB of the disk's size",
                       FILES_ANY_DISK);
     }
 }

@@ -62,7 +62,7 @@ int job_make_debug(struct job *j, const struct job_debug_args *d, struct err *e)
     if (drop_worker(j) != 0 || prefer_node(j, d->node) != 0 ||
         (d->term.n != 0 && j->env.n < JOB_ENV_MAX &&
          job_env_set(&j->env, STR("TERM"), d->term) != 0)) {
-        return err_set(e, -ENOMEM, "the document of a debug run");
+        return err_set(e, -ENOMEM, "cannot build the document of a debug run");
     }
     j->callbacks = mem_free(j->callbacks);
     j->init = JOB_INIT_AGENT;

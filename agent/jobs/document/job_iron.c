@@ -65,7 +65,7 @@ void job_parse_iron(struct job_parse *p, const struct json *v)
         check_member(p, member);
     }
     if (!job_iron_project_ok(str_of(json_text(v, "project")))) {
-        job_parse_bad(p, "iron.project", "is 1 to %d letters, digits, '.', '_', '-'",
+        job_parse_bad(p, "iron.project", "must be 1 to %d letters, digits, '.', '_', '-'",
                       JOB_IRON_PROJECT_MAX);
     }
     if (!str_starts(p->name, json_text(v, "prefix"))) {

@@ -49,7 +49,7 @@ static bool label_ok(struct job_parse *p, const struct json *item)
         return false;
     }
     if (s.n > JOB_LABEL_TEXT_MAX) {
-        job_parse_bad(p, where, "has %zu bytes; %d are the most", s.n, JOB_LABEL_TEXT_MAX);
+        job_parse_bad(p, where, "has %zu bytes; the limit is %d", s.n, JOB_LABEL_TEXT_MAX);
         return false;
     }
     return ok;
@@ -114,7 +114,7 @@ void job_parse_labels(struct job_parse *p, const struct json *v)
         return;
     }
     if (v->count > JOB_LABELS_MAX) {
-        job_parse_bad(p, "labels", "has %zu labels; %d are the most", v->count, JOB_LABELS_MAX);
+        job_parse_bad(p, "labels", "has %zu labels; the limit is %d", v->count, JOB_LABELS_MAX);
         return;
     }
     JSON_EACH (item, v) {
@@ -126,7 +126,8 @@ void job_parse_labels(struct job_parse *p, const struct json *v)
     }
     add_job_labels(p, v, &l, &of_job);
     if (l.n > JOB_LABELS_MAX) {
-        job_parse_bad(p, "labels", "with the job's there are %zu labels; %d are the most", l.n,
+        job_parse_bad(p, "labels",
+                      "together with the job's labels there are %zu labels; the limit is %d", l.n,
                       JOB_LABELS_MAX);
         return;
     }
@@ -305,11 +306,13 @@ void job_parse_fields(struct job_parse *p, const struct json *o, const struct jo
         } else if (f->modes != 0 && (f->modes & BIT(p->mode)) == 0) {
             char name[64];
             run_set_text(name, sizeof name, v->key);
-            job_parse_bad(p, name, "%s",
-                          p->mode == JOB_OVERRIDE
-                              ? "cannot be changed for one run of a registered job"
-                          : p->mode == JOB_ONE_OFF ? "means nothing for a one-off"
-                                                   : "belongs to a submit, not to the job");
+            job_parse_bad(
+                p, name, "%s",
+                p->mode == JOB_OVERRIDE ? "cannot be changed for one run of a registered job"
+                : p->mode == JOB_ONE_OFF
+                    ? "is only for a registered job, not for a one-off run"
+                    : "is an option of a single run: pass it with the submit, not in the job's "
+                      "document");
         } else if (v->type == JSON_NULL || p->r != 0) {
             continue; /* null counts as absent */
         } else if (f->read != NULL) {
@@ -369,10 +372,12 @@ static void check_whole(struct job_parse *p)
     }
     if (!p->stored && p->j->policy.concurrency_per_key != 0 && p->j->profile_key == NULL &&
         p->problems->n == 0) { /* release 0.2.0 sent documents without the profile_key */
-        job_parse_bad(p, "concurrency_per_key", "needs a profile_key: what tells the runs apart");
+        job_parse_bad(p, "concurrency_per_key",
+                      "needs a profile_key, which says where a run's key comes from");
     }
     if (p->j->rate_per_key.starts != 0 && p->j->profile_key == NULL && p->problems->n == 0) {
-        job_parse_bad(p, "rate_per_key", "needs a profile_key: what tells the runs apart");
+        job_parse_bad(p, "rate_per_key",
+                      "needs a profile_key, which says where a run's key comes from");
     }
     if (p->j->has_entrypoint && p->j->entrypoint.n == 0 && p->j->has_command &&
         p->j->command.n == 0) {
@@ -389,7 +394,7 @@ static int check_length(const struct job *j, struct err *e)
     written.trigger_ids = NULL; /* they are added to a document that has passed this check */
     job_to_text(&written, &text);
     if (buf_error(&text) == -ENOBUFS) {
-        return err_say(e, -E2BIG, "the job document has over %d bytes when all is written out",
+        return err_say(e, -E2BIG, "the job document has over %d bytes with its defaults filled in",
                        JOB_TEXT_MAX / 2);
     }
     return buf_error(&text) == 0 ? 0 : err_set(e, buf_error(&text), "job document");

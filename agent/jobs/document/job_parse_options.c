@@ -17,7 +17,8 @@ void job_parse_add_args(struct job_parse *p)
     size_t all = command->n + p->args.n;
 
     if (all > JOB_ARGS_MAX) {
-        job_parse_bad(p, "args", "with the command there are %zu words; %d are the most", all,
+        job_parse_bad(p, "args",
+                      "together with the command there are %zu arguments; the limit is %d", all,
                       JOB_ARGS_MAX);
     }
     for (size_t i = 0; i < p->args.n && all <= JOB_ARGS_MAX && p->r == 0; i++) {
@@ -58,7 +59,7 @@ static bool is_second(struct job_parse *p)
     if (p->j->delay_ms == 0 && p->j->at_us == 0) {
         return false;
     }
-    job_parse_bad(p, "delay, at", "only one of them");
+    job_parse_bad(p, "delay, at", "only one of them may be set");
     return true;
 }
 

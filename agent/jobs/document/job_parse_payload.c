@@ -21,9 +21,9 @@ void job_parse_payload(struct job_parse *p, const struct json *v)
         job_parse_bad(p, "payload", "must be a string, not %s (bytes: payload_base64)",
                       json_type_name(v->type));
     } else if (p->j->has_payload) {
-        job_parse_bad(p, "payload", "payload_base64 is there already");
+        job_parse_bad(p, "payload", "cannot be combined with payload_base64");
     } else if (s.n > JOB_PAYLOAD_MAX) {
-        job_parse_bad(p, "payload", "has %zu bytes; %d are the most here: send it as the body", s.n,
+        job_parse_bad(p, "payload", "has %zu bytes; the limit is %d here: send it as the body", s.n,
                       JOB_PAYLOAD_MAX);
     } else {
         keep_payload(p, mem_strndup(s.p, s.n), s.n);
@@ -37,7 +37,7 @@ void job_parse_payload_base64(struct job_parse *p, const struct json *v)
     size_t n = 0;
 
     if (p->j->has_payload) {
-        job_parse_bad(p, "payload_base64", "payload is there already");
+        job_parse_bad(p, "payload_base64", "cannot be combined with payload");
     } else if (!json_str(v, &s)) {
         job_parse_bad(p, "payload_base64", "must be a string, not %s", json_type_name(v->type));
     } else if (s.n / 4 * 3 > JOB_PAYLOAD_MAX) {

@@ -100,7 +100,8 @@ void job_parse_require(struct job_parse *p, const struct json *v)
     }
     get_requirements(p, "require", v, &more);
     if (all->n + more.n > JOB_REQUIRE_MAX) {
-        job_parse_bad(p, "require", "with the job's there are %zu; %d are the most",
+        job_parse_bad(p, "require",
+                      "together with the job's entries there are %zu; the limit is %d",
                       all->n + more.n, JOB_REQUIRE_MAX);
     }
     for (size_t i = 0; i < more.n && all->n < JOB_REQUIRE_MAX && p->r == 0; i++) {

@@ -77,7 +77,8 @@ static struct job_list *env_list(struct job_parse *p, const char *where, struct 
         return &p->j->context;
     }
     p->problems->for_worker = true;
-    job_parse_bad(p, where, "cannot reach a worker that runs already: put it into the payload");
+    job_parse_bad(p, where,
+                  "cannot be set for one run of a job with a worker: put it into the payload");
     return NULL;
 }
 
@@ -112,7 +113,7 @@ void job_parse_env(struct job_parse *p, const struct json *v)
         return;
     }
     if (v->count + p->j->env.n > JOB_ENV_MAX) {
-        job_parse_bad(p, "env", "has %zu variables; %d are the most", v->count + p->j->env.n,
+        job_parse_bad(p, "env", "has %zu variables; the limit is %d", v->count + p->j->env.n,
                       JOB_ENV_MAX);
         return;
     }

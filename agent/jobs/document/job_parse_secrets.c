@@ -94,7 +94,7 @@ static const char *secret_problem(const struct job_list *l, struct str name, str
         return "a secret's name and its file's are letters, digits, '.', '_', '-', and begin with "
                "a letter or digit";
     }
-    return file_taken(l, file) ? "its file's name, or its variable's, is there twice" : NULL;
+    return file_taken(l, file) ? "two secrets have the same file name or variable" : NULL;
 }
 
 /* Parses {"env": "DB_PASSWORD"} and writes the matching file name to dst. Returns NULL on success,
@@ -150,7 +150,9 @@ static void secret_place(struct job_parse *p, const char *field, struct str name
     struct str at = STR("");
     const char *why = json_str(v, &at) ? needs_secret_place_problem(at) : "must be a path";
 
-    why = why == NULL && file_taken(&p->j->secret_places, at) ? "is another secret's place" : why;
+    why = why == NULL && file_taken(&p->j->secret_places, at)
+              ? "is already the path of another secret"
+              : why;
     if (why != NULL) {
         job_parse_bad(p, field, "\"at\" %s", why);
     } else if (job_env_set(&p->j->secret_places, name, at) != 0) {

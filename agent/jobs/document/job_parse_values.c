@@ -187,7 +187,7 @@ bool job_parse_list(struct job_parse *p, const char *field, const struct json *v
         return false;
     }
     if (v->count > n_max) {
-        job_parse_bad(p, field, "has %zu elements; %zu are the most", v->count, n_max);
+        job_parse_bad(p, field, "has %zu elements; the limit is %zu", v->count, n_max);
         return false;
     }
     JSON_EACH (item, v) {
@@ -197,7 +197,7 @@ bool job_parse_list(struct job_parse *p, const char *field, const struct json *v
         if (!json_str(item, &s)) {
             job_parse_bad(p, where, "must be a string, not %s", json_type_name(item->type));
         } else if (s.n > bytes_max) {
-            job_parse_bad(p, where, "has %zu bytes; %zu are the most", s.n, bytes_max);
+            job_parse_bad(p, where, "has %zu bytes; the limit is %zu", s.n, bytes_max);
         } else if (job_list_add(&l, s) != 0) {
             p->r = -ENOMEM;
             break;

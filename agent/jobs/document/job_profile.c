@@ -41,15 +41,16 @@ int job_parse_profile_key(const struct json *v, struct job *j, struct job_proble
                                json_type_name(v->type));
     }
     if (s.n > JOB_PROFILE_KEY_MAX) {
-        return job_problem_say(ret, "profile_key", "has %zu bytes; %d are the most", s.n,
+        return job_problem_say(ret, "profile_key", "has %zu bytes; the limit is %d", s.n,
                                JOB_PROFILE_KEY_MAX);
     }
     name = str_starts(s, header_prefix) ? str_slice(s, sizeof header_prefix - 1, s.n)
                                         : (struct str){ NULL, 0 };
     if (name.p != NULL ? !header_ok(name) : !json_pointer_is_valid(s)) {
-        return job_problem_say(ret, "profile_key",
-                               "is a JSON pointer into the payload (\"/size\") or a header of the "
-                               "request (\"header:X-Size\"; none with credentials)");
+        return job_problem_say(
+            ret, "profile_key",
+            "must be a JSON pointer into the payload (\"/size\") or a header of the "
+            "request (\"header:X-Size\"; none with credentials)");
     }
     char *copy = mem_strndup(s.p, s.n);
     if (copy == NULL) {

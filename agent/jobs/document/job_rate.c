@@ -36,18 +36,19 @@ int job_rate_parse(struct str s, struct job_rate *ret, struct err *e)
     int rc = has_period ? str_u64(number, &starts) : -EINVAL;
     if (rc == -EINVAL || read_period(rest, &period_ms) != 0) {
         return err_say(e, -EINVAL,
-                       "'%.*s' is no rate: write starts and a time, such as \"10/m\", \"5/s\" or "
-                       "\"100/30s\"",
+                       "'%.*s' is not a rate: write starts and a time, such as \"10/m\", \"5/s\" "
+                       "or \"100/30s\"",
                        SHORT_ARG(s));
     }
     if (rc == 0 && starts == 0) {
-        return err_say(e, -EINVAL, "at least 1; 'agent pause JOB' holds a job");
+        return err_say(e, -EINVAL,
+                       "must allow at least 1 start; 'agent pause JOB' stops all starts");
     }
     if (rc != 0 || starts > JOB_RATE_STARTS_MAX) {
         return err_say(e, -EINVAL, "at most %d starts", JOB_RATE_STARTS_MAX);
     }
     if (period_ms < SECOND_MS || period_ms > JOB_DAY_MS) {
-        return err_say(e, -EINVAL, "the time behind '/' is 1 s to 1 day");
+        return err_say(e, -EINVAL, "the period after '/' must be 1 s to 1 day");
     }
     *ret = (struct job_rate){ (uint32_t)starts, period_ms };
     return 0;

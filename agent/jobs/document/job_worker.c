@@ -135,7 +135,7 @@ static void check_override(struct job_parse *p, const struct json *root)
         const struct json *v = json_get(root, fixed[i]);
         if (v != NULL && v->type != JSON_NULL) {
             p->problems->for_worker = true;
-            job_parse_bad(p, fixed[i], "cannot reach a worker that runs already");
+            job_parse_bad(p, fixed[i], "cannot be set for one run of a job with a worker");
         }
     }
 }
@@ -154,12 +154,13 @@ void job_parse_check_worker(struct job_parse *p, const struct json *root)
     if (j->limits.network == RUN_NETWORK_HOST) {
         job_parse_bad(
             p, "network",
-            "must be \"none\" or \"nat\" with a worker: the host's loopback is everybody's");
+            "must be \"none\" or \"nat\" with a worker, which needs a private loopback interface");
     }
     if (j->files != NULL) {
-        job_parse_bad(p, "files", "does not go with a worker, whose folder outlives a run");
+        job_parse_bad(p, "files", "cannot be used with a worker, whose folder outlives a run");
     }
     if (j->worker.per_key && j->profile_key == NULL) {
-        job_parse_bad(p, "worker.per_key", "needs a profile_key: what tells the runs apart");
+        job_parse_bad(p, "worker.per_key",
+                      "needs a profile_key, which says where a run's key comes from");
     }
 }

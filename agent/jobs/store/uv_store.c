@@ -546,13 +546,13 @@ static int lane_init(struct job_store *s, struct store_lane *l, bool writes, str
     r = uv_mutex_init(&l->mutex);
     if (r != 0) {
         l->db = job_db_close(l->db);
-        return err_set(e, r, "open the store");
+        return err_set(e, r, "cannot open the store");
     }
     r = uv_cond_init(&l->cond);
     if (r != 0) {
         uv_mutex_destroy(&l->mutex);
         l->db = job_db_close(l->db);
-        return err_set(e, r, "open the store");
+        return err_set(e, r, "cannot open the store");
     }
     return 0;
 }
@@ -582,14 +582,14 @@ static int lane_start(struct store_lane *l, struct err *e)
 
     if (r != 0) {
         l->joined = true;
-        return err_set(e, r, "start the store");
+        return err_set(e, r, "cannot start the store");
     }
     loop_hold(o);
     r = uv_thread_create(&l->thread, lane_main, l);
     if (r != 0) {
         l->joined = true;
         loop_handle_close(o, (uv_handle_t *)&l->async);
-        return err_set(e, r, "start the store's thread");
+        return err_set(e, r, "cannot start the store's thread");
     }
     return 0;
 }
@@ -600,7 +600,7 @@ int job_store_open(struct loop *loop, const struct job_store_config *cfg, struct
     struct job_store *s = mem_zalloc(sizeof *s);
 
     if (s == NULL) {
-        return err_set(e, -ENOMEM, "open the store");
+        return err_set(e, -ENOMEM, "cannot open the store");
     }
     s->cfg = *cfg;
     atomic_init(&s->min_free_bytes, cfg->min_free_bytes);

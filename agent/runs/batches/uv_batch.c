@@ -272,7 +272,7 @@ static int open_lines(struct reading *r, struct position at)
     const int fd = rc == 0 ? body_open(&lines) : rc;
 
     if (fd < 0) {
-        return err_set(&r->why, fd, "its lines");
+        return err_set(&r->why, fd, "cannot open the batch's lines");
     }
     sys_lines_open(&r->lines, fd, BATCH_LINE_MAX);
     r->lines.line = at.line;
@@ -305,11 +305,12 @@ static int parse_line(struct reading *r, struct str line)
 
     if (file->offset != 0 &&
         sys_pread_full(r->lines.fd, &last, 1, file->offset + file->bytes - 1) != 1) {
-        return err_say(&r->why, -EIO, "its file is incomplete");
+        return err_say(&r->why, -EIO, "the batch's input file is incomplete");
     }
     if (small != 0 && (content == NULL || sys_pread_full(r->lines.fd, content, small,
                                                          file->offset) != (ssize_t)small)) {
-        return err_set(&r->why, content == NULL ? -ENOMEM : -EIO, "read its file");
+        return err_set(&r->why, content == NULL ? -ENOMEM : -EIO,
+                       "cannot read the batch's input file");
     }
     const int rc =
         batch_run(line, r->doc->job, &r->settings, &r->jobs[r->len], &r->differs[r->len], &r->why);
@@ -616,7 +617,9 @@ static void rules_read(void *p)
 
     rc = rc == 0 ? sys_lines_next(&r->lines, &line) : rc;
     rc = rc == 1 ? batch_rules_are(line, &r->rules, &r->why) : rc;
-    r->status = rc == 1 ? 0 : rc == 0 ? err_say(&r->why, -EBADMSG, "it has no rules") : rc;
+    r->status = rc == 1   ? 0
+                : rc == 0 ? err_say(&r->why, -EBADMSG, "the batch's options are missing")
+                          : rc;
     sys_lines_close(&r->lines);
 }
 

@@ -149,7 +149,7 @@ static int add_line(struct taking *t, size_t number, struct str line)
     line = str_trim(line);
     int rc = t->runs == 0 && line.n != 0 ? batch_rules_are(line, &rules, &t->why) : 0;
     if (rc == 1 && (t->has_rules || number != 1)) {
-        return err_say(&t->why, -EINVAL, "the rules are there twice");
+        return err_say(&t->why, -EINVAL, "the batch's options are given twice");
     }
     if (rc == 1) {
         t->rules = rules;
@@ -157,8 +157,8 @@ static int add_line(struct taking *t, size_t number, struct str line)
         return rules.count == 0
                    ? 0
                    : err_say(&t->why, -EINVAL,
-                             "batch.count: each line is a run; one for all has the type "
-                             "application/json");
+                             "batch.count: needs the type application/json; with this type each "
+                             "line is a run");
     }
     return rc != 0 || line.n == 0 ? rc : add_run(t, line);
 }
@@ -225,7 +225,7 @@ static void take_work(void *p)
 
     t->fd = files_new(t->spool, t->kept);
     if (body < 0 || t->fd < 0) {
-        t->status = err_set(&t->why, body < 0 ? -errno : t->fd, "keep a batch");
+        t->status = err_set(&t->why, body < 0 ? -errno : t->fd, "cannot store a batch");
         t->fd = fd_close(t->fd);
         return;
     }
@@ -240,7 +240,7 @@ static void take_work(void *p)
         t->level = (struct job_level){ PROTOCOL_0_5, "a batch without runs" };
         batch_rules_line(&t->rules, &t->out);
     } else if (t->status == 0 && t->runs == 0) {
-        t->status = err_say(&t->why, -EINVAL, "a batch has at least one run");
+        t->status = err_say(&t->why, -EINVAL, "a batch needs at least one run");
     }
     t->status = t->status == 0 ? flush(t, 0) : t->status;
     t->fd = fd_close(t->fd);
@@ -289,7 +289,7 @@ static void on_taken(void *arg)
         bool ours = t->status == -ENOMEM || t->status == -EIO;
         struct err why = t->why;
         (void)err_say(&t->why, t->status, "%.400s%s", err_text(&why),
-                      large || ours ? "" : "; nothing was taken");
+                      large || ours ? "" : "; no run was accepted");
         refuse(b, large                   ? ANSWER_TOO_LARGE
                   : t->status == -EPERM   ? ANSWER_FORBIDDEN
                   : t->status == -EBUSY   ? ANSWER_CONFLICT

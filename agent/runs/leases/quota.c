@@ -20,7 +20,8 @@ static int take_limit(const struct json *v, struct quota *q, struct err *e)
     struct str text;
 
     if (dst == NULL) {
-        return err_say(e, -EINVAL, "'%.*s' is no limit; runs, queued, memory and disk are",
+        return err_say(e, -EINVAL,
+                       "unknown limit '%.*s'; the limits are runs, queued, memory and disk",
                        STR_ARG(str_slice(v->key, 0, 32)));
     }
     if (json_int(v, &number)) {
@@ -29,10 +30,10 @@ static int take_limit(const struct json *v, struct quota *q, struct err *e)
         value = QUOTA_NONE;
     }
     if (value < least || value > INT64_MAX) {
-        return err_say(e, -EINVAL, "%.*s: %s is wanted", STR_ARG(v->key),
-                       !is_size     ? "a number from 1 on"
-                       : least != 0 ? "a size from 1MiB on, such as \"8GiB\","
-                                    : "a size, such as \"100GiB\",");
+        return err_say(e, -EINVAL, "%.*s: expected %s", STR_ARG(v->key),
+                       !is_size     ? "a number of at least 1"
+                       : least != 0 ? "a size of at least 1MiB, such as \"8GiB\""
+                                    : "a size, such as \"100GiB\"");
     }
     *dst = value;
     return 0;
@@ -126,7 +127,7 @@ bool quota_lack(const struct quota *q, struct job_amount used, struct job_amount
     char sizes[3][24];
 
     if (then.runs > q->active.runs) {
-        (void)snprintf(dst, cap, "%" PRIu64 " of %" PRIu64 " runs are at work", used.runs,
+        (void)snprintf(dst, cap, "%" PRIu64 " of %" PRIu64 " runs are active", used.runs,
                        q->active.runs);
     } else if (memory || then.disk_bytes > q->active.disk_bytes) {
         (void)snprintf(

@@ -147,7 +147,8 @@ bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETA
         return false;
     }
     quota_gather(n);
-    (void)snprintf(dst, RUN_DETAIL_CAP, "the quota of '%s' lets %" PRIu64 " runs wait, and they do",
+    (void)snprintf(dst, RUN_DETAIL_CAP,
+                   "the quota of '%s' lets %" PRIu64 " runs wait, and that limit is reached",
                    x->prefix, x->most.queued);
     return used_of(x).queued >= x->most.queued;
 }
@@ -322,11 +323,11 @@ void runs_quota_put(struct node *n, const char *prefix, struct str document, ans
     struct query *q = query_new(n, fn, arg);
     struct err e = { 0 };
     struct quota most;
-    int rc =
-        str_is_name(str_of(prefix)) && strlen(prefix) <= QUOTA_PREFIX_MAX
-            ? quota_parse(document, &most, &e)
-            : err_say(&e, -EINVAL, "a prefix is the beginning of a job's name, at most %d bytes",
-                      QUOTA_PREFIX_MAX);
+    int rc = str_is_name(str_of(prefix)) && strlen(prefix) <= QUOTA_PREFIX_MAX
+                 ? quota_parse(document, &most, &e)
+                 : err_say(&e, -EINVAL,
+                           "a prefix must be the beginning of a job's name, at most %d bytes",
+                           QUOTA_PREFIX_MAX);
 
     rc = rc == 0 ? capacity_check(n, prefix, &e) : rc;
     if (rc == 0) {

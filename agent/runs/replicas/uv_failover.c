@@ -206,7 +206,7 @@ static void payload_done(void *arg)
     struct successor *x = arg;
 
     if (x->payload->rc != 0 && !(x->payload->rc == -ENOENT && run_is_ended(&x->run))) {
-        log_error("run %s is not taken over: its payload: %s", x->payload->id,
+        log_error("cannot take over run %s, because its payload is unavailable: %s", x->payload->id,
                   err_name(x->payload->rc));
         failover_over(x);
         return;
@@ -736,7 +736,7 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
                  base_id_text(stands->id, id));
     } else if (!runs_is_leaving(n) && !stands->is_deleted &&
                job_core_run(queue_of(n), stands->id, &now)) {
-        log_warn("run %s is '%s's now (epoch %u): this node lets it go",
+        log_warn("run %s now belongs to '%s' (epoch %u): this node drops it",
                  base_id_text(stands->id, id), name != NULL ? name : "another node", stands->epoch);
     }
     if (job_core_run(queue_of(n), stands->id, &now)) {

@@ -289,13 +289,14 @@ static const char *why_waiting(const struct runs_leave *l, size_t successors)
 {
     struct node *n = l->node;
 
-    return successors == 0              ? "the leave waits for a missing member"
-           : !l->drained                ? "the leave waits for what runs here"
+    return successors == 0 ? "the leave waits for a missing member"
+           : !l->drained   ? "the leave waits for the runs that are executing on this node"
            : !runs_failover_is_clear(n) ? "the leave waits for the runs of an absent owner"
-           : !runs_claims_are_placed(n) ? "the leave waits for the claims of keys"
-           : l->asked == 0              ? "the leave waits for the hand-over"
-           : l->unconfirmed             ? "the leave waits for the members' repair"
-                                        : "the leave waits for a member to have the shared table";
+           : !runs_claims_are_placed(n)
+               ? "the leave waits until other nodes have its idempotency keys"
+           : l->asked == 0  ? "the leave waits for the hand-over"
+           : l->unconfirmed ? "the leave waits for the members to create new replicas"
+                            : "the leave waits for a member to have the shared table";
 }
 
 void runs_leave_tick(struct node *n)

@@ -208,7 +208,8 @@ void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct
         (void)err_set(&e, rc, "a record's output");
     }
     if (rc != 0 || job->copies.n == 0) {
-        query_refuse(q, ANSWER_BAD_JSON, "%s", rc != 0 ? err_text(&e) : "no records");
+        query_refuse(q, ANSWER_BAD_JSON, "%s",
+                     rc != 0 ? err_text(&e) : "the replication request has no valid records");
         return;
     }
     runs_owner_heard(n, cluster_id_of(from));

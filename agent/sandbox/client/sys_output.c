@@ -57,17 +57,17 @@ int sandbox_output_open(int runs_dirfd, struct ulid run, uint32_t attempt,
     sandbox_dir_name(run, attempt, name);
     AUTO_FD int dir = openat(runs_dirfd, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
     if (dir < 0) {
-        return err_set(e, -errno, "open the run's directory '%s'", name);
+        return err_set(e, -errno, "cannot open the run's directory '%s'", name);
     }
     struct sandbox_output *o = mem_zalloc(sizeof(*o));
     if (o == NULL) {
-        return err_set(e, -ENOMEM, "open the run's directory '%s'", name);
+        return err_set(e, -ENOMEM, "cannot open the run's directory '%s'", name);
     }
     o->dir = fd_take(&dir);
     const int rc = open_parts(o, runs_dirfd, name);
     if (rc != 0) {
         sandbox_output_free(o);
-        return err_set(e, rc, "open the output in the run's directory '%s'", name);
+        return err_set(e, rc, "cannot open the output in the run's directory '%s'", name);
     }
     *ret = o;
     return 0;
@@ -133,7 +133,7 @@ int sandbox_output_result(struct sandbox_output *o, struct sandbox_result *ret, 
     uint8_t bytes[SANDBOX_RECORD_SIZE];
     ssize_t n = body_pread(part_of(o, SANDBOX_PART_EXIT), bytes, sizeof(bytes), 0);
     if (n < 0) {
-        return err_set(e, (int)n, "read the run's file 'exit'");
+        return err_set(e, (int)n, "cannot read the run's file 'exit'");
     }
     /* A record begins with its magic number. A zero is left over from a recycled directory. */
     if (n == 0 || bytes[0] == 0) {
@@ -206,7 +206,7 @@ int sandbox_output_stat(struct sandbox_output *o, enum sandbox_stream s,
     struct sandbox_result r = { .reason = SANDBOX_LOST };
     char mark[LOG_MARK_MAX];
     if (!has_streams(o)) {
-        return err_set(e, -ENOENT, "open the run's output");
+        return err_set(e, -ENOENT, "cannot open the run's output");
     }
     *ret = (struct sandbox_output_stat){ .ended = sandbox_output_result(o, &r, NULL) == 0 };
     struct log_state st = log_state(o, s);
@@ -248,7 +248,7 @@ static int read_log(struct sandbox_output *o, uint64_t *pos, void *dst, size_t n
                 ? body_pread(&o->parts[SANDBOX_PART_STDERR], dst, want, p.offset)
                 : body_pread(&o->parts[SANDBOX_PART_TAIL], dst, want, LOG_HEADER + p.offset);
         if (got < 0) {
-            return err_set(e, (int)got, "read the run's log");
+            return err_set(e, (int)got, "cannot read the run's log");
         }
         struct log_state after = log_state(o, SANDBOX_STDERR);
         if (p.where == LOG_RING && after.total - st.shape.head > after.shape.ring &&
@@ -269,14 +269,14 @@ int sandbox_output_read(struct sandbox_output *o, enum sandbox_stream s, uint64_
 {
     REQUIRE(n >= SANDBOX_READ_MIN);
     if (!has_streams(o)) {
-        return err_set(e, -ENOENT, "open the run's output");
+        return err_set(e, -ENOENT, "cannot open the run's output");
     }
     if (s == SANDBOX_STDERR) {
         return read_log(o, pos, dst, n, ret_n, e);
     }
     ssize_t got = body_pread(&o->parts[SANDBOX_PART_STDOUT], dst, n, *pos);
     if (got < 0) {
-        return err_set(e, (int)got, "read the run's output");
+        return err_set(e, (int)got, "cannot read the run's output");
     }
     *pos += (uint64_t)got;
     *ret_n = (size_t)got;
@@ -386,7 +386,7 @@ int sandbox_output_seek(struct sandbox_output *o, enum sandbox_stream s, int64_t
     int64_t wall;
     uint64_t offset;
     if (!body_exists(&o->parts[SANDBOX_PART_INDEX])) {
-        return err_set(e, -ENOENT, "open the run's index");
+        return err_set(e, -ENOENT, "cannot open the run's index");
     }
     for (uint64_t i = 0; i < n && index_read(o, i, &got, &wall, &offset); i++) {
         if (got == s && wall >= wall_us) {

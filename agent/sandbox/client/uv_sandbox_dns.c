@@ -556,7 +556,7 @@ int sandbox_dns_start(struct loop *l, struct sandbox_client *client, const char 
 {
     struct sandbox_dns *d = mem_zalloc(sizeof(*d));
     if (d == NULL) {
-        return err_set(e, -ENOMEM, "start answering runs' DNS questions");
+        return err_set(e, -ENOMEM, "cannot start answering runs' DNS questions");
     }
     d->loop = l;
     d->client = client;

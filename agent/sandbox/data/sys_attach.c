@@ -47,7 +47,7 @@ static struct answer ask_child(const struct sandbox_job *job,
     }
     fd_close(said[1]);
     if (pid < 0 || sys_read_full(said[0], &answer, sizeof(answer)) != (ssize_t)sizeof(answer)) {
-        err_say(&answer.e, -EIO, "the process that looks at its image did not answer");
+        err_say(&answer.e, -EIO, "the process that inspects the run's image did not answer");
     }
     if (pid > 0) {
         (void)waitpid(pid, NULL, 0);
@@ -154,7 +154,7 @@ static int map_of(const struct attach *a, const struct attachments_part *p, int 
     if (p->ids == MOUNT_IDS_HOST ||
         (p->ids == MOUNT_IDS_ALL && a->box->root_id != a->box->storage_id)) {
         *ret = fd_dup(p->ids == MOUNT_IDS_HOST ? a->box->userns : a->box->idmap, 3);
-        return *ret < 0 ? err_set(e, *ret, "map its owners") : 0;
+        return *ret < 0 ? err_set(e, *ret, "cannot map the mount's user ids") : 0;
     }
     return 0;
 }
@@ -181,17 +181,18 @@ static int attach_part(const struct attach *a, const struct attachments_part *p,
 
     if (p->kind == PART_NODE || p->kind == PART_LINK) {
         int rc = make_entry(a, p);
-        return rc < 0 ? err_set(e, rc, "make it") : 0;
+        return rc < 0 ? err_set(e, rc, "cannot create the device node or link") : 0;
     }
     if (p->fd >= 0) {
         (void)fstat(p->fd, &st);
     }
     AUTO_FD int place = S_ISDIR(st.st_mode) ? place_of_directory(a, p->at) : make_entry(a, p);
     if (place == -EBUSY || place == -EXDEV) {
-        return err_say(e, -EINVAL, "that leads into another mount, or to the sandbox's own files");
+        return err_say(e, -EINVAL,
+                       "the path leads into another mount, or to the sandbox's own files");
     }
     if (place < 0) {
-        return err_set(e, place, "find that place in the image");
+        return err_set(e, place, "cannot find the mount point in the image");
     }
     if (p->kind == PART_DIRECTORY) {
         (void)sandbox_walk_give_empty(place, a->uid, a->gid);
@@ -239,7 +240,7 @@ int sandbox_attachments_attach(const struct sandbox_job *job, struct err *e)
     }
     (void)umask(mask);
     if (rc == 0 && o->has_dev && (rc = sandbox_mount_add("/dev", MOUNT_ATTR_RDONLY)) < 0) {
-        err_set(e, rc, "make /dev read-only");
+        err_set(e, rc, "cannot make /dev read-only");
     }
     return rc;
 }

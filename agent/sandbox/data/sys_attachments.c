@@ -75,7 +75,8 @@ static int gather_disk(struct sandbox_job *job, struct cache_holds *caches, stru
     struct ext4_shape shape;
 
     if (!sandbox_ext4_shape(l->disk_bytes, l->disk_inodes, &shape)) {
-        return err_say(e, -EFBIG, "no file system holds so many bytes and files");
+        return err_say(e, -EFBIG,
+                       "the disk's size or number of files is too large for a file system");
     }
     (void)sandbox_cache_trim(dir, room_for_caches(job));
     int disk = sandbox_disk_make(dir, &shape, job->box->root_id, e);
@@ -133,8 +134,9 @@ static int gather_volume(struct sandbox_job *job, const struct needs_mount *m,
     if (v == NULL || json_get(v, "out") != NULL ||
         (jobs.n != 0 && (name.n == 0 || !str_matches(name, jobs)))) {
         p->kind = PART_DIRECTORY;
-        return m->optional ? 0
-                           : err_say(e, -ENODEV, "this node has no volume '%s' for it", m->name);
+        return m->optional
+                   ? 0
+                   : err_say(e, -ENODEV, "this node has no volume '%s' for this job", m->name);
     }
     for (size_t i = 0; i < ARRAY_LEN(sandbox_mount_ids_names); i++) {
         if (strcmp(json_text(v, "ids"), sandbox_mount_ids_names[i]) == 0) {
@@ -203,14 +205,16 @@ static int gather_devices(struct sandbox_job *job, struct err *e)
     while (str_split(&rest, ',', &id)) {
         const struct json *device = sandbox_inventory_device(o->inventory, id);
         if (device == NULL || json_get(device, "out") != NULL) {
-            return err_say(e, -ENODEV, "this node has no device '%.*s' for it", STR_ARG(id));
+            return err_say(e, -ENODEV, "this node has no device '%.*s' for this job", STR_ARG(id));
         }
         gather_device(o, device);
     }
     return o->len < ATTACHMENTS_PARTS_MAX
                ? 0
-               : err_say(e, -E2BIG, "its devices have %d nodes, files and links, or more",
-                         ATTACHMENTS_PARTS_MAX);
+               : err_say(
+                     e, -E2BIG,
+                     "the run's devices need too many device nodes, files and links: %d or more",
+                     ATTACHMENTS_PARTS_MAX);
 }
 
 /* ---- opening paths in the host's mount namespace ---- */
@@ -284,13 +288,13 @@ static int host_open(const struct sandbox_job *job, struct attachments_part *p, 
     }
     AUTO_FD int below = p->below[0] != '\0' ? open_below(job, p, top) : fd_take(&top);
     if (below < 0) {
-        return err_set(e, below, "open '%.120s' in the volume '%s'", p->below, p->name);
+        return err_set(e, below, "cannot open '%.120s' in the volume '%s'", p->below, p->name);
     }
     if (p->recursive && (p->fd = clone_recursive(p, below)) >= 0) {
         return 0;
     }
     p->fd = sandbox_keyed_open_tree(below, "", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH);
-    return p->fd < 0 ? err_set(e, -errno, "clone the mount of '%s'", p->name) : 0;
+    return p->fd < 0 ? err_set(e, -errno, "cannot clone the mount of '%s'", p->name) : 0;
 }
 
 struct host_visit {
@@ -307,7 +311,7 @@ static int host_main(void *arg)
 
     if (sandbox_keyed_setns(v->job->fd[SPAWN_FD_HOST_MOUNTS], CLONE_NEWNS) < 0 ||
         fchdir(v->job->fd[SPAWN_FD_HOST_ROOT]) < 0 || sandbox_keyed_chroot(".") < 0) {
-        rc = err_set(v->e, -errno, "enter the host's mounts");
+        rc = err_set(v->e, -errno, "cannot enter the host's mounts");
     }
     for (size_t i = 0; rc == 0 && i < o->len; i++) {
         if (o->parts[i].source != NULL && o->parts[i].kind != PART_LINK) {
@@ -326,11 +330,11 @@ static int host_visit(struct sandbox_job *job, struct err *e)
     static char stack[HOST_STACK] __attribute__((aligned(64)));
     struct host_visit v = { .job = job, .e = e };
 
-    v.rc = err_say(e, -EIO, "the process that opens its mounts was killed");
+    v.rc = err_say(e, -EIO, "the process that opens the run's mounts was killed");
     const pid_t pid =
         clone(host_main, stack + sizeof(stack), CLONE_VM | CLONE_VFORK | CLONE_FILES | SIGCHLD, &v);
     if (pid < 0) {
-        return err_set(e, -errno, "start the process that opens its mounts");
+        return err_set(e, -errno, "cannot start the process that opens the run's mounts");
     }
     (void)waitpid(pid, NULL, 0);
     return v.rc;
@@ -344,7 +348,7 @@ int sandbox_attachments_gather(struct sandbox_job *job, struct cache_holds *cach
     bool of_host = false;
 
     if (o == NULL) {
-        return err_set(e, -ENOMEM, "gather its mounts");
+        return err_set(e, -ENOMEM, "cannot collect the run's mounts");
     }
     o->disk = -1;
     if (job->fd[SPAWN_FD_INVENTORY] < 0) {

@@ -325,10 +325,10 @@ static int cache_make(int dir, const char *name, const struct cache_order *o,
     }
     (void)unlinkat(dir, making, 0);
     AUTO_FD int file = openat(dir, making, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    int rc = file < 0 ? err_set(e, -errno, "make its file")
+    int rc = file < 0 ? err_set(e, -errno, "cannot create the cache's file")
                       : sandbox_disk_format(file, shape, o->owner, e);
     if (rc == 0 && (fdatasync(file) < 0 || renameat(dir, making, dir, name) < 0)) {
-        rc = err_set(e, -errno, "keep its file");
+        rc = err_set(e, -errno, "cannot store the cache's file");
     }
     if (rc < 0) {
         (void)unlinkat(dir, making, 0);
@@ -354,7 +354,7 @@ static int cache_mount(int dir, const char *name, uint8_t tenant_len, struct err
     const struct timespec pause = { .tv_nsec = 10 * 1000 * 1000 };
     AUTO_FD int file = openat(dir, name, O_RDWR | O_NOFOLLOW | O_CLOEXEC);
     uint8_t state = 0;
-    int rc = file < 0 ? err_set(e, -errno, "open its file") : -ENXIO;
+    int rc = file < 0 ? err_set(e, -errno, "cannot open the cache's file") : -ENXIO;
 
     for (int i = 0; rc == -ENXIO && i < AGAIN_TRIES; i++) {
         if (flock(file, LOCK_EX | LOCK_NB) == 0) {
@@ -368,7 +368,7 @@ static int cache_mount(int dir, const char *name, uint8_t tenant_len, struct err
             (void)nanosleep(&pause, NULL);
         }
     }
-    return rc == -ENXIO ? err_say(e, -EBUSY, "another program holds its file") : rc;
+    return rc == -ENXIO ? err_say(e, -EBUSY, "another program has locked the cache's file") : rc;
 }
 
 /* Mounts the cache if it exists. One that is damaged or has another size is deleted. Returns the
@@ -427,7 +427,7 @@ int sandbox_cache_open(int dir, const struct cache_order *o, struct cache_holds 
 
     if (lock < 0 ||
         !sandbox_ext4_shape(o->bytes, files > FILES_LEAST ? files : FILES_LEAST, &shape)) {
-        return err_set(e, lock < 0 ? lock : -EFBIG, "look at the caches");
+        return err_set(e, lock < 0 ? lock : -EFBIG, "cannot inspect the caches");
     }
     snprintf(name, sizeof(name), "%s+%s", o->job, o->name);
     int mount = cache_find(dir, name, o->tenant_len, sandbox_ext4_size(&shape), e);

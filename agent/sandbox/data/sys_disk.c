@@ -52,10 +52,10 @@ static int allocate(int file, uint64_t size, struct err *e)
     /* Check first, because a failing fallocate() briefly takes all the free space. */
     const bool fits = sys_space(file, &space) < 0 || space.free_bytes >= size;
     int rc = !fits ? -ENOSPC : fallocate(file, 0, 0, (off_t)size) < 0 ? -errno : 0;
-    return rc == 0
-               ? 0
-               : err_set(e, rc == -EDQUOT || rc == -EFBIG ? -ENOSPC : rc,
-                         "allocate %s on the node's disk", str_fmt_size(text, sizeof(text), size));
+    return rc == 0 ? 0
+                   : err_set(e, rc == -EDQUOT || rc == -EFBIG ? -ENOSPC : rc,
+                             "cannot allocate %s on the node's disk",
+                             str_fmt_size(text, sizeof(text), size));
 }
 
 int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner, struct err *e)
@@ -73,7 +73,7 @@ int sandbox_disk_format(int file, const struct ext4_shape *shape, uint32_t owner
     for (uint32_t i = 0; rc == 0 && sandbox_ext4_block(&v, i, block, &at); i++) {
         rc = sys_pwrite_full(file, block, sizeof(block), at);
     }
-    return rc < 0 ? err_set(e, rc, "write an empty file system") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot write an empty file system") : 0;
 }
 
 static int unnamed_file(int dir, struct err *e)
@@ -87,7 +87,7 @@ static int unnamed_file(int dir, struct err *e)
             (void)unlinkat(dir, name, 0);
         }
     }
-    return fd < 0 ? err_set(e, -errno, "make a file in node.data_dir") : fd;
+    return fd < 0 ? err_set(e, -errno, "cannot create a file in node.data_dir") : fd;
 }
 
 /* ---- loop devices ---- */
@@ -97,7 +97,7 @@ static int unnamed_file(int dir, struct err *e)
 static int nodes_open(struct err *e)
 {
     int fd = sandbox_mount_detached("tmpfs", MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC);
-    return fd < 0 ? err_set(e, fd, "mount a tmpfs for loop devices") : fd;
+    return fd < 0 ? err_set(e, fd, "cannot mount a tmpfs for loop devices") : fd;
 }
 
 static int node_open(int nodes, mode_t type, dev_t device, int access)
@@ -153,17 +153,17 @@ static int loop_take(int nodes, int file, struct err *e)
         char name[24];
         const int number = ioctl(control, LOOP_CTL_GET_FREE);
         if (number < 0) {
-            return err_set(e, -errno, "find a free loop device");
+            return err_set(e, -errno, "cannot find a free loop device");
         }
         snprintf(name, sizeof(name), "loop%d", number);
         AUTO_FD int loop = loop_open(nodes, sys_dir, name, O_RDWR);
         rc = loop < 0 ? loop : ioctl(loop, LOOP_CONFIGURE, &config) < 0 ? -errno : 0;
         if (rc == 0) {
             const int held = openat(nodes, device_name, O_RDONLY | O_CLOEXEC);
-            return held < 0 ? err_set(e, -errno, "hold a loop device") : held;
+            return held < 0 ? err_set(e, -errno, "cannot hold a loop device") : held;
         }
     }
-    return err_set(e, rc, "set up a loop device");
+    return err_set(e, rc, "cannot set up a loop device");
 }
 
 /* Returns the name of the next loop device that has a backing file, and puts that file's path in
@@ -199,7 +199,7 @@ static int ext4_mount(int nodes, bool durable, struct err *e)
         sandbox_keyed_fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0;
     const unsigned flags = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOATIME;
     int fd = made ? sandbox_keyed_fsmount(fs, FSMOUNT_CLOEXEC, flags) : -1;
-    fd = fd < 0 ? err_set(e, -errno, "mount an ext4 file system") : fd;
+    fd = fd < 0 ? err_set(e, -errno, "cannot mount an ext4 file system") : fd;
     (void)!fchdir(here);
     return fd;
 }
@@ -221,7 +221,7 @@ int sandbox_disk_mount_again(int file, const char *name, struct err *e)
     struct stat st;
     AUTO_FD int nodes = nodes_open(e);
     if (nodes < 0 || fstat(file, &st) < 0) {
-        return nodes < 0 ? nodes : err_set(e, -errno, "look at '%s'", name);
+        return nodes < 0 ? nodes : err_set(e, -errno, "cannot inspect '%s'", name);
     }
     DIR *d = opendir("sys/block");
     int rc = -ENXIO;
@@ -271,7 +271,7 @@ int sandbox_disk_try(int dir, struct err *e)
     }
     AUTO_FD int fs = sandbox_keyed_fsopen("ext4", FSOPEN_CLOEXEC);
     if (fs < 0) {
-        return err_set(e, -errno, "find ext4 in the kernel");
+        return err_set(e, -errno, "cannot find ext4 in the kernel");
     }
     AUTO_FD int file = unnamed_file(dir, e);
     int rc = file < 0 ? file : allocate(file, EXT4_BLOCK, e);

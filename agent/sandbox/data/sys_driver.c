@@ -100,7 +100,7 @@ static int link_compat(struct driver *d, const struct json *device, struct err *
     add_folder(d, folder);
     (void)unlink(SANDBOX_DRIVER_COMPAT);
     return symlink(folder, SANDBOX_DRIVER_COMPAT) < 0
-               ? err_set(e, -errno, "link the image's CUDA compatibility libraries")
+               ? err_set(e, -errno, "cannot link the image's CUDA compatibility libraries")
                : 0;
 }
 
@@ -116,7 +116,7 @@ static int link_libraries(struct driver *d, const struct json *device, struct er
         const char *target = json_text(v, "target");
         const int rc = dir < 0 ? dir : symlinkat(target, dir, name) < 0 ? -errno : 0;
         if (rc < 0 && rc != -EEXIST) {
-            return err_set(e, rc, "link the library '%.100s'", name);
+            return err_set(e, rc, "cannot link the library '%.100s'", name);
         }
         /* In /etc/ld.so.cache, prefer the library's real folder to our folder of links, because
          * scripts look for other driver files there. */

@@ -12,10 +12,10 @@ int sandbox_inventory_read(int fd, struct json_doc **ret, struct err *e)
     struct stat st;
 
     if (fstat(fd, &st) < 0 || st.st_size > SANDBOX_INVENTORY_MAX) {
-        return err_say(e, -EINVAL, "the node's inventory is too long");
+        return err_say(e, -EINVAL, "the node's list of volumes, devices and caches is too long");
     }
     AUTO_MEM char *text = mem_alloc((size_t)st.st_size + 1);
     ssize_t n = text == NULL ? -ENOMEM : sys_pread_full(fd, text, (size_t)st.st_size, 0);
-    return n < 0 ? err_set(e, (int)n, "read the node's inventory")
+    return n < 0 ? err_set(e, (int)n, "cannot read the node's inventory")
                  : json_parse(text, (size_t)n, &limits, ret, e);
 }

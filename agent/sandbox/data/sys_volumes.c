@@ -90,21 +90,22 @@ static int choose_plain(struct found *f, const struct volume_host *host, bool al
         return 0;
     }
     return err_say(&f->out, -ENOTSUP,
-                   "its file system maps no ids: add read-only, or ids=server for an NFS export "
-                   "that gives all writers one id");
+                   "its file system has no id-mapped mounts: add read-only, or ids=server for "
+                   "an NFS export that gives all writers one id");
 }
 
 static int choose_ids(struct found *f, int dir, const struct volume_host *host)
 {
     struct stat st;
     if (fstat(dir, &st) < 0) {
-        return err_set(&f->out, -errno, "look at '%s'", f->path);
+        return err_set(&f->out, -errno, "cannot inspect '%s'", f->path);
     }
     if (f->v.host_ids) {
         f->ids = MOUNT_IDS_HOST;
-        return maps_ids(dir, host) ? 0
-                                   : err_say(&f->out, -ENOTSUP,
-                                             "its file system maps no ids, which ids=host needs");
+        return maps_ids(dir, host)
+                   ? 0
+                   : err_say(&f->out, -ENOTSUP,
+                             "its file system has no id-mapped mounts, which ids=host needs");
     }
     const bool all_ids = !f->v.has_owner && (!f->v.read_only || is_storage(host, st.st_uid));
     f->ids = all_ids ? MOUNT_IDS_ALL : MOUNT_IDS_ONE;

@@ -237,7 +237,10 @@ int sandbox_plan_slot(const struct plan_slot *s, struct sandbox_plan *p, struct 
     plan_base(p, "b/nat", s->resolv_nat);
     add(p, PLAN_SEAL, "b", "");
     plan_groups(p, s);
-    return p->error < 0 ? err_say(e, p->error, "the slot's plan does not fit") : 0;
+    return p->error < 0
+               ? err_say(e, p->error,
+                         "the set-up of the sandbox slot has too many steps or too long paths")
+               : 0;
 }
 
 /* Plans the overlay mount. Its option lowerdir lists the highest layer first. */
@@ -307,7 +310,8 @@ int sandbox_plan_make(const struct sandbox_spec *s, const struct plan_facts *f,
     add(p, PLAN_HOSTNAME, "", s->hostname);
     add(p, PLAN_ROOT, "r", "");
     if (p->error < 0) {
-        return err_say(e, p->error, "the sandbox's plan does not fit");
+        return err_say(e, p->error,
+                       "the set-up of the sandbox has too many steps or too long paths");
     }
     return 0;
 }

@@ -91,7 +91,7 @@ static int announce(const struct sandbox_extensions *x, size_t len, struct err *
         rc = -errno;
     }
     rc = rc == 0 ? sys_write_full(fd, request.data, request.len) : rc;
-    return rc < 0 ? err_set(e, rc, "tell the agent of its extensions") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot report the worker's extensions to the agent") : 0;
 }
 
 /* Adds to /etc/hosts the host names under which extensions listen for telemetry. */
@@ -138,7 +138,8 @@ int sandbox_extensions_start(struct sandbox_job *job, char **env, int hosts, str
         char path[PATH_CAP];
         (void)snprintf(path, sizeof(path), "%.400s/%s", folder, x->names[i]);
         x->pids[i] = spawn(path, env, !job->spec.process_one);
-        rc = x->pids[i] < 0 ? err_set(e, x->pids[i], "start its extension '%s'", x->names[i]) : 0;
+        rc = x->pids[i] < 0 ? err_set(e, x->pids[i], "cannot start its extension '%s'", x->names[i])
+                            : 0;
     }
     x->command_group = getpid();
     x->len = rc == 0 && !job->spec.process_one ? len : 0;

@@ -120,13 +120,13 @@ static int open_own_files(struct sandbox_job *job, struct err *e)
     if (job->spec.secrets) {
         job->secrets_fd = open("/run/agent/secrets", O_RDONLY | O_DIRECTORY | flags);
         if (job->secrets_fd < 0) {
-            return err_set(e, -errno, "open the sandbox's directory for secrets");
+            return err_set(e, -errno, "cannot open the sandbox's directory for secrets");
         }
     }
     for (size_t i = 0; i < n; i++) {
         *files[i].fd = open(files[i].path, files[i].flags | flags);
         if (*files[i].fd < 0) {
-            return err_set(e, -errno, "open '%s' in the sandbox", files[i].path);
+            return err_set(e, -errno, "cannot open '%s' in the sandbox", files[i].path);
         }
     }
     return 0;
@@ -138,7 +138,7 @@ static int open_pipe(int fds[2], struct err *e)
 {
     int rc = fd_pipe(fds);
     if (rc < 0 || fchmod(fds[1], 0666) < 0) {
-        return err_set(e, rc < 0 ? rc : -errno, "make a pipe");
+        return err_set(e, rc < 0 ? rc : -errno, "cannot create a pipe");
     }
     (void)fcntl(fds[1], F_SETPIPE_SZ, PIPE_BYTES); /* a smaller pipe is only slower */
     return fd_set_nonblock(fds[0], 1);
@@ -157,14 +157,14 @@ static int mount_root(struct init *in, struct err *e)
         return rc;
     }
     in->upper = openat(slot, "u/d", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return in->upper >= 0 ? 0 : err_set(e, -errno, "open the run's writable layer");
+    return in->upper >= 0 ? 0 : err_set(e, -errno, "cannot open the run's writable layer");
 }
 
 static int init_build(struct init *in, struct err *e)
 {
     struct sandbox_job *job = in->job;
     if (sandbox_keyed_unshare(CLONE_NEWCGROUP) < 0) {
-        return err_set(e, -errno, "make a cgroup namespace");
+        return err_set(e, -errno, "cannot create a cgroup namespace");
     }
     if (job->spec.limits.network == SANDBOX_NETWORK_HOST &&
         (job->box->host_netns < 0 || sandbox_keyed_setns(job->box->host_netns, CLONE_NEWNET) < 0)) {
@@ -173,11 +173,11 @@ static int init_build(struct init *in, struct err *e)
     if (job->spec.limits.network == SANDBOX_NETWORK_NAT &&
         (job->fd[SPAWN_FD_NET] < 0 ||
          sandbox_keyed_setns(job->fd[SPAWN_FD_NET], CLONE_NEWNET) < 0)) {
-        return err_set(e, -errno, "enter the run's network namespace");
+        return err_set(e, -errno, "cannot enter the run's network namespace");
     }
     job->empty_fd = job->spec.process_one ? sandbox_mount_empty() : -1;
     if (job->spec.process_one && job->empty_fd < 0) {
-        return err_set(e, job->empty_fd, "open the sandbox's empty directory");
+        return err_set(e, job->empty_fd, "cannot open the sandbox's empty directory");
     }
     int rc = job->attachments != NULL && job->attachments->has_dev
                  ? sandbox_mount_own_dev(job->box, e)
@@ -198,7 +198,7 @@ static int init_build(struct init *in, struct err *e)
         rc = open_pipe(job->err_pipe, e);
     }
     if (rc == 0 && (rc = fd_pipe(job->exec_pipe)) < 0) {
-        err_set(e, rc, "make a pipe");
+        err_set(e, rc, "cannot create a pipe");
     }
     if (rc == 0 && job->spec.door == SANDBOX_DOOR_TERMINAL) {
         rc = sandbox_terminal_open(job, e);
@@ -225,7 +225,7 @@ int sandbox_init_confine(uint32_t id, struct err *e)
 {
     if (setgroups(0, NULL) < 0 || setresgid(id, id, id) < 0 || setresuid(id, id, id) < 0 ||
         prctl(PR_SET_DUMPABLE, 0, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "become init's user");
+        return err_set(e, -errno, "cannot become init's user");
     }
     return sandbox_caps_drop_all(e);
 }
@@ -271,10 +271,10 @@ static int init_clone(struct init *in, struct err *e)
     struct sandbox_job *job = in->job;
     const bool one = job->spec.process_one;
     if (one && socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, job->turn) < 0) {
-        return err_set(e, -errno, "make a socket pair");
+        return err_set(e, -errno, "cannot create a socket pair");
     }
     if (one && sandbox_keyed_unshare(CLONE_NEWPID) < 0) {
-        return err_set(e, -errno, "make the job's pid namespace");
+        return err_set(e, -errno, "cannot create the job's pid namespace");
     }
     int rc = one ? 0 : sandbox_init_confine(job->box->init_id, e);
     if (rc < 0) {
@@ -286,7 +286,7 @@ static int init_clone(struct init *in, struct err *e)
     in->filter_key = has_results(in) ? sandbox_seccomp_key() : 0;
     in->child = clone(sandbox_job_main, stack + sizeof(stack), CLONE_VM | SIGCHLD, job);
     if (in->child < 0) {
-        return err_set(e, -errno, "clone the job's process");
+        return err_set(e, -errno, "cannot clone the job's process");
     }
     if (one && (rc = init_take_turns(in, e)) < 0) {
         return rc;
@@ -318,7 +318,7 @@ static void init_await_exec(struct init *in)
         return;
     }
     if (n != (ssize_t)sizeof(report)) {
-        init_fail(in, 125, "the set-up was cut off");
+        init_fail(in, 125, "the sandbox's set-up was interrupted");
     }
     /* The launcher closed the socket without sending a run. Write an exit record anyway, because it
      * may have given the sandbox's directory to a run by now. */
@@ -633,7 +633,7 @@ static void result_text(const struct init *in, struct sandbox_result *r)
     if (r->reason == SANDBOX_TIMEOUT) {
         snprintf(r->text, sizeof(r->text), "ran longer than %.10g s", (double)l->timeout_ms / 1000);
     } else if (error != 0) {
-        err_set(&e, error, "its output could not be kept");
+        err_set(&e, error, "its output could not be stored");
         sandbox_text(r->text, e.text);
     } else if (r->reason == SANDBOX_OUTPUT) {
         snprintf(r->text, sizeof(r->text), "wrote more than %llu bytes to stdout",
@@ -743,7 +743,7 @@ static int init_open_signals(struct init *in, struct err *e)
     sigaddset(&wanted, INIT_SIGNAL);
     sigprocmask(SIG_SETMASK, &all, NULL);
     in->signals = signalfd(-1, &wanted, SFD_CLOEXEC | SFD_NONBLOCK);
-    return in->signals < 0 ? err_set(e, -errno, "make a signal descriptor") : 0;
+    return in->signals < 0 ? err_set(e, -errno, "cannot create a signal descriptor") : 0;
 }
 
 /* Builds the sandbox as root, then drops privileges and clones the job's process. */

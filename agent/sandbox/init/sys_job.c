@@ -37,7 +37,7 @@ static int read_image_file(const char *path, struct buf *out, struct err *e)
         return 0;
     }
     if (fd < 0) {
-        return err_set(e, fd, "open the image's '/%s'", path);
+        return err_set(e, fd, "cannot open the image's '/%s'", path);
     }
     if (fstat(fd, &st) < 0 || !S_ISREG(st.st_mode)) {
         return err_say(e, -EINVAL, "the image's '/%s' is not a regular file", path);
@@ -48,7 +48,7 @@ static int read_image_file(const char *path, struct buf *out, struct err *e)
     char *p = buf_reserve(out, (size_t)st.st_size + 1);
     ssize_t n = p != NULL ? sys_read_full(fd, p, (size_t)st.st_size) : -ENOMEM;
     if (n < 0) {
-        return err_set(e, (int)n, "read the image's '/%s'", path);
+        return err_set(e, (int)n, "cannot read the image's '/%s'", path);
     }
     buf_grow(out, (size_t)n);
     return 0;
@@ -92,7 +92,7 @@ static int become_user(const struct sandbox_user *u, struct err *e)
     }
     if (setgroups(u->groups_len, groups) < 0 || setresgid(u->gid, u->gid, u->gid) < 0 ||
         setresuid(u->uid, u->uid, u->uid) < 0) {
-        return err_set(e, -errno, "become user %u:%u", u->uid, u->gid);
+        return err_set(e, -errno, "cannot become user %u:%u", u->uid, u->gid);
     }
     return 0;
 }
@@ -111,10 +111,10 @@ static int make_dir(const char *path, struct err *e)
         part[i] = '\0';
         AUTO_FD int fd = sys_open_beneath(AT_FDCWD, part, O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);
         if (fd == -ENOENT && mkdir(part, 0755) < 0 && errno != EEXIST) {
-            return err_set(e, -errno, "make the directory '%s'", part);
+            return err_set(e, -errno, "cannot create the directory '%s'", part);
         }
         if (fd < 0 && fd != -ENOENT) {
-            return err_set(e, fd, "open the directory '%s'", part);
+            return err_set(e, fd, "cannot open the directory '%s'", part);
         }
     }
     return 0;
@@ -147,7 +147,7 @@ static int enter_workdir(const char *path, struct err *e)
     char cwd[4096];
     AUTO_FD int fd = sys_open_beneath(AT_FDCWD, path, O_PATH | O_DIRECTORY, 0, SYS_IN_ROOT);
     if (fd < 0 || fchdir(fd) < 0) {
-        return err_set(e, fd < 0 ? fd : -errno, "enter the working directory '%s'", path);
+        return err_set(e, fd < 0 ? fd : -errno, "cannot enter the working directory '%s'", path);
     }
     if (getcwd(cwd, sizeof(cwd)) == NULL || cwd[0] != '/') {
         return err_say(e, -EINVAL, "the working directory '%s' is outside the sandbox", path);
@@ -238,7 +238,7 @@ static int exec_any_shell(char **env, struct err *e)
     for (size_t i = 0; i < ARRAY_LEN(shells); i++) {
         (void)exec_program(shells[i], env);
     }
-    return err_say(e, -ENOENT, "the image has no shell: name a command behind '--'");
+    return err_say(e, -ENOENT, "the image has no shell: name a command after '--'");
 }
 
 /* Explains in e why exec gave ENOENT for a program that does exist: either its dynamic loader is
@@ -308,14 +308,15 @@ static int job_descriptors(struct sandbox_job *job, struct err *e)
     }
     for (int i = 0; i < JOB_FDS; i++) {
         if (high[i] >= 0 && dup3(high[i], i, i < JOB_FD_EXEC ? 0 : O_CLOEXEC) < 0) {
-            return err_set(e, -errno, "set up stdin, stdout and stderr");
+            return err_set(e, -errno, "cannot set up stdin, stdout and stderr");
         }
         if (high[i] < 0) {
             (void)close(i);
         }
     }
-    return syscall(SYS_close_range, JOB_FDS, ~0u, 0) < 0 ? err_set(e, -errno, "close descriptors")
-                                                         : 0;
+    return syscall(SYS_close_range, JOB_FDS, ~0u, 0) < 0
+               ? err_set(e, -errno, "cannot close descriptors")
+               : 0;
 }
 
 int sandbox_job_enter(int userns, struct err *e)
@@ -324,10 +325,10 @@ int sandbox_job_enter(int userns, struct err *e)
     sandbox_seccomp_set_key(0);
     (void)close(userns);
     if (rc < 0) {
-        return err_set(e, rc, "enter the user namespace");
+        return err_set(e, rc, "cannot enter the user namespace");
     }
     if (setresgid(0, 0, 0) < 0 || setresuid(0, 0, 0) < 0 || setgroups(0, NULL) < 0) {
-        return err_set(e, -errno, "become root inside");
+        return err_set(e, -errno, "cannot become root inside the sandbox");
     }
     return 0;
 }
@@ -369,7 +370,7 @@ static int job_confine(struct sandbox_job *job, struct sandbox_user *u, struct e
         rc = sandbox_links_to_secrets(&job->spec, u, e);
     }
     if (rc == 0 && job->spec.pty && ioctl(STDIN_FILENO, TIOCSCTTY, 0) < 0) {
-        rc = err_set(e, -errno, "give the job its terminal");
+        rc = err_set(e, -errno, "cannot give the job its terminal");
     }
     /* Enter the working directory while still root: the job's user may lack the permission. */
     if (rc == 0) {
@@ -422,7 +423,7 @@ static void job_await_run(struct sandbox_job *job, const struct sandbox_user *u,
         job_be_batch(false);
     }
     if (got != (ssize_t)sizeof(job->start) || fds[START_FD_SPEC] < 0) {
-        err_set(e, got < 0 ? (int)got : -ECANCELED, "wait for the run");
+        err_set(e, got < 0 ? (int)got : -ECANCELED, "cannot wait for the run");
         job_fail(got == 0 || got == -ECONNRESET ? 0 : 125, e);
     }
 }
@@ -433,7 +434,7 @@ static int job_take_spec(struct sandbox_job *job, int fd, struct err *e)
 {
     struct sandbox_spec run;
     ssize_t n = sys_pread_full(fd, job->run_spec, sizeof(job->run_spec), 0);
-    int rc = n < 0 ? err_set(e, (int)n, "read the sandbox's spec")
+    int rc = n < 0 ? err_set(e, (int)n, "cannot read the sandbox's spec")
                    : sandbox_spec_decode(job->run_spec, (size_t)n, &run, e);
     if (rc == 0 && strcmp(run.hostname, job->spec.hostname) != 0) {
         char hosts[SANDBOX_HOSTS_CAP];
@@ -449,7 +450,7 @@ static int job_take_spec(struct sandbox_job *job, int fd, struct err *e)
         rc = rc == 0 ? sys_pwrite_full(JOB_FD_HOSTS, hosts, len, 0) : rc;
         if (rc < 0) {
             sandbox_spec_release(&run);
-            return err_set(e, rc, "write the host's name");
+            return err_set(e, rc, "cannot write the host's name");
         }
     }
     if (rc == 0) {
@@ -464,7 +465,7 @@ static int copy_payload(int from, int to, uint64_t bytes, struct err *e)
     for (off_t at = 0; (uint64_t)at < bytes;) {
         const ssize_t n = sendfile(to, from, &at, (size_t)(bytes - (uint64_t)at));
         if (n <= 0) {
-            return err_set(e, n < 0 ? -errno : -EIO, "copy the payload");
+            return err_set(e, n < 0 ? -errno : -EIO, "cannot copy the payload");
         }
     }
     return 0;
@@ -480,7 +481,7 @@ static int name_payload(const struct sandbox_job *job, int fd, struct err *e)
     }
     (void)unlink(path); /* the image may have a file of this name */
     AUTO_FD int named = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
-    return named < 0 ? err_set(e, -errno, "give the payload its file name")
+    return named < 0 ? err_set(e, -errno, "cannot give the payload its file name")
                      : copy_payload(fd, named, job->start.payload_bytes, e);
 }
 
@@ -493,7 +494,7 @@ static int job_take_payload(struct sandbox_job *job, int fd, struct err *e)
     }
     if (job->start.has_payload != 0 && job->spec.door != SANDBOX_DOOR_TERMINAL &&
         dup3(JOB_FD_PAYLOAD_IN, 0, 0) < 0) {
-        return err_set(e, -errno, "open the payload");
+        return err_set(e, -errno, "cannot open the payload");
     }
     return name_payload(job, fd, e);
 }
@@ -507,7 +508,7 @@ static int job_be_nice(int nice, struct err *e)
     if (rc == 0 && nice > getpriority(PRIO_PROCESS, 0)) { /* we may have inherited a higher value */
         rc = setpriority(PRIO_PROCESS, 0, nice);
     }
-    return rc < 0 ? err_set(e, -errno, "set nice to %d", nice) : 0;
+    return rc < 0 ? err_set(e, -errno, "cannot set nice to %d", nice) : 0;
 }
 
 static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
@@ -521,12 +522,12 @@ static void job_start(struct sandbox_job *job, const struct sandbox_user *u)
         rc = job_take_payload(job, fds[START_FD_PAYLOAD], &e);
     }
     if (rc == 0 && job->spec.limits.isolate && job->start.isolated < 0) {
-        rc = err_set(&e, job->start.isolated, "keep others off its cores' sibling threads");
+        rc = err_set(&e, job->start.isolated, "cannot enable core scheduling for the run");
     }
     rc = rc == 0 ? job_be_nice(job->spec.limits.nice, &e) : rc;
     char **env = rc == 0 ? make_env(&job->spec, u) : NULL;
     if (rc == 0 && env == NULL) {
-        rc = err_set(&e, -ENOMEM, "make the environment");
+        rc = err_set(&e, -ENOMEM, "cannot create the environment");
     }
     if (rc == 0 && job->spec.secrets) {
         rc = sandbox_secrets_env(&job->secret_env, env, &e);
@@ -572,7 +573,7 @@ static void job_be_one(const struct sandbox_job *job)
     int rc = sandbox_mount_proc(job->empty_fd, &e);
     rc = rc == 0 ? sandbox_init_confine(job->box->init_id, &e) : rc;
     if (rc == 0 && (write(job->turn[1], &c, 1) != 1 || read(job->turn[1], &c, 1) != 1)) {
-        rc = err_say(&e, -EPIPE, "init did not give up its rights");
+        rc = err_say(&e, -EPIPE, "the sandbox's init process did not drop its privileges");
     }
     if (rc < 0) {
         (void)dup2(job->exec_pipe[1], JOB_FD_EXEC);

@@ -53,7 +53,7 @@ static int link_secret(struct str entry, const struct sandbox_user *u, struct er
          fchownat(dir, name, u->uid, u->gid, AT_SYMLINK_NOFOLLOW) < 0)) {
         rc = -errno;
     }
-    return rc < 0 ? err_set(e, rc, "put secret '%.*s' at '%.100s'", STR_ARG(file), path) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot put secret '%.*s' at '%.100s'", STR_ARG(file), path) : 0;
 }
 
 int sandbox_links_to_secrets(const struct sandbox_spec *s, const struct sandbox_user *u,

@@ -22,7 +22,7 @@ static int mount_at(const char *type, const char *path, unsigned long flags, con
                     struct err *e)
 {
     if (sandbox_keyed_mount(type, path, type, flags, options) < 0) {
-        return err_set(e, -errno, "mount %s at '%s'", type, path);
+        return err_set(e, -errno, "cannot mount %s at '%s'", type, path);
     }
     return 0;
 }
@@ -47,7 +47,7 @@ static int mount_mask(const char *path, const char *null, const char *empty, str
 {
     struct stat st;
     if (lstat(path, &st) < 0) {
-        return errno == ENOENT ? 0 : err_set(e, -errno, "look at '%s'", path);
+        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot inspect '%s'", path);
     }
     if (S_ISLNK(st.st_mode) || mask_needless(&st)) {
         return 0; /* a link's target is masked under its own name */
@@ -59,14 +59,14 @@ static int mount_mask(const char *path, const char *null, const char *empty, str
 static int mount_readonly(const char *path, struct err *e)
 {
     if (access(path, F_OK) < 0) {
-        return errno == ENOENT ? 0 : err_set(e, -errno, "look at '%s'", path);
+        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot inspect '%s'", path);
     }
     int rc = mount_bind(path, path);
     if (rc == 0) {
         rc = sandbox_mount_add(path, MOUNT_ATTR_RDONLY | MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV |
                                          MOUNT_ATTR_NOEXEC);
     }
-    return rc < 0 ? err_set(e, rc, "make '%s' read-only", path) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot make '%s' read-only", path) : 0;
 }
 
 /* ---- a slot's prepared mounts ---- */
@@ -77,11 +77,11 @@ static int make_device(const char *path, unsigned major_number, unsigned minor_n
     dev_t dev = makedev(major_number, minor_number);
     struct stat st;
     if (mknod(path, S_IFCHR | 0666, dev) < 0 || chmod(path, 0666) < 0) {
-        return err_set(e, -errno, "make device '%s'", path);
+        return err_set(e, -errno, "cannot create device '%s'", path);
     }
     AUTO_FD int fd = open(path, O_RDWR | O_CLOEXEC | O_NOFOLLOW);
     if (fd < 0 || fstat(fd, &st) < 0) {
-        return err_set(e, -errno, "open device '%s'", path);
+        return err_set(e, -errno, "cannot open device '%s'", path);
     }
     return S_ISCHR(st.st_mode) && st.st_rdev == dev
                ? 0
@@ -120,7 +120,7 @@ int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
      * stands for the opener's controlling terminal, and we have none. */
     if (rc == 0 &&
         (mknod("dev/tty", S_IFCHR | 0666, makedev(5, 0)) < 0 || chmod("dev/tty", 0666) < 0)) {
-        rc = err_set(e, -errno, "make device 'dev/tty'");
+        rc = err_set(e, -errno, "cannot create device 'dev/tty'");
     }
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(devices); i++) {
         rc = make_device(devices[i].path, 1, devices[i].minor_number, e);
@@ -130,7 +130,7 @@ int sandbox_mount_own_dev(const struct slot_box *box, struct err *e)
                                                    : 0;
     }
     if (rc == 0 && (mkdir("dev/pts", 0755) < 0 || mkdir("dev/shm", 0755) < 0)) {
-        rc = err_set(e, -errno, "make directories of /dev");
+        rc = err_set(e, -errno, "cannot create directories of /dev");
     }
     return rc == 0 ? prepare_terminals(box, e) : rc;
 }
@@ -140,7 +140,7 @@ static int prepare_dev(const struct slot_box *box, struct err *e)
 {
     int rc = sandbox_mount_own_dev(box, e);
     if (rc == 0 && (rc = sandbox_mount_add("dev", MOUNT_ATTR_RDONLY)) < 0) {
-        err_set(e, rc, "make /dev read-only");
+        err_set(e, rc, "cannot make /dev read-only");
     }
     return rc;
 }
@@ -183,7 +183,7 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
     static const char *const dirs[] = { "l", "u", "r", "b", "dev", "sys", "m" };
     if (sandbox_keyed_unshare(CLONE_NEWNS | (sandbox_plan_has_groups(base) ? CLONE_NEWCGROUP : 0)) <
         0) {
-        return err_set(e, -errno, "make a mount namespace");
+        return err_set(e, -errno, "cannot create a mount namespace");
     }
     for (size_t i = 0; i < ARRAY_LEN(not_ours); i++) {
         (void)sandbox_keyed_umount2(not_ours[i], MNT_DETACH | UMOUNT_NOFOLLOW);
@@ -203,7 +203,7 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
     }
     if (chdir("slot") < 0 || sandbox_keyed_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
         sandbox_keyed_chroot(".") < 0 || chdir("/") < 0) {
-        return err_set(e, -errno, "enter the slot's root");
+        return err_set(e, -errno, "cannot enter the slot's root");
     }
     for (size_t i = 0; i < ARRAY_LEN(dirs); i++) {
         if (mkdir(dirs[i], 0755) < 0) {
@@ -211,7 +211,7 @@ int sandbox_mount_prepare_slot(const struct slot_box *box, const struct sandbox_
         }
     }
     if (sandbox_keyed_setns(box->netns, CLONE_NEWNET) < 0) {
-        return err_set(e, -errno, "enter the slot's network namespace");
+        return err_set(e, -errno, "cannot enter the slot's network namespace");
     }
     rc = prepare_dev(box, e);
     rc = rc == 0 ? prepare_sys(e) : rc;
@@ -269,7 +269,7 @@ static int step_secrets(const struct slot_box *box, const struct plan_step *s, s
 static int step_dir(const struct plan_step *s, struct err *e)
 {
     if (mkdir(s->path, s->mode) < 0) {
-        return err_set(e, -errno, "make directory '%s'", s->path);
+        return err_set(e, -errno, "cannot create directory '%s'", s->path);
     }
     return 0;
 }
@@ -278,7 +278,7 @@ static int step_file(const struct plan_step *s, struct err *e)
 {
     AUTO_FD int fd = open(s->path, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, s->mode);
     if (fd < 0) {
-        return err_set(e, -errno, "make file '%s'", s->path);
+        return err_set(e, -errno, "cannot create file '%s'", s->path);
     }
     int rc = sys_write_full(fd, s->text, strlen(s->text));
     return rc < 0 ? err_set(e, rc, "write '%s'", s->path) : 0;
@@ -359,7 +359,7 @@ int sandbox_mount_proc(int empty, struct err *e)
 static int step_seal(const struct plan_step *s, struct err *e)
 {
     int rc = sandbox_mount_add(s->path, MOUNT_ATTR_RDONLY);
-    return rc < 0 ? err_set(e, rc, "make '%s' read-only", s->path) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot make '%s' read-only", s->path) : 0;
 }
 
 /* Moves the new root on top of the namespace's root, and so above all mounts. A job that may call
@@ -368,7 +368,7 @@ static int step_root(const struct plan_step *s, struct err *e)
 {
     if (chdir(s->path) < 0 || sandbox_keyed_mount(".", "/", NULL, MS_MOVE, NULL) < 0 ||
         sandbox_keyed_chroot(".") < 0) {
-        return err_set(e, -errno, "enter the sandbox's root");
+        return err_set(e, -errno, "cannot enter the sandbox's root");
     }
     return 0;
 }
@@ -380,7 +380,7 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
         return step_tmpfs(box, s, e);
     case PLAN_DISK:
         return sandbox_keyed_move_mount(s->fd, "", AT_FDCWD, s->path, MOVE_MOUNT_F_EMPTY_PATH) < 0
-                   ? err_set(e, -errno, "attach the run's disk")
+                   ? err_set(e, -errno, "cannot attach the run's disk")
                    : 0;
     case PLAN_SECRETS:
         return step_secrets(box, s, e);
@@ -394,7 +394,7 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
         return mount_at("overlay", s->path, MS_NODEV | (s->nosuid ? MS_NOSUID : 0), s->text, e);
     case PLAN_MOVE:
         return sandbox_keyed_mount(s->text, s->path, NULL, MS_MOVE, NULL) < 0
-                   ? err_set(e, -errno, "move '%s' to '%s'", s->text, s->path)
+                   ? err_set(e, -errno, "cannot move '%s' to '%s'", s->text, s->path)
                    : 0;
     case PLAN_PROC:
         return mount_at("proc", s->path, MS_NOSUID | MS_NODEV | MS_NOEXEC, NULL, e);
@@ -409,12 +409,12 @@ static int step_apply(const struct slot_box *box, const struct plan_step *s, str
         return mount_readonly(s->path, e);
     case PLAN_HOSTNAME:
         return sandbox_keyed_sethostname(s->text, strlen(s->text)) < 0
-                   ? err_set(e, -errno, "set the host name")
+                   ? err_set(e, -errno, "cannot set the host name")
                    : 0;
     case PLAN_ROOT:
         return step_root(s, e);
     default:
-        return err_say(e, -EINVAL, "unknown step");
+        return err_say(e, -EINVAL, "unknown step in the sandbox's set-up");
     }
 }
 

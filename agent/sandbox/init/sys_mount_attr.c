@@ -63,7 +63,7 @@ int sandbox_mount_attach(const char *from, int userns, const char *to, struct er
     }
     const bool set = sandbox_keyed_mount_setattr(fd, "", AT_EMPTY_PATH, &a, sizeof(a)) == 0;
     if (!set && (userns >= 0 || errno != ENOSYS)) {
-        return err_set(e, -errno, "map the owners of files in '%.19s'", from);
+        return err_set(e, -errno, "cannot map the owners of files in '%.19s'", from);
     }
     if (sandbox_keyed_move_mount(fd, "", AT_FDCWD, to, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
         return err_set(e, -errno, "attach '%.19s'", from);
@@ -71,7 +71,7 @@ int sandbox_mount_attach(const char *from, int userns, const char *to, struct er
     int rc = set ? 0 : add_by_remount(to, flags);
     if (rc < 0) {
         (void)sandbox_keyed_umount2(to, MNT_DETACH | UMOUNT_NOFOLLOW);
-        return err_set(e, rc, "make '%.19s' read-only", from);
+        return err_set(e, rc, "cannot make '%.19s' read-only", from);
     }
     return 0;
 }

@@ -59,7 +59,7 @@ static int put(struct pack *p, const void *data, size_t n)
 {
     int rc = sys_write_full(p->out, data, n);
     p->bytes += n;
-    return rc < 0 ? err_set(p->e, rc, "its files could not be kept") : 0;
+    return rc < 0 ? err_set(p->e, rc, "its files could not be stored") : 0;
 }
 
 static int put_head(struct pack *p, enum ustar_type type, const struct stat *st, struct str link)
@@ -77,7 +77,7 @@ static int put_head(struct pack *p, enum ustar_type type, const struct stat *st,
 
     ustar_head(&entry, &head);
     if (buf_error(&head) < 0) {
-        return err_set(p->e, -ENOMEM, "its files could not be kept");
+        return err_set(p->e, -ENOMEM, "its files could not be stored");
     }
     if (++p->count > SANDBOX_FILES_MAX) {
         return err_say(p->e, -E2BIG, "left more than %d files as results", SANDBOX_FILES_MAX);
@@ -96,7 +96,7 @@ static int put_file(struct pack *p, int dir, const char *name, const struct stat
 {
     AUTO_FD int fd = openat(dir, name, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
     uint64_t left = (uint64_t)st->st_size;
-    int rc = fd < 0 ? err_set(p->e, -errno, "read its result '%.150s'", p->path)
+    int rc = fd < 0 ? err_set(p->e, -errno, "cannot read its result '%.150s'", p->path)
                     : put_head(p, USTAR_FILE, st, STR(""));
 
     if (rc == 0 && p->is_layer) {
@@ -105,7 +105,7 @@ static int put_file(struct pack *p, int dir, const char *name, const struct stat
     while (rc == 0 && left > 0) {
         const ssize_t n = sendfile(p->out, fd, NULL, left < CHUNK ? (size_t)left : CHUNK);
         if (n <= 0) {
-            return err_set(p->e, n < 0 ? -errno : -EIO, "its result '%.150s' could not be kept",
+            return err_set(p->e, n < 0 ? -errno : -EIO, "its result '%.150s' could not be stored",
                            p->path);
         }
         left -= (uint64_t)n;
@@ -165,9 +165,9 @@ static int level_enter(struct pack *p, int dir)
     struct level *l = &p->levels[p->depth++];
     *l = (struct level){ .dir = dir, .path_len = strlen(p->path) };
     l->len = dir < 0 ? -1 : scandirat(dir, ".", &l->names, NULL, by_name);
-    return l->len < 0
-               ? err_set(p->e, dir < 0 ? dir : -errno, "read its results in '%.150s'", p->path)
-               : 0;
+    return l->len < 0 ? err_set(p->e, dir < 0 ? dir : -errno, "cannot read its results in '%.150s'",
+                                p->path)
+                      : 0;
 }
 
 static void level_leave(struct pack *p)
@@ -205,7 +205,7 @@ static int put_opaque_mark(struct pack *p)
     }
     (void)snprintf(path, sizeof(path), "/%s", p->path);
     if (stat(path, &st) < 0) {
-        return err_set(p->e, -errno, "look at '%.150s'", path);
+        return err_set(p->e, -errno, "cannot inspect '%.150s'", path);
     }
     l->is_opaque = st.st_nlink != 1;
     return l->is_opaque ? put_whiteout(p, ".wh..opq") : 0;

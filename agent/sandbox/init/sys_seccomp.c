@@ -429,7 +429,7 @@ static const char *const gated[] = {
 #elif defined(__aarch64__)
 #define OUR_ARCH AUDIT_ARCH_AARCH64
 #else
-#error "the sandbox knows x86-64 and arm64"
+#error "the sandbox supports only x86-64 and arm64"
 #endif
 
 enum {
@@ -621,12 +621,12 @@ int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e)
     size_t n = 0;
     int rc = find_ranges(kind, ranges, &n);
     if (rc < 0) {
-        return err_set(e, rc, "build the seccomp filter");
+        return err_set(e, rc, "cannot build the seccomp filter");
     }
     size_t len = ARRAY_LEN(prologue);
     struct sock_filter *code = mem_calloc(len + 2 * n - 1 + (size_t)GATES * GATE, sizeof(*code));
     if (code == NULL) {
-        return err_set(e, -ENOMEM, "build the seccomp filter");
+        return err_set(e, -ENOMEM, "cannot build the seccomp filter");
     }
     memcpy(code, prologue, sizeof(prologue));
     len += put_ranges(ranges, n, code + len);
@@ -638,7 +638,7 @@ int sandbox_filter_build(unsigned kind, struct sock_fprog *ret, struct err *e)
 int sandbox_filter_load(const struct sock_fprog *filter, struct err *e)
 {
     return syscall(SYS_seccomp, SECCOMP_SET_MODE_FILTER, 0, filter) < 0
-               ? err_set(e, -errno, "load the seccomp filter")
+               ? err_set(e, -errno, "cannot load the seccomp filter")
                : 0;
 }
 

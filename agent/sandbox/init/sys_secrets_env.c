@@ -52,7 +52,7 @@ int sandbox_secrets_env(void **ret_pages, char **env, struct err *e)
     char *pages =
         mmap(NULL, PAGES_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (dir == NULL || pages == MAP_FAILED) {
-        return err_set(e, -errno, "read the run's secrets");
+        return err_set(e, -errno, "cannot read the run's secrets");
     }
     *ret_pages = pages;
     for (struct dirent *d = readdir(dir); rc == 0 && d != NULL; d = readdir(dir)) {
@@ -67,7 +67,7 @@ int sandbox_secrets_env(void **ret_pages, char **env, struct err *e)
         }
     }
     (void)closedir(dir);
-    return rc < 0 ? err_set(e, rc, "read the run's secrets") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot read the run's secrets") : 0;
 }
 
 void sandbox_secrets_forget(void **pages)

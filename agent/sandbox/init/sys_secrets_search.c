@@ -62,7 +62,7 @@ static int load_secret(struct sandbox_secret_parts *x, int dir, const char *file
         str_starts(str_of(file), SANDBOX_SECRET_ENV) ? strlen(SANDBOX_SECRET_ENV) : 0;
 
     if (x->secrets_len == SANDBOX_SECRETS_MAX) {
-        return err_say(e, -E2BIG, "left files among its secrets");
+        return err_say(e, -E2BIG, "left files in the directory of its secrets");
     }
     struct buf *text = &x->secrets[x->secrets_len].text;
     (void)str_copy(x->secrets[x->secrets_len++].name, NAME_MAX + 1, str_of(file + skip));
@@ -86,7 +86,7 @@ int sandbox_secrets_load_parts(const struct sandbox_secret_parts **ret, struct e
 
     *ret = &parts;
     if (dir == NULL) {
-        return errno == ENOENT ? 0 : err_set(e, -errno, "read the run's secrets");
+        return errno == ENOENT ? 0 : err_set(e, -errno, "cannot read the run's secrets");
     }
     for (const struct dirent *d = readdir(dir); rc == 0 && d != NULL; d = readdir(dir)) {
         rc = d->d_type == DT_REG ? load_secret(&parts, dirfd(dir), d->d_name, e) : 0;

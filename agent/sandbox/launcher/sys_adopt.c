@@ -62,7 +62,8 @@ static bool complete(struct sandbox_result *r, int rc, const struct sandbox_usag
                                       .started_wall_us = state->started_wall_us,
                                       .ended_wall_us = sys_wall_us(),
                                       .setup_us = state->setup_us };
-        snprintf(r->text, sizeof(r->text), "the sandbox's init ended without a record");
+        snprintf(r->text, sizeof(r->text),
+                 "the sandbox's init process ended without recording an exit status");
         changed = true;
     }
     if (ran_out_of_memory(r, usage)) {

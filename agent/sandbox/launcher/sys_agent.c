@@ -50,11 +50,11 @@ static int agent_drop_rights(const struct launcher *l, struct err *e)
     }
     if (setgroups(1, &gid) < 0 || setresgid(gid, gid, gid) < 0 ||
         setresuid(l->agent_uid, l->agent_uid, l->agent_uid) < 0) {
-        return err_set(e, -errno, "become user %u", l->agent_uid);
+        return err_set(e, -errno, "cannot become user %u", l->agent_uid);
     }
     if (prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) < 0 ||
         prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "drop privileges");
+        return err_set(e, -errno, "cannot drop privileges");
     }
     return 0;
 }
@@ -68,17 +68,17 @@ static int agent_descriptors(const struct launcher *l, int sock, struct err *e)
     for (size_t i = 0; i <= n; i++) {
         high[i] = fd_dup(i == 0 ? sock : l->config->listen_fds[i - 1], 600);
         if (high[i] < 0) {
-            return err_set(e, high[i], "pass a descriptor");
+            return err_set(e, high[i], "cannot pass a descriptor");
         }
     }
     int exe = fd_dup(l->exe, 600);
     for (size_t i = 0; i <= n; i++) {
         if (dup2(high[i], SANDBOX_AGENT_FD + (int)i) < 0) {
-            return err_set(e, -errno, "pass a descriptor");
+            return err_set(e, -errno, "cannot pass a descriptor");
         }
     }
     if (exe < 0 || syscall(SYS_close_range, SANDBOX_LISTEN_FD + n, 599u, 0) < 0) {
-        return err_set(e, -errno, "close descriptors");
+        return err_set(e, -errno, "cannot close descriptors");
     }
     (void)syscall(SYS_close_range, 600u, ~0u, 4 /* CLOSE_RANGE_CLOEXEC */);
     return exe;
@@ -89,11 +89,12 @@ static void agent_child(struct launcher *l, int sock, pid_t parent)
     struct err e = { 0 };
     sigset_t none;
     int exe = -1;
-    int rc =
-        setns(l->host_mnt, CLONE_NEWNS) < 0 ? err_set(&e, -errno, "enter the host's mounts") : 0;
+    int rc = setns(l->host_mnt, CLONE_NEWNS) < 0
+                 ? err_set(&e, -errno, "cannot enter the host's mounts")
+                 : 0;
     /* setns() leaves any chroot, so return to the root that the launcher was started with. */
     if (rc == 0 && (fchdir(l->host_root) < 0 || chroot(".") < 0)) {
-        rc = err_set(&e, -errno, "enter the host's root");
+        rc = err_set(&e, -errno, "cannot enter the host's root");
     }
     if (rc == 0) {
         rc = exe = agent_descriptors(l, sock, &e);
@@ -110,7 +111,7 @@ static void agent_child(struct launcher *l, int sock, pid_t parent)
         sys_child_die_with(parent);
         static char empty[] = "";
         (void)syscall(SYS_execveat, exe, empty, l->config->agent_argv, environ, AT_EMPTY_PATH);
-        err_set(&e, -errno, "start the agent process");
+        err_set(&e, -errno, "cannot start the agent process");
     }
     log_error("%s", e.text);
     _exit(1);
@@ -161,7 +162,7 @@ int sandbox_agent_fork(struct launcher *l, struct err *e)
     pid_t parent = getpid();
     int rc = sys_seqpacket_pair(sock);
     if (rc < 0) {
-        return err_set(e, rc, "make a socket pair");
+        return err_set(e, rc, "cannot create a socket pair");
     }
     (void)fd_set_nonblock(sock[0], 1);
     pid_t pid = fork();
@@ -170,7 +171,7 @@ int sandbox_agent_fork(struct launcher *l, struct err *e)
     }
     fd_close(sock[1]);
     if (pid < 0) {
-        rc = err_set(e, -errno, "start the agent process");
+        rc = err_set(e, -errno, "cannot start the agent process");
         fd_close(sock[0]);
         return rc;
     }
@@ -188,7 +189,7 @@ int sandbox_agent_start(struct launcher *l, struct err *e)
     rc = agent_watch(l, l->agent, l->agent_end);
     if (rc < 0) {
         l->agent = 0;
-        return err_set(e, rc, "start the agent process");
+        return err_set(e, rc, "cannot start the agent process");
     }
     l->agent_ready = false;
     l->agent_started_ms = sys_mono_ms();
@@ -261,7 +262,7 @@ void sandbox_agent_on_exit(struct launcher *l)
     l->agent_restart_ms = now + l->agent_backoff_ms;
     /* Feed systemd's watchdog: no pings arrive until the next agent process is up. */
     (void)sys_sd_notify("WATCHDOG=1");
-    log_error("the agent process ended (%s %d); again in %llu ms",
+    log_error("the agent process ended (%s %d); restarting it in %llu ms",
               WIFSIGNALED(status) ? "signal" : "exit",
               WIFSIGNALED(status) ? WTERMSIG(status) : WEXITSTATUS(status),
               (unsigned long long)l->agent_backoff_ms);
@@ -368,7 +369,8 @@ static int run_request(struct launcher *l, struct waiting_run *m, struct err *e)
     struct sandbox_spec spec;
     int have = fcntl(spec_fd, F_GET_SEALS);
     if (have < 0 || (have & seals) != seals) {
-        return err_say(e, -EINVAL, "the sandbox's spec is not sealed");
+        return err_say(e, -EINVAL,
+                       "internal error: the sandbox's spec is not sealed against changes");
     }
     ssize_t n = sys_pread_full(spec_fd, blob, sizeof(blob), 0);
     int rc = n < 0 ? (int)n : sandbox_spec_decode(blob, (size_t)n, &spec, e);
@@ -376,7 +378,7 @@ static int run_request(struct launcher *l, struct waiting_run *m, struct err *e)
         return rc;
     }
     if (!ulid_eq(spec.run, m->run) || spec.attempt != m->attempt) {
-        rc = err_say(e, -EINVAL, "the sandbox's spec is another run's");
+        rc = err_say(e, -EINVAL, "internal error: the sandbox's spec belongs to another run");
     } else if (spec.limits.network == SANDBOX_NETWORK_HOST && l->host_net < 0) {
         rc = err_say(e, -EPERM, "network = host needs sandbox.allow_host_network = yes");
     } else if (l->stopping) {
@@ -646,7 +648,7 @@ void sandbox_agent_on_sock(struct launcher *l, uint32_t events)
         if (n == 0 || n == -ECONNRESET) { /* reset: the agent exited with unread messages */
             hang_up(l, NULL);
         } else if (n < 0 || sandbox_msg_decode(bytes, (size_t)n, fds, SANDBOX_FROM_AGENT, &m) < 0) {
-            hang_up(l, "it sent a message that is none");
+            hang_up(l, "it sent a malformed message");
         } else {
             agent_request(l, &m, fd);
         }

@@ -508,7 +508,8 @@ int sandbox_cgroup_open(const struct cgroups *c, uint32_t slot, struct cgroup_di
         /* Beside cgroup v1, the cgroup in v2 only measures pressure and is optional. */
         if (rc < 0 && (i != CG_V2 || c->version == 2)) {
             sandbox_cgroup_close(ret);
-            return err_set(e, rc, "make cgroup '%s' (%s)", name, i == CG_V2 ? "v2" : names[i]);
+            return err_set(e, rc, "cannot create cgroup '%s' (%s)", name,
+                           i == CG_V2 ? "v2" : names[i]);
         }
     }
     return 0;
@@ -521,7 +522,7 @@ int sandbox_cgroup_join(const struct cgroup_dirs *d, struct err *e)
     for (size_t i = 0; i < CG_V2; i++) {
         int rc = d->fd[i] < 0 ? 0 : sys_write_text(d->fd[i], "cgroup.procs", "0");
         if (rc < 0) {
-            return err_set(e, rc, "enter the %s cgroup", names[i]);
+            return err_set(e, rc, "cannot enter the %s cgroup", names[i]);
         }
     }
     if (d->fd[CG_V2] >= 0 && d->fd[CG_CPUACCT] >= 0) {
@@ -621,7 +622,7 @@ static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l,
             lesser(l->memory_bytes / 4, l->memory_learned ? GROWN_SOCKETS_MAX : UINT64_MAX));
     }
     if (rc < 0) {
-        return err_set(e, rc, "limit memory to %" PRIu64 " bytes", l->memory_bytes);
+        return err_set(e, rc, "cannot limit memory to %" PRIu64 " bytes", l->memory_bytes);
     }
     if (d->fd[CG_CPU] >= 0) {
         rc = l->cpus_milli == 0
@@ -629,12 +630,12 @@ static int limit_v1(const struct cgroup_dirs *d, const struct sandbox_limits *l,
                  : write_u64(d->fd[CG_CPU], "cpu.cfs_quota_us", cpu_quota(l->cpus_milli));
     }
     if (rc < 0) {
-        return err_set(e, rc, "limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
+        return err_set(e, rc, "cannot limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
     }
     if (d->fd[CG_PIDS] >= 0) {
         rc = write_u64(d->fd[CG_PIDS], "pids.max", pids_with(l, 2)); /* plus init and the spawner */
     }
-    return rc < 0 ? err_set(e, rc, "limit processes to %" PRIu64, l->pids) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot limit processes to %" PRIu64, l->pids) : 0;
 }
 
 static int limit_v2(const struct cgroups *c, int dir, const struct sandbox_limits *l, struct err *e)
@@ -647,7 +648,7 @@ static int limit_v2(const struct cgroups *c, int dir, const struct sandbox_limit
         (void)sys_write_text(dir, "memory.oom.group", "1");
     }
     if (rc < 0) {
-        return err_set(e, rc, "limit memory to %" PRIu64 " bytes", l->memory_bytes);
+        return err_set(e, rc, "cannot limit memory to %" PRIu64 " bytes", l->memory_bytes);
     }
     if (c->can[CG_CPU] && l->cpus_milli != 0) {
         snprintf(text, sizeof(text), "%" PRIu64 " %d", cpu_quota(l->cpus_milli), CPU_PERIOD_US);
@@ -656,12 +657,12 @@ static int limit_v2(const struct cgroups *c, int dir, const struct sandbox_limit
         (void)sys_write_text(dir, "cpu.max", "max"); /* a prepared sandbox may have had a limit */
     }
     if (rc < 0) {
-        return err_set(e, rc, "limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
+        return err_set(e, rc, "cannot limit CPU to %" PRIu64 " thousandths", l->cpus_milli);
     }
     if (c->can[CG_PIDS]) {
         rc = write_u64(dir, "pids.max", pids_with(l, 1)); /* plus init */
     }
-    return rc < 0 ? err_set(e, rc, "limit processes to %" PRIu64, l->pids) : 0;
+    return rc < 0 ? err_set(e, rc, "cannot limit processes to %" PRIu64, l->pids) : 0;
 }
 
 void sandbox_cgroup_weight(const struct cgroups *c, const struct cgroup_dirs *d, uint64_t weight)

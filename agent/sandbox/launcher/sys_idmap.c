@@ -16,7 +16,7 @@ static int try_overlay(int userns, struct err *e)
     static const char options[] = "lowerdir=slot/l,upperdir=slot/u,workdir=slot/w,volatile,"
                                   "index=off,xino=off,metacopy=off";
     if (mount("tmpfs", "slot", "tmpfs", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=32") < 0) {
-        return err_set(e, -errno, "mount a tmpfs");
+        return err_set(e, -errno, "cannot mount a tmpfs");
     }
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(dirs); i++) {
@@ -25,7 +25,7 @@ static int try_overlay(int userns, struct err *e)
     rc = rc == 0 ? sandbox_mount_attach("layers", userns, "slot/l", e) : rc;
     if (rc == 0 && mount("overlay", "slot/m", "overlay", MS_NOSUID | MS_NODEV, options) < 0) {
         rc = err_set(e, -errno,
-                     "mount an overlay over the file system of node.data_dir (ext4, xfs "
+                     "cannot mount an overlay over the file system of node.data_dir (ext4, xfs "
                      "and btrfs can be used)");
     }
     (void)umount2("slot", MNT_DETACH | UMOUNT_NOFOLLOW);
@@ -41,7 +41,7 @@ static int try_owner(const struct launcher *l, uint32_t id, struct err *e)
     (void)unlinkat(l->layers, name, AT_REMOVEDIR);
     if (mkdirat(l->layers, name, 0700) < 0 ||
         fchownat(l->layers, name, id, id, AT_SYMLINK_NOFOLLOW) < 0) {
-        rc = err_set(e, -errno, "give a file in node.data_dir to another user");
+        rc = err_set(e, -errno, "cannot give a file in node.data_dir to another user");
     }
     (void)unlinkat(l->layers, name, AT_REMOVEDIR);
     return rc;
@@ -76,9 +76,9 @@ int sandbox_idmap_find(struct launcher *l, struct err *e)
     for (uint32_t i = 0; i < l->slots_len; i++) {
         sandbox_idmap_share(&l->slots[i].box);
     }
-    log_warn(
-        "all jobs run under the same user ids, parted by their namespaces alone: layers "
-        "cannot be mapped to ids of each job's own (%s; Linux 5.19 can, on ext4, xfs and btrfs)",
-        why.text);
+    log_warn("all jobs run under the same user ids, isolated only by their namespaces: "
+             "layers cannot be mapped to separate ids for each job (%s; Linux 5.19 can, "
+             "on ext4, xfs and btrfs)",
+             why.text);
     return 0;
 }

@@ -158,7 +158,7 @@ static int own_mounts(struct launcher *l, int *ret_data, struct err *e)
     if (unshare(CLONE_NEWNS) < 0 || (data = open(data_dir, O_PATH | O_DIRECTORY | O_CLOEXEC)) < 0 ||
         (own = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC)) < 0 ||
         setns(own, CLONE_NEWNS) < 0 || mount(NULL, "/", NULL, MS_REC | MS_PRIVATE, NULL) < 0) {
-        return err_set(e, -errno, "make the launcher's mount namespace");
+        return err_set(e, -errno, "cannot create the launcher's mount namespace");
     }
     *ret_data = fd_take(&data);
     return 0;
@@ -177,7 +177,7 @@ static int enter_empty_root(struct launcher *l, struct err *e)
     }
     snprintf(path, sizeof(path), "/proc/self/fd/%d/slots", data);
     if (mount("tmpfs", path, "tmpfs", MS_NOSUID | MS_NODEV, "size=64k,nr_inodes=64,mode=755") < 0) {
-        return err_set(e, -errno, "mount the launcher's root");
+        return err_set(e, -errno, "cannot mount the launcher's root");
     }
     for (size_t i = 0; i < ARRAY_LEN(kept); i++) {
         char from[64];
@@ -197,13 +197,13 @@ static int enter_empty_root(struct launcher *l, struct err *e)
     snprintf(to, sizeof(to), "%s/exe", path);
     AUTO_FD int file = open(to, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
     if (file < 0 || move_mount(l->exe_tree, "", AT_FDCWD, to, MOVE_MOUNT_F_EMPTY_PATH) < 0) {
-        return err_set(e, -errno, "attach the launcher's own program");
+        return err_set(e, -errno, "cannot attach the launcher's own program");
     }
     l->exe_tree = fd_close(l->exe_tree);
     snprintf(to, sizeof(to), "%s/slot", path);
     if (mkdir(to, 0755) < 0 || chdir(path) < 0 || syscall(SYS_pivot_root, ".", ".") < 0 ||
         umount2(".", MNT_DETACH) < 0 || chdir("/") < 0) {
-        return err_set(e, -errno, "enter the launcher's root");
+        return err_set(e, -errno, "cannot enter the launcher's root");
     }
     return 0;
 }
@@ -233,7 +233,7 @@ static int host_descriptors(struct launcher *l, struct err *e)
                       : -1;
     l->exe_tree = open_tree(AT_FDCWD, "/proc/self/exe", OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC);
     if (l->exe_tree < 0) {
-        return err_set(e, -errno, "clone the mount of /proc/self/exe");
+        return err_set(e, -errno, "cannot clone the mount of /proc/self/exe");
     }
     int rc = l->exe < 0 || l->host_mnt < 0 || l->host_root < 0 || l->host_uts < 0
                  ? err_set(e, -errno, "open /proc/self")
@@ -241,7 +241,7 @@ static int host_descriptors(struct launcher *l, struct err *e)
     telemetry_disks_below(l->host_root);
     sandbox_launcher_resolv(l);
     if (rc == 0 && (rc = sys_boot_id(l->boot_id)) < 0) {
-        err_set(e, rc, "read the boot id");
+        err_set(e, rc, "cannot read the boot id");
     }
     return rc;
 }
@@ -260,10 +260,10 @@ static int start_loop(struct launcher *l, struct err *e)
     l->epoll = epoll_create1(EPOLL_CLOEXEC);
     int fd = signalfd(-1, &set, SFD_CLOEXEC | SFD_NONBLOCK);
     if (l->epoll < 0 || fd < 0) {
-        return err_set(e, -errno, "start the launcher's loop");
+        return err_set(e, -errno, "cannot start the launcher's loop");
     }
     int rc = sandbox_launcher_watch(l, &l->signals, WATCH_SIGNALS, fd, l, EPOLLIN);
-    return rc < 0 ? err_set(e, rc, "watch signals") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot watch signals") : 0;
 }
 
 static void log_cgroups(const struct launcher *l)

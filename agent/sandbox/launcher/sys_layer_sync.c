@@ -110,7 +110,7 @@ int sandbox_layers_sync(int layers, struct err *e)
     DIR *d = fd >= 0 ? fdopendir(fd) : NULL;
     int rc = 1;
     if (d == NULL) {
-        rc = err_set(e, fd < 0 ? fd : -errno, "list the layers to sync");
+        rc = err_set(e, fd < 0 ? fd : -errno, "cannot list the layers to sync");
         fd_close(fd);
         return rc;
     }
@@ -118,5 +118,5 @@ int sandbox_layers_sync(int layers, struct err *e)
         rc = sync_some(d);
     }
     (void)closedir(d);
-    return rc < 0 ? err_set(e, rc, "sync unpacked layers") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot sync unpacked layers") : 0;
 }

@@ -227,7 +227,7 @@ bool sandbox_pool_refill(struct launcher *l, bool busy)
         return false;
     }
     if (k != NULL && sandbox_slot_build(s, k, NULL, &e) < 0) {
-        log_warn("slot %u: build a sandbox ahead: %s", s->box.slot, e.text);
+        log_warn("slot %u: cannot prepare a sandbox in advance: %s", s->box.slot, e.text);
         k->bad_until_ms = now + POOL_BAD_MS;
     }
     return k != NULL;

@@ -19,7 +19,7 @@ int sandbox_recent_open(struct launcher *l, int data, struct err *e)
     l->recent_whole = fstatat(data, "slots", &st, 0) == 0 && (st.st_mode & S_ISVTX) != 0 &&
                       fstatat(data, "recent", &st, 0) == 0;
     l->recent = openat(data, "recent", O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600);
-    return l->recent < 0 ? err_set(e, -errno, "open 'recent' in node.data_dir") : 0;
+    return l->recent < 0 ? err_set(e, -errno, "cannot open 'recent' in node.data_dir") : 0;
 }
 
 int sandbox_recent_note(struct launcher *l, uint32_t slot, struct ulid run, uint32_t attempt)

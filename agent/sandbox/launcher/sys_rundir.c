@@ -40,7 +40,7 @@ static int payload_take(int given, uint64_t *ret_bytes, struct err *e)
     }
     *ret_bytes = (uint64_t)st.st_size;
     const int fd = fd_dup(given, 3);
-    return fd < 0 ? err_set(e, fd, "keep the payload") : fd;
+    return fd < 0 ? err_set(e, fd, "cannot store the payload") : fd;
 }
 
 int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, uint64_t *ret_bytes,
@@ -55,12 +55,13 @@ int sandbox_rundir_payload_open(struct launcher *l, struct ulid run, int given, 
     AUTO_FD int fd =
         sys_open_beneath(l->spool, id, O_RDONLY | O_NONBLOCK, 0, SYS_NO_SYMLINKS | SYS_NO_XDEV);
     if (fd < 0 || fstat(fd, &st) < 0) {
-        return err_set(e, fd < 0 ? fd : -errno, "open the payload 'spool/%s'", id);
+        return err_set(e, fd < 0 ? fd : -errno, "cannot open the payload 'spool/%s'", id);
     }
     /* Accept only a regular file that the agent owns, which rules out another user's file. The link
      * count would prove nothing, because earlier attempts have hard links to the file. */
     if (!S_ISREG(st.st_mode) || st.st_uid != l->agent_uid) {
-        return err_say(e, -EINVAL, "the payload 'spool/%s' is not a plain file of the agent's", id);
+        return err_say(e, -EINVAL,
+                       "the payload 'spool/%s' is not a regular file that the agent owns", id);
     }
     *ret_bytes = (uint64_t)st.st_size;
     return fd_take(&fd);
@@ -75,12 +76,12 @@ int sandbox_rundir_payload_link(int dir, int payload, const char *named, struct 
     if (fchmod(payload, 0444) < 0 || mkdirat(dir, "in", 0755) < 0 ||
         mkdirat(dir, "in/run", 0755) < 0 || mkdirat(dir, "in/run/agent", 0755) < 0 ||
         linkat(AT_FDCWD, file, dir, "in/run/agent/payload", AT_SYMLINK_FOLLOW) < 0) {
-        return err_set(e, -errno, "link the run's payload");
+        return err_set(e, -errno, "cannot link the run's payload");
     }
     snprintf(second, sizeof(second), "in%s", named != NULL ? named : "");
     if (named != NULL && (mkdirat(dir, "in" SANDBOX_PAYLOAD_DIR, 0755) < 0 ||
                           linkat(AT_FDCWD, file, dir, second, AT_SYMLINK_FOLLOW) < 0)) {
-        return err_set(e, -errno, "give the payload its file name");
+        return err_set(e, -errno, "cannot give the payload its file name");
     }
     return 0;
 }
@@ -100,7 +101,7 @@ int sandbox_rundir_add_data(struct spare *home, const struct sandbox_spec *spec,
         rc = make_file(home->dir, SANDBOX_DOOR_FILE);
         fd_close(rc);
     }
-    return rc < 0 ? err_set(e, rc, "make a run's file") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot create a run's file") : 0;
 }
 
 /* ---- spare directories: made ahead, so that a run begins with one rename ---- */
@@ -131,23 +132,25 @@ static int spare_fill(struct launcher *l, struct spare *s, struct err *e)
     char name[SANDBOX_DIR_CAP];
     spare_name(s->number, name);
     if (mkdirat(l->runs, name, 0750) < 0) {
-        return err_set(e, -errno, "make a run's directory");
+        return err_set(e, -errno, "cannot create a run's directory");
     }
     s->dir = openat(l->runs, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW);
     if (s->dir < 0) {
-        return err_set(e, -errno, "open a run's directory");
+        return err_set(e, -errno, "cannot open a run's directory");
     }
     for (size_t i = 0; i < ARRAY_LEN(files); i++) {
         int fd = make_file(s->dir, files[i].name);
         if (fd < 0) {
-            return err_set(e, fd, "make a run's file '%s'", files[i].name);
+            return err_set(e, fd, "cannot create a run's file '%s'", files[i].name);
         }
         s->fds[files[i].fd] = fd;
     }
     AUTO_FD int usage = make_file(s->dir, "usage");
     AUTO_FD int state =
         openat(s->dir, "sandbox", O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
-    return usage < 0 || state < 0 ? err_set(e, usage < 0 ? usage : -errno, "make a run's file") : 0;
+    return usage < 0 || state < 0
+               ? err_set(e, usage < 0 ? usage : -errno, "cannot create a run's file")
+               : 0;
 }
 
 static void spare_init(struct launcher *l, struct spare *s)
@@ -288,7 +291,7 @@ int sandbox_rundir_name(const struct slot *s, struct ulid run, uint32_t attempt,
     spare_name(s->home.number, from);
     int rc = sandbox_recent_note(s->l, s->box.slot, run, attempt);
     if (rc < 0 || renameat2(s->l->runs, from, s->l->runs, name, RENAME_NOREPLACE) < 0) {
-        return err_set(e, rc < 0 ? rc : -errno, "make the run's directory '%s'", name);
+        return err_set(e, rc < 0 ? rc : -errno, "cannot create the run's directory '%s'", name);
     }
     return 0;
 }

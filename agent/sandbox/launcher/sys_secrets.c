@@ -21,7 +21,8 @@ int sandbox_secrets_check(int fd, struct sandbox_secret_at v[SANDBOX_SECRETS_MAX
     struct stat st;
     int have = fcntl(fd, F_GET_SEALS);
     if (have < 0 || (have & seals) != seals || fstat(fd, &st) < 0) {
-        return err_say(e, -EINVAL, "the run's secrets are not sealed");
+        return err_say(e, -EINVAL,
+                       "internal error: the run's secrets are not sealed against changes");
     }
     if (sys_pread_full(fd, head, sizeof(head), 0) != (ssize_t)sizeof(head) ||
         sandbox_secrets_decode(head, (uint64_t)st.st_size, v, ret_n) < 0) {
@@ -85,7 +86,7 @@ int sandbox_secrets_put(int dir, int fd, const struct sandbox_secrets_owner *own
     if (rc == 0) {
         rc = make_readonly(dir);
     }
-    return rc < 0 ? err_set(e, rc, "hand the run its secrets") : 0;
+    return rc < 0 ? err_set(e, rc, "cannot hand the run its secrets") : 0;
 }
 
 int sandbox_secrets_drop(int fd)

@@ -287,7 +287,7 @@ static int slot_claim(struct slot *s, const struct run_order *o, struct err *e)
 {
     int rc = sandbox_groups_limit(s, &o->spec->limits, e);
     if (rc == 0 && !s->based && (rc = slot_note_base(s)) < 0) {
-        err_set(e, rc, "write the run's state");
+        err_set(e, rc, "cannot write the run's state");
     }
     return rc == 0 ? sandbox_rundir_name(s, o->spec->run, o->spec->attempt, e) : rc;
 }
@@ -296,7 +296,7 @@ static int slot_build_for(struct slot *s, const struct run_order *o, struct err 
 {
     const bool of_a_kind = sandbox_pool_has_kind(o->spec);
     struct box_key *key = of_a_kind ? sandbox_pool_key(s->l, o->spec) : NULL;
-    return of_a_kind && key == NULL ? err_set(e, -ENOMEM, "build a sandbox")
+    return of_a_kind && key == NULL ? err_set(e, -ENOMEM, "cannot build a sandbox")
                                     : sandbox_slot_build(s, key, o, e);
 }
 
@@ -331,7 +331,7 @@ int sandbox_slot_start(struct slot *s, const struct run_order *o, struct err *e)
         sandbox_rundir_undo(s->l, o->spec->run, o->spec->attempt);
         s->state = SLOT_PREPARING;
         sandbox_slot_drop(s);
-        return err_set(e, -EAGAIN, "start the run in slot %u", s->box.slot);
+        return err_set(e, -EAGAIN, "cannot start the run in slot %u", s->box.slot);
     }
     s->run_dir = fd_take(&s->home.dir);
     sandbox_rundir_spare_close(&s->home);
@@ -456,7 +456,7 @@ static void slot_build_failed(struct slot *s, const struct slot_report *r)
     if (s->state == SLOT_SETUP) {
         slot_report_failed(s, r->rc, r->text);
     } else {
-        log_warn("slot %u: build a sandbox ahead: %s", s->box.slot, r->text);
+        log_warn("slot %u: cannot prepare a sandbox in advance: %s", s->box.slot, r->text);
         if (s->key != NULL) {
             s->key->bad_until_ms = sys_mono_ms() + POOL_BAD_MS;
         }
@@ -520,7 +520,8 @@ void sandbox_slot_on_spawner(struct slot *s)
     slot_close_spawner(s);
     bool alive = s->cloned; /* a cloned init does not depend on the spawner */
     if (s->state == SLOT_SETUP && !alive) {
-        slot_report_failed(s, -EIO, "the slot's spawner ended");
+        slot_report_failed(s, -EIO,
+                           "the process that creates the run's sandbox ended unexpectedly");
         s->state = SLOT_EMPTY;
     } else if (s->state == SLOT_PREPARING || s->state == SLOT_READY) {
         sandbox_slot_drop(s);
@@ -794,7 +795,7 @@ static void slot_box_gone(struct slot *s)
     struct sandbox_result r;
     if (s->state != SLOT_DROPPING && s->key != NULL) {
         bool said = sandbox_rundir_record_read(s->home.dir, &r) == 0;
-        log_debug("slot %u: build a sandbox ahead: %s", s->box.slot,
+        log_debug("slot %u: cannot prepare a sandbox in advance: %s", s->box.slot,
                   said ? r.text : "its init ended");
         s->key->bad_until_ms = sys_mono_ms() + POOL_BAD_MS;
     }

@@ -57,8 +57,8 @@ static uint32_t slots_that_fit(struct launcher *l, uint32_t wanted)
     if (n >= wanted) {
         return wanted;
     }
-    log_warn("%u slots do not fit into %llu open files: %llu", wanted, (unsigned long long)max,
-             (unsigned long long)n);
+    log_warn("%u slots do not fit into %llu open files: using %llu", wanted,
+             (unsigned long long)max, (unsigned long long)n);
     return (uint32_t)n;
 }
 
@@ -195,7 +195,7 @@ int sandbox_launcher_make_slots(struct launcher *l, struct err *e)
     l->slots_max = l->extra_at + extra_slots(l);
     l->slots = mem_calloc(l->slots_max, sizeof(*l->slots));
     if (l->slots == NULL) {
-        return err_set(e, -ENOMEM, "make %u slots", l->slots_max);
+        return err_set(e, -ENOMEM, "cannot create %u slots", l->slots_max);
     }
     sandbox_launcher_add_slots(l, l->extra_at);
     return 0;

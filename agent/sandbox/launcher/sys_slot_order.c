@@ -57,7 +57,7 @@ static void order_again(struct slot *s, uint64_t now)
     if (order_send(s, s->pending) != -EAGAIN) {
         sandbox_slot_order_over(s);
     } else if (now >= s->pending_until_ms) {
-        log_warn("slot %u: no order reaches its init: it is killed", s->box.slot);
+        log_warn("slot %u: its init process does not respond, and is killed", s->box.slot);
         s->pending_until_ms = 0;
         (void)sys_pidfd_signal(s->init.fd, SIGKILL);
     }
@@ -87,6 +87,7 @@ void sandbox_slot_order_record(struct slot *s)
                                  .started_wall_us = s->file.started_wall_us,
                                  .ended_wall_us = sys_wall_us(),
                                  .setup_us = s->file.setup_us };
-    snprintf(r.text, sizeof(r.text), "killed at once: its sandbox took no order to stop it");
+    snprintf(r.text, sizeof(r.text),
+             "killed at once: its sandbox did not accept the request to stop");
     (void)sandbox_rundir_record_write(s->run_dir, &r);
 }

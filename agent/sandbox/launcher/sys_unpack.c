@@ -92,11 +92,11 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
             ? -errno
             : sandbox_mount_add("slot", MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC);
     if (rc < 0 || chdir("slot") < 0 || chroot(".") < 0) {
-        return err_set(e, rc < 0 ? rc : -errno, "enter the directory to unpack into");
+        return err_set(e, rc < 0 ? rc : -errno, "cannot enter the directory to unpack into");
     }
     if (setns(u->l->storage_userns, CLONE_NEWUSER) < 0 || setgroups(0, NULL) < 0 ||
         setresgid(id, id, id) < 0 || setresuid(id, id, id) < 0) {
-        return err_set(e, -errno, "enter the storage ids' user namespace");
+        return err_set(e, -errno, "cannot enter the storage ids' user namespace");
     }
     for (int cap = 0; id == 0 && cap <= 63; cap++) {
         if ((caps & (UINT64_C(1) << cap)) == 0) {
@@ -108,7 +108,7 @@ static int child_confine(const struct unpack *u, const char *root, uint32_t id, 
     /* Ask to be killed with the helper process only now: changing user ids undoes that request. */
     if (syscall(SYS_capset, &h, d) < 0 || prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) < 0 ||
         prctl(PR_SET_PDEATHSIG, SIGKILL, 0, 0, 0) < 0) {
-        return err_set(e, -errno, "drop privileges");
+        return err_set(e, -errno, "cannot drop privileges");
     }
     /* No signal comes if the helper process had already died, so check its pidfd. getppid() cannot
      * tell, because it is always 0 in a new pid namespace. */
@@ -179,7 +179,7 @@ static void child_tar(struct unpack *u)
         e.code = rc;
     }
     if (rc == 0 && (rc = sys_write_full(u->opaque, opaque.data, opaque.len)) < 0) {
-        err_set(&e, rc, "report opaque directories");
+        err_set(&e, rc, "cannot report opaque directories");
     }
     if (rc == 0 && sys_write_full(u->index, index.data, index.len) == 0) {
         a.index_len = index.len; /* the layer is usable without an index, too */
@@ -240,7 +240,9 @@ static void child_end(const struct unpack *u, int place, pid_t pid, const char *
     ssize_t n = sys_pread_full(u->result, a, sizeof(*a), (uint64_t)place * sizeof(*a));
     if (n != (ssize_t)sizeof(*a) || a->done != 1) {
         *a = (struct child_answer){ .rc = -EIO };
-        snprintf(a->text, sizeof(a->text), "the %s process was killed (memory, time?)", what);
+        snprintf(a->text, sizeof(a->text),
+                 "the %s process was killed, possibly for exceeding its memory or time limit",
+                 what);
     }
     a->text[sizeof(a->text) - 1] = '\0';
 }
@@ -256,7 +258,7 @@ static int run_children(struct unpack *u, struct child_answer a[2], struct err *
     }
     child_end(u, 0, first, "decompressing", &a[0]);
     child_end(u, 1, second, "unpacking", &a[1]);
-    return second < 0 ? err_set(e, (int)second, "start the unpacking processes") : 0;
+    return second < 0 ? err_set(e, (int)second, "cannot start the unpacking processes") : 0;
 }
 
 /* Returns the result of an unpack, given those of the decompressing child (a[0]) and the extracting
@@ -294,7 +296,7 @@ static int mark_opaque(const struct unpack *u, int root, uint64_t len, struct er
             continue; /* a later entry of the layer removed the directory */
         }
         if (fd < 0 || fsetxattr(fd, "trusted.overlay.opaque", "y", 1, 0) < 0) {
-            return err_set(e, fd < 0 ? fd : -errno, "mark an opaque directory");
+            return err_set(e, fd < 0 ? fd : -errno, "cannot mark an opaque directory");
         }
     }
     return 0;
@@ -344,7 +346,7 @@ static int finish(const struct unpack *u, const struct child_answer a[2], struct
 {
     char hex[DIGEST_TEXT_CAP];
     AUTO_FD int root = sys_open_dir(u->l->layers, u->tmp, false);
-    int rc = root < 0 ? err_set(e, root, "open the unpacked layer") : 0;
+    int rc = root < 0 ? err_set(e, root, "cannot open the unpacked layer") : 0;
     if (rc == 0) {
         rc = mark_opaque(u, root, a[1].opaque_len, e);
     }
@@ -353,10 +355,10 @@ static int finish(const struct unpack *u, const struct child_answer a[2], struct
         keep_index(u, a[1].index_len);
     }
     if (rc == 0 && !u->marked && syncfs(root) < 0) {
-        rc = err_set(e, -errno, "sync the unpacked layer");
+        rc = err_set(e, -errno, "cannot sync the unpacked layer");
     }
     if (rc == 0 && renameat(u->l->layers, u->tmp, u->l->layers, digest_hex(&u->diff_id, hex)) < 0) {
-        rc = err_set(e, -errno, "name the unpacked layer");
+        rc = err_set(e, -errno, "cannot rename the unpacked layer into place");
     }
     return rc;
 }
@@ -373,7 +375,7 @@ static int prepare(struct unpack *u, struct err *e)
     u->opaque = memfd_create("opaque", MFD_CLOEXEC);
     u->index = memfd_create("index", MFD_CLOEXEC);
     if (u->result < 0 || u->opaque < 0 || u->index < 0 || pipe2(u->pipe, O_CLOEXEC) < 0) {
-        return err_set(e, -errno, "prepare to unpack");
+        return err_set(e, -errno, "cannot prepare to unpack");
     }
     (void)fcntl(u->pipe[0], F_SETPIPE_SZ, 1 << 20);
     int rc = sys_remove_tree(u->l->layers, u->tmp, e);

@@ -105,7 +105,7 @@ static int inside_setup(struct nat *n, const struct slot_nat *sn, const struct n
     n->seq = m.seq;
     int rc = sys_netlink_dump(sn->route, &n->out, take_index, &index);
     if (rc < 0 || index == 0) {
-        return err_set(e, rc < 0 ? rc : -ENODEV, "find the sandbox's interface");
+        return err_set(e, rc < 0 ? rc : -ENODEV, "cannot find the sandbox's interface");
     }
     sandbox_nat_message(n, &m);
     sandbox_nat_add_sandbox_setup(&m, index, n->forward6, a);
@@ -118,7 +118,7 @@ static int outside_setup(struct nat *n, struct nat_addrs *a, struct err *e)
     char path[80];
     unsigned index = if_nametoindex(a->link);
     if (index == 0) {
-        return err_set(e, -errno, "find the interface '%s'", a->link);
+        return err_set(e, -errno, "cannot find the interface '%s'", a->link);
     }
     /* Make the interface forward, ignore router advertisements, and skip duplicate address
      * detection. */
@@ -177,7 +177,7 @@ static int nat_fill(struct launcher *l, struct nat *n, struct err *e)
     n->route = sys_netlink_open(NETLINK_ROUTE);
     n->nft = sys_netlink_open(NETLINK_NETFILTER);
     if (n->own < 0 || n->route < 0 || n->nft < 0) {
-        return err_set(e, n->nft < 0 ? n->nft : -EIO, "open netlink");
+        return err_set(e, n->nft < 0 ? n->nft : -EIO, "cannot open netlink");
     }
     AUTO_FD int fs = fsopen("sysfs", FSOPEN_CLOEXEC);
     if (fs >= 0 && fsconfig(fs, FSCONFIG_CMD_CREATE, NULL, NULL, 0) == 0) {
@@ -309,7 +309,7 @@ static int slot_make(struct nat *n, struct slot *s, struct err *e)
     }
     int rc = sandbox_userns_netns(s->box.userns, &sn->netns, e);
     if (rc == 0 && (rc = slot_sockets(n, sn)) < 0) {
-        err_set(e, rc, "enter the sandbox's network namespace");
+        err_set(e, rc, "cannot enter the sandbox's network namespace");
     }
     if (rc == 0) {
         /* An interface of this name may be left from a namespace that is being destroyed. */
@@ -352,7 +352,7 @@ static int slot_rules(struct nat *n, struct slot *s, const struct sandbox_egress
     sn->limited = g->limited;
     sn->nets_len = 0;
     if (slot_remember(sn, g->nets, g->nets_len) < 0) {
-        return err_set(e, -ENOMEM, "keep the run's destinations");
+        return err_set(e, -ENOMEM, "cannot store the run's destinations");
     }
     sandbox_nat_message(n, &m);
     sandbox_nft_begin(&m);
@@ -404,7 +404,7 @@ int sandbox_nat_run(struct slot *s, const struct sandbox_spec *spec, struct err 
     int rc = sandbox_tcp_end_leftovers(&sn->tcp, sn->dns_tcp >= 0);
     if (rc < 0) {
         sandbox_nat_slot_drop(s);
-        return err_set(e, -EAGAIN, "end the sockets of the slot's last run");
+        return err_set(e, -EAGAIN, "cannot end the sockets of the slot's last run");
     }
     sn->zone = sn->zone == UINT16_MAX || sn->zone == 0 ? 1 : (uint16_t)(sn->zone + 1);
     rc = slot_rules(n, s, &spec->egress, e);
@@ -471,7 +471,8 @@ int sandbox_nat_egress(struct slot *s, const struct egress_net *nets, size_t net
         return err_say(e, -ENOENT, "the run has no network");
     }
     if (s->nat->added + nets_len > SANDBOX_EGRESS_MAX) {
-        return err_say(e, -ENOBUFS, "the run's names have more than %d addresses",
+        return err_say(e, -ENOBUFS,
+                       "the host names in the run's \"egress\" list have more than %d addresses",
                        SANDBOX_EGRESS_MAX);
     }
     sandbox_nat_message(n, &m);

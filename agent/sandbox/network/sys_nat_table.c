@@ -131,7 +131,7 @@ static int nat_forward_on(struct nat *n, struct err *e)
 {
     int rc = n->common.forward4_ours ? sys_write_text(AT_FDCWD, ip4_forward, "1") : 0;
     if (rc < 0) {
-        return err_set(e, rc, "switch net.ipv4.ip_forward on (sandbox.nat_forwarding)");
+        return err_set(e, rc, "cannot switch net.ipv4.ip_forward on (sandbox.nat_forwarding)");
     }
     if (n->common.forward6_ours && sys_write_text(AT_FDCWD, ip6_forward, "1") < 0) {
         log_warn("cannot switch net.ipv6.conf.all.forwarding on: runs have IPv4 only");
@@ -274,7 +274,9 @@ static void table_watch(struct launcher *l, struct nat *n)
                  ? -errno
                  : sandbox_launcher_watch(l, &n->news, WATCH_NAT, fd_take(&fd), l, EPOLLIN);
     if (rc < 0) {
-        log_warn("a removed table of network rules is noticed late: %s", err_name(rc));
+        log_warn(
+            "cannot watch the table of network rules, so its removal would be noticed late: %s",
+            err_name(rc));
     }
 }
 
@@ -340,7 +342,7 @@ void sandbox_nat_check(struct launcher *l)
         return;
     }
     sandbox_nat_forward(n->nft, &n->plan, true);
-    log_warn("somebody removed the table '%s' (nft flush ruleset?): it is there again",
+    log_warn("another program removed the table '%s' (nft flush ruleset?): it has been restored",
              n->plan.table);
 }
 

@@ -19,7 +19,7 @@ static bool is_json(const struct trigger_input *in)
 static void check_memory(struct trigger_input *in, const struct buf *b)
 {
     if (buf_error(b) != 0 && in->error.code == 0) {
-        (void)err_set(&in->error, -ENOMEM, "make the payload");
+        (void)err_set(&in->error, -ENOMEM, "cannot create the payload");
     }
 }
 

@@ -517,7 +517,8 @@ static void prepare_join(struct following *f, const struct trigger_after *a)
     if (f->retry == NULL && pipeline_has_request(f->view, hash)) {
         skip_start(f, PIPELINE_STARTED, "");
     } else if (join == PIPELINE_JOIN_EARLY) {
-        skip_start(f, PIPELINE_EARLY, "a step before it has not ended as its trigger asks");
+        skip_start(f, PIPELINE_EARLY,
+                   "an earlier step did not end in the state that the trigger requires");
     } else if (join == PIPELINE_JOIN_UNKNOWN) {
         runs_firing_postpone(&f->firing, "a missing node may have another step of its pipeline");
     } else if (join == PIPELINE_JOIN_LOST && f->retry != NULL) {

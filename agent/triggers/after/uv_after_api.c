@@ -48,11 +48,12 @@ void triggers_after_test(const struct triggers_one *t, const struct triggers_inp
                                       : str_eqs(state, "missed")  ? TRIGGER_AFTER_MISSED
                                                                   : TRIGGER_AFTER_FAILED;
     const bool end = trigger_after_wants(a, a->jobs[0], how);
-    triggers_verdict(w, t, named && end && state.n != 0,
-                     state.n == 0      ? "say how the other job ended: {\"state\": \"succeeded\"}"
-                     : !named          ? "it does not come after that job"
-                     : !end            ? "it does not come after such an end"
-                     : a->when != NULL ? "it comes if its condition holds, which is not tested here"
-                     : a->jobs_len > 1 ? "it comes when all of its jobs have ended so"
-                                       : "it comes after such an end");
+    triggers_verdict(
+        w, t, named && end && state.n != 0,
+        state.n == 0 ? "the input must give the other job's final state: {\"state\": \"succeeded\"}"
+        : !named     ? "the trigger does not follow that job"
+        : !end       ? "the trigger does not fire for that final state"
+        : a->when != NULL ? "the trigger fires if its condition holds, which is not tested here"
+        : a->jobs_len > 1 ? "the trigger fires when all of its jobs have ended in that state"
+                          : "the trigger fires for that final state");
 }

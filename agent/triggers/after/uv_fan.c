@@ -106,7 +106,7 @@ static void row_put(struct node *n, const struct trigger_entry *x, size_t place,
 
     n->triggers->recording = true;
     if (triggers_after_write(n, row_key(key, x, place, k), str_of(value), &err) != 0) {
-        log_warn("what job '%s' waits for is not kept: %s", x->name, err_text(&err));
+        log_warn("cannot store which runs job '%s' still waits for: %s", x->name, err_text(&err));
     }
     n->triggers->recording = false;
 }

@@ -53,9 +53,11 @@ void triggers_check_circles(struct node *n, const char *job, const struct trigge
                 char detail[160];
                 (void)snprintf(field, sizeof field, "triggers.after[%zu].%s", i,
                                set->after[i].of_pipeline ? "pipeline" : "job");
-                (void)snprintf(detail, sizeof detail,
-                               "'%.60s' runs after this job, in the end: a circle",
-                               set->after[i].jobs[k]);
+                (void)snprintf(
+                    detail, sizeof detail,
+                    "'%.60s' already runs after this job, directly or not: the jobs would form "
+                    "a cycle",
+                    set->after[i].jobs[k]);
                 job_problem_add(problems, field, detail);
                 return;
             }
@@ -77,7 +79,7 @@ void triggers_report_circles(struct node *n, const struct problem_sink *sink)
         if (x->circle != NULL && triggers_is_in_circle(n, x->circle, x->name)) {
             problem_report(sink,
                            (struct problem){ PROBLEM_AFTER_CIRCLE, .subject = str_of(x->name) },
-                           "%s is not started after %s: they come after each other, in a circle",
+                           "%s is not started after %s: their \"after\" triggers form a cycle",
                            x->name, x->circle);
         }
     }

@@ -164,10 +164,10 @@ static int read_one(const struct json *v, struct trigger_callback *c, const char
             rc = read_on(m, &c->on, e);
         } else {
             *ret_member = "";
-            return err_say(e, -EINVAL,
-                           "'%.*s' is not a member here; there are url, url_secret, secret, "
-                           "format and on",
-                           STR_ARG(str_slice(m->key, 0, 40)));
+            return err_say(
+                e, -EINVAL,
+                "unknown field '%.*s'; the fields are url, url_secret, secret, format and on",
+                STR_ARG(str_slice(m->key, 0, 40)));
         }
     }
     if (rc == 0 && c->url[0] != '\0' && c->url_secret[0] != '\0') {
@@ -248,10 +248,11 @@ int trigger_callback_sign(struct str secret, struct str id, int64_t now_s, struc
             continue;
         }
         if (made == TRIGGER_HOOK_SECRETS_MAX || str_starts(line, "whsk_")) {
-            return err_say(e, -EINVAL,
-                           "the secret is more than %d keys, or a key of Ed25519: "
-                           "call-backs are signed with HMAC (whsec_…)",
-                           TRIGGER_HOOK_SECRETS_MAX);
+            return err_say(
+                e, -EINVAL,
+                "the secret has more than %d keys, or an Ed25519 key: call-backs are signed "
+                "with HMAC (whsec_…)",
+                TRIGGER_HOOK_SECRETS_MAX);
         }
         int rc = trigger_hook_sign(&rule, line, id, now_s, body, &headers, e);
         if (rc != 0) {

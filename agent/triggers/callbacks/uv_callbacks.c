@@ -117,7 +117,7 @@ int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
     struct callbacks *c = mem_zalloc(sizeof *c);
 
     if (c == NULL) {
-        return err_set(e, -ENOMEM, "the call-backs");
+        return err_set(e, -ENOMEM, "cannot start the call-backs");
     }
     n->callbacks = c;
     init(c, n, k0, k1);

@@ -37,7 +37,8 @@ static void detail_json(const struct callbacks_delivery *d, struct json_w *w)
     }
     json_kv_cstr(w, "detail",
                  e->state == RUN_OUTBOX_OFF
-                     ? "it has answered 410 before: apply the job anew, or send this again"
+                     ? "the receiver has answered 410 before: apply the job again, or use 'agent "
+                       "callback retry'"
                  : d->detail[0] != '\0'            ? d->detail
                  : e->status == 0 && e->tries != 0 ? "no answer came"
                                                    : text);
@@ -427,11 +428,11 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
         return;
     }
     if (d->flight != NULL) {
-        query_refuse(q, ANSWER_CONFLICT, "it is being sent");
+        query_refuse(q, ANSWER_CONFLICT, "the call-back is being sent right now");
         return;
     }
     if (!callbacks_delivery_admit(c, d)) { /* Pool: shared by prefix. */
-        query_refuse(q, ANSWER_JOB_QUEUE_FULL, "'%s' has its share of waiting call-backs",
+        query_refuse(q, ANSWER_JOB_QUEUE_FULL, "'%s' has used up its share of waiting call-backs",
                      d->tenant);
         return;
     }

@@ -27,7 +27,8 @@ static struct trigger_callbacks *receivers_of(const struct run *run, const struc
     list->n = 0;
     if (job != NULL && job->callbacks != NULL &&
         callbacks_parse(job->callbacks, list, field, &e) != 0) {
-        log_error("job '%s': %s: %s: nobody is told of its run", run->job, field, err_text(&e));
+        log_error("job '%s': %s: %s: no call-back is sent for its run", run->job, field,
+                  err_text(&e));
         list->n = 0;
     }
     return list;
@@ -179,7 +180,7 @@ static void replay(struct callbacks *c)
     size_t n = 0;
 
     if (all == NULL) {
-        base_out_of_memory("the call-backs");
+        base_out_of_memory("cannot start the call-backs");
     }
     LIST_EACH_SAFE (l, &c->over) {
         all[n++] = LIST_ITEM(l, struct callbacks_delivery, link);

@@ -31,8 +31,8 @@ static void judged(struct callbacks *c, struct callbacks_delivery *d,
     } else if (verdict == TRIGGER_CALLBACK_GONE && f->to.url_secret[0] == '\0') {
         callbacks_off_set(c, d);
         callbacks_delivery_over(c, d, RUN_OUTBOX_GONE);
-        log_warn("call-back %s: %s answers 410: it is told of no more runs of '%s' until the job "
-                 "is applied anew",
+        log_warn("call-back %s: %s answers 410: it gets no more call-backs of '%s' until the "
+                 "job is applied again",
                  d->id, d->url, d->job);
     } else if (final || verdict == TRIGGER_CALLBACK_GONE ||
                !trigger_callback_next(d->entry.tries, sys_random_u64(), f->retry_after_s,
@@ -193,7 +193,7 @@ static void request_go(void *arg)
         return;
     }
     if (f->url.tls && c->tls == NULL) {
-        rc = err_say(&e, -ENOENT, "no authorities for https: %s", err_text(&c->tls_error));
+        rc = err_say(&e, -ENOENT, "no CA certificates for https: %s", err_text(&c->tls_error));
     }
     rc = rc == 0 ? sign(f, now_s, &signature, &e) : rc;
     if (rc != 0) {

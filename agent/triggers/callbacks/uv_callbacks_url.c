@@ -22,7 +22,7 @@ int callbacks_check_url(const struct node *n, struct str url, struct err *e)
     } else {
         closed = str_eqs(host, "localhost") || str_ends(host, ".localhost");
     }
-    return closed ? err_say(e, -EPERM, "'%.80s' is no public address (callbacks.allow_private)",
+    return closed ? err_say(e, -EPERM, "'%.80s' is not a public address (callbacks.allow_private)",
                             u.host)
                   : 0;
 }

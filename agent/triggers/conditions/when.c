@@ -214,7 +214,7 @@ static uint16_t unknown_name(struct parse *p, struct str name)
     size_t n = 0;
 
     if (hint[0] == '\0' && is_compared(p, name.p)) {
-        hint = "; text stands in quotes";
+        hint = "; text must be in quotes";
     }
 
     for (size_t i = 0; p->names[i] != NULL && n < sizeof known; i++) {
@@ -250,7 +250,7 @@ static uint16_t path(struct parse *p)
             p->p++;
             text = take_name(p);
             if (text.n == 0) {
-                return fail(p, "a member's name is missing behind the dot");
+                return fail(p, "a member's name is missing after the dot");
             }
             step_add(p, &last, OP_MEMBER, text, 0);
         } else if (*p->p == '[') {
@@ -260,7 +260,7 @@ static uint16_t path(struct parse *p)
             } else if (str_u64_in(take_name(p), 0, 65534, &index) == 0) {
                 step_add(p, &last, OP_INDEX, (struct str){ 0 }, (uint16_t)index);
             } else {
-                return fail(p, "inside [ ] stands a quoted name or an index");
+                return fail(p, "expected a quoted name or an index inside [ ]");
             }
             if (!take_sign(p, "]")) {
                 return fail(p, "] is missing");
@@ -411,7 +411,7 @@ static uint16_t comparison_read(struct parse *p, const char **ret_end)
         }
     }
     if (p->rc == 0 && take_sign(p, "=~")) {
-        return fail(p, "there are no patterns: contains, starts_with, ends_with");
+        return fail(p, "patterns are not supported: use contains, starts_with, ends_with");
     }
     if (p->rc == 0 && take_sign(p, "=")) {
         return fail(p, "write == for equal");

@@ -93,7 +93,7 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
                        STR_ARG(str_slice(name, 0, 40)), TRIGGER_EVENT_NAME_MAX);
     }
     if (!value_ok(value)) {
-        return err_say(e, -EINVAL, "attribute '%.*s' is no UTF-8 text, or has control characters",
+        return err_say(e, -EINVAL, "attribute '%.*s' is not UTF-8 text, or has control characters",
                        STR_ARG(name));
     }
     if (ev->attributes_len == TRIGGER_EVENT_ATTRIBUTES_MAX) {
@@ -114,7 +114,7 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
     }
     if (find(ev, text) != NULL) {
         mem_free(text);
-        return err_say(e, -EINVAL, "attribute '%.*s' is there twice", STR_ARG(name));
+        return err_say(e, -EINVAL, "attribute '%.*s' appears twice", STR_ARG(name));
     }
     ev->attributes[ev->attributes_len++] = (struct trigger_attribute){ text, text + name.n + 1 };
     return 0;

@@ -158,11 +158,12 @@ static int check_time(const struct trigger_hook_rule *r, const struct trigger_ho
     uint64_t t;
 
     if (text.n > 12 || str_u64(text, &t) != 0) {
-        return refuse(e, "no signed time");
+        return refuse(e, "the signed timestamp is missing or invalid");
     }
     int64_t off = req->now_s - (int64_t)t;
     if (off < -(int64_t)r->tolerance_s || off > (int64_t)r->tolerance_s) {
-        return err_say(e, -ESTALE, "signed %lld seconds away from now", (long long)off);
+        return err_say(e, -ESTALE, "the signed timestamp is %lld seconds away from now",
+                       (long long)off);
     }
     return 0;
 }
@@ -190,7 +191,7 @@ static int check_mac(const struct scheme *s, struct str secret, struct str value
     struct str one;
 
     if (value.n == 0) {
-        return refuse(e, "no signature came: the sender has no secret set");
+        return refuse(e, "the request has no signature: the sender has no secret set");
     }
     sent_add(s, value, &sent);
     /* During a key rotation some senders send several signatures: v1=…,v1=… */
@@ -344,7 +345,8 @@ static int verify_standard(const struct trigger_hook_rule *r, struct str secret,
     struct str one;
 
     if (id.n == 0 || t.n == 0) {
-        return refuse(e, "no webhook-id, webhook-timestamp and webhook-signature came");
+        return refuse(
+            e, "the headers webhook-id, webhook-timestamp and webhook-signature are required");
     }
     while (str_split(&rest, ' ', &one)) {
         sent_add(&s, one, &sent);

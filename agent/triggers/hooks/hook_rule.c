@@ -91,7 +91,7 @@ static int hmac_member(const struct json *m, struct trigger_hook_rule *r, struct
     if (str_eqs(m->key, "signed")) {
         return parts(m, r, e);
     }
-    return err_say(e, -EINVAL, "'%.*s' is not a member here", STR_ARG(str_slice(m->key, 0, 40)));
+    return err_say(e, -EINVAL, "'%.*s' is not a known field", STR_ARG(str_slice(m->key, 0, 40)));
 }
 
 /* Is the header among the signed parts? An unsigned timestamp could be forged. */
@@ -115,7 +115,7 @@ static int check_whole(const struct trigger_hook_rule *r, struct err *e)
                    : err_say(e, -EINVAL, "time_header is for the kind \"hmac\" only");
     }
     if (r->header[0] == '\0') {
-        return err_say(e, -EINVAL, "header is missing: where the signature is");
+        return err_say(e, -EINVAL, "header is missing: name the header that carries the signature");
     }
     for (size_t i = 0; i < r->parts_len; i++) {
         body = body || r->parts[i].kind == TRIGGER_PART_BODY;

@@ -83,7 +83,9 @@ int trigger_payload_parse(struct str body, struct str type, struct json_doc **re
         }
         return rc == 0 || form
                    ? rc
-                   : err_say(e, rc, "the payload is no form with the boundary of its type");
+                   : err_say(e, rc,
+                             "the payload is not a multipart form with the boundary of its "
+                             "Content-Type");
     }
     (void)err_prefix(e, "the payload is not JSON");
     return rc;

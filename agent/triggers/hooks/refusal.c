@@ -19,7 +19,7 @@ void trigger_refusal_tell_sender(struct str blame, const struct err *payload,
     part.n = str_utf8_span(part); /* do not cut a UTF-8 character in half */
     (void)snprintf(dst, ERR_TEXT_MAX, "the condition does not hold%s%.*s%s",
                    part.n != 0 ? ": " : "", STR_ARG(part),
-                   part.n != 0 ? " is not what it asks for" : "");
+                   part.n != 0 ? " does not have the required value" : "");
 }
 
 void trigger_refusal_tell_owner(const struct trigger_when *when, const struct json *const *values,
@@ -46,7 +46,7 @@ void trigger_refusal_tell_owner(const struct trigger_when *when, const struct js
             (void)buf_addf(&text, ": %s",
                            strcmp(part.found, stripped.found) == 0
                                ? part.found
-                               : "a secret parameter or header does not fit");
+                               : "a secret parameter or header does not match");
         }
     }
     struct str cut = str_slice(buf_str(&text), 0, ERR_TEXT_MAX - 1);

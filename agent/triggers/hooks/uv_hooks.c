@@ -466,7 +466,7 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
 
     if (!is_open_url(h) && hook_greeted(n, h, &req, detail)) {
         triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_IGNORED, NULL,
-                                "a handshake, which was answered");
+                                "the sender's handshake was answered; it starts no run");
         triggers_refuse(n, ANSWER_ECHO, detail, fn, arg);
         return;
     }
@@ -532,11 +532,12 @@ void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer
         hook_take(n, h, call, triggers_delivery_new(n, &kept, true), true, fn, arg);
         return;
     }
-    triggers_refuse(n, code,
-                    code == ANSWER_REPLAYED
-                        ? "the signed time is too far from now: a replay, or a clock is wrong"
-                        : "there is no such hook, or it is not from who it says",
-                    fn, arg);
+    triggers_refuse(
+        n, code,
+        code == ANSWER_REPLAYED
+            ? "the signed time is too far from now: a replay, or a clock is wrong"
+            : "there is no such hook, or the request's signature or credentials are wrong",
+        fn, arg);
 }
 
 /* Redelivers: rebuilds the request from a stored delivery, and processes it again. */
@@ -555,7 +556,7 @@ static void again(struct node *n, struct delivery *d, answer_run_fn *fn, void *a
     if (h == NULL || d->row.result == DELIVERY_REFUSED) {
         triggers_refuse(n, h == NULL ? ANSWER_UNKNOWN_TRIGGER : ANSWER_CONFLICT,
                         h == NULL ? "the job has no such hook any more"
-                                  : "it was not genuine, and its body was not kept",
+                                  : "the delivery failed verification, so its body was not stored",
                         fn, arg);
         triggers_delivery_free(d);
         return;
@@ -581,7 +582,7 @@ static void again(struct node *n, struct delivery *d, answer_run_fn *fn, void *a
 void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call)
 {
     refused(n, hook_find(n, call->job, call->hook), call,
-            "it is larger than http.max_event_bytes says");
+            "the body is larger than http.max_event_bytes");
 }
 
 void triggers_redeliver(struct node *n, const struct caller *caller, struct str id,

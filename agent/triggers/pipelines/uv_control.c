@@ -62,7 +62,7 @@ static void on_entries_reopened(void *arg, const struct run *run)
     struct control *x = arg;
 
     if (run == NULL) {
-        query_refuse(x->query, ANSWER_STARTING, "a step is just failing over");
+        query_refuse(x->query, ANSWER_STARTING, "a step is moving to another node");
         return;
     }
     triggers_after_take(x->node, run, true);
@@ -284,7 +284,7 @@ static void on_view(void *arg, const struct pipeline_view *v)
     } else if (is_cancel && v->state != RUN_RUNNING) {
         cancel_after_end(x);
     } else if (v->root == NULL || run_owner(v->root) != x->node->id32) {
-        query_refuse(x->query, ANSWER_STARTING, "the pipeline is just failing over");
+        query_refuse(x->query, ANSWER_STARTING, "the pipeline is moving to another node");
     } else {
         (is_cancel ? change_entry : begin_retry)(x);
     }
@@ -325,7 +325,7 @@ void pipelines_serve_command(struct node *n, struct query *q, struct str from, s
         find_submitted(x);
         break;
     case PIPELINES_VERBS:
-        query_refuse(q, ANSWER_BAD_JSON, "this is no command for a pipeline");
+        query_refuse(q, ANSWER_BAD_JSON, "the pipeline command is malformed");
         break;
     }
 }

@@ -137,7 +137,7 @@ static int part_read(enum trigger_field field, struct str part, uint64_t hash, u
     if (slash >= 0) {
         range = str_slice(part, 0, (size_t)slash);
         if (str_u64_in(str_slice(part, (size_t)slash + 1, part.n), 1, 99, &step) != 0) {
-            return field_error(f, part, "a step is 1 to 99", e);
+            return field_error(f, part, "a step must be 1 to 99", e);
         }
     }
     if (str_starts(range, "H") && !str_ieqs(range, "H")) {
@@ -150,7 +150,7 @@ static int part_read(enum trigger_field field, struct str part, uint64_t hash, u
         high = f->hash_max;
     } else if (!str_eqs(range, "*")) {
         if (!trigger_cron_range(field, range, &low, &high)) {
-            return field_error(f, part, "not a value here", e);
+            return field_error(f, part, "not a valid value", e);
         }
         if (slash >= 0 && str_find(range, '-') < 0) {
             return field_error(f, part, "a step needs a range before it, such as 5-59/15", e);
@@ -189,7 +189,7 @@ static int field_read(enum trigger_field field, struct str text, uint64_t hash,
         }
     }
     if (text.p[text.n - 1] == ',') {
-        return field_error(&fields[field], text, "nothing behind the last comma", e);
+        return field_error(&fields[field], text, "a value is missing after the last comma", e);
     }
     if (bits & UINT64_C(1) << 7 && field == TRIGGER_WEEKDAY) {
         bits = (bits | 1) & 0x7f;
@@ -244,11 +244,11 @@ static int never(const struct trigger_cron *c, struct err *e)
     }
     for (int month = 1; month <= 12; month++) {
         if ((c->months & BIT(month)) != 0 && c->months == BIT(month)) {
-            return err_say(e, -EINVAL, "never comes: month %d has %d days at most", month,
+            return err_say(e, -EINVAL, "never fires: month %d has %d days at most", month,
                            month == 2 ? 29 : trigger_month_days(2024, month));
         }
     }
-    return err_say(e, -EINVAL, "never comes: no month named here has such a day");
+    return err_say(e, -EINVAL, "never fires: no month named here has such a day");
 }
 
 /* Does the word look like a user name or a program, which follow the time in a crontab line? */
@@ -265,8 +265,8 @@ static bool is_program(struct str s)
 static int whole_line(struct str text, struct err *e)
 {
     return err_say(e, -EINVAL,
-                   "'%.*s': only the time stands here; the program is `command`, its zone "
-                   "`time_zone`",
+                   "'%.*s': write only the time here; the program goes into `command`, the "
+                   "zone into `time_zone`",
                    STR_ARG(text));
 }
 
@@ -274,11 +274,11 @@ static int whole_line(struct str text, struct err *e)
 static int other_form(const struct str *words, size_t n, struct str text, struct err *e)
 {
     if (str_starts(text, "cron(") || str_starts(text, "rate(") || str_starts(text, "at(")) {
-        return err_say(
-            e, -EINVAL,
-            "'%.*s': of AWS's forms cron(0 10 * * ? *) is taken, with `*` as the year "
-            "(start_at and end_at bound it), rate(5 minutes) and at(2026-11-26T12:00:00)",
-            STR_ARG(text));
+        return err_say(e, -EINVAL,
+                       "'%.*s': the supported AWS forms are cron(0 10 * * ? *) with `*` as the "
+                       "year (start_at and end_at bound it), rate(5 minutes) and "
+                       "at(2026-11-26T12:00:00)",
+                       STR_ARG(text));
     }
     if (n > TRIGGER_FIELDS - 1 && is_program(words[TRIGGER_FIELDS - 1])) {
         return whole_line(text, e);
@@ -346,7 +346,8 @@ static int every_read(struct str text, struct trigger_cron *ret, struct err *e)
 
     if (str_duration_ms(text, &ms) != 0 || ms < 1000 || ms % 1000 != 0 ||
         ms / 1000 > TRIGGER_CRON_EVERY_MAX_S) {
-        return err_say(e, -EINVAL, "@every '%.*s': whole seconds, 1s to 366d", STR_ARG(text));
+        return err_say(e, -EINVAL, "@every '%.*s': must be whole seconds, 1s to 366d",
+                       STR_ARG(text));
     }
     *ret = (struct trigger_cron){ .kind = TRIGGER_CRON_EVERY, .every_s = (int64_t)(ms / 1000) };
     return 0;
@@ -387,10 +388,10 @@ static int macro_read(struct str text, uint64_t hash, struct trigger_cron *ret, 
                                : fields_read(str_of(macros[i][1]), hash, ret, e);
         }
     }
-    return err_say(e, -EINVAL,
-                   "'%.*s': the words are @yearly, @monthly, @weekly, @daily, @hourly, "
-                   "@every DURATION, @at TIME",
-                   STR_ARG(text));
+    return err_say(
+        e, -EINVAL,
+        "'%.*s': expected @yearly, @monthly, @weekly, @daily, @hourly, @every DURATION, @at TIME",
+        STR_ARG(text));
 }
 
 int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
@@ -413,7 +414,7 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
         }
     }
     if (s.n == 0) {
-        return err_say(e, -EINVAL, "nothing behind the time zone");
+        return err_say(e, -EINVAL, "the cron expression is missing after the time zone");
     }
     int rc = s.p[0] == '@' ? macro_read(s, hash, ret, e) : fields_read(s, hash, ret, e);
     if (rc == 0) {

@@ -331,7 +331,7 @@ static void trap_step(enum trigger_field f, struct str word, struct buf *out)
         (str_starts(word, "*/") || str_starts(word, "0-")) &&
         str_u64_in(str_slice(word, (size_t)slash + 1, word.n), (uint64_t)span + 1, 99, &step) ==
             0) {
-        (void)buf_addf(out, "'%.*s' comes once in each %s; write @every %u%s", STR_ARG(word),
+        (void)buf_addf(out, "'%.*s' fires only once in each %s; write @every %u%s", STR_ARG(word),
                        rows[f].once, (unsigned)step, rows[f].unit);
     }
 }
@@ -345,7 +345,7 @@ static void trap_days(const struct line *l, struct buf *out)
 
     if (strchr("*?", day.p[0]) == NULL && strchr("*?", weekday.p[0]) == NULL) {
         (void)buf_addf(out,
-                       "it comes on day of month '%.*s', and on each '%.*s' of the week, too; the "
+                       "it fires on day of month '%.*s', and on each '%.*s' of the week, too; the "
                        "month's first Monday is * * MON#1",
                        STR_ARG(day), STR_ARG(weekday));
     }

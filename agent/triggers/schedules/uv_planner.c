@@ -139,7 +139,7 @@ void triggers_due_end(struct triggers_due *due, enum trigger_outcome outcome)
     const struct trigger_tally *tally = trigger_plan_finish(p->plan, f, outcome);
     p->is_recording = true;
     if (tally != NULL && triggers_planner_write(p, str_of(f->job), str_of(f->id), tally, &e) != 0) {
-        log_warn("the last firing of schedule '%s' of job '%s' is not kept: %s", due->name,
+        log_warn("the last firing of schedule '%s' of job '%s' could not be stored: %s", due->name,
                  due->job, err_text(&e));
     }
     p->is_recording = false;

@@ -502,7 +502,7 @@ bool triggers_schedule_is_active(const struct node *n, struct str job, struct st
 
 static void test(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w)
 {
-    triggers_verdict(w, t, true, "it fires at its times");
+    triggers_verdict(w, t, true, "a schedule fires at its planned times, whatever the input");
     write_next(t, w);
 }
 

@@ -296,9 +296,11 @@ static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int ref
         [FAULT_CLIENT] = "it wants a client certificate that it trusts (mqtt.cert_file)",
     };
     static const char *const refusals[] = {
-        [1] = "it does not speak MQTT 3.1.1", [2] = "it refuses the client id (mqtt.session)",
-        [3] = "it is not available",          [4] = "it refuses the user name or the password",
-        [5] = "it does not let this user in",
+        [1] = "it does not speak MQTT 3.1.1",
+        [2] = "it refuses the client id (mqtt.session)",
+        [3] = "it is not available",
+        [4] = "it refuses the user name or the password",
+        [5] = "it does not authorize this user",
     };
 
     if (m->is_proxy_unusable) {
@@ -318,7 +320,7 @@ static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int ref
     }
     return m->said && m->said_connected ? "the connection was lost"
            : m->said_why != NULL        ? m->said_why
-                                        : "it is not reached";
+                                        : "it cannot be reached";
 }
 
 static void say_state(struct trigger_mqtt *m, bool is_connected, const char *why)
@@ -585,7 +587,10 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
         buf_release(&m->proxy);
         mem_free(m->host);
         mem_free(m);
-        return err_say(e, -EIO, "mqtt: %s: paho says %d", opt->url, rc);
+        return err_say(e, -EIO,
+                       "mqtt: cannot create a client for %s: check mqtt.url and mqtt.session "
+                       "(error %d of the MQTT library)",
+                       opt->url, rc);
     }
     loop_owner_init(&m->owner, opt->loop, closed);
     INSIST(uv_async_init(opt->loop->uv, &m->wake, woken) == 0);

@@ -83,7 +83,7 @@ static void over_cap(struct triggers_sensors *s, const char *what, const char *n
     unsigned hidden = 0;
 
     if (log_limit_ok(&s->limit, loop_now_ms(s->node->loop), &hidden)) {
-        log_warn("%s '%s' is not looked at: this node has %zu already", what, name, max);
+        log_warn("%s '%s' is ignored: this node has reached its limit of %zu", what, name, max);
     }
 }
 
@@ -693,8 +693,10 @@ static int client_certificate_check(const struct settings_mqtt *m, struct err *e
 
     rc = rc == 0 ? sys_read_file(AT_FDCWD, key_file, SYS_CERT_PEM_MAX, &key, e) : rc;
     if (rc == 0 && !sys_cert_matches(buf_str(&cert), buf_str(&key))) {
-        rc = err_say(e, -EINVAL, "'%s' does not hold its key (PEM, without a pass phrase)",
-                     key_file);
+        rc =
+            err_say(e, -EINVAL,
+                    "'%s' does not hold the certificate's private key (PEM, without a pass phrase)",
+                    key_file);
     }
     return rc != 0 ? err_prefix(e, "mqtt.cert_file '%s'", m->cert_file) : 0;
 }
@@ -883,7 +885,7 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
     heard_make(&h, t->node, in->topic, in->body);
     bool holds = trigger_when_holds(def->when, h.values, &missing);
     triggers_verdict(w, t, holds,
-                     missing ? "its condition asks for something that is not there"
+                     missing ? "its condition uses a value that the input lacks"
                      : holds ? "its condition holds (for, rearm and every were not checked)"
                              : "its condition does not hold");
     json_kv_bool(w, "rearms",

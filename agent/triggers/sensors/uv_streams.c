@@ -82,7 +82,7 @@ struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str
     (void)str_copy(x->job, sizeof x->job, job);
     (void)str_copy(x->sensor, sizeof x->sensor, sensor);
     if (map_add(&ss->map, str_of(x->key), x) != 0) {
-        no_room(ss, "the sensor's topic", x->key, "looked at: this node has too many of them");
+        no_room(ss, "the sensor's topic", x->key, "tracked: this node has too many of them");
         mem_free(x->key);
         return mem_free(x);
     }

@@ -86,7 +86,7 @@ void triggers_unparsable_heard(struct map *known, struct node *n, const char *jo
         x->reported = true;
         topic = str_slice(topic, 0, TOPIC_SHOWN_MAX);
         topic.n = str_utf8_span(topic);
-        (void)snprintf(text, sizeof text, "its condition makes nothing of '%.*s': %s",
+        (void)snprintf(text, sizeof text, "its condition cannot be evaluated for '%.*s': %s",
                        STR_ARG(topic), part.found);
         (void)triggers_write_row(n, TABLE_SCHEDULE, str_of(x->key), str_of(text), NULL, NULL, NULL);
     }
