@@ -187,8 +187,8 @@ static void last_came(void *arg, const struct table_row_view *row, const struct 
     struct iron *x = arg;
 
     if (!x->stopped && row != NULL && str_starts(row->key, LAST)) {
-        triggers_planner_hear(&x->plan->planner, str_slice(row->key, strlen(LAST), SIZE_MAX),
-                              STR(NAME));
+        triggers_planner_merge_row(&x->plan->planner, str_slice(row->key, strlen(LAST), SIZE_MAX),
+                                   STR(NAME));
     }
 }
 

@@ -159,7 +159,7 @@ static void check_schedules(struct query *q, const struct job *job, const struct
 {
     for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
         AUTO_BUF struct buf trap = BUF_INIT(ERR_TEXT_MAX);
-        triggers_schedule_trap(q->node, str_of(job->name), i, &trap);
+        triggers_write_schedule_warning(q->node, str_of(job->name), i, &trap);
         if (trap.len != 0) {
             lack(q, "schedule '%s': %s", set->schedules[i].common.name, buf_cstr(&trap));
         }
@@ -170,9 +170,9 @@ static void check_sensors(struct query *q, const struct trigger_set *set)
 {
     for (size_t i = 0; set != NULL && i < set->sensors_len; i++) {
         const struct trigger_sensor_def *s = &set->sensors[i];
-        if (s->mqtt[0] != '\0' && !triggers_sensors_heard(q->node)) {
+        if (s->mqtt[0] != '\0' && !triggers_sensors_have_broker(q->node)) {
             lack(q, "nobody listens to '%s': no node has a broker (mqtt.url)", s->mqtt);
-        } else if (s->node[0] != '\0' && !triggers_sensors_reads(q->node, s->node)) {
+        } else if (s->node[0] != '\0' && !triggers_sensors_have_reading(q->node, s->node)) {
             lack(q, "this node has no reading '%s'", s->node);
         }
     }

@@ -122,7 +122,7 @@ unsigned node_warnings(const struct node *n)
     bits |= n->settings.auth.insecure ? ROW_WARN_INSECURE : 0;
     bits |= cluster_has_twin(n) ? ROW_WARN_NAME : 0;
     bits |= executor_hello(n)->shared_ids ? ROW_WARN_SHARED_IDS : 0;
-    bits |= triggers_sensors_deaf(n) ? ROW_WARN_BROKER : 0;
+    bits |= triggers_sensors_have_outage(n) ? ROW_WARN_BROKER : 0;
     bits |= cluster_has_outdated(n) ? ROW_WARN_OUTDATED : 0;
     bits |= learn_is_broken(n) ? ROW_WARN_BROKEN : 0;
     bits |= certificate_warning(n);
@@ -528,9 +528,9 @@ void node_metrics(struct node *n, struct buf *out)
             store.lazy_failed);
     runs_demand_metrics(n, out);
     runs_claims_metrics(n, out);
-    callbacks_metrics(n, out);
-    triggers_sensors_metrics(n, out);
-    triggers_schedules_metrics(n, out);
+    callbacks_write_metrics(n, out);
+    triggers_write_sensor_metrics(n, out);
+    triggers_write_schedule_metrics(n, out);
     node_success_metrics(n, out);
     node_problems_write_metric(n, out);
     otlp_metrics(n, out);

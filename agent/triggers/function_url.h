@@ -32,7 +32,7 @@ struct str trigger_url_find_client(const struct trigger_hook_request *req, struc
 void trigger_url_event(const struct trigger_url_args *a, struct buf *out);
 /* Appends bytes that are equal for two requests with the same method, path, query and credentials,
  * in any order of the headers. Returns 0, -ENOMEM or -ENOBUFS. */
-int trigger_url_identity(const struct trigger_url_args *a, struct buf *out);
+int trigger_url_hash_credentials(const struct trigger_url_args *a, struct buf *out);
 /* Extracts the request body from an event made by trigger_url_event(), and appends it. Returns 0,
  * -EINVAL or the buffer's error. */
 int trigger_url_event_body(struct str event, struct buf *out);

@@ -6,7 +6,7 @@ struct hint {
     const char *word, *here;
 };
 
-static const char *find(const struct hint *rows, size_t n, struct str word)
+static const char *find_hint(const struct hint *rows, size_t n, struct str word)
 {
     for (size_t i = 0; i < n; i++) {
         if (str_ieqs(word, rows[i].word)) {
@@ -47,7 +47,7 @@ const char *trigger_hint_condition(struct str word)
         { "includes", "; write payload.labels contains 'bug'" },
     };
 
-    return find(rows, ARRAY_LEN(rows), word);
+    return find_hint(rows, ARRAY_LEN(rows), word);
 }
 
 const char *trigger_hint_sender(struct str word)
@@ -79,7 +79,7 @@ const char *trigger_hint_sender(struct str word)
         { "token", "; Authorization: Bearer is \"bearer\"" },
     };
 
-    return find(rows, ARRAY_LEN(rows), word);
+    return find_hint(rows, ARRAY_LEN(rows), word);
 }
 
 const char *trigger_hint_cron(struct str word)
@@ -98,7 +98,7 @@ const char *trigger_hint_cron(struct str word)
         { "at", "; write @at TIME, or the time of each day as 30 2 * * *" },
     };
 
-    return find(rows, ARRAY_LEN(rows), word);
+    return find_hint(rows, ARRAY_LEN(rows), word);
 }
 
 const char *trigger_hint_list(struct str word)
@@ -109,7 +109,7 @@ const char *trigger_hint_list(struct str word)
         { "mqtt", "sensors" },   { "cloudevents", "events" }, { "depends_on", "after" },
         { "needs", "after" },
     };
-    const char *list = find(rows, ARRAY_LEN(rows), word);
+    const char *list = find_hint(rows, ARRAY_LEN(rows), word);
 
     return list[0] != '\0' ? list : NULL;
 }
@@ -117,7 +117,7 @@ const char *trigger_hint_list(struct str word)
 /* Appends the hint for a time zone that is written as an offset, such as "UTC+2", "GMT-03:30" or
  * "+02:00". Returns false if s is no offset. Whole hours have an Etc/GMT zone, whose sign is
  * inverted. */
-static bool offset(struct str s, struct buf *out)
+static bool add_offset_hint(struct str s, struct buf *out)
 {
     uint64_t hours;
 
@@ -187,5 +187,5 @@ bool trigger_hint_zone(struct str name, struct buf *out)
             return true;
         }
     }
-    return offset(name, out);
+    return add_offset_hint(name, out);
 }

@@ -178,7 +178,8 @@ static bool is_match(enum rule rule, size_t kind, const struct candidate *a,
 }
 
 /* Matches the remaining triggers by one rule: first those that have kept their position. */
-static void match_by(enum rule rule, size_t kind, struct candidates *old, struct candidates *now)
+static void match_by_rule(enum rule rule, size_t kind, struct candidates *old,
+                          struct candidates *now)
 {
     for (int pass = 0; pass < 2; pass++) {
         for (size_t i = 0; i < now->len; i++) {
@@ -275,7 +276,7 @@ static int write_kind(const struct trigger_revision *old, const struct trigger_r
     }
     for (enum rule rule = BY_NAME; rule <= BY_DEFAULT_ID; rule++) {
         if ((rule == BY_DEFAULT_ID) == by_default_id) {
-            match_by(rule, kind, &before, &after);
+            match_by_rule(rule, kind, &before, &after);
         }
     }
     json_kv_arr(w, lists[kind]);

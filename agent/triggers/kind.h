@@ -69,26 +69,26 @@ struct trigger_kind {
     /* Writes the trigger's JSON members for the API's list of triggers, after "job", "kind" and
      * "name". */
     void (*list)(const struct triggers_one *t, struct json_w *w);
-    /* Writes whether the input would fire the trigger, using triggers_verdict(). */
+    /* Writes whether the input would fire the trigger, using triggers_write_verdict(). */
     void (*test)(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w);
 };
 
 /* ---- helpers for read() ---- */
 
 /* Records a problem with a member of the current trigger; "" means the trigger as a whole. */
-void trigger_doc_problem(struct trigger_doc *d, const char *member, const char *fmt, ...)
+void trigger_doc_add_problem(struct trigger_doc *d, const char *member, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
-void trigger_doc_unknown(struct trigger_doc *d, const struct json *m);
+void trigger_doc_reject_member(struct trigger_doc *d, const struct json *m);
 /* Each of these parses the JSON member m, and records a problem if it is invalid. */
-void trigger_doc_name(struct trigger_doc *d, const struct json *m, const char *member,
-                      char dst[TRIGGER_NAME_MAX + 1]);
-void trigger_doc_text(struct trigger_doc *d, const struct json *m, const char *member, char *dst,
-                      size_t cap);
-void trigger_doc_duration(struct trigger_doc *d, const struct json *m, const char *member,
-                          uint64_t min_ms, uint64_t max_ms, uint64_t *ret_ms);
+void trigger_doc_read_name(struct trigger_doc *d, const struct json *m, const char *member,
+                           char dst[TRIGGER_NAME_MAX + 1]);
+void trigger_doc_read_text(struct trigger_doc *d, const struct json *m, const char *member,
+                           char *dst, size_t cap);
+void trigger_doc_read_duration(struct trigger_doc *d, const struct json *m, const char *member,
+                               uint64_t min_ms, uint64_t max_ms, uint64_t *ret_ms);
 /* Compiles a condition. names: the NULL-terminated list of variables that it may use. */
-void trigger_doc_when(struct trigger_doc *d, const struct json *m, const char *member,
-                      const char *const *names, struct trigger_when **ret);
+void trigger_doc_read_condition(struct trigger_doc *d, const struct json *m, const char *member,
+                                const char *const *names, struct trigger_when **ret);
 
 /* ---- parsers of the kinds, in triggers.c ---- */
 

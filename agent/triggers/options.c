@@ -16,7 +16,7 @@ static void read_payload(struct trigger_doc *d, const struct json *v, struct tri
     struct str s;
 
     if (!json_str(v, &s)) {
-        trigger_doc_problem(d, "payload", "must be a string, not %s", json_type_name(v->type));
+        trigger_doc_add_problem(d, "payload", "must be a string, not %s", json_type_name(v->type));
         return;
     }
     o->payload = mem_strndup(s.n != 0 ? s.p : "", s.n);
@@ -30,13 +30,13 @@ static void read_reply(struct trigger_doc *d, const struct json *v, struct trigg
     o->says_reply = true;
     o->replies = json_str(v, &s) && str_eqs(s, "output");
     if (!o->replies && !str_eqs(s, "id")) {
-        trigger_doc_problem(d, "reply", "must be \"id\", or \"output\" for the run's output");
+        trigger_doc_add_problem(d, "reply", "must be \"id\", or \"output\" for the run's output");
     }
 }
 
 static void read_wait(struct trigger_doc *d, const struct json *v, struct trigger_options *o)
 {
-    trigger_doc_duration(d, v, "wait", 1000, REPLY_MAX_MS, &o->wait_ms);
+    trigger_doc_read_duration(d, v, "wait", 1000, REPLY_MAX_MS, &o->wait_ms);
 }
 
 /* Returns the strings of a list, or a single string, joined by the separator. Returns NULL unless
@@ -71,9 +71,10 @@ static void read_methods(struct trigger_doc *d, const struct json *v, struct tri
 {
     o->methods = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_method) : NULL;
     if (o->methods == NULL) {
-        trigger_doc_problem(d, "methods",
-                            "must be a list of GET, HEAD, POST, PUT, PATCH, DELETE and OPTIONS, "
-                            "or [\"*\"] for all methods");
+        trigger_doc_add_problem(
+            d, "methods",
+            "must be a list of GET, HEAD, POST, PUT, PATCH, DELETE and OPTIONS, "
+            "or [\"*\"] for all methods");
     }
     for (struct str rest = str_of(o->methods), one; str_split(&rest, ' ', &one);) {
         if (!str_among(one, "GET POST")) {
@@ -106,10 +107,10 @@ static void read_origins(struct trigger_doc *d, const struct json *v, struct tri
     o->new_member = "origins";
     o->origins = v->type == JSON_ARRAY ? join_strings(d, v, " ", is_origin) : NULL;
     if (o->origins == NULL) {
-        trigger_doc_problem(d, "origins",
-                            "must be a list of 1 to %d strings: \"https://example.org\" (lower "
-                            "case, no path or default port), \"null\" in quotes, or \"*\"",
-                            LIST_MAX);
+        trigger_doc_add_problem(d, "origins",
+                                "must be a list of 1 to %d strings: \"https://example.org\" (lower "
+                                "case, no path or default port), \"null\" in quotes, or \"*\"",
+                                LIST_MAX);
     }
 }
 
@@ -118,10 +119,11 @@ static void read_id_from(struct trigger_doc *d, const struct json *v, struct tri
     o->new_member = "id_from";
     o->id_from = join_strings(d, v, "\n", json_pointer_is_valid);
     if (o->id_from == NULL) {
-        trigger_doc_problem(d, "id_from",
-                            "must be a JSON pointer of up to %d bytes, such as \"/event/id\", or "
-                            "a list of 1 to %d",
-                            JSON_POINTER_MAX, LIST_MAX);
+        trigger_doc_add_problem(
+            d, "id_from",
+            "must be a JSON pointer of up to %d bytes, such as \"/event/id\", or "
+            "a list of 1 to %d",
+            JSON_POINTER_MAX, LIST_MAX);
     }
 }
 
@@ -130,9 +132,9 @@ static void read_size_from(struct trigger_doc *d, const struct json *v, struct t
     o->new_member = "size_from";
     o->size_from = v->type == JSON_STRING ? join_strings(d, v, "", json_pointer_is_valid) : NULL;
     if (o->size_from == NULL) {
-        trigger_doc_problem(d, "size_from",
-                            "must be a JSON pointer of up to %d bytes, such as \"/object/size\"",
-                            JSON_POINTER_MAX);
+        trigger_doc_add_problem(
+            d, "size_from", "must be a JSON pointer of up to %d bytes, such as \"/object/size\"",
+            JSON_POINTER_MAX);
     }
 }
 
@@ -142,7 +144,7 @@ static void read_format(struct trigger_doc *d, const struct json *v, struct trig
 
     o->is_function_url = json_str(v, &s) && str_eqs(s, "function_url");
     if (!o->is_function_url && !str_eqs(s, "body")) {
-        trigger_doc_problem(d, "format", "must be \"body\" or \"function_url\"");
+        trigger_doc_add_problem(d, "format", "must be \"body\" or \"function_url\"");
     }
 }
 
@@ -151,7 +153,7 @@ static void read_env(struct trigger_doc *d, const struct json *v, struct trigger
 {
     JSON_EACH (m, v) {
         if (str_starts(m->key, "HOOK_")) {
-            trigger_doc_problem(
+            trigger_doc_add_problem(
                 d, "env",
                 "variables named HOOK_... are reserved for the request's headers: choose "
                 "another name");
@@ -207,7 +209,7 @@ static void read_option(struct trigger_doc *d, size_t kind, const struct json *v
         }
         best = str_nearer(v->key, best, rows[i].name);
     }
-    trigger_doc_stranger(d, v, best);
+    trigger_doc_report_unknown(d, v, best);
 }
 
 /* Parses all options of one trigger. */
@@ -219,7 +221,7 @@ static void read_options(struct trigger_doc *d, size_t kind, const struct json *
     struct json_w w;
 
     if (v->type != JSON_OBJECT) {
-        trigger_doc_problem(d, "", "must be an object, not %s", json_type_name(v->type));
+        trigger_doc_add_problem(d, "", "must be an object, not %s", json_type_name(v->type));
         return;
     }
     json_w_begin(&w, &run);
@@ -240,7 +242,8 @@ static void read_options(struct trigger_doc *d, size_t kind, const struct json *
 
 /* Finds a trigger by a key such as "schedule/nightly". Returns NULL if the job has no such trigger.
  */
-static struct trigger *find(const struct trigger_set *set, struct str key, size_t *ret_kind)
+static struct trigger *find_trigger_by_key(const struct trigger_set *set, struct str key,
+                                           size_t *ret_kind)
 {
     struct str kind;
 
@@ -256,7 +259,7 @@ static struct trigger *find(const struct trigger_set *set, struct str key, size_
     return NULL;
 }
 
-static void no_such_trigger(struct trigger_doc *d, struct str key)
+static void report_unknown_trigger(struct trigger_doc *d, struct str key)
 {
     enum { NAME_CAP = TRIGGER_NAME_MAX + 16 };
     char names[2][NAME_CAP]; /* two buffers: the closest name so far, and the next candidate */
@@ -274,11 +277,11 @@ static void no_such_trigger(struct trigger_doc *d, struct str key)
         }
     }
     if (best != NULL) {
-        trigger_doc_problem(d, "", "the job has no such trigger; did you mean \"%s\"?", best);
+        trigger_doc_add_problem(d, "", "the job has no such trigger; did you mean \"%s\"?", best);
     } else {
-        trigger_doc_problem(d, "",
-                            "the job has no such trigger: write KIND/NAME, such as "
-                            "\"schedule/nightly\"");
+        trigger_doc_add_problem(d, "",
+                                "the job has no such trigger: write KIND/NAME, such as "
+                                "\"schedule/nightly\"");
     }
 }
 
@@ -295,12 +298,12 @@ int trigger_options_parse(struct trigger_set *set, const struct json *options,
     JSON_EACH (v, options) {
         struct trigger_options *o = &set->options[set->options_len++];
         size_t kind = 0;
-        struct trigger *t = find(set, v->key, &kind);
+        struct trigger *t = find_trigger_by_key(set, v->key, &kind);
         (void)snprintf(d.where, sizeof d.where, "trigger_options.%.*s",
                        STR_ARG(str_slice(v->key, 0, TRIGGER_NAME_MAX + 10)));
         memcpy(o->where, d.where, sizeof o->where);
         if (t == NULL) {
-            no_such_trigger(&d, v->key);
+            report_unknown_trigger(&d, v->key);
         } else if (v->type != JSON_NULL) {
             read_options(&d, kind, v, o);
             t->options = o;

@@ -33,7 +33,7 @@ uint64_t trigger_hash(struct str job, struct str name)
     return map_hash(h, 0x7363686564756c65, name.p, name.n);
 }
 
-void trigger_doc_problem(struct trigger_doc *d, const char *member, const char *fmt, ...)
+void trigger_doc_add_problem(struct trigger_doc *d, const char *member, const char *fmt, ...)
 {
     struct trigger_problems *ps = d->problems;
     va_list ap;
@@ -51,25 +51,26 @@ void trigger_doc_problem(struct trigger_doc *d, const char *member, const char *
 
 /* Takes the result of parsing a member, and records an error's message as a problem of the
  * document. Returns true if rc is 0. */
-static bool took(struct trigger_doc *d, const char *member, int rc, const struct err *e)
+static bool record_parse_result(struct trigger_doc *d, const char *member, int rc,
+                                const struct err *e)
 {
     if (rc == -ENOMEM) {
         d->no_memory = true;
     } else if (rc != 0) {
-        trigger_doc_problem(d, member, "%s", err_text(e));
+        trigger_doc_add_problem(d, member, "%s", err_text(e));
     }
     return rc == 0;
 }
 
-void trigger_doc_stranger(struct trigger_doc *d, const struct json *m, const char *best)
+void trigger_doc_report_unknown(struct trigger_doc *d, const struct json *m, const char *best)
 {
     char name[32];
 
     (void)snprintf(name, sizeof name, "%.*s", STR_ARG(str_slice(m->key, 0, 20)));
     if (best != NULL) {
-        trigger_doc_problem(d, name, "is not a known field; did you mean \"%s\"?", best);
+        trigger_doc_add_problem(d, name, "is not a known field; did you mean \"%s\"?", best);
     } else {
-        trigger_doc_problem(d, name, "is not a known field");
+        trigger_doc_add_problem(d, name, "is not a known field");
     }
 }
 
@@ -127,7 +128,7 @@ static const struct {
                         { "map", "each" } },
 };
 
-void trigger_doc_unknown(struct trigger_doc *d, const struct json *m)
+void trigger_doc_reject_member(struct trigger_doc *d, const struct json *m)
 {
     const char *best = NULL;
     const char *is = NULL;
@@ -139,43 +140,43 @@ void trigger_doc_unknown(struct trigger_doc *d, const struct json *m)
             is = members[d->kind][i].is;
         }
     }
-    trigger_doc_stranger(d, m, is != NULL ? is : best);
+    trigger_doc_report_unknown(d, m, is != NULL ? is : best);
 }
 
 /* ---- members that several kinds have ---- */
 
-void trigger_doc_name(struct trigger_doc *d, const struct json *m, const char *member,
-                      char dst[TRIGGER_NAME_MAX + 1])
+void trigger_doc_read_name(struct trigger_doc *d, const struct json *m, const char *member,
+                           char dst[TRIGGER_NAME_MAX + 1])
 {
     struct str s;
 
     if (!json_str(m, &s) || !trigger_name_ok(s)) {
-        trigger_doc_problem(d, member, "must be letters, digits, '.', '_', '-', at most %d",
-                            TRIGGER_NAME_MAX);
+        trigger_doc_add_problem(d, member, "must be letters, digits, '.', '_', '-', at most %d",
+                                TRIGGER_NAME_MAX);
     } else {
         (void)str_copy(dst, TRIGGER_NAME_MAX + 1, s);
     }
 }
 
-void trigger_doc_when(struct trigger_doc *d, const struct json *m, const char *member,
-                      const char *const *names, struct trigger_when **ret)
+void trigger_doc_read_condition(struct trigger_doc *d, const struct json *m, const char *member,
+                                const char *const *names, struct trigger_when **ret)
 {
     struct err e = { 0 };
     struct str s;
 
     if (!json_str(m, &s)) {
-        trigger_doc_problem(d, member, "must be a condition, not %s", json_type_name(m->type));
+        trigger_doc_add_problem(d, member, "must be a condition, not %s", json_type_name(m->type));
     } else if (*ret == NULL) {
-        (void)took(d, member, trigger_when_new(s, names, ret, &e), &e);
+        (void)record_parse_result(d, member, trigger_when_new(s, names, ret, &e), &e);
     }
 }
 
-void trigger_doc_duration(struct trigger_doc *d, const struct json *m, const char *member,
-                          uint64_t min, uint64_t max, uint64_t *ret)
+void trigger_doc_read_duration(struct trigger_doc *d, const struct json *m, const char *member,
+                               uint64_t min, uint64_t max, uint64_t *ret)
 {
     struct err e = { 0 };
 
-    (void)took(d, member, trigger_get_duration(m, member, min, max, ret, &e), &e);
+    (void)record_parse_result(d, member, trigger_get_duration(m, member, min, max, ret, &e), &e);
 }
 
 /* Returns the index of m's value in names. */
@@ -185,17 +186,17 @@ static size_t get_choice(struct trigger_doc *d, const struct json *m, const char
     struct err e = { 0 };
     size_t i = 0;
 
-    (void)took(d, member, trigger_get_choice(m, member, names, n, &i, &e), &e);
+    (void)record_parse_result(d, member, trigger_get_choice(m, member, names, n, &i, &e), &e);
     return i;
 }
 
-void trigger_doc_text(struct trigger_doc *d, const struct json *m, const char *member, char *dst,
-                      size_t cap)
+void trigger_doc_read_text(struct trigger_doc *d, const struct json *m, const char *member,
+                           char *dst, size_t cap)
 {
     struct err e = { 0 };
     struct str s;
 
-    if (took(d, member, trigger_get_text(m, member, 1, cap - 1, &s, &e), &e)) {
+    if (record_parse_result(d, member, trigger_get_text(m, member, 1, cap - 1, &s, &e), &e)) {
         (void)str_copy(dst, cap, s);
     }
 }
@@ -209,26 +210,26 @@ struct schedule_text {
     const struct json *every;
 };
 
-static void schedule_member(struct trigger_doc *d, const struct json *m, struct trigger_draft *x,
-                            struct schedule_text *text)
+static void read_schedule_member(struct trigger_doc *d, const struct json *m,
+                                 struct trigger_draft *x, struct schedule_text *text)
 {
     struct trigger_schedule *s = &x->s;
     struct err e = { 0 };
     uint64_t ms = 0;
 
     if (str_eqs(m->key, "name")) {
-        trigger_doc_name(d, m, "name", x->name);
+        trigger_doc_read_name(d, m, "name", x->name);
     } else if (str_eqs(m->key, "cron")) {
         text->cron = m;
     } else if (str_eqs(m->key, "run_every")) {
         text->every = m;
     } else if (str_eqs(m->key, "time_zone")) {
-        trigger_doc_text(d, m, "time_zone", x->zone, sizeof x->zone);
+        trigger_doc_read_text(d, m, "time_zone", x->zone, sizeof x->zone);
         if (!trigger_zone_name_ok(str_of(x->zone))) {
             AUTO_BUF struct buf hint = BUF_INIT(256);
             bool is = trigger_hint_zone(str_of(x->zone), &hint);
-            trigger_doc_problem(d, "time_zone", "is not a time zone's name%s",
-                                is ? buf_cstr(&hint) : ", such as Europe/Berlin");
+            trigger_doc_add_problem(d, "time_zone", "is not a time zone's name%s",
+                                    is ? buf_cstr(&hint) : ", such as Europe/Berlin");
         }
     } else if (str_eqs(m->key, "overlap_of")) {
         s->has_overlap_of = true;
@@ -241,28 +242,30 @@ static void schedule_member(struct trigger_doc *d, const struct json *m, struct 
         s->catch_up = (enum trigger_catch_up)get_choice(d, m, "catch_up", catch_up_names,
                                                         ARRAY_LEN(catch_up_names));
     } else if (str_eqs(m->key, "jitter")) {
-        trigger_doc_duration(d, m, "jitter", 0, DAY_MS, &ms);
+        trigger_doc_read_duration(d, m, "jitter", 0, DAY_MS, &ms);
         s->jitter_ms = (uint32_t)ms;
     } else if (str_eqs(m->key, "start_deadline")) {
-        trigger_doc_duration(d, m, "start_deadline", 1000, 366 * DAY_MS, &s->deadline_ms);
+        trigger_doc_read_duration(d, m, "start_deadline", 1000, 366 * DAY_MS, &s->deadline_ms);
     } else if (str_eqs(m->key, "start_at")) {
-        (void)took(d, "start_at", trigger_get_time(m, "start_at", &s->start_us, &e), &e);
+        (void)record_parse_result(d, "start_at", trigger_get_time(m, "start_at", &s->start_us, &e),
+                                  &e);
     } else if (str_eqs(m->key, "end_at")) {
-        (void)took(d, "end_at", trigger_get_time(m, "end_at", &s->end_us, &e), &e);
+        (void)record_parse_result(d, "end_at", trigger_get_time(m, "end_at", &s->end_us, &e), &e);
     } else if (str_eqs(m->key, "run_times")) {
-        (void)took(d, "run_times", trigger_get_count(m, "run_times", 1, INT64_MAX, &s->times, &e),
-                   &e);
+        (void)record_parse_result(
+            d, "run_times", trigger_get_count(m, "run_times", 1, INT64_MAX, &s->times, &e), &e);
     } else if (str_eqs(m->key, "paused")) {
-        (void)took(d, "paused", trigger_get_bool(m, "paused", &s->common.paused, &e), &e);
+        (void)record_parse_result(d, "paused", trigger_get_bool(m, "paused", &s->common.paused, &e),
+                                  &e);
         s->common.paused_by_document = s->common.paused;
     } else {
-        trigger_doc_unknown(d, m);
+        trigger_doc_reject_member(d, m);
     }
 }
 
 /* Parses the schedule's "cron", or builds an expression from IronWorker's run_every or start_at. */
-static void schedule_expression(struct trigger_doc *d, const struct schedule_text *t,
-                                struct trigger_draft *x)
+static void read_schedule_expression(struct trigger_doc *d, const struct schedule_text *t,
+                                     struct trigger_draft *x)
 {
     struct trigger_schedule *s = &x->s;
     struct err e = { 0 };
@@ -273,17 +276,18 @@ static void schedule_expression(struct trigger_doc *d, const struct schedule_tex
     const char *member = t->cron != NULL ? "cron" : "run_every";
 
     if (t->cron != NULL && t->every != NULL) {
-        trigger_doc_problem(d, "run_every", "cannot be used together with cron");
+        trigger_doc_add_problem(d, "run_every", "cannot be used together with cron");
         return;
     }
     if (t->cron != NULL) {
-        if (!took(d, "cron", trigger_get_text(t->cron, "cron", 1, TRIGGER_CRON_TEXT_MAX, &text, &e),
-                  &e)) {
+        if (!record_parse_result(
+                d, "cron", trigger_get_text(t->cron, "cron", 1, TRIGGER_CRON_TEXT_MAX, &text, &e),
+                &e)) {
             return;
         }
     } else if (t->every != NULL) {
-        trigger_doc_duration(d, t->every, "run_every", 1000,
-                             TRIGGER_CRON_EVERY_MAX_S * UINT64_C(1000), &ms);
+        trigger_doc_read_duration(d, t->every, "run_every", 1000,
+                                  TRIGGER_CRON_EVERY_MAX_S * UINT64_C(1000), &ms);
         (void)snprintf(every, sizeof every, "@every %llus", (unsigned long long)(ms / 1000));
         text = str_of(every);
     } else if (s->start_us != 0) {
@@ -292,19 +296,19 @@ static void schedule_expression(struct trigger_doc *d, const struct schedule_tex
         text = str_of(every);
         s->start_us = 0;
     } else {
-        trigger_doc_problem(d, "cron",
-                            "is missing: a schedule needs its times, such as \"0 3 * * *\"");
+        trigger_doc_add_problem(d, "cron",
+                                "is missing: a schedule needs its times, such as \"0 3 * * *\"");
         return;
     }
     int rc =
         ms == 0 && t->every != NULL
             ? 0
             : trigger_cron_parse(text, trigger_hash(d->job, str_of(x->name)), &s->cron, &zone, &e);
-    if (!took(d, member, rc, &e)) {
+    if (!record_parse_result(d, member, rc, &e)) {
         return;
     }
     if (zone.n != 0 && x->zone[0] != '\0') {
-        trigger_doc_problem(d, "cron", "CRON_TZ cannot be used together with time_zone");
+        trigger_doc_add_problem(d, "cron", "CRON_TZ cannot be used together with time_zone");
     } else if (zone.n != 0) {
         (void)str_copy(x->zone, sizeof x->zone, zone);
     }
@@ -317,30 +321,30 @@ void trigger_read_schedule(struct trigger_doc *d, const struct json *v, void *it
     struct schedule_text text = { 0 };
 
     JSON_EACH (m, v) {
-        schedule_member(d, m, x, &text);
+        read_schedule_member(d, m, x, &text);
     }
-    schedule_expression(d, &text, x);
+    read_schedule_expression(d, &text, x);
     if (x->zone[0] == '\0') {
         (void)str_copy(x->zone, sizeof x->zone, STR("UTC"));
     }
     if (x->s.end_us != 0 && x->s.end_us <= x->s.start_us) {
-        trigger_doc_problem(d, "end_at", "is not after start_at");
+        trigger_doc_add_problem(d, "end_at", "is not after start_at");
     }
     if (x->s.overlap_of_pipeline && x->s.overlap == TRIGGER_OVERLAP_ALLOW) {
-        trigger_doc_problem(d, "overlap_of", "needs \"overlap\": \"forbid\" or \"replace\"");
+        trigger_doc_add_problem(d, "overlap_of", "needs \"overlap\": \"forbid\" or \"replace\"");
     }
 }
 
 /* Returns the bytes needed to store text: 0 if it equals `before`, the previous schedule's string.
  */
-static size_t text_size(const char *text, const char *before)
+static size_t count_text_bytes(const char *text, const char *before)
 {
     return before != NULL && strcmp(text, before) == 0 ? 0 : strlen(text) + 1;
 }
 
 static const char *text_keep(char **at, const char *text, const char *before)
 {
-    size_t n = text_size(text, before);
+    size_t n = count_text_bytes(text, before);
     char *kept = *at;
 
     memcpy(kept, text, n);
@@ -357,8 +361,9 @@ bool trigger_pack_schedules(struct trigger_set *set)
 
     for (size_t i = 0; i < set->schedules_len; i++) {
         const struct trigger_draft *x = &drafts[i];
-        size += text_size(x->name, NULL) + text_size(x->zone, i != 0 ? x[-1].zone : NULL) +
-                text_size(x->text, i != 0 ? x[-1].text : NULL);
+        size += count_text_bytes(x->name, NULL) +
+                count_text_bytes(x->zone, i != 0 ? x[-1].zone : NULL) +
+                count_text_bytes(x->text, i != 0 ? x[-1].text : NULL);
     }
     char *at = set->schedule_texts = mem_alloc(size);
     struct trigger_schedule *packed = mem_calloc(set->schedules_len + 1, sizeof *packed);
@@ -382,11 +387,11 @@ bool trigger_pack_schedules(struct trigger_set *set)
 
 /* ---- hooks ---- */
 
-static void hook_headers(struct trigger_doc *d, const struct json *m, struct trigger_hook *h)
+static void read_hook_headers(struct trigger_doc *d, const struct json *m, struct trigger_hook *h)
 {
     if (m->type != JSON_ARRAY || m->count > TRIGGER_HEADERS_MAX || h->headers != NULL) {
-        trigger_doc_problem(d, "headers", "must be an array of at most %d names",
-                            TRIGGER_HEADERS_MAX);
+        trigger_doc_add_problem(d, "headers", "must be an array of at most %d names",
+                                TRIGGER_HEADERS_MAX);
         return;
     }
     h->headers = mem_calloc(m->count + 1, sizeof h->headers[0]);
@@ -400,13 +405,13 @@ static void hook_headers(struct trigger_doc *d, const struct json *m, struct tri
                  c == '-';
         }
         if (!ok) {
-            trigger_doc_problem(d, "headers", "has something that is not the name of a header");
+            trigger_doc_add_problem(d, "headers", "has something that is not the name of a header");
             return;
         }
         if (str_ieqs(s, "authorization") || str_ieqs(s, "cookie") ||
             str_ieqs(s, "x-gitlab-token")) {
-            trigger_doc_problem(d, "headers", "%.*s is a secret and never given to a run",
-                                STR_ARG(s));
+            trigger_doc_add_problem(d, "headers", "%.*s is a secret and never given to a run",
+                                    STR_ARG(s));
             return;
         }
         char *copy = h->headers != NULL ? mem_strndup(s.p, s.n) : NULL;
@@ -428,30 +433,30 @@ void trigger_read_hook(struct trigger_doc *d, const struct json *v, void *item)
 
     JSON_EACH (m, v) {
         if (str_eqs(m->key, "name")) {
-            trigger_doc_name(d, m, "name", h->name);
+            trigger_doc_read_name(d, m, "name", h->name);
         } else if (str_eqs(m->key, "verify")) {
             verified = true;
-            sound = took(d, "verify", trigger_hook_rule_parse(m, &h->rule, &e), &e);
+            sound = record_parse_result(d, "verify", trigger_hook_rule_parse(m, &h->rule, &e), &e);
         } else if (str_eqs(m->key, "secret")) {
-            trigger_doc_name(d, m, "secret", h->secret);
+            trigger_doc_read_name(d, m, "secret", h->secret);
         } else if (str_eqs(m->key, "when")) {
-            trigger_doc_when(d, m, "when", names, &h->when);
+            trigger_doc_read_condition(d, m, "when", names, &h->when);
         } else if (str_eqs(m->key, "headers")) {
-            hook_headers(d, m, h);
+            read_hook_headers(d, m, h);
         } else {
-            trigger_doc_unknown(d, m);
+            trigger_doc_reject_member(d, m);
         }
     }
     if (!verified) {
-        trigger_doc_problem(
+        trigger_doc_add_problem(
             d, "verify",
             "is missing: github, gitlab, stripe, slack, standard, shopify, graph, basic, bearer, "
             "hmac, or none");
     } else if (sound && (h->rule.kind != TRIGGER_HOOK_NONE) != (h->secret[0] != '\0')) {
-        trigger_doc_problem(d, "secret",
-                            h->secret[0] == '\0'
-                                ? "is missing: the name of a secret (agent secret set)"
-                                : "has no use with verify none");
+        trigger_doc_add_problem(d, "secret",
+                                h->secret[0] == '\0'
+                                    ? "is missing: the name of a secret (agent secret set)"
+                                    : "has no use with verify none");
     }
 }
 
@@ -469,7 +474,7 @@ void trigger_forget_hook(void *item)
 /* ---- sensors ---- */
 
 /* Strips the prefix of a shared subscription, "$share/GROUP/FILTER", and returns FILTER. */
-static struct str own_filter(struct str filter)
+static struct str strip_share_prefix(struct str filter)
 {
     const size_t levels = str_starts(filter, "$share/") ? 2 : 0;
     struct str unused;
@@ -486,7 +491,7 @@ size_t trigger_topic_wildcards(struct str filter, struct str topic, struct str *
     struct str t;
     size_t n = 0;
 
-    filter = own_filter(filter);
+    filter = strip_share_prefix(filter);
     while (n < max && str_split(&filter, '/', &f)) {
         if (str_eqs(f, "#")) {
             ret[n++] = topic;
@@ -506,7 +511,7 @@ bool trigger_topic_matches(struct str filter, struct str topic)
     struct str t;
     bool more;
 
-    filter = own_filter(filter);
+    filter = strip_share_prefix(filter);
     if (topic.n != 0 && topic.p[0] == '$' && (filter.n == 0 || filter.p[0] != '$')) {
         return false;
     }
@@ -571,44 +576,45 @@ void trigger_read_sensor(struct trigger_doc *d, const struct json *v, void *item
 
     JSON_EACH (m, v) {
         if (str_eqs(m->key, "name")) {
-            trigger_doc_name(d, m, "name", s->name);
+            trigger_doc_read_name(d, m, "name", s->name);
         } else if (str_eqs(m->key, "mqtt")) {
-            trigger_doc_text(d, m, "mqtt", s->mqtt, sizeof s->mqtt);
+            trigger_doc_read_text(d, m, "mqtt", s->mqtt, sizeof s->mqtt);
             if (s->mqtt[0] != '\0') {
-                (void)took(d, "mqtt", trigger_topic_check(str_of(s->mqtt), &e), &e);
+                (void)record_parse_result(d, "mqtt", trigger_topic_check(str_of(s->mqtt), &e), &e);
             }
         } else if (str_eqs(m->key, "node")) {
-            trigger_doc_name(d, m, "node", s->node);
+            trigger_doc_read_name(d, m, "node", s->node);
         } else if (str_eqs(m->key, "when")) {
-            trigger_doc_when(d, m, "when", names, &s->when);
+            trigger_doc_read_condition(d, m, "when", names, &s->when);
             (void)json_str(m, &when);
         } else if (str_eqs(m->key, "rearm")) {
-            trigger_doc_when(d, m, "rearm", names, &s->rearm);
+            trigger_doc_read_condition(d, m, "rearm", names, &s->rearm);
         } else if (str_eqs(m->key, "for")) {
-            trigger_doc_duration(d, m, "for", 0, 7 * DAY_MS, &s->rule.for_ms);
+            trigger_doc_read_duration(d, m, "for", 0, 7 * DAY_MS, &s->rule.for_ms);
         } else if (str_eqs(m->key, "debounce")) {
-            trigger_doc_duration(d, m, "debounce", 0, DAY_MS, &s->rule.debounce_ms);
+            trigger_doc_read_duration(d, m, "debounce", 0, DAY_MS, &s->rule.debounce_ms);
         } else if (str_eqs(m->key, "every")) {
-            trigger_doc_duration(d, m, "every", 0, 366 * DAY_MS, &s->rule.every_ms);
+            trigger_doc_read_duration(d, m, "every", 0, 366 * DAY_MS, &s->rule.every_ms);
         } else if (str_eqs(m->key, "qos")) {
-            (void)took(d, "qos", trigger_get_count(m, "qos", 0, 1, &qos, &e), &e);
+            (void)record_parse_result(d, "qos", trigger_get_count(m, "qos", 0, 1, &qos, &e), &e);
         } else {
-            trigger_doc_unknown(d, m);
+            trigger_doc_reject_member(d, m);
         }
     }
     s->qos = (unsigned)qos;
     if (s->mqtt[0] != '\0' && s->rearm == NULL && str_eqs(str_trim(when), "true")) {
         /* The condition "true" would never rearm the sensor. Use it as `rearm` too, so that the
          * sensor fires on every message. */
-        (void)took(d, "when", trigger_when_new(when, names, &s->rearm, &e), &e);
+        (void)record_parse_result(d, "when", trigger_when_new(when, names, &s->rearm, &e), &e);
     }
     s->rule.has_rearm = s->rearm != NULL;
     if ((s->mqtt[0] != '\0') == (s->node[0] != '\0')) {
-        trigger_doc_problem(
+        trigger_doc_add_problem(
             d, "", "has to have one of mqtt (a topic filter) and node (a reading of the nodes)");
     }
     if (s->when == NULL) {
-        trigger_doc_problem(d, "when", "is missing: give the condition on which the sensor fires");
+        trigger_doc_add_problem(d, "when",
+                                "is missing: give the condition on which the sensor fires");
     }
 }
 
@@ -629,22 +635,22 @@ void trigger_read_event(struct trigger_doc *d, const struct json *v, void *item)
 
     JSON_EACH (m, v) {
         if (str_eqs(m->key, "name")) {
-            trigger_doc_name(d, m, "name", t->name);
+            trigger_doc_read_name(d, m, "name", t->name);
         } else if (str_eqs(m->key, "type")) {
-            trigger_doc_text(d, m, "type", t->type, sizeof t->type);
+            trigger_doc_read_text(d, m, "type", t->type, sizeof t->type);
         } else if (str_eqs(m->key, "source")) {
-            trigger_doc_text(d, m, "source", t->source, sizeof t->source);
+            trigger_doc_read_text(d, m, "source", t->source, sizeof t->source);
         } else if (str_eqs(m->key, "subject")) {
-            trigger_doc_text(d, m, "subject", t->subject, sizeof t->subject);
+            trigger_doc_read_text(d, m, "subject", t->subject, sizeof t->subject);
         } else if (str_eqs(m->key, "when")) {
-            trigger_doc_when(d, m, "when", names, &t->when);
+            trigger_doc_read_condition(d, m, "when", names, &t->when);
         } else {
-            trigger_doc_unknown(d, m);
+            trigger_doc_reject_member(d, m);
         }
     }
     if (t->type[0] == '\0' && t->source[0] == '\0' && t->subject[0] == '\0' && t->when == NULL) {
-        trigger_doc_problem(d, "type",
-                            "is missing: select the events with type, source, subject or when");
+        trigger_doc_add_problem(d, "type",
+                                "is missing: select the events with type, source, subject or when");
     }
 }
 
@@ -653,22 +659,22 @@ void trigger_forget_event(void *item)
     trigger_when_free(((struct trigger_event *)item)->when);
 }
 
-static void after_jobs(struct trigger_doc *d, const struct json *m, struct trigger_after *a)
+static void read_after_jobs(struct trigger_doc *d, const struct json *m, struct trigger_after *a)
 {
     bool one = m->type == JSON_STRING;
     const struct json *item = one ? m : m->type == JSON_ARRAY ? m->child : NULL;
 
     if (item == NULL || (!one && m->count > TRIGGER_AFTER_JOBS_MAX)) {
-        trigger_doc_problem(d, "job", "must be a job's name, or an array of 1 to %d",
-                            TRIGGER_AFTER_JOBS_MAX);
+        trigger_doc_add_problem(d, "job", "must be a job's name, or an array of 1 to %d",
+                                TRIGGER_AFTER_JOBS_MAX);
         return;
     }
     a->jobs_len = 0;
     for (; item != NULL; item = one ? NULL : item->next) {
         char *dst = a->jobs[a->jobs_len++];
-        trigger_doc_name(d, item, "job", dst);
+        trigger_doc_read_name(d, item, "job", dst);
         if (str_eq(str_of(dst), d->job)) {
-            trigger_doc_problem(d, "job", "is the job itself: it would never stop");
+            trigger_doc_add_problem(d, "job", "is the job itself: it would never stop");
         }
     }
 }
@@ -678,9 +684,9 @@ static void read_after_pipeline(struct trigger_doc *d, const struct json *m,
 {
     a->of_pipeline = true;
     a->jobs_len = 1;
-    trigger_doc_name(d, m, "pipeline", a->jobs[0]);
+    trigger_doc_read_name(d, m, "pipeline", a->jobs[0]);
     if (str_eqs(d->job, a->jobs[0])) {
-        trigger_doc_problem(d, "pipeline", "is the job itself: it would never stop");
+        trigger_doc_add_problem(d, "pipeline", "is the job itself: it would never stop");
     }
 }
 
@@ -691,11 +697,11 @@ static void read_after_batch(struct trigger_doc *d, const struct json *v, struct
 
     JSON_EACH (m, v) {
         if (!str_among(m->key, "concurrency stop_after")) {
-            trigger_doc_problem(d, "batch", "takes only concurrency and stop_after");
+            trigger_doc_add_problem(d, "batch", "takes only concurrency and stop_after");
             return;
         }
     }
-    if (took(d, "batch", batch_rules_read(v, &rules, &e), &e) && a->batch == NULL) {
+    if (record_parse_result(d, "batch", batch_rules_read(v, &rules, &e), &e) && a->batch == NULL) {
         a->batch = mem_dup(&rules, sizeof rules);
         d->no_memory = d->no_memory || a->batch == NULL;
     }
@@ -705,33 +711,33 @@ static void read_after_batch(struct trigger_doc *d, const struct json *v, struct
 static void check_after(struct trigger_doc *d, const struct json *v, const struct trigger_after *a)
 {
     if (a->jobs_len == 0 && d->problems->n == 0) {
-        trigger_doc_problem(d, "job", "is missing: name the job that this job follows");
+        trigger_doc_add_problem(d, "job", "is missing: name the job that this job follows");
     }
     if (a->of_pipeline) {
         JSON_EACH (m, v) {
             if (str_among(m->key, "job jobs payload each batch when")) {
-                trigger_doc_problem(d, m->key.p, "cannot be used together with pipeline");
+                trigger_doc_add_problem(d, m->key.p, "cannot be used together with pipeline");
             }
         }
         if (a->on == TRIGGER_AFTER_MISSED) {
-            trigger_doc_problem(d, "on", "\"missed\" is for a job, not for a pipeline");
+            trigger_doc_add_problem(d, "on", "\"missed\" is for a job, not for a pipeline");
         }
     } else if (a->each && json_get(v, "payload") != NULL) {
-        trigger_doc_problem(
+        trigger_doc_add_problem(
             d, "payload", "cannot be used together with each: a run's payload is its line or file");
     } else if (a->each && a->jobs_len > 1) {
-        trigger_doc_problem(d, "each", "is for one job, not for several");
+        trigger_doc_add_problem(d, "each", "is for one job, not for several");
     } else if (!a->each && a->batch != NULL) {
-        trigger_doc_problem(d, "batch", "has no use without each");
+        trigger_doc_add_problem(d, "batch", "has no use without each");
     } else if (a->payload && !a->files && !a->json && a->jobs_len > 1) {
-        trigger_doc_problem(
+        trigger_doc_add_problem(
             d, "payload",
             "\"output\" is for one job; several have several outputs: use \"json\" or \"files\"");
     }
     for (size_t i = 1; (a->payload || a->when != NULL) && i < a->jobs_len; i++) {
         for (size_t k = 0; k < i; k++) {
             if (strcmp(a->jobs[i], a->jobs[k]) == 0) {
-                trigger_doc_problem(d, "job", "'%s' appears twice", a->jobs[i]);
+                trigger_doc_add_problem(d, "job", "'%s' appears twice", a->jobs[i]);
                 return;
             }
         }
@@ -757,7 +763,7 @@ void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
     a->on = TRIGGER_AFTER_SUCCEEDED;
     JSON_EACH (m, v) {
         if (str_eqs(m->key, "job") || str_eqs(m->key, "jobs")) {
-            after_jobs(d, m, a);
+            read_after_jobs(d, m, a);
         } else if (str_eqs(m->key, "pipeline")) {
             read_after_pipeline(d, m, a);
         } else if (str_eqs(m->key, "on")) {
@@ -773,9 +779,9 @@ void trigger_read_after(struct trigger_doc *d, const struct json *v, void *item)
         } else if (str_eqs(m->key, "batch")) {
             read_after_batch(d, m, a);
         } else if (str_eqs(m->key, "when")) {
-            trigger_doc_when(d, m, "when", after_variables, &a->when);
+            trigger_doc_read_condition(d, m, "when", after_variables, &a->when);
         } else {
-            trigger_doc_unknown(d, m);
+            trigger_doc_reject_member(d, m);
         }
     }
     check_after(d, v, a);
@@ -841,7 +847,7 @@ static void check_names(struct trigger_doc *d, size_t kind, const char *member)
         for (size_t j = 0; j < i; j++) {
             if (strcmp(name, trigger_at(s, kind, j)->name) == 0) {
                 (void)snprintf(d->where, sizeof d->where, "triggers.%s[%zu]", member, i);
-                trigger_doc_problem(d, "name", "'%s' appears twice", name);
+                trigger_doc_add_problem(d, "name", "'%s' appears twice", name);
                 return;
             }
         }
@@ -856,7 +862,7 @@ static void read_list(struct trigger_doc *d, const struct json *v, size_t kind, 
     d->kind = kind;
     (void)snprintf(d->where, sizeof d->where, "triggers.%s", member);
     if (v->type != JSON_ARRAY || v->count > TRIGGER_PER_JOB_MAX) {
-        trigger_doc_problem(d, "", "must be an array of at most %d", TRIGGER_PER_JOB_MAX);
+        trigger_doc_add_problem(d, "", "must be an array of at most %d", TRIGGER_PER_JOB_MAX);
         return;
     }
     list->size = k->size;
@@ -876,7 +882,7 @@ static void read_list(struct trigger_doc *d, const struct json *v, size_t kind, 
         t->name = name;
         list->len++;
         if (m->type != JSON_OBJECT) {
-            trigger_doc_problem(d, "", "must be an object, not %s", json_type_name(m->type));
+            trigger_doc_add_problem(d, "", "must be an object, not %s", json_type_name(m->type));
         } else {
             k->read(d, m, t);
         }
@@ -896,7 +902,7 @@ static void read_triggers(struct trigger_doc *d, const struct json *v)
 
     if (v->type != JSON_OBJECT) {
         (void)str_copy(d->where, sizeof d->where, STR("triggers"));
-        trigger_doc_problem(d, "", "must be an object, not %s", json_type_name(v->type));
+        trigger_doc_add_problem(d, "", "must be an object, not %s", json_type_name(v->type));
         return;
     }
     JSON_EACH (m, v) {
@@ -909,7 +915,7 @@ static void read_triggers(struct trigger_doc *d, const struct json *v)
             read_list(d, m, kind, lists[kind]);
         } else {
             (void)str_copy(d->where, sizeof d->where, STR("triggers"));
-            trigger_doc_stranger(d, m, best != NULL ? best : trigger_hint_list(m->key));
+            trigger_doc_report_unknown(d, m, best != NULL ? best : trigger_hint_list(m->key));
         }
     }
 }

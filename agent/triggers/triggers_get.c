@@ -4,7 +4,8 @@
 #include "agent/triggers/triggers_internal.h"
 #include "common/ids.h"
 
-static int wrong_type(const char *name, const char *wanted, const struct json *v, struct err *e)
+static int report_wrong_type(const char *name, const char *wanted, const struct json *v,
+                             struct err *e)
 {
     return err_say(e, -EINVAL, "%s must be %s, not %s", name, wanted, json_type_name(v->type));
 }
@@ -15,7 +16,7 @@ int trigger_get_text(const struct json *v, const char *name, size_t min, size_t 
     struct str s;
 
     if (!json_str(v, &s)) {
-        return wrong_type(name, "a string", v, e);
+        return report_wrong_type(name, "a string", v, e);
     }
     if (s.n < min || s.n > max) {
         return err_say(e, -EINVAL, "%s must have %zu to %zu bytes", name, min, max);
@@ -41,7 +42,7 @@ int trigger_get_duration(const struct json *v, const char *name, uint64_t min_ms
     if (json_real(v, &d)) {
         ms = d >= 0 && d < 1e12 ? (uint64_t)llround(d * 1e3) : UINT64_MAX;
     } else if (!json_str(v, &s)) {
-        return wrong_type(name, "a duration (seconds, or a text such as \"90s\")", v, e);
+        return report_wrong_type(name, "a duration (seconds, or a text such as \"90s\")", v, e);
     } else if (str_duration_ms(s, &ms) != 0) {
         return err_say(e, -EINVAL, "%s '%.*s' is not a duration: write seconds, or \"1h30m\"", name,
                        STR_ARG(str_slice(s, 0, 60)));
@@ -61,7 +62,7 @@ int trigger_get_count(const struct json *v, const char *name, uint64_t min, uint
     int64_t i;
 
     if (!json_int(v, &i)) {
-        return wrong_type(name, "an integer", v, e);
+        return report_wrong_type(name, "an integer", v, e);
     }
     if (i < 0 || (uint64_t)i < min || (uint64_t)i > max) {
         return err_say(e, -EINVAL, "%s must be %llu to %llu", name, (unsigned long long)min,
@@ -73,7 +74,7 @@ int trigger_get_count(const struct json *v, const char *name, uint64_t min, uint
 
 int trigger_get_bool(const struct json *v, const char *name, bool *ret, struct err *e)
 {
-    return json_bool(v, ret) ? 0 : wrong_type(name, "true or false", v, e);
+    return json_bool(v, ret) ? 0 : report_wrong_type(name, "true or false", v, e);
 }
 
 int trigger_get_choice(const struct json *v, const char *name, const char *const *names, size_t n,
@@ -104,7 +105,7 @@ int trigger_get_time(const struct json *v, const char *name, int64_t *ret_us, st
     struct str s;
 
     if (!json_str(v, &s)) {
-        return wrong_type(name, "a time such as \"2026-11-26T12:00:00Z\"", v, e);
+        return report_wrong_type(name, "a time such as \"2026-11-26T12:00:00Z\"", v, e);
     }
     if (time_parse(s, ret_us) != 0) {
         return err_say(e, -EINVAL, "%s '%.*s' is not a time: write it as 2026-11-26T12:00:00Z",

@@ -23,7 +23,7 @@ struct trigger_doc {
     bool no_memory;
 };
 /* Records the problem that m is an unknown member. best: the known member to suggest, or NULL. */
-void trigger_doc_stranger(struct trigger_doc *d, const struct json *m, const char *best);
+void trigger_doc_report_unknown(struct trigger_doc *d, const struct json *m, const char *best);
 
 /* Each getter returns 0 and sets *ret, or -EINVAL with a message that begins with the member's
  * name. */

@@ -15,7 +15,7 @@ enum {
 
 /* ---- listing ---- */
 
-static void head(const struct triggers_one *t, struct json_w *w)
+static void write_trigger_head(const struct triggers_one *t, struct json_w *w)
 {
     json_w_obj(w);
     json_kv_cstr(w, "job", t->job->name);
@@ -31,7 +31,7 @@ static void list_entry(struct node *n, const struct trigger_entry *x, struct jso
         t.kind = x->set->kinds[k];
         for (size_t i = 0; i < x->set->lists[k].len; i++) {
             t.item = t.common = trigger_at(x->set, k, i);
-            head(&t, w);
+            write_trigger_head(&t, w);
             t.kind->list(&t, w);
             triggers_last_write(&t, w);
             if (t.common->options != NULL) {
@@ -43,7 +43,7 @@ static void list_entry(struct node *n, const struct trigger_entry *x, struct jso
     }
 }
 
-static int by_name(const void *a, const void *b)
+static int compare_by_name(const void *a, const void *b)
 {
     const struct trigger_entry *const *x = a;
     const struct trigger_entry *const *y = b;
@@ -74,7 +74,7 @@ void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg
             sorted[len++] = x;
         }
     }
-    qsort(sorted, len, sizeof(struct trigger_entry *), by_name);
+    qsort(sorted, len, sizeof(struct trigger_entry *), compare_by_name);
     json_w_init(&w, &q->text, false);
     json_w_obj(&w);
     json_kv_arr(&w, "triggers");
@@ -112,7 +112,8 @@ void triggers_refuse(struct node *n, enum answer_code code, const char *why, ans
 
 /* ---- testing ---- */
 
-void triggers_verdict(struct json_w *w, const struct triggers_one *t, bool would, const char *why)
+void triggers_write_verdict(struct json_w *w, const struct triggers_one *t, bool would,
+                            const char *why)
 {
     bool paused = t->common->paused;
 
@@ -121,8 +122,8 @@ void triggers_verdict(struct json_w *w, const struct triggers_one *t, bool would
     json_kv_cstr(w, "detail", would && paused ? "its condition holds, but it is paused" : why);
 }
 
-void triggers_parts(struct json_w *w, const struct trigger_when *when,
-                    const struct json *const *values, const struct err *payload)
+void triggers_write_condition_parts(struct json_w *w, const struct trigger_when *when,
+                                    const struct json *const *values, const struct err *payload)
 {
     struct trigger_when_part part;
     int64_t budget = TRIGGER_WHEN_BUDGET;
@@ -166,7 +167,7 @@ void triggers_test(struct node *n, struct str trigger, const struct triggers_inp
         return;
     }
     json_w_init(&w, &q->text, false);
-    head(&t, &w);
+    write_trigger_head(&t, &w);
     t.kind->test(&t, in, &w);
     json_w_end(&w);
     query_text(q);

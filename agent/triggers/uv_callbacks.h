@@ -54,17 +54,17 @@ void callbacks_load(struct node *n);
 void callbacks_resume(struct node *n); /* sends what has waited for the node to become active */
 /* Fills in the call-back entries for the outbox of a run that has just ended. Returns their number.
  */
-size_t callbacks_entries(struct node *n, const struct run *run,
-                         struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX]);
+size_t callbacks_make_entries(struct node *n, const struct run *run,
+                              struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX]);
 /* Makes this node list and send the run's call-backs. The run's record must be in this node's
  * store. */
-void callbacks_take(struct node *n, const struct run *run);
+void callbacks_load_outbox(struct node *n, const struct run *run);
 /* Forgets the run's deliveries, because another node owns the run from now on. */
-void callbacks_let_go(struct node *n, struct ulid run);
+void callbacks_forget_run(struct node *n, struct ulid run);
 /* Turns the job's receivers that had answered 410 Gone back on. Called when the job is applied on
  * this node. */
-void callbacks_applied(struct node *n, const char *job);
-void callbacks_metrics(struct node *n, struct buf *out);
+void callbacks_on_job_applied(struct node *n, const char *job);
+void callbacks_write_metrics(struct node *n, struct buf *out);
 
 /* ---- chat messages that belong to no run ---- */
 
@@ -90,7 +90,7 @@ void callbacks_list(struct node *n, struct str job, struct str state, size_t lim
                     answer_text_fn *fn, void *arg);
 bool callbacks_is_here(const struct node *n, struct str id);
 const char *callbacks_job_of(const struct node *n, struct str id); /* "": unknown id, or no job */
-bool callbacks_state_ok(struct str state); /* is it "waiting", "delivered", …? */
+bool callbacks_is_state_name(struct str state); /* is it "waiting", "delivered", …? */
 /* Sends a delivery now, whatever its state, with a fresh count of tries. Responds with the
  * delivery, or with ANSWER_CONFLICT if it is being sent. */
 void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *arg);

@@ -48,10 +48,10 @@ bool triggers_draft_add(struct node *n, struct str name, const struct json *trig
     }
     job->created_us = job->updated_us = sys_wall_us();
     job->triggers = buf_error(&text) == 0 ? buf_take(&text) : NULL;
-    const bool is_valid = (triggers == NULL || triggers->type == JSON_OBJECT) &&
-                          job->triggers != NULL && job_name_ok(name) &&
-                          str_copy(job->name, sizeof job->name, name) == 0 &&
-                          triggers_plain(job) == 0 && triggers_parse(job, &set, NULL) == 0;
+    const bool is_valid =
+        (triggers == NULL || triggers->type == JSON_OBJECT) && job->triggers != NULL &&
+        job_name_ok(name) && str_copy(job->name, sizeof job->name, name) == 0 &&
+        triggers_normalize_schedules(job) == 0 && triggers_parse(job, &set, NULL) == 0;
     if (is_valid) {
         add_entry(n->triggers, job->name, set);
     }

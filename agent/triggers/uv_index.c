@@ -131,22 +131,22 @@ void triggers_index_drop(struct trigger_entry *x)
     x->refs = mem_free(x->refs);
 }
 
-const struct trigger_group *triggers_group(const struct node *n, enum trigger_kind_number kind,
-                                           bool pattern, const char *text)
+const struct trigger_group *triggers_find_group(const struct node *n, enum trigger_kind_number kind,
+                                                bool pattern, const char *text)
 {
     return map_get(&n->triggers->texts[kind][pattern].map, str_of(text));
 }
 
 /* ---- by name ---- */
 
-struct trigger_entry *triggers_entry(const struct node *n, struct str job)
+struct trigger_entry *triggers_find_entry(const struct node *n, struct str job)
 {
     return map_get(&n->triggers->jobs, job);
 }
 
 const struct trigger_set *triggers_find(const struct node *n, struct str job)
 {
-    const struct trigger_entry *x = triggers_entry(n, job);
+    const struct trigger_entry *x = triggers_find_entry(n, job);
 
     return x != NULL ? x->set : NULL;
 }
@@ -164,7 +164,7 @@ enum answer_code triggers_resolve(struct node *n, struct str text, bool whole,
         return ANSWER_STARTING;
     }
     (void)str_split(&rest, '/', &job);
-    const struct trigger_entry *x = triggers_entry(n, job);
+    const struct trigger_entry *x = triggers_find_entry(n, job);
     if (x == NULL) {
         (void)err_say(e, -ENOENT, "there is no job '%.*s' with triggers", STR_ARG(job));
         return ANSWER_UNKNOWN_TRIGGER;

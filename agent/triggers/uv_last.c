@@ -30,14 +30,15 @@ struct firings {
     unsigned skips_written; /* since the last batch; the first WRITE_MAX do not wait for the next */
 };
 
-static struct str key_of(char dst[KEY_CAP], const char *job, unsigned kind, const struct trigger *t)
+static struct str format_row_key(char dst[KEY_CAP], const char *job, unsigned kind,
+                                 const struct trigger *t)
 {
     (void)snprintf(dst, KEY_CAP, "%s/%s/%s", job, run_trigger_name((enum run_trigger)kind),
                    triggers_get_key(kind, t));
     return str_of(dst);
 }
 
-static void write_some(struct node *n, size_t most);
+static void write_pending_rows(struct node *n, size_t most);
 
 static struct firing *get_firing(struct node *n, struct str key)
 {
@@ -45,7 +46,7 @@ static struct firing *get_firing(struct node *n, struct str key)
     struct firing *f = map_get(&all->by_key, key);
 
     if (f == NULL) {
-        write_some(n, all->by_key.len == WAITING_MAX ? 1 : 0);
+        write_pending_rows(n, all->by_key.len == WAITING_MAX ? 1 : 0);
         f = base_new(sizeof *f, "a trigger's last run");
         (void)str_copy(f->key, sizeof f->key, key);
         base_asked(map_add(&all->by_key, str_of(f->key), f));
@@ -54,7 +55,7 @@ static struct firing *get_firing(struct node *n, struct str key)
     return f;
 }
 
-static void on_run(void *arg, const struct run *run)
+static void on_run_changed(void *arg, const struct run *run)
 {
     AUTO_JSON struct json_doc *cause = NULL;
     struct node *n = arg;
@@ -68,7 +69,8 @@ static void on_run(void *arg, const struct run *run)
     for (size_t k = 0; set != NULL && k < TRIGGER_KINDS_LEN; k++) {
         const struct trigger *t = trigger_find(set, k, json_slice(json_root(cause), "trigger"));
         if (t != NULL && set->kinds[k]->run == run->trigger) {
-            ulid_format(run->id, get_firing(n, key_of(key, run->job, run->trigger, t))->run);
+            ulid_format(run->id,
+                        get_firing(n, format_row_key(key, run->job, run->trigger, t))->run);
         }
     }
 }
@@ -189,7 +191,7 @@ void triggers_write_skips(const struct triggers_one *t, struct json_w *w)
 
 /* Returns the id of a trigger's last run: the newer of the id in the shared table and the id that
  * this node has yet to write there. */
-static struct str last_of(const struct node *n, struct str key)
+static struct str get_last_run_id(const struct node *n, struct str key)
 {
     const struct firing *f = map_get(&n->firings->by_key, key);
     const struct str here = str_of(f != NULL ? f->run : "");
@@ -202,7 +204,8 @@ static struct str last_of(const struct node *n, struct str key)
 void triggers_last_write(const struct triggers_one *t, struct json_w *w)
 {
     char key[KEY_CAP];
-    struct str run = last_of(t->node, key_of(key, t->job->name, t->kind->run, t->common));
+    struct str run =
+        get_last_run_id(t->node, format_row_key(key, t->job->name, t->kind->run, t->common));
     struct ulid id;
 
     if (ulid_parse(run, &id) == 0) {
@@ -216,7 +219,8 @@ void triggers_last_write(const struct triggers_one *t, struct json_w *w)
 int64_t triggers_get_last_us(const struct triggers_one *t)
 {
     char key[KEY_CAP];
-    const struct str run = last_of(t->node, key_of(key, t->job->name, t->kind->run, t->common));
+    const struct str run =
+        get_last_run_id(t->node, format_row_key(key, t->job->name, t->kind->run, t->common));
     struct ulid id;
 
     return ulid_parse(run, &id) == 0 ? (int64_t)ulid_ms(id) * 1000 : 0;
@@ -229,7 +233,7 @@ static void firing_free(struct firings *all, struct firing *f)
     mem_free(f);
 }
 
-static void write_some(struct node *n, size_t most)
+static void write_pending_rows(struct node *n, size_t most)
 {
     LIST_EACH_SAFE (l, &n->firings->waiting) {
         struct firing *f = LIST_ITEM(l, struct firing, link);
@@ -239,7 +243,7 @@ static void write_some(struct node *n, size_t most)
         if (f->skips != 0) {
             add_skips(n, f, "");
         }
-        if (f->run[0] != '\0' && str_eqs(last_of(n, str_of(f->key)), f->run)) {
+        if (f->run[0] != '\0' && str_eqs(get_last_run_id(n, str_of(f->key)), f->run)) {
             (void)triggers_write_row(n, TABLE_FIRED, str_of(f->key), str_of(f->run), NULL, NULL,
                                      NULL);
         }
@@ -247,20 +251,20 @@ static void write_some(struct node *n, size_t most)
     }
 }
 
-static void tick(struct node *n)
+static void tick_last_runs(struct node *n)
 {
     if (loop_now_ms(n->loop) >= n->firings->write_ms) {
         n->firings->write_ms = loop_now_ms(n->loop) + WRITE_MS;
         n->firings->skips_written = 0;
-        write_some(n, WRITE_MAX);
+        write_pending_rows(n, WRITE_MAX);
     }
 }
 
 void triggers_last_drop(const struct triggers_one *t)
 {
     char key[KEY_CAP];
-    struct firing *f =
-        map_get(&t->node->firings->by_key, key_of(key, t->job->name, t->kind->run, t->common));
+    struct firing *f = map_get(&t->node->firings->by_key,
+                               format_row_key(key, t->job->name, t->kind->run, t->common));
 
     if (f != NULL) {
         f->run[0] = '\0';
@@ -308,34 +312,34 @@ static void on_job_gone(struct node *n, const char *job)
     }
 }
 
-static int start(struct node *n, struct err *e)
+static int start_last_runs(struct node *n, struct err *e)
 {
     struct firings *all = base_new(sizeof *all, "the triggers' last runs");
 
     n->firings = all;
     list_init(&all->waiting);
     map_init(&all->by_key, WAITING_MAX, sys_random_u64(), sys_random_u64());
-    all->watch = watch_run(n, NULL, on_run, n);
+    all->watch = watch_run(n, NULL, on_run_changed, n);
     return 0;
 }
 
-static void close_all(struct node *n, void (*done)(struct node *n))
+static void flush_and_close(struct node *n, void (*done)(struct node *n))
 {
     n->firings->watch = watch_end(n->firings->watch);
-    write_some(n, WAITING_MAX);
+    write_pending_rows(n, WAITING_MAX);
     done(n);
 }
 
-static void release(struct node *n)
+static void release_last_runs(struct node *n)
 {
     map_release(&n->firings->by_key);
     n->firings = mem_free(n->firings);
 }
 
 const struct node_part triggers_last_part = {
-    .start = start,
-    .tick = tick,
+    .start = start_last_runs,
+    .tick = tick_last_runs,
     .job_gone = on_job_gone,
-    .close = close_all,
-    .release = release,
+    .close = flush_and_close,
+    .release = release_last_runs,
 };

@@ -21,7 +21,7 @@ struct change {
 
 static void change_write(void *arg);
 
-static void on_changed(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_change_written(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct change *x = arg;
     char id[ULID_TEXT_CAP];
@@ -49,7 +49,7 @@ static void change_write(void *arg)
     struct change *x = arg;
 
     base_asked(job_store_change_outbox(x->node->store, scope_of(x), x->id, x->how, x->entries,
-                                       x->len, on_changed, x));
+                                       x->len, on_change_written, x));
 }
 
 void triggers_outbox_change(struct node *n, struct scope *scope, struct ulid id,

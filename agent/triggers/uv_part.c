@@ -16,15 +16,15 @@ struct ending {
 
 /* A run's end is stored: begins the call-backs and following jobs in its outbox, then calls
  * x->fn(). That order matters, because fn() drops the run's document from memory. */
-static void on_end(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_end_stored(void *arg, int status, const struct run *run, const struct job *spec)
 {
     const struct ending *x = arg;
     char id[ULID_TEXT_CAP];
 
     if (status == 0 && run->outbox.len != 0) {
         pipelines_track_run(x->node, run);
-        triggers_after_take(x->node, run, false);
-        callbacks_take(x->node, run);
+        triggers_after_load_outbox(x->node, run, false);
+        callbacks_load_outbox(x->node, run);
     }
     if (status == 0 && run->outbox.len == RUN_OUTBOX_MAX &&
         run->outbox.entries[run->outbox.entries[0].role == RUN_ROLE_PIPELINE ? 1 : 0].state ==
@@ -48,20 +48,21 @@ static void store_end(struct node *n, struct scope *scope, const struct run *run
     /* Debug runs and the single runs of a batch get no outbox entries. A batch triggers call-backs
      * and following jobs only when it ends as a whole. */
     if (!run_is_of_batch(run) && run->debug == RUN_DEBUG_NONE) {
-        len = triggers_after_entries(n, run, entries);
-        len += callbacks_entries(n, run, entries + len);
+        len = triggers_after_make_entries(n, run, entries);
+        len += callbacks_make_entries(n, run, entries + len);
     }
-    base_asked(job_store_end_run(n->store, scope, run, entries, len, on_end, x));
+    base_asked(job_store_end_run(n->store, scope, run, entries, len, on_end_stored, x));
 }
 
 static void take_outbox(struct node *n, const struct run *run)
 {
     pipelines_track_run(n, run);
-    triggers_after_take(n, run, true);
-    callbacks_take(n, run);
+    triggers_after_load_outbox(n, run, true);
+    callbacks_load_outbox(n, run);
 }
 
-static void on_let_go_record(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_forgotten_run_read(void *arg, int status, const struct run *run,
+                                  const struct job *spec)
 {
     if (status == 0) {
         take_outbox(arg, run);
@@ -70,10 +71,10 @@ static void on_let_go_record(void *arg, int status, const struct run *run, const
 
 /* Forgets the run's call-backs, and reloads its outbox if the store still has the run: after a
  * restore, this node may get the run's end back from a replica. */
-static void let_go(struct node *n, struct ulid run)
+static void forget_run(struct node *n, struct ulid run)
 {
-    callbacks_let_go(n, run);
-    base_asked(job_store_get_record(n->store, &n->scope, run, on_let_go_record, n));
+    callbacks_forget_run(n, run);
+    base_asked(job_store_get_record(n->store, &n->scope, run, on_forgotten_run_read, n));
 }
 
 /* ---- triggers ---- */
@@ -96,7 +97,7 @@ static const struct runs_above above = {
     .is_output_taken = triggers_after_takes_output,
 };
 
-static int start(struct node *n, struct err *e)
+static int start_triggers(struct node *n, struct err *e)
 {
     int rc = triggers_new(n, sys_random_u64(), sys_random_u64(), e);
 
@@ -104,7 +105,7 @@ static int start(struct node *n, struct err *e)
     return rc;
 }
 
-static void on_fitness(struct node *n)
+static void on_fitness_changed(struct node *n)
 {
     for (size_t k = 0; n->triggers->loaded && k < TRIGGER_KINDS_LEN; k++) {
         if (triggers_kinds[k]->fitness != NULL) {
@@ -113,10 +114,10 @@ static void on_fitness(struct node *n)
     }
 }
 
-static void on_job(struct node *n, const struct job_news *news)
+static void on_job_changed(struct node *n, const struct job_news *news)
 {
     if (news->changed) {
-        triggers_job(n, news->job);
+        triggers_update_job(n, news->job);
     }
 }
 
@@ -125,34 +126,34 @@ static void on_job_gone(struct node *n, const char *name)
     triggers_drop(n, str_of(name));
 }
 
-static void close_all(struct node *n, void (*done)(struct node *n))
+static void close_triggers(struct node *n, void (*done)(struct node *n))
 {
     triggers_close(n);
     done(n);
 }
 
-static void on_adopted(struct node *n, const struct run *run)
+static void on_run_adopted(struct node *n, const struct run *run)
 {
-    triggers_recovered(n, run);
-    triggers_deliveries_adopted(n, run);
+    triggers_track_scheduled_run(n, run);
+    triggers_list_adopted_delivery(n, run);
 }
 
 const struct node_part triggers_part = {
-    .start = start,
+    .start = start_triggers,
     .ready = triggers_load,
     .reload = triggers_zones_tick,
-    .fitness = on_fitness,
-    .job = on_job,
+    .fitness = on_fitness_changed,
+    .job = on_job_changed,
     .job_gone = on_job_gone,
     .check = triggers_check,
-    .run_recovered = triggers_recovered,
-    .run_ended = triggers_ended,
-    .run_let_go = triggers_let_go,
+    .run_recovered = triggers_track_scheduled_run,
+    .run_ended = triggers_on_run_end,
+    .run_let_go = triggers_forget_run,
     .run_deleted = triggers_deliveries_delete,
-    .adopted = on_adopted,
+    .adopted = on_run_adopted,
     .next_firing = triggers_next_firing,
     .drained = triggers_close,
-    .close = close_all,
+    .close = close_triggers,
     .release = triggers_free,
 };
 
@@ -163,10 +164,10 @@ static int callbacks_begin(struct node *n, struct err *e)
     return callbacks_start(n, sys_random_u64(), sys_random_u64(), e);
 }
 
-static void job_applied(struct node *n, const struct job_news *news)
+static void on_job_applied(struct node *n, const struct job_news *news)
 {
     if (news->here) {
-        callbacks_applied(n, news->job->name);
+        callbacks_on_job_applied(n, news->job->name);
     }
 }
 
@@ -174,9 +175,9 @@ const struct node_part callbacks_part = {
     .start = callbacks_begin,
     .ready = callbacks_load,
     .fitness = callbacks_resume,
-    .job = job_applied,
+    .job = on_job_applied,
     .check = callbacks_check,
-    .run_let_go = let_go,
+    .run_let_go = forget_run,
     .adopted = take_outbox,
     .close = callbacks_close,
     .release = callbacks_free,

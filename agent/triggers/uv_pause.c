@@ -20,8 +20,8 @@ enum {
 
 /* Builds the shared table's key for the pause of one trigger, or of the whole job if kind is NULL.
  */
-static char *row_key(char dst[KEY_CAP], const char *job, const struct trigger_kind *kind,
-                     const struct trigger *t)
+static char *format_pause_key(char dst[KEY_CAP], const char *job, const struct trigger_kind *kind,
+                              const struct trigger *t)
 {
     if (kind == NULL) {
         (void)snprintf(dst, KEY_CAP, "%s", job);
@@ -62,7 +62,8 @@ void triggers_pause_apply(const struct node *n, struct trigger_entry *x, size_t 
         if (t->created_us <= after_us) {
             continue;
         }
-        const struct pause one = read_pause(n, row_key(key, x->name, x->set->kinds[kind], t));
+        const struct pause one =
+            read_pause(n, format_pause_key(key, x->name, x->set->kinds[kind], t));
         const bool is_excepted =
             one.despite_us != 0 &&
             one.despite_us == (whole.is_paused ? whole.since_us : whole.despite_us);
@@ -79,7 +80,8 @@ void triggers_pause_drop_one(const struct triggers_one *t)
     char key[KEY_CAP];
 
     (void)table_remove(t->node->table, TABLE_PAUSE,
-                       str_of(row_key(key, t->job->name, t->kind, t->common)), NULL, NULL, NULL);
+                       str_of(format_pause_key(key, t->job->name, t->kind, t->common)), NULL, NULL,
+                       NULL);
 }
 
 void triggers_pause_drop(struct node *n, struct str job)
@@ -154,7 +156,7 @@ void triggers_pause(struct node *n, const struct caller *caller, struct str trig
         query_refuse(q, ANSWER_CONFLICT, "%s", check_resume(&t));
         return;
     }
-    write_pause(&t, row_key(key, t.job->name, t.kind, t.common), paused, &value);
+    write_pause(&t, format_pause_key(key, t.job->name, t.kind, t.common), paused, &value);
     int rc = base_rows_admit(n, caller->prefix, TABLE_PAUSE, str_of(key), value.len, &e);
     rc = rc == 0 ? table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), query_written,
                                q, &e)

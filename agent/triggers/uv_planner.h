@@ -53,7 +53,7 @@ void triggers_planner_wake(struct triggers_planner *p);
 int triggers_planner_set_job(struct triggers_planner *p, struct str job, struct trigger_set *set,
                              const struct trigger_zone *const *zones);
 /* Reads a schedule's row again, because it has changed. */
-void triggers_planner_hear(struct triggers_planner *p, struct str job, struct str id);
+void triggers_planner_merge_row(struct triggers_planner *p, struct str job, struct str id);
 /* Like trigger_plan_count(), at the current time. */
 struct trigger_tally triggers_planner_count(struct triggers_planner *p, struct str job,
                                             struct str id);

@@ -21,8 +21,8 @@ const struct trigger_kind *const triggers_kinds[TRIGGER_KINDS_LEN] = {
 
 /* ---- documents ---- */
 
-static int set_of(const struct job *job, struct trigger_set **ret,
-                  struct trigger_problems *problems)
+static int parse_trigger_set(const struct job *job, struct trigger_set **ret,
+                             struct trigger_problems *problems)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     const char *text = job->triggers != NULL ? job->triggers : "{}";
@@ -38,8 +38,8 @@ static int set_of(const struct job *job, struct trigger_set **ret,
 }
 
 /* Parses the job's "trigger_options" into set, which was parsed from the same document. */
-static int options_of(const struct job *job, struct trigger_set *set,
-                      struct trigger_problems *problems)
+static int parse_trigger_options(const struct job *job, struct trigger_set *set,
+                                 struct trigger_problems *problems)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     const char *text = job->trigger_options != NULL ? job->trigger_options : "{}";
@@ -55,9 +55,9 @@ static int load_set(const struct job *job, struct trigger_set **ret,
 {
     AUTO_JSON struct json_doc *ids = NULL;
     const char *text = job->trigger_ids != NULL ? job->trigger_ids : "{}";
-    const int rc = set_of(job, ret, problems);
+    const int rc = parse_trigger_set(job, ret, problems);
 
-    if (rc == 0 && (options_of(job, *ret, problems) == -ENOMEM ||
+    if (rc == 0 && (parse_trigger_options(job, *ret, problems) == -ENOMEM ||
                     json_parse(text, strlen(text), NULL, &ids, NULL) != 0 ||
                     trigger_ids_read(*ret, str_of(job->name), json_root(ids), job->created_us,
                                      job->updated_us) != 0)) {
@@ -171,9 +171,9 @@ int triggers_check(struct node *n, struct job *job, struct job_problems *problem
         return 0;
     }
     found = mem_zalloc(sizeof *found);
-    int rc = found == NULL ? -ENOMEM : triggers_plain(job);
-    rc = rc == 0 ? set_of(job, &set, found) : rc;
-    rc = rc == 0 ? options_of(job, set, found) : rc;
+    int rc = found == NULL ? -ENOMEM : triggers_normalize_schedules(job);
+    rc = rc == 0 ? parse_trigger_set(job, &set, found) : rc;
+    rc = rc == 0 ? parse_trigger_options(job, set, found) : rc;
     rc = rc == 0 ? check_runs(n, job, set, problems) : rc;
     for (size_t i = 0; rc == -EINVAL && i < found->n; i++) {
         job_problem_add(problems, found->items[i].field, found->items[i].detail);
@@ -232,7 +232,8 @@ static void drop_removed(struct node *n, const struct trigger_entry *before,
 
 /* Sets the `paused` flags of a job's triggers from the shared table, and tells each kind of trigger
  * of the change. before: the replaced triggers, or NULL. now: NULL if the job was deleted. */
-static void changed(struct node *n, const struct trigger_entry *before, struct trigger_entry *now)
+static void notify_job_changed(struct node *n, const struct trigger_entry *before,
+                               struct trigger_entry *now)
 {
     for (size_t k = 0; k < TRIGGER_KINDS_LEN; k++) {
         if (before != NULL && now != NULL) {
@@ -282,7 +283,7 @@ static struct trigger_entry *entry_new(const struct job *job)
     return x;
 }
 
-void triggers_job(struct node *n, const struct job *job)
+void triggers_update_job(struct node *n, const struct job *job)
 {
     struct triggers *t = n->triggers;
 
@@ -299,7 +300,7 @@ void triggers_job(struct node *n, const struct job *job)
     }
     if (now != NULL) {
         triggers_index_add(t, now);
-        changed(n, before, now);
+        notify_job_changed(n, before, now);
     } else if (before != NULL) {
         /* The new triggers are unusable here, so stop the old schedules, but nothing else. The rows
          * in which `after` triggers count ended runs stay, because other nodes may be able to parse
@@ -315,16 +316,16 @@ void triggers_drop(struct node *n, struct str name)
 
     if (before != NULL) {
         triggers_pause_drop(n, name);
-        changed(n, before, NULL);
+        notify_job_changed(n, before, NULL);
         entry_free(before);
     }
 }
 
 /* ---- startup and shutdown ---- */
 
-void triggers_ended(struct node *n, const struct run *run)
+void triggers_on_run_end(struct node *n, const struct run *run)
 {
-    triggers_schedule_over(n, run->id, run);
+    triggers_schedule_on_run_end(n, run->id, run);
     triggers_missed_note_end(n, run);
 }
 
@@ -339,7 +340,7 @@ static void on_pause_row(void *arg, const struct table_row_view *row,
     }
     ptrdiff_t slash = str_find(any->key, '/');
     struct trigger_entry *x =
-        triggers_entry(n, str_slice(any->key, 0, slash < 0 ? any->key.n : (size_t)slash));
+        triggers_find_entry(n, str_slice(any->key, 0, slash < 0 ? any->key.n : (size_t)slash));
     /* A row is removed only with its trigger, which this node may still have and must not resume.
      * So a removal concerns only a newer trigger with the same id. */
     const int64_t after_us = row != NULL ? INT64_MIN : (old->written_ms + 1) * 1000;
@@ -355,7 +356,7 @@ static void read_jobs(void *arg);
 
 /* Ends the node's loading phase, even after a failed read: the node accepts runs while the read is
  * retried. */
-static void first_try_over(struct node *n)
+static void end_loading_phase(struct node *n)
 {
     if (n->loading) {
         n->loading = false;
@@ -363,8 +364,8 @@ static void first_try_over(struct node *n)
     }
 }
 
-static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t jobs_len,
-                    bool more)
+static void on_jobs_read(void *arg, int status, const struct job *const *jobs, size_t jobs_len,
+                         bool more)
 {
     struct node *n = arg;
     struct triggers *t = n->triggers;
@@ -372,16 +373,16 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
     if (status != 0) {
         log_error("the triggers of the jobs could not be read: %s; trying again", err_name(status));
         scope_timer_start(&n->scope, &t->timer, LOAD_AGAIN_MS, 0, read_jobs, n);
-        first_try_over(n);
+        end_loading_phase(n);
         return;
     }
     for (size_t i = 0; i < jobs_len; i++) {
         supply_keep_first(n, jobs[i]);
-        triggers_job(n, jobs[i]);
+        triggers_update_job(n, jobs[i]);
     }
     if (more && jobs_len != 0) {
         base_asked(job_store_list_jobs(n->store, &n->scope, str_of(jobs[jobs_len - 1]->name),
-                                       LOAD_PAGE, on_jobs, n));
+                                       LOAD_PAGE, on_jobs_read, n));
         return;
     }
     t->loaded = true;
@@ -390,20 +391,20 @@ static void on_jobs(void *arg, int status, const struct job *const *jobs, size_t
             triggers_kinds[k]->loaded(n);
         }
     }
-    first_try_over(n);
+    end_loading_phase(n);
 }
 
 static void read_jobs(void *arg)
 {
     struct node *n = arg;
 
-    base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), LOAD_PAGE, on_jobs, n));
+    base_asked(job_store_list_jobs(n->store, &n->scope, STR(""), LOAD_PAGE, on_jobs_read, n));
 }
 
 void triggers_load(struct node *n)
 {
-    if (table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_schedules_row, n) != 0 ||
-        table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_after_row, n) != 0 ||
+    if (table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_schedules_on_row, n) != 0 ||
+        table_watch(n->table, &n->scope, TABLE_SCHEDULE, triggers_after_on_row, n) != 0 ||
         table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row, n) != 0) {
         base_out_of_memory("a watch of the table");
     }

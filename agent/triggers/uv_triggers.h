@@ -39,21 +39,21 @@ int triggers_parse(const struct job *job, struct trigger_set **ret, struct err *
 /* Sets job->trigger_ids, by which the triggers of a new revision continue those of `old`, which
  * may be NULL. job->updated_us must be set. */
 void triggers_assign_ids(const struct node *n, const struct job *old, struct job *job);
-/* triggers_job() installs the triggers of a job's newest revision; triggers_drop() removes a job's
- * triggers. */
-void triggers_job(struct node *n, const struct job *job);
+/* triggers_update_job() installs the triggers of a job's newest revision; triggers_drop() removes a
+ * job's triggers. */
+void triggers_update_job(struct node *n, const struct job *job);
 void triggers_drop(struct node *n, struct str name);
 /* Tracks an unfinished run that a schedule started, for the schedule's `overlap` rule. Called when
  * this node becomes a run's owner: the run is new, adopted from another owner, or from before a
  * restart. */
-void triggers_recovered(struct node *n, const struct run *run);
+void triggers_track_scheduled_run(struct node *n, const struct run *run);
 /* Stops tracking a run for its schedule's `overlap` rule. Called when the run's end is durable. */
-void triggers_ended(struct node *n, const struct run *run);
-/* Like triggers_ended(), for a run that another node has taken over. */
-void triggers_let_go(struct node *n, struct ulid run);
-/* Implements triggers_ended() and triggers_let_go(). end is the ended run's record, or NULL when
- * the run went to another node. */
-void triggers_schedule_over(struct node *n, struct ulid run, const struct run *end);
+void triggers_on_run_end(struct node *n, const struct run *run);
+/* Like triggers_on_run_end(), for a run that another node has taken over. */
+void triggers_forget_run(struct node *n, struct ulid run);
+/* Implements triggers_on_run_end() and triggers_forget_run(). end is the ended run's record, or
+ * NULL when the run went to another node. */
+void triggers_schedule_on_run_end(struct node *n, struct ulid run, const struct run *end);
 
 /* Returns the compiled triggers of a job, or NULL if it has none. The set is valid until the next
  * call of a function in this header. */
@@ -66,7 +66,7 @@ const char *triggers_find_join_origin(struct node *n, const struct trigger_after
 
 /* Writes the metrics of each schedule: last firing, next firing and missed count. They describe the
  * whole cluster, so every node writes the same values. */
-void triggers_schedules_metrics(struct node *n, struct buf *out);
+void triggers_write_schedule_metrics(struct node *n, struct buf *out);
 /* Returns how often the schedule with this id has fired, which counts against its run_times. */
 uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule);
 /* Records that the schedule has fired `count` times, unless more firings are recorded already. The
@@ -80,18 +80,18 @@ struct triggers_refused {
 };
 bool triggers_refused_next(const struct node *n, size_t *pos, struct triggers_refused *ret);
 /* Writes the MQTT metrics; nothing if no broker is configured. */
-void triggers_sensors_metrics(struct node *n, struct buf *out);
+void triggers_write_sensor_metrics(struct node *n, struct buf *out);
 /* Is the connection to the MQTT broker down for any topic filter that this node owns? */
-bool triggers_sensors_deaf(const struct node *n);
+bool triggers_sensors_have_outage(const struct node *n);
 /* Is an MQTT broker configured on this node or on any known member? */
-bool triggers_sensors_heard(const struct node *n);
+bool triggers_sensors_have_broker(const struct node *n);
 /* Can this node take the measurement that a sensor names, such as "load1"? */
-bool triggers_sensors_reads(struct node *n, const char *name);
+bool triggers_sensors_have_reading(struct node *n, const char *name);
 void triggers_next_firing(struct node *n, const char *job,
                           int64_t *at_us); /* see struct node_part */
 /* Appends a warning if the job's i-th schedule is probably a mistake: it runs far too often, or
  * never. */
-void triggers_schedule_trap(struct node *n, struct str job, size_t i, struct buf *out);
+void triggers_write_schedule_warning(struct node *n, struct str job, size_t i, struct buf *out);
 /* An incoming web hook request. */
 struct triggers_hook_call {
     struct str job;
@@ -108,8 +108,8 @@ struct triggers_hook_call {
 /* Verifies a web hook request, and submits a run if it is an event whose condition holds; otherwise
  * responds with ANSWER_IGNORED or ANSWER_ECHO. A repeated delivery gets the run of the first one.
  * The data that *call points to is copied as needed. */
-void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer_run_fn *fn,
-                   void *arg);
+void triggers_receive_hook(struct node *n, const struct triggers_hook_call *call, answer_run_fn *fn,
+                           void *arg);
 /* How the API treats a call; all zero if the hook does not exist. The strings are valid until
  * control returns to the loop. */
 struct triggers_hook_rules {
@@ -125,20 +125,20 @@ struct triggers_hook_rules triggers_hook_find_rules(const struct node *n,
 /* Records the refusal of a call whose body was too large to be read. */
 void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call);
 /* Does the hook exist, and is the token its secret? For handshakes that have no signature. */
-bool triggers_hook_token(struct node *n, struct str job, struct str hook, struct str token);
+bool triggers_verify_hook_token(struct node *n, struct str job, struct str hook, struct str token);
 /* Returns the name of the hook's secret, or "" if the hook has none or does not exist. */
-const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook);
+const char *triggers_get_hook_secret(const struct node *n, struct str job, struct str hook);
 /* Writes the signature headers that the hook's sender would send with this body. Returns -ENOENT if
  * the hook or its secret does not exist. */
 int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct str body,
                        struct buf *ret_headers, struct err *e);
 /* Lists the web hook deliveries of the last days, newest first: {"deliveries": […], "more": …}. job
  * and hook filter the list unless they are empty. */
-void triggers_deliveries(struct node *n, struct str job, struct str hook, size_t limit,
-                         answer_text_fn *fn, void *arg);
+void triggers_list_deliveries(struct node *n, struct str job, struct str hook, size_t limit,
+                              answer_text_fn *fn, void *arg);
 /* Responds with one delivery, including headers and body, or with ANSWER_UNKNOWN_DELIVERY if it is
  * not on this node. */
-void triggers_delivery(struct node *n, struct str id, answer_text_fn *fn, void *arg);
+void triggers_get_delivery(struct node *n, struct str id, answer_text_fn *fn, void *arg);
 /* Processes a stored delivery as if it had just arrived. The hook's current condition applies, and
  * the delivery is never treated as a duplicate. */
 void triggers_redeliver(struct node *n, const struct caller *caller, struct str id,
@@ -146,9 +146,9 @@ void triggers_redeliver(struct node *n, const struct caller *caller, struct str 
 /* Submits a run for every trigger that one of the events matches. When all runs are durable,
  * responds with {"runs": [{"id", "job", "replayed"} or {"code", "detail"}], "matched": n}. Only
  * jobs that pass the filter `wanted` (run_filter_has_job()) are considered. */
-void triggers_event(struct node *n, const struct caller *caller, struct str wanted,
-                    const struct trigger_cloudevent *events, size_t events_len, answer_text_fn *fn,
-                    void *arg);
+void triggers_receive_events(struct node *n, const struct caller *caller, struct str wanted,
+                             const struct trigger_cloudevent *events, size_t events_len,
+                             answer_text_fn *fn, void *arg);
 /* Responds with {"triggers": [...]} for one job, or for all if job is empty: kind, name, next
  * firing, … */
 void triggers_list(struct node *n, struct str job, answer_text_fn *fn, void *arg);

@@ -96,11 +96,11 @@ void triggers_index_release(struct triggers *t);
 void triggers_index_add(struct triggers *t, struct trigger_entry *x);
 void triggers_index_drop(struct trigger_entry *x);
 /* Returns a job's entry, or NULL if the job has no triggers. */
-struct trigger_entry *triggers_entry(const struct node *n, struct str job);
+struct trigger_entry *triggers_find_entry(const struct node *n, struct str job);
 /* Returns the group of all triggers of that kind with the index key `text`, or NULL if there are
  * none. */
-const struct trigger_group *triggers_group(const struct node *n, enum trigger_kind_number kind,
-                                           bool pattern, const char *text);
+const struct trigger_group *triggers_find_group(const struct node *n, enum trigger_kind_number kind,
+                                                bool pattern, const char *text);
 /* Refers to one trigger, or to all triggers of a job. */
 struct triggers_one {
     struct node *node;
@@ -128,7 +128,7 @@ static inline const char *triggers_get_key(unsigned run, const struct trigger *t
 
 /* Rewrites a document's schedules into the form that every release reads, where such a form exists.
  * Returns 0 or -ENOMEM. */
-int triggers_plain(struct job *job);
+int triggers_normalize_schedules(struct job *job);
 
 /* -- uv_pause.c -- */
 
@@ -149,11 +149,12 @@ void triggers_refuse(struct node *n, enum answer_code code, const char *why, ans
                      void *arg);
 
 /* Writes the result of a test: whether the trigger would fire, and why or why not. */
-void triggers_verdict(struct json_w *w, const struct triggers_one *t, bool would, const char *why);
+void triggers_write_verdict(struct json_w *w, const struct triggers_one *t, bool would,
+                            const char *why);
 /* Writes "parts" of a test's result: the values that each comparison of the condition saw. when may
  * be NULL. payload: the error from parsing the payload, or NULL. */
-void triggers_parts(struct json_w *w, const struct trigger_when *when,
-                    const struct json *const *values, const struct err *payload);
+void triggers_write_condition_parts(struct json_w *w, const struct trigger_when *when,
+                                    const struct json *const *values, const struct err *payload);
 
 /* -- uv_unparsable.c; `known` is a map that uv_sensors.c owns -- */
 
@@ -161,9 +162,9 @@ void triggers_unparsable_init(struct map *known, uint64_t k0, uint64_t k1);
 void triggers_unparsable_release(struct map *known);
 /* Checks whether the sensor's condition can be applied to a message, and writes or removes the
  * shared table's row that reports such a problem. */
-void triggers_unparsable_heard(struct map *known, struct node *n, const char *job,
-                               const struct trigger_sensor_def *def, struct str topic,
-                               const struct json *const *values);
+void triggers_unparsable_check_message(struct map *known, struct node *n, const char *job,
+                                       const struct trigger_sensor_def *def, struct str topic,
+                                       const struct json *const *values);
 /* Forgets which of a job's sensors got messages that their conditions could not be applied to.
  * Called when the job's document is replaced. */
 void triggers_unparsable_forget(struct map *known, struct node *n, const struct trigger_entry *job);
@@ -173,13 +174,13 @@ bool triggers_unparsable_list(const struct triggers_one *t, struct json_w *w);
 /* -- uv_arrivals.c -- */
 
 /* Builds the idempotency key of a delivery or an event: "KIND:JOB:NAME:HASH". */
-struct str triggers_known_by(char dst[JOB_STORE_KEY_MAX + 1], const char *kind, struct str job,
-                             const char *name, struct str id);
+struct str triggers_make_delivery_key(char dst[JOB_STORE_KEY_MAX + 1], const char *kind,
+                                      struct str job, const char *name, struct str id);
 struct delivery;
 struct deliveries;
 /* A verified web hook request that should start a run. */
 struct triggers_arrival {
-    struct delivery *delivery; /* ownership passes to triggers_arrive() */
+    struct delivery *delivery; /* ownership passes to triggers_submit_delivery() */
     struct str document;       /* the run's overrides, as JSON */
     struct str event; /* for a function URL, the payload to use instead of the body; else empty */
     const struct http1_header *headers;
@@ -194,13 +195,13 @@ struct triggers_arrivals {
 };
 enum { TRIGGERS_ARRIVALS_BYTES_MAX = 128 * 1024 * 1024 };
 /* Submits the run for a web hook. Takes ownership of in->delivery and copies the rest. */
-void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_run_fn *fn,
-                     void *arg);
+void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in, answer_run_fn *fn,
+                              void *arg);
 
 /* -- uv_hooks.c -- */
 
-struct deliveries *triggers_hooks_deliveries(const struct node *n);
-struct triggers_arrivals *triggers_hooks_arrivals(const struct node *n);
+struct deliveries *triggers_get_deliveries(const struct node *n);
+struct triggers_arrivals *triggers_get_arrivals(const struct node *n);
 
 /* -- uv_schedules.c, uv_after.c -- */
 
@@ -214,15 +215,15 @@ uint64_t triggers_count_times(const struct node *n, const char *job,
 /* Watchers of TABLE_SCHEDULE, with the node as arg. The first handles schedules' last firings
  * ("JOB/SCHEDULE"). The second handles the ended runs that an `after` trigger with several jobs has
  * counted ("JOB/after:…"). */
-table_watch_fn triggers_schedules_row, triggers_after_row;
+table_watch_fn triggers_schedules_on_row, triggers_after_on_row;
 enum { TRIGGERS_AFTER_ENTRIES_MAX = RUN_OUTBOX_FOLLOWERS_MAX + 2 };
 /* Fills in the outbox entries for the jobs that follow a run that has just ended. Returns their
  * number. */
-size_t triggers_after_entries(struct node *n, const struct run *run,
-                              struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX]);
+size_t triggers_after_make_entries(struct node *n, const struct run *run,
+                                   struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX]);
 /* Starts the jobs that the run's outbox names. The run's record must be in this node's store.
  * earlier: an earlier agent process or another node may have done part of this work. */
-void triggers_after_take(struct node *n, const struct run *run, bool earlier);
+void triggers_after_load_outbox(struct node *n, const struct run *run, bool earlier);
 /* See runs_above.restart_step. */
 void triggers_after_restart(struct node *n, const struct run *step, answer_run_fn *fn, void *arg);
 void triggers_after_list(const struct triggers_one *t, struct json_w *w);
@@ -270,30 +271,30 @@ enum triggers_fan_verdict {
 };
 /* Counts the ended run f->run for the fan-in that waits for it. earlier: an earlier agent process
  * or another node may have counted it already. */
-enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger_entry *x,
-                                            struct triggers_follower *f, bool earlier);
+enum triggers_fan_verdict triggers_fan_record_end(struct node *n, const struct trigger_entry *x,
+                                                  struct triggers_follower *f, bool earlier);
 /* Sets the idempotency key f->key for an ended run that is already known to be the last one that
  * its fan-in waited for. */
-void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
-                            struct triggers_follower *f);
+void triggers_fan_set_start_key(struct node *n, const struct trigger_entry *x,
+                                struct triggers_follower *f);
 /* Is the ended run f->run among those that the fan-in has counted since it last fired? */
-bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
-                         const struct triggers_follower *f);
+bool triggers_fan_counts_run(const struct node *n, const struct trigger_entry *x,
+                             const struct triggers_follower *f);
 /* The same, for this round or a past one. */
-bool triggers_fan_knows(const struct node *n, const struct trigger_entry *x,
-                        const struct triggers_follower *f);
+bool triggers_fan_has_seen_run(const struct node *n, const struct trigger_entry *x,
+                               const struct triggers_follower *f);
 /* Returns a bit for each of the trigger's jobs that the current round has counted. */
 uint64_t triggers_fan_read_counted(const struct node *n, const struct trigger_entry *x,
                                    size_t place);
 /* Finds the job and place for a row key "JOB/after:PLACE:…". Returns NULL if the row
  * belongs to no fan-in. */
-const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,
-                                                size_t *ret_place);
+const struct trigger_entry *triggers_fan_find_by_row(const struct node *n, struct str key,
+                                                     size_t *ret_place);
 /* Returns true if all jobs of the fan-in have ended and this node wrote the row of the latest of
  * those runs. It has then marked the runs as used, and the caller must start the job that *ret
  * describes. */
-bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t place,
-                           struct triggers_follower *ret);
+bool triggers_fan_complete_round(struct node *n, const struct trigger_entry *x, size_t place,
+                                 struct triggers_follower *ret);
 /* Removes the rows of a fan-in that no longer exists. */
 void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t place);
 

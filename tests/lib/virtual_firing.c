@@ -381,7 +381,7 @@ void firing_call_hook(struct due_trigger *t)
                                              .headers_len = 1,
                                              .body = { body, sizeof body },
                                              .from = "192.0.2.1" };
-    triggers_hook(n, &call, on_submitted, NULL);
+    triggers_receive_hook(n, &call, on_submitted, NULL);
     if (await_answer() || all.answer.code == ANSWER_IGNORED) {
         due_add_firing(t, type, all.asked_us)->is_ignored = all.answer.code == ANSWER_IGNORED;
     }

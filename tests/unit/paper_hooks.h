@@ -2,8 +2,8 @@
 #ifndef TESTS_UNIT_PAPER_HOOKS_H
 #define TESTS_UNIT_PAPER_HOOKS_H
 
-void triggers_hook(struct node *node, const struct triggers_hook_call *call, answer_run_fn *fn,
-                   void *arg)
+void triggers_receive_hook(struct node *node, const struct triggers_hook_call *call,
+                           answer_run_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     struct pending *p = pend(n, KIND_RUN, arg);

@@ -482,7 +482,8 @@ void triggers_hook_too_large(struct node *node, const struct triggers_hook_call 
     keep(paper_of(node)->name, sizeof(paper_of(node)->name), call->job);
 }
 
-bool triggers_hook_token(struct node *node, struct str job, struct str hook, struct str token)
+bool triggers_verify_hook_token(struct node *node, struct str job, struct str hook,
+                                struct str token)
 {
     struct paper *n = paper_of(node);
     return n != NULL && job.n > 0 && hook.n > 0 && str_eqs(token, "paper");
@@ -496,15 +497,15 @@ int triggers_hook_sign(struct node *node, struct str job, struct str hook, struc
     return buf_adds(ret_headers, "X-Signature: paper\r\n");
 }
 
-void triggers_deliveries(struct node *node, struct str job, struct str hook, size_t limit,
-                         answer_text_fn *fn, void *arg)
+void triggers_list_deliveries(struct node *node, struct str job, struct str hook, size_t limit,
+                              answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     keep(n->name, sizeof(n->name), job);
     text_pend(n, "{\"deliveries\":[],\"more\":false}", fn, arg);
 }
 
-void triggers_delivery(struct node *node, struct str id, answer_text_fn *fn, void *arg)
+void triggers_get_delivery(struct node *node, struct str id, answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     keep(n->name, sizeof(n->name), id);
@@ -520,9 +521,9 @@ void triggers_redeliver(struct node *node, const struct caller *caller, struct s
     p->fn.run = fn;
 }
 
-void triggers_event(struct node *node, const struct caller *caller, struct str wanted,
-                    const struct trigger_cloudevent *events, size_t events_len, answer_text_fn *fn,
-                    void *arg)
+void triggers_receive_events(struct node *node, const struct caller *caller, struct str wanted,
+                             const struct trigger_cloudevent *events, size_t events_len,
+                             answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"runs\":[],\"matched\":0}", fn, arg);
@@ -655,7 +656,7 @@ bool callbacks_is_here(const struct node *node, struct str id)
     return id.n != 0;
 }
 
-bool callbacks_state_ok(struct str state)
+bool callbacks_is_state_name(struct str state)
 {
     return str_eqs(state, "waiting");
 }

@@ -16,7 +16,7 @@ void node_tenant_status(struct node *node, const char *prefix, answer_text_fn *f
     node_status(node, fn, arg);
 }
 
-const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
+const char *triggers_get_hook_secret(const struct node *n, struct str job, struct str hook)
 {
     return "";
 }

@@ -15,7 +15,7 @@ void api_callback_list(struct api_call *c)
         return;
     }
     int rc = http1_query(c->head->query, "state", 0, state, sizeof state);
-    if (rc != -ENOENT && (rc != 0 || !callbacks_state_ok(str_of(state)))) {
+    if (rc != -ENOENT && (rc != 0 || !callbacks_is_state_name(str_of(state)))) {
         api_fail(c, 400, "bad_request",
                  "query parameter 'state' must be waiting, delivered, gone, failed or off");
         return;

@@ -18,7 +18,7 @@ void api_delivery_list(struct api_call *c)
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
         return;
     }
-    triggers_deliveries(c->api->node, str_of(job), str_of(hook), limit, api_answer_all, c);
+    triggers_list_deliveries(c->api->node, str_of(job), str_of(hook), limit, api_answer_all, c);
 }
 
 static void owner_found(void *arg, const struct answer_error *error, struct str name)
@@ -62,10 +62,10 @@ static void found(void *arg, const struct answer_error *error, struct str text)
 
 void api_delivery_get(struct api_call *c)
 {
-    triggers_delivery(c->api->node, str_of(c->param), found, c);
+    triggers_get_delivery(c->api->node, str_of(c->param), found, c);
 }
 
 void api_delivery_again(struct api_call *c)
 {
-    triggers_delivery(c->api->node, str_of(c->param), found, c);
+    triggers_get_delivery(c->api->node, str_of(c->param), found, c);
 }

@@ -260,7 +260,7 @@ static void hook_body(void *arg, struct http_req *req, int status, struct str bo
         (echo(c, "validationToken") || echo(c, "validationtoken"))) {
         return;
     }
-    triggers_hook(c->api->node, &call, hook_answered, c);
+    triggers_receive_hook(c->api->node, &call, hook_answered, c);
 }
 
 /* Checks Host for a hook without a signature, which a web page could otherwise call. Returns false
@@ -307,7 +307,7 @@ void api_hook_greet(struct api_call *c)
         return;
     }
     (void)http1_query(c->head->query, "hub.verify_token", 0, token, sizeof token);
-    if (!triggers_hook_token(c->api->node, call.job, call.hook, str_of(token)) ||
+    if (!triggers_verify_hook_token(c->api->node, call.job, call.hook, str_of(token)) ||
         !echo(c, "hub.challenge")) {
         api_fail(c, 401, "unauthorized",
                  "there is no such hook, or hub.verify_token is not its secret");
@@ -330,7 +330,7 @@ static void sign_body(void *arg, struct http_req *req, int status, struct str bo
     if (!event_ok(c, status) || !hook_names(c, &job, &hook)) {
         return;
     }
-    const char *secret = triggers_hook_secret(c->api->node, job, hook);
+    const char *secret = triggers_get_hook_secret(c->api->node, job, hook);
     if (secret[0] != '\0' && !api_tenant_sees(c, secret)) {
         api_fail(c, 403, "forbidden", "the hook's secret does not belong to this tenant");
         return;
@@ -420,8 +420,8 @@ static void events_body(void *arg, struct http_req *req, int status, struct str 
     if (n < 0) {
         api_fail(c, n == -ENOMEM ? 503 : 400, "bad_event", "%s", err_text(&e));
     } else {
-        triggers_event(c->api->node, &c->caller, str_of(api_tenant_jobs(c, wanted)), events,
-                       (size_t)n, api_answer_accepted, c);
+        triggers_receive_events(c->api->node, &c->caller, str_of(api_tenant_jobs(c, wanted)),
+                                events, (size_t)n, api_answer_accepted, c);
     }
     for (int i = 0; i < n; i++) {
         trigger_event_release(&events[i]);

@@ -5,7 +5,7 @@
 _Static_assert(TRIGGER_AFTER_JOBS_MAX < 64, "one bit for each job of a fan-in");
 
 /* Returns the bits of the job's positions in a->jobs. A document may name a job twice. */
-static uint64_t bits_of(const struct trigger_after *a, const char *job)
+static uint64_t get_job_position_bits(const struct trigger_after *a, const char *job)
 {
     uint64_t bits = 0;
 
@@ -20,7 +20,7 @@ static uint64_t bits_of(const struct trigger_after *a, const char *job)
 bool trigger_after_wants(const struct trigger_after *a, const char *job, enum trigger_after_on end)
 {
     return (a->on == end || (a->on == TRIGGER_AFTER_ENDED && end != TRIGGER_AFTER_MISSED)) &&
-           bits_of(a, job) != 0;
+           get_job_position_bits(a, job) != 0;
 }
 
 const struct trigger_after *trigger_after_find(const struct trigger_set *set, size_t place)
@@ -36,7 +36,7 @@ const struct trigger_after *trigger_after_find(const struct trigger_set *set, si
 enum trigger_after_came trigger_after_end(const struct trigger_after *a, const char *job,
                                           struct ulid run, struct trigger_after_count *c)
 {
-    const uint64_t bits = bits_of(a, job);
+    const uint64_t bits = get_job_position_bits(a, job);
     enum trigger_after_came came = TRIGGER_AFTER_COUNTED;
 
     for (size_t k = 0; k < a->jobs_len; k++) {

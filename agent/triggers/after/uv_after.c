@@ -44,7 +44,7 @@ struct triggers_after {
     struct log_limit limit;
 };
 
-static struct triggers_after *own(const struct node *n)
+static struct triggers_after *get_after_state(const struct node *n)
 {
     return n->triggers->own[TRIGGER_AFTER];
 }
@@ -84,23 +84,23 @@ struct following {
 
 /* ---- outbox entries ---- */
 
-static struct str entry_key(const struct open_entry *x)
+static struct str get_entry_key(const struct open_entry *x)
 {
     return (struct str){ (const char *)&x->key, sizeof x->key };
 }
 
-static void take_up(struct node *n);
+static void scan_open_outboxes(struct node *n);
 
-static void on_marked(void *arg, const struct run *run)
+static void on_entry_marked(void *arg, const struct run *run)
 {
     struct open_entry *x = arg;
-    struct triggers_after *a = own(x->node);
+    struct triggers_after *a = get_after_state(x->node);
 
-    (void)map_remove(a->entries, entry_key(x));
+    (void)map_remove(a->entries, get_entry_key(x));
     (void)scope_end(scope_of(x));
     if (a->has_more && a->entries->len <= WAITING_MAX / 2) {
         a->has_more = false;
-        take_up(a->node);
+        scan_open_outboxes(a->node);
     }
 }
 
@@ -109,11 +109,11 @@ static void entry_release(struct open_entry *x)
     if (x != NULL && --x->users == 0) {
         x->entry.state = RUN_OUTBOX_DELIVERED;
         triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
-                               on_marked, x);
+                               on_entry_marked, x);
     }
 }
 
-static void on_noted(void *arg, const struct run *run)
+static void on_completion_noted(void *arg, const struct run *run)
 {
     entry_release(arg);
 }
@@ -126,15 +126,15 @@ static void note_completed(struct open_entry *x)
         x->entry.tries = 1;
         x->users++;
         triggers_outbox_change(x->node, scope_of(x), x->key.run, JOB_OUTBOX_MARK, &x->entry, 1,
-                               on_noted, x);
+                               on_completion_noted, x);
     }
 }
 
 /* ---- making entries ---- */
 
 /* Does trigger r wait for this end of the run, by the current documents? */
-static bool follows(struct node *n, const struct trigger_ref *r, const struct run *run,
-                    const struct run_outbox_entry *end)
+static bool does_trigger_follow(struct node *n, const struct trigger_ref *r, const struct run *run,
+                                const struct run_outbox_entry *end)
 {
     const struct trigger_after *a = &r->entry->set->after[r->i];
 
@@ -163,11 +163,11 @@ static enum run_outbox_role choose_role(struct node *n, const char *origin,
  * too many jobs, `rest` (a RUN_OUTBOX_AFTER entry) stands for the remainder. Fan-ins get their own
  * entries first: they may wait for weeks, and jobs that shared their entry would start again once
  * their idempotency keys have expired. A root also gets its pipeline's entry. */
-static size_t entries_for(struct node *n, const struct run *prior,
-                          const struct run_outbox_entry *rest,
-                          struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
+static size_t make_outbox_entries(struct node *n, const struct run *prior,
+                                  const struct run_outbox_entry *rest,
+                                  struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
 {
-    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, prior->job);
+    const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, prior->job);
     const bool is_root = !run_is_step(prior) && (g != NULL || pipelines_is_tracked(n, prior->id)) &&
                          runs_level_reached(n, PROTOCOL_0_5);
     const struct run_step step = run_read_step(prior);
@@ -181,7 +181,7 @@ static size_t entries_for(struct node *n, const struct run *prior,
         LIST_EACH (l, &g->refs) {
             const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
             if ((r->entry->set->after[r->i].jobs_len > 1) != (pass == 0) ||
-                !follows(n, r, prior, rest)) {
+                !does_trigger_follow(n, r, prior, rest)) {
                 continue;
             }
             ret[len] = *rest;
@@ -197,8 +197,8 @@ static size_t entries_for(struct node *n, const struct run *prior,
     return len;
 }
 
-size_t triggers_after_entries(struct node *n, const struct run *run,
-                              struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
+size_t triggers_after_make_entries(struct node *n, const struct run *run,
+                                   struct run_outbox_entry ret[TRIGGERS_AFTER_ENTRIES_MAX])
 {
     const struct run_outbox_entry rest = run_outbox_entry_of(run, RUN_OUTBOX_AFTER, 0);
 
@@ -206,7 +206,7 @@ size_t triggers_after_entries(struct node *n, const struct run *run,
         return 0;
     }
     ret[0] = rest;
-    return n->triggers->loaded ? entries_for(n, run, &rest, ret) : 1;
+    return n->triggers->loaded ? make_outbox_entries(n, run, &rest, ret) : 1;
 }
 
 /* ---- starting jobs ---- */
@@ -220,26 +220,27 @@ static void following_end(struct following *f)
 
 /* Releases the entries of `counted` whose runs the job's fan-in with this `place`
  * no longer counts. With x NULL it releases all entries of that fan-in. */
-static void fan_sweep(struct node *n, const struct trigger_entry *x, const char *job, size_t place)
+static void release_uncounted_entries(struct node *n, const struct trigger_entry *x,
+                                      const char *job, size_t place)
 {
-    LIST_EACH_SAFE (l, &own(n)->counted) {
+    LIST_EACH_SAFE (l, &get_after_state(n)->counted) {
         struct following *f = LIST_ITEM(l, struct following, link);
         if (f->what.place == place && strcmp(f->what.job, job) == 0 &&
             (x == NULL || trigger_after_find(x->set, place) == NULL ||
-             !triggers_fan_counts(n, x, &f->what))) {
+             !triggers_fan_counts_run(n, x, &f->what))) {
             following_end(f);
         }
     }
 }
 
 /* Finishes a pending start, because the job has started or never will. */
-static void settled(struct following *f)
+static void finish_pending_start(struct following *f)
 {
-    const struct trigger_entry *x = triggers_entry(f->node, str_of(f->what.job));
+    const struct trigger_entry *x = triggers_find_entry(f->node, str_of(f->what.job));
 
     following_end(f);
     if (f->role == RUN_ROLE_ROUND && x != NULL) {
-        fan_sweep(f->node, x, f->what.job, f->what.place);
+        release_uncounted_entries(f->node, x, f->what.job, f->what.place);
     }
 }
 
@@ -268,7 +269,7 @@ static void skip_start(struct following *f, enum pipeline_outcome outcome, const
         answer_retry(f->retry, NULL, why);
     }
     note_outcome(f, outcome);
-    settled(f);
+    finish_pending_start(f);
 }
 
 static void finish_firing(struct runs_firing *firing, const struct run *run)
@@ -279,10 +280,10 @@ static void finish_firing(struct runs_firing *firing, const struct run *run)
         answer_retry(f->retry, run, "its job is gone");
     }
     note_outcome(f, run != NULL && run_is_step(run) ? PIPELINE_STARTED : PIPELINE_NO_STEP);
-    settled(f);
+    finish_pending_start(f);
 }
 
-static void on_refused(struct runs_firing *firing)
+static void on_start_refused(struct runs_firing *firing)
 {
     struct following *f = (struct following *)firing;
 
@@ -298,7 +299,8 @@ static void on_refused(struct runs_firing *firing)
 
 /* Returns the follower's `after` trigger in the current document, or NULL if it no longer applies.
  */
-static const struct trigger_after *after_of(const struct node *n, const struct triggers_follower *o)
+static const struct trigger_after *find_after_trigger(const struct node *n,
+                                                      const struct triggers_follower *o)
 {
     const struct trigger_after *a = trigger_after_find(triggers_find(n, str_of(o->job)), o->place);
 
@@ -326,7 +328,7 @@ static void await_count(struct open_entry *x)
 /* If the trigger is paused, counts the end as skipped. Only the run's owner may do so. */
 static bool count_if_paused(const struct following *f)
 {
-    const struct trigger_after *a = after_of(f->node, &f->what);
+    const struct trigger_after *a = find_after_trigger(f->node, &f->what);
 
     if (a == NULL || !a->common.paused) {
         return false;
@@ -336,8 +338,8 @@ static bool count_if_paused(const struct following *f)
 }
 
 /* Tells a follower of a pipeline how the pipeline has ended. */
-static void give_summary(const struct following *f, struct buf *summary, struct run *end,
-                         struct runs_submit_args *s)
+static void attach_pipeline_summary(const struct following *f, struct buf *summary, struct run *end,
+                                    struct runs_submit_args *s)
 {
     *end = *f->view->root;
     end->state = f->entry->entry.end;
@@ -352,9 +354,9 @@ static void give_summary(const struct following *f, struct buf *summary, struct 
 
 /* Submits the following run. prior is the preceding run's record, or NULL if that run was retried
  * or deleted. */
-static void submit(struct following *f, const struct run *prior)
+static void submit_follower(struct following *f, const struct run *prior)
 {
-    const struct trigger_after *a = after_of(f->node, &f->what);
+    const struct trigger_after *a = find_after_trigger(f->node, &f->what);
     AUTO_BUF struct buf summary = BUF_INIT(SUMMARY_MAX);
     struct run end;
     struct runs_submit_args s = { .cause = { .step = f->step,
@@ -370,11 +372,11 @@ static void submit(struct following *f, const struct run *prior)
         run_trace_onward(prior, &s.cause.trace);
     }
     if (f->payload != NULL) {
-        triggers_payload_give(f->payload, &s);
+        triggers_payload_attach(f->payload, &s);
     } else if (f->input_error != NULL) {
         s.cause.input_error = str_of(f->input_error);
     } else if (f->role == RUN_ROLE_ENDING) {
-        give_summary(f, &summary, &end, &s);
+        attach_pipeline_summary(f, &summary, &end, &s);
     }
     triggers_hash(s.idempotency_key, s.request_hash);
     runs_firing_submit(&f->firing, &s);
@@ -392,7 +394,8 @@ static bool hold_if_cancelled(struct following *f)
     return is_held;
 }
 
-static void on_prior(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_preceding_run_read(void *arg, int status, const struct run *run,
+                                  const struct job *spec)
 {
     struct following *f = arg;
 
@@ -405,7 +408,7 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
     if (hold_if_cancelled(f)) {
         return;
     }
-    const struct trigger_after *a = after_of(f->node, &f->what);
+    const struct trigger_after *a = find_after_trigger(f->node, &f->what);
     if (a != NULL && triggers_payload_is_needed(a) && f->payload == NULL &&
         f->input_error == NULL) { /* the trigger was resumed during the read */
         runs_firing_postpone(&f->firing, "");
@@ -414,18 +417,19 @@ static void on_prior(void *arg, int status, const struct run *run, const struct 
     /* Is the record still that of the attempt that ended? A fan-in's rows give no attempt (0). */
     bool same = status == 0 && run_is_ended(run) &&
                 (f->what.attempt == 0 || f->what.attempt == run->attempt);
-    submit(f, same ? run : NULL);
+    submit_follower(f, same ? run : NULL);
 }
 
 /* Reads the preceding run's record, so that the new run can be told how it ended, and then submits.
  */
-static void ask_prior(struct following *f)
+static void read_preceding_run(struct following *f)
 {
-    base_asked(job_store_get_record(f->node->store, scope_of(f), f->what.run, on_prior, f));
+    base_asked(
+        job_store_get_record(f->node->store, scope_of(f), f->what.run, on_preceding_run_read, f));
 }
 
 /* Submits the run with its payload, or as a run that fails for lack of it, or tries again later. */
-static void on_payload(void *arg)
+static void on_payload_built(void *arg)
 {
     struct following *f = arg;
     const int rc = f->payload->error.code;
@@ -440,7 +444,7 @@ static void on_payload(void *arg)
     }
     if (rc == 0 || rc == -ENODATA ||
         (rc != -EAGAIN && rc != -ENOSPC && f->read_errors++ >= READ_ERRORS_MAX)) {
-        ask_prior(f);
+        read_preceding_run(f);
         return;
     }
     f->awaited = f->payload->awaited;
@@ -457,7 +461,7 @@ static void on_key_found(void *arg, enum answer_code code, const struct run *run
     } else if (run != NULL) {
         finish_firing(&f->firing, run);
     } else {
-        ask_prior(f);
+        read_preceding_run(f);
     }
 }
 
@@ -465,13 +469,13 @@ static void make_payload(struct following *f, const struct trigger_after *a)
 {
     struct triggers_payload_args args = { a,
                                           { { f->what.run, f->what.attempt, NULL } },
-                                          ++own(f->node)->files };
+                                          ++get_after_state(f->node)->files };
 
     for (size_t k = 0; f->role == RUN_ROLE_JOIN && k < a->jobs_len; k++) {
         const struct run *source = &pipeline_find_newest(f->view, a->jobs[k])->run;
         args.sources[k] = (struct triggers_source){ source->id, source->attempt, source };
     }
-    f->payload = triggers_payload_make(f->node, f->firing.try_scope, &args, on_payload, f);
+    f->payload = triggers_payload_make(f->node, f->firing.try_scope, &args, on_payload_built, f);
 }
 
 /* Continues with a start that its pipeline allows. */
@@ -485,7 +489,7 @@ static void prepare_input(struct following *f, const struct trigger_after *a)
     if (a->common.paused && f->entry != NULL && f->entry->earlier) {
         runs_find_key(n, f->firing.try_scope, str_of(f->what.key), on_key_found, f);
     } else if (!triggers_payload_is_needed(a) || a->common.paused || f->input_error != NULL) {
-        ask_prior(f);
+        read_preceding_run(f);
     } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
                roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
         runs_firing_postpone(&f->firing, NULL);
@@ -496,12 +500,12 @@ static void prepare_input(struct following *f, const struct trigger_after *a)
 
 /* A join starts once in a pipeline, and again after a user has repeated a step that it waits for.
  */
-static void name_join(struct following *f, const struct trigger_after *a)
+static void make_join_key(struct following *f, const struct trigger_after *a)
 {
     struct triggers_follower join = { .run = f->step.root,
                                       .user_retries = pipeline_count_repeats(f->view, a) };
 
-    triggers_follower_name(triggers_entry(f->node, str_of(f->what.job)), a->place, "", &join);
+    triggers_follower_name(triggers_find_entry(f->node, str_of(f->what.job)), a->place, "", &join);
     memcpy(f->what.key, join.key, sizeof f->what.key);
 }
 
@@ -511,7 +515,7 @@ static void prepare_join(struct following *f, const struct trigger_after *a)
     uint8_t hash[32];
 
     if (f->retry == NULL) {
-        name_join(f, a);
+        make_join_key(f, a);
     }
     triggers_hash(str_of(f->what.key), hash);
     if (f->retry == NULL && pipeline_has_request(f->view, hash)) {
@@ -533,7 +537,7 @@ static void prepare_join(struct following *f, const struct trigger_after *a)
 static void prepare_start(void *arg, const struct pipeline_view *v)
 {
     struct following *f = arg;
-    const struct trigger_after *a = after_of(f->node, &f->what);
+    const struct trigger_after *a = find_after_trigger(f->node, &f->what);
 
     f->view = v;
     if (a == NULL) {
@@ -564,14 +568,14 @@ static void prepare_firing(struct runs_firing *firing)
 }
 
 /* Begins the firings that no longer wait for the rows of their fan-in. */
-static void pump(struct node *n)
+static void begin_ready_firings(struct node *n)
 {
     static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_firing,
-                                                      finish_firing, on_refused };
+                                                      finish_firing, on_start_refused };
 
-    LIST_EACH_SAFE (l, &own(n)->waiting) {
+    LIST_EACH_SAFE (l, &get_after_state(n)->waiting) {
         struct following *f = LIST_ITEM(l, struct following, link);
-        if (f->rows > own(n)->rows_durable) {
+        if (f->rows > get_after_state(n)->rows_durable) {
             return;
         }
         list_remove(l);
@@ -588,8 +592,8 @@ static void on_row_durable(void *arg, int status)
     struct node *n = arg;
 
     if (!n->closing) {
-        own(n)->rows_durable++;
-        pump(n);
+        get_after_state(n)->rows_durable++;
+        begin_ready_firings(n);
     }
 }
 
@@ -597,7 +601,7 @@ int triggers_after_write(struct node *n, struct str key, struct str value, struc
 {
     int rc = triggers_write_row(n, TABLE_SCHEDULE, key, value, on_row_durable, n, e);
 
-    own(n)->rows_written += rc == 0 ? 1 : 0;
+    get_after_state(n)->rows_written += rc == 0 ? 1 : 0;
     return rc;
 }
 
@@ -618,9 +622,9 @@ static struct following *following_new(struct node *n, const struct triggers_fol
     return f;
 }
 
-static void follow(struct following *f)
+static void queue_follower(struct following *f)
 {
-    struct triggers_after *a = own(f->node);
+    struct triggers_after *a = get_after_state(f->node);
 
     f->rows = f->role == RUN_ROLE_ROUND ? a->rows_written : 0;
     list_remove(&f->link);
@@ -632,29 +636,29 @@ static void fan_count(struct following *f, const struct trigger_entry *job)
     enum triggers_fan_verdict verdict = TRIGGERS_FAN_START;
 
     if (f->entry->entry.tries != 0) {
-        triggers_fan_completed(f->node, job, &f->what);
-    } else if (!triggers_fan_knows(f->node, job, &f->what) && count_if_paused(f)) {
+        triggers_fan_set_start_key(f->node, job, &f->what);
+    } else if (!triggers_fan_has_seen_run(f->node, job, &f->what) && count_if_paused(f)) {
         verdict = TRIGGERS_FAN_SURPLUS;
     } else {
-        verdict = triggers_fan_came(f->node, job, &f->what, f->entry->earlier);
+        verdict = triggers_fan_record_end(f->node, job, &f->what, f->entry->earlier);
     }
     if (verdict == TRIGGERS_FAN_SURPLUS) {
         await_count(f->entry);
         following_end(f);
     } else if (verdict == TRIGGERS_FAN_START) {
-        follow(f);
+        queue_follower(f);
     } else {
-        list_push_back(&own(f->node)->counted, &f->link);
+        list_push_back(&get_after_state(f->node)->counted, &f->link);
     }
 }
 
-static void count_held(void *arg);
+static void count_held_entries(void *arg);
 
 static void on_held_record(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct following *f = arg;
-    struct triggers_after *a = own(f->node);
-    const struct trigger_after *after = after_of(f->node, &f->what);
+    struct triggers_after *a = get_after_state(f->node);
+    const struct trigger_after *after = find_after_trigger(f->node, &f->what);
 
     a->is_checking = false;
     if (!fitness_may_work(a->node)) {
@@ -662,17 +666,17 @@ static void on_held_record(void *arg, int status, const struct run *run, const s
     }
     list_remove(&f->link);
     if (status != -ENOENT && after != NULL && after->jobs_len > 1) {
-        fan_count(f, triggers_entry(a->node, str_of(f->what.job)));
+        fan_count(f, triggers_find_entry(a->node, str_of(f->what.job)));
     } else {
         following_end(f); /* another node has the run now, or the document has changed */
     }
-    count_held(a);
-    pump(a->node);
+    count_held_entries(a);
+    begin_ready_firings(a->node);
 }
 
 /* Counts the ended runs in `held` for their fan-ins, one at a time and in order, once the shared
  * table has caught up. A run that has failed over meanwhile is counted by its new owner. */
-static void count_held(void *arg)
+static void count_held_entries(void *arg)
 {
     struct triggers_after *a = arg;
 
@@ -686,10 +690,11 @@ static void count_held(void *arg)
 
 /* Passes an ended run to one `after` trigger: queues its job, or counts the run for a fan-in.
  * Counting is put off while the shared table may be stale: the fan-in may have fired already. */
-static void came(struct open_entry *x, const struct run *prior, const struct trigger_ref *r)
+static void pass_end_to_trigger(struct open_entry *x, const struct run *prior,
+                                const struct trigger_ref *r)
 {
     struct node *n = x->node;
-    struct triggers_after *a = own(n);
+    struct triggers_after *a = get_after_state(n);
     struct triggers_follower what = { .run = x->key.run,
                                       .attempt = x->entry.attempt,
                                       .user_retries = x->entry.user_retries,
@@ -708,7 +713,7 @@ static void came(struct open_entry *x, const struct run *prior, const struct tri
         f->step.after = after->place;
     }
     if (f->role != RUN_ROLE_ROUND) {
-        follow(f);
+        queue_follower(f);
     } else if (!list_empty(&a->held) || !fitness_may_work(n)) {
         list_push_back(&a->held, &f->link);
     } else {
@@ -730,9 +735,9 @@ static bool has_own_entry(const struct run *run, uint32_t attempt, const struct 
     return false;
 }
 
-static void entry_work(struct open_entry *x, const struct run *run)
+static void process_outbox_entry(struct open_entry *x, const struct run *run)
 {
-    const struct trigger_group *g = triggers_group(x->node, TRIGGER_AFTER, false, run->job);
+    const struct trigger_group *g = triggers_find_group(x->node, TRIGGER_AFTER, false, run->job);
 
     if (g == NULL) {
         return;
@@ -742,20 +747,21 @@ static void entry_work(struct open_entry *x, const struct run *run)
         const bool is_meant = x->entry.kind == RUN_OUTBOX_FOLLOWER
                                   ? x->entry.place == triggers_hash_follower(r)
                                   : !has_own_entry(run, x->entry.attempt, r);
-        if ((is_meant || x->entry.role == RUN_ROLE_ENDING) && follows(x->node, r, run, &x->entry)) {
-            came(x, run, r);
+        if ((is_meant || x->entry.role == RUN_ROLE_ENDING) &&
+            does_trigger_follow(x->node, r, run, &x->entry)) {
+            pass_end_to_trigger(x, run, r);
         }
     }
 }
 
-static void on_named(void *arg, const struct run *run)
+static void on_followers_recorded(void *arg, const struct run *run)
 {
     struct open_entry *x = arg;
 
     if (run != NULL) {
         pipelines_track_run(x->node, run);
-        entry_work(x, run);
-        triggers_after_take(x->node, run, x->earlier);
+        process_outbox_entry(x, run);
+        triggers_after_load_outbox(x->node, run, x->earlier);
     }
     entry_release(x);
 }
@@ -763,7 +769,7 @@ static void on_named(void *arg, const struct run *run)
 static void entry_take(struct node *n, const struct run *run, const struct run_outbox_entry *entry,
                        bool earlier)
 {
-    struct triggers_after *a = own(n);
+    struct triggers_after *a = get_after_state(n);
     struct run_outbox_entry named[TRIGGERS_AFTER_ENTRIES_MAX];
     struct open_entry *x = base_open(&n->scope, sizeof *x, NULL);
     unsigned hidden = 0;
@@ -774,8 +780,8 @@ static void entry_take(struct node *n, const struct run *run, const struct run_o
                               .entry = *entry,
                               .users = 1,
                               .earlier = earlier };
-    const bool is_taken = map_get(a->entries, entry_key(x)) != NULL;
-    if (is_taken || map_add(a->entries, entry_key(x), x) != 0) {
+    const bool is_taken = map_get(a->entries, get_entry_key(x)) != NULL;
+    if (is_taken || map_add(a->entries, get_entry_key(x), x) != 0) {
         a->has_more = a->has_more || !is_taken;
         if (!is_taken && log_limit_ok(&a->limit, loop_now_ms(n->loop), &hidden)) {
             log_error("the jobs after a run of '%s' are started later: %d others wait already",
@@ -790,20 +796,21 @@ static void entry_take(struct node *n, const struct run *run, const struct run_o
     }
     /* A run that ended before the documents were loaded gets its per-job entries now. */
     const size_t len = entry->kind == RUN_OUTBOX_AFTER && !has_own_entry(run, entry->attempt, NULL)
-                           ? entries_for(n, run, entry, named)
+                           ? make_outbox_entries(n, run, entry, named)
                            : 0;
     if (len != 0) {
-        triggers_outbox_change(n, scope_of(x), run->id, JOB_OUTBOX_ADD, named, len, on_named, x);
+        triggers_outbox_change(n, scope_of(x), run->id, JOB_OUTBOX_ADD, named, len,
+                               on_followers_recorded, x);
         return;
     }
-    entry_work(x, run);
+    process_outbox_entry(x, run);
     entry_release(x);
 }
 
-void triggers_after_take(struct node *n, const struct run *run, bool earlier)
+void triggers_after_load_outbox(struct node *n, const struct run *run, bool earlier)
 {
     if (!n->triggers->loaded || n->closing) {
-        return; /* take_up() finds the run in the store later */
+        return; /* scan_open_outboxes() finds the run in the store later */
     }
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *entry = &run->outbox.entries[i];
@@ -812,7 +819,7 @@ void triggers_after_take(struct node *n, const struct run *run, bool earlier)
             entry_take(n, run, entry, earlier);
         }
     }
-    pump(n);
+    begin_ready_firings(n);
 }
 
 void triggers_after_restart(struct node *n, const struct run *step, answer_run_fn *fn, void *arg)
@@ -835,8 +842,8 @@ void triggers_after_restart(struct node *n, const struct run *step, answer_run_f
     f->retry->fn.run = fn;
     f->role = RUN_ROLE_JOIN; /* also after one job: the input comes from the newest steps */
     f->step = place;
-    follow(f);
-    pump(n);
+    queue_follower(f);
+    begin_ready_firings(n);
 }
 
 /* Starts a fan-in's job after a row from another node has shown that all its jobs have ended, and
@@ -845,7 +852,7 @@ static void fan_start(struct node *n, const struct triggers_follower *start)
 {
     struct following *f = NULL;
 
-    LIST_EACH (l, &own(n)->counted) {
+    LIST_EACH (l, &get_after_state(n)->counted) {
         struct following *counted = LIST_ITEM(l, struct following, link);
         if (ulid_eq(counted->what.run, start->run) && counted->what.place == start->place &&
             strcmp(counted->what.job, start->job) == 0) {
@@ -855,44 +862,44 @@ static void fan_start(struct node *n, const struct triggers_follower *start)
     f = f != NULL ? f : following_new(n, start, NULL);
     f->role = RUN_ROLE_ROUND;
     memcpy(f->what.key, start->key, sizeof f->what.key);
-    follow(f);
-    pump(n);
+    queue_follower(f);
+    begin_ready_firings(n);
 }
 
-void triggers_after_row(void *arg, const struct table_row_view *row,
-                        const struct table_row_view *old)
+void triggers_after_on_row(void *arg, const struct table_row_view *row,
+                           const struct table_row_view *old)
 {
     struct node *n = arg;
     struct triggers_follower start;
     size_t place = 0;
     const struct trigger_entry *x = row != NULL && n->triggers->loaded && !n->triggers->recording
-                                        ? triggers_fan_of_row(n, row->key, &place)
+                                        ? triggers_fan_find_by_row(n, row->key, &place)
                                         : NULL;
 
-    if (x != NULL && triggers_fan_all_came(n, x, place, &start)) {
+    if (x != NULL && triggers_fan_complete_round(n, x, place, &start)) {
         fan_start(n, &start);
     } else if (x != NULL) {
-        fan_sweep(n, x, x->name, place);
+        release_uncounted_entries(n, x, x->name, place);
     }
 }
 
 /* ---- documents ---- */
 
 /* Discards the counted runs of each fan-in that was removed or now waits for something else. */
-static void changed(struct node *n, const struct trigger_entry *before,
-                    const struct trigger_entry *now)
+static void on_job_changed(struct node *n, const struct trigger_entry *before,
+                           const struct trigger_entry *now)
 {
     for (size_t i = 0; before != NULL && i < before->set->after_len; i++) {
         const struct trigger_after *a = &before->set->after[i];
         const struct trigger_after *b = now != NULL ? trigger_after_find(now->set, a->place) : NULL;
         if (a->jobs_len > 1 && (b == NULL || !trigger_after_same(a, b))) {
             triggers_fan_drop(n, before, a->place);
-            fan_sweep(n, NULL, before->name, a->place);
+            release_uncounted_entries(n, NULL, before->name, a->place);
         }
     }
 }
 
-static const char *text(const void *item, size_t k, bool *ret_pattern)
+static const char *get_index_text(const void *item, size_t k, bool *ret_pattern)
 {
     const struct trigger_after *a = item;
 
@@ -902,21 +909,21 @@ static const char *text(const void *item, size_t k, bool *ret_pattern)
 
 /* ---- startup and shutdown ---- */
 
-static void on_fitness(struct node *n)
+static void on_fitness_changed(struct node *n)
 {
-    count_held(own(n));
-    pump(n);
+    count_held_entries(get_after_state(n));
+    begin_ready_firings(n);
 }
 
-static bool on_open(struct node *n, const struct run *run)
+static bool on_open_outbox(struct node *n, const struct run *run)
 {
-    triggers_after_take(n, run, true);
+    triggers_after_load_outbox(n, run, true);
     return true;
 }
 
-static void take_up(struct node *n)
+static void scan_open_outboxes(struct node *n)
 {
-    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, NULL);
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_open_outbox, NULL);
 }
 
 static void entries_release(void *p)
@@ -924,7 +931,7 @@ static void entries_release(void *p)
     map_release(p);
 }
 
-static int start(struct node *n, void *arg, struct err *e)
+static int start_after_triggers(struct node *n, void *arg, struct err *e)
 {
     struct triggers_after *a = arg;
 
@@ -948,11 +955,11 @@ const struct trigger_kind triggers_kind_after = {
     .forget = trigger_forget_after,
     .check = triggers_check_circles,
     .own_size = sizeof(struct triggers_after),
-    .start = start,
-    .loaded = take_up,
-    .fitness = on_fitness,
-    .changed = changed,
-    .text = text,
+    .start = start_after_triggers,
+    .loaded = scan_open_outboxes,
+    .fitness = on_fitness_changed,
+    .changed = on_job_changed,
+    .text = get_index_text,
     .list = triggers_after_list,
     .test = triggers_after_test,
 };

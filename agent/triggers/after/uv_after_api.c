@@ -48,7 +48,7 @@ void triggers_after_test(const struct triggers_one *t, const struct triggers_inp
                                       : str_eqs(state, "missed")  ? TRIGGER_AFTER_MISSED
                                                                   : TRIGGER_AFTER_FAILED;
     const bool end = trigger_after_wants(a, a->jobs[0], how);
-    triggers_verdict(
+    triggers_write_verdict(
         w, t, named && end && state.n != 0,
         state.n == 0 ? "the input must give the other job's final state: {\"state\": \"succeeded\"}"
         : !named     ? "the trigger does not follow that job"

@@ -256,7 +256,7 @@ static void evaluate_condition(void *p)
     }
 }
 
-static void copying_release(void *p)
+static void release_copy_job(void *p)
 {
     struct copying *job = p;
 
@@ -277,7 +277,7 @@ static void report_error(struct making *m, int rc, const char *action)
     m->fn(m->arg);
 }
 
-static void report_lack(struct making *m, int rc, struct ulid run, const char *what)
+static void report_missing_input(struct making *m, int rc, struct ulid run, const char *what)
 {
     char id[ULID_TEXT_CAP];
 
@@ -299,9 +299,9 @@ static void report_size(struct making *m, uint64_t bytes)
 }
 
 static void fetch_part(struct making *m);
-static void on_evaluated(void *arg);
+static void on_condition_evaluated(void *arg);
 
-static void on_copied(void *arg)
+static void on_parts_copied(void *arg)
 {
     struct making *m = arg;
     struct copying *job = m->job;
@@ -312,11 +312,11 @@ static void on_copied(void *arg)
         m->fetch_error.code = 0;
         fetch_part(m);
     } else if (job->input.error.code == -ENODATA) {
-        report_lack(m, -ENODATA, get_part(job).run, err_text(&job->input.error));
+        report_missing_input(m, -ENODATA, get_part(job).run, err_text(&job->input.error));
     } else if (job->rc != 0) {
         report_error(m, job->rc, "copy the payload");
     } else if (job->input.form == TRIGGER_INPUT_VALUES) {
-        SCOPE_WORK(&m->job, evaluate_condition, on_evaluated, m);
+        SCOPE_WORK(&m->job, evaluate_condition, on_condition_evaluated, m);
     } else if (job->input.items > RUN_BATCH_MAX) {
         report_limit(m, job->input.items, "items are more than a batch may have", RUN_BATCH_MAX);
     } else if (job->bytes > job->bytes_max) {
@@ -327,12 +327,12 @@ static void on_copied(void *arg)
     }
 }
 
-static void on_fetched(void *arg, int rc, const char *why)
+static void on_part_fetched(void *arg, int rc, const char *why)
 {
     struct making *m = arg;
 
     if (rc == 0) {
-        SCOPE_WORK(&m->job, copy_parts, on_copied, m);
+        SCOPE_WORK(&m->job, copy_parts, on_parts_copied, m);
         return;
     }
     if (rc != -ENOENT && m->fetch_error.code != -EAGAIN) {
@@ -357,16 +357,16 @@ static void fetch_part(struct making *m)
                        job->files ? "files" : "stdout", base_id_text(part.run, id), part.attempt,
                        part.bytes);
         (void)peer_fetch_start(m->node, scope_of(m), peer->name, target, m->spool_dir, job->fetched,
-                               part.bytes, on_fetched, m);
+                               part.bytes, on_part_fetched, m);
     } else if (m->holders.missing != 0) {
         m->result.awaited = m->fetch_error.code == 0 ? m->holders.awaited : 0;
-        report_lack(m, -EAGAIN, part.run, "its result is on a node that is missing");
+        report_missing_input(m, -EAGAIN, part.run, "its result is on a node that is missing");
     } else if (m->fetch_error.code != 0) {
-        report_lack(m, m->fetch_error.code, part.run, err_text(&m->fetch_error));
+        report_missing_input(m, m->fetch_error.code, part.run, err_text(&m->fetch_error));
     } else {
-        report_lack(m, -ENODATA, part.run,
-                    job->files ? "its files are lost or incomplete"
-                               : "its output is lost or incomplete");
+        report_missing_input(m, -ENODATA, part.run,
+                             job->files ? "its files are lost or incomplete"
+                                        : "its output is lost or incomplete");
     }
 }
 
@@ -389,7 +389,7 @@ static void begin_pass(struct making *m, enum trigger_input_form form)
     trigger_input_release(&m->job->input);
     trigger_input_init(&m->job->input, form, m->job->sources_len > 1, &m->rules);
     m->job->source = 0;
-    SCOPE_WORK(&m->job, copy_parts, on_copied, m);
+    SCOPE_WORK(&m->job, copy_parts, on_parts_copied, m);
 }
 
 static void begin_payload(struct making *m)
@@ -412,7 +412,7 @@ static void begin_payload(struct making *m)
     }
 }
 
-static void on_evaluated(void *arg)
+static void on_condition_evaluated(void *arg)
 {
     struct making *m = arg;
 
@@ -432,8 +432,8 @@ static void begin_condition(struct making *m)
 {
     if (m->job->when == NULL) {
         begin_payload(m);
-    } else if (!trigger_when_reads(m->job->when, WHEN_PAYLOAD)) {
-        SCOPE_WORK(&m->job, evaluate_condition, on_evaluated, m);
+    } else if (!trigger_when_reads_variable(m->job->when, WHEN_PAYLOAD)) {
+        SCOPE_WORK(&m->job, evaluate_condition, on_condition_evaluated, m);
     } else if (sum_bytes(m->job) > TRIGGER_INPUT_VALUES_MAX) {
         report_limit(m, sum_bytes(m->job), "bytes of output are more than \"when\" may read",
                      TRIGGER_INPUT_VALUES_MAX);
@@ -461,7 +461,7 @@ static void on_batch_listed(void *arg, const struct err *e, uint32_t awaited)
 
     m->result.awaited = awaited;
     if (e->code != 0) {
-        report_lack(m, e->code, get_source(m->job)->record.id, err_text(e));
+        report_missing_input(m, e->code, get_source(m->job)->record.id, err_text(e));
     } else {
         continue_with_next_source(m);
     }
@@ -485,7 +485,7 @@ static void list_parts(struct making *m)
     }
 }
 
-static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_attempts_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct making *m = arg;
     struct source *s = get_source(m->job);
@@ -501,11 +501,12 @@ static void on_attempts(void *arg, int status, const struct run *runs, size_t le
             return;
         }
     }
-    report_lack(m, -ENODATA, s->record.id, "its record is gone");
+    report_missing_input(m, -ENODATA, s->record.id, "its record is gone");
 }
 
 /* Continues with the source's record. `spec` is its document, or NULL. */
-static void on_document(void *arg, int status, const struct job *spec, bool created, bool changed)
+static void on_document_read(void *arg, int status, const struct job *spec, bool created,
+                             bool changed)
 {
     struct making *m = arg;
     const struct source *s = get_source(m->job);
@@ -517,37 +518,39 @@ static void on_document(void *arg, int status, const struct job *spec, bool crea
     if (s->record.attempt == s->attempt) {
         list_parts(m);
     } else if (run_is_batch(&s->record)) {
-        report_lack(m, -ENODATA, s->record.id, "this batch was retried before its output was read");
+        report_missing_input(m, -ENODATA, s->record.id,
+                             "this batch was retried before its output was read");
     } else { /* a user has retried the run since it ended */
-        base_asked(job_store_attempts(m->node->store, scope_of(m), s->record.id, on_attempts, m));
+        base_asked(
+            job_store_attempts(m->node->store, scope_of(m), s->record.id, on_attempts_read, m));
     }
 }
 
-static void on_source(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_source_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct making *m = arg;
     struct source *s = get_source(m->job);
 
     if (status == 0) {
         s->record = s->has_record ? s->record : *run;
-        on_document(m, 0, spec, false, false);
+        on_document_read(m, 0, spec, false, false);
     } else if (s->has_record) {
         base_asked(job_store_get_job(m->node->store, scope_of(m), str_of(s->record.job),
-                                     s->record.revision, on_document, m));
+                                     s->record.revision, on_document_read, m));
     } else {
-        on_attempts(m, status, NULL, 0, false);
+        on_attempts_read(m, status, NULL, 0, false);
     }
 }
 
 static void read_source(struct making *m)
 {
     base_asked(job_store_get_run(m->node->store, scope_of(m), get_source(m->job)->record.id,
-                                 on_source, m));
+                                 on_source_read, m));
 }
 
 /* ---- functions for uv_after.c ---- */
 
-static void making_release(void *p)
+static void release_payload_builder(void *p)
 {
     const struct making *m = p;
 
@@ -575,9 +578,9 @@ struct triggers_payload *triggers_payload_make(struct node *n, struct scope *sco
                                                void (*fn)(void *arg), void *arg)
 {
     const struct trigger_after *a = args->after;
-    struct making *m = base_open(scope, sizeof *m, making_release);
-    struct copying *job =
-        base_alloc(scope_of(m), sizeof *job + a->jobs_len * sizeof(struct source), copying_release);
+    struct making *m = base_open(scope, sizeof *m, release_payload_builder);
+    struct copying *job = base_alloc(scope_of(m), sizeof *job + a->jobs_len * sizeof(struct source),
+                                     release_copy_job);
 
     *m = (struct making){ .node = n,
                           .spool_dir = n->dirs.spool,
@@ -614,7 +617,7 @@ bool triggers_payload_is_needed(const struct trigger_after *after)
     return after->payload || after->when != NULL;
 }
 
-void triggers_payload_give(struct triggers_payload *payload, struct runs_submit_args *submit)
+void triggers_payload_attach(struct triggers_payload *payload, struct runs_submit_args *submit)
 {
     struct making *m = (struct making *)payload;
 

@@ -37,7 +37,7 @@ struct ends {
     char over[OVER_CAP + PAST_CAP];
 };
 
-static char *end_text(struct ulid run, char dst[END_CAP])
+static char *format_end(struct ulid run, char dst[END_CAP])
 {
     dst[0] = ' ';
     ulid_format(run, dst + 1);
@@ -46,16 +46,16 @@ static char *end_text(struct ulid run, char dst[END_CAP])
 
 /* Finds a run in e->over, among those for which the fan-in has already fired, or returns NULL. A
  * run counts once, however often it is retried. */
-static const char *over_at(const struct ends *e, struct ulid run)
+static const char *find_fired_run(const struct ends *e, struct ulid run)
 {
     char text[END_CAP];
 
-    return strstr(e->over, end_text(run, text));
+    return strstr(e->over, format_end(run, text));
 }
 
 /* Returns the ids of all runs that fired the fan-in together with the one at `at`, a result of
- * over_at(). */
-static struct str round_at(const struct ends *e, const char *at)
+ * find_fired_run(). */
+static struct str get_round_run_ids(const struct ends *e, const char *at)
 {
     while (at != e->over && at[-1] != ';') {
         at--;
@@ -79,8 +79,8 @@ void triggers_follower_name(const struct trigger_entry *x, size_t place, const c
                    base_id_text(f->run, id), retries);
 }
 
-static struct str row_key(char dst[TRIGGERS_KEY_CAP], const struct trigger_entry *x, size_t place,
-                          size_t k)
+static struct str format_row_key(char dst[TRIGGERS_KEY_CAP], const struct trigger_entry *x,
+                                 size_t place, size_t k)
 {
     (void)snprintf(dst, TRIGGERS_KEY_CAP, "%s/after:%zu:%zu", x->name, place, k);
     return str_of(dst);
@@ -91,7 +91,8 @@ static bool row_get(const struct node *n, const struct trigger_entry *x, size_t 
 {
     char key[TRIGGERS_KEY_CAP];
 
-    if (!table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), row_key(key, x, place, k), row)) {
+    if (!table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), format_row_key(key, x, place, k),
+                   row)) {
         return false;
     }
     e->ours[k] = str_eqs(row->writer, n->settings.node.name);
@@ -105,7 +106,7 @@ static void row_put(struct node *n, const struct trigger_entry *x, size_t place,
     struct err err = { 0 };
 
     n->triggers->recording = true;
-    if (triggers_after_write(n, row_key(key, x, place, k), str_of(value), &err) != 0) {
+    if (triggers_after_write(n, format_row_key(key, x, place, k), str_of(value), &err) != 0) {
         log_warn("cannot store which runs job '%s' still waits for: %s", x->name, err_text(&err));
     }
     n->triggers->recording = false;
@@ -129,7 +130,7 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
         struct triggers_follower *o = &e->v[k];
         if (!row_get(n, x, place, a->rows[k], e, &row) ||
             ulid_parse(str_slice(row.value, 1, ULID_TEXT_LEN), &o->run) != 0 ||
-            over_at(e, o->run) != NULL) {
+            find_fired_run(e, o->run) != NULL) {
             continue;
         }
         o->end = a->on != TRIGGER_AFTER_ENDED ? a->on : TRIGGER_AFTER_SUCCEEDED;
@@ -146,7 +147,7 @@ static void ends_read(const struct node *n, const struct trigger_entry *x, size_
 /* Sets f->key, the idempotency key of the run that the fan-in starts; `over` lists the ids of the
  * runs that it waited for. After an outage two nodes may each believe that they have the latest of
  * those. Both derive the key from the lowest id, so the job starts once. */
-static void name_start(struct str over, struct triggers_follower *f)
+static void make_start_key(struct str over, struct triggers_follower *f)
 {
     struct str lowest = { 0 };
     struct str id;
@@ -162,8 +163,8 @@ static void name_start(struct str over, struct triggers_follower *f)
 /* Writes the row that lists the runs of the fan-in's earlier firings, dropping the oldest if it is
  * full. The row is needed because an ended run can be reported again after the firing: its node
  * died before it marked the outbox entry, or two nodes each ended the run. */
-static void past_put(struct node *n, const struct trigger_entry *x, size_t place,
-                     const struct ends *e)
+static void store_fired_round(struct node *n, const struct trigger_entry *x, size_t place,
+                              const struct ends *e)
 {
     struct str rest = str_of(e->over);
     struct str round;
@@ -180,8 +181,8 @@ static void past_put(struct node *n, const struct trigger_entry *x, size_t place
     }
 }
 
-bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t place,
-                           struct triggers_follower *ret)
+bool triggers_fan_complete_round(struct node *n, const struct trigger_entry *x, size_t place,
+                                 struct triggers_follower *ret)
 {
     AUTO_BUF struct buf over = BUF_INIT(OVER_CAP);
     const struct trigger_after *a = trigger_after_find(x->set, place);
@@ -194,34 +195,35 @@ bool triggers_fan_all_came(struct node *n, const struct trigger_entry *x, size_t
         return false;
     }
     for (size_t i = 0; i < len; i++) {
-        (void)buf_adds(&over, end_text(e.v[(e.last + i) % len].run, text));
+        (void)buf_adds(&over, format_end(e.v[(e.last + i) % len].run, text));
     }
     *ret = e.v[e.last];
-    name_start(buf_str(&over), ret);
-    past_put(n, x, place, &e);
+    make_start_key(buf_str(&over), ret);
+    store_fired_round(n, x, place, &e);
     row_put(n, x, place, OVER, buf_cstr(&over));
     return true;
 }
 
 /* Sets the idempotency key f->key for a run that was the last one its fan-in waited for. If the
  * rows no longer list that run, f->key stays as it is, derived from the run's own id. */
-void triggers_fan_completed(struct node *n, const struct trigger_entry *x,
-                            struct triggers_follower *f)
+void triggers_fan_set_start_key(struct node *n, const struct trigger_entry *x,
+                                struct triggers_follower *f)
 {
     struct triggers_follower start;
     struct ends e;
 
     ends_read(n, x, f->place, &e);
-    const char *over = over_at(&e, f->run);
+    const char *over = find_fired_run(&e, f->run);
     if (over != NULL) {
-        name_start(round_at(&e, over), f);
-    } else if (triggers_fan_counts(n, x, f) && triggers_fan_all_came(n, x, f->place, &start)) {
+        make_start_key(get_round_run_ids(&e, over), f);
+    } else if (triggers_fan_counts_run(n, x, f) &&
+               triggers_fan_complete_round(n, x, f->place, &start)) {
         memcpy(f->key, start.key, sizeof f->key);
     }
 }
 
-bool triggers_fan_counts(const struct node *n, const struct trigger_entry *x,
-                         const struct triggers_follower *f)
+bool triggers_fan_counts_run(const struct node *n, const struct trigger_entry *x,
+                             const struct triggers_follower *f)
 {
     struct ends e;
 
@@ -243,17 +245,17 @@ uint64_t triggers_fan_read_counted(const struct node *n, const struct trigger_en
     return e.count.seen;
 }
 
-bool triggers_fan_knows(const struct node *n, const struct trigger_entry *x,
-                        const struct triggers_follower *f)
+bool triggers_fan_has_seen_run(const struct node *n, const struct trigger_entry *x,
+                               const struct triggers_follower *f)
 {
     struct ends e;
 
     ends_read(n, x, f->place, &e);
-    return over_at(&e, f->run) != NULL || triggers_fan_counts(n, x, f);
+    return find_fired_run(&e, f->run) != NULL || triggers_fan_counts_run(n, x, f);
 }
 
-enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger_entry *x,
-                                            struct triggers_follower *f, bool earlier)
+enum triggers_fan_verdict triggers_fan_record_end(struct node *n, const struct trigger_entry *x,
+                                                  struct triggers_follower *f, bool earlier)
 {
     const struct trigger_after *a = trigger_after_find(x->set, f->place);
     struct triggers_follower start;
@@ -262,12 +264,13 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
     struct ends e;
 
     ends_read(n, x, f->place, &e);
-    const char *over = over_at(&e, f->run);
+    const char *over = find_fired_run(&e, f->run);
     /* The fan-in has already fired, and this run, the last one that it waited for, is reported
      * again. Submit the job again with the same idempotency key: the run's node may have died
      * between recording the firing and starting the job. */
-    if (over != NULL && round_at(&e, over).p == over && (earlier || f->user_retries == 0)) {
-        name_start(round_at(&e, over), f);
+    if (over != NULL && get_round_run_ids(&e, over).p == over &&
+        (earlier || f->user_retries == 0)) {
+        make_start_key(get_round_run_ids(&e, over), f);
         return TRIGGERS_FAN_START;
     }
     bool is_late = over != NULL;
@@ -285,21 +288,21 @@ enum triggers_fan_verdict triggers_fan_came(struct node *n, const struct trigger
     /* The value includes this node's name, because the table ignores a write of an unchanged value.
      * So a node that has adopted the run becomes the row's writer, and starts the job in place of
      * the former owner. */
-    (void)snprintf(value, sizeof value, "%s %s", end_text(f->run, text), n->settings.node.name);
+    (void)snprintf(value, sizeof value, "%s %s", format_end(f->run, text), n->settings.node.name);
     for (size_t k = 0; k < a->jobs_len; k++) {
         if (strcmp(a->jobs[k], f->prior) == 0) {
             row_put(n, x, f->place, a->rows[k], value);
         }
     }
-    if (!triggers_fan_all_came(n, x, f->place, &start)) {
+    if (!triggers_fan_complete_round(n, x, f->place, &start)) {
         return TRIGGERS_FAN_COUNTED;
     }
     memcpy(f->key, start.key, sizeof f->key);
     return TRIGGERS_FAN_START;
 }
 
-const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str key,
-                                                size_t *ret_place)
+const struct trigger_entry *triggers_fan_find_by_row(const struct node *n, struct str key,
+                                                     size_t *ret_place)
 {
     struct str job;
     struct str text;
@@ -309,7 +312,7 @@ const struct trigger_entry *triggers_fan_of_row(const struct node *n, struct str
         !str_split(&key, ':', &text) || str_u64(text, &place) != 0) {
         return NULL;
     }
-    const struct trigger_entry *x = triggers_entry(n, job);
+    const struct trigger_entry *x = triggers_find_entry(n, job);
     const struct trigger_after *a = x != NULL ? trigger_after_find(x->set, place) : NULL;
     if (a == NULL || a->jobs_len == 1) {
         return NULL;
@@ -323,6 +326,7 @@ void triggers_fan_drop(struct node *n, const struct trigger_entry *x, size_t pla
     char key[TRIGGERS_KEY_CAP];
 
     for (size_t k = 0; k <= PAST; k++) {
-        (void)table_remove(n->table, TABLE_SCHEDULE, row_key(key, x, place, k), NULL, NULL, NULL);
+        (void)table_remove(n->table, TABLE_SCHEDULE, format_row_key(key, x, place, k), NULL, NULL,
+                           NULL);
     }
 }

@@ -10,7 +10,8 @@ enum { ORIGINS_MAX = 64 }; /* the nearest preceding jobs that are tried as the o
 
 /* Returns true if job is `start`. Also queues the job for the search, unless this search has
  * visited it. */
-static bool look_behind(struct triggers *t, const char *job, const char *start, struct list *behind)
+static bool visit_preceding_job(struct triggers *t, const char *job, const char *start,
+                                struct list *behind)
 {
     struct trigger_entry *x = map_get(&t->jobs, str_of(job));
 
@@ -23,19 +24,19 @@ static bool look_behind(struct triggers *t, const char *job, const char *start, 
 
 /* Does a chain of `after` triggers lead from `job` back to `start`? The search visits each job
  * once, however many chains lead to it. */
-static bool leads_back(struct triggers *t, const char *job, const char *start)
+static bool has_path_to_start(struct triggers *t, const char *job, const char *start)
 {
     struct list behind;
 
     list_init(&behind);
-    bool found = look_behind(t, job, start, &behind);
+    bool found = visit_preceding_job(t, job, start, &behind);
     while (!list_empty(&behind)) {
         struct trigger_entry *x = LIST_ITEM(behind.next, struct trigger_entry, behind);
         list_remove(&x->behind);
         for (size_t i = 0; !found && i < x->set->after_len; i++) {
             const struct trigger_after *a = &x->set->after[i];
             for (size_t k = 0; !found && k < a->jobs_len; k++) {
-                found = look_behind(t, a->jobs[k], start, &behind);
+                found = visit_preceding_job(t, a->jobs[k], start, &behind);
             }
         }
     }
@@ -48,7 +49,7 @@ void triggers_check_circles(struct node *n, const char *job, const struct trigge
     n->triggers->walks++;
     for (size_t i = 0; i < set->after_len; i++) {
         for (size_t k = 0; k < set->after[i].jobs_len; k++) {
-            if (leads_back(n->triggers, set->after[i].jobs[k], job)) {
+            if (has_path_to_start(n->triggers, set->after[i].jobs[k], job)) {
                 char field[64];
                 char detail[160];
                 (void)snprintf(field, sizeof field, "triggers.after[%zu].%s", i,
@@ -68,7 +69,7 @@ void triggers_check_circles(struct node *n, const char *job, const struct trigge
 bool triggers_is_in_circle(struct node *n, const char *prior, const char *job)
 {
     n->triggers->walks++;
-    return leads_back(n->triggers, prior, job);
+    return has_path_to_start(n->triggers, prior, job);
 }
 
 void triggers_report_circles(struct node *n, const struct problem_sink *sink)
@@ -109,7 +110,7 @@ void triggers_report_unknown_jobs(struct node *n, const struct problem_sink *sin
 static const struct list *get_followers(const struct node *n, const char *job)
 {
     static struct list none = { &none, &none };
-    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, job);
+    const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, job);
 
     return g != NULL ? &g->refs : &none;
 }
@@ -129,7 +130,7 @@ bool triggers_is_reached(const struct node *n, const char *origin, const struct 
     const bool may_be_round = a->jobs_len > 1 && !a->payload && a->when == NULL;
 
     for (size_t k = 0; k < a->jobs_len; k++) {
-        const struct trigger_entry *x = triggers_entry(n, str_of(a->jobs[k]));
+        const struct trigger_entry *x = triggers_find_entry(n, str_of(a->jobs[k]));
         if (strcmp(a->jobs[k], origin) != 0 && (x == NULL || x->walk != n->triggers->walks ||
                                                 (may_be_round && count_triggers(x->set) > 1))) {
             return false;
@@ -187,7 +188,7 @@ const char *triggers_find_join_origin(struct node *n, const struct trigger_after
         if (triggers_is_join(n, origins[at], a)) {
             return origins[at];
         }
-        const struct trigger_entry *x = triggers_entry(n, str_of(origins[at]));
+        const struct trigger_entry *x = triggers_find_entry(n, str_of(origins[at]));
         for (size_t i = 0; x != NULL && i < x->set->after_len && len < ORIGINS_MAX; i++) {
             origins[len++] = x->set->after[i].jobs[0];
         }
@@ -231,7 +232,7 @@ bool triggers_has_pipeline_follower(const struct node *n, const char *job)
 
 bool triggers_after_takes_output(const struct node *n, const char *job, bool files)
 {
-    const struct trigger_group *g = triggers_group(n, TRIGGER_AFTER, false, job);
+    const struct trigger_group *g = triggers_find_group(n, TRIGGER_AFTER, false, job);
 
     if (g == NULL) {
         return false;

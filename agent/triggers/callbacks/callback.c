@@ -10,13 +10,13 @@
 
 /* ---- URLs ---- */
 
-static int bad_url(struct err *e, const char *why)
+static int reject_url(struct err *e, const char *why)
 {
     return err_say(e, -EINVAL, "url %s", why);
 }
 
 /* Parses the part of a URL that is HOST, HOST:PORT, [IPv6] or [IPv6]:PORT. */
-static int url_place(struct str place, struct trigger_url *u, struct err *e)
+static int parse_host_port(struct str place, struct trigger_url *u, struct err *e)
 {
     ptrdiff_t colon = str_find(place, ':');
     struct str host = place;
@@ -29,7 +29,7 @@ static int url_place(struct str place, struct trigger_url *u, struct err *e)
         host = end < 0 ? STR("") : str_slice(place, 1, (size_t)end - 1);
         port = end < 0 ? STR("") : str_slice(place, (size_t)end + 1, place.n);
         if (egress_ip6_parse(host, addr) != 0 || (port.n != 0 && port.p[0] != ':')) {
-            return bad_url(e, "has no IPv6 address between its brackets");
+            return reject_url(e, "has no IPv6 address between its brackets");
         }
         port = port.n != 0 ? str_slice(port, 1, port.n) : (struct str){ 0 };
         colon = port.p != NULL ? 0 : -1;
@@ -38,14 +38,14 @@ static int url_place(struct str place, struct trigger_url *u, struct err *e)
         port = str_slice(place, (size_t)colon + 1, place.n);
     }
     if (colon >= 0 && str_u64_in(port, 1, 65535, &number) != 0) {
-        return bad_url(e, "has a port that is not 1 to 65535");
+        return reject_url(e, "has a port that is not 1 to 65535");
     }
     u->port = (uint16_t)number;
     if ((place.n != 0 && place.p[0] == '[') || egress_ip4_parse(host, addr) == 0) {
-        return str_copy(u->host, sizeof u->host, host) == 0 ? 0 : bad_url(e, "is too long");
+        return str_copy(u->host, sizeof u->host, host) == 0 ? 0 : reject_url(e, "is too long");
     }
     if (egress_name_parse(host, u->host, NULL) != 0) {
-        return bad_url(e, "has no host name or address after its scheme");
+        return reject_url(e, "has no host name or address after its scheme");
     }
     return 0;
 }
@@ -61,14 +61,14 @@ int trigger_callback_url(struct str text, struct trigger_url *ret, struct err *e
     }
     for (size_t i = 0; i < text.n; i++) {
         if (text.p[i] <= 0x20 || text.p[i] >= 0x7f || text.p[i] == '"' || text.p[i] == '\\') {
-            return bad_url(
+            return reject_url(
                 e,
                 "may hold printable ASCII only, no blanks, quotes or backslashes (write others as %XX)");
         }
     }
     u.tls = str_starts(text, "https://");
     if (!u.tls && !str_starts(text, "http://")) {
-        return bad_url(e, "has to begin with https:// or http://");
+        return reject_url(e, "has to begin with https:// or http://");
     }
     rest = str_slice(text, u.tls ? 8 : 7, text.n);
     while (at < rest.n && rest.p[at] != '/' && rest.p[at] != '?' && rest.p[at] != '#') {
@@ -77,12 +77,12 @@ int trigger_callback_url(struct str text, struct trigger_url *ret, struct err *e
     struct str place = str_slice(rest, 0, at);
     u.target = str_slice(rest, at, rest.n);
     if (str_find(place, '@') >= 0) {
-        return bad_url(e, "may not hold a user or password");
+        return reject_url(e, "may not hold a user or password");
     }
     if (str_find(u.target, '#') >= 0) {
-        return bad_url(e, "may not hold a fragment (#…)");
+        return reject_url(e, "may not hold a fragment (#…)");
     }
-    int rc = url_place(place, &u, e);
+    int rc = parse_host_port(place, &u, e);
     if (rc == 0) {
         *ret = u;
     }
@@ -91,7 +91,7 @@ int trigger_callback_url(struct str text, struct trigger_url *ret, struct err *e
 
 /* ---- the document ---- */
 
-static int read_on(const struct json *v, unsigned *ret, struct err *e)
+static int read_outcome_filter(const struct json *v, unsigned *ret, struct err *e)
 {
     static const char *const names[] = { "succeeded", "failed", "ended" };
     static const unsigned bits[] = { TRIGGER_CALLBACK_SUCCEEDED, TRIGGER_CALLBACK_FAILED,
@@ -128,8 +128,8 @@ static int read_secret_name(const struct json *v, char dst[TRIGGER_NAME_MAX + 1]
     return str_copy(dst, TRIGGER_NAME_MAX + 1, s);
 }
 
-static int read_one(const struct json *v, struct trigger_callback *c, const char **ret_member,
-                    struct err *e)
+static int read_callback(const struct json *v, struct trigger_callback *c, const char **ret_member,
+                         struct err *e)
 {
     struct trigger_url url;
     struct str s;
@@ -161,7 +161,7 @@ static int read_one(const struct json *v, struct trigger_callback *c, const char
             c->has_format = true;
         } else if (str_eqs(m->key, "on")) {
             *ret_member = "on";
-            rc = read_on(m, &c->on, e);
+            rc = read_outcome_filter(m, &c->on, e);
         } else {
             *ret_member = "";
             return err_say(
@@ -192,7 +192,7 @@ int trigger_callbacks_parse(const struct json *v, struct trigger_callbacks *ret,
         return err_say(e, -EINVAL, "must be an array of at most %d", TRIGGER_CALLBACKS_MAX);
     }
     for (const struct json *m = v->child; m != NULL; m = m->next) {
-        int rc = read_one(m, &ret->items[ret->n], &member, e);
+        int rc = read_callback(m, &ret->items[ret->n], &member, e);
         if (rc != 0) {
             (void)snprintf(field, 64, "callbacks[%zu]%s%s", ret->n, member[0] != '\0' ? "." : "",
                            member);
@@ -283,7 +283,8 @@ struct net {
     uint8_t prefix;
 };
 
-static bool in_any(const struct net *nets, size_t n, enum egress_kind kind, const uint8_t *addr)
+static bool is_in_any_network(const struct net *nets, size_t n, enum egress_kind kind,
+                              const uint8_t *addr)
 {
     for (size_t i = 0; i < n; i++) {
         struct egress_net net = { .kind = (uint8_t)kind, .prefix = nets[i].prefix };
@@ -295,7 +296,7 @@ static bool in_any(const struct net *nets, size_t n, enum egress_kind kind, cons
     return false;
 }
 
-static bool public4(const uint8_t *addr)
+static bool is_public_ipv4(const uint8_t *addr)
 {
     static const struct net closed[] = {
         { { 0 }, 8 },
@@ -316,7 +317,7 @@ static bool public4(const uint8_t *addr)
         { { 240 }, 4 },
     };
 
-    return !in_any(closed, ARRAY_LEN(closed), EGRESS_IP4, addr);
+    return !is_in_any_network(closed, ARRAY_LEN(closed), EGRESS_IP4, addr);
 }
 
 bool trigger_callback_public(enum egress_kind kind, const uint8_t *addr)
@@ -331,14 +332,15 @@ bool trigger_callback_public(enum egress_kind kind, const uint8_t *addr)
     static const struct net mapped = { { [10] = 0xff, [11] = 0xff }, 96 };
 
     if (kind == EGRESS_IP4) {
-        return public4(addr);
+        return is_public_ipv4(addr);
     }
-    if (in_any(&mapped, 1, EGRESS_IP6, addr) || in_any(&nat64, 1, EGRESS_IP6, addr)) {
-        return public4(addr + 12);
+    if (is_in_any_network(&mapped, 1, EGRESS_IP6, addr) ||
+        is_in_any_network(&nat64, 1, EGRESS_IP6, addr)) {
+        return is_public_ipv4(addr + 12);
     }
     if (addr[0] == 0x20 && addr[1] == 0x02) { /* 6to4 */
-        return public4(addr + 2);
+        return is_public_ipv4(addr + 2);
     }
-    return in_any(&global, 1, EGRESS_IP6, addr) &&
-           !in_any(closed, ARRAY_LEN(closed), EGRESS_IP6, addr);
+    return is_in_any_network(&global, 1, EGRESS_IP6, addr) &&
+           !is_in_any_network(closed, ARRAY_LEN(closed), EGRESS_IP6, addr);
 }

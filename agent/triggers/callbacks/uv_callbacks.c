@@ -9,7 +9,7 @@
 
 /* ---- documents ---- */
 
-static int refuse(struct job_problems *problems, const char *field, struct err *e)
+static int report_field_problem(struct job_problems *problems, const char *field, struct err *e)
 {
     job_problem_add(problems, field, err_text(e));
     return job_problems_say(problems, e);
@@ -41,7 +41,7 @@ int callbacks_check(struct node *n, struct job *job, struct job_problems *proble
     if (rc == -ENOMEM) {
         return err_set(e, rc, "callbacks");
     }
-    return rc == 0 ? runs_level_check(n, &needed, e) : refuse(problems, field, e);
+    return rc == 0 ? runs_level_check(n, &needed, e) : report_field_problem(problems, field, e);
 }
 
 int callbacks_add(struct node *n, struct job *job, const char *url, const char *secret,
@@ -52,11 +52,11 @@ int callbacks_add(struct node *n, struct job *job, const char *url, const char *
     size_t had = job->callbacks != NULL ? strlen(job->callbacks) : 0;
 
     if (callbacks_check_url(n, str_of(url), e) != 0) {
-        return refuse(problems, "X-Callback-Url", e);
+        return report_field_problem(problems, "X-Callback-Url", e);
     }
     if (secret[0] != '\0' && !job_name_ok(str_of(secret))) {
         (void)err_say(e, -EINVAL, "must be the name of a secret");
-        return refuse(problems, "X-Callback-Secret", e);
+        return report_field_problem(problems, "X-Callback-Secret", e);
     }
     /* Copy the existing JSON array without its closing bracket, and append the new call-back. */
     (void)buf_add(&text, had > 2 ? job->callbacks : "[", had > 2 ? had - 1 : 1);
@@ -85,7 +85,7 @@ static void trust_release(void *p)
     (void)tls_context_unref(((struct callbacks_trust *)p)->tls);
 }
 
-static void init(struct callbacks *c, struct node *n, uint64_t k0, uint64_t k1)
+static void init_callbacks(struct callbacks *c, struct node *n, uint64_t k0, uint64_t k1)
 {
     c->node = n;
     map_init(&c->ids, CALLBACKS_MAX, k0, k1);
@@ -120,7 +120,7 @@ int callbacks_start(struct node *n, uint64_t k0, uint64_t k1, struct err *e)
         return err_set(e, -ENOMEM, "cannot start the call-backs");
     }
     n->callbacks = c;
-    init(c, n, k0, k1);
+    init_callbacks(c, n, k0, k1);
     if (ca[0] != '\0' && tls_context_of_file(ca, &c->tls, e) != 0) {
         return err_prefix(e, "callbacks.ca_file '%s'", ca);
     }
@@ -147,7 +147,7 @@ void callbacks_free(struct node *n)
         mem_free(d);
     }
     LIST_EACH_SAFE (l, &c->off_list) {
-        callbacks_off_free(c, LIST_ITEM(l, struct callbacks_off, link));
+        callbacks_free_disabled(c, LIST_ITEM(l, struct callbacks_off, link));
     }
     map_release(&c->ids);
     map_release(&c->runs);

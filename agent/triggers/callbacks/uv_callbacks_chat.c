@@ -109,7 +109,7 @@ static void release_test(void *arg)
 
 static bool test_next_receiver(struct test *t);
 
-static void on_tested(void *arg, const char *failure, uint64_t retry_after_s)
+static void on_receiver_tested(void *arg, const char *failure, uint64_t retry_after_s)
 {
     struct test *t = arg;
     struct json_w *w = &t->query->json;
@@ -134,7 +134,7 @@ static bool test_next_receiver(struct test *t)
                 t->query->node, scope_of(t), &t->list.items[t->index],
                 STR("This is a test; nothing has failed. A message looks like this:\n"
                     "Job `example` failed with exit 1. See `agent inspect RUN`"),
-                on_tested, t);
+                on_receiver_tested, t);
             return true;
         }
     }

@@ -20,14 +20,14 @@ int callbacks_parse(const char *text, struct trigger_callbacks *ret, char field[
 
 /* ---- deliveries ---- */
 
-static const char *state_name(unsigned state)
+static const char *get_state_name(unsigned state)
 {
     return run_outbox_state_name((enum run_outbox_state)state);
 }
 
 /* Writes the JSON member "detail", which says why the delivery failed. The outbox stores no
  * message, so after a restart or a failover it is derived from the HTTP status. */
-static void detail_json(const struct callbacks_delivery *d, struct json_w *w)
+static void write_detail_json(const struct callbacks_delivery *d, struct json_w *w)
 {
     const struct run_outbox_entry *e = &d->entry;
     char text[32] = "";
@@ -44,7 +44,7 @@ static void detail_json(const struct callbacks_delivery *d, struct json_w *w)
                                                    : text);
 }
 
-static void delivery_json(const struct callbacks_delivery *d, struct json_w *w)
+static void write_delivery_json(const struct callbacks_delivery *d, struct json_w *w)
 {
     const bool waits = d->entry.state == RUN_OUTBOX_WAITING;
     char type[32];
@@ -62,7 +62,7 @@ static void delivery_json(const struct callbacks_delivery *d, struct json_w *w)
     json_kv_cstr(w, "url", d->url);
     json_kv_bool(w, "signed", d->secret[0] != '\0');
     json_kv_cstr(w, "event", type);
-    json_kv_cstr(w, "state", state_name(d->entry.state));
+    json_kv_cstr(w, "state", get_state_name(d->entry.state));
     json_kv_u64(w, "tries", d->entry.tries);
     json_w_key(w, "status");
     if (d->entry.status != 0) {
@@ -70,14 +70,14 @@ static void delivery_json(const struct callbacks_delivery *d, struct json_w *w)
     } else {
         json_w_null(w);
     }
-    detail_json(d, w);
+    write_detail_json(d, w);
     json_kv_time(w, "created_at", d->entry.ended_us);
     json_kv_time(w, "next_at", waits && d->flight == NULL ? d->entry.at_us : 0);
     json_kv_time(w, "done_at", waits ? 0 : d->entry.at_us);
     json_w_end(w);
 }
 
-static struct str off_key(struct buf *b, const char *job, const char *url)
+static struct str format_disabled_key(struct buf *b, const char *job, const char *url)
 {
     (void)buf_addf(b, "%s\n%s", job, url);
     if (buf_error(b) != 0) {
@@ -86,15 +86,15 @@ static struct str off_key(struct buf *b, const char *job, const char *url)
     return buf_str(b);
 }
 
-struct callbacks_off *callbacks_off_find(const struct callbacks *c, const char *job,
-                                         const char *url)
+struct callbacks_off *callbacks_find_disabled(const struct callbacks *c, const char *job,
+                                              const char *url)
 {
     AUTO_BUF struct buf key = BUF_INIT(TRIGGER_URL_MAX + RUN_JOB_CAP + 2);
 
-    return map_get(&c->offs, off_key(&key, job, url));
+    return map_get(&c->offs, format_disabled_key(&key, job, url));
 }
 
-void callbacks_off_free(struct callbacks *c, struct callbacks_off *o)
+void callbacks_free_disabled(struct callbacks *c, struct callbacks_off *o)
 {
     if (o != NULL) {
         (void)map_remove(&c->offs, str_of(o->key));
@@ -106,19 +106,19 @@ void callbacks_off_free(struct callbacks *c, struct callbacks_off *o)
 
 /* Switches off the delivery's receiver, so that it gets no call-backs for later runs of the job.
  * Does nothing for one-off jobs, which have no later runs. */
-void callbacks_off_set(struct callbacks *c, const struct callbacks_delivery *d)
+void callbacks_disable_receiver(struct callbacks *c, const struct callbacks_delivery *d)
 {
     AUTO_BUF struct buf key = BUF_INIT(TRIGGER_URL_MAX + RUN_JOB_CAP + 2);
 
     if (d->job[0] == '\0' || d->revision == 0) {
         return;
     }
-    callbacks_off_free(c, callbacks_off_find(c, d->job, d->url));
+    callbacks_free_disabled(c, callbacks_find_disabled(c, d->job, d->url));
     if (c->offs.len == CALLBACKS_OFFS_MAX) {
-        callbacks_off_free(c, LIST_ITEM(c->off_list.next, struct callbacks_off, link));
+        callbacks_free_disabled(c, LIST_ITEM(c->off_list.next, struct callbacks_off, link));
     }
     struct callbacks_off *o = mem_zalloc(sizeof *o);
-    (void)off_key(&key, d->job, d->url);
+    (void)format_disabled_key(&key, d->job, d->url);
     if (o == NULL || (o->key = buf_take(&key)) == NULL) {
         base_out_of_memory("a call-back");
     }
@@ -130,7 +130,7 @@ void callbacks_off_set(struct callbacks *c, const struct callbacks_delivery *d)
     list_push_back(&c->off_list, &o->link);
 }
 
-static void on_saved(void *arg, const struct run *run)
+static void on_delivery_saved(void *arg, const struct run *run)
 {
     struct callbacks_delivery *d = arg;
 
@@ -147,7 +147,8 @@ void callbacks_delivery_save(struct callbacks_delivery *d)
     d->dirty = d->saving != NULL;
     if (d->saving == NULL) {
         d->saving = scope_of(base_open(&n->scope, 1, NULL));
-        triggers_outbox_change(n, d->saving, d->run, JOB_OUTBOX_MARK, &d->entry, 1, on_saved, d);
+        triggers_outbox_change(n, d->saving, d->run, JOB_OUTBOX_MARK, &d->entry, 1,
+                               on_delivery_saved, d);
     }
 }
 
@@ -213,8 +214,8 @@ void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, 
     }
 }
 
-void callbacks_delivery_over(struct callbacks *c, struct callbacks_delivery *d,
-                             enum run_outbox_state state)
+void callbacks_delivery_finish(struct callbacks *c, struct callbacks_delivery *d,
+                               enum run_outbox_state state)
 {
     if (d->is_chat && state != RUN_OUTBOX_DELIVERED) {
         callbacks_chat_reopen(c->node, d->job);
@@ -226,15 +227,15 @@ void callbacks_delivery_over(struct callbacks *c, struct callbacks_delivery *d,
     list_remove(&d->link);
     list_push_back(&c->over, &d->link);
     char type[32];
-    (void)snprintf(type, sizeof type, "agent.callback.%s", state_name(state));
+    (void)snprintf(type, sizeof type, "agent.callback.%s", get_state_name(state));
     struct json_w *w = feed_event_begin(c->node, type, d->id, d->job);
     if (w != NULL) {
-        delivery_json(d, w);
+        write_delivery_json(d, w);
         feed_event_end(c->node);
     }
 }
 
-static uint64_t place_of(const struct callbacks *c, const struct trigger_callback *to)
+static uint64_t hash_receiver_host(const struct callbacks *c, const struct trigger_callback *to)
 {
     char text[EGRESS_NAME_CAP + 8];
     struct trigger_url u;
@@ -289,7 +290,7 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     d->run = run->id;
     d->entry = *entry;
     d->revision = run->revision;
-    d->place = place_of(c, to);
+    d->place = hash_receiver_host(c, to);
     d->is_chat = to->is_chat;
     (void)callbacks_delivery_find(c, run->id, entry, d->id);
     (void)str_copy(d->secret, sizeof d->secret, str_of(to->secret));
@@ -309,7 +310,7 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
     return d;
 }
 
-void callbacks_applied(struct node *n, const char *job)
+void callbacks_on_job_applied(struct node *n, const char *job)
 {
     struct callbacks *c = n->callbacks;
 
@@ -317,7 +318,7 @@ void callbacks_applied(struct node *n, const char *job)
         struct callbacks_off *o = LIST_ITEM(l, struct callbacks_off, link);
         size_t len = strlen(job);
         if (strncmp(o->key, job, len) == 0 && o->key[len] == '\n') {
-            callbacks_off_free(c, o);
+            callbacks_free_disabled(c, o);
         }
     }
     /* Change the job's GONE deliveries to FAILED. Otherwise they would switch the receiver off
@@ -350,7 +351,7 @@ void callbacks_deliveries_retain(struct callbacks *c)
 
 /* Orders deliveries for qsort(): the newest run first, so that lists of several nodes can be
  * merged. */
-static int newest_first(const void *a, const void *b)
+static int compare_newest_first(const void *a, const void *b)
 {
     const struct callbacks_delivery *const *x = a;
     const struct callbacks_delivery *const *y = b;
@@ -375,16 +376,16 @@ void callbacks_list(struct node *n, struct str job, struct str state, size_t lim
     }
     while ((d = map_next(&c->ids, &pos)) != NULL) {
         if (run_filter_has_job(job, str_of(d->job)) &&
-            (state.n == 0 || str_eqs(state, state_name(d->entry.state)))) {
+            (state.n == 0 || str_eqs(state, get_state_name(d->entry.state)))) {
             found[len++] = d;
         }
     }
-    qsort(found, len, sizeof(struct callbacks_delivery *), newest_first);
+    qsort(found, len, sizeof(struct callbacks_delivery *), compare_newest_first);
     json_w_init(&w, &q->text, false);
     json_w_obj(&w);
     json_kv_arr(&w, "callbacks");
     for (size_t i = 0; i < len && i < limit; i++) {
-        delivery_json(found[i], &w);
+        write_delivery_json(found[i], &w);
     }
     json_w_end(&w);
     json_kv_bool(&w, "more", len > limit);
@@ -405,10 +406,10 @@ const char *callbacks_job_of(const struct node *n, struct str id)
     return d != NULL ? d->job : "";
 }
 
-bool callbacks_state_ok(struct str state)
+bool callbacks_is_state_name(struct str state)
 {
     for (unsigned i = 0; i < RUN_OUTBOX_STATES; i++) {
-        if (str_eqs(state, state_name(i))) {
+        if (str_eqs(state, get_state_name(i))) {
             return true;
         }
     }
@@ -437,17 +438,17 @@ void callbacks_retry(struct node *n, struct str id, answer_text_fn *fn, void *ar
         return;
     }
     heap_remove(&c->due, &d->due);
-    callbacks_off_free(c, callbacks_off_find(c, d->job, d->url));
+    callbacks_free_disabled(c, callbacks_find_disabled(c, d->job, d->url));
     d->entry.tries = 0;
     callbacks_delivery_wait(c, d, sys_wall_us());
     callbacks_delivery_save(d);
     json_w_init(&w, &q->text, false);
-    delivery_json(d, &w);
+    write_delivery_json(d, &w);
     query_text(q);
-    callbacks_pump_soon(c);
+    callbacks_schedule_sending(c);
 }
 
-void callbacks_metrics(struct node *n, struct buf *out)
+void callbacks_write_metrics(struct node *n, struct buf *out)
 {
     static const char *const classes[] = { "none", "1xx", "2xx", "3xx", "4xx", "5xx" };
     const struct callbacks *c = n->callbacks;
@@ -463,7 +464,7 @@ void callbacks_metrics(struct node *n, struct buf *out)
                    "# TYPE agent_callbacks_total counter\n",
                    waiting);
     for (unsigned i = RUN_OUTBOX_DELIVERED; i < RUN_OUTBOX_STATES; i++) {
-        (void)buf_addf(out, "agent_callbacks_total{state=\"%s\"} %llu\n", state_name(i),
+        (void)buf_addf(out, "agent_callbacks_total{state=\"%s\"} %llu\n", get_state_name(i),
                        (unsigned long long)c->ended_total[i]);
     }
     (void)buf_addf(out,

@@ -134,8 +134,8 @@ struct callbacks_delivery *callbacks_delivery_new(struct callbacks *c, const str
 /* Writes the delivery's entry to the run's outbox. */
 void callbacks_delivery_save(struct callbacks_delivery *d);
 void callbacks_delivery_wait(struct callbacks *c, struct callbacks_delivery *d, int64_t due_us);
-void callbacks_delivery_over(struct callbacks *c, struct callbacks_delivery *d,
-                             enum run_outbox_state state);
+void callbacks_delivery_finish(struct callbacks *c, struct callbacks_delivery *d,
+                               enum run_outbox_state state);
 /* Frees the delivery. It must not be in flight. */
 void callbacks_delivery_forget(struct callbacks_delivery *d);
 /* Parses the text of a document's "callbacks". On -EINVAL, field names the bad member and e has the
@@ -143,10 +143,10 @@ void callbacks_delivery_forget(struct callbacks_delivery *d);
 int callbacks_parse(const char *text, struct trigger_callbacks *ret, char field[64], struct err *e);
 /* Frees the deliveries that finished longer ago than store.retention. */
 void callbacks_deliveries_retain(struct callbacks *c);
-struct callbacks_off *callbacks_off_find(const struct callbacks *c, const char *job,
-                                         const char *url);
-void callbacks_off_set(struct callbacks *c, const struct callbacks_delivery *d);
-void callbacks_off_free(struct callbacks *c, struct callbacks_off *o); /* NULL is fine */
+struct callbacks_off *callbacks_find_disabled(const struct callbacks *c, const char *job,
+                                              const char *url);
+void callbacks_disable_receiver(struct callbacks *c, const struct callbacks_delivery *d);
+void callbacks_free_disabled(struct callbacks *c, struct callbacks_off *o); /* NULL is fine */
 
 /* -- uv_callbacks_url.c -- */
 
@@ -169,6 +169,6 @@ void callbacks_chat_reopen(struct node *n, const char *job);
 
 bool callbacks_may_connect(void *arg, const struct sockaddr *to);
 /* Makes the next loop turn send the due deliveries, as far as the limits allow. */
-void callbacks_pump_soon(struct callbacks *c);
+void callbacks_schedule_sending(struct callbacks *c);
 
 #endif

@@ -18,7 +18,7 @@ struct reading {
 
 /* Parses the document's receivers into a list that the caller frees. The list is empty if the
  * document is gone or invalid. */
-static struct trigger_callbacks *receivers_of(const struct run *run, const struct job *job)
+static struct trigger_callbacks *parse_receivers(const struct run *run, const struct job *job)
 {
     struct trigger_callbacks *list = base_new(sizeof *list, "a call-back");
     char field[64];
@@ -36,9 +36,10 @@ static struct trigger_callbacks *receivers_of(const struct run *run, const struc
 
 /* Copies the outbox entry `end` for each receiver that wants this outcome (success or failure)
  * reported, unless it is a chat that has had enough messages. Returns the number of copies. */
-static size_t entries_for(struct node *n, const struct run *run,
-                          const struct trigger_callbacks *list, const struct run_outbox_entry *end,
-                          struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
+static size_t make_receiver_entries(struct node *n, const struct run *run,
+                                    const struct trigger_callbacks *list,
+                                    const struct run_outbox_entry *end,
+                                    struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
 {
     const unsigned bit =
         end->end == RUN_SUCCEEDED ? TRIGGER_CALLBACK_SUCCEEDED : TRIGGER_CALLBACK_FAILED;
@@ -59,8 +60,8 @@ static size_t entries_for(struct node *n, const struct run *run,
     return len;
 }
 
-size_t callbacks_entries(struct node *n, const struct run *run,
-                         struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
+size_t callbacks_make_entries(struct node *n, const struct run *run,
+                              struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
 {
     const struct run_outbox_entry unread = run_outbox_entry_of(run, RUN_OUTBOX_RECEIVERS, 0);
     struct doc *doc = runs_doc(n, run->id);
@@ -69,8 +70,8 @@ size_t callbacks_entries(struct node *n, const struct run *run,
     if (doc == NULL) {
         ret[len++] = unread;
     } else if (doc->job->callbacks != NULL) {
-        struct trigger_callbacks *list = receivers_of(run, doc->job);
-        len = entries_for(n, run, list, &unread, ret);
+        struct trigger_callbacks *list = parse_receivers(run, doc->job);
+        len = make_receiver_entries(n, run, list, &unread, ret);
         mem_free(list);
     }
     doc_unref(doc);
@@ -79,8 +80,8 @@ size_t callbacks_entries(struct node *n, const struct run *run,
 
 /* ---- runs whose document is in memory ---- */
 
-static void mark(struct callbacks *c, struct ulid id, struct run_outbox_entry entry,
-                 enum run_outbox_state state)
+static void mark_outbox_entry(struct callbacks *c, struct ulid id, struct run_outbox_entry entry,
+                              enum run_outbox_state state)
 {
     entry.state = (uint8_t)state;
     entry.at_us = sys_wall_us();
@@ -94,23 +95,23 @@ struct adding {
     struct run_outbox_entry entry;
 };
 
-static void on_added(void *arg, const struct run *run);
+static void on_receivers_added(void *arg, const struct run *run);
 
 static void add_receivers(struct callbacks *c, const struct run *run,
                           const struct run_outbox_entry *entry,
                           const struct trigger_callbacks *list)
 {
     struct run_outbox_entry entries[TRIGGER_CALLBACKS_MAX];
-    const size_t len = entries_for(c->node, run, list, entry, entries);
+    const size_t len = make_receiver_entries(c->node, run, list, entry, entries);
 
     if (len == 0) {
-        mark(c, run->id, *entry, RUN_OUTBOX_DELIVERED);
+        mark_outbox_entry(c, run->id, *entry, RUN_OUTBOX_DELIVERED);
         return;
     }
     struct adding *x = base_open(&c->node->scope, sizeof *x, NULL);
     *x = (struct adding){ .c = c, .entry = *entry };
-    triggers_outbox_change(c->node, scope_of(x), run->id, JOB_OUTBOX_ADD, entries, len, on_added,
-                           x);
+    triggers_outbox_change(c->node, scope_of(x), run->id, JOB_OUTBOX_ADD, entries, len,
+                           on_receivers_added, x);
 }
 
 static void take_entry(struct callbacks *c, const struct run *run,
@@ -129,7 +130,7 @@ static void take_entry(struct callbacks *c, const struct run *run,
         return;
     }
     c->dropped_total++;
-    mark(c, run->id, *entry, RUN_OUTBOX_FAILED);
+    mark_outbox_entry(c, run->id, *entry, RUN_OUTBOX_FAILED);
     if (!log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
         return;
     }
@@ -142,9 +143,9 @@ static void take_entry(struct callbacks *c, const struct run *run,
     }
 }
 
-static void take(struct callbacks *c, const struct run *run, const struct job *job)
+static void load_run_deliveries(struct callbacks *c, const struct run *run, const struct job *job)
 {
-    struct trigger_callbacks *list = receivers_of(run, job);
+    struct trigger_callbacks *list = parse_receivers(run, job);
 
     for (size_t i = 0; i < run->outbox.len; i++) {
         const struct run_outbox_entry *entry = &run->outbox.entries[i];
@@ -155,12 +156,12 @@ static void take(struct callbacks *c, const struct run *run, const struct job *j
         }
     }
     mem_free(list);
-    callbacks_pump_soon(c);
+    callbacks_schedule_sending(c);
 }
 
 /* ---- after a restart ---- */
 
-static int by_end(const void *a, const void *b)
+static int compare_by_end_time(const void *a, const void *b)
 {
     const struct callbacks_delivery *const *x = a;
     const struct callbacks_delivery *const *y = b;
@@ -173,7 +174,7 @@ static int by_end(const void *a, const void *b)
 
 /* After a restart, works out which receivers are switched off: those whose latest answer was 410
  * Gone. It goes through the finished deliveries, the oldest first. */
-static void replay(struct callbacks *c)
+static void restore_disabled_receivers(struct callbacks *c)
 {
     struct callbacks_delivery **all =
         mem_calloc(c->ids.len + 1, sizeof(struct callbacks_delivery *));
@@ -186,13 +187,13 @@ static void replay(struct callbacks *c)
         all[n++] = LIST_ITEM(l, struct callbacks_delivery, link);
         list_remove(l);
     }
-    qsort(all, n, sizeof(struct callbacks_delivery *), by_end);
+    qsort(all, n, sizeof(struct callbacks_delivery *), compare_by_end_time);
     for (size_t i = 0; i < n; i++) {
         list_push_back(&c->over, &all[i]->link);
         if (all[i]->entry.state == RUN_OUTBOX_GONE) {
-            callbacks_off_set(c, all[i]);
+            callbacks_disable_receiver(c, all[i]);
         } else if (all[i]->entry.state == RUN_OUTBOX_DELIVERED) {
-            callbacks_off_free(c, callbacks_off_find(c, all[i]->job, all[i]->url));
+            callbacks_free_disabled(c, callbacks_find_disabled(c, all[i]->job, all[i]->url));
         }
     }
     mem_free(all);
@@ -202,7 +203,7 @@ static void replay(struct callbacks *c)
 
 static void ask_document(void *arg);
 
-static void read_more(struct callbacks *c)
+static void read_next_documents(struct callbacks *c)
 {
     while (c->reads < READS_MAX && !list_empty(&c->unread)) {
         struct reading *x = LIST_ITEM(c->unread.next, struct reading, link);
@@ -212,40 +213,40 @@ static void read_more(struct callbacks *c)
     }
     if (c->reads == 0 && c->scanned && !c->loaded) {
         c->loaded = true;
-        replay(c);
-        callbacks_pump_soon(c);
+        restore_disabled_receivers(c);
+        callbacks_schedule_sending(c);
     }
 }
 
-static void on_document(void *arg, int status, const struct run *run, const struct job *spec);
+static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec);
 
 static void ask_document(void *arg)
 {
     struct reading *x = arg;
 
-    base_asked(job_store_get_run(x->c->node->store, scope_of(x), x->id, on_document, x));
+    base_asked(job_store_get_run(x->c->node->store, scope_of(x), x->id, on_document_read, x));
 }
 
-static void on_record(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_record_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct reading *x = arg;
 
     (void)scope_end(scope_of(x));
     if (status == 0) {
-        take(x->c, run, spec);
+        load_run_deliveries(x->c, run, spec);
     }
     x->c->reads--;
-    read_more(x->c);
+    read_next_documents(x->c);
 }
 
-static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct reading *x = arg;
     struct callbacks *c = x->c;
     unsigned hidden = 0;
 
     if (status == 0 || status == -ENOENT) {
-        on_record(x, status, run, spec);
+        on_record_read(x, status, run, spec);
         return;
     }
     if (log_limit_ok(&c->limit, loop_now_ms(c->node->loop), &hidden)) {
@@ -253,7 +254,7 @@ static void on_document(void *arg, int status, const struct run *run, const stru
                   status == -EBADMSG ? "" : "; trying again");
     }
     if (status == -EBADMSG) { /* corrupt: read only the record, and mark its entries as failed */
-        base_asked(job_store_get_record(c->node->store, scope_of(x), x->id, on_record, x));
+        base_asked(job_store_get_record(c->node->store, scope_of(x), x->id, on_record_read, x));
     } else {
         scope_timer_start(scope_of(x), &x->again, READ_AGAIN_MS, 0, ask_document, x);
     }
@@ -266,7 +267,7 @@ static void read_document(struct callbacks *c, struct ulid id)
     x->c = c;
     x->id = id;
     list_push_back(&c->unread, &x->link);
-    read_more(c);
+    read_next_documents(c);
 }
 
 static void on_receivers_marked(void *arg, const struct run *run)
@@ -276,7 +277,7 @@ static void on_receivers_marked(void *arg, const struct run *run)
     }
 }
 
-static void on_added(void *arg, const struct run *run)
+static void on_receivers_added(void *arg, const struct run *run)
 {
     struct adding *x = arg;
     struct node *n = x->c->node;
@@ -299,7 +300,7 @@ static bool is_wanted(const struct callbacks *c, const struct run_outbox_entry *
     return entry->kind == RUN_OUTBOX_CALLBACK && c->ids.len < CALLBACKS_MAX;
 }
 
-void callbacks_take(struct node *n, const struct run *run)
+void callbacks_load_outbox(struct node *n, const struct run *run)
 {
     struct callbacks *c = n->callbacks;
     bool wanted = false;
@@ -309,39 +310,39 @@ void callbacks_take(struct node *n, const struct run *run)
     }
     struct doc *doc = wanted ? runs_doc(n, run->id) : NULL;
     if (doc != NULL) {
-        take(c, run, doc->job);
+        load_run_deliveries(c, run, doc->job);
     } else if (wanted) {
         read_document(c, run->id);
     }
     doc_unref(doc);
 }
 
-static bool on_called(struct node *n, const struct run *run)
+static bool on_finished_outbox(struct node *n, const struct run *run)
 {
-    callbacks_take(n, run);
+    callbacks_load_outbox(n, run);
     return ++n->callbacks->called < CALLBACKS_MAX;
 }
 
 static void on_all_scanned(struct node *n)
 {
     n->callbacks->scanned = true;
-    read_more(n->callbacks);
+    read_next_documents(n->callbacks);
 }
 
-static bool on_open(struct node *n, const struct run *run)
+static bool on_open_outbox(struct node *n, const struct run *run)
 {
     /* Resend the outbox to the replicas: the previous process may have ended before they had it. */
     runs_outbox_changed(n, run, true);
-    callbacks_take(n, run);
+    callbacks_load_outbox(n, run);
     return true;
 }
 
 static void on_open_scanned(struct node *n)
 {
-    runs_outbox_scan(n, JOB_OUTBOX_CALLED, on_called, on_all_scanned);
+    runs_outbox_scan(n, JOB_OUTBOX_CALLED, on_finished_outbox, on_all_scanned);
 }
 
 void callbacks_load(struct node *n)
 {
-    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_open, on_open_scanned);
+    runs_outbox_scan(n, JOB_OUTBOX_OPEN, on_open_outbox, on_open_scanned);
 }

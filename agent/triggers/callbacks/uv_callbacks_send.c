@@ -16,28 +16,28 @@ enum {
     TICK_MS = 60 * 1000, /* the timer's longest wait, because the wall clock may jump */
 };
 
-static void pump(struct callbacks *c);
+static void send_due_deliveries(struct callbacks *c);
 
-static void judged(struct callbacks *c, struct callbacks_delivery *d,
-                   const struct callbacks_request *f, bool final)
+static void apply_response_status(struct callbacks *c, struct callbacks_delivery *d,
+                                  const struct callbacks_request *f, bool final)
 {
     enum trigger_callback_verdict verdict = trigger_callback_judge(f->status);
     uint64_t wait_ms = 0;
 
     if (verdict == TRIGGER_CALLBACK_DELIVERED) {
         d->detail[0] = '\0';
-        callbacks_off_free(c, callbacks_off_find(c, d->job, d->url));
-        callbacks_delivery_over(c, d, RUN_OUTBOX_DELIVERED);
+        callbacks_free_disabled(c, callbacks_find_disabled(c, d->job, d->url));
+        callbacks_delivery_finish(c, d, RUN_OUTBOX_DELIVERED);
     } else if (verdict == TRIGGER_CALLBACK_GONE && f->to.url_secret[0] == '\0') {
-        callbacks_off_set(c, d);
-        callbacks_delivery_over(c, d, RUN_OUTBOX_GONE);
+        callbacks_disable_receiver(c, d);
+        callbacks_delivery_finish(c, d, RUN_OUTBOX_GONE);
         log_warn("call-back %s: %s answers 410: it gets no more call-backs of '%s' until the "
                  "job is applied again",
                  d->id, d->url, d->job);
     } else if (final || verdict == TRIGGER_CALLBACK_GONE ||
                !trigger_callback_next(d->entry.tries, sys_random_u64(), f->retry_after_s,
                                       &wait_ms)) {
-        callbacks_delivery_over(c, d, RUN_OUTBOX_FAILED);
+        callbacks_delivery_finish(c, d, RUN_OUTBOX_FAILED);
         log_warn("call-back %s to %s has failed: %s", d->id, d->url, d->detail);
     } else {
         callbacks_delivery_wait(c, d, sys_wall_us() + (int64_t)wait_ms * 1000);
@@ -53,7 +53,7 @@ static void request_end(struct callbacks_request *f)
     f->c->may_unblock = true;
 }
 
-void callbacks_let_go(struct node *n, struct ulid run)
+void callbacks_forget_run(struct node *n, struct ulid run)
 {
     struct callbacks *c = n->callbacks;
     struct callbacks_delivery *d;
@@ -63,12 +63,12 @@ void callbacks_let_go(struct node *n, struct ulid run)
             request_end(d->flight);
         }
         callbacks_delivery_forget(d);
-        callbacks_pump_soon(c);
+        callbacks_schedule_sending(c);
     }
 }
 
 /* Finishes one try. final: do not retry. detail: why the try failed. */
-static void landed(struct callbacks_request *f, bool final, const char *detail)
+static void finish_try(struct callbacks_request *f, bool final, const char *detail)
 {
     struct callbacks *c = f->c;
     struct callbacks_delivery *d = f->d;
@@ -84,14 +84,14 @@ static void landed(struct callbacks_request *f, bool final, const char *detail)
     c->answers_total[f->status >= 100 && f->status < 600 ? f->status / 100 : 0]++;
     (void)str_copy(d->detail, sizeof d->detail,
                    str_slice(str_of(detail), 0, CALLBACKS_DELIVERY_DETAIL_CAP - 1));
-    judged(c, d, f, final);
+    apply_response_status(c, d, f, final);
     log_debug("call-back %s, try %u: %d %s", d->id, d->entry.tries, d->entry.status, d->detail);
     callbacks_delivery_save(d);
     request_end(f);
-    pump(c);
+    send_due_deliveries(c);
 }
 
-static void on_head(void *arg, struct http_call *call, const struct http1_head *head)
+static void on_response_head(void *arg, struct http_call *call, const struct http1_head *head)
 {
     struct callbacks_request *f = arg;
 
@@ -100,7 +100,7 @@ static void on_head(void *arg, struct http_call *call, const struct http1_head *
         (http1_retry_after_ms(http1_header(head, "Retry-After"), sys_wall_us()) + 999) / 1000;
 }
 
-static void on_done(void *arg, struct http_call *call, int rc, int status, const char *why)
+static void on_request_done(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct callbacks_request *f = arg;
     char detail[CALLBACKS_DELIVERY_DETAIL_CAP];
@@ -125,11 +125,11 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
         (void)snprintf(detail, sizeof detail, "%s", why != NULL ? why : err_name(rc));
     }
     /* A forbidden address (-EPERM) is final, because retrying would not help. */
-    landed(f, f->status == 0 && rc == -EPERM, detail);
+    finish_try(f, f->status == 0 && rc == -EPERM, detail);
 }
 
 /* Adds the headers that receivers written for OpenFaaS expect, and the run's trace context. */
-static void headers_of_run(const struct callbacks_request *f, struct http_call *call)
+static void add_run_headers(const struct callbacks_request *f, struct http_call *call)
 {
     const struct run *run = &f->body->run;
     struct run_trace trace;
@@ -157,7 +157,7 @@ static void add_chat_headers(struct http_call *call)
     http_call_header(call, "X-Message", "{{.text}}");
 }
 
-static int sign(struct callbacks_request *f, int64_t now_s, struct buf *out, struct err *e)
+static int sign_request(struct callbacks_request *f, int64_t now_s, struct buf *out, struct err *e)
 {
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     int rc;
@@ -174,12 +174,12 @@ static int sign(struct callbacks_request *f, int64_t now_s, struct buf *out, str
 }
 
 /* The body is ready: signs and sends the request, or ends the try if that is not possible. */
-static void request_go(void *arg)
+static void send_request(void *arg)
 {
     struct callbacks_request *f = arg;
     struct callbacks *c = f->c;
     struct http_call_events events = {
-        .on_head = on_head, .on_done = on_done, .arg = f, .scope = scope_of(f)
+        .on_head = on_response_head, .on_done = on_request_done, .arg = f, .scope = scope_of(f)
     };
     struct http_target to = { .host = f->url.host, .port = f->url.port };
     AUTO_BUF struct buf signature = BUF_INIT(4096);
@@ -189,15 +189,15 @@ static void request_go(void *arg)
     int rc = buf_error(&f->body->text);
 
     if (f->error.code != 0) {
-        landed(f, f->error.code == -EPERM, err_text(&f->error));
+        finish_try(f, f->error.code == -EPERM, err_text(&f->error));
         return;
     }
     if (f->url.tls && c->tls == NULL) {
         rc = err_say(&e, -ENOENT, "no CA certificates for https: %s", err_text(&c->tls_error));
     }
-    rc = rc == 0 ? sign(f, now_s, &signature, &e) : rc;
+    rc = rc == 0 ? sign_request(f, now_s, &signature, &e) : rc;
     if (rc != 0) {
-        landed(f, false, e.code != 0 ? err_text(&e) : err_name(rc));
+        finish_try(f, false, e.code != 0 ? err_text(&e) : err_name(rc));
         return;
     }
     (void)snprintf(target, sizeof target, "%s%.*s",
@@ -219,7 +219,7 @@ static void request_go(void *arg)
         add_chat_headers(call);
     } else {
         http_call_header(call, "Content-Type", "application/cloudevents+json");
-        headers_of_run(f, call);
+        add_run_headers(f, call);
     }
     http_call_body(call, f->body->text.data, f->body->text.len);
     http_call_deadline(call, c->node->settings.callbacks.timeout_ms);
@@ -228,14 +228,14 @@ static void request_go(void *arg)
 
 /* ---- the body ---- */
 
-static void trust_work(void *p)
+static void load_ca_on_pool(void *p)
 {
     struct callbacks_trust *job = p;
 
     (void)tls_context_of_file(job->path, &job->tls, &job->error);
 }
 
-static void trust_read(void *arg)
+static void on_ca_loaded(void *arg)
 {
     struct callbacks *c = arg;
 
@@ -245,7 +245,7 @@ static void trust_read(void *arg)
 
 /* Builds the body, a CloudEvent. Receivers identify an event by source and id, so the source is the
  * run's entry node, whichever node sends. */
-static void body_work(void *p)
+static void build_body_on_pool(void *p)
 {
     struct callbacks_body *job = p;
     char source[RUN_NODE_CAP + 16];
@@ -296,9 +296,9 @@ static void prepare_request(struct callbacks_request *f, struct str message)
         trigger_chat_write_body(&f->body->text, f->url.target, message);
     }
     if (f->url.tls && c->tls == NULL && c->trust != NULL) {
-        SCOPE_WORK_IN(&c->queue, &c->trust, trust_work, trust_read, c);
+        SCOPE_WORK_IN(&c->queue, &c->trust, load_ca_on_pool, on_ca_loaded, c);
     }
-    SCOPE_WORK_IN(&c->queue, &f->body, body_work, request_go, f);
+    SCOPE_WORK_IN(&c->queue, &f->body, build_body_on_pool, send_request, f);
 }
 
 void callbacks_send_chat(struct node *n, struct scope *scope, const struct trigger_callback *to,
@@ -326,7 +326,7 @@ static void body_make(struct callbacks_request *f)
 /* Sets the body's run to the record of the earlier attempt that is being reported, and builds the
  * body. Earlier attempts are not replicated, so after a failover only the outbox entry says how
  * that attempt ended. */
-static void on_attempts(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_attempts_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct callbacks_request *f = arg;
     const struct run_outbox_entry *entry = &f->d->entry;
@@ -347,16 +347,16 @@ static void on_attempts(void *arg, int status, const struct run *runs, size_t le
     body_make(f);
 }
 
-static void on_record(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_record_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct callbacks_request *f = arg;
 
     if (status == -ENOENT) {
-        callbacks_let_go(f->c->node, f->d->run);
+        callbacks_forget_run(f->c->node, f->d->run);
         return;
     }
     if (status != 0) {
-        landed(f, false, "its run could not be read from the store");
+        finish_try(f, false, "its run could not be read from the store");
         return;
     }
     f->body = base_alloc(scope_of(f), sizeof *f->body, body_job_release);
@@ -365,13 +365,14 @@ static void on_record(void *arg, int status, const struct run *run, const struct
     if (run->attempt == f->d->entry.attempt) {
         body_make(f);
     } else { /* a user has retried the run since */
-        base_asked(job_store_attempts(f->c->node->store, scope_of(f), run->id, on_attempts, f));
+        base_asked(
+            job_store_attempts(f->c->node->store, scope_of(f), run->id, on_attempts_read, f));
     }
 }
 
 /* ---- due deliveries ---- */
 
-static unsigned flying_to(const struct callbacks *c, uint64_t place)
+static unsigned count_requests_to_host(const struct callbacks *c, uint64_t place)
 {
     unsigned n = 0;
 
@@ -397,14 +398,14 @@ static void request_begin(struct callbacks *c, struct callbacks_delivery *d)
     } else {
         (void)str_copy(f->to.url, sizeof f->to.url, str_of(d->url));
     }
-    base_asked(job_store_get_record(c->node->store, scope_of(f), d->run, on_record, f));
+    base_asked(job_store_get_record(c->node->store, scope_of(f), d->run, on_record_read, f));
 }
 
 /* Has the delivery's receiver answered 410 for this revision of the job, or for a later one? */
-static bool is_off(const struct callbacks *c, const struct callbacks_delivery *d)
+static bool is_receiver_disabled(const struct callbacks *c, const struct callbacks_delivery *d)
 {
     const struct callbacks_off *o =
-        d->entry.tries == 0 ? callbacks_off_find(c, d->job, d->url) : NULL;
+        d->entry.tries == 0 ? callbacks_find_disabled(c, d->job, d->url) : NULL;
 
     return o != NULL && o->revision >= d->revision;
 }
@@ -412,10 +413,10 @@ static bool is_off(const struct callbacks *c, const struct callbacks_delivery *d
 static void on_timer(void *arg)
 {
     callbacks_deliveries_retain(arg);
-    pump(arg);
+    send_due_deliveries(arg);
 }
 
-void callbacks_pump_soon(struct callbacks *c)
+void callbacks_schedule_sending(struct callbacks *c)
 {
     scope_timer_start(&c->node->scope, &c->timer, 0, 0, on_timer, c);
 }
@@ -445,16 +446,16 @@ enum obstacle { OBSTACLE_NONE, OBSTACLE_HOST, OBSTACLE_TENANT };
  * on requests in flight the delivery has to wait for. */
 static enum obstacle try_delivery(struct callbacks *c, struct callbacks_delivery *d)
 {
-    if (flying_to(c, d->place) >= CALLBACKS_TO_ONE) {
+    if (count_requests_to_host(c, d->place) >= CALLBACKS_TO_ONE) {
         return OBSTACLE_HOST;
     }
     if (!share_take(&c->flying, CALLBACKS_FLYING, &d->flying, d->tenant, 1)) {
         return OBSTACLE_TENANT;
     }
     list_remove(&d->link);
-    if (is_off(c, d)) {
+    if (is_receiver_disabled(c, d)) {
         share_give(&d->flying);
-        callbacks_delivery_over(c, d, RUN_OUTBOX_OFF);
+        callbacks_delivery_finish(c, d, RUN_OUTBOX_OFF);
         callbacks_delivery_save(d);
     } else {
         request_begin(c, d);
@@ -481,7 +482,7 @@ static void send_blocked(struct callbacks *c)
 }
 
 /* Sends the due deliveries, as far as the limits on requests in flight allow. */
-static void pump(struct callbacks *c)
+static void send_due_deliveries(struct callbacks *c)
 {
     int64_t now_us = sys_wall_us();
 
@@ -524,5 +525,5 @@ bool callbacks_may_connect(void *arg, const struct sockaddr *to)
 
 void callbacks_resume(struct node *n)
 {
-    pump(n->callbacks);
+    send_due_deliveries(n->callbacks);
 }

@@ -23,7 +23,7 @@ struct parse {
 
 /* ---- compiling ---- */
 
-static uint16_t fail(struct parse *p, const char *what)
+static uint16_t fail_parse(struct parse *p, const char *what)
 {
     if (p->rc == 0) {
         p->rc =
@@ -32,16 +32,16 @@ static uint16_t fail(struct parse *p, const char *what)
     return NONE;
 }
 
-static uint16_t too_deep(struct parse *p)
+static uint16_t fail_too_deep(struct parse *p)
 {
     _Static_assert(TRIGGER_WHEN_DEPTH_MAX == 16, "the sentence");
-    return fail(p, "too deep (at most 16 levels)");
+    return fail_parse(p, "too deep (at most 16 levels)");
 }
 
 static struct str take_name(struct parse *p);
 
 /* Fails with `expected`, plus a hint if the next token looks like another language's syntax. */
-static uint16_t fail_foreign(struct parse *p, const char *expected)
+static uint16_t fail_with_syntax_hint(struct parse *p, const char *expected)
 {
     struct parse at = *p;
     const char sign = p->p < p->end ? *p->p : '\0';
@@ -52,7 +52,7 @@ static uint16_t fail_foreign(struct parse *p, const char *expected)
     char text[160];
 
     (void)snprintf(text, sizeof text, "%s%s", expected, hint);
-    return fail(p, text);
+    return fail_parse(p, text);
 }
 
 static uint16_t node_new(struct parse *p, enum op op, uint16_t a, uint16_t b)
@@ -61,14 +61,14 @@ static uint16_t node_new(struct parse *p, enum op op, uint16_t a, uint16_t b)
         return NONE;
     }
     if (p->w->n == TRIGGER_WHEN_NODES_MAX) {
-        return fail(p, "too long");
+        return fail_parse(p, "too long");
     }
     struct trigger_when_node *n = &p->w->nodes[p->w->n];
     *n = (struct trigger_when_node){ .op = (uint8_t)op, .a = a, .b = b, .next = NONE };
     return p->w->n++;
 }
 
-static struct trigger_when_node *at(struct parse *p, uint16_t i)
+static struct trigger_when_node *get_node(struct parse *p, uint16_t i)
 {
     return i == NONE ? &p->none : &p->w->nodes[i];
 }
@@ -80,7 +80,7 @@ static void skip_blanks(struct parse *p)
     }
 }
 
-static bool name_char(char c)
+static bool is_name_char(char c)
 {
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' ||
            c == '-';
@@ -107,7 +107,7 @@ static bool take_word(struct parse *p, const char *word)
     if (!take_sign(p, word)) {
         return false;
     }
-    if (p->p < p->end && name_char(*p->p)) {
+    if (p->p < p->end && is_name_char(*p->p)) {
         p->p = from;
         return false;
     }
@@ -131,7 +131,7 @@ static bool take_text(struct parse *p, struct str *ret)
         *p->out++ = *p->p++;
     }
     if (p->p == p->end) {
-        (void)fail(p, "a text without its closing quote");
+        (void)fail_parse(p, "a text without its closing quote");
         return false;
     }
     p->p++;
@@ -143,28 +143,28 @@ static struct str take_name(struct parse *p)
 {
     const char *from = p->p;
 
-    while (p->p < p->end && name_char(*p->p)) {
+    while (p->p < p->end && is_name_char(*p->p)) {
         p->p++;
     }
     return (struct str){ from, (size_t)(p->p - from) };
 }
 
-static uint16_t literal(struct parse *p, struct json value)
+static uint16_t make_literal(struct parse *p, struct json value)
 {
     uint16_t i = node_new(p, OP_LITERAL, NONE, NONE);
 
-    at(p, i)->value = value;
+    get_node(p, i)->value = value;
     return i;
 }
 
-static uint16_t number(struct parse *p)
+static uint16_t parse_number(struct parse *p)
 {
     char text[64];
     size_t n = 0;
     char *stop;
 
     while (p->p < p->end && n + 1 < sizeof text &&
-           (name_char(*p->p) || *p->p == '.' || *p->p == '+')) {
+           (is_name_char(*p->p) || *p->p == '.' || *p->p == '+')) {
         text[n++] = *p->p++;
     }
     text[n] = '\0';
@@ -172,11 +172,11 @@ static uint16_t number(struct parse *p)
     struct json value = { .type = JSON_INT };
     uint64_t whole;
     if (str_i64(digits, &value.u.i) == 0) {
-        return literal(p, value);
+        return make_literal(p, value);
     }
     double d = strtod(text, &stop);
     if (*stop != '\0' || n == 0 || !(d - d == 0)) {
-        return fail(p, "not a number");
+        return fail_parse(p, "not a number");
     }
     value = (struct json){ .type = JSON_REAL, .u.d = d };
     /* Keep the digits of an integer beyond int64_t as text too: a double would lose the last ones.
@@ -185,15 +185,15 @@ static uint16_t number(struct parse *p)
         value.u.text = memcpy(p->out, text, n + 1);
         p->out += n + 1;
     }
-    return literal(p, value);
+    return make_literal(p, value);
 }
 
 static void step_add(struct parse *p, uint16_t *last, enum op op, struct str text, uint16_t index)
 {
     uint16_t i = node_new(p, op, index, NONE);
 
-    at(p, i)->text = text;
-    at(p, *last)->next = i;
+    get_node(p, i)->text = text;
+    get_node(p, *last)->next = i;
     *last = i;
 }
 
@@ -207,7 +207,7 @@ static bool is_compared(const struct parse *p, const char *at)
 }
 
 /* Fails at the column of an unknown variable, and lists the known ones. */
-static uint16_t unknown_name(struct parse *p, struct str name)
+static uint16_t fail_unknown_name(struct parse *p, struct str name)
 {
     const char *hint = trigger_hint_condition(name);
     char known[128] = "";
@@ -230,7 +230,7 @@ static uint16_t unknown_name(struct parse *p, struct str name)
 }
 
 /* Parses a variable and its steps: .member, ['member'] or [0]. */
-static uint16_t path(struct parse *p)
+static uint16_t parse_path(struct parse *p)
 {
     struct str name = take_name(p);
     uint16_t which = 0;
@@ -239,7 +239,7 @@ static uint16_t path(struct parse *p)
         which++;
     }
     if (p->names[which] == NULL) {
-        return unknown_name(p, name);
+        return fail_unknown_name(p, name);
     }
     uint16_t first = node_new(p, OP_PATH, which, NONE);
     uint16_t last = first;
@@ -250,7 +250,7 @@ static uint16_t path(struct parse *p)
             p->p++;
             text = take_name(p);
             if (text.n == 0) {
-                return fail(p, "a member's name is missing after the dot");
+                return fail_parse(p, "a member's name is missing after the dot");
             }
             step_add(p, &last, OP_MEMBER, text, 0);
         } else if (*p->p == '[') {
@@ -260,10 +260,10 @@ static uint16_t path(struct parse *p)
             } else if (str_u64_in(take_name(p), 0, 65534, &index) == 0) {
                 step_add(p, &last, OP_INDEX, (struct str){ 0 }, (uint16_t)index);
             } else {
-                return fail(p, "expected a quoted name or an index inside [ ]");
+                return fail_parse(p, "expected a quoted name or an index inside [ ]");
             }
             if (!take_sign(p, "]")) {
-                return fail(p, "] is missing");
+                return fail_parse(p, "] is missing");
             }
         } else {
             break;
@@ -273,7 +273,7 @@ static uint16_t path(struct parse *p)
 }
 
 /* Parses a JSON pointer such as /member/0. In a token, ~1 stands for / and ~0 for ~. */
-static uint16_t pointer(struct parse *p)
+static uint16_t parse_json_pointer(struct parse *p)
 {
     uint16_t first = node_new(p, OP_PATH, 0, NONE);
     uint16_t last = first;
@@ -293,19 +293,19 @@ static uint16_t pointer(struct parse *p)
     return first;
 }
 
-static uint16_t operand(struct parse *p);
+static uint16_t parse_operand(struct parse *p);
 
 /* Parses the rest of exists(operand) or size(operand). */
-static uint16_t function(struct parse *p, enum op op)
+static uint16_t parse_function_call(struct parse *p, enum op op)
 {
     if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
-        return too_deep(p);
+        return fail_too_deep(p);
     }
     p->depth++;
-    uint16_t inner = operand(p);
+    uint16_t inner = parse_operand(p);
     p->depth--;
     if (p->rc == 0 && !take_sign(p, ")")) {
-        return fail(p, ") is missing");
+        return fail_parse(p, ") is missing");
     }
     return node_new(p, op, inner, NONE);
 }
@@ -315,67 +315,68 @@ static uint16_t operand_read(struct parse *p)
     struct str text = { 0 };
 
     if (p->p == p->end) {
-        return fail(p, "a value is missing at the end");
+        return fail_parse(p, "a value is missing at the end");
     }
     if (take_text(p, &text)) {
-        return literal(p, (struct json){ .type = JSON_STRING, .u.s = text });
+        return make_literal(p, (struct json){ .type = JSON_STRING, .u.s = text });
     }
     if ((*p->p >= '0' && *p->p <= '9') || *p->p == '-' || *p->p == '+') {
-        return number(p);
+        return parse_number(p);
     }
     if (*p->p == '/') {
-        return pointer(p);
+        return parse_json_pointer(p);
     }
     if (take_word(p, "true")) {
-        return literal(p, (struct json){ .type = JSON_BOOL, .u.b = true });
+        return make_literal(p, (struct json){ .type = JSON_BOOL, .u.b = true });
     }
     if (take_word(p, "false")) {
-        return literal(p, (struct json){ .type = JSON_BOOL });
+        return make_literal(p, (struct json){ .type = JSON_BOOL });
     }
     if (take_word(p, "null")) {
-        return literal(p, (struct json){ .type = JSON_NULL });
+        return make_literal(p, (struct json){ .type = JSON_NULL });
     }
     if (take_sign(p, "exists(")) {
-        return function(p, OP_EXISTS);
+        return parse_function_call(p, OP_EXISTS);
     }
     if (take_sign(p, "size(")) {
-        return function(p, OP_SIZE);
+        return parse_function_call(p, OP_SIZE);
     }
-    return name_char(*p->p) ? path(p) : fail_foreign(p, "a value or a name is expected");
+    return is_name_char(*p->p) ? parse_path(p)
+                               : fail_with_syntax_hint(p, "a value or a name is expected");
 }
 
-static uint16_t operand(struct parse *p)
+static uint16_t parse_operand(struct parse *p)
 {
     skip_blanks(p);
     const char *from = p->p;
     uint16_t i = operand_read(p);
 
-    at(p, i)->text = (struct str){ from, (size_t)(p->p - from) };
+    get_node(p, i)->text = (struct str){ from, (size_t)(p->p - from) };
     return i;
 }
 
 /* Parses a list: [a, b]. */
-static uint16_t list(struct parse *p)
+static uint16_t parse_list(struct parse *p)
 {
     uint16_t l = node_new(p, OP_LIST, NONE, NONE);
     uint16_t last = NONE;
 
     if (!take_sign(p, "[")) {
-        return fail(p, "`in` needs a list: ['a', 'b']");
+        return fail_parse(p, "`in` needs a list: ['a', 'b']");
     }
     do {
-        uint16_t item = operand(p);
+        uint16_t item = parse_operand(p);
         /* Wrap each element in a node of its own, because a path already uses `next` for its steps.
          */
         uint16_t wrap = node_new(p, OP_LIST, item, NONE);
         if (last == NONE) {
-            at(p, l)->a = wrap;
+            get_node(p, l)->a = wrap;
         } else {
-            at(p, last)->next = wrap;
+            get_node(p, last)->next = wrap;
         }
         last = wrap;
     } while (p->rc == 0 && take_sign(p, ","));
-    return p->rc == 0 && !take_sign(p, "]") ? fail(p, "] is missing") : l;
+    return p->rc == 0 && !take_sign(p, "]") ? fail_parse(p, "] is missing") : l;
 }
 
 static uint16_t comparison_read(struct parse *p, const char **ret_end)
@@ -395,87 +396,87 @@ static uint16_t comparison_read(struct parse *p, const char **ret_end)
         { "starts_with", OP_STARTS, true },
         { "ends_with", OP_ENDS, true },
     };
-    uint16_t left = operand(p);
+    uint16_t left = parse_operand(p);
 
     *ret_end = p->p;
     if (p->rc == 0 && take_word(p, "in")) {
-        uint16_t l = list(p);
+        uint16_t l = parse_list(p);
         *ret_end = p->p;
         return node_new(p, OP_IN, left, l);
     }
     for (size_t i = 0; p->rc == 0 && i < ARRAY_LEN(ops); i++) {
         if (ops[i].word ? take_word(p, ops[i].text) : take_sign(p, ops[i].text)) {
-            uint16_t right = operand(p);
+            uint16_t right = parse_operand(p);
             *ret_end = p->p;
             return node_new(p, ops[i].op, left, right);
         }
     }
     if (p->rc == 0 && take_sign(p, "=~")) {
-        return fail(p, "patterns are not supported: use contains, starts_with, ends_with");
+        return fail_parse(p, "patterns are not supported: use contains, starts_with, ends_with");
     }
     if (p->rc == 0 && take_sign(p, "=")) {
-        return fail(p, "write == for equal");
+        return fail_parse(p, "write == for equal");
     }
     return node_new(p, OP_TRUTH, left, NONE);
 }
 
-static uint16_t comparison(struct parse *p)
+static uint16_t parse_comparison(struct parse *p)
 {
     skip_blanks(p);
     const char *from = p->p;
     const char *end = from;
     uint16_t i = comparison_read(p, &end);
 
-    at(p, i)->text = (struct str){ from, (size_t)(end - from) };
+    get_node(p, i)->text = (struct str){ from, (size_t)(end - from) };
     return i;
 }
 
-static uint16_t either(struct parse *p);
+static uint16_t parse_or(struct parse *p);
 
-static uint16_t unary(struct parse *p)
+static uint16_t parse_unary(struct parse *p)
 {
     uint16_t i;
     bool negated;
 
     if (p->depth == TRIGGER_WHEN_DEPTH_MAX) {
-        return too_deep(p);
+        return fail_too_deep(p);
     }
     skip_blanks(p);
     negated = take_word(p, "not") || (p->p < p->end && *p->p == '!' &&
                                       (p->p + 1 == p->end || p->p[1] != '=') && take_sign(p, "!"));
     p->depth++;
     if (negated) {
-        uint16_t inner = unary(p);
+        uint16_t inner = parse_unary(p);
         i = node_new(p, OP_NOT, inner, NONE);
     } else if (take_sign(p, "(")) {
-        i = either(p);
+        i = parse_or(p);
         if (p->rc == 0 && !take_sign(p, ")")) {
-            (void)fail(p, ") is missing");
+            (void)fail_parse(p, ") is missing");
         }
     } else {
-        i = comparison(p);
+        i = parse_comparison(p);
     }
     p->depth--;
     return i;
 }
 
-static uint16_t both(struct parse *p)
+static uint16_t parse_and(struct parse *p)
 {
-    uint16_t left = unary(p);
+    uint16_t left = parse_unary(p);
 
     while (p->rc == 0 && (take_word(p, "and") || take_sign(p, "&&"))) {
-        uint16_t right = unary(p);
+        uint16_t right = parse_unary(p);
         left = node_new(p, OP_AND, left, right);
     }
     return left;
 }
 
-static uint16_t either(struct parse *p)
+static uint16_t parse_or(struct parse *p)
 {
-    uint16_t left = both(p);
+    uint16_t left = parse_and(p);
 
     while (p->rc == 0 && (take_word(p, "or") || take_sign(p, "||"))) {
-        uint16_t right = both(p);
+        uint16_t right = parse_and(p);
         left = node_new(p, OP_OR, left, right);
     }
     return left;
@@ -505,10 +506,10 @@ int trigger_when_new(struct str text, const char *const *names, struct trigger_w
     struct parse p = {
         .w = w, .names = names, .p = copy, .end = copy + text.n, .out = copy + text.n + 1, .e = e
     };
-    w->root = either(&p);
+    w->root = parse_or(&p);
     skip_blanks(&p);
     if (p.rc == 0 && p.p != p.end) {
-        (void)fail_foreign(&p, "`and`, `or` or the end is expected");
+        (void)fail_with_syntax_hint(&p, "`and`, `or` or the end is expected");
     }
     if (p.rc != 0) {
         trigger_when_free(w);
@@ -533,7 +534,7 @@ const char *trigger_when_get_text(const struct trigger_when *w)
     return w->text;
 }
 
-bool trigger_when_reads(const struct trigger_when *w, size_t variable)
+bool trigger_when_reads_variable(const struct trigger_when *w, size_t variable)
 {
     for (size_t i = 0; i < w->n; i++) {
         if (w->nodes[i].op == OP_PATH && w->nodes[i].a == variable) {

@@ -52,7 +52,7 @@ int trigger_when_new(struct str text, const char *const *names, struct trigger_w
 struct trigger_when *trigger_when_free(struct trigger_when *w); /* NULL is fine; returns NULL */
 const char *trigger_when_get_text(const struct trigger_when *w);
 /* Does the condition use the variable with this index in `names`? */
-bool trigger_when_reads(const struct trigger_when *w, size_t variable);
+bool trigger_when_reads_variable(const struct trigger_when *w, size_t variable);
 
 /* Evaluates a condition with a full budget. values has one entry for each name given to
  * trigger_when_new(), in that order, or NULL for a missing value. *missing (optional) is set if an

@@ -3,7 +3,7 @@
 #include "common/insist.h"
 
 /* Charges `bytes` plus one step to the budget. Returns false when the budget is used up. */
-static bool spend(struct trigger_when_eval *ev, size_t bytes)
+static bool charge_budget(struct trigger_when_eval *ev, size_t bytes)
 {
     ev->budget -= ev->budget >= 0 ? (int64_t)(bytes + TRIGGER_WHEN_STEP) : 0;
     return ev->budget >= 0;
@@ -11,17 +11,19 @@ static bool spend(struct trigger_when_eval *ev, size_t bytes)
 
 /* Charges the budget for comparing two values. Two strings cost the shorter length; a string beside
  * another type is parsed as a number and costs its full length. */
-static bool spend_on(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
+static bool charge_comparison(struct trigger_when_eval *ev, const struct json *a,
+                              const struct json *b)
 {
     const size_t x = a->type == JSON_STRING ? a->u.s.n : 0;
     const size_t y = b->type == JSON_STRING ? b->u.s.n : 0;
 
-    return spend(ev, a->type != b->type ? x + y : x < y ? x : y);
+    return charge_budget(ev, a->type != b->type ? x + y : x < y ? x : y);
 }
 
 /* Looks up a member of an object. In `headers` the lookup ignores case, and relies on the JSON
  * parser's keys being NUL-terminated. */
-static const struct json *member(struct trigger_when_eval *ev, const struct json *v, struct str key)
+static const struct json *find_member(struct trigger_when_eval *ev, const struct json *v,
+                                      struct str key)
 {
     bool any_case = ev->w->headers != NONE && v == ev->values[ev->w->headers];
 
@@ -29,7 +31,7 @@ static const struct json *member(struct trigger_when_eval *ev, const struct json
         return NULL;
     }
     JSON_EACH (m, v) {
-        if (!spend(ev, m->key.n == key.n ? key.n : 0)) {
+        if (!charge_budget(ev, m->key.n == key.n ? key.n : 0)) {
             break;
         }
         if (any_case ? str_ieqs(key, m->key.p) : str_eq(m->key, key)) {
@@ -39,14 +41,16 @@ static const struct json *member(struct trigger_when_eval *ev, const struct json
     return NULL;
 }
 
-static const struct json *element(struct trigger_when_eval *ev, const struct json *v, uint64_t i)
+static const struct json *find_element(struct trigger_when_eval *ev, const struct json *v,
+                                       uint64_t i)
 {
-    return v->type == JSON_ARRAY && i < v->count && spend(ev, (size_t)i * TRIGGER_WHEN_STEP)
+    return v->type == JSON_ARRAY && i < v->count && charge_budget(ev, (size_t)i * TRIGGER_WHEN_STEP)
                ? json_at(v, (size_t)i)
                : NULL;
 }
 
-static const struct json *follow(struct trigger_when_eval *ev, const struct trigger_when_node *n)
+static const struct json *resolve_path(struct trigger_when_eval *ev,
+                                       const struct trigger_when_node *n)
 {
     const struct json *v = ev->values[n->a];
 
@@ -54,17 +58,17 @@ static const struct json *follow(struct trigger_when_eval *ev, const struct trig
         const struct trigger_when_node *step = &ev->w->nodes[i];
         uint64_t index;
         if (step->op == OP_INDEX) {
-            v = element(ev, v, step->a);
+            v = find_element(ev, v, step->a);
         } else if (step->op == OP_TOKEN && v->type == JSON_ARRAY) {
-            v = str_u64(step->text, &index) == 0 ? element(ev, v, index) : NULL;
+            v = str_u64(step->text, &index) == 0 ? find_element(ev, v, index) : NULL;
         } else {
-            v = member(ev, v, step->text);
+            v = find_member(ev, v, step->text);
         }
     }
     return v;
 }
 
-static bool truth(const struct json *v)
+static bool is_truthy(const struct json *v)
 {
     double d;
 
@@ -85,7 +89,8 @@ static bool truth(const struct json *v)
     return json_real(v, &d) && d != 0;
 }
 
-const struct json *trigger_when_operand(struct trigger_when_eval *ev, uint16_t i, struct json *made)
+const struct json *trigger_when_eval_operand(struct trigger_when_eval *ev, uint16_t i,
+                                             struct json *made)
 {
     const struct trigger_when_node *n = &ev->w->nodes[i];
     struct json inner_made;
@@ -95,18 +100,18 @@ const struct json *trigger_when_operand(struct trigger_when_eval *ev, uint16_t i
     case OP_LITERAL:
         return &n->value;
     case OP_PATH:
-        v = follow(ev, n);
+        v = resolve_path(ev, n);
         ev->missing = ev->missing || v == NULL;
         return v;
     case OP_EXISTS: {
         bool missing = ev->missing;
-        v = trigger_when_operand(ev, n->a, &inner_made);
+        v = trigger_when_eval_operand(ev, n->a, &inner_made);
         ev->missing = missing; /* a value that exists() does not find does not count as missing */
         *made = (struct json){ .type = JSON_BOOL, .u.b = v != NULL };
         return made;
     }
     case OP_SIZE:
-        v = trigger_when_operand(ev, n->a, &inner_made);
+        v = trigger_when_eval_operand(ev, n->a, &inner_made);
         if (v == NULL ||
             (v->type != JSON_STRING && v->type != JSON_ARRAY && v->type != JSON_OBJECT)) {
             return NULL;
@@ -138,18 +143,18 @@ const struct json *trigger_when_operand(struct trigger_when_eval *ev, uint16_t i
     return NULL;
 }
 
-static bool contains(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
+static bool contains_value(struct trigger_when_eval *ev, const struct json *a, const struct json *b)
 {
     if (a->type == JSON_STRING && b->type == JSON_STRING) {
-        return b->u.s.n == 0 ||
-               (spend(ev, a->u.s.n) && memmem(a->u.s.p, a->u.s.n, b->u.s.p, b->u.s.n) != NULL);
+        return b->u.s.n == 0 || (charge_budget(ev, a->u.s.n) &&
+                                 memmem(a->u.s.p, a->u.s.n, b->u.s.p, b->u.s.n) != NULL);
     }
     if (a->type == JSON_OBJECT && b->type == JSON_STRING) {
-        return member(ev, a, b->u.s) != NULL;
+        return find_member(ev, a, b->u.s) != NULL;
     }
     if (a->type == JSON_ARRAY) {
         JSON_EACH (item, a) {
-            if (!spend_on(ev, item, b)) {
+            if (!charge_comparison(ev, item, b)) {
                 break;
             }
             if (trigger_value_equal(item, b)) {
@@ -160,7 +165,7 @@ static bool contains(struct trigger_when_eval *ev, const struct json *a, const s
     return false;
 }
 
-static bool affix(const struct json *a, const struct json *b, bool end)
+static bool has_prefix_or_suffix(const struct json *a, const struct json *b, bool end)
 {
     if (a->type != JSON_STRING || b->type != JSON_STRING || b->u.s.n > a->u.s.n) {
         return false;
@@ -186,12 +191,12 @@ static void note_no_number(struct trigger_when_eval *ev, enum op op, const struc
     }
 }
 
-static bool in_list(struct trigger_when_eval *ev, const struct json *v, uint16_t list_at)
+static bool is_in_list(struct trigger_when_eval *ev, const struct json *v, uint16_t list_at)
 {
     for (uint16_t i = ev->w->nodes[list_at].a; i != NONE; i = ev->w->nodes[i].next) {
         struct json made;
-        const struct json *item = trigger_when_operand(ev, ev->w->nodes[i].a, &made);
-        if (item == NULL || !spend_on(ev, v, item)) {
+        const struct json *item = trigger_when_eval_operand(ev, ev->w->nodes[i].a, &made);
+        if (item == NULL || !charge_comparison(ev, v, item)) {
             continue;
         }
         note_no_number(ev, OP_EQ, v, item);
@@ -202,8 +207,8 @@ static bool in_list(struct trigger_when_eval *ev, const struct json *v, uint16_t
     return false;
 }
 
-static bool compare(struct trigger_when_eval *ev, enum op op, const struct json *a,
-                    const struct json *b)
+static bool compare_values(struct trigger_when_eval *ev, enum op op, const struct json *a,
+                           const struct json *b)
 {
     int o = 0;
 
@@ -221,11 +226,11 @@ static bool compare(struct trigger_when_eval *ev, enum op op, const struct json 
     case OP_GE:
         return trigger_value_order(a, b, &o) && o >= 0;
     case OP_CONTAINS:
-        return contains(ev, a, b);
+        return contains_value(ev, a, b);
     case OP_STARTS:
-        return affix(a, b, false);
+        return has_prefix_or_suffix(a, b, false);
     case OP_ENDS:
-        return affix(a, b, true);
+        return has_prefix_or_suffix(a, b, true);
     case OP_OR:
     case OP_AND:
     case OP_NOT:
@@ -247,51 +252,51 @@ static bool compare(struct trigger_when_eval *ev, enum op op, const struct json 
 
 /* Evaluates `or` or `and`. ev->decider, the comparison responsible for the result, is the left
  * side's unless the right side changes the result. */
-static bool join(struct trigger_when_eval *ev, const struct trigger_when_node *n)
+static bool eval_and_or(struct trigger_when_eval *ev, const struct trigger_when_node *n)
 {
-    const bool left = trigger_when_node(ev, n->a);
+    const bool left = trigger_when_eval_node(ev, n->a);
     const uint16_t left_decider = ev->decider;
 
     if (left == (n->op == OP_OR)) {
         return left;
     }
-    const bool right = trigger_when_node(ev, n->b);
+    const bool right = trigger_when_eval_node(ev, n->b);
     if (right == left) {
         ev->decider = left_decider;
     }
     return right;
 }
 
-bool trigger_when_node(struct trigger_when_eval *ev, uint16_t i)
+bool trigger_when_eval_node(struct trigger_when_eval *ev, uint16_t i)
 {
     const struct trigger_when_node *n = &ev->w->nodes[i];
     struct json made_a;
     struct json made_b;
 
     if (n->op == OP_OR || n->op == OP_AND) {
-        return join(ev, n);
+        return eval_and_or(ev, n);
     }
     if (n->op == OP_NOT) {
-        return !trigger_when_node(ev, n->a);
+        return !trigger_when_eval_node(ev, n->a);
     }
     ev->decider = i;
-    const struct json *a = trigger_when_operand(ev, n->a, &made_a);
-    if (!spend(ev, 0) || a == NULL) {
+    const struct json *a = trigger_when_eval_operand(ev, n->a, &made_a);
+    if (!charge_budget(ev, 0) || a == NULL) {
         return false;
     }
     if (n->op == OP_TRUTH) {
-        return truth(a);
+        return is_truthy(a);
     }
     if (n->op == OP_IN) {
-        return in_list(ev, a, n->b);
+        return is_in_list(ev, a, n->b);
     }
-    const struct json *b = trigger_when_operand(ev, n->b, &made_b);
-    if (b == NULL || !spend_on(ev, a, b)) {
+    const struct json *b = trigger_when_eval_operand(ev, n->b, &made_b);
+    if (b == NULL || !charge_comparison(ev, a, b)) {
         return false;
     }
     note_no_number(ev, (enum op)n->op, a, b);
     note_no_number(ev, (enum op)n->op, b, a);
-    return compare(ev, (enum op)n->op, a, b);
+    return compare_values(ev, (enum op)n->op, a, b);
 }
 
 /* Is operand i a text, or a list that has one? */
@@ -309,7 +314,7 @@ static bool has_text(const struct trigger_when *w, uint16_t i)
 
 static bool reads_no_number(struct trigger_when_eval *ev, uint16_t i)
 {
-    return ev->w->nodes[i].op == OP_PATH && follow(ev, &ev->w->nodes[i]) == ev->no_number;
+    return ev->w->nodes[i].op == OP_PATH && resolve_path(ev, &ev->w->nodes[i]) == ev->no_number;
 }
 
 /* Does the evaluation's no_number count as a missing value? Not if the condition also compares that
@@ -330,7 +335,7 @@ static bool lacks_number(struct trigger_when_eval ev, bool holds)
     }
     if (holds) {
         ev.no_number = NULL;
-        (void)trigger_when_node(&ev, ev.decider);
+        (void)trigger_when_eval_node(&ev, ev.decider);
     }
     return is_read && ev.no_number != NULL;
 }
@@ -339,7 +344,7 @@ bool trigger_when_holds(const struct trigger_when *w, const struct json *const *
                         bool *missing)
 {
     struct trigger_when_eval ev = { .w = w, .values = values, .budget = TRIGGER_WHEN_BUDGET };
-    bool r = trigger_when_node(&ev, w->root);
+    bool r = trigger_when_eval_node(&ev, w->root);
 
     if (missing != NULL) {
         *missing = ev.missing || ev.budget < 0 || (ev.no_number != NULL && lacks_number(ev, r));

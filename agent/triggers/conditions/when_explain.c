@@ -15,7 +15,7 @@ static bool is_looked_up(enum op op)
 }
 
 /* Appends a value for display: 'refs/heads/dev', 12, an array of 3. */
-static void value_text(const struct json *v, struct buf *out)
+static void describe_value(const struct json *v, struct buf *out)
 {
     struct json_w w;
 
@@ -33,16 +33,16 @@ static void value_text(const struct json *v, struct buf *out)
 
 /* Appends a description of one operand's value. alone: the comparison has no other path, so a
  * missing value needs no name. */
-static void operand_text(struct trigger_when_eval *ev, uint16_t i, bool alone, struct buf *out)
+static void describe_operand(struct trigger_when_eval *ev, uint16_t i, bool alone, struct buf *out)
 {
     const struct trigger_when_node *n = &ev->w->nodes[i];
     struct json made;
-    const struct json *v = trigger_when_operand(ev, i, &made);
+    const struct json *v = trigger_when_eval_operand(ev, i, &made);
 
     (void)buf_adds(out, out->len != 0 ? ", " : "");
     if (v != NULL) {
         (void)buf_addf(out, "%.*s is ", STR_ARG(n->text));
-        value_text(v, out);
+        describe_value(v, out);
         return;
     }
     if (!alone) {
@@ -69,13 +69,13 @@ bool trigger_when_part(const struct trigger_when *w, const struct json *const *v
     bool left = is_looked_up((enum op)w->nodes[n->a].op);
     bool right = n->b != NONE && is_looked_up((enum op)w->nodes[n->b].op);
     if (left) {
-        operand_text(&ev, n->a, !right, &found);
+        describe_operand(&ev, n->a, !right, &found);
     }
     if (right) {
-        operand_text(&ev, n->b, !left, &found);
+        describe_operand(&ev, n->b, !left, &found);
     }
     *ret = (struct trigger_when_part){ .text = n->text,
-                                       .holds = trigger_when_node(&ev, (uint16_t)*at) };
+                                       .holds = trigger_when_eval_node(&ev, (uint16_t)*at) };
     (void)str_copy(ret->found, sizeof ret->found,
                    str_slice(buf_str(&found), 0, TRIGGER_WHEN_FOUND_MAX));
     (*at)++;
@@ -84,7 +84,7 @@ bool trigger_when_part(const struct trigger_when *w, const struct json *const *v
 }
 
 /* Can the operator be applied to values of these types? */
-static bool comparable(enum op op, const struct json *a, const struct json *b)
+static bool are_comparable(enum op op, const struct json *a, const struct json *b)
 {
     bool lists = a->type == JSON_ARRAY || a->type == JSON_OBJECT;
     int order;
@@ -112,10 +112,10 @@ bool trigger_when_judges(const struct trigger_when *w, const struct json *const 
         if (!is_comparison(op)) {
             continue;
         }
-        const struct json *a = trigger_when_operand(&ev, n->a, &made_a);
+        const struct json *a = trigger_when_eval_operand(&ev, n->a, &made_a);
         const struct json *b =
-            op == OP_TRUTH || op == OP_IN ? a : trigger_when_operand(&ev, n->b, &made_b);
-        if (op == OP_TRUTH || (a != NULL && b != NULL && comparable(op, a, b))) {
+            op == OP_TRUTH || op == OP_IN ? a : trigger_when_eval_operand(&ev, n->b, &made_b);
+        if (op == OP_TRUTH || (a != NULL && b != NULL && are_comparable(op, a, b))) {
             return true;
         }
     }
@@ -127,7 +127,7 @@ bool trigger_when_decide(const struct trigger_when *w, const struct json *const 
                          int64_t *budget, struct str *ret_blame)
 {
     struct trigger_when_eval ev = { .w = w, .values = values, .budget = *budget };
-    const bool holds = trigger_when_node(&ev, w->root);
+    const bool holds = trigger_when_eval_node(&ev, w->root);
     const struct trigger_when_node *n = &w->nodes[ev.decider];
 
     *ret_blame = is_looked_up((enum op)w->nodes[n->a].op)                   ? w->nodes[n->a].text

@@ -13,7 +13,7 @@ struct number {
     uint64_t size; /* the absolute value, if `whole` is set */
 };
 
-static struct number number_of(double d)
+static struct number convert_double(double d)
 {
     double size = fabs(d);
     bool whole = size < 0x1p64 && size - floor(size) <= 0;
@@ -37,7 +37,7 @@ static bool number_read(struct str s, struct number *ret)
     if (*end != '\0' || !isfinite(d)) {
         return false;
     }
-    *ret = number_of(d);
+    *ret = convert_double(d);
     if (str_u64(str_slice(s, text[0] == '-' || text[0] == '+', s.n), &size) == 0) {
         ret->whole = true;
         ret->size = size;
@@ -46,7 +46,7 @@ static bool number_read(struct str s, struct number *ret)
 }
 
 /* Converts a JSON number or a numeric string to a struct number. Returns false if v is neither. */
-static bool number_from(const struct json *v, struct number *ret)
+static bool convert_json_number(const struct json *v, struct number *ret)
 {
     if (v->type == JSON_INT) {
         uint64_t size = v->u.i < 0 ? 0 - (uint64_t)v->u.i : (uint64_t)v->u.i;
@@ -55,14 +55,14 @@ static bool number_from(const struct json *v, struct number *ret)
     }
     if (v->type == JSON_REAL) {
         if (v->u.text == NULL || !number_read(str_of(v->u.text), ret)) {
-            *ret = number_of(v->u.d);
+            *ret = convert_double(v->u.d);
         }
         return true;
     }
     return v->type == JSON_STRING && number_read(v->u.s, ret);
 }
 
-static int number_order(struct number a, struct number b)
+static int compare_numbers(struct number a, struct number b)
 {
     if (a.whole && b.whole && (a.d < 0) == (b.d < 0)) {
         int larger = a.size < b.size ? -1 : a.size > b.size;
@@ -73,16 +73,16 @@ static int number_order(struct number a, struct number b)
 
 /* Compares two values as numbers, if possible. Two strings are never compared as numbers: "1e3" is
  * not "1000". */
-static bool numbers(const struct json *a, const struct json *b, int *ret_order)
+static bool compare_as_numbers(const struct json *a, const struct json *b, int *ret_order)
 {
     struct number x;
     struct number y;
 
-    if ((a->type == JSON_STRING && b->type == JSON_STRING) || !number_from(a, &x) ||
-        !number_from(b, &y)) {
+    if ((a->type == JSON_STRING && b->type == JSON_STRING) || !convert_json_number(a, &x) ||
+        !convert_json_number(b, &y)) {
         return false;
     }
-    *ret_order = number_order(x, y);
+    *ret_order = compare_numbers(x, y);
     return true;
 }
 
@@ -90,7 +90,7 @@ bool trigger_value_equal(const struct json *a, const struct json *b)
 {
     int order;
 
-    if (numbers(a, b, &order)) {
+    if (compare_as_numbers(a, b, &order)) {
         return order == 0;
     }
     if (a->type != b->type) {
@@ -102,7 +102,7 @@ bool trigger_value_equal(const struct json *a, const struct json *b)
 
 bool trigger_value_order(const struct json *a, const struct json *b, int *ret)
 {
-    if (numbers(a, b, ret)) {
+    if (compare_as_numbers(a, b, ret)) {
         return true;
     }
     if (a->type != JSON_STRING || b->type != JSON_STRING) {

@@ -42,7 +42,8 @@ void trigger_event_release(struct trigger_cloudevent *ev)
 }
 
 /* Returns the attribute of that name, or NULL. */
-static const struct trigger_attribute *find(const struct trigger_cloudevent *ev, const char *name)
+static const struct trigger_attribute *find_attribute(const struct trigger_cloudevent *ev,
+                                                      const char *name)
 {
     for (size_t i = 0; i < ev->attributes_len; i++) {
         if (strcmp(ev->attributes[i].name, name) == 0) {
@@ -54,12 +55,12 @@ static const struct trigger_attribute *find(const struct trigger_cloudevent *ev,
 
 const char *trigger_event_get(const struct trigger_cloudevent *ev, const char *name)
 {
-    const struct trigger_attribute *a = find(ev, name);
+    const struct trigger_attribute *a = find_attribute(ev, name);
 
     return a != NULL ? a->value : "";
 }
 
-static bool name_ok(struct str name)
+static bool is_valid_name(struct str name)
 {
     for (size_t i = 0; i < name.n; i++) {
         char c = name.p[i];
@@ -72,7 +73,7 @@ static bool name_ok(struct str name)
 
 /* Is the value valid for a string attribute? It must be UTF-8 without control characters
  * (CloudEvents 1.0, 2.1). */
-static bool value_ok(struct str value)
+static bool is_valid_value(struct str value)
 {
     for (size_t i = 0; i < value.n; i++) {
         if ((unsigned char)value.p[i] < 0x20 || value.p[i] == 0x7f) {
@@ -88,11 +89,11 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
     if (str_eqs(name, "data")) { /* a ce-data header: the name is reserved for the event's data */
         return err_say(e, -EINVAL, "'data' is not an attribute's name");
     }
-    if (!name_ok(name)) {
+    if (!is_valid_name(name)) {
         return err_say(e, -EINVAL, "'%.*s' is not an attribute's name: a-z and 0-9, at most %d",
                        STR_ARG(str_slice(name, 0, 40)), TRIGGER_EVENT_NAME_MAX);
     }
-    if (!value_ok(value)) {
+    if (!is_valid_value(value)) {
         return err_say(e, -EINVAL, "attribute '%.*s' is not UTF-8 text, or has control characters",
                        STR_ARG(name));
     }
@@ -112,7 +113,7 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
     if (value.n != 0) {
         memcpy(text + name.n + 1, value.p, value.n);
     }
-    if (find(ev, text) != NULL) {
+    if (find_attribute(ev, text) != NULL) {
         mem_free(text);
         return err_say(e, -EINVAL, "attribute '%.*s' appears twice", STR_ARG(name));
     }
@@ -120,14 +121,14 @@ static int attribute_add(struct trigger_cloudevent *ev, struct str name, struct 
     return 0;
 }
 
-static int begin(struct trigger_cloudevent *ev)
+static int init_event(struct trigger_cloudevent *ev)
 {
     *ev = (struct trigger_cloudevent){ .data = BUF_INIT(DATA_MAX) };
     ev->attributes = mem_calloc(TRIGGER_EVENT_ATTRIBUTES_MAX, sizeof *ev->attributes);
     return ev->attributes == NULL ? -ENOMEM : 0;
 }
 
-static int check_whole(const struct trigger_cloudevent *ev, struct err *e)
+static int check_required_attributes(const struct trigger_cloudevent *ev, struct err *e)
 {
     static const char *const needed[] = { "specversion", "id", "source", "type" };
 
@@ -154,7 +155,7 @@ static bool type_is_json(const char *type)
 
 /* Unquotes an HTTP quoted-string into dst, which has space for value.n bytes. Any other value is
  * returned unchanged. */
-static struct str unquoted(struct str value, char *dst)
+static struct str unquote_value(struct str value, char *dst)
 {
     size_t n = 0;
 
@@ -185,7 +186,7 @@ static int header_add(struct trigger_cloudevent *ev, struct str name, struct str
     if (quoted == NULL) {
         return -ENOMEM;
     }
-    value = unquoted(value, quoted);
+    value = unquote_value(value, quoted);
     for (size_t i = 0; i < value.n; i++) {
         unsigned char c = (unsigned char)value.p[i];
         if (c == '%' && i + 2 < value.n && str_unhex(str_slice(value, i + 1, 2), &byte, 1) == 0) {
@@ -203,7 +204,7 @@ static int header_add(struct trigger_cloudevent *ev, struct str name, struct str
 
 /* A request without ce-specversion may be a structured event with the wrong Content-Type. If so,
  * says that in e. Always returns -EINVAL. */
-static int type_hint(struct str body, struct err *e)
+static int explain_wrong_content_type(struct str body, struct err *e)
 {
     AUTO_JSON struct json_doc *doc = NULL;
 
@@ -223,7 +224,7 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
                                struct trigger_cloudevent *ret, struct err *e)
 {
     struct trigger_cloudevent ev;
-    int rc = begin(&ev);
+    int rc = init_event(&ev);
 
     for (size_t i = 0; rc == 0 && i < n; i++) {
         /* one byte extra, to detect a name that is too long */
@@ -242,8 +243,10 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
     if (rc == 0) {
         (void)buf_addstr(&ev.data, body);
         ev.data_is_json = type_is_json(trigger_event_get(&ev, "datacontenttype"));
-        rc = check_whole(&ev, e);
-        rc = rc != 0 && find(&ev, "specversion") == NULL ? type_hint(body, e) : rc;
+        rc = check_required_attributes(&ev, e);
+        rc = rc != 0 && find_attribute(&ev, "specversion") == NULL
+                 ? explain_wrong_content_type(body, e)
+                 : rc;
     }
     if (rc != 0) {
         trigger_event_release(&ev);
@@ -254,7 +257,7 @@ int trigger_event_from_headers(const struct http1_header *headers, size_t n, str
 }
 
 /* Adds one member of a structured event: an attribute, or the data. */
-static int member(struct trigger_cloudevent *ev, const struct json *m, struct err *e)
+static int add_json_member(struct trigger_cloudevent *ev, const struct json *m, struct err *e)
 {
     struct str s;
     struct json_w w;
@@ -305,17 +308,17 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
     if (v->type != JSON_OBJECT) {
         return err_say(e, -EINVAL, "an event is an object, not %s", json_type_name(v->type));
     }
-    rc = begin(&ev);
+    rc = init_event(&ev);
     if (rc == 0 && json_str(json_get(v, "datacontenttype"), &type)) {
         rc = attribute_add(&ev, STR("datacontenttype"), type, e);
     }
     for (const struct json *m = v->child; rc == 0 && m != NULL; m = m->next) {
-        rc = member(&ev, m, e);
+        rc = add_json_member(&ev, m, e);
     }
     if (rc == 0 && json_get(v, "data") != NULL && json_get(v, "data_base64") != NULL) {
         rc = err_say(e, -EINVAL, "an event cannot have both data and data_base64");
     }
-    rc = rc == 0 ? check_whole(&ev, e) : rc;
+    rc = rc == 0 ? check_required_attributes(&ev, e) : rc;
     if (rc != 0) {
         trigger_event_release(&ev);
         return rc == -EINVAL ? rc : err_set(e, rc, "event");
@@ -326,7 +329,7 @@ int trigger_event_from_json(const struct json *v, struct trigger_cloudevent *ret
 
 /* Does the value match the filter? An empty filter matches any value, and a trailing `*` matches
  * any suffix. */
-static bool fits(const char *filter, const char *value)
+static bool matches_filter(const char *filter, const char *value)
 {
     size_t n = strlen(filter);
 
@@ -338,9 +341,9 @@ static bool fits(const char *filter, const char *value)
 
 bool trigger_event_matches(const struct trigger_event *t, const struct trigger_cloudevent *ev)
 {
-    return fits(t->type, trigger_event_get(ev, "type")) &&
-           fits(t->source, trigger_event_get(ev, "source")) &&
-           fits(t->subject, trigger_event_get(ev, "subject"));
+    return matches_filter(t->type, trigger_event_get(ev, "type")) &&
+           matches_filter(t->source, trigger_event_get(ev, "source")) &&
+           matches_filter(t->subject, trigger_event_get(ev, "subject"));
 }
 
 void trigger_event_to_json(const struct trigger_cloudevent *ev, struct json_w *w)

@@ -41,7 +41,7 @@ void trigger_form_decode(struct str s, struct buf *out)
     }
 }
 
-int trigger_form_field(struct str form, const char *name, struct buf *out)
+int trigger_form_get_field(struct str form, const char *name, struct buf *out)
 {
     struct str key;
     struct str value;
@@ -90,7 +90,7 @@ int trigger_form_parse(struct str form, const struct json_limits *limits, struct
     AUTO_BUF struct buf text = BUF_INIT(2 * form.n + 1024 * 1024);
     struct json_w w;
 
-    if (trigger_form_field(form, "payload", &text) == 0 &&
+    if (trigger_form_get_field(form, "payload", &text) == 0 &&
         json_parse(text.data, text.len, limits, ret, NULL) == 0) {
         return 0;
     }

@@ -25,7 +25,7 @@ bool trigger_form_next(struct str *rest, struct str *ret_name, struct str *ret_v
 void trigger_form_decode(struct str s, struct buf *out);
 /* Appends the decoded value of the first field of that name. Returns 0, -ENOENT or the buffer's
  * error. */
-int trigger_form_field(struct str form, const char *name, struct buf *out);
+int trigger_form_get_field(struct str form, const char *name, struct buf *out);
 /* Writes the fields as one JSON object. If a name is repeated, the first field wins. */
 void trigger_form_to_json(struct str form, struct json_w *w);
 /* Converts a form to a JSON document: the JSON in its field `payload`, or else an object of all

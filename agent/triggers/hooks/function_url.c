@@ -12,16 +12,16 @@
 #include "common/ids.h"
 #include "common/insist.h"
 
-static char lower(char c)
+static char lowercase_char(char c)
 {
     return c >= 'A' && c <= 'Z' ? (char)(c | 0x20) : c;
 }
 
-static struct str lowered(struct str name, struct buf *out)
+static struct str lowercase_text(struct str name, struct buf *out)
 {
     buf_reset(out);
     for (size_t i = 0; i < name.n; i++) {
-        (void)buf_addc(out, lower(name.p[i]));
+        (void)buf_addc(out, lowercase_char(name.p[i]));
     }
     return buf_str(out);
 }
@@ -99,7 +99,7 @@ static struct str choose_address(const struct trigger_url_args *a)
 }
 
 /* Writes the headers that Lambda adds. A trusted proxy's own scheme and port take precedence. */
-static void w_forwarded(struct json_w *w, const struct trigger_url_args *a)
+static void write_forwarded_headers(struct json_w *w, const struct trigger_url_args *a)
 {
     const struct str host = trigger_hook_header(a->req, "Host");
     const ptrdiff_t colon = str_rfind(host, ':');
@@ -121,7 +121,7 @@ static void w_forwarded(struct json_w *w, const struct trigger_url_args *a)
 /* ---- the request ---- */
 
 /* Does the handler get the request's header of this lower-case name? */
-static bool is_given(const struct trigger_url_args *a, struct str name)
+static bool is_header_passed_on(const struct trigger_url_args *a, struct str name)
 {
     if (str_among(name, "forwarded x-forwarded-host x-real-ip")) {
         return a->client.n != 0;
@@ -134,7 +134,7 @@ static bool is_given(const struct trigger_url_args *a, struct str name)
 }
 
 /* Writes "headers". The values of a repeated header are joined with commas. */
-static void w_headers(struct json_w *w, const struct trigger_url_args *a)
+static void write_headers(struct json_w *w, const struct trigger_url_args *a)
 {
     AUTO_BUF struct buf name = BUF_INIT(HTTP1_HEAD_MAX);
     AUTO_BUF struct buf value = BUF_INIT(3 * HTTP1_HEAD_MAX);
@@ -142,7 +142,7 @@ static void w_headers(struct json_w *w, const struct trigger_url_args *a)
 
     json_kv_obj(w, "headers");
     for (size_t i = 0; i < a->req->headers_len; i++) {
-        bool skip = !is_given(a, lowered(all[i].name, &name));
+        bool skip = !is_header_passed_on(a, lowercase_text(all[i].name, &name));
         buf_reset(&value);
         for (size_t k = 0; !skip && k < a->req->headers_len; k++) {
             if (str_ieqs(all[k].name, buf_cstr(&name))) {
@@ -154,11 +154,11 @@ static void w_headers(struct json_w *w, const struct trigger_url_args *a)
             json_kv_str(w, buf_cstr(&name), buf_str(&value));
         }
     }
-    w_forwarded(w, a);
+    write_forwarded_headers(w, a);
     json_w_end(w);
 }
 
-static void w_cookies(struct json_w *w, const struct trigger_url_args *a)
+static void write_cookies(struct json_w *w, const struct trigger_url_args *a)
 {
     struct str rest = trigger_hook_header(a->req, "Cookie");
 
@@ -173,7 +173,7 @@ static void w_cookies(struct json_w *w, const struct trigger_url_args *a)
 
 /* Appends the values of all parameters named `at`, joined with commas. `at` points into query.
  * Returns false if the name also occurs before `at`, and so has been written already. */
-static bool parameter_values(struct str query, struct str at, struct buf *out)
+static bool join_parameter_values(struct str query, struct str at, struct buf *out)
 {
     AUTO_BUF struct buf wanted = BUF_INIT(at.n + 1);
     AUTO_BUF struct buf other = BUF_INIT(query.n + 1);
@@ -198,7 +198,7 @@ static bool parameter_values(struct str query, struct str at, struct buf *out)
 
 /* Writes "queryStringParameters". Parameters that are not UTF-8, or beyond TRIGGER_FORM_FIELDS_MAX,
  * appear only in rawQueryString. */
-static void w_parameters(struct json_w *w, struct str query)
+static void write_parameters(struct json_w *w, struct str query)
 {
     AUTO_BUF struct buf key = BUF_INIT(query.n + 1);
     AUTO_BUF struct buf values = BUF_INIT(query.n + 1);
@@ -212,7 +212,7 @@ static void w_parameters(struct json_w *w, struct str query)
         buf_reset(&key);
         buf_reset(&values);
         trigger_form_decode(name, &key);
-        if (parameter_values(query, name, &values) && str_is_utf8(buf_str(&key)) &&
+        if (join_parameter_values(query, name, &values) && str_is_utf8(buf_str(&key)) &&
             str_is_utf8(buf_str(&values))) {
             json_kv_str(w, buf_cstr(&key), buf_str(&values));
         }
@@ -221,7 +221,7 @@ static void w_parameters(struct json_w *w, struct str query)
 }
 
 /* Writes "time" in the form "12/Mar/2020:19:03:58 +0000", and "timeEpoch". */
-static void w_time(struct json_w *w, int64_t at_us)
+static void write_time(struct json_w *w, int64_t at_us)
 {
     static const char months[] = "JanFebMarAprMayJunJulAugSepOctNovDec";
     char iso[TIME_TEXT_CAP];
@@ -235,7 +235,7 @@ static void w_time(struct json_w *w, int64_t at_us)
     json_kv_int(w, "timeEpoch", at_us / 1000);
 }
 
-static void w_context(struct json_w *w, const struct trigger_url_args *a, struct str path)
+static void write_context(struct json_w *w, const struct trigger_url_args *a, struct str path)
 {
     const struct str host = trigger_hook_header(a->req, "Host");
     struct str rest = host;
@@ -257,7 +257,7 @@ static void w_context(struct json_w *w, const struct trigger_url_args *a, struct
     json_kv_str(w, "requestId", a->id);
     json_kv_cstr(w, "routeKey", "$default");
     json_kv_cstr(w, "stage", "$default");
-    w_time(w, a->at_us);
+    write_time(w, a->at_us);
     json_w_end(w);
 }
 
@@ -275,10 +275,10 @@ static bool has_control_character(struct str text)
 
 /* Writes the body as text or base64. Like Lambda, it decides by the Content-Type, and encodes forms
  * as base64 too. Either way the body at most doubles in size. */
-static void w_body(struct json_w *w, const struct trigger_hook_request *req)
+static void write_body(struct json_w *w, const struct trigger_hook_request *req)
 {
     AUTO_BUF struct buf text = BUF_INIT(SIZE_MAX / 2);
-    struct str rest = lowered(trigger_hook_header(req, "Content-Type"), &text);
+    struct str rest = lowercase_text(trigger_hook_header(req, "Content-Type"), &text);
     struct str type = STR("");
 
     (void)str_split(&rest, ';', &type);
@@ -305,13 +305,13 @@ void trigger_url_event(const struct trigger_url_args *a, struct buf *out)
     json_kv_cstr(&w, "routeKey", "$default");
     json_kv_str(&w, "rawPath", path);
     json_kv_str(&w, "rawQueryString", a->query);
-    w_cookies(&w, a);
-    w_headers(&w, a);
+    write_cookies(&w, a);
+    write_headers(&w, a);
     if (a->query.n != 0) {
-        w_parameters(&w, a->query);
+        write_parameters(&w, a->query);
     }
-    w_context(&w, a, path);
-    w_body(&w, a->req);
+    write_context(&w, a, path);
+    write_body(&w, a->req);
     json_w_end(&w);
 }
 
@@ -333,7 +333,7 @@ static int compare_digests(const void *a, const void *b)
     return memcmp(((const struct digest *)a)->b, ((const struct digest *)b)->b, 32);
 }
 
-int trigger_url_identity(const struct trigger_url_args *a, struct buf *out)
+int trigger_url_hash_credentials(const struct trigger_url_args *a, struct buf *out)
 {
     AUTO_BUF struct buf line = BUF_INIT(SIZE_MAX / 2);
     struct digest credentials[HTTP1_HEADERS_MAX];
@@ -342,7 +342,7 @@ int trigger_url_identity(const struct trigger_url_args *a, struct buf *out)
     REQUIRE(a->req->headers_len <= HTTP1_HEADERS_MAX);
     for (size_t i = 0; i < a->req->headers_len; i++) {
         const struct http1_header *h = &a->req->headers[i];
-        const bool counts = is_credential(a, lowered(h->name, &line));
+        const bool counts = is_credential(a, lowercase_text(h->name, &line));
         if (buf_addf(&line, ":%.*s", STR_ARG(h->value)) != 0 ||
             (counts && digest_of(DIGEST_SHA256, line.data, line.len, &credentials[len++]) != 0)) {
             return -ENOMEM;
@@ -440,7 +440,7 @@ static int header_add(struct trigger_url_response *r, struct str name, const str
         return err_say(e, -EINVAL, "the header '%.*s' has no valid name or value",
                        STR_ARG(is_token(name) ? str_slice(name, 0, 60) : STR("?")));
     }
-    if (v->type == JSON_NULL || str_matches(lowered(name, &low), left_out)) {
+    if (v->type == JSON_NULL || str_matches(lowercase_text(name, &low), left_out)) {
         return buf_error(&low);
     }
     (void)buf_addf(&r->headers, "%.*s%c%.*s", STR_ARG(name), '\0', STR_ARG(value));

@@ -21,19 +21,19 @@ enum {
 struct scheme {
     enum hmac_algo algo;
     bool base64;
-    bool standard; /* the secret has the Standard Webhooks format; see keys_of() */
+    bool standard; /* the secret has the Standard Webhooks format; see derive_hmac_keys() */
     struct str prefix;
     struct str pieces[CHUNKS_MAX];
     size_t chunks_len;
 };
 
-static int refuse(struct err *e, const char *why)
+static int refuse_request(struct err *e, const char *why)
 {
     return err_say(e, -EACCES, "%s", why);
 }
 
 /* Takes the next non-empty line off a secret, trimmed. Returns false at the end. */
-static bool next_secret(struct str *rest, struct str *ret)
+static bool take_secret_line(struct str *rest, struct str *ret)
 {
     while (str_split(rest, '\n', ret)) {
         *ret = str_trim(*ret);
@@ -54,7 +54,7 @@ struct keys {
 /* Derives the HMAC keys from a line of the secret. A Standard Webhooks key is base64, with or
  * without the prefix `whsec_`. A line without the prefix could also be the raw key, so both forms
  * are returned. */
-static int keys_of(const struct scheme *s, struct str line, struct keys *k)
+static int derive_hmac_keys(const struct scheme *s, struct str line, struct keys *k)
 {
     struct str text = str_starts(line, "v1,whsec_") ? str_slice(line, 3, line.n) : line;
     bool marked = s->standard && str_starts(text, "whsec_");
@@ -87,7 +87,7 @@ struct sent {
 };
 
 /* Decodes and adds one signature. A value that does not have the scheme's format is ignored. */
-static void sent_add(const struct scheme *s, struct str value, struct sent *sent)
+static void add_sent_signature(const struct scheme *s, struct str value, struct sent *sent)
 {
     size_t len = hmac_len(s->algo);
     size_t n = 0;
@@ -114,11 +114,11 @@ static int mac_matches(const struct scheme *s, struct str secret, const struct s
     unsigned tried = 0;
     int rc = 0;
 
-    while (rc == 0 && next_secret(&secret, &line) && tried++ < TRIGGER_HOOK_SECRETS_MAX) {
+    while (rc == 0 && take_secret_line(&secret, &line) && tried++ < TRIGGER_HOOK_SECRETS_MAX) {
         if (str_starts(line, "whpk_") && s->standard) {
             continue;
         }
-        rc = keys_of(s, line, &keys);
+        rc = derive_hmac_keys(s, line, &keys);
         for (size_t i = 0; rc == 0 && i < keys.len; i++) {
             rc = hmac_of(s->algo, keys.v[i], s->pieces, s->chunks_len, own);
             for (size_t k = 0; rc == 0 && k < sent->n; k++) {
@@ -141,7 +141,7 @@ static int text_matches(struct str secret, struct str text, bool *ret)
     struct str k = { (const char *)key, sizeof key };
 
     int rc = hmac_of(HMAC_SHA256, k, &text, 1, a);
-    while (rc == 0 && next_secret(&secret, &line)) {
+    while (rc == 0 && take_secret_line(&secret, &line)) {
         rc = hmac_of(HMAC_SHA256, k, &line, 1, b);
         *ret = rc == 0 && (mem_equal_ct(a, b, HMAC_SHA256_BYTES) || *ret);
     }
@@ -158,7 +158,7 @@ static int check_time(const struct trigger_hook_rule *r, const struct trigger_ho
     uint64_t t;
 
     if (text.n > 12 || str_u64(text, &t) != 0) {
-        return refuse(e, "the signed timestamp is missing or invalid");
+        return refuse_request(e, "the signed timestamp is missing or invalid");
     }
     int64_t off = req->now_s - (int64_t)t;
     if (off < -(int64_t)r->tolerance_s || off > (int64_t)r->tolerance_s) {
@@ -170,19 +170,19 @@ static int check_time(const struct trigger_hook_rule *r, const struct trigger_ho
 
 /* ---- the senders ---- */
 
-static int check_sent(const struct scheme *s, struct str secret, const struct sent *sent,
-                      struct err *e)
+static int check_sent_signatures(const struct scheme *s, struct str secret, const struct sent *sent,
+                                 struct err *e)
 {
     bool ok = false;
 
     if (sent->n == 0) {
-        return refuse(e, "no signature of the expected form");
+        return refuse_request(e, "no signature of the expected form");
     }
     int rc = mac_matches(s, secret, sent, &ok);
     if (rc != 0) {
         return err_set(e, rc, "secret");
     }
-    return ok ? 0 : refuse(e, "the signature does not match");
+    return ok ? 0 : refuse_request(e, "the signature does not match");
 }
 
 static int check_mac(const struct scheme *s, struct str secret, struct str value, struct err *e)
@@ -191,15 +191,15 @@ static int check_mac(const struct scheme *s, struct str secret, struct str value
     struct str one;
 
     if (value.n == 0) {
-        return refuse(e, "the request has no signature: the sender has no secret set");
+        return refuse_request(e, "the request has no signature: the sender has no secret set");
     }
-    sent_add(s, value, &sent);
+    add_sent_signature(s, value, &sent);
     /* During a key rotation some senders send several signatures: v1=…,v1=… */
     bool several = sent.n == 0 && str_find(s->prefix, ',') < 0;
     while (several && str_split(&value, ',', &one)) {
-        sent_add(s, str_trim(one), &sent);
+        add_sent_signature(s, str_trim(one), &sent);
     }
-    return check_sent(s, secret, &sent, e);
+    return check_sent_signatures(s, secret, &sent, e);
 }
 
 /* Verifies the form's `payload` field: Gitea signs the JSON in that field, not the whole form. */
@@ -208,7 +208,7 @@ static int check_form(struct scheme *s, struct str secret, struct str value,
 {
     AUTO_BUF struct buf payload = BUF_INIT(req->body.n + 1);
 
-    if (trigger_form_field(req->body, "payload", &payload) == -ENOMEM) {
+    if (trigger_form_get_field(req->body, "payload", &payload) == -ENOMEM) {
         return err_set(e, -ENOMEM, "signature");
     }
     s->pieces[0] = buf_str(&payload);
@@ -271,9 +271,9 @@ static int verify_stripe(const struct trigger_hook_rule *r, struct str secret, s
         if (str_starts(one, "t=") && s.pieces[0].n == 0) {
             s.pieces[0] = str_slice(one, 2, one.n);
         }
-        sent_add(&s, one, &sent);
+        add_sent_signature(&s, one, &sent);
     }
-    int rc = check_sent(&s, secret, &sent, e);
+    int rc = check_sent_signatures(&s, secret, &sent, e);
     return rc != 0 ? rc : check_time(r, req, s.pieces[0], e);
 }
 
@@ -290,7 +290,7 @@ static bool ed25519_matches(struct str secret, struct str text, struct str conte
     if (base64_read(text, signature, sizeof signature, &n) != 0 || n != sizeof signature) {
         return false;
     }
-    while (next_secret(&secret, &line)) {
+    while (take_secret_line(&secret, &line)) {
         if (str_starts(line, "whpk_") &&
             base64_read(str_slice(line, 5, line.n), key, sizeof key, &n) == 0 && n == 32) {
             ok = digest_ed25519_ok(key, signature, content) || ok;
@@ -322,7 +322,7 @@ static int check_ed25519(const struct scheme *s, struct str secret, struct str h
         tried++;
         ok = ed25519_matches(secret, str_slice(one, 4, one.n), buf_str(&content));
     }
-    return ok ? 0 : refuse(e, "the signature does not match");
+    return ok ? 0 : refuse_request(e, "the signature does not match");
 }
 
 /* Verifies a Standard Webhooks signature. Svix, where the scheme comes from, and its customers name
@@ -345,21 +345,21 @@ static int verify_standard(const struct trigger_hook_rule *r, struct str secret,
     struct str one;
 
     if (id.n == 0 || t.n == 0) {
-        return refuse(
+        return refuse_request(
             e, "the headers webhook-id, webhook-timestamp and webhook-signature are required");
     }
     while (str_split(&rest, ' ', &one)) {
-        sent_add(&s, one, &sent);
+        add_sent_signature(&s, one, &sent);
     }
-    int rc = check_sent(&s, secret, &sent, e);
+    int rc = check_sent_signatures(&s, secret, &sent, e);
     if (rc == -EACCES && memmem(secret.p, secret.n, "whpk_", 5) != NULL) {
         rc = check_ed25519(&s, secret, header, e);
     }
     return rc != 0 ? rc : check_time(r, req, t, e);
 }
 
-static void hmac_scheme(const struct trigger_hook_rule *r, const struct trigger_hook_request *req,
-                        struct scheme *s)
+static void build_hmac_scheme(const struct trigger_hook_rule *r,
+                              const struct trigger_hook_request *req, struct scheme *s)
 {
     *s = (struct scheme){ .algo = r->algo, .base64 = r->base64, .prefix = str_of(r->prefix) };
     for (size_t i = 0; i < r->parts_len; i++) {
@@ -379,7 +379,7 @@ static int verify_hmac(const struct trigger_hook_rule *r, struct str secret,
 {
     struct scheme s;
 
-    hmac_scheme(r, req, &s);
+    build_hmac_scheme(r, req, &s);
     int rc = check_mac(&s, secret, trigger_hook_header(req, r->header), e);
     if (rc == 0 && r->time_header[0] != '\0') {
         rc = check_time(r, req, trigger_hook_header(req, r->time_header), e);
@@ -395,11 +395,11 @@ static int verify_text(struct str secret, struct str text, struct err *e)
     if (rc != 0) {
         return err_set(e, rc, "secret");
     }
-    return ok ? 0 : refuse(e, "the token does not match");
+    return ok ? 0 : refuse_request(e, "the token does not match");
 }
 
 /* Returns what follows the scheme ("Bearer " or "Basic ") in the Authorization header. */
-static struct str credentials(const struct trigger_hook_request *req, const char *scheme)
+static struct str get_credentials(const struct trigger_hook_request *req, const char *scheme)
 {
     struct str value = trigger_hook_header(req, "Authorization");
     size_t n = strlen(scheme);
@@ -417,8 +417,8 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
     size_t n = 0;
     bool ok = false;
 
-    if (base64_read(credentials(req, "Basic "), text, sizeof text, &n) != 0) {
-        return refuse(e, "no name and password of the expected form");
+    if (base64_read(get_credentials(req, "Basic "), text, sizeof text, &n) != 0) {
+        return refuse_request(e, "no name and password of the expected form");
     }
     struct str pair = { text, n };
     ptrdiff_t colon = str_find(pair, ':');
@@ -430,7 +430,7 @@ static int verify_basic(struct str secret, const struct trigger_hook_request *re
     if (rc != 0) {
         return err_set(e, rc, "secret");
     }
-    return ok ? 0 : refuse(e, "the name and password do not match");
+    return ok ? 0 : refuse_request(e, "the name and password do not match");
 }
 
 /* Verifies a request from GitLab, which sends the secret as a token, or a Standard Webhooks
@@ -457,7 +457,7 @@ static int verify_graph(struct str secret, const struct trigger_hook_request *re
     int rc = 0;
 
     if (all == NULL || all->type != JSON_ARRAY || all->count == 0) {
-        return refuse(e, "no notifications with a clientState");
+        return refuse_request(e, "no notifications with a clientState");
     }
     for (const struct json *one = all->child; rc == 0 && one != NULL; one = one->next) {
         struct str state = { 0 };
@@ -476,8 +476,8 @@ static bool sends_secret(const struct trigger_hook_rule *r)
            r->kind == TRIGGER_HOOK_BASIC;
 }
 
-static int verify(const struct trigger_hook_rule *r, struct str secret,
-                  const struct trigger_hook_request *req, struct err *e)
+static int verify_request(const struct trigger_hook_rule *r, struct str secret,
+                          const struct trigger_hook_request *req, struct err *e)
 {
     const struct str test = trigger_hook_header(req, TEST_HEADER);
 
@@ -500,7 +500,7 @@ static int verify(const struct trigger_hook_rule *r, struct str secret,
     case TRIGGER_HOOK_HMAC:
         return verify_hmac(r, secret, req, e);
     case TRIGGER_HOOK_BEARER:
-        return verify_text(secret, credentials(req, "Bearer "), e);
+        return verify_text(secret, get_credentials(req, "Bearer "), e);
     case TRIGGER_HOOK_BASIC:
         return verify_basic(secret, req, e);
     case TRIGGER_HOOK_SHOPIFY:
@@ -518,14 +518,14 @@ int trigger_hook_verify(const struct trigger_hook_rule *r, struct str secret,
     struct str rest = secret;
     struct str line;
 
-    if (r->kind != TRIGGER_HOOK_NONE && !next_secret(&rest, &line)) {
+    if (r->kind != TRIGGER_HOOK_NONE && !take_secret_line(&rest, &line)) {
         return err_say(e, -EINVAL, "the secret is empty");
     }
-    return verify(r, secret, req, e);
+    return verify_request(r, secret, req, e);
 }
 
-int trigger_hook_token(const struct trigger_hook_rule *r, struct str secret, struct str token,
-                       struct err *e)
+int trigger_hook_verify_token(const struct trigger_hook_rule *r, struct str secret,
+                              struct str token, struct err *e)
 {
     return r->kind == TRIGGER_HOOK_NONE ? 0 : verify_text(secret, token, e);
 }
@@ -541,10 +541,10 @@ static int sign_mac(const struct scheme *s, struct str secret, struct buf *out, 
     struct keys keys;
     struct str line;
 
-    if (!next_secret(&secret, &line) || str_starts(line, "whpk_")) {
+    if (!take_secret_line(&secret, &line) || str_starts(line, "whpk_")) {
         return err_say(e, -EINVAL, "nothing to sign with: the secret is a public key");
     }
-    int rc = keys_of(s, line, &keys);
+    int rc = derive_hmac_keys(s, line, &keys);
     for (size_t i = 0; rc == 0 && i < keys.len; i++) {
         rc = hmac_of(s->algo, keys.v[i], s->pieces, s->chunks_len, mac);
         buf_adds(out, i != 0 ? " " : "");
@@ -601,7 +601,7 @@ static int sign_generic(const struct trigger_hook_rule *r, struct str secret, st
     struct trigger_hook_request req = { .headers = headers, .headers_len = 2, .body = body };
     struct scheme s;
 
-    hmac_scheme(r, &req, &s);
+    build_hmac_scheme(r, &req, &s);
     for (size_t i = 0; i < ARRAY_LEN(headers); i++) {
         if (headers[i].name.n != 0) {
             buf_addf(out, "%.*s: %.*s\r\n", STR_ARG(headers[i].name), STR_ARG(headers[i].value));
@@ -619,7 +619,7 @@ int trigger_hook_sign(const struct trigger_hook_rule *r, struct str secret, stru
     struct str line = { 0 };
 
     (void)snprintf(text, sizeof text, "%lld", (long long)now_s);
-    if (!next_secret(&rest, &line) && r->kind != TRIGGER_HOOK_NONE) {
+    if (!take_secret_line(&rest, &line) && r->kind != TRIGGER_HOOK_NONE) {
         return err_say(e, -EINVAL, "nothing to sign with: the secret is empty");
     }
     switch (r->kind) {

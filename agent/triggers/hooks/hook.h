@@ -109,14 +109,14 @@ int trigger_hook_verify(const struct trigger_hook_rule *r, struct str secret,
                         const struct trigger_hook_request *req, struct err *e);
 /* Checks that a token sent without a body (hub.verify_token) equals a line of the secret. Returns
  * the same codes as trigger_hook_verify(). */
-int trigger_hook_token(const struct trigger_hook_rule *r, struct str secret, struct str token,
-                       struct err *e);
+int trigger_hook_verify_token(const struct trigger_hook_rule *r, struct str secret,
+                              struct str token, struct err *e);
 
 /* ---- identifying a verified delivery: hook_sender.c ---- */
 
 /* Does trigger_hook_known() need the parsed payload to identify a delivery under this rule? If not,
  * NULL may be passed as its payload. */
-bool trigger_hook_reads(const struct trigger_hook_rule *r);
+bool trigger_hook_reads_body(const struct trigger_hook_rule *r);
 
 /* The values that identify a delivery, for detecting repeats. They point into the request and the
  * payload. */

@@ -7,7 +7,7 @@
 #include "common/insist.h"
 
 /* Slack sends {"type":"url_verification","challenge":"3eZb"} and expects 3eZb back. */
-static void slack(const struct json *root, struct buf *out)
+static void answer_slack(const struct json *root, struct buf *out)
 {
     if (str_eqs(json_slice(root, "type"), "url_verification")) {
         (void)buf_addstr(out, json_slice(root, "challenge"));
@@ -16,7 +16,8 @@ static void slack(const struct json *root, struct buf *out)
 
 /* Twitch sends {"challenge":"pogo","subscription":{…}}, marked by a header, and expects pogo back.
  */
-static void twitch(const struct trigger_hook_request *req, const struct json *root, struct buf *out)
+static void answer_twitch(const struct trigger_hook_request *req, const struct json *root,
+                          struct buf *out)
 {
     if (str_eqs(trigger_hook_header(req, "Twitch-Eventsub-Message-Type"),
                 "webhook_callback_verification")) {
@@ -26,8 +27,8 @@ static void twitch(const struct trigger_hook_request *req, const struct json *ro
 
 /* Returns the line of the secret that signed the request, or the first line if the signature has
  * expired. */
-static struct str line_of(const struct trigger_hook_rule *r, struct str secret,
-                          const struct trigger_hook_request *req)
+static struct str find_signing_secret(const struct trigger_hook_rule *r, struct str secret,
+                                      const struct trigger_hook_request *req)
 {
     struct str first = { 0 };
     struct str line;
@@ -44,8 +45,9 @@ static struct str line_of(const struct trigger_hook_rule *r, struct str secret,
 
 /* Zoom sends {"event":"endpoint.url_validation","payload":{"plainToken":"q"}} and expects q and its
  * HMAC back. */
-static void zoom(const struct trigger_hook_rule *r, struct str secret,
-                 const struct trigger_hook_request *req, const struct json *root, struct buf *out)
+static void answer_zoom(const struct trigger_hook_rule *r, struct str secret,
+                        const struct trigger_hook_request *req, const struct json *root,
+                        struct buf *out)
 {
     struct str token = json_slice(json_get(root, "payload"), "plainToken");
     uint8_t mac[HMAC_BYTES_MAX];
@@ -53,7 +55,7 @@ static void zoom(const struct trigger_hook_rule *r, struct str secret,
     struct json_w w;
 
     if (token.n == 0 || !str_eqs(json_slice(root, "event"), "endpoint.url_validation") ||
-        hmac_of(HMAC_SHA256, line_of(r, secret, req), &token, 1, mac) != 0) {
+        hmac_of(HMAC_SHA256, find_signing_secret(r, secret, req), &token, 1, mac) != 0) {
         return;
     }
     str_hex(hex, mac, HMAC_SHA256_BYTES);
@@ -66,7 +68,7 @@ static void zoom(const struct trigger_hook_rule *r, struct str secret,
 /* Azure Event Grid expects the code back that it sends in
  * [{"eventType":"Microsoft.EventGrid.SubscriptionValidationEvent","data":{"validationCode":"5"}}]
  */
-static void event_grid(const struct json *root, struct buf *out)
+static void answer_event_grid(const struct json *root, struct buf *out)
 {
     const struct json *one = root->type == JSON_ARRAY ? root->child : NULL;
     struct str code = json_slice(json_get(one, "data"), "validationCode");
@@ -93,18 +95,18 @@ bool trigger_hook_handshake(const struct trigger_hook_rule *r, struct str secret
     const struct json *root = json_root(doc);
     switch (r->kind) {
     case TRIGGER_HOOK_SLACK:
-        slack(root, out);
+        answer_slack(root, out);
         break;
     case TRIGGER_HOOK_HMAC:
-        twitch(req, root, out);
+        answer_twitch(req, root, out);
         if (out->len == 0) {
-            zoom(r, secret, req, root, out);
+            answer_zoom(r, secret, req, root, out);
         }
         break;
     case TRIGGER_HOOK_NONE:
     case TRIGGER_HOOK_BASIC:
     case TRIGGER_HOOK_BEARER:
-        event_grid(root, out);
+        answer_event_grid(root, out);
         break;
     case TRIGGER_HOOK_GITHUB:
     case TRIGGER_HOOK_GITLAB:

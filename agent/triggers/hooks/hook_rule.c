@@ -22,8 +22,8 @@ const char *trigger_hook_kind_name(enum trigger_hook_kind kind)
     return kinds[kind];
 }
 
-static int header_name(const struct json *v, const char *name,
-                       char dst[TRIGGER_HOOK_HEADER_MAX + 1], struct err *e)
+static int read_header_name(const struct json *v, const char *name,
+                            char dst[TRIGGER_HOOK_HEADER_MAX + 1], struct err *e)
 {
     struct str s;
     int rc = trigger_get_text(v, name, 1, TRIGGER_HOOK_HEADER_MAX, &s, e);
@@ -39,7 +39,7 @@ static int header_name(const struct json *v, const char *name,
     return rc == 0 ? str_copy(dst, TRIGGER_HOOK_HEADER_MAX + 1, s) : rc;
 }
 
-static int parts(const struct json *v, struct trigger_hook_rule *r, struct err *e)
+static int read_signed_parts(const struct json *v, struct trigger_hook_rule *r, struct err *e)
 {
     if (v->type != JSON_ARRAY || v->count == 0 || v->count > TRIGGER_HOOK_PARTS_MAX) {
         return err_say(e, -EINVAL, "signed must be an array of 1 to %d parts",
@@ -65,14 +65,14 @@ static int parts(const struct json *v, struct trigger_hook_rule *r, struct err *
     return 0;
 }
 
-static int hmac_member(const struct json *m, struct trigger_hook_rule *r, struct err *e)
+static int read_hmac_member(const struct json *m, struct trigger_hook_rule *r, struct err *e)
 {
     size_t i = 0;
     struct str s;
     int rc;
 
     if (str_eqs(m->key, "header")) {
-        return header_name(m, "header", r->header, e);
+        return read_header_name(m, "header", r->header, e);
     }
     if (str_eqs(m->key, "algorithm")) {
         rc = trigger_get_choice(m, "algorithm", algo_names, ARRAY_LEN(algo_names), &i, e);
@@ -89,7 +89,7 @@ static int hmac_member(const struct json *m, struct trigger_hook_rule *r, struct
         return rc == 0 ? str_copy(r->prefix, sizeof r->prefix, s) : rc;
     }
     if (str_eqs(m->key, "signed")) {
-        return parts(m, r, e);
+        return read_signed_parts(m, r, e);
     }
     return err_say(e, -EINVAL, "'%.*s' is not a known field", STR_ARG(str_slice(m->key, 0, 40)));
 }
@@ -105,7 +105,7 @@ static bool is_signed(const struct trigger_hook_rule *r, const char *header)
     return false;
 }
 
-static int check_whole(const struct trigger_hook_rule *r, struct err *e)
+static int check_rule_complete(const struct trigger_hook_rule *r, struct err *e)
 {
     bool body = r->parts_len == 0;
 
@@ -154,17 +154,17 @@ int trigger_hook_rule_parse(const struct json *v, struct trigger_hook_rule *ret,
                                       TRIGGER_HOOK_TOLERANCE_MAX_S * UINT64_C(1000), &ms, e);
             r.tolerance_s = (uint32_t)(ms / 1000);
         } else if (str_eqs(m->key, "id_header")) {
-            rc = header_name(m, "id_header", r.id_header, e);
+            rc = read_header_name(m, "id_header", r.id_header, e);
         } else if (str_eqs(m->key, "time_header")) {
-            rc = header_name(m, "time_header", r.time_header, e);
+            rc = read_header_name(m, "time_header", r.time_header, e);
         } else if (!str_eqs(m->key, "kind")) {
             rc = r.kind == TRIGGER_HOOK_HMAC
-                     ? hmac_member(m, &r, e)
+                     ? read_hmac_member(m, &r, e)
                      : err_say(e, -EINVAL, "'%.*s' is for the kind \"hmac\" only",
                                STR_ARG(str_slice(m->key, 0, 40)));
         }
     }
-    rc = rc == 0 ? check_whole(&r, e) : rc;
+    rc = rc == 0 ? check_rule_complete(&r, e) : rc;
     if (rc == 0) {
         *ret = r;
     }

@@ -14,7 +14,7 @@ struct str trigger_hook_header(const struct trigger_hook_request *req, const cha
     return (struct str){ 0 };
 }
 
-bool trigger_hook_reads(const struct trigger_hook_rule *r)
+bool trigger_hook_reads_body(const struct trigger_hook_rule *r)
 {
     return r->kind == TRIGGER_HOOK_STRIPE || r->kind == TRIGGER_HOOK_SLACK ||
            r->kind == TRIGGER_HOOK_BASIC;
@@ -66,7 +66,7 @@ struct trigger_hook_known trigger_hook_known(const struct trigger_hook_rule *r,
 
 /* ---- stripping secrets ---- */
 
-static bool holds(struct str name, const char *part)
+static bool contains_ignoring_case(struct str name, const char *part)
 {
     size_t n = strlen(part);
 
@@ -84,7 +84,7 @@ bool trigger_hook_is_secret(struct str name)
                                          "api-key", "apikey", "cookie", "access-key" };
 
     for (size_t i = 0; i < ARRAY_LEN(parts); i++) {
-        if (holds(name, parts[i])) {
+        if (contains_ignoring_case(name, parts[i])) {
             return true;
         }
     }
@@ -130,12 +130,12 @@ static bool is_secret_parameter(struct str name)
         is = is || str_ieqs(name, whole[i]);
     }
     for (size_t i = 0; i < ARRAY_LEN(parts); i++) {
-        is = is || holds(name, parts[i]);
+        is = is || contains_ignoring_case(name, parts[i]);
     }
     return is;
 }
 
-static bool contains_a_line(struct str text, struct str secret)
+static bool contains_secret_line(struct str text, struct str secret)
 {
     bool found = false;
 
@@ -158,8 +158,8 @@ static void filter_query(struct str query, struct str secret, bool checks_names,
         trigger_form_decode(str_slice(pair, 0, name_len), &plain);
         const bool by_name = checks_names && is_secret_parameter(buf_str(&plain));
         trigger_form_decode(str_slice(pair, name_len, SIZE_MAX), &plain);
-        if (pair.n != 0 && !by_name && buf_error(&plain) == 0 && !contains_a_line(pair, secret) &&
-            !contains_a_line(buf_str(&plain), secret)) {
+        if (pair.n != 0 && !by_name && buf_error(&plain) == 0 &&
+            !contains_secret_line(pair, secret) && !contains_secret_line(buf_str(&plain), secret)) {
             (void)buf_adds(out, out->len != 0 ? "&" : "");
             (void)buf_addstr(out, pair);
         }

@@ -90,7 +90,7 @@ const char *trigger_deliveries_error(const struct deliveries_db *db)
 
 /* --- writing --- */
 
-static int add(struct deliveries_db *db, const struct delivery_row *r)
+static int insert_delivery(struct deliveries_db *db, const struct delivery_row *r)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->db, ST_ADD);
 
@@ -109,7 +109,7 @@ static int add(struct deliveries_db *db, const struct delivery_row *r)
     return sys_sqlite_run(&u);
 }
 
-static int trim(struct deliveries_db *db, enum statement which, int64_t limit)
+static int delete_old_deliveries(struct deliveries_db *db, enum statement which, int64_t limit)
 {
     struct sys_sqlite_use u = sys_sqlite_use(&db->db, which);
 
@@ -164,7 +164,7 @@ static int trim_pool(struct deliveries_db *db, struct usage *v, size_t len, size
         }
         held[victim->tenant] -= victim->amount[pool];
         used -= victim->amount[pool];
-        rc = trim(db, ST_DROP, victim->rowid);
+        rc = delete_old_deliveries(db, ST_DROP, victim->rowid);
         *victim = (struct usage){ .rowid = 0 };
     }
     return rc;
@@ -201,9 +201,9 @@ int trigger_deliveries_add(struct deliveries_db *db, const struct delivery_row *
     int rc = sys_sqlite_exec(&db->db, "BEGIN IMMEDIATE");
 
     for (size_t i = 0; rc == 0 && i < n; i++) {
-        rc = add(db, &rows[i]);
+        rc = insert_delivery(db, &rows[i]);
     }
-    rc = rc == 0 ? trim(db, ST_OLD, limits->after_us) : rc;
+    rc = rc == 0 ? delete_old_deliveries(db, ST_OLD, limits->after_us) : rc;
     rc = rc == 0 ? enforce_limits(db, limits) : rc;
     rc = rc == 0 ? sys_sqlite_exec(&db->db, "COMMIT") : rc;
     if (rc != 0 && sqlite3_get_autocommit(db->db.c) == 0) {
@@ -226,7 +226,7 @@ int trigger_deliveries_delete(struct deliveries_db *db, struct str run)
 
 /* --- reading --- */
 
-static struct delivery_row head_of(const struct sys_sqlite_use *u)
+static struct delivery_row read_summary_columns(const struct sys_sqlite_use *u)
 {
     return (struct delivery_row){
         .id = sys_sqlite_column(u, 0),
@@ -250,7 +250,7 @@ int trigger_deliveries_list(struct deliveries_db *db, struct str job, struct str
     sys_sqlite_bind_text(&u, hook);
     sys_sqlite_bind_i64(&u, (int64_t)limit);
     while (sys_sqlite_row(&u)) {
-        const struct delivery_row r = head_of(&u);
+        const struct delivery_row r = read_summary_columns(&u);
         each(arg, &r);
     }
     return sys_sqlite_end(&u);
@@ -264,7 +264,7 @@ int trigger_deliveries_get(struct deliveries_db *db, struct str id, deliveries_e
     sys_sqlite_bind_text(&u, id);
     bool found = sys_sqlite_row(&u);
     if (found) {
-        struct delivery_row r = head_of(&u);
+        struct delivery_row r = read_summary_columns(&u);
         r.headers = sys_sqlite_column(&u, 9);
         r.query = sys_sqlite_column(&u, 10);
         r.body = sys_sqlite_column(&u, 11);

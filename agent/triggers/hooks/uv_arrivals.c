@@ -16,8 +16,8 @@
  * earlier runs one after another, with one submit for each. */
 enum { RUNS_MAX = 16 };
 
-struct str triggers_known_by(char dst[JOB_STORE_KEY_MAX + 1], const char *kind, struct str job,
-                             const char *name, struct str id)
+struct str triggers_make_delivery_key(char dst[JOB_STORE_KEY_MAX + 1], const char *kind,
+                                      struct str job, const char *name, struct str id)
 {
     char hex[DIGEST_TEXT_CAP];
     struct digest d;
@@ -57,10 +57,10 @@ static void arrival_release(void *p)
     mem_free(a->headers);
 }
 
-static void submit(struct arrival *a);
+static void submit_run(struct arrival *a);
 
-static void on_run(void *arg, const struct answer_error *error, const struct run *run,
-                   bool replayed)
+static void on_run_submitted(void *arg, const struct answer_error *error, const struct run *run,
+                             bool replayed)
 {
     struct arrival *a = arg;
     struct query *q = a->query;
@@ -70,11 +70,11 @@ static void on_run(void *arg, const struct answer_error *error, const struct run
     if (error == NULL && replayed && run_is_ended(run) && run->state != RUN_SUCCEEDED &&
         !a->automatic && a->runs < RUNS_MAX) {
         (void)buf_addf(&a->known, "\n%s", base_id_text(run->id, id));
-        submit(a);
+        submit_run(a);
         return;
     }
     share_give(&a->claim);
-    triggers_deliveries_add(triggers_hooks_deliveries(n), TAKE(a->delivery),
+    triggers_deliveries_add(triggers_get_deliveries(n), TAKE(a->delivery),
                             error != NULL ? DELIVERY_FAILED
                             : replayed    ? DELIVERY_REPLAYED
                                           : DELIVERY_ACCEPTED,
@@ -82,7 +82,7 @@ static void on_run(void *arg, const struct answer_error *error, const struct run
     query_answer_run(q, error, run, replayed);
 }
 
-static void submit(struct arrival *a)
+static void submit_run(struct arrival *a)
 {
     AUTO_BUF struct buf delivery = BUF_INIT(JOB_TRIGGERS_MAX);
     char key[JOB_STORE_KEY_MAX + 1];
@@ -110,25 +110,25 @@ static void submit(struct arrival *a)
     }
     if (a->known.len != 0) {
         s.idempotency_key =
-            triggers_known_by(key, "hook", s.job, a->delivery->hook, buf_str(&a->known));
+            triggers_make_delivery_key(key, "hook", s.job, a->delivery->hook, buf_str(&a->known));
     }
     triggers_hash(buf_str(&a->known), s.request_hash);
     triggers_delivery_for_run(a->delivery, a->event != NULL, &delivery);
     s.delivery = buf_error(&delivery) == 0 ? buf_str(&delivery) : STR("");
-    runs_submit(a->query->node, &s, on_run, a);
+    runs_submit(a->query->node, &s, on_run_submitted, a);
 }
 
-void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_run_fn *fn,
-                     void *arg)
+void triggers_submit_delivery(struct node *n, const struct triggers_arrival *in, answer_run_fn *fn,
+                              void *arg)
 {
-    struct triggers_arrivals *all = triggers_hooks_arrivals(n);
+    struct triggers_arrivals *all = triggers_get_arrivals(n);
     const char *tenant = base_tenant_of(n, str_of(in->delivery->job));
     struct share_claim claim = { .pool = NULL };
 
     if (!share_take(&all->bytes, TRIGGERS_ARRIVALS_BYTES_MAX, &claim, tenant,
                     in->event.n != 0 ? in->event.n : in->delivery->row.body.n)) {
         static const char why[] = "too many large web hooks are in progress; try again later";
-        triggers_deliveries_add(triggers_hooks_deliveries(n), in->delivery, DELIVERY_FAILED, NULL,
+        triggers_deliveries_add(triggers_get_deliveries(n), in->delivery, DELIVERY_FAILED, NULL,
                                 why);
         triggers_refuse(n, ANSWER_QUEUE_FULL, why, fn, arg);
         return;
@@ -161,5 +161,5 @@ void triggers_arrive(struct node *n, const struct triggers_arrival *in, answer_r
     a->headers_len = in->headers_len;
     (void)str_copy(a->tenant, sizeof a->tenant, str_of(tenant));
     share_move(&claim, &a->claim, a->tenant);
-    submit(a);
+    submit_run(a);
 }

@@ -71,7 +71,7 @@ struct deliveries {
 
 /* ---- one delivery ---- */
 
-static char *copy_of(struct str s)
+static char *copy_text(struct str s)
 {
     char *p = mem_strndup(s.n != 0 ? s.p : "", s.n);
 
@@ -82,7 +82,7 @@ static char *copy_of(struct str s)
 }
 
 /* Points the strings of d->row at the delivery's own buffers. */
-static void point(struct delivery *d, size_t body_len)
+static void bind_row_strings(struct delivery *d, size_t body_len)
 {
     d->row.id = str_of(d->id);
     d->row.job = str_of(d->job);
@@ -142,9 +142,9 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
     if (buf_error(&d->headers) != 0) {
         buf_reset(&d->headers);
     }
-    d->body = copy_of(whole ? call->body : STR(""));
+    d->body = copy_text(whole ? call->body : STR(""));
     d->row.bytes = call->body.n;
-    point(d, whole ? call->body.n : 0);
+    bind_row_strings(d, whole ? call->body.n : 0);
     return d;
 }
 
@@ -165,10 +165,10 @@ void triggers_delivery_renew(struct node *n, struct delivery *d)
     d->run[0] = '\0';
     d->row.at_us = sys_wall_us();
     ulid_format(runs_new_id(n, d->row.at_us), d->id);
-    point(d, d->row.body.n);
+    bind_row_strings(d, d->row.body.n);
 }
 
-struct delivery *triggers_delivery_of(const struct delivery_row *r)
+struct delivery *triggers_delivery_from_row(const struct delivery_row *r)
 {
     struct delivery *d = base_new(sizeof *d, "a web hook");
 
@@ -187,14 +187,14 @@ struct delivery *triggers_delivery_of(const struct delivery_row *r)
     if (buf_error(&d->headers) != 0 || buf_error(&d->query) != 0) {
         base_out_of_memory("a web hook");
     }
-    d->body = copy_of(r->body);
-    point(d, r->body.n);
+    d->body = copy_text(r->body);
+    bind_row_strings(d, r->body.n);
     return d;
 }
 
 /* ---- JSON output ---- */
 
-static void head_json(const struct delivery_row *r, struct json_w *w)
+static void write_summary_json(const struct delivery_row *r, struct json_w *w)
 {
     json_w_obj(w);
     json_kv_str(w, "id", r->id);
@@ -213,12 +213,12 @@ static void head_json(const struct delivery_row *r, struct json_w *w)
     json_kv_u64(w, "bytes", r->bytes);
 }
 
-static void whole_json(const struct delivery *d, struct json_w *w)
+static void write_full_json(const struct delivery *d, struct json_w *w)
 {
     struct str body = str_slice(d->row.body, 0, DELIVERIES_SHOWN_MAX);
     AUTO_BUF struct buf text = BUF_INIT(2 * DELIVERIES_SHOWN_MAX);
 
-    head_json(&d->row, w);
+    write_summary_json(&d->row, w);
     json_w_key(w, "headers");
     json_w_raw(w, d->headers.len != 0 ? buf_str(&d->headers) : STR("{}"));
     json_kv_str(w, "query", d->row.query);
@@ -233,7 +233,7 @@ static void whole_json(const struct delivery *d, struct json_w *w)
 
 /* ---- writing ---- */
 
-static void write_work(void *p)
+static void write_rows_on_pool(void *p)
 {
     struct write_job *job = p;
     struct delivery_row rows[WRITE_ROWS_MAX];
@@ -254,9 +254,9 @@ static void write_release(void *p)
     buf_release(&job->tenants);
 }
 
-static void flush(void *arg);
+static void flush_deliveries(void *arg);
 
-static void written(void *arg)
+static void on_rows_written(void *arg)
 {
     const struct writing *w = arg;
     struct deliveries *x = w->all;
@@ -271,12 +271,12 @@ static void written(void *arg)
     }
     (void)scope_end(scope_of(w));
     if (--x->writes == 0) {
-        flush(x);
+        flush_deliveries(x);
     }
 }
 
 /* Queues write jobs for all waiting deliveries. */
-static void flush(void *arg)
+static void flush_deliveries(void *arg)
 {
     struct deliveries *x = arg;
 
@@ -299,7 +299,7 @@ static void flush(void *arg)
             list_remove(x->waiting.next);
         }
         x->writes++;
-        SCOPE_WORK_IN(&x->queue, &w->job, write_work, written, w);
+        SCOPE_WORK_IN(&x->queue, &w->job, write_rows_on_pool, on_rows_written, w);
     }
 }
 
@@ -317,7 +317,7 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
     if (detail[0] != '\0') {
         (void)str_copy(d->detail, sizeof d->detail, str_of(detail));
     }
-    point(d, d->row.body.n);
+    bind_row_strings(d, d->row.body.n);
     if (x->db == NULL || x->unwritten >= WAITING_MAX ||
         x->unwritten_bytes + d->row.body.n > WAITING_BYTES_MAX ||
         job_store_is_full(x->node->store)) {
@@ -328,7 +328,7 @@ void triggers_deliveries_add(struct deliveries *x, struct delivery *d, enum deli
     x->unwritten++;
     x->unwritten_bytes += d->row.body.n;
     if (x->writes == 0 || scope_ended(scope_of(x))) {
-        flush(x);
+        flush_deliveries(x);
     }
 }
 
@@ -351,7 +351,7 @@ static void delete_rows(void *p)
     job->rc = trigger_deliveries_delete(job->db, str_of(job->run));
 }
 
-static void on_deleted(void *arg)
+static void on_rows_deleted(void *arg)
 {
     const struct deleting *d = arg;
 
@@ -364,32 +364,32 @@ static void on_deleted(void *arg)
 
 void triggers_deliveries_delete(struct node *n, const struct run *run)
 {
-    struct deliveries *x = triggers_hooks_deliveries(n);
+    struct deliveries *x = triggers_get_deliveries(n);
 
     if (run->trigger != RUN_TRIGGER_HOOK || x == NULL || x->db == NULL) {
         return;
     }
-    flush(x);
+    flush_deliveries(x);
     struct deleting *d = base_open(scope_of(x), sizeof *d, NULL);
     d->job = base_alloc(scope_of(d), sizeof *d->job, NULL);
     d->job->db = x->db;
     ulid_format(run->id, d->job->run);
-    SCOPE_WORK_IN(&x->queue, &d->job, delete_rows, on_deleted, d);
+    SCOPE_WORK_IN(&x->queue, &d->job, delete_rows, on_rows_deleted, d);
 }
 
 /* ---- reading ---- */
 
-static void on_listed(void *arg, const struct delivery_row *row)
+static void on_row_listed(void *arg, const struct delivery_row *row)
 {
     struct read_job *job = arg;
 
     if (job->seen++ < job->limit) {
-        head_json(row, &job->w);
+        write_summary_json(row, &job->w);
         json_w_end(&job->w);
     }
 }
 
-static void list_work(void *p)
+static void list_rows_on_pool(void *p)
 {
     struct read_job *job = p;
 
@@ -397,24 +397,24 @@ static void list_work(void *p)
     json_kv_arr(&job->w, "deliveries");
     job->rc = job->db != NULL
                   ? trigger_deliveries_list(job->db, str_of(job->job), str_of(job->hook),
-                                            job->limit + 1, on_listed, job)
+                                            job->limit + 1, on_row_listed, job)
                   : 0;
     json_w_end(&job->w);
     json_kv_bool(&job->w, "more", job->seen > job->limit);
     json_w_end(&job->w);
 }
 
-static void on_found(void *arg, const struct delivery_row *row)
+static void on_row_found(void *arg, const struct delivery_row *row)
 {
-    ((struct read_job *)arg)->found = triggers_delivery_of(row);
+    ((struct read_job *)arg)->found = triggers_delivery_from_row(row);
 }
 
-static void find_work(void *p)
+static void find_row_on_pool(void *p)
 {
     struct read_job *job = p;
 
-    job->rc =
-        job->db != NULL ? trigger_deliveries_get(job->db, str_of(job->id), on_found, job) : -ENOENT;
+    job->rc = job->db != NULL ? trigger_deliveries_get(job->db, str_of(job->id), on_row_found, job)
+                              : -ENOENT;
 }
 
 static void read_release(void *p)
@@ -425,7 +425,7 @@ static void read_release(void *p)
     buf_release(&job->text);
 }
 
-static void was_read(void *arg)
+static void on_rows_read(void *arg)
 {
     const struct reading *r = arg;
     struct read_job *job = r->job;
@@ -446,7 +446,7 @@ static void was_read(void *arg)
         query_refuse(q, code, "%s", why);
     } else {
         if (job->found != NULL) {
-            whole_json(job->found, &job->w);
+            write_full_json(job->found, &job->w);
         }
         const struct buf empty = q->text;
         q->text = job->text;
@@ -465,23 +465,24 @@ static struct reading *reading_new(struct deliveries *x, struct query *q)
     r->job->db = x->db;
     buf_init(&r->job->text, QUERY_TEXT_MAX);
     json_w_init(&r->job->w, &r->job->text, false);
-    flush(x); /* write the waiting deliveries first, so that the read sees them */
+    flush_deliveries(x); /* write the waiting deliveries first, so that the read sees them */
     return r;
 }
 
-void triggers_deliveries(struct node *n, struct str job, struct str hook, size_t limit,
-                         answer_text_fn *fn, void *arg)
+void triggers_list_deliveries(struct node *n, struct str job, struct str hook, size_t limit,
+                              answer_text_fn *fn, void *arg)
 {
-    struct deliveries *x = triggers_hooks_deliveries(n);
+    struct deliveries *x = triggers_get_deliveries(n);
     struct reading *r = reading_new(x, query_new(n, fn, arg));
 
     (void)str_copy(r->job->job, sizeof r->job->job, job);
     (void)str_copy(r->job->hook, sizeof r->job->hook, hook);
     r->job->limit = limit;
-    SCOPE_WORK_IN(&x->queue, &r->job, list_work, was_read, r);
+    SCOPE_WORK_IN(&x->queue, &r->job, list_rows_on_pool, on_rows_read, r);
 }
 
-static void find(struct deliveries *x, struct query *q, struct str id, deliveries_again_fn *again)
+static void find_delivery(struct deliveries *x, struct query *q, struct str id,
+                          deliveries_again_fn *again)
 {
     struct reading *r = reading_new(x, q);
 
@@ -489,22 +490,22 @@ static void find(struct deliveries *x, struct query *q, struct str id, deliverie
     if (str_copy(r->job->id, sizeof r->job->id, id) != 0 || id.n == 0) {
         (void)str_copy(r->job->id, sizeof r->job->id, STR("-")); /* an id that matches no row */
     }
-    SCOPE_WORK_IN(&x->queue, &r->job, find_work, was_read, r);
+    SCOPE_WORK_IN(&x->queue, &r->job, find_row_on_pool, on_rows_read, r);
 }
 
-void triggers_delivery(struct node *n, struct str id, answer_text_fn *fn, void *arg)
+void triggers_get_delivery(struct node *n, struct str id, answer_text_fn *fn, void *arg)
 {
-    find(triggers_hooks_deliveries(n), query_new(n, fn, arg), id, NULL);
+    find_delivery(triggers_get_deliveries(n), query_new(n, fn, arg), id, NULL);
 }
 
-void triggers_deliveries_again(struct deliveries *x, const struct caller *caller, struct str id,
-                               deliveries_again_fn *again, answer_run_fn *fn, void *arg)
+void triggers_repeat_delivery(struct deliveries *x, const struct caller *caller, struct str id,
+                              deliveries_again_fn *again, answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new(x->node, NULL, arg);
 
     q->fn.run = fn;
-    q->state = copy_of(str_of(caller->name));
-    find(x, q, id, again);
+    q->state = copy_text(str_of(caller->name));
+    find_delivery(x, q, id, again);
 }
 
 /* ---- startup and shutdown ---- */
@@ -523,7 +524,7 @@ struct deliveries *triggers_deliveries_start(struct node *n)
     x->node = n;
     x->limit = (struct log_limit){ .period_ms = 60000, .burst = 5 };
     list_init(&x->waiting);
-    scope_hook_add(scope_of(x), &x->ended, flush, x);
+    scope_hook_add(scope_of(x), &x->ended, flush_deliveries, x);
     (void)snprintf(dir, sizeof dir, "%s/db", n->settings.node.data_dir);
     if (trigger_deliveries_open(dir, &x->db, &e) != 0) {
         log_warn("incoming web hooks will not be recorded: %s", err_text(&e));

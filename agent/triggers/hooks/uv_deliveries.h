@@ -53,7 +53,7 @@ struct delivery *triggers_delivery_new(struct node *n, const struct triggers_hoo
                                        bool whole);
 /* Gives the delivery a new id and time, for a redelivery. */
 void triggers_delivery_renew(struct node *n, struct delivery *d);
-struct delivery *triggers_delivery_of(const struct delivery_row *r); /* copies the row */
+struct delivery *triggers_delivery_from_row(const struct delivery_row *r); /* copies the row */
 void triggers_delivery_free(struct delivery *d);
 /* Sets the result and queues the delivery for writing. Takes ownership of d. run is the run's id,
  * or NULL. */
@@ -64,8 +64,8 @@ void triggers_deliveries_delete(struct node *n, const struct run *run);
 
 /* Receives the stored delivery that is to be redelivered. Ownership of d passes to the callee. */
 typedef void deliveries_again_fn(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg);
-void triggers_deliveries_again(struct deliveries *x, const struct caller *caller, struct str id,
-                               deliveries_again_fn *again, answer_run_fn *fn, void *arg);
+void triggers_repeat_delivery(struct deliveries *x, const struct caller *caller, struct str id,
+                              deliveries_again_fn *again, answer_run_fn *fn, void *arg);
 
 /* -- uv_deliveries_run.c -- */
 
@@ -74,6 +74,6 @@ void triggers_deliveries_again(struct deliveries *x, const struct caller *caller
 void triggers_delivery_for_run(const struct delivery *d, bool is_wrapped, struct buf *out);
 /* Called when this node adopts a run. If a web hook started the run, its delivery is added to this
  * node's log in the background. */
-void triggers_deliveries_adopted(struct node *n, const struct run *run);
+void triggers_list_adopted_delivery(struct node *n, const struct run *run);
 
 #endif

@@ -60,7 +60,7 @@ static void job_release(void *p)
     triggers_delivery_free(job->delivery);
 }
 
-static void payload_work(void *p)
+static void read_payload_on_pool(void *p)
 {
     struct payload_job *job = p;
     AUTO_BODY struct body payload = { .form = BODY_NONE };
@@ -77,9 +77,9 @@ static void payload_work(void *p)
     }
 }
 
-static void read_next(struct deliveries_adopting *a);
+static void read_next_run(struct deliveries_adopting *a);
 
-static void on_payload(void *arg)
+static void on_payload_read(void *arg)
 {
     struct deliveries_adopting *a = arg;
     struct payload_job *job = a->job;
@@ -87,15 +87,15 @@ static void on_payload(void *arg)
 
     if (job->rc == 0) {
         job->delivery->row.body = buf_str(&job->bytes);
-        triggers_deliveries_add(triggers_hooks_deliveries(a->node),
-                                triggers_delivery_of(&job->delivery->row), DELIVERY_ACCEPTED,
+        triggers_deliveries_add(triggers_get_deliveries(a->node),
+                                triggers_delivery_from_row(&job->delivery->row), DELIVERY_ACCEPTED,
                                 &job->id, "");
     } else if (base_may_warn(a->node)) {
         log_warn("the delivery of run %s is not listed here: its payload: %s",
                  base_id_text(job->id, id), err_name(job->rc));
     }
     a->job = scope_free(job);
-    read_next(a);
+    read_next_run(a);
 }
 
 /* Rebuilds a delivery, without its body, from the JSON text in its run's document. Returns NULL if
@@ -124,10 +124,10 @@ static struct delivery *delivery_parse(const struct run *run, const char *text, 
         row.headers = STR("");
     }
     *ret_wrapped = json_flag(o, "wrapped");
-    return triggers_delivery_of(&row);
+    return triggers_delivery_from_row(&row);
 }
 
-static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_run_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct deliveries_adopting *a = arg;
     bool is_wrapped = false;
@@ -139,7 +139,7 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         log_warn("the delivery of an adopted run is not listed here: %s", err_name(status));
     }
     if (d == NULL) {
-        read_next(a);
+        read_next_run(a);
         return;
     }
     a->job = base_alloc(scope_of(a), sizeof *a->job, job_release);
@@ -147,20 +147,20 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
         .dirs = a->node->dirs, .id = run->id, .delivery = d, .is_wrapped = is_wrapped
     };
     buf_init(&a->job->bytes, DELIVERIES_BYTES_MAX + 1);
-    SCOPE_WORK(&a->job, payload_work, on_payload, a);
+    SCOPE_WORK(&a->job, read_payload_on_pool, on_payload_read, a);
 }
 
-static void read_next(struct deliveries_adopting *a)
+static void read_next_run(struct deliveries_adopting *a)
 {
     if (a->len == 0) {
         a->node->triggers->adopting = NULL;
         (void)scope_end(scope_of(a));
         return;
     }
-    base_asked(job_store_get_run(a->node->store, scope_of(a), a->ids[--a->len], on_run, a));
+    base_asked(job_store_get_run(a->node->store, scope_of(a), a->ids[--a->len], on_run_read, a));
 }
 
-void triggers_deliveries_adopted(struct node *n, const struct run *run)
+void triggers_list_adopted_delivery(struct node *n, const struct run *run)
 {
     struct deliveries_adopting *a = n->triggers->adopting;
     size_t oldest = 0;
@@ -172,7 +172,7 @@ void triggers_deliveries_adopted(struct node *n, const struct run *run)
         a = n->triggers->adopting = base_open(&n->scope, sizeof *a, NULL);
         a->node = n;
         a->ids[a->len++] = run->id;
-        read_next(a);
+        read_next_run(a);
     } else if (a->len < DELIVERIES_MAX) {
         a->ids[a->len++] = run->id;
     } else { /* full: the log keeps only DELIVERIES_MAX, so replace the oldest id */

@@ -25,7 +25,7 @@ enum {
 
 /* ---- conditions ---- */
 
-static struct json_doc *parsed(const struct buf *text)
+static struct json_doc *parse_json_text(const struct buf *text)
 {
     struct json_doc *doc = NULL;
 
@@ -33,7 +33,7 @@ static struct json_doc *parsed(const struct buf *text)
 }
 
 /* Parses the body for conditions. Returns NULL with the reason in e if that fails. */
-static struct json_doc *input_doc(const struct triggers_input *in, struct err *e)
+static struct json_doc *parse_body(const struct triggers_input *in, struct err *e)
 {
     const struct trigger_hook_request req = { .headers = in->headers,
                                               .headers_len = in->headers_len };
@@ -43,7 +43,7 @@ static struct json_doc *input_doc(const struct triggers_input *in, struct err *e
     return doc;
 }
 
-static struct json_doc *headers_doc(const struct triggers_input *call)
+static struct json_doc *build_headers_json(const struct triggers_input *call)
 {
     AUTO_BUF struct buf text = BUF_INIT(DOCUMENT_MAX);
     const struct trigger_hook_request req = { .headers = call->headers,
@@ -52,17 +52,17 @@ static struct json_doc *headers_doc(const struct triggers_input *call)
 
     json_w_init(&w, &text, false);
     trigger_hook_headers(&req, true, &w);
-    return parsed(&text);
+    return parse_json_text(&text);
 }
 
-static struct json_doc *query_doc(struct str query)
+static struct json_doc *build_query_json(struct str query)
 {
     AUTO_BUF struct buf text = BUF_INIT(DOCUMENT_MAX);
     struct json_w w;
 
     json_w_init(&w, &text, false);
     trigger_form_to_json(query, &w);
-    return parsed(&text);
+    return parse_json_text(&text);
 }
 
 /* The values of a condition's variables, and the documents that own them. */
@@ -72,23 +72,23 @@ struct sight {
     const struct json *values[3];
 };
 
-static const struct json *root_of(const struct json_doc *doc)
+static const struct json *get_root(const struct json_doc *doc)
 {
     return doc != NULL ? json_root(doc) : NULL;
 }
 
 /* Builds the variables payload, headers and query. The caller keeps ownership of payload. */
-static struct sight sight_of_hook(const struct json *payload, const struct triggers_input *in)
+static struct sight bind_hook_vars(const struct json *payload, const struct triggers_input *in)
 {
-    struct sight s = { .docs = { headers_doc(in), query_doc(in->query) } };
+    struct sight s = { .docs = { build_headers_json(in), build_query_json(in->query) } };
 
     s.values[0] = payload;
-    s.values[1] = root_of(s.docs[0]);
-    s.values[2] = root_of(s.docs[1]);
+    s.values[1] = get_root(s.docs[0]);
+    s.values[2] = get_root(s.docs[1]);
     return s;
 }
 
-static struct sight sight_of_event(const struct trigger_cloudevent *ev, struct err *e)
+static struct sight bind_event_vars(const struct trigger_cloudevent *ev, struct err *e)
 {
     AUTO_BUF struct buf text = BUF_INIT(DOCUMENT_MAX);
     struct sight s = { 0 };
@@ -99,13 +99,13 @@ static struct sight sight_of_event(const struct trigger_cloudevent *ev, struct e
     if (ev->data_is_json) {
         (void)trigger_payload_parse(buf_str(&ev->data), STR(""), &s.docs[0], e);
     }
-    s.docs[1] = parsed(&text);
-    s.values[0] = root_of(s.docs[0]);
-    s.values[1] = root_of(s.docs[1]);
+    s.docs[1] = parse_json_text(&text);
+    s.values[0] = get_root(s.docs[0]);
+    s.values[1] = get_root(s.docs[1]);
     return s;
 }
 
-static void sight_release(struct sight *s)
+static void release_variables(struct sight *s)
 {
     for (size_t i = 0; i < ARRAY_LEN(s->docs); i++) {
         s->docs[i] = json_free(s->docs[i]);
@@ -113,7 +113,7 @@ static void sight_release(struct sight *s)
 }
 
 /* Evaluates a condition with these variables. A NULL condition always holds. */
-static bool holds(const struct trigger_when *when, const struct sight *s)
+static bool eval_when(const struct trigger_when *when, const struct sight *s)
 {
     return when == NULL || trigger_when_holds(when, s->values, NULL);
 }
@@ -126,19 +126,19 @@ struct hooks {
     struct deliveries *deliveries;
 };
 
-static struct hooks *own(const struct node *n)
+static struct hooks *get_hooks_state(const struct node *n)
 {
     return n->triggers->own[TRIGGER_HOOKS];
 }
 
-struct deliveries *triggers_hooks_deliveries(const struct node *n)
+struct deliveries *triggers_get_deliveries(const struct node *n)
 {
-    return own(n)->deliveries;
+    return get_hooks_state(n)->deliveries;
 }
 
-struct triggers_arrivals *triggers_hooks_arrivals(const struct node *n)
+struct triggers_arrivals *triggers_get_arrivals(const struct node *n)
 {
-    return &own(n)->arrivals;
+    return &get_hooks_state(n)->arrivals;
 }
 
 static const struct trigger_hook *hook_find(const struct node *n, struct str job, struct str hook)
@@ -173,14 +173,15 @@ static bool is_open_url(const struct trigger_hook *h)
 }
 
 /* Appends the text of the hook's secret to out. The caller wipes the buffer. */
-static int hook_secret(struct node *n, const struct trigger_hook *h, struct buf *out, struct err *e)
+static int read_hook_secret(struct node *n, const struct trigger_hook *h, struct buf *out,
+                            struct err *e)
 {
     return h->secret[0] != '\0' ? cluster_secret_text(n, str_of(h->secret), out, e) : 0;
 }
 
 /* ---- refusals: the reason goes to the job's owners, never to the sender ---- */
 
-static struct str refusal_key(char dst[REFUSAL_KEY_CAP], const char *job, const char *hook)
+static struct str format_refusal_key(char dst[REFUSAL_KEY_CAP], const char *job, const char *hook)
 {
     (void)snprintf(dst, REFUSAL_KEY_CAP, "%s/hook:%s", job, hook);
     return str_of(dst);
@@ -189,15 +190,15 @@ static struct str refusal_key(char dst[REFUSAL_KEY_CAP], const char *job, const 
 /* Records a refused request in the delivery log. If the hook exists, it also goes to the node's log
  * and to the shared table, so that every node can show the last refusal. Refusals beyond the rate
  * limit are not recorded. */
-static void refused(struct node *n, const struct trigger_hook *h,
-                    const struct triggers_hook_call *call, const char *why)
+static void record_refusal(struct node *n, const struct trigger_hook *h,
+                           const struct triggers_hook_call *call, const char *why)
 {
     AUTO_BUF struct buf value = BUF_INIT(4096);
     char key[REFUSAL_KEY_CAP];
     unsigned dropped = 0;
     struct json_w w;
 
-    if (!log_limit_ok(&own(n)->refusals, loop_now_ms(n->loop), &dropped)) {
+    if (!log_limit_ok(&get_hooks_state(n)->refusals, loop_now_ms(n->loop), &dropped)) {
         return;
     }
     struct delivery *d = triggers_delivery_new(n, call, false);
@@ -210,13 +211,13 @@ static void refused(struct node *n, const struct trigger_hook *h,
         json_kv_cstr(&w, "from", d->sender);
         json_kv_cstr(&w, "detail", why);
         json_w_end(&w);
-        (void)triggers_write_row(n, TABLE_SCHEDULE, refusal_key(key, d->job, h->name),
+        (void)triggers_write_row(n, TABLE_SCHEDULE, format_refusal_key(key, d->job, h->name),
                                  buf_str(&value), NULL, NULL, NULL);
     }
-    triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_REFUSED, NULL, why);
+    triggers_deliveries_add(get_hooks_state(n)->deliveries, d, DELIVERY_REFUSED, NULL, why);
 }
 
-static void refusal_json(const struct triggers_one *t, struct json_w *w)
+static void write_refusal_json(const struct triggers_one *t, struct json_w *w)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct table_row_view row;
@@ -226,7 +227,7 @@ static void refusal_json(const struct triggers_one *t, struct json_w *w)
     int64_t at_us = 0;
 
     if (!table_get(table_core(t->node->table), TABLE_SCHEDULE, STR(""),
-                   refusal_key(key, t->job->name, t->common->name), &row) ||
+                   format_refusal_key(key, t->job->name, t->common->name), &row) ||
         json_parse(row.value.p, row.value.n, NULL, &doc, NULL) != 0 ||
         !json_int(json_get(json_root(doc), "at_us"), &at_us) ||
         !json_str(json_get(json_root(doc), "from"), &from) ||
@@ -241,16 +242,16 @@ static void refusal_json(const struct triggers_one *t, struct json_w *w)
 }
 
 /* Removes the last-refusal rows of hooks that the job no longer has. */
-static void hook_changed(struct node *n, const struct trigger_entry *before,
-                         const struct trigger_entry *now)
+static void on_job_changed(struct node *n, const struct trigger_entry *before,
+                           const struct trigger_entry *now)
 {
     char key[REFUSAL_KEY_CAP];
 
     for (size_t i = 0; before != NULL && i < before->set->hooks_len; i++) {
         const char *name = before->set->hooks[i].name;
         if (now == NULL || trigger_find(now->set, TRIGGER_HOOKS, str_of(name)) == NULL) {
-            (void)table_remove(n->table, TABLE_SCHEDULE, refusal_key(key, before->name, name), NULL,
-                               NULL, NULL);
+            (void)table_remove(n->table, TABLE_SCHEDULE,
+                               format_refusal_key(key, before->name, name), NULL, NULL, NULL);
         }
     }
 }
@@ -266,7 +267,7 @@ static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
     int rc = h == NULL ? err_say(&e, -ENOENT, "there is no such hook")
              : !trigger_takes_method(&h->common, call->method)
                  ? err_say(&e, -EACCES, "its \"methods\" do not name %.*s", STR_ARG(call->method))
-                 : hook_secret(n, h, &secret, &e);
+                 : read_hook_secret(n, h, &secret, &e);
 
     rc = rc == 0 ? trigger_hook_verify(&h->rule, buf_str(&secret), req, &e) : rc;
     if (rc == 0) {
@@ -276,30 +277,31 @@ static enum answer_code hook_check(struct node *n, const struct trigger_hook *h,
     if (rc == 0) {
         return ANSWER_OK;
     }
-    refused(n, h, call, err_text(&e));
+    record_refusal(n, h, call, err_text(&e));
     return rc == -ESTALE ? ANSWER_REPLAYED : ANSWER_UNAUTHORIZED;
 }
 
-bool triggers_hook_token(struct node *n, struct str job, struct str hook, struct str token)
+bool triggers_verify_hook_token(struct node *n, struct str job, struct str hook, struct str token)
 {
     const struct trigger_hook *h = hook_find(n, job, hook);
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
 
-    bool ok = h != NULL && hook_secret(n, h, &secret, NULL) == 0 &&
-              trigger_hook_token(&h->rule, buf_str(&secret), token, NULL) == 0;
+    bool ok = h != NULL && read_hook_secret(n, h, &secret, NULL) == 0 &&
+              trigger_hook_verify_token(&h->rule, buf_str(&secret), token, NULL) == 0;
     buf_wipe(&secret);
     return ok;
 }
 
 /* Returns true if the request is a handshake, a sender's challenge to check the endpoint, and puts
  * the expected response in detail[ERR_TEXT_MAX]. */
-static bool hook_greeted(struct node *n, const struct trigger_hook *h,
-                         const struct trigger_hook_request *req, char *detail)
+static bool answer_handshake(struct node *n, const struct trigger_hook *h,
+                             const struct trigger_hook_request *req, char *detail)
 {
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     AUTO_BUF struct buf out = BUF_INIT(ERR_TEXT_MAX);
 
-    bool is = req->body.n <= TRIGGER_HOOK_HANDSHAKE_MAX && hook_secret(n, h, &secret, NULL) == 0 &&
+    bool is = req->body.n <= TRIGGER_HOOK_HANDSHAKE_MAX &&
+              read_hook_secret(n, h, &secret, NULL) == 0 &&
               trigger_hook_handshake(&h->rule, buf_str(&secret), req, &out) &&
               str_copy(detail, ERR_TEXT_MAX, buf_str(&out)) == 0;
     buf_wipe(&secret);
@@ -328,7 +330,7 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
         (void)str_copy(seen, ERR_TEXT_MAX, str_of(why));
         return why != NULL ? ANSWER_IGNORED : ANSWER_OK;
     }
-    s = sight_of_hook(payload, in);
+    s = bind_hook_vars(payload, in);
     struct str blame;
     int64_t budget = TRIGGER_WHEN_BUDGET;
     bool wanted = trigger_when_decide(h->when, s.values, &budget, &blame);
@@ -336,29 +338,29 @@ static enum answer_code hook_judge(const struct trigger_hook *h, const struct js
         (void)str_copy(detail, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
         (void)str_copy(seen, ERR_TEXT_MAX, STR(TRIGGER_WHEN_SPENT));
     } else if (!wanted) {
-        AUTO_JSON struct json_doc *headers = parsed(&d->headers);
-        AUTO_JSON struct json_doc *query = query_doc(d->row.query);
-        const struct json *const shown[] = { payload, root_of(headers), root_of(query) };
+        AUTO_JSON struct json_doc *headers = parse_json_text(&d->headers);
+        AUTO_JSON struct json_doc *query = build_query_json(d->row.query);
+        const struct json *const shown[] = { payload, get_root(headers), get_root(query) };
         trigger_refusal_tell_sender(blame, problem, detail);
         trigger_refusal_tell_owner(h->when, s.values, shown, problem, seen);
     }
-    sight_release(&s);
+    release_variables(&s);
     return wanted ? ANSWER_OK : budget < 0 ? ANSWER_TOO_COSTLY : ANSWER_IGNORED;
 }
 
 /* Builds the JSON event that a function URL's handler gets (function_url.h). With verify "none" it
  * includes secret headers, because the handler has to authenticate the caller itself. */
-static void hook_event(struct node *n, const struct trigger_hook *h,
-                       const struct triggers_hook_call *call,
-                       const struct trigger_hook_request *req, const struct delivery *d,
-                       struct buf *out)
+static void build_url_event(struct node *n, const struct trigger_hook *h,
+                            const struct triggers_hook_call *call,
+                            const struct trigger_hook_request *req, const struct delivery *d,
+                            struct buf *out)
 {
     AUTO_BUF struct buf secret = BUF_INIT(CLUSTER_SECRET_MAX);
     AUTO_BUF struct buf query = BUF_INIT(call->query.n + 1);
 
     if (is_open_url(h)) {
         (void)buf_addstr(&query, call->query);
-    } else if (hook_secret(n, h, &secret, NULL) == 0) {
+    } else if (read_hook_secret(n, h, &secret, NULL) == 0) {
         trigger_hook_strip_secret(call->query, buf_str(&secret), &query);
     } else { /* a redelivery after the secret was removed */
         (void)buf_addstr(&query, d->row.query);
@@ -394,7 +396,7 @@ static void write_identity(const struct trigger_hook *h, const struct triggers_h
                                            .query = call->query };
 
     if ((trigger_is_function_url(&h->common) || (is_open && trigger_reply_ms(&h->common) != 0)) &&
-        trigger_url_identity(&args, out) != 0) {
+        trigger_url_hash_credentials(&args, out) != 0) {
         base_out_of_memory("a hook");
     }
 }
@@ -403,7 +405,7 @@ static bool needs_payload(const struct trigger_hook *h)
 {
     const struct trigger_options *o = h->common.options;
 
-    return h->when != NULL || trigger_hook_reads(&h->rule) ||
+    return h->when != NULL || trigger_hook_reads_body(&h->rule) ||
            (o != NULL && (o->id_from != NULL || o->size_from != NULL));
 }
 
@@ -443,9 +445,9 @@ static uint64_t follow_pointers(const struct trigger_options *o, const struct js
 /* Processes a verified delivery: answers a handshake, or submits a run if the hook's condition
  * holds. Takes ownership of d. known: detect repeats by the id that the sender gave the delivery.
  */
-static void hook_take(struct node *n, const struct trigger_hook *h,
-                      const struct triggers_hook_call *call, struct delivery *d, bool known,
-                      answer_run_fn *fn, void *arg)
+static void accept_hook(struct node *n, const struct trigger_hook *h,
+                        const struct triggers_hook_call *call, struct delivery *d, bool known,
+                        answer_run_fn *fn, void *arg)
 {
     const struct trigger_hook_request req = { .headers = call->headers,
                                               .headers_len = call->headers_len,
@@ -464,26 +466,26 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
     char detail[ERR_TEXT_MAX];
     char seen[ERR_TEXT_MAX];
 
-    if (!is_open_url(h) && hook_greeted(n, h, &req, detail)) {
-        triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_IGNORED, NULL,
+    if (!is_open_url(h) && answer_handshake(n, h, &req, detail)) {
+        triggers_deliveries_add(get_hooks_state(n)->deliveries, d, DELIVERY_IGNORED, NULL,
                                 "the sender's handshake was answered; it starts no run");
         triggers_refuse(n, ANSWER_ECHO, detail, fn, arg);
         return;
     }
     if (needs_payload(h)) {
-        doc = input_doc(&in, &e);
+        doc = parse_body(&in, &e);
     }
-    const struct json *payload = root_of(doc);
+    const struct json *payload = get_root(doc);
     enum answer_code code = hook_judge(h, payload, &e, &req, &in, d, detail, seen);
     if (code != ANSWER_OK) {
-        triggers_deliveries_add(own(n)->deliveries, d, DELIVERY_IGNORED, NULL, seen);
+        triggers_deliveries_add(get_hooks_state(n)->deliveries, d, DELIVERY_IGNORED, NULL, seen);
         triggers_refuse(n, code, detail, fn, arg);
         return;
     }
     const uint64_t size = follow_pointers(h->common.options, payload, d, &id);
     trigger_variables_of_hook(h, &req, d->row.query, size, &document);
     if (trigger_is_function_url(&h->common)) {
-        hook_event(n, h, call, &req, d, &event);
+        build_url_event(n, h, call, &req, d, &event);
     }
     if (buf_error(&document) == -ENOMEM || buf_error(&event) != 0) {
         base_out_of_memory("a hook");
@@ -507,11 +509,11 @@ static void hook_take(struct node *n, const struct trigger_hook *h,
         /* Where many callers get responses, the body counts too: it may hold their credentials. */
         arrival.known.alone = arrival.known.alone || (id.len != 0 && identity.len == 0);
     }
-    triggers_arrive(n, &arrival, fn, arg);
+    triggers_submit_delivery(n, &arrival, fn, arg);
 }
 
-void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer_run_fn *fn,
-                   void *arg)
+void triggers_receive_hook(struct node *n, const struct triggers_hook_call *call, answer_run_fn *fn,
+                           void *arg)
 {
     const struct trigger_hook *h = hook_find(n, call->job, call->hook);
     const struct trigger_hook_request req = { .headers = call->headers,
@@ -529,7 +531,7 @@ void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer
     if (code == ANSWER_OK) {
         struct triggers_hook_call kept = *call;
         kept.query = buf_str(&query);
-        hook_take(n, h, call, triggers_delivery_new(n, &kept, true), true, fn, arg);
+        accept_hook(n, h, call, triggers_delivery_new(n, &kept, true), true, fn, arg);
         return;
     }
     triggers_refuse(
@@ -541,7 +543,7 @@ void triggers_hook(struct node *n, const struct triggers_hook_call *call, answer
 }
 
 /* Redelivers: rebuilds the request from a stored delivery, and processes it again. */
-static void again(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg)
+static void redeliver_hook(struct node *n, struct delivery *d, answer_run_fn *fn, void *arg)
 {
     const struct trigger_hook *h = hook_find(n, d->row.job, d->row.hook);
     AUTO_JSON struct json_doc *doc = NULL;
@@ -576,22 +578,22 @@ static void again(struct node *n, struct delivery *d, answer_run_fn *fn, void *a
     call.path = trigger_hook_header(&kept, DELIVERY_PATH);
     call.client = trigger_hook_header(&kept, DELIVERY_CLIENT);
     triggers_delivery_renew(n, d);
-    hook_take(n, h, &call, d, false, fn, arg);
+    accept_hook(n, h, &call, d, false, fn, arg);
 }
 
 void triggers_hook_too_large(struct node *n, const struct triggers_hook_call *call)
 {
-    refused(n, hook_find(n, call->job, call->hook), call,
-            "the body is larger than http.max_event_bytes");
+    record_refusal(n, hook_find(n, call->job, call->hook), call,
+                   "the body is larger than http.max_event_bytes");
 }
 
 void triggers_redeliver(struct node *n, const struct caller *caller, struct str id,
                         answer_run_fn *fn, void *arg)
 {
-    triggers_deliveries_again(own(n)->deliveries, caller, id, again, fn, arg);
+    triggers_repeat_delivery(get_hooks_state(n)->deliveries, caller, id, redeliver_hook, fn, arg);
 }
 
-const char *triggers_hook_secret(const struct node *n, struct str job, struct str hook)
+const char *triggers_get_hook_secret(const struct node *n, struct str job, struct str hook)
 {
     const struct trigger_hook *h = hook_find(n, job, hook);
 
@@ -609,7 +611,7 @@ int triggers_hook_sign(struct node *n, struct str job, struct str hook, struct s
     if (h == NULL) {
         return err_say(e, -ENOENT, "job '%.*s' has no hook '%.*s'", STR_ARG(job), STR_ARG(hook));
     }
-    int rc = hook_secret(n, h, &secret, e);
+    int rc = read_hook_secret(n, h, &secret, e);
     ulid_format(runs_new_id(n, now), id);
     rc = rc == 0 ? trigger_hook_sign(&h->rule, buf_str(&secret), str_of(id), now / 1000000, body,
                                      ret_headers, e)
@@ -626,7 +628,7 @@ static void hook_list(const struct triggers_one *t, struct json_w *w)
     json_w_key(w, "rule");
     trigger_hook_rule_to_json(w, &h->rule);
     json_kv_bool(w, "paused", h->common.paused);
-    refusal_json(t, w);
+    write_refusal_json(t, w);
 }
 
 static void hook_test(const struct triggers_one *t, const struct triggers_input *in,
@@ -636,17 +638,17 @@ static void hook_test(const struct triggers_one *t, const struct triggers_input 
     const struct trigger_hook_request req = { .headers = in->headers,
                                               .headers_len = in->headers_len };
     struct err e = { 0 };
-    AUTO_JSON struct json_doc *doc = input_doc(in, &e);
-    struct sight s = sight_of_hook(root_of(doc), in);
+    AUTO_JSON struct json_doc *doc = parse_body(in, &e);
+    struct sight s = bind_hook_vars(get_root(doc), in);
     bool ping = !is_open_url(h) && trigger_hook_is_ping(&req);
-    bool wanted = !ping && holds(h->when, &s);
+    bool wanted = !ping && eval_when(h->when, &s);
 
-    triggers_verdict(w, t, wanted,
-                     wanted ? "its condition holds (the signature was not checked)"
-                     : ping ? "a ping starts no run"
-                            : "its condition does not hold");
-    triggers_parts(w, h->when, s.values, wanted ? NULL : &e);
-    sight_release(&s);
+    triggers_write_verdict(w, t, wanted,
+                           wanted ? "its condition holds (the signature was not checked)"
+                           : ping ? "a ping starts no run"
+                                  : "its condition does not hold");
+    triggers_write_condition_parts(w, h->when, s.values, wanted ? NULL : &e);
+    release_variables(&s);
 }
 
 static int hook_start(struct node *n, void *state, struct err *e)
@@ -667,7 +669,7 @@ const struct trigger_kind triggers_kind_hooks = {
     .forget = trigger_forget_hook,
     .own_size = sizeof(struct hooks),
     .start = hook_start,
-    .changed = hook_changed,
+    .changed = on_job_changed,
     .list = hook_list,
     .test = hook_test,
 };
@@ -711,7 +713,7 @@ static void events_release(void *p)
     buf_release(&((struct events *)p)->spent);
 }
 
-static void events_over(struct events *x)
+static void answer_events(struct events *x)
 {
     struct query *q = x->query;
 
@@ -744,11 +746,11 @@ static void on_event_run(void *arg, const struct answer_error *error, const stru
     }
     json_w_end(&x->w);
     if (--x->waiting == 0) {
-        events_over(x);
+        answer_events(x);
     }
 }
 
-static struct spending *spending_of(struct events *x, const char *job)
+static struct spending *get_tenant_budget(struct events *x, const char *job)
 {
     const size_t len = x->spent.len / sizeof(struct spending);
 
@@ -769,10 +771,10 @@ static struct spending *spending_of(struct events *x, const char *job)
 
 /* Returns whether the trigger's condition holds for the current event. The evaluation is limited to
  * the budget that the job's tenant has left; *ret_is_spent says that it ran out. */
-static bool event_decide(struct events *x, const char *job, const struct trigger_event *t,
-                         struct str *ret_blame, bool *ret_is_spent)
+static bool eval_event_when(struct events *x, const char *job, const struct trigger_event *t,
+                            struct str *ret_blame, bool *ret_is_spent)
 {
-    struct spending *own = spending_of(x, job);
+    struct spending *own = get_tenant_budget(x, job);
     const int64_t left =
         own->prefix[0] == '\0'
             ? x->budget
@@ -782,7 +784,7 @@ static bool event_decide(struct events *x, const char *job, const struct trigger
 
     if (!x->is_seen) {
         x->is_seen = true;
-        x->sight = sight_of_event(x->now, &x->problem);
+        x->sight = bind_event_vars(x->now, &x->problem);
     }
     const bool holds = trigger_when_decide(t->when, x->sight.values, &budget, ret_blame);
     own->bytes += left - (budget > 0 ? budget : 0);
@@ -804,13 +806,13 @@ static bool event_decide(struct events *x, const char *job, const struct trigger
 
 /* Does the trigger's condition hold? If not, the trigger is added to "ignored" in the response,
  * with a reason that the sender may see. */
-static bool event_wanted(struct events *x, const char *job, const struct trigger_event *t)
+static bool is_event_wanted(struct events *x, const char *job, const struct trigger_event *t)
 {
     char detail[ERR_TEXT_MAX];
     struct str blame;
     bool is_spent = false;
 
-    if (t->when == NULL || event_decide(x, job, t, &blame, &is_spent)) {
+    if (t->when == NULL || eval_event_when(x, job, t, &blame, &is_spent)) {
         return true;
     }
     if (!is_spent && x->ignored_len < EVENT_IGNORED_MAX) {
@@ -847,8 +849,8 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
                                   .payload = buf_str(&ev->data),
                                   .trigger = RUN_TRIGGER_EVENT,
                                   .cause = { .trigger = str_of(t->name) },
-                                  .idempotency_key = triggers_known_by(key, "event", job, t->name,
-                                                                       buf_str(&name)) };
+                                  .idempotency_key = triggers_make_delivery_key(
+                                      key, "event", job, t->name, buf_str(&name)) };
     run_trace_read(str_of(trigger_event_get(ev, "traceparent")),
                    str_of(trigger_event_get(ev, "tracestate")), &s.cause.trace);
     run_payload_read(str_of(type[0] == '\0' && ev->data_is_typed_json ? "application/json" : type),
@@ -861,13 +863,13 @@ static void event_submit(struct events *x, struct str job, const struct trigger_
 
 /* Matches the current event against a group of triggers with the same type filter, and submits
  * their runs. */
-static void event_meets(struct events *x, const struct trigger_group *g)
+static void match_group(struct events *x, const struct trigger_group *g)
 {
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_event *t = &r->entry->set->events[r->i];
         if (t->common.paused || !run_filter_has_job(x->wanted, str_of(r->entry->name)) ||
-            !trigger_event_matches(t, x->now) || !event_wanted(x, r->entry->name, t)) {
+            !trigger_event_matches(t, x->now) || !is_event_wanted(x, r->entry->name, t)) {
             continue;
         }
         x->matched++;
@@ -877,26 +879,26 @@ static void event_meets(struct events *x, const struct trigger_group *g)
     }
 }
 
-static void event_look(struct events *x)
+static void match_triggers(struct events *x)
 {
     const char *type = trigger_event_get(x->now, "type");
-    const struct trigger_group *same = triggers_group(x->node, TRIGGER_EVENTS, false, type);
+    const struct trigger_group *same = triggers_find_group(x->node, TRIGGER_EVENTS, false, type);
 
     if (same != NULL) {
-        event_meets(x, same);
+        match_group(x, same);
     }
     LIST_EACH (l, &x->node->triggers->texts[TRIGGER_EVENTS][true].all) {
         const struct trigger_group *g = LIST_ITEM(l, struct trigger_group, link);
         size_t len = strlen(g->text);
         if (len == 0 || strncmp(g->text, type, len - 1) == 0) {
-            event_meets(x, g);
+            match_group(x, g);
         }
     }
 }
 
-void triggers_event(struct node *n, const struct caller *caller, struct str wanted,
-                    const struct trigger_cloudevent *events, size_t events_len, answer_text_fn *fn,
-                    void *arg)
+void triggers_receive_events(struct node *n, const struct caller *caller, struct str wanted,
+                             const struct trigger_cloudevent *events, size_t events_len,
+                             answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
 
@@ -922,8 +924,8 @@ void triggers_event(struct node *n, const struct caller *caller, struct str want
         x->now = &events[k];
         x->is_seen = false;
         x->problem = (struct err){ .code = 0 };
-        event_look(x);
-        sight_release(&x->sight);
+        match_triggers(x);
+        release_variables(&x->sight);
     }
     if (x->matched > x->runs) {
         log_warn("events matched %zu triggers: %zu over the limit start no run", x->matched,
@@ -931,11 +933,11 @@ void triggers_event(struct node *n, const struct caller *caller, struct str want
     }
     x->waiting--;
     if (x->waiting == 0) {
-        events_over(x);
+        answer_events(x);
     }
 }
 
-static const char *event_text(const void *item, size_t k, bool *ret_pattern)
+static const char *get_event_index_text(const void *item, size_t k, bool *ret_pattern)
 {
     const char *type = ((const struct trigger_event *)item)->type;
     size_t len = strlen(type);
@@ -967,19 +969,19 @@ static void event_test(const struct triggers_one *t, const struct triggers_input
         rc = rc == 0 ? trigger_event_from_json(json_root(doc), &ev, &e) : rc;
     }
     if (rc != 0) {
-        triggers_verdict(w, t, false, err_text(&e));
+        triggers_write_verdict(w, t, false, err_text(&e));
         return;
     }
     const struct trigger_event *own = t->item;
-    struct sight s = sight_of_event(&ev, &e);
+    struct sight s = bind_event_vars(&ev, &e);
     bool fits = trigger_event_matches(own, &ev);
-    bool wanted = fits && holds(own->when, &s);
-    triggers_verdict(w, t, wanted,
-                     wanted ? "its filters and its condition hold"
-                     : fits ? "its condition does not hold"
-                            : "its type, source or subject does not match");
-    triggers_parts(w, own->when, s.values, wanted ? NULL : &e);
-    sight_release(&s);
+    bool wanted = fits && eval_when(own->when, &s);
+    triggers_write_verdict(w, t, wanted,
+                           wanted ? "its filters and its condition hold"
+                           : fits ? "its condition does not hold"
+                                  : "its type, source or subject does not match");
+    triggers_write_condition_parts(w, own->when, s.values, wanted ? NULL : &e);
+    release_variables(&s);
     trigger_event_release(&ev);
 }
 
@@ -990,7 +992,7 @@ const struct trigger_kind triggers_kind_events = {
     .run = RUN_TRIGGER_EVENT,
     .read = trigger_read_event,
     .forget = trigger_forget_event,
-    .text = event_text,
+    .text = get_event_index_text,
     .list = event_list,
     .test = event_test,
 };

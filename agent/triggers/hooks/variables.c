@@ -17,14 +17,14 @@ struct variables {
 };
 _Static_assert((int)TRIGGER_EVENT_ATTRIBUTES_MAX <= (int)TRIGGER_PARAMETERS_MAX, "their names fit");
 
-static void begin(struct variables *v, const struct trigger *t, struct buf *out)
+static void begin_variables(struct variables *v, const struct trigger *t, struct buf *out)
 {
     v->len = 0;
     json_w_init(&v->w, out, false);
     trigger_run_env(t, &v->w);
 }
 
-static void end(struct variables *v, uint64_t size)
+static void end_variables(struct variables *v, uint64_t size)
 {
     json_w_end(&v->w);
     if (size != 0) {
@@ -35,7 +35,7 @@ static void end(struct variables *v, uint64_t size)
 
 /* Adds an environment variable: "X-GitHub-Event" becomes "HOOK_X_GITHUB_EVENT". If two names give
  * the same variable, the first wins. */
-static void add(struct variables *v, const char *prefix, struct str name, struct str value)
+static void add_variable(struct variables *v, const char *prefix, struct str name, struct str value)
 {
     char *dst = v->names[v->len];
     size_t n = strlen(prefix);
@@ -70,8 +70,8 @@ static void add_parameters(struct variables *v, struct str query)
         const size_t name_len = text.len;
         trigger_form_decode(value, &text);
         if (name_len != 0 && str_is_utf8(buf_str(&text))) { /* str_is_utf8() refuses NULs too */
-            add(v, "HOOK_QUERY_", str_slice(buf_str(&text), 0, name_len),
-                str_slice(buf_str(&text), name_len, SIZE_MAX));
+            add_variable(v, "HOOK_QUERY_", str_slice(buf_str(&text), 0, name_len),
+                         str_slice(buf_str(&text), name_len, SIZE_MAX));
         }
     }
 }
@@ -85,18 +85,18 @@ void trigger_variables_of_hook(const struct trigger_hook *h, const struct trigge
         (void)buf_addstr(out, trigger_run_options(&h->common));
         return;
     }
-    begin(&v, &h->common, out);
+    begin_variables(&v, &h->common, out);
     for (size_t i = 0; i < h->headers_len; i++) {
         const struct str value = trigger_hook_header(req, h->headers[i]);
         if (value.p != NULL) {
-            add(&v, "HOOK_", str_of(h->headers[i]), value);
+            add_variable(&v, "HOOK_", str_of(h->headers[i]), value);
         }
     }
     if (query.n != 0) {
-        add(&v, "HOOK_QUERY", STR(""), query);
+        add_variable(&v, "HOOK_QUERY", STR(""), query);
         add_parameters(&v, query);
     }
-    end(&v, size);
+    end_variables(&v, size);
 }
 
 void trigger_variables_of_event(const struct trigger_event *t, const struct trigger_cloudevent *ev,
@@ -104,9 +104,9 @@ void trigger_variables_of_event(const struct trigger_event *t, const struct trig
 {
     struct variables v;
 
-    begin(&v, &t->common, out);
+    begin_variables(&v, &t->common, out);
     for (size_t i = 0; i < ev->attributes_len; i++) {
-        add(&v, "CE_", str_of(ev->attributes[i].name), str_of(ev->attributes[i].value));
+        add_variable(&v, "CE_", str_of(ev->attributes[i].name), str_of(ev->attributes[i].value));
     }
-    end(&v, 0);
+    end_variables(&v, 0);
 }

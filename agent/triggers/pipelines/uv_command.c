@@ -82,7 +82,7 @@ void pipelines_send_result(void *arg, const struct pipelines_result *result)
 
 static void send_waiting(void *arg);
 
-static void on_result(void *arg, const struct answer_error *error, struct str text)
+static void on_command_result(void *arg, const struct answer_error *error, struct str text)
 {
     struct sending *s = arg;
     struct pipelines_commands *all = s->all;
@@ -115,7 +115,7 @@ static void on_response(void *arg, const struct peer_call_end *end)
             }
         }
     }
-    on_result(arg, end->rc != 0 ? &error : NULL, end->text);
+    on_command_result(arg, end->rc != 0 ? &error : NULL, end->text);
 }
 
 static void forget_result(void *arg)
@@ -135,7 +135,7 @@ static void send_command(struct sending *s)
                   s->command.verb == PIPELINES_WAKE ? WAKE_MS : RESPONSE_MS, on_response, s);
         return;
     }
-    struct query *q = query_new(n, on_result, s);
+    struct query *q = query_new(n, on_command_result, s);
     scope_hook_add(scope_of(s), &s->forget, forget_result, s);
     if (s->to == n->id32) {
         pipelines_serve_command(n, q, str_of(n->settings.node.name), buf_str(&body));

@@ -65,7 +65,7 @@ static void on_entries_reopened(void *arg, const struct run *run)
         query_refuse(x->query, ANSWER_STARTING, "a step is moving to another node");
         return;
     }
-    triggers_after_take(x->node, run, true);
+    triggers_after_load_outbox(x->node, run, true);
     await_step_replica(x);
 }
 
@@ -271,7 +271,7 @@ static void begin_retry(struct control *x)
     }
 }
 
-static void on_view(void *arg, const struct pipeline_view *v)
+static void on_view_read(void *arg, const struct pipeline_view *v)
 {
     struct control *x = arg;
     const bool is_cancel = x->command.verb == PIPELINES_CANCEL;
@@ -310,7 +310,7 @@ void pipelines_serve_command(struct node *n, struct query *q, struct str from, s
         break;
     case PIPELINES_CANCEL:
     case PIPELINES_RETRY:
-        pipelines_read_view(n, scope_of(x), c->run, on_view, x);
+        pipelines_read_view(n, scope_of(x), c->run, on_view_read, x);
         break;
     case PIPELINES_CANCEL_STEP:
         runs_cancel(n, c->run, on_step_changed, x);

@@ -72,7 +72,7 @@ static const char *explain_skip(const struct describing *x, const struct trigger
     }
     for (size_t k = 0; k < a->jobs_len; k++) {
         const struct pipeline_step *s = pipeline_find_newest(x->view, a->jobs[k]);
-        const struct trigger_entry *prior = triggers_entry(x->node, str_of(a->jobs[k]));
+        const struct trigger_entry *prior = triggers_find_entry(x->node, str_of(a->jobs[k]));
         if (s != NULL ? run_is_ended(&s->run) && !pipeline_is_fitting_end(a, &s->run)
                       : prior == NULL || !prior->is_awaited) {
             (void)snprintf(dst, DETAIL_CAP, "%s %s", a->jobs[k],

@@ -17,7 +17,7 @@ struct search {
 static bool check_trigger(struct search *x, const struct trigger_after *a)
 {
     for (size_t k = 0; k < a->jobs_len; k++) {
-        struct trigger_entry *job = triggers_entry(x->node, str_of(a->jobs[k]));
+        struct trigger_entry *job = triggers_find_entry(x->node, str_of(a->jobs[k]));
         if (job != NULL && job->walk != x->node->triggers->walks &&
             pipeline_find_newest(x->view, job->name) == NULL) {
             job->walk = x->node->triggers->walks;

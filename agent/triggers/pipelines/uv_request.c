@@ -46,7 +46,7 @@ static void refuse_request(struct request *r, enum answer_code code, const char 
     (void)scope_end(scope_of(r));
 }
 
-static void on_result(void *arg, const struct pipelines_result *result)
+static void on_command_result(void *arg, const struct pipelines_result *result)
 {
     struct request *r = arg;
 
@@ -74,7 +74,7 @@ static bool has_unlinked_followers(const struct pipeline_view *v)
     return false;
 }
 
-static void on_view(void *arg, const struct pipeline_view *v)
+static void on_view_read(void *arg, const struct pipeline_view *v)
 {
     struct request *r = arg;
     struct node *n = r->node;
@@ -89,7 +89,7 @@ static void on_view(void *arg, const struct pipeline_view *v)
         refuse_request(r, ANSWER_CONFLICT,
                        "runs form no pipeline if they end while a node has release 0.4.0");
     } else if (r->command.verb != PIPELINES_VERBS) {
-        pipelines_add_command(pipelines_begin_commands(n, scope_of(r), on_result, r),
+        pipelines_add_command(pipelines_begin_commands(n, scope_of(r), on_command_result, r),
                               run_owner(v->root), &r->command);
     } else if (v->state == RUN_RUNNING && loop_now_ms(n->loop) < r->until_ms) {
         if (!v->has_work && !pipelines_is_tracked(n, v->id)) {
@@ -110,11 +110,11 @@ static void read_view(void *arg)
     scope_timer_stop(&r->poll);
     (void)scope_end(r->reading);
     r->reading = base_scope(scope_of(r));
-    pipelines_read_view(r->node, r->reading, r->command.run, on_view, r);
+    pipelines_read_view(r->node, r->reading, r->command.run, on_view_read, r);
 }
 
-static void on_run(void *arg, const struct answer_error *error, const struct run *run,
-                   bool replayed)
+static void on_run_read(void *arg, const struct answer_error *error, const struct run *run,
+                        bool replayed)
 {
     struct request *r = arg;
 
@@ -148,7 +148,7 @@ static void begin_request(struct query *q, const struct pipelines_command *comma
     r->command = *command;
     r->until_ms = wait_ms != 0 ? loop_now_ms(q->node->loop) + wait_ms : 0;
     scope_hook_add(scope_of(r), &r->end, end_request, r);
-    runs_get_anywhere(q->node, command->run, on_run, r);
+    runs_get_anywhere(q->node, command->run, on_run_read, r);
 }
 
 void pipelines_get(struct node *n, const struct caller *caller, struct ulid run, uint64_t wait_ms,

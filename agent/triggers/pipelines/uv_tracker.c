@@ -137,7 +137,7 @@ static void on_entry_written(void *arg, const struct run *root)
     note_root(t, root);
     t->request = t->request == t->writing ? PIPELINES_WAKE : t->request;
     if (root != NULL) {
-        triggers_after_take(t->node, root, false);
+        triggers_after_load_outbox(t->node, root, false);
         LIST_EACH_SAFE (l, &get_state(t->node)->observers) {
             const struct observer *o = LIST_ITEM(l, struct observer, link);
             if (ulid_eq(o->root, t->root) && t->request == PIPELINES_WAKE) {
@@ -292,7 +292,7 @@ static void check_foreign_root(struct tracker *t)
                           run_owner(v->root), &wake);
 }
 
-static void on_view(void *arg, const struct pipeline_view *v)
+static void on_view_read(void *arg, const struct pipeline_view *v)
 {
     struct tracker *t = arg;
 
@@ -340,7 +340,7 @@ static void begin_checks(void *arg)
             t->is_changed = false;
             t->check = base_scope(scope_of(t));
             p->checks++;
-            pipelines_read_view(n, t->check, t->root, on_view, t);
+            pipelines_read_view(n, t->check, t->root, on_view_read, t);
         }
     }
 }
@@ -452,7 +452,7 @@ static void on_run_changed(void *n, const struct run *run)
     }
 }
 
-static void on_let_go(struct node *n, struct ulid run)
+static void on_run_disowned(struct node *n, struct ulid run)
 {
     struct tracker *t = n->closing ? NULL : find_tracker(n, run);
 
@@ -502,5 +502,5 @@ const struct node_part pipelines_part = {
     .start = start_part,
     .ready = load_pipelines,
     .run_recovered = pipelines_track_run,
-    .run_let_go = on_let_go,
+    .run_let_go = on_run_disowned,
 };

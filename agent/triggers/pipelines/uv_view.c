@@ -51,7 +51,7 @@ static void end_round(struct reading *x)
 
 static void ask_member(struct asking *a, uint64_t first);
 
-static void on_page(void *arg, const struct peer_call_end *end)
+static void on_page_read(void *arg, const struct peer_call_end *end)
 {
     struct asking *a = arg;
     struct reading *x = a->reading;
@@ -84,8 +84,8 @@ static void ask_member(struct asking *a, uint64_t first)
     json_kv_ulid(&w, "root", a->reading->view.id);
     json_kv_u64(&w, "first", first);
     json_w_end(&w);
-    peer_post(a->reading->node, scope_of(a), a->name, "/v1/peer/steps", &body, RESPONSE_MS, on_page,
-              a);
+    peer_post(a->reading->node, scope_of(a), a->name, "/v1/peer/steps", &body, RESPONSE_MS,
+              on_page_read, a);
 }
 
 static void ask_members(struct reading *x)

@@ -33,7 +33,8 @@ static const struct field fields[TRIGGER_FIELDS] = {
 
 /* ---- parsing ---- */
 
-static int field_error(const struct field *f, struct str part, const char *why, struct err *e)
+static int report_field_error(const struct field *f, struct str part, const char *why,
+                              struct err *e)
 {
     return err_say(e, -EINVAL, "%s '%.*s': %s (%d to %d%s)", f->name, STR_ARG(part), why, f->min,
                    f->max,
@@ -60,7 +61,7 @@ static bool value_read(const struct field *f, struct str s, int *ret)
     return true;
 }
 
-bool trigger_cron_range(enum trigger_field field, struct str s, int *ret_low, int *ret_high)
+bool trigger_cron_parse_range(enum trigger_field field, struct str s, int *ret_low, int *ret_high)
 {
     const struct field *f = &fields[field];
     ptrdiff_t dash = str_find(s, '-');
@@ -72,27 +73,27 @@ bool trigger_cron_range(enum trigger_field field, struct str s, int *ret_low, in
            value_read(f, str_slice(s, (size_t)dash + 1, s.n), ret_high);
 }
 
-int trigger_cron_first(enum trigger_field f)
+int trigger_cron_get_min(enum trigger_field f)
 {
     return fields[f].min;
 }
 
-int trigger_cron_last(enum trigger_field f)
+int trigger_cron_get_max(enum trigger_field f)
 {
     return f == TRIGGER_WEEKDAY ? 6 : fields[f].max;
 }
 
-static char small(char c)
+static char lowercase_char(char c)
 {
     return c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c;
 }
 
 /* Parses the special days: L, L-3, LW and 15W as day of month; FRIL, 5L and FRI#2 as day of week.
  * Returns false if part is none of these. */
-static bool special_read(enum trigger_field field, struct str part, struct trigger_cron *c)
+static bool parse_special_day(enum trigger_field field, struct str part, struct trigger_cron *c)
 {
     const struct field *f = &fields[field];
-    const char last = part.n != 0 ? small(part.p[part.n - 1]) : '\0';
+    const char last = part.n != 0 ? lowercase_char(part.p[part.n - 1]) : '\0';
     const struct str front = str_slice(part, 0, part.n - (part.n != 0));
     const ptrdiff_t sharp = str_find(part, '#');
     uint64_t n = 0;
@@ -111,8 +112,9 @@ static bool special_read(enum trigger_field field, struct str part, struct trigg
     if (field != TRIGGER_DAY) {
         return false;
     }
-    if (str_ieqs(part, "l") || (part.n > 2 && small(part.p[0]) == 'l' && part.p[1] == '-' &&
-                                str_u64_in(str_slice(part, 2, part.n), 1, 30, &n) == 0)) {
+    if (str_ieqs(part, "l") ||
+        (part.n > 2 && lowercase_char(part.p[0]) == 'l' && part.p[1] == '-' &&
+         str_u64_in(str_slice(part, 2, part.n), 1, 30, &n) == 0)) {
         c->before_end |= BIT(n);
         return true;
     }
@@ -131,33 +133,34 @@ static int part_read(enum trigger_field field, struct str part, uint64_t hash, u
     struct str range = part;
     uint64_t step = 1;
     int low = f->min;
-    int high = trigger_cron_last(field);
+    int high = trigger_cron_get_max(field);
     ptrdiff_t slash = str_find(part, '/');
 
     if (slash >= 0) {
         range = str_slice(part, 0, (size_t)slash);
         if (str_u64_in(str_slice(part, (size_t)slash + 1, part.n), 1, 99, &step) != 0) {
-            return field_error(f, part, "a step must be 1 to 99", e);
+            return report_field_error(f, part, "a step must be 1 to 99", e);
         }
     }
     if (str_starts(range, "H") && !str_ieqs(range, "H")) {
         struct str inside = str_slice(range, 2, range.n - 3);
         if (range.n < 4 || range.p[1] != '(' || range.p[range.n - 1] != ')' ||
-            !trigger_cron_range(field, inside, &low, &high)) {
-            return field_error(f, part, "write H, H(first-last), H/step", e);
+            !trigger_cron_parse_range(field, inside, &low, &high)) {
+            return report_field_error(f, part, "write H, H(first-last), H/step", e);
         }
     } else if (str_eqs(range, "H")) {
         high = f->hash_max;
     } else if (!str_eqs(range, "*")) {
-        if (!trigger_cron_range(field, range, &low, &high)) {
-            return field_error(f, part, "not a valid value", e);
+        if (!trigger_cron_parse_range(field, range, &low, &high)) {
+            return report_field_error(f, part, "not a valid value", e);
         }
         if (slash >= 0 && str_find(range, '-') < 0) {
-            return field_error(f, part, "a step needs a range before it, such as 5-59/15", e);
+            return report_field_error(f, part, "a step needs a range before it, such as 5-59/15",
+                                      e);
         }
     }
     if (low > high) {
-        return field_error(f, part, "the range runs backwards; write two, with a comma", e);
+        return report_field_error(f, part, "the range runs backwards; write two, with a comma", e);
     }
     if (str_starts(range, "H")) {
         uint64_t span = (uint64_t)(high - low) + 1;
@@ -183,13 +186,14 @@ static int field_read(enum trigger_field field, struct str text, uint64_t hash,
     uint64_t bits = 0;
 
     while (str_split(&rest, ',', &part)) {
-        int rc = special_read(field, part, c) ? 0 : part_read(field, part, hash, &bits, e);
+        int rc = parse_special_day(field, part, c) ? 0 : part_read(field, part, hash, &bits, e);
         if (rc != 0) {
             return rc;
         }
     }
     if (text.p[text.n - 1] == ',') {
-        return field_error(&fields[field], text, "a value is missing after the last comma", e);
+        return report_field_error(&fields[field], text, "a value is missing after the last comma",
+                                  e);
     }
     if (bits & UINT64_C(1) << 7 && field == TRIGGER_WEEKDAY) {
         bits = (bits | 1) & 0x7f;
@@ -198,32 +202,32 @@ static int field_read(enum trigger_field field, struct str text, uint64_t hash,
     return 0;
 }
 
-static bool blank(char c)
+static bool is_blank(char c)
 {
     return c == ' ' || (c >= '\t' && c <= '\r');
 }
 
 struct str trigger_cron_trim(struct str s)
 {
-    while (s.n != 0 && blank(s.p[0])) {
+    while (s.n != 0 && is_blank(s.p[0])) {
         s = str_slice(s, 1, s.n);
     }
-    while (s.n != 0 && blank(s.p[s.n - 1])) {
+    while (s.n != 0 && is_blank(s.p[s.n - 1])) {
         s.n--;
     }
     return s;
 }
 
-bool trigger_cron_word(struct str *rest, struct str *ret)
+bool trigger_cron_take_word(struct str *rest, struct str *ret)
 {
     size_t i = 0;
     size_t from;
 
-    while (i < rest->n && blank(rest->p[i])) {
+    while (i < rest->n && is_blank(rest->p[i])) {
         i++;
     }
     from = i;
-    while (i < rest->n && !blank(rest->p[i])) {
+    while (i < rest->n && !is_blank(rest->p[i])) {
         i++;
     }
     *ret = str_slice(*rest, from, i - from);
@@ -231,15 +235,15 @@ bool trigger_cron_word(struct str *rest, struct str *ret)
     return ret->n != 0;
 }
 
-static bool next_wall(const struct trigger_cron *c, int64_t after, int64_t *ret);
+static bool find_next_wall_time(const struct trigger_cron *c, int64_t after, int64_t *ret);
 
 /* Returns -EINVAL with a helpful message if the expression never matches any date, else 0. */
-static int never(const struct trigger_cron *c, struct err *e)
+static int check_date_exists(const struct trigger_cron *c, struct err *e)
 {
     int64_t unused;
     int64_t start = 0;
 
-    if (next_wall(c, start, &unused)) {
+    if (find_next_wall_time(c, start, &unused)) {
         return 0;
     }
     for (int month = 1; month <= 12; month++) {
@@ -257,12 +261,12 @@ static bool is_program(struct str s)
     int unused;
 
     return strchr("/.~$\"'[(", s.p[0]) != NULL ||
-           (small(s.p[0]) >= 'a' && small(s.p[0]) <= 'z' && s.n > 1 &&
+           (lowercase_char(s.p[0]) >= 'a' && lowercase_char(s.p[0]) <= 'z' && s.n > 1 &&
             !value_read(&fields[TRIGGER_WEEKDAY], str_slice(s, 0, 3), &unused) && s.p[1] != '(' &&
             s.p[1] != '/');
 }
 
-static int whole_line(struct str text, struct err *e)
+static int reject_crontab_line(struct str text, struct err *e)
 {
     return err_say(e, -EINVAL,
                    "'%.*s': write only the time here; the program goes into `command`, the "
@@ -271,7 +275,7 @@ static int whole_line(struct str text, struct err *e)
 }
 
 /* Refuses, with a specific message, syntax of other tools that is unsupported or ambiguous here. */
-static int other_form(const struct str *words, size_t n, struct str text, struct err *e)
+static int reject_foreign_syntax(const struct str *words, size_t n, struct str text, struct err *e)
 {
     if (str_starts(text, "cron(") || str_starts(text, "rate(") || str_starts(text, "at(")) {
         return err_say(e, -EINVAL,
@@ -281,7 +285,7 @@ static int other_form(const struct str *words, size_t n, struct str text, struct
                        STR_ARG(text));
     }
     if (n > TRIGGER_FIELDS - 1 && is_program(words[TRIGGER_FIELDS - 1])) {
-        return whole_line(text, e);
+        return reject_crontab_line(text, e);
     }
     if (n == TRIGGER_FIELDS && str_eqs(words[TRIGGER_DAY], "?")) {
         return err_say(
@@ -301,10 +305,10 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
     uint64_t bits[TRIGGER_FIELDS] = { [TRIGGER_SECOND] = 1 };
     size_t n = 0;
 
-    while (n < ARRAY_LEN(words) && trigger_cron_word(&rest, &words[n])) {
+    while (n < ARRAY_LEN(words) && trigger_cron_take_word(&rest, &words[n])) {
         n++;
     }
-    int rc = other_form(words, n, text, e);
+    int rc = reject_foreign_syntax(words, n, text, e);
     if (rc != 0) {
         return rc;
     }
@@ -333,14 +337,14 @@ static int fields_read(struct str text, uint64_t hash, struct trigger_cron *ret,
              str_starts(words[TRIGGER_HOUR - skip], "*");
     c.day_star = str_starts(words[TRIGGER_DAY - skip], "*");
     c.weekday_star = str_starts(words[TRIGGER_WEEKDAY - skip], "*");
-    rc = never(&c, e);
+    rc = check_date_exists(&c, e);
     if (rc == 0) {
         *ret = c;
     }
     return rc;
 }
 
-static int every_read(struct str text, struct trigger_cron *ret, struct err *e)
+static int parse_every_macro(struct str text, struct trigger_cron *ret, struct err *e)
 {
     uint64_t ms;
 
@@ -353,7 +357,7 @@ static int every_read(struct str text, struct trigger_cron *ret, struct err *e)
     return 0;
 }
 
-static int at_read(struct str text, struct trigger_cron *ret, struct err *e)
+static int parse_at_macro(struct str text, struct trigger_cron *ret, struct err *e)
 {
     int64_t us;
 
@@ -374,17 +378,17 @@ static int macro_read(struct str text, uint64_t hash, struct trigger_cron *ret, 
     struct str rest = text;
     struct str name;
 
-    (void)trigger_cron_word(&rest, &name);
+    (void)trigger_cron_take_word(&rest, &name);
     rest = trigger_cron_trim(rest);
     if (str_ieqs(name, "@every")) {
-        return every_read(rest, ret, e);
+        return parse_every_macro(rest, ret, e);
     }
     if (str_ieqs(name, "@at")) {
-        return at_read(rest, ret, e);
+        return parse_at_macro(rest, ret, e);
     }
     for (size_t i = 0; i < ARRAY_LEN(macros); i++) {
         if (str_ieqs(name, macros[i][0])) {
-            return rest.n != 0 ? whole_line(text, e)
+            return rest.n != 0 ? reject_crontab_line(text, e)
                                : fields_read(str_of(macros[i][1]), hash, ret, e);
         }
     }
@@ -405,7 +409,7 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
     }
     if (str_starts(s, "CRON_TZ=") || str_starts(s, "TZ=")) {
         struct str first;
-        (void)trigger_cron_word(&s, &first);
+        (void)trigger_cron_take_word(&s, &first);
         size_t from = (size_t)str_find(first, '=') + 1;
         zone = str_slice(first, from, first.n);
         s = trigger_cron_trim(s);
@@ -426,7 +430,7 @@ int trigger_cron_parse(struct str text, uint64_t hash, struct trigger_cron *ret,
 /* ---- the next time ---- */
 
 /* Returns the workday (Monday to Friday) nearest to `day`, within its month of `days` days. */
-static int workday(int day, int weekday, int days)
+static int find_nearest_workday(int day, int weekday, int days)
 {
     if (weekday == 6) {
         return day > 1 ? day - 1 : day + 2;
@@ -441,7 +445,8 @@ static bool workday_matches(const struct trigger_cron *c, int day, int weekday, 
 {
     for (int d = day > 2 ? day - 2 : 1; d <= day + 2 && d <= days; d++) {
         const uint32_t bits = BIT(d) | (d == days ? 1 : 0);
-        if ((c->workdays & bits) != 0 && workday(d, (weekday + d - day + 7) % 7, days) == day) {
+        if ((c->workdays & bits) != 0 &&
+            find_nearest_workday(d, (weekday + d - day + 7) % 7, days) == day) {
             return true;
         }
     }
@@ -462,14 +467,14 @@ static bool day_matches(const struct trigger_cron *c, const struct trigger_civil
 }
 
 /* Returns the position of the lowest set bit at or above `from`, or -1. */
-static int bit_from(uint64_t bits, int from)
+static int find_next_set_bit(uint64_t bits, int from)
 {
     uint64_t left = from > 63 ? 0 : bits >> from << from;
 
     return left == 0 ? -1 : __builtin_ctzll(left);
 }
 
-static void day_next(struct trigger_civil *t)
+static void advance_day(struct trigger_civil *t)
 {
     t->hour = t->minute = t->second = 0;
     if (++t->day > trigger_month_days(t->year, t->month)) {
@@ -483,19 +488,19 @@ static void day_next(struct trigger_civil *t)
 
 /* Advances *t to the first matching time of day at or after it. Returns false if none is left on
  * this day. */
-static bool time_in_day(const struct trigger_cron *c, struct trigger_civil *t)
+static bool find_time_in_day(const struct trigger_cron *c, struct trigger_civil *t)
 {
-    int hour = bit_from(c->hours, t->hour);
+    int hour = find_next_set_bit(c->hours, t->hour);
     int minute = t->minute;
     int second = t->second;
 
-    for (; hour >= 0; hour = bit_from(c->hours, hour + 1)) {
+    for (; hour >= 0; hour = find_next_set_bit(c->hours, hour + 1)) {
         if (hour != t->hour) {
             minute = second = 0;
         }
-        int m = bit_from(c->minutes, minute);
-        for (; m >= 0; m = bit_from(c->minutes, m + 1)) {
-            int s = bit_from(c->seconds, m == minute ? second : 0);
+        int m = find_next_set_bit(c->minutes, minute);
+        for (; m >= 0; m = find_next_set_bit(c->minutes, m + 1)) {
+            int s = find_next_set_bit(c->seconds, m == minute ? second : 0);
             if (s >= 0) {
                 t->hour = hour;
                 t->minute = m;
@@ -508,7 +513,7 @@ static bool time_in_day(const struct trigger_cron *c, struct trigger_civil *t)
 }
 
 /* Finds the first wall-clock time after `after` that matches the fields. */
-static bool next_wall(const struct trigger_cron *c, int64_t after, int64_t *ret)
+static bool find_next_wall_time(const struct trigger_cron *c, int64_t after, int64_t *ret)
 {
     struct trigger_civil t = trigger_civil_of(after + 1);
     int last = t.year + TRIGGER_CRON_YEARS;
@@ -516,9 +521,9 @@ static bool next_wall(const struct trigger_cron *c, int64_t after, int64_t *ret)
     while (t.year <= last) {
         if ((c->months & BIT(t.month)) == 0) {
             t.day = trigger_month_days(t.year, t.month);
-            day_next(&t);
-        } else if (!day_matches(c, &t) || !time_in_day(c, &t)) {
-            day_next(&t);
+            advance_day(&t);
+        } else if (!day_matches(c, &t) || !find_time_in_day(c, &t)) {
+            advance_day(&t);
         } else {
             *ret = trigger_civil_seconds(&t);
             return true;
@@ -530,14 +535,14 @@ static bool next_wall(const struct trigger_cron *c, int64_t after, int64_t *ret)
 /* Finds the next time of a schedule with `*` in its hour or minute. It searches each period of
  * constant UTC offset in turn, so every matching time that the clock shows counts, even in a
  * repeated hour. */
-static bool next_wild(const struct trigger_cron *c, const struct trigger_zone *z, int64_t after,
-                      int64_t *ret)
+static bool find_next_wildcard_time(const struct trigger_cron *c, const struct trigger_zone *z,
+                                    int64_t after, int64_t *ret)
 {
     struct trigger_offset o = trigger_zone_offset(z, after);
     int64_t limit = after + (int64_t)TRIGGER_CRON_YEARS * 366 * 86400;
     int64_t wall = after + o.seconds;
 
-    while (next_wall(c, wall, &wall)) {
+    while (find_next_wall_time(c, wall, &wall)) {
         if (wall - o.seconds < o.until) {
             *ret = wall - o.seconds;
             return true;
@@ -554,12 +559,12 @@ static bool next_wild(const struct trigger_cron *c, const struct trigger_zone *z
 
 /* Finds the next time of a schedule of fixed wall-clock times. Each fires once, in calendar order.
  */
-static bool next_fixed(const struct trigger_cron *c, const struct trigger_zone *z, int64_t after,
-                       int64_t *ret)
+static bool find_next_fixed_time(const struct trigger_cron *c, const struct trigger_zone *z,
+                                 int64_t after, int64_t *ret)
 {
     int64_t wall = after + trigger_zone_offset(z, after).seconds;
 
-    while (next_wall(c, wall, &wall)) {
+    while (find_next_wall_time(c, wall, &wall)) {
         struct trigger_local l = trigger_zone_local(z, wall);
         bool skipped = l.n == 0;
         if (l.first > after && !(skipped && l.step >= CORRECTION_S)) {
@@ -590,5 +595,6 @@ bool trigger_cron_next(const struct trigger_cron *c, const struct trigger_zone *
     case TRIGGER_CRON_FIELDS:
         break;
     }
-    return c->wild ? next_wild(c, z, after_s, ret_s) : next_fixed(c, z, after_s, ret_s);
+    return c->wild ? find_next_wildcard_time(c, z, after_s, ret_s)
+                   : find_next_fixed_time(c, z, after_s, ret_s);
 }

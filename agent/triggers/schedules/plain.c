@@ -40,17 +40,18 @@ bool trigger_plain_time(struct str text, const struct trigger_zone *z, int64_t *
 
 /* Rewrites a range that wraps around, such as "SAT-SUN", as a list. Hours and months may wrap too.
  */
-static void over_the_end(enum trigger_field f, struct str range, uint64_t step, struct buf *out)
+static void rewrite_wrapping_range(enum trigger_field f, struct str range, uint64_t step,
+                                   struct buf *out)
 {
-    const int first = trigger_cron_first(f);
-    const int last = trigger_cron_last(f);
+    const int first = trigger_cron_get_min(f);
+    const int last = trigger_cron_get_max(f);
     const size_t dash = (size_t)str_find(range, '-');
     const struct str from = str_slice(range, 0, dash);
     const struct str to = str_slice(range, dash + 1, range.n);
     int low = 0;
     int high = 0;
 
-    (void)trigger_cron_range(f, range, &low, &high);
+    (void)trigger_cron_parse_range(f, range, &low, &high);
     if (step > 1) {
         const int n = last - first + 1;
         for (int v = low; v <= high + n; v += (int)step) {
@@ -70,7 +71,7 @@ static void over_the_end(enum trigger_field f, struct str range, uint64_t step, 
 }
 
 /* Rewrites one element of a comma-separated list. */
-static void plain_part(enum trigger_field f, struct str part, struct buf *out)
+static void rewrite_list_element(enum trigger_field f, struct str part, struct buf *out)
 {
     const bool ends = f == TRIGGER_HOUR || f == TRIGGER_MONTH || f == TRIGGER_WEEKDAY;
     const ptrdiff_t slash = str_find(part, '/');
@@ -79,13 +80,13 @@ static void plain_part(enum trigger_field f, struct str part, struct buf *out)
     int low;
     int high;
 
-    if (!trigger_cron_range(f, range, &low, &high) ||
+    if (!trigger_cron_parse_range(f, range, &low, &high) ||
         (slash >= 0 && str_u64_in(str_slice(part, (size_t)slash + 1, part.n), 1, 99, &step) != 0)) {
         (void)buf_addstr(out, part);
-    } else if (slash >= 0 && str_find(range, '-') < 0 && low <= trigger_cron_last(f)) {
-        (void)buf_addf(out, "%.*s-%d/%u", STR_ARG(range), trigger_cron_last(f), (unsigned)step);
-    } else if (low > high && ends && low <= trigger_cron_last(f)) {
-        over_the_end(f, range, step, out);
+    } else if (slash >= 0 && str_find(range, '-') < 0 && low <= trigger_cron_get_max(f)) {
+        (void)buf_addf(out, "%.*s-%d/%u", STR_ARG(range), trigger_cron_get_max(f), (unsigned)step);
+    } else if (low > high && ends && low <= trigger_cron_get_max(f)) {
+        rewrite_wrapping_range(f, range, step, out);
     } else {
         (void)buf_addstr(out, part);
     }
@@ -108,7 +109,7 @@ static void name_weekdays(struct str word, struct buf *out)
     }
 }
 
-static void plain_field(enum trigger_field f, struct str word, bool from_one, struct buf *out)
+static void rewrite_field(enum trigger_field f, struct str word, bool from_one, struct buf *out)
 {
     AUTO_BUF struct buf named = BUF_INIT(512);
     struct str part;
@@ -124,7 +125,7 @@ static void plain_field(enum trigger_field f, struct str word, bool from_one, st
     const bool open = str_ends(word, ","); /* keep a trailing comma, for the parser to refuse */
     for (bool more = false; str_split(&word, ',', &part); more = true) {
         (void)buf_adds(out, more ? "," : "");
-        plain_part(f, part, out);
+        rewrite_list_element(f, part, out);
     }
     (void)buf_adds(out, open ? "," : "");
 }
@@ -141,19 +142,19 @@ struct line {
 static void line_split(struct str text, struct line *l)
 {
     l->n = 0;
-    while (l->n < WORDS_MAX && trigger_cron_word(&text, &l->words[l->n])) {
+    while (l->n < WORDS_MAX && trigger_cron_take_word(&text, &l->words[l->n])) {
         l->n++;
     }
 }
 
-static bool any(struct str s, char c)
+static bool is_star_or_char(struct str s, char c)
 {
     return s.n == 1 && (s.p[0] == c || s.p[0] == '*');
 }
 
 /* Determines which fields the words are, and drops a year field. Returns false if the line cannot
  * be rewritten field by field. */
-static bool line_fields(struct line *l, bool aws)
+static bool identify_fields(struct line *l, bool aws)
 {
     l->first = l->n == TRIGGER_FIELDS - 1 || aws ? TRIGGER_MINUTE : TRIGGER_SECOND;
     l->from_one = aws;
@@ -161,7 +162,7 @@ static bool line_fields(struct line *l, bool aws)
         l->n--; /* drop the year */
         return true;
     }
-    if (l->n == TRIGGER_FIELDS + 1 && any(l->words[TRIGGER_FIELDS], '*') &&
+    if (l->n == TRIGGER_FIELDS + 1 && is_star_or_char(l->words[TRIGGER_FIELDS], '*') &&
         (str_eqs(l->words[TRIGGER_DAY], "?") || str_eqs(l->words[TRIGGER_WEEKDAY], "?"))) {
         l->n--; /* drop the year; only Quartz has one in this position */
         l->from_one = true;
@@ -180,7 +181,7 @@ static bool line_fields(struct line *l, bool aws)
 }
 
 /* Extracts the text inside "cron(…)", "rate(…)" or "at(…)". */
-static bool inside(struct str s, const char *name, struct str *ret)
+static bool extract_parenthesized(struct str s, const char *name, struct str *ret)
 {
     const size_t n = strlen(name);
 
@@ -191,7 +192,7 @@ static bool inside(struct str s, const char *name, struct str *ret)
     return true;
 }
 
-static bool plain_rate(struct str s, struct buf *out)
+static bool rewrite_aws_rate(struct str s, struct buf *out)
 {
     static const char *const units[] = { "minute", "hour", "day" };
     struct line l;
@@ -214,7 +215,7 @@ static bool plain_rate(struct str s, struct buf *out)
     return false;
 }
 
-static bool plain_at(struct str s, const struct trigger_zone *z, struct buf *out)
+static bool rewrite_at_time(struct str s, const struct trigger_zone *z, struct buf *out)
 {
     char text[TIME_TEXT_CAP];
     int64_t us;
@@ -227,41 +228,41 @@ static bool plain_at(struct str s, const struct trigger_zone *z, struct buf *out
 }
 
 /* Appends the words of s, separated by single spaces. */
-static void as_words(struct str s, struct buf *out)
+static void join_words(struct str s, struct buf *out)
 {
     struct str w;
 
-    for (bool more = false; trigger_cron_word(&s, &w); more = true) {
+    for (bool more = false; trigger_cron_take_word(&s, &w); more = true) {
         (void)buf_adds(out, more ? " " : "");
         (void)buf_addstr(out, w);
     }
 }
 
-static void plain_line(struct str s, const struct trigger_zone *z, struct buf *out)
+static void rewrite_line(struct str s, const struct trigger_zone *z, struct buf *out)
 {
     struct str in = s;
     struct line l;
-    const bool aws = inside(s, "cron(", &in);
+    const bool aws = extract_parenthesized(s, "cron(", &in);
 
     line_split(in, &l);
-    if ((inside(s, "rate(", &in) && plain_rate(in, out)) ||
-        (inside(s, "at(", &in) && plain_at(in, z, out)) ||
-        (l.n == 2 && str_ieqs(l.words[0], "@at") && plain_at(l.words[1], z, out))) {
+    if ((extract_parenthesized(s, "rate(", &in) && rewrite_aws_rate(in, out)) ||
+        (extract_parenthesized(s, "at(", &in) && rewrite_at_time(in, z, out)) ||
+        (l.n == 2 && str_ieqs(l.words[0], "@at") && rewrite_at_time(l.words[1], z, out))) {
         return;
     }
-    if ((aws && (l.n != TRIGGER_FIELDS || !any(l.words[TRIGGER_FIELDS - 1], '?'))) ||
-        !line_fields(&l, aws)) {
-        as_words(s, out);
+    if ((aws && (l.n != TRIGGER_FIELDS || !is_star_or_char(l.words[TRIGGER_FIELDS - 1], '?'))) ||
+        !identify_fields(&l, aws)) {
+        join_words(s, out);
         return;
     }
     for (size_t i = 0; i < l.n; i++) {
         (void)buf_adds(out, i != 0 ? " " : "");
-        plain_field((enum trigger_field)(l.first + i), l.words[i], l.from_one, out);
+        rewrite_field((enum trigger_field)(l.first + i), l.words[i], l.from_one, out);
     }
 }
 
 /* Replaces no-break spaces, which lines copied from web pages and documents often contain. */
-static void with_plain_spaces(struct str s, struct buf *out)
+static void replace_no_break_spaces(struct str s, struct buf *out)
 {
     while (s.n != 0) {
         const size_t space = str_starts(s, "\xc2\xa0")                                        ? 2
@@ -272,7 +273,7 @@ static void with_plain_spaces(struct str s, struct buf *out)
     }
 }
 
-static void plain_cron(struct str text, const struct trigger_zone *z, struct buf *out)
+static void rewrite_cron(struct str text, const struct trigger_zone *z, struct buf *out)
 {
     AUTO_BUF struct buf before = BUF_INIT(SIZE_MAX / 2);
     AUTO_BUF struct buf after = BUF_INIT(SIZE_MAX / 2);
@@ -280,13 +281,13 @@ static void plain_cron(struct str text, const struct trigger_zone *z, struct buf
     struct str zone;
     bool blank = true;
 
-    as_words(text, &before);
+    join_words(text, &before);
     if (str_starts(rest, "CRON_TZ=") || str_starts(rest, "TZ=")) {
-        (void)trigger_cron_word(&rest, &zone);
+        (void)trigger_cron_take_word(&rest, &zone);
         (void)buf_addstr(&after, zone);
         (void)buf_adds(&after, trigger_cron_trim(rest).n != 0 ? " " : "");
     }
-    plain_line(trigger_cron_trim(rest), z, &after);
+    rewrite_line(trigger_cron_trim(rest), z, &after);
     for (size_t i = 0; i < text.n; i++) {
         blank = blank && (unsigned char)text.p[i] >= ' ';
     }
@@ -303,8 +304,8 @@ void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct bu
 {
     AUTO_BUF struct buf spaced = BUF_INIT(SIZE_MAX / 2);
 
-    with_plain_spaces(text, &spaced);
-    plain_cron(buf_str(&spaced), z, out);
+    replace_no_break_spaces(text, &spaced);
+    rewrite_cron(buf_str(&spaced), z, out);
     if (out->error == 0) {
         out->error = buf_error(&spaced);
     }
@@ -314,7 +315,7 @@ void trigger_plain_cron(struct str text, const struct trigger_zone *z, struct bu
 
 /* Warns of a step larger than the field's range: a step of 90 minutes fires in the first minute of
  * each hour. */
-static void trap_step(enum trigger_field f, struct str word, struct buf *out)
+static void warn_of_large_step(enum trigger_field f, struct str word, struct buf *out)
 {
     static const struct {
         const char *once, *unit;
@@ -324,7 +325,7 @@ static void trap_step(enum trigger_field f, struct str word, struct buf *out)
         [TRIGGER_HOUR] = { "day", "h" },
     };
     const ptrdiff_t slash = str_find(word, '/');
-    const int span = trigger_cron_last(f) - trigger_cron_first(f) + 1;
+    const int span = trigger_cron_get_max(f) - trigger_cron_get_min(f) + 1;
     uint64_t step;
 
     if (slash > 0 && str_find(word, ',') < 0 &&
@@ -338,7 +339,7 @@ static void trap_step(enum trigger_field f, struct str word, struct buf *out)
 
 /* Warns when both day fields are restricted. `1-7 * MON`, often meant as "the first Monday", fires
  * on seven days and on all Mondays. */
-static void trap_days(const struct line *l, struct buf *out)
+static void warn_of_both_day_fields(const struct line *l, struct buf *out)
 {
     struct str day = l->words[TRIGGER_DAY - l->first];
     struct str weekday = l->words[TRIGGER_WEEKDAY - l->first];
@@ -357,7 +358,7 @@ void trigger_cron_trap(struct str text, struct buf *out)
     struct line l;
 
     if (str_starts(text, "CRON_TZ=") || str_starts(text, "TZ=")) {
-        (void)trigger_cron_word(&text, &zone);
+        (void)trigger_cron_take_word(&text, &zone);
     }
     line_split(text, &l);
     if ((l.n != TRIGGER_FIELDS && l.n != TRIGGER_FIELDS - 1) || str_starts(text, "@")) {
@@ -373,9 +374,9 @@ void trigger_cron_trap(struct str text, struct buf *out)
         return;
     }
     for (size_t i = 0; l.first + i <= TRIGGER_HOUR && out->len == 0; i++) {
-        trap_step((enum trigger_field)(l.first + i), l.words[i], out);
+        warn_of_large_step((enum trigger_field)(l.first + i), l.words[i], out);
     }
     if (out->len == 0) {
-        trap_days(&l, out);
+        warn_of_both_day_fields(&l, out);
     }
 }

@@ -12,7 +12,7 @@
 
 /* One schedule. */
 struct entry {
-    struct heap_node due; /* ordered by the time of the next check, from key_of() */
+    struct heap_node due; /* ordered by the time of the next check, from time_to_heap_key() */
     struct plan_job *job;
     const struct trigger_zone *zone;
     const struct trigger_schedule *s; /* points into job->set */
@@ -52,12 +52,12 @@ struct trigger_plan {
 
 /* Maps a time to a heap key of the same order. Times can be negative, but heap keys are unsigned.
  */
-static uint64_t key_of(int64_t us)
+static uint64_t time_to_heap_key(int64_t us)
 {
     return (uint64_t)us ^ UINT64_C(1) << 63;
 }
 
-static int64_t time_of(uint64_t key)
+static int64_t heap_key_to_time(uint64_t key)
 {
     return (int64_t)(key ^ UINT64_C(1) << 63);
 }
@@ -117,7 +117,7 @@ struct trigger_plan *trigger_plan_free(struct trigger_plan *p)
 
 /* ---- times ---- */
 
-static uint64_t jitter_us(const struct entry *e, int64_t planned_us)
+static uint64_t compute_jitter_us(const struct entry *e, int64_t planned_us)
 {
     uint64_t span = (uint64_t)e->s->jitter_ms * 1000 + 1;
 
@@ -125,29 +125,29 @@ static uint64_t jitter_us(const struct entry *e, int64_t planned_us)
 }
 
 /* Returns the time at which a firing is due: its planned time plus jitter. */
-static int64_t due_us(const struct entry *e, int64_t planned_us)
+static int64_t compute_due_us(const struct entry *e, int64_t planned_us)
 {
-    return planned_us + (int64_t)jitter_us(e, planned_us);
+    return planned_us + (int64_t)compute_jitter_us(e, planned_us);
 }
 
 /* Is it too late now for the firing planned at that time? */
-static bool too_late(const struct entry *e, int64_t planned_us, int64_t now_us)
+static bool is_too_late(const struct entry *e, int64_t planned_us, int64_t now_us)
 {
     uint64_t late_ms = e->s->deadline_ms != 0 ? e->s->deadline_ms : TRIGGER_PLAN_LATE_MS;
 
-    return now_us > add_us(due_us(e, planned_us), late_ms);
+    return now_us > add_us(compute_due_us(e, planned_us), late_ms);
 }
 
 /* Sets the time at which the entry is checked next; INT64_MAX: never. */
-static void look_at(struct trigger_plan *p, struct entry *e, int64_t at_us)
+static void set_next_check(struct trigger_plan *p, struct entry *e, int64_t at_us)
 {
     if (at_us == INT64_MAX) {
         heap_remove(&p->heap, &e->due);
     } else if (e->due.index != SIZE_MAX) {
-        heap_update(&p->heap, &e->due, key_of(at_us));
+        heap_update(&p->heap, &e->due, time_to_heap_key(at_us));
     } else {
         /* Cannot fail: job_new() has grown the heap. */
-        INSIST(heap_push(&p->heap, &e->due, key_of(at_us)) == 0);
+        INSIST(heap_push(&p->heap, &e->due, time_to_heap_key(at_us)) == 0);
     }
 }
 
@@ -162,7 +162,7 @@ static bool is_used_up(const struct entry *e)
 }
 
 /* Plans the schedule's first time that is neither counted nor skipped. */
-static void plan_next(struct trigger_plan *p, struct entry *e)
+static void plan_next_time(struct trigger_plan *p, struct entry *e)
 {
     const int64_t after_us = pick_later(e->tally.last_us, pick_later(e->since_us, e->resumed_us));
     int64_t next;
@@ -172,8 +172,9 @@ static void plan_next(struct trigger_plan *p, struct entry *e)
         trigger_schedule_next(e->s, e->zone, after_us, &next)) {
         e->planned_us = next;
     }
-    look_at(p, e,
-            e->planned_us == INT64_MAX || e->is_firing ? INT64_MAX : due_us(e, e->planned_us));
+    set_next_check(p, e,
+                   e->planned_us == INT64_MAX || e->is_firing ? INT64_MAX
+                                                              : compute_due_us(e, e->planned_us));
 }
 
 /* Is the time so far in the future that it came from a wrong clock? */
@@ -190,7 +191,7 @@ static void forget_wrong_clock(struct trigger_plan *p, struct entry *e)
     for (size_t i = 0; i < ARRAY_LEN(times); i++) {
         *times[i] = is_ahead(p, *times[i]) ? p->now_us : *times[i];
     }
-    plan_next(p, e);
+    plan_next_time(p, e);
 }
 
 void trigger_plan_set_time(struct trigger_plan *p, int64_t now_us, uint64_t waited_ms)
@@ -247,7 +248,7 @@ uint64_t trigger_tally_count_times(const struct trigger_tally *t, const struct t
 
 /* ---- firing ---- */
 
-static bool is_ours(const struct trigger_plan *p, const struct entry *e)
+static bool is_owned_here(const struct trigger_plan *p, const struct entry *e)
 {
     uint32_t first;
 
@@ -256,7 +257,7 @@ static bool is_ours(const struct trigger_plan *p, const struct entry *e)
             first == p->cfg.node);
 }
 
-static struct entry *find(const struct trigger_plan *p, struct str job, struct str id)
+static struct entry *find_entry(const struct trigger_plan *p, struct str job, struct str id)
 {
     struct plan_job *j = map_get(&p->jobs, job);
 
@@ -272,17 +273,17 @@ bool trigger_plan_take_due(struct trigger_plan *p, struct trigger_firing *ret)
 {
     struct heap_node *n;
 
-    while ((n = heap_min(&p->heap)) != NULL && time_of(n->key) <= p->now_us) {
+    while ((n = heap_min(&p->heap)) != NULL && heap_key_to_time(n->key) <= p->now_us) {
         struct entry *e = CONTAINER_OF(n, struct entry, due);
-        if (is_ours(p, e)) {
+        if (is_owned_here(p, e)) {
             *ret = (struct trigger_firing){ .missed = 0 };
             (void)str_copy(ret->job, sizeof ret->job, str_of(e->job->name));
             (void)str_copy(ret->id, sizeof ret->id, str_of(e->s->common.id));
             e->is_firing = true;
-            look_at(p, e, INT64_MAX);
+            set_next_check(p, e, INT64_MAX);
             return true;
         }
-        look_at(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
+        set_next_check(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
     }
     return false;
 }
@@ -290,17 +291,17 @@ bool trigger_plan_take_due(struct trigger_plan *p, struct trigger_firing *ret)
 const struct trigger_schedule *trigger_plan_find_due(const struct trigger_plan *p,
                                                      const struct trigger_firing *f)
 {
-    const struct entry *e = find(p, str_of(f->job), str_of(f->id));
+    const struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
     const bool is_due = e != NULL && e->is_firing && e->planned_us != INT64_MAX &&
-                        due_us(e, e->planned_us) <= p->now_us;
+                        compute_due_us(e, e->planned_us) <= p->now_us;
 
-    return is_due && is_ours(p, e) ? e->s : NULL;
+    return is_due && is_owned_here(p, e) ? e->s : NULL;
 }
 
 const struct trigger_schedule *trigger_plan_find_active(const struct trigger_plan *p,
                                                         const struct trigger_firing *f)
 {
-    const struct entry *e = find(p, str_of(f->job), str_of(f->id));
+    const struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
 
     return e != NULL && e->is_firing && !e->s->common.paused && !is_used_up(e) &&
                    f->first_us > e->resumed_us
@@ -315,7 +316,7 @@ static void choose_missed(const struct entry *e, int64_t now_us, struct trigger_
     unsigned kept = e->s->catch_up == TRIGGER_CATCH_UP_ALL ? TRIGGER_CATCH_UP_MAX : 1;
 
     if (e->s->catch_up == TRIGGER_CATCH_UP_NONE &&
-        too_late(e, trigger_schedule_find_last(e->s, e->zone, after_us, now_us, 0), now_us)) {
+        is_too_late(e, trigger_schedule_find_last(e->s, e->zone, after_us, now_us, 0), now_us)) {
         kept = 0;
     }
     const int64_t last_us = trigger_schedule_find_last(e->s, e->zone, after_us, now_us, kept);
@@ -337,12 +338,12 @@ static bool is_behind(const struct entry *e, int64_t now_us)
 
 void trigger_plan_choose(const struct trigger_plan *p, struct trigger_firing *f)
 {
-    const struct entry *e = find(p, str_of(f->job), str_of(f->id));
+    const struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
 
     REQUIRE(e != NULL && e->planned_us != INT64_MAX);
     const int64_t judged_us =
         e->s->deadline_ms != 0 ? p->now_us : p->now_us - (int64_t)p->waited_ms * 1000;
-    const bool is_late = too_late(e, e->planned_us, judged_us);
+    const bool is_late = is_too_late(e, e->planned_us, judged_us);
     /* A backlog is judged once, or the time that it takes would make a second missed run. */
     const bool is_in_backlog =
         e->planned_us <= e->backlog_us && p->now_us < add_us(e->backlog_us, TRIGGER_PLAN_LATE_MS);
@@ -401,7 +402,7 @@ static void count_firing(const struct trigger_plan *p, struct entry *e,
 
 /* Counts runs that the tally lacks. While the schedule changed its owner, another node may have
  * taken such a run for an earlier one, and skipped its time. */
-static void raise_fired(struct trigger_tally *t, uint64_t fired)
+static void raise_fired_count(struct trigger_tally *t, uint64_t fired)
 {
     const uint64_t lacking = fired - t->fired;
 
@@ -416,7 +417,7 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
                                                 const struct trigger_firing *f,
                                                 enum trigger_outcome outcome)
 {
-    struct entry *e = find(p, str_of(f->job), str_of(f->id));
+    struct entry *e = find_entry(p, str_of(f->job), str_of(f->id));
 
     if (e == NULL || !e->is_firing) {
         return NULL;
@@ -425,17 +426,17 @@ const struct trigger_tally *trigger_plan_finish(struct trigger_plan *p,
         outcome == TRIGGER_ACCEPTED && f->missed == 0 && f->first_us <= e->tally.last_us &&
         e->tally.overlapped_in_row >
             trigger_schedule_count(e->s, e->zone, f->first_us, e->tally.last_us);
-    raise_fired(&e->tally, e->tally.fired + was_skipped);
+    raise_fired_count(&e->tally, e->tally.fired + was_skipped);
     const bool is_news =
         outcome != TRIGGER_ABANDONED && f->first_us > e->tally.last_us && !is_ahead(p, f->last_us);
     if (is_news) {
         count_firing(p, e, f, outcome);
     }
     e->is_firing = false;
-    plan_next(p, e);
+    plan_next_time(p, e);
     if (outcome == TRIGGER_ABANDONED && e->planned_us != INT64_MAX &&
-        due_us(e, e->planned_us) <= p->now_us) {
-        look_at(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
+        compute_due_us(e, e->planned_us) <= p->now_us) {
+        set_next_check(p, e, add_us(p->now_us, TRIGGER_PLAN_RECHECK_MS));
     }
     return is_news || was_skipped ? &e->tally : NULL;
 }
@@ -452,7 +453,7 @@ static bool is_newer(const struct trigger_tally *a, const struct trigger_tally *
 const struct trigger_tally *trigger_plan_hear(struct trigger_plan *p, struct str job, struct str id,
                                               const struct trigger_tally *tally)
 {
-    struct entry *e = find(p, job, id);
+    struct entry *e = find_entry(p, job, id);
 
     if (e == NULL) {
         return NULL;
@@ -465,8 +466,8 @@ const struct trigger_tally *trigger_plan_hear(struct trigger_plan *p, struct str
         e->skipped = 0;
         e->skipped_us = 0;
     }
-    raise_fired(&e->tally, fired);
-    plan_next(p, e);
+    raise_fired_count(&e->tally, fired);
+    plan_next_time(p, e);
     return is_newer(&e->tally, tally) ? &e->tally : NULL;
 }
 
@@ -477,7 +478,7 @@ static void entry_init(const struct trigger_plan *p, struct plan_job *j, size_t 
                        const struct trigger_zone *zone)
 {
     const struct trigger_schedule *s = &j->set->schedules[i];
-    const struct entry *old = find(p, str_of(j->name), str_of(s->common.id));
+    const struct entry *old = find_entry(p, str_of(j->name), str_of(s->common.id));
     struct entry *e = &j->entries[i];
 
     if (old != NULL && old->s->common.created_us < s->common.created_us) {
@@ -556,7 +557,7 @@ int trigger_plan_set_job(struct trigger_plan *p, struct str job, struct trigger_
     list_push_back(&p->all, &j->link);
     p->len += j->n;
     for (size_t i = 0; i < j->n; i++) {
-        plan_next(p, &j->entries[i]);
+        plan_next_time(p, &j->entries[i]);
     }
     return 0;
 }
@@ -570,7 +571,7 @@ void trigger_plan_set_members(struct trigger_plan *p, const uint32_t *ids, size_
 
 struct trigger_tally trigger_plan_count(struct trigger_plan *p, struct str job, struct str id)
 {
-    struct entry *e = find(p, job, id);
+    struct entry *e = find_entry(p, job, id);
     struct trigger_tally tally = { .last_us = 0 };
 
     if (e != NULL) {
@@ -585,26 +586,26 @@ int64_t trigger_plan_deadline_us(const struct trigger_plan *p)
 {
     const struct heap_node *n = heap_min(&p->heap);
 
-    return n == NULL ? INT64_MAX : time_of(n->key);
+    return n == NULL ? INT64_MAX : heap_key_to_time(n->key);
 }
 
 int64_t trigger_plan_created_us(const struct trigger_plan *p, struct str job, struct str id)
 {
-    const struct entry *e = find(p, job, id);
+    const struct entry *e = find_entry(p, job, id);
 
     return e != NULL ? e->s->common.created_us : 0;
 }
 
 int64_t trigger_plan_next_us(const struct trigger_plan *p, struct str job, struct str id)
 {
-    const struct entry *e = find(p, job, id);
+    const struct entry *e = find_entry(p, job, id);
 
     return e == NULL || e->planned_us == INT64_MAX ? 0 : e->planned_us;
 }
 
 uint64_t trigger_plan_left(const struct trigger_plan *p, struct str job, struct str id)
 {
-    const struct entry *e = find(p, job, id);
+    const struct entry *e = find_entry(p, job, id);
 
     return e == NULL || e->s->times == 0  ? UINT64_MAX
            : e->tally.fired < e->s->times ? e->s->times - e->tally.fired

@@ -34,7 +34,7 @@ struct kept {
 static struct map zones = { .max = ZONES_MAX }; /* struct kept by its name */
 static char version[VERSION_CAP];
 
-static int unpack(char **ret, size_t *ret_n)
+static int unpack_builtin_zones(char **ret, size_t *ret_n)
 {
     unsigned long long n = ZSTD_getFrameContentSize(zoneinfo_pack, zoneinfo_pack_len);
 
@@ -56,7 +56,7 @@ static int unpack(char **ret, size_t *ret_n)
 }
 
 /* Takes the next zone off the built-in data. Returns false at the end. */
-static bool pack_next(struct str *rest, struct str *ret_name, struct str *ret_bytes)
+static bool take_builtin_zone(struct str *rest, struct str *ret_name, struct str *ret_bytes)
 {
     struct str line;
     uint64_t n;
@@ -75,7 +75,7 @@ static bool pack_next(struct str *rest, struct str *ret_name, struct str *ret_by
 }
 
 /* Sets the error for an unknown zone, and suggests the most similar names. */
-static void near_names(struct str name, struct str pack, struct err *e)
+static void suggest_zone_names(struct str name, struct str pack, struct err *e)
 {
     struct {
         unsigned distance;
@@ -89,7 +89,7 @@ static void near_names(struct str name, struct str pack, struct err *e)
     ptrdiff_t slash = str_rfind(name, '/');
     struct str city = str_slice(name, (size_t)(slash + 1), name.n);
 
-    while (pack_next(&pack, &other, &bytes)) {
+    while (take_builtin_zone(&pack, &other, &bytes)) {
         ptrdiff_t at = str_rfind(other, '/');
         unsigned whole = str_distance(name, other);
         unsigned part = str_distance(city, str_slice(other, (size_t)(at + 1), other.n));
@@ -116,14 +116,14 @@ static void near_names(struct str name, struct str pack, struct err *e)
     (void)err_say(e, -ENOENT, "there is no time zone '%.*s'%s", STR_ARG(name), text);
 }
 
-static int from_pack(struct str name, struct trigger_zone **ret, struct err *e)
+static int load_builtin_zone(struct str name, struct trigger_zone **ret, struct err *e)
 {
     char AUTO_MEM *all = NULL;
     size_t n = 0;
     struct str line;
     struct str other;
     struct str bytes;
-    int rc = unpack(&all, &n);
+    int rc = unpack_builtin_zones(&all, &n);
 
     if (rc != 0) {
         return err_set(e, rc, "built-in time zones");
@@ -133,7 +133,7 @@ static int from_pack(struct str name, struct trigger_zone **ret, struct err *e)
         (void)snprintf(version, sizeof version, "%.*s (built in)", STR_ARG(str_slice(line, 0, 24)));
     }
     struct str walk = rest;
-    while (pack_next(&walk, &other, &bytes)) {
+    while (take_builtin_zone(&walk, &other, &bytes)) {
         if (str_eq(other, name)) {
             return trigger_zone_parse(name, bytes.p, bytes.n, ret, e);
         }
@@ -143,12 +143,12 @@ static int from_pack(struct str name, struct trigger_zone **ret, struct err *e)
         return err_say(e, -ENOENT, "there is no time zone '%.*s'%s", STR_ARG(name),
                        buf_cstr(&hint));
     }
-    near_names(name, rest, e);
+    suggest_zone_names(name, rest, e);
     return -ENOENT;
 }
 
 /* Sets `version` from the first line of tzdata.zi, if the distribution ships that file. */
-static void host_version(int dirfd)
+static void read_host_version(int dirfd)
 {
     AUTO_FD int fd = openat(dirfd, "tzdata.zi", O_RDONLY | O_CLOEXEC);
     char head[64] = "";
@@ -165,7 +165,7 @@ static void host_version(int dirfd)
     }
 }
 
-static bool same_file(const struct stat *a, const struct stat *b)
+static bool is_same_file(const struct stat *a, const struct stat *b)
 {
     return a->st_dev == b->st_dev && a->st_ino == b->st_ino && a->st_size == b->st_size &&
            a->st_mtim.tv_sec == b->st_mtim.tv_sec && a->st_mtim.tv_nsec == b->st_mtim.tv_nsec;
@@ -173,7 +173,7 @@ static bool same_file(const struct stat *a, const struct stat *b)
 
 /* Finds the first of the host's directories that has the zone's file, and stats the file. Returns a
  * descriptor of that directory, or -1. */
-static int host_file(const char *name, struct stat *ret)
+static int find_host_file(const char *name, struct stat *ret)
 {
     for (size_t i = 0; i < ARRAY_LEN(directories); i++) {
         int dirfd = open(directories[i], O_PATH | O_DIRECTORY | O_CLOEXEC);
@@ -188,33 +188,33 @@ static int host_file(const char *name, struct stat *ret)
 }
 
 /* Loads a zone from the host. Returns -ENOENT if no directory has it. */
-static int from_host(const char *name, struct kept *ret, struct err *e)
+static int load_host_zone(const char *name, struct kept *ret, struct err *e)
 {
     AUTO_BUF struct buf bytes = BUF_INIT(TRIGGER_ZONE_FILE_MAX);
-    AUTO_FD int dirfd = host_file(name, &ret->file);
+    AUTO_FD int dirfd = find_host_file(name, &ret->file);
 
     if (dirfd < 0 || sys_read_file(dirfd, name, TRIGGER_ZONE_FILE_MAX, &bytes, NULL) != 0) {
         return -ENOENT;
     }
     if (version[0] == '\0') {
-        host_version(dirfd);
+        read_host_version(dirfd);
     }
     ret->content = map_hash(0, 0, bytes.data, bytes.len);
     return trigger_zone_parse(str_of(name), bytes.data, bytes.len, &ret->zone, e);
 }
 
-static int load(struct kept *k, struct err *e)
+static int load_zone(struct kept *k, struct err *e)
 {
     if (str_starts(str_of(k->name), "right/")) {
         return err_say(e, -ENOENT,
                        "time zone '%s' counts leap seconds, and the clock does not: write '%s'",
                        k->name, k->name + sizeof "right/" - 1);
     }
-    int rc = from_host(k->name, k, e);
+    int rc = load_host_zone(k->name, k, e);
     /* Fall back to the built-in data if the host's file is missing or broken. */
     if (rc == -ENOENT || rc == -EBADMSG || rc == -E2BIG) {
         k->file = (struct stat){ 0 };
-        rc = from_pack(str_of(k->name), &k->zone, e);
+        rc = load_builtin_zone(str_of(k->name), &k->zone, e);
     }
     return rc;
 }
@@ -239,7 +239,7 @@ int trigger_zone_find(struct str name, const struct trigger_zone **ret, struct e
         return err_set(e, -ENOMEM, "time zone '%.*s'", STR_ARG(name));
     }
     (void)str_copy(k->name, sizeof k->name, name);
-    int rc = load(k, e);
+    int rc = load_zone(k, e);
     if (rc == 0 && (rc = map_add(&zones, str_of(k->name), k)) != 0) {
         (void)err_set(e, rc, "time zone '%s'", k->name);
     }
@@ -253,11 +253,11 @@ int trigger_zone_find(struct str name, const struct trigger_zone **ret, struct e
 }
 
 /* Reloads a zone whose file has changed. Returns true if the content is different. */
-static bool read_again(struct kept *k)
+static bool reload_zone(struct kept *k)
 {
     struct kept now = { .zone = NULL };
 
-    if (k->former != NULL || from_host(k->name, &now, NULL) != 0) {
+    if (k->former != NULL || load_host_zone(k->name, &now, NULL) != 0) {
         return false; /* the next refresh tries again */
     }
     const bool same = k->file.st_ino != 0 && now.content == k->content;
@@ -280,16 +280,16 @@ size_t trigger_zones_refresh(void)
 
     while ((k = map_next(&zones, &pos)) != NULL) {
         struct stat now;
-        AUTO_FD int dirfd = host_file(k->name, &now);
-        if (dirfd >= 0 && !same_file(&now, &k->file)) {
-            host_version(dirfd);
-            changed += read_again(k);
+        AUTO_FD int dirfd = find_host_file(k->name, &now);
+        if (dirfd >= 0 && !is_same_file(&now, &k->file)) {
+            read_host_version(dirfd);
+            changed += reload_zone(k);
         }
     }
     return changed;
 }
 
-void trigger_zones_settle(void)
+void trigger_zones_free_replaced(void)
 {
     struct kept *k;
     size_t pos = 0;

@@ -8,7 +8,7 @@
 #include "common/mem.h"
 
 /* Returns the schedule's time zone, or NULL if this node does not know it. */
-static const struct trigger_zone *zone_of(const struct json *schedule)
+static const struct trigger_zone *find_schedule_zone(const struct json *schedule)
 {
     const struct trigger_zone *z = NULL;
     struct str name = STR("UTC");
@@ -28,7 +28,7 @@ static const struct trigger_zone *zone_of(const struct json *schedule)
 
 static void write_schedule(struct json_w *w, const struct json *schedule)
 {
-    const struct trigger_zone *z = zone_of(schedule);
+    const struct trigger_zone *z = find_schedule_zone(schedule);
 
     json_w_obj(w);
     JSON_EACH (m, schedule) {
@@ -66,7 +66,7 @@ static void write_schedules(struct json_w *w, const struct json *list)
     json_w_end(w);
 }
 
-int triggers_plain(struct job *job)
+int triggers_normalize_schedules(struct job *job)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     AUTO_BUF struct buf text = BUF_INIT(JOB_TRIGGERS_MAX);

@@ -13,7 +13,7 @@ enum {
     DUE_AT_ONCE = 1024,      /* firings that begin before the planner yields to the loop */
 };
 
-static void on_time(void *arg);
+static void on_plan_timer(void *arg);
 
 static void update_time(struct triggers_planner *p)
 {
@@ -37,7 +37,8 @@ void triggers_planner_wake(struct triggers_planner *p)
         return;
     }
     const uint64_t ms = at <= now ? 0 : (uint64_t)(at - now) / 1000 + 1;
-    scope_timer_start(p->scope, &p->timer, ms < WAIT_MAX_MS ? ms : WAIT_MAX_MS, 0, on_time, p);
+    scope_timer_start(p->scope, &p->timer, ms < WAIT_MAX_MS ? ms : WAIT_MAX_MS, 0, on_plan_timer,
+                      p);
 }
 
 /* ---- rows. Their "missed" includes "overlapped", as release 0.4.0 and the metric count it. ----
@@ -111,7 +112,7 @@ int triggers_planner_write(struct triggers_planner *p, struct str job, struct st
                               buf_str(&text), NULL, NULL, e);
 }
 
-void triggers_planner_hear(struct triggers_planner *p, struct str job, struct str id)
+void triggers_planner_merge_row(struct triggers_planner *p, struct str job, struct str id)
 {
     if (p->is_recording) {
         return;
@@ -282,7 +283,7 @@ static void report_refusal(struct runs_firing *firing)
     }
 }
 
-static void on_time(void *arg)
+static void on_plan_timer(void *arg)
 {
     static const struct runs_firing_source source = { RUN_TRIGGER_SCHEDULE, prepare_firing,
                                                       finish_firing, report_refusal };
@@ -290,7 +291,7 @@ static void on_time(void *arg)
     struct trigger_firing f;
 
     if (!p->node->triggers->loaded || !fitness_is_active(p->node)) {
-        scope_timer_start(p->scope, &p->timer, INACTIVE_MS, 0, on_time, p);
+        scope_timer_start(p->scope, &p->timer, INACTIVE_MS, 0, on_plan_timer, p);
         return;
     }
     update_time(p);
@@ -316,7 +317,7 @@ int triggers_planner_set_job(struct triggers_planner *p, struct str job, struct 
     update_time(p);
     const int rc = trigger_plan_set_job(p->plan, job, set, zones);
     for (size_t i = 0; rc == 0 && set != NULL && i < set->schedules_len; i++) {
-        triggers_planner_hear(p, job, str_of(set->schedules[i].common.id));
+        triggers_planner_merge_row(p, job, str_of(set->schedules[i].common.id));
     }
     triggers_planner_wake(p);
     return rc;

@@ -10,7 +10,7 @@
 enum { KEY_CAP = TABLE_KEY_MAX + 1 };
 #define INFIX "/refused:"
 
-static struct str key_of(char dst[KEY_CAP], const char *job, const char *schedule)
+static struct str format_row_key(char dst[KEY_CAP], const char *job, const char *schedule)
 {
     (void)snprintf(dst, KEY_CAP, "%s" INFIX "%s", job, schedule);
     return str_of(dst);
@@ -20,7 +20,7 @@ void triggers_refused_note(struct node *n, const char *job, const char *id, cons
 {
     char key[KEY_CAP];
 
-    (void)key_of(key, job, id);
+    (void)format_row_key(key, job, id);
     if (why != NULL) {
         (void)triggers_write_row(n, TABLE_FIRED, str_of(key), str_of(why), NULL, NULL, NULL);
     } else if (table_get(table_core(n->table), TABLE_FIRED, STR(""), str_of(key), NULL)) {
@@ -34,7 +34,7 @@ void triggers_refused_list(const struct triggers_one *t, struct json_w *w)
     char key[KEY_CAP];
 
     if (!t->common->paused && table_get(table_core(t->node->table), TABLE_FIRED, STR(""),
-                                        key_of(key, t->job->name, t->common->id), &row)) {
+                                        format_row_key(key, t->job->name, t->common->id), &row)) {
         json_kv_str(w, "problem", row.value);
     }
 }

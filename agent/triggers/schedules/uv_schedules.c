@@ -36,14 +36,14 @@ struct triggers_schedules {
     struct list actives;
 };
 
-static struct triggers_schedules *own(const struct node *n)
+static struct triggers_schedules *get_schedules_state(const struct node *n)
 {
     return n->triggers->own[TRIGGER_SCHEDULES];
 }
 
-static void on_fitness(struct node *n)
+static void on_fitness_changed(struct node *n)
 {
-    triggers_planner_wake(&own(n)->planner);
+    triggers_planner_wake(&get_schedules_state(n)->planner);
 }
 
 /* ---- tallies, published in the shared table ---- */
@@ -56,13 +56,14 @@ static struct str format_key(char dst[TABLE_KEY_MAX + 1], struct str job, struct
 
 uint64_t triggers_count_firings(const struct node *n, const char *job, const char *schedule)
 {
-    return triggers_planner_read(&own(n)->planner, str_of(job), str_of(schedule)).tally.fired;
+    return triggers_planner_read(&get_schedules_state(n)->planner, str_of(job), str_of(schedule))
+        .tally.fired;
 }
 
 int triggers_restore_firings(struct node *n, const char *job, const char *schedule, uint64_t count,
                              struct err *e)
 {
-    struct triggers_planner *p = &own(n)->planner;
+    struct triggers_planner *p = &get_schedules_state(n)->planner;
     struct trigger_tally tally = triggers_planner_read(p, str_of(job), str_of(schedule)).tally;
 
     if (count <= tally.fired) {
@@ -72,20 +73,20 @@ int triggers_restore_firings(struct node *n, const char *job, const char *schedu
     return triggers_planner_write(p, str_of(job), str_of(schedule), &tally, e);
 }
 
-void triggers_schedules_row(void *arg, const struct table_row_view *row,
-                            const struct table_row_view *old)
+void triggers_schedules_on_row(void *arg, const struct table_row_view *row,
+                               const struct table_row_view *old)
 {
     struct str id = row != NULL ? row->key : STR("");
     struct str job;
 
     if (str_find(id, ':') < 0 && str_split(&id, '/', &job)) {
-        triggers_planner_hear(&own(arg)->planner, job, id);
+        triggers_planner_merge_row(&get_schedules_state(arg)->planner, job, id);
     }
 }
 
 /* ---- firing ---- */
 
-static void active_drop(struct triggers_schedules *t, struct active *a)
+static void drop_active_run(struct triggers_schedules *t, struct active *a)
 {
     (void)map_remove(&t->active, ulid_key(&a->id));
     list_remove(&a->link);
@@ -94,7 +95,7 @@ static void active_drop(struct triggers_schedules *t, struct active *a)
 
 /* Sets a->schedule to the schedule that fired the run: the one whose trigger_firing_key() hashes to
  * the run's request hash. */
-static void active_find(struct node *n, struct active *a, const struct trigger_set *set)
+static void find_active_run(struct node *n, struct active *a, const struct trigger_set *set)
 {
     struct run run;
 
@@ -126,10 +127,10 @@ static const struct trigger_schedule *find_restriction(const struct trigger_set 
 }
 
 /* Reports the run to the job's coordinator, if its schedule restricts `overlap`. */
-static void active_notify(struct node *n, struct active *a, const struct trigger_set *set)
+static void report_active_run(struct node *n, struct active *a, const struct trigger_set *set)
 {
     if (set != NULL) {
-        active_find(n, a, set);
+        find_active_run(n, a, set);
     }
     const struct trigger_schedule *s = find_restriction(set, a);
     if (s != NULL && (!a->has_pipeline || s->overlap_of_pipeline || runs_is_mine(n, a->id))) {
@@ -137,54 +138,54 @@ static void active_notify(struct node *n, struct active *a, const struct trigger
     }
 }
 
-static struct active *add_active(struct node *n, const struct run *run)
+static struct active *add_active_run(struct node *n, const struct run *run)
 {
     struct active *a = base_new(sizeof *a, "a run of a schedule");
 
     a->id = run->id;
     (void)str_copy(a->job, sizeof a->job, str_of(run->job));
-    base_asked(map_add(&own(n)->active, ulid_key(&a->id), a));
-    list_push_back(&own(n)->actives, &a->link);
+    base_asked(map_add(&get_schedules_state(n)->active, ulid_key(&a->id), a));
+    list_push_back(&get_schedules_state(n)->actives, &a->link);
     return a;
 }
 
-void triggers_recovered(struct node *n, const struct run *run)
+void triggers_track_scheduled_run(struct node *n, const struct run *run)
 {
     if (run->trigger == RUN_TRIGGER_SCHEDULE && !run_is_ended(run) && runs_is_mine(n, run->id) &&
-        map_get(&own(n)->active, ulid_key(&run->id)) == NULL &&
+        map_get(&get_schedules_state(n)->active, ulid_key(&run->id)) == NULL &&
         run_read_refusal(run, NULL) == RUN_REASON_NONE) {
-        active_notify(n, add_active(n, run), triggers_find(n, str_of(run->job)));
+        report_active_run(n, add_active_run(n, run), triggers_find(n, str_of(run->job)));
     }
 }
 
 void triggers_schedule_hold_pipeline(struct node *n, const struct run *root)
 {
-    struct active *a = map_get(&own(n)->active, ulid_key(&root->id));
+    struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root->id));
 
     if (a != NULL) {
         a->has_pipeline = true;
     } else if (root->trigger == RUN_TRIGGER_SCHEDULE &&
                run_read_refusal(root, NULL) == RUN_REASON_NONE) {
-        a = add_active(n, root);
+        a = add_active_run(n, root);
         a->has_pipeline = true;
         (void)run_read_trigger_id(root, a->schedule);
-        active_notify(n, a, triggers_find(n, str_of(a->job)));
+        report_active_run(n, a, triggers_find(n, str_of(a->job)));
     }
 }
 
 void triggers_schedule_release_pipeline(struct node *n, struct ulid root)
 {
-    struct active *a = map_get(&own(n)->active, ulid_key(&root));
+    struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&root));
 
     if (a != NULL && a->has_pipeline && !runs_is_mine(n, root)) {
         runs_overlap_release(n, root, &(const struct run){ .reason = RUN_REASON_EXIT });
-        active_drop(own(n), a);
+        drop_active_run(get_schedules_state(n), a);
     }
 }
 
 bool triggers_schedule_covers_pipeline(const struct node *n, struct ulid run)
 {
-    const struct active *a = map_get(&own(n)->active, ulid_key(&run));
+    const struct active *a = map_get(&get_schedules_state(n)->active, ulid_key(&run));
     const struct trigger_schedule *s =
         a != NULL ? find_restriction(triggers_find(n, str_of(a->job)), a) : NULL;
 
@@ -200,39 +201,39 @@ static void submit_due(struct triggers_due *due, const struct trigger_schedule *
                         trigger_run_options(&s->common), trigger_payload(&s->common));
 }
 
-static void on_accepted(const struct triggers_due *due, const struct run *run)
+static void on_run_accepted(const struct triggers_due *due, const struct run *run)
 {
-    triggers_recovered(due->firing.node, run);
+    triggers_track_scheduled_run(due->firing.node, run);
     if (due->firing.failure == RUN_REASON_NONE || due->firing.waits_for_job) {
         triggers_refused_note(due->firing.node, due->job, due->times.id, NULL);
     }
 }
 
-static void on_refused(const struct triggers_due *due)
+static void on_run_refused(const struct triggers_due *due)
 {
     if (due->firing.failure != RUN_REASON_NONE || runs_firing_is_overdue(&due->firing)) {
         triggers_refused_note(due->firing.node, due->job, due->times.id, due->firing.why);
     }
 }
 
-void triggers_schedule_over(struct node *n, struct ulid run, const struct run *end)
+void triggers_schedule_on_run_end(struct node *n, struct ulid run, const struct run *end)
 {
-    struct triggers_schedules *t = own(n);
+    struct triggers_schedules *t = get_schedules_state(n);
     struct active *a = map_get(&t->active, ulid_key(&run));
 
     if (a != NULL && !n->closing &&
         !(end != NULL && a->has_pipeline && triggers_schedule_covers_pipeline(n, run))) {
         runs_overlap_release(n, run, end);
-        active_drop(t, a);
+        drop_active_run(t, a);
     }
 }
 
-void triggers_let_go(struct node *n, struct ulid run)
+void triggers_forget_run(struct node *n, struct ulid run)
 {
-    triggers_schedule_over(n, run, NULL);
+    triggers_schedule_on_run_end(n, run, NULL);
 }
 
-static void overlap_changed(struct node *n, const char *job, const struct trigger_set *set)
+static void on_overlap_changed(struct node *n, const char *job, const struct trigger_set *set)
 {
     bool has_overlap = false;
     bool may_have_runs = job_core_has_job(runs_queue(n), job);
@@ -244,18 +245,18 @@ static void overlap_changed(struct node *n, const char *job, const struct trigge
     if (!has_overlap || !may_have_runs) {
         return;
     }
-    LIST_EACH (l, &own(n)->actives) {
+    LIST_EACH (l, &get_schedules_state(n)->actives) {
         struct active *a = LIST_ITEM(l, struct active, link);
         if (strcmp(a->job, job) == 0) {
-            active_notify(n, a, set);
+            report_active_run(n, a, set);
         }
     }
 }
 
 /* ---- documents ---- */
 
-static void check(struct node *n, const char *job, const struct trigger_set *set,
-                  struct job_problems *problems)
+static void check_schedules(struct node *n, const char *job, const struct trigger_set *set,
+                            struct job_problems *problems)
 {
     if (set->schedules_len != 0) {
         triggers_zones_tick(n);
@@ -273,7 +274,7 @@ static void check(struct node *n, const char *job, const struct trigger_set *set
 
 /* Finds a time zone, and falls back to UTC. A document of release 0.2.0 may name a leap-second zone
  * ("right/NAME"); the zone NAME is used then. */
-static const struct trigger_zone *zone_of(const char *job, const char *name)
+static const struct trigger_zone *find_zone_or_utc(const char *job, const char *name)
 {
     static const char right[] = "right/";
     const struct trigger_zone *zone = trigger_zone_utc();
@@ -291,9 +292,9 @@ uint64_t triggers_count_times(const struct node *n, const char *job,
                               const struct trigger_schedule *s, int64_t until_us)
 {
     const struct triggers_tally_row row =
-        triggers_planner_read(&own(n)->planner, str_of(job), str_of(s->common.id));
+        triggers_planner_read(&get_schedules_state(n)->planner, str_of(job), str_of(s->common.id));
 
-    return trigger_tally_count_times(&row.tally, s, zone_of(job, s->zone), until_us);
+    return trigger_tally_count_times(&row.tally, s, find_zone_or_utc(job, s->zone), until_us);
 }
 
 static void plan_job(struct triggers_schedules *t, const struct trigger_entry *x)
@@ -302,7 +303,7 @@ static void plan_job(struct triggers_schedules *t, const struct trigger_entry *x
     const struct trigger_set *set = x->set;
 
     for (size_t i = 0; i < set->schedules_len; i++) {
-        zones[i] = zone_of(x->name, set->schedules[i].zone);
+        zones[i] = find_zone_or_utc(x->name, set->schedules[i].zone);
     }
     int rc = triggers_planner_set_job(&t->planner, str_of(x->name), x->set, zones);
     if (rc != 0) {
@@ -323,10 +324,10 @@ void triggers_zones_tick(struct node *n)
     }
     while ((x = map_next(&n->triggers->jobs, &pos)) != NULL) {
         if (x->set->schedules_len != 0) {
-            plan_job(own(n), x);
+            plan_job(get_schedules_state(n), x);
         }
     }
-    trigger_zones_settle();
+    trigger_zones_free_replaced();
     log_info("the rules of %zu time zones have changed; time zones: %s", changed,
              trigger_zone_version());
 }
@@ -337,14 +338,15 @@ static void check_zones(void *n)
 }
 
 /* Replans the job, and removes the rows of schedules that it no longer has. */
-static void changed(struct node *n, const struct trigger_entry *before,
-                    const struct trigger_entry *now)
+static void on_job_changed(struct node *n, const struct trigger_entry *before,
+                           const struct trigger_entry *now)
 {
     if (now != NULL) {
-        overlap_changed(n, now->name, now->set);
-        plan_job(own(n), now);
+        on_overlap_changed(n, now->name, now->set);
+        plan_job(get_schedules_state(n), now);
     } else {
-        (void)triggers_planner_set_job(&own(n)->planner, str_of(before->name), NULL, NULL);
+        (void)triggers_planner_set_job(&get_schedules_state(n)->planner, str_of(before->name), NULL,
+                                       NULL);
     }
     for (size_t i = 0; before != NULL && i < before->set->schedules_len; i++) {
         const char *id = before->set->schedules[i].common.id;
@@ -364,8 +366,8 @@ void triggers_next_firing(struct node *n, const char *job, int64_t *at_us)
 
     for (size_t i = 0; set != NULL && i < set->schedules_len; i++) {
         const struct trigger_schedule *s = &set->schedules[i];
-        const int64_t at =
-            trigger_plan_next_us(own(n)->planner.plan, str_of(job), str_of(s->common.id));
+        const int64_t at = trigger_plan_next_us(get_schedules_state(n)->planner.plan, str_of(job),
+                                                str_of(s->common.id));
         if (at != 0 && at < *at_us && !s->common.paused) {
             *at_us = at;
         }
@@ -375,11 +377,11 @@ void triggers_next_firing(struct node *n, const char *job, int64_t *at_us)
 /* ---- for the API ---- */
 
 /* Writes the schedule's next times, both in UTC and in its own zone. */
-static void write_next(const struct triggers_one *t, struct json_w *w)
+static void write_next_times(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_schedule *s = t->item;
     const struct trigger_zone *zone = trigger_zone_utc();
-    const struct trigger_plan *plan = own(t->node)->planner.plan;
+    const struct trigger_plan *plan = get_schedules_state(t->node)->planner.plan;
     int64_t at = trigger_plan_next_us(plan, str_of(t->job->name), str_of(s->common.id));
     uint64_t left = trigger_plan_left(plan, str_of(t->job->name), str_of(s->common.id));
 
@@ -408,7 +410,7 @@ static void write_next(const struct triggers_one *t, struct json_w *w)
 static bool is_stopped(const struct node *n, struct str job, const struct trigger_schedule *s)
 {
     return s->common.paused ||
-           trigger_plan_left(own(n)->planner.plan, job, str_of(s->common.id)) == 0;
+           trigger_plan_left(get_schedules_state(n)->planner.plan, job, str_of(s->common.id)) == 0;
 }
 
 static bool has_only_past_times(const struct node *n, struct str job,
@@ -418,8 +420,8 @@ static bool has_only_past_times(const struct node *n, struct str job,
     int64_t next_us;
 
     if (n->triggers->real == NULL) {
-        return !is_stopped(n, job, s) &&
-               trigger_plan_next_us(own(n)->planner.plan, job, str_of(s->common.id)) == 0;
+        return !is_stopped(n, job, s) && trigger_plan_next_us(get_schedules_state(n)->planner.plan,
+                                                              job, str_of(s->common.id)) == 0;
     }
     /* A draft's schedule is not planned. It continues the registered one of its name. */
     const struct trigger_entry *x = map_get(&n->triggers->real->jobs, job);
@@ -433,7 +435,7 @@ static bool has_only_past_times(const struct node *n, struct str job,
     return !s->common.paused && !trigger_schedule_next(s, zone, s->since_us, &next_us);
 }
 
-void triggers_schedule_trap(struct node *n, struct str job, size_t i, struct buf *out)
+void triggers_write_schedule_warning(struct node *n, struct str job, size_t i, struct buf *out)
 {
     const struct trigger_schedule *s = &triggers_find(n, job)->schedules[i];
 
@@ -443,16 +445,16 @@ void triggers_schedule_trap(struct node *n, struct str job, size_t i, struct buf
     }
 }
 
-static void list(const struct triggers_one *t, struct json_w *w)
+static void describe_schedule(const struct triggers_one *t, struct json_w *w)
 {
     const struct trigger_schedule *s = t->item;
-    const struct trigger_tally tally =
-        triggers_planner_count(&own(t->node)->planner, str_of(t->job->name), str_of(s->common.id));
+    const struct trigger_tally tally = triggers_planner_count(
+        &get_schedules_state(t->node)->planner, str_of(t->job->name), str_of(s->common.id));
 
     json_kv_cstr(w, "cron", s->text);
     json_kv_cstr(w, "time_zone", s->zone);
     json_kv_bool(w, "paused", s->common.paused);
-    write_next(t, w);
+    write_next_times(t, w);
     json_kv_u64(w, "fired", tally.fired);
     json_kv_u64(w, "missed", tally.missed);
     json_kv_u64(w, "skipped", tally.overlapped + tally.paused);
@@ -462,8 +464,8 @@ static void list(const struct triggers_one *t, struct json_w *w)
 
 static void report_skips(const struct triggers_one *t, const struct problem_sink *sink)
 {
-    const struct triggers_tally_row row =
-        triggers_planner_read(&own(t->node)->planner, str_of(t->job->name), str_of(t->common->id));
+    const struct triggers_tally_row row = triggers_planner_read(
+        &get_schedules_state(t->node)->planner, str_of(t->job->name), str_of(t->common->id));
     const unsigned long long skips = row.tally.overlapped_in_row;
     const struct problem p = { PROBLEM_SCHEDULE_SKIPPED, .subject = str_of(t->job->name),
                                .part = str_of(t->common->name), .at_us = row.written_us };
@@ -497,13 +499,14 @@ void triggers_report_schedules(struct node *n, const struct problem_sink *sink)
 
 bool triggers_schedule_is_active(const struct node *n, struct str job, struct str schedule)
 {
-    return trigger_plan_next_us(own(n)->planner.plan, job, schedule) != 0;
+    return trigger_plan_next_us(get_schedules_state(n)->planner.plan, job, schedule) != 0;
 }
 
-static void test(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w)
+static void test_schedule(const struct triggers_one *t, const struct triggers_input *in,
+                          struct json_w *w)
 {
-    triggers_verdict(w, t, true, "a schedule fires at its planned times, whatever the input");
-    write_next(t, w);
+    triggers_write_verdict(w, t, true, "a schedule fires at its planned times, whatever the input");
+    write_next_times(t, w);
 }
 
 /* ---- metrics ---- */
@@ -519,7 +522,7 @@ struct figures {
 static void figures_read(struct node *n, struct str job, const struct trigger *t,
                          struct figures *ret)
 {
-    const struct triggers_planner *p = &own(n)->planner;
+    const struct triggers_planner *p = &get_schedules_state(n)->planner;
     const struct trigger_tally tally = triggers_planner_read(p, job, str_of(t->id)).tally;
 
     telemetry_job_labels(ret->labels, job);
@@ -536,7 +539,7 @@ static void time_write(struct buf *out, const char *name, const struct figures *
     }
 }
 
-void triggers_schedules_metrics(struct node *n, struct buf *out)
+void triggers_write_schedule_metrics(struct node *n, struct buf *out)
 {
     static const char last[] = "agent_schedule_last_timestamp_seconds";
     static const char next[] = "agent_schedule_next_timestamp_seconds";
@@ -554,7 +557,8 @@ void triggers_schedules_metrics(struct node *n, struct buf *out)
         }
     }
     telemetry_prom_family(out, "agent_schedules", TELEMETRY_GAUGE, "Schedules of all jobs.");
-    telemetry_prom_u64(out, "agent_schedules", NULL, 0, trigger_plan_len(own(n)->planner.plan));
+    telemetry_prom_u64(out, "agent_schedules", NULL, 0,
+                       trigger_plan_len(get_schedules_state(n)->planner.plan));
     telemetry_prom_family(out, last, TELEMETRY_GAUGE,
                           "When the schedule was last due, whether it fired or missed.");
     for (size_t i = 0; i < len; i++) {
@@ -573,12 +577,12 @@ void triggers_schedules_metrics(struct node *n, struct buf *out)
 
 /* ---- startup and shutdown ---- */
 
-static int start(struct node *n, void *arg, struct err *e)
+static int start_schedules(struct node *n, void *arg, struct err *e)
 {
     static const struct triggers_planner_ops ops = { .format_key = format_key,
                                                      .submit = submit_due,
-                                                     .accepted = on_accepted,
-                                                     .refused = on_refused };
+                                                     .accepted = on_run_accepted,
+                                                     .refused = on_run_refused };
     struct triggers_schedules *t = arg;
 
     t->planner = (struct triggers_planner){ .node = n, .scope = &n->scope, .ops = &ops };
@@ -590,9 +594,9 @@ static int start(struct node *n, void *arg, struct err *e)
     return rc == 0 ? 0 : err_set(e, rc, "the plan of schedules");
 }
 
-static void loaded(struct node *n)
+static void on_jobs_loaded(struct node *n)
 {
-    struct triggers_schedules *t = own(n);
+    struct triggers_schedules *t = get_schedules_state(n);
 
     triggers_planner_wake(&t->planner);
     if (trigger_plan_len(t->planner.plan) != 0) {
@@ -601,7 +605,7 @@ static void loaded(struct node *n)
     }
 }
 
-static void release(void *arg)
+static void release_schedules(void *arg)
 {
     struct triggers_schedules *t = arg;
 
@@ -619,13 +623,13 @@ const struct trigger_kind triggers_kind_schedules = {
     .run = RUN_TRIGGER_SCHEDULE,
     .read = trigger_read_schedule,
     .pack = trigger_pack_schedules,
-    .check = check,
+    .check = check_schedules,
     .own_size = sizeof(struct triggers_schedules),
-    .start = start,
-    .release = release,
-    .loaded = loaded,
-    .fitness = on_fitness,
-    .changed = changed,
-    .list = list,
-    .test = test,
+    .start = start_schedules,
+    .release = release_schedules,
+    .loaded = on_jobs_loaded,
+    .fitness = on_fitness_changed,
+    .changed = on_job_changed,
+    .list = describe_schedule,
+    .test = test_schedule,
 };

@@ -45,7 +45,7 @@ struct trigger_zone {
 
 /* ---- the calendar ---- */
 
-static bool leap(int64_t year)
+static bool is_leap_year(int64_t year)
 {
     return (year % 4 == 0 && year % 100 != 0) || year % 400 == 0;
 }
@@ -55,7 +55,7 @@ int trigger_month_days(int year, int month)
     static const int days[] = { 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31 };
 
     REQUIRE(month >= 1 && month <= 12);
-    return days[month - 1] + (month == 2 && leap(year) ? 1 : 0);
+    return days[month - 1] + (month == 2 && is_leap_year(year) ? 1 : 0);
 }
 
 /* Rounds towards minus infinity. */
@@ -68,7 +68,7 @@ static int64_t floor_div(int64_t a, int64_t b)
 
 /* Returns the days from 1970-01-01 to a date. The calculation starts years in March, so that the
  * leap day comes last. */
-static int64_t days_of(int64_t year, int month, int day)
+static int64_t count_days_since_epoch(int64_t year, int month, int day)
 {
     int64_t y = month <= 2 ? year - 1 : year;
     int64_t era = floor_div(y, 400);
@@ -80,7 +80,7 @@ static int64_t days_of(int64_t year, int month, int day)
 
 int64_t trigger_civil_seconds(const struct trigger_civil *c)
 {
-    return days_of(c->year, c->month, c->day) * DAY_S + (int64_t)c->hour * 3600 +
+    return count_days_since_epoch(c->year, c->month, c->day) * DAY_S + (int64_t)c->hour * 3600 +
            (int64_t)c->minute * 60 + c->second;
 }
 
@@ -115,17 +115,17 @@ int trigger_civil_weekday(int64_t local_s)
 
 /* ---- POSIX TZ ---- */
 
-static bool digit(char c)
+static bool is_digit(char c)
 {
     return c >= '0' && c <= '9';
 }
 
-static bool alpha(char c)
+static bool is_letter(char c)
 {
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
 }
 
-static bool take(struct str *s, char c)
+static bool take_char(struct str *s, char c)
 {
     if (s->n == 0 || s->p[0] != c) {
         return false;
@@ -139,7 +139,7 @@ static bool take_number(struct str *s, int max, int *ret)
     int v = 0;
     size_t i = 0;
 
-    for (; i < s->n && i < 4 && digit(s->p[i]); i++) {
+    for (; i < s->n && i < 4 && is_digit(s->p[i]); i++) {
         v = v * 10 + (s->p[i] - '0');
     }
     if (i == 0 || v > max) {
@@ -155,7 +155,7 @@ static bool take_abbreviation(struct str *s)
 {
     size_t i = 0;
 
-    if (take(s, '<')) {
+    if (take_char(s, '<')) {
         ptrdiff_t end = str_find(*s, '>');
         if (end < 1) {
             return false;
@@ -163,7 +163,7 @@ static bool take_abbreviation(struct str *s)
         *s = str_slice(*s, (size_t)end + 1, s->n);
         return true;
     }
-    while (i < s->n && alpha(s->p[i])) {
+    while (i < s->n && is_letter(s->p[i])) {
         i++;
     }
     *s = str_slice(*s, i, s->n);
@@ -176,13 +176,13 @@ static bool take_time(struct str *s, int hours_max, int32_t *ret)
     int hour = 0;
     int minute = 0;
     int second = 0;
-    bool negative = take(s, '-');
+    bool negative = take_char(s, '-');
 
     if (!negative) {
-        (void)take(s, '+');
+        (void)take_char(s, '+');
     }
-    if (!take_number(s, hours_max, &hour) || (take(s, ':') && !take_number(s, 59, &minute)) ||
-        (take(s, ':') && !take_number(s, 59, &second))) {
+    if (!take_number(s, hours_max, &hour) || (take_char(s, ':') && !take_number(s, 59, &minute)) ||
+        (take_char(s, ':') && !take_number(s, 59, &second))) {
         return false;
     }
     int32_t v = hour * 3600 + minute * 60 + second;
@@ -194,14 +194,14 @@ static bool take_date(struct str *s, struct rule_date *ret)
 {
     struct rule_date d = { .kind = RULE_DAY, .time_s = 2 * 3600 };
 
-    if (take(s, 'M')) {
+    if (take_char(s, 'M')) {
         d.kind = RULE_MONTH;
-        if (!take_number(s, 12, &d.month) || d.month < 1 || !take(s, '.') ||
-            !take_number(s, 5, &d.week) || d.week < 1 || !take(s, '.') ||
+        if (!take_number(s, 12, &d.month) || d.month < 1 || !take_char(s, '.') ||
+            !take_number(s, 5, &d.week) || d.week < 1 || !take_char(s, '.') ||
             !take_number(s, 6, &d.weekday)) {
             return false;
         }
-    } else if (take(s, 'J')) {
+    } else if (take_char(s, 'J')) {
         d.kind = RULE_JULIAN;
         if (!take_number(s, 365, &d.day) || d.day < 1) {
             return false;
@@ -209,7 +209,7 @@ static bool take_date(struct str *s, struct rule_date *ret)
     } else if (!take_number(s, 365, &d.day)) {
         return false;
     }
-    if (take(s, '/') && !take_time(s, 167, &d.time_s)) {
+    if (take_char(s, '/') && !take_time(s, 167, &d.time_s)) {
         return false;
     }
     *ret = d;
@@ -233,7 +233,7 @@ static int rule_parse(struct str s, struct rule *ret, struct err *e)
             ok = take_time(&s, 24, &r.dst_s);
             r.dst_s = -r.dst_s;
         }
-        if (!ok || !take(&s, ',') || !take_date(&s, &r.start) || !take(&s, ',') ||
+        if (!ok || !take_char(&s, ',') || !take_date(&s, &r.start) || !take_char(&s, ',') ||
             !take_date(&s, &r.end) || s.n != 0) {
             return err_say(e, -EBADMSG, "'%.*s' is not a POSIX time zone", STR_ARG(all));
         }
@@ -244,13 +244,13 @@ static int rule_parse(struct str s, struct rule *ret, struct err *e)
 
 /* Returns when daylight saving starts or ends (as d says) in the given year, in seconds since 1970
  * on the local wall clock. */
-static int64_t rule_local(const struct rule_date *d, int64_t year)
+static int64_t compute_dst_change(const struct rule_date *d, int64_t year)
 {
     int64_t days;
 
     switch (d->kind) {
     case RULE_MONTH: {
-        days = days_of(year, d->month, 1);
+        days = count_days_since_epoch(year, d->month, 1);
         int first = trigger_civil_weekday(days * DAY_S);
         int day = (d->weekday - first + 7) % 7 + (d->week - 1) * 7;
         while (day >= trigger_month_days((int)year, d->month)) {
@@ -260,11 +260,12 @@ static int64_t rule_local(const struct rule_date *d, int64_t year)
         break;
     }
     case RULE_JULIAN:
-        days = days_of(year, 1, 1) + d->day - 1 + (leap(year) && d->day >= 60 ? 1 : 0);
+        days = count_days_since_epoch(year, 1, 1) + d->day - 1 +
+               (is_leap_year(year) && d->day >= 60 ? 1 : 0);
         break;
     case RULE_DAY:
     default:
-        days = days_of(year, 1, 1) + d->day;
+        days = count_days_since_epoch(year, 1, 1) + d->day;
         break;
     }
     return days * DAY_S + d->time_s;
@@ -272,7 +273,7 @@ static int64_t rule_local(const struct rule_date *d, int64_t year)
 
 /* Returns the UTC offset that a POSIX TZ rule gives at an instant, and the period in which it
  * applies. */
-static struct trigger_offset rule_offset(const struct rule *r, int64_t instant)
+static struct trigger_offset compute_rule_offset(const struct rule *r, int64_t instant)
 {
     struct trigger_offset o = { .seconds = r->std_s, .since = INT64_MIN, .until = INT64_MAX };
 
@@ -283,8 +284,8 @@ static struct trigger_offset rule_offset(const struct rule *r, int64_t instant)
     /* Walk the changes of three years in time order. Within a year, start or end may come first. */
     for (int64_t y = year - 1; y <= year + 1; y++) {
         struct change c[2] = {
-            { rule_local(&r->start, y) - r->std_s, r->dst_s, true },
-            { rule_local(&r->end, y) - r->dst_s, r->std_s, false },
+            { compute_dst_change(&r->start, y) - r->std_s, r->dst_s, true },
+            { compute_dst_change(&r->end, y) - r->dst_s, r->std_s, false },
         };
         int early = c[0].at <= c[1].at ? 0 : 1;
         for (int k = 0; k < 2; k++) {
@@ -323,14 +324,14 @@ static bool head_read(struct cur *c, struct tzif_head *ret)
     return magic && cur_ok(c);
 }
 
-static bool counts_ok(const struct tzif_head *h)
+static bool are_counts_valid(const struct tzif_head *h)
 {
     return h->timecnt <= TRANSITIONS_MAX && h->typecnt >= 1 && h->typecnt <= 256 &&
            h->charcnt <= 4096 && h->leapcnt <= 1024 && h->isutcnt <= 256 && h->isstdcnt <= 256;
 }
 
 /* Returns the size of a data block whose times have `size` bytes each. */
-static size_t block_size(const struct tzif_head *h, size_t size)
+static size_t compute_block_size(const struct tzif_head *h, size_t size)
 {
     return (size_t)h->timecnt * (size + 1) + (size_t)h->typecnt * 6 + h->charcnt +
            (size_t)h->leapcnt * (size + 4) + h->isstdcnt + h->isutcnt;
@@ -409,7 +410,7 @@ static int zone_new(struct str name, size_t changes, struct trigger_zone **ret, 
     return 0;
 }
 
-static int broken(struct str name, const char *what, struct err *e)
+static int report_broken_zone(struct str name, const char *what, struct err *e)
 {
     return err_say(e, -EBADMSG, "time zone '%.*s': %s", STR_ARG(name), what);
 }
@@ -427,18 +428,18 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
         return err_say(e, -E2BIG, "time zone '%.*s': over %d bytes", STR_ARG(name),
                        TRIGGER_ZONE_FILE_MAX);
     }
-    if (!head_read(&c, &h) || !counts_ok(&h)) {
-        return broken(name, "not a TZif file", e);
+    if (!head_read(&c, &h) || !are_counts_valid(&h)) {
+        return report_broken_zone(name, "not a TZif file", e);
     }
     if (h.leapcnt != 0) {
-        return broken(name, "it counts leap seconds, and the clock does not", e);
+        return report_broken_zone(name, "it counts leap seconds, and the clock does not", e);
     }
     if (h.version >= '2') {
         /* Skip the first block, which is for readers of 32-bit times. The second block has all the
          * data. */
-        cur_skip(&c, block_size(&h, 4));
-        if (!head_read(&c, &h) || !counts_ok(&h)) {
-            return broken(name, "a broken TZif file", e);
+        cur_skip(&c, compute_block_size(&h, 4));
+        if (!head_read(&c, &h) || !are_counts_valid(&h)) {
+            return report_broken_zone(name, "a broken TZif file", e);
         }
         size = 8;
     }
@@ -451,7 +452,7 @@ int trigger_zone_parse(struct str name, const void *tzif, size_t n, struct trigg
     if (rc == 0 && size == 8) {
         struct str rest = cur_bytes(&c, cur_left(&c));
         if (rest.n < 2 || rest.p[0] != '\n' || rest.p[rest.n - 1] != '\n') {
-            rc = broken(name, "a TZif file without its last line", e);
+            rc = report_broken_zone(name, "a TZif file without its last line", e);
         } else {
             footer = str_slice(rest, 1, rest.n - 2);
         }
@@ -489,7 +490,7 @@ bool trigger_zone_name_ok(struct str name)
     }
     for (size_t i = 0; i < name.n; i++) {
         char c = name.p[i];
-        bool word = alpha(c) || digit(c) || c == '_' || c == '+' || c == '-';
+        bool word = is_letter(c) || is_digit(c) || c == '_' || c == '+' || c == '-';
         if (!word && !(c == '/' && before != '/')) {
             return false;
         }
@@ -526,7 +527,7 @@ struct trigger_offset trigger_zone_offset(const struct trigger_zone *z, int64_t 
         o.until = low < z->n ? z->changes[low].at : INT64_MAX;
     }
     if (low == z->n && z->rule.any) {
-        struct trigger_offset r = rule_offset(&z->rule, instant);
+        struct trigger_offset r = compute_rule_offset(&z->rule, instant);
         /* The rule applies only from the last listed change on. */
         if (r.since < o.since) {
             r.since = o.since;

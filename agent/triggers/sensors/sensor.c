@@ -1,6 +1,7 @@
 #include "agent/triggers/sensors/sensor.h"
 
-static bool go_off(struct trigger_sensor *s, const struct trigger_sensor_rule *r, uint64_t now_ms)
+static bool try_to_fire(struct trigger_sensor *s, const struct trigger_sensor_rule *r,
+                        uint64_t now_ms)
 {
     s->state = TRIGGER_SENSOR_SPENT;
     if (s->fired && now_ms - s->fired_ms < r->every_ms) {
@@ -16,10 +17,10 @@ bool trigger_sensor_tick(struct trigger_sensor *s, const struct trigger_sensor_r
                          uint64_t now_ms)
 {
     return s->state == TRIGGER_SENSOR_PENDING && now_ms >= s->pending_ms &&
-           now_ms - s->pending_ms >= r->for_ms && go_off(s, r, now_ms);
+           now_ms - s->pending_ms >= r->for_ms && try_to_fire(s, r, now_ms);
 }
 
-static bool rearms(const struct trigger_sensor_rule *r, bool holds, bool rearm)
+static bool should_rearm(const struct trigger_sensor_rule *r, bool holds, bool rearm)
 {
     return r->has_rearm ? rearm : !holds;
 }
@@ -39,8 +40,9 @@ void trigger_sensor_learn(struct trigger_sensor *s, const struct trigger_sensor_
         return;
     }
     if (s->state == TRIGGER_SENSOR_IDLE) {
-        s->state = holds && !rearms(r, holds, rearm) ? TRIGGER_SENSOR_SPENT : TRIGGER_SENSOR_IDLE;
-    } else if (s->state == TRIGGER_SENSOR_PENDING ? !holds : rearms(r, holds, rearm)) {
+        s->state =
+            holds && !should_rearm(r, holds, rearm) ? TRIGGER_SENSOR_SPENT : TRIGGER_SENSOR_IDLE;
+    } else if (s->state == TRIGGER_SENSOR_PENDING ? !holds : should_rearm(r, holds, rearm)) {
         s->state = TRIGGER_SENSOR_IDLE;
     }
 }
@@ -61,7 +63,7 @@ bool trigger_sensor_reading(struct trigger_sensor *s, const struct trigger_senso
     }
     s->seen = true;
     s->last_ms = now_ms;
-    const bool armed = rearms(r, holds, rearm);
+    const bool armed = should_rearm(r, holds, rearm);
     rearm_if_spent(s, armed);
     if (s->state == TRIGGER_SENSOR_IDLE && holds) {
         s->state = TRIGGER_SENSOR_PENDING;

@@ -10,7 +10,7 @@
 
 /* Reads a /proc/pressure file ("some avg10=0.12 avg60=…"): the number after `name` in the line that
  * begins with `line`. */
-static bool pressure(const char *file, const char *line, const char *name, double *ret)
+static bool read_pressure(const char *file, const char *line, const char *name, double *ret)
 {
     char text[512];
     char path[64];
@@ -28,7 +28,7 @@ static bool pressure(const char *file, const char *line, const char *name, doubl
     return true;
 }
 
-static bool meminfo(const char *name, double *ret)
+static bool read_meminfo(const char *name, double *ret)
 {
     char text[8192];
 
@@ -43,7 +43,7 @@ static bool meminfo(const char *name, double *ret)
     return true;
 }
 
-static bool temperature(double *ret)
+static bool read_temperature(double *ret)
 {
     char text[32];
 
@@ -54,7 +54,7 @@ static bool temperature(double *ret)
     return true;
 }
 
-bool trigger_reading(const char *name, double *ret)
+bool trigger_take_reading(const char *name, double *ret)
 {
     struct str s = str_of(name);
     ptrdiff_t dot = str_find(s, '.');
@@ -68,10 +68,10 @@ bool trigger_reading(const char *name, double *ret)
                strcmp(name, "load15") == 0;
     }
     if (strcmp(name, "memory.available_bytes") == 0) {
-        return meminfo("MemAvailable:", ret);
+        return read_meminfo("MemAvailable:", ret);
     }
     if (strcmp(name, "temperature.celsius") == 0) {
-        return temperature(ret);
+        return read_temperature(ret);
     }
     /* A name such as memory.pressure_some_avg10 gives the file, the line and the average. */
     if (dot > 0 && str_starts(str_slice(s, (size_t)dot, s.n), ".pressure_")) {
@@ -79,7 +79,7 @@ bool trigger_reading(const char *name, double *ret)
         bool some = strstr(name, "_some_") != NULL;
         const char *average = strrchr(name, '_') + 1;
         return str_copy(file, sizeof file, str_slice(s, 0, (size_t)dot)) == 0 &&
-               pressure(file, some ? "some" : "full", average, ret);
+               read_pressure(file, some ? "some" : "full", average, ret);
     }
     return false;
 }

@@ -291,7 +291,7 @@ static void keep_refused(struct runs_firing *firing)
 }
 
 /* status is ignored: a disk error must not hold the run back. */
-static void on_confirmed(void *arg, int status)
+static void on_rows_confirmed(void *arg, int status)
 {
     runs_firing_begin(arg, &source);
 }
@@ -300,7 +300,7 @@ static void confirm_rows(void *arg)
 {
     struct sensor_firing *f = arg;
 
-    if (table_confirm(f->all->node->table, on_confirmed, f) != 0) {
+    if (table_confirm(f->all->node->table, on_rows_confirmed, f) != 0) {
         runs_firing_begin(&f->firing, &source);
     }
 }

@@ -129,7 +129,7 @@ static bool is_repeated(struct trigger_mqtt *m, const MQTTAsync_message *msg, co
     return false;
 }
 
-static int arrived(void *arg, char *topic, int topic_len, MQTTAsync_message *msg)
+static int on_message_arrived(void *arg, char *topic, int topic_len, MQTTAsync_message *msg)
 {
     struct trigger_mqtt *m = arg;
     size_t topic_n = topic_len > 0 ? (size_t)topic_len : strlen(topic);
@@ -168,7 +168,7 @@ static int arrived(void *arg, char *topic, int topic_len, MQTTAsync_message *msg
     return 1;
 }
 
-static void state(struct trigger_mqtt *m, bool connected)
+static void set_connection_state(struct trigger_mqtt *m, bool connected)
 {
     (void)pthread_mutex_lock(&m->lock);
     m->connected = connected;
@@ -178,7 +178,7 @@ static void state(struct trigger_mqtt *m, bool connected)
     (void)uv_async_send(&m->wake);
 }
 
-static void connected(void *arg, MQTTAsync_successData *how)
+static void on_connected(void *arg, MQTTAsync_successData *how)
 {
     struct trigger_mqtt *m = arg;
 
@@ -187,10 +187,10 @@ static void connected(void *arg, MQTTAsync_successData *how)
     m->denied = false;
     m->refusal = 0;
     (void)pthread_mutex_unlock(&m->lock);
-    state(m, true);
+    set_connection_state(m, true);
 }
 
-static void granted(void *arg, MQTTAsync_successData *how)
+static void on_subscribe_success(void *arg, MQTTAsync_successData *how)
 {
     struct trigger_mqtt *m = arg;
 
@@ -200,7 +200,7 @@ static void granted(void *arg, MQTTAsync_successData *how)
     (void)uv_async_send(&m->wake);
 }
 
-static void denied(void *arg, MQTTAsync_failureData *why)
+static void on_subscribe_failure(void *arg, MQTTAsync_failureData *why)
 {
     struct trigger_mqtt *m = arg;
 
@@ -211,7 +211,7 @@ static void denied(void *arg, MQTTAsync_failureData *why)
 }
 
 /* Classifies an OpenSSL error line from a failed connect. */
-static int tls_failed(const char *text, size_t len, void *arg)
+static int on_tls_error(const char *text, size_t len, void *arg)
 {
     static const char untrusted[] = "certificate verify failed";
     struct trigger_mqtt *m = arg;
@@ -229,29 +229,29 @@ static int tls_failed(const char *text, size_t len, void *arg)
     return 1;
 }
 
-static void lost(void *arg, char *cause)
+static void on_connection_lost(void *arg, char *cause)
 {
-    state(arg, false);
+    set_connection_state(arg, false);
 }
 
-static void failed(void *arg, MQTTAsync_failureData *why)
+static void on_connect_failure(void *arg, MQTTAsync_failureData *why)
 {
     struct trigger_mqtt *m = arg;
 
     (void)pthread_mutex_lock(&m->lock);
     m->refusal = why != NULL ? why->code : 0;
     (void)pthread_mutex_unlock(&m->lock);
-    state(m, false);
+    set_connection_state(m, false);
 }
 
 /* ---- on the loop ---- */
 
-static void subscribe(struct trigger_mqtt *m, const struct topic *t)
+static void subscribe_topic(struct trigger_mqtt *m, const struct topic *t)
 {
     MQTTAsync_responseOptions opt = MQTTAsync_responseOptions_initializer;
 
-    opt.onSuccess = granted;
-    opt.onFailure = denied;
+    opt.onSuccess = on_subscribe_success;
+    opt.onFailure = on_subscribe_failure;
     opt.context = m;
     m->asked++;
     /* Without a connection this fails, and subscribe_all() repeats it after the next connect. */
@@ -274,7 +274,7 @@ static void subscribe_all(struct trigger_mqtt *m, bool session, unsigned granted
     m->granted = 0;
     (void)pthread_mutex_unlock(&m->lock);
     LIST_EACH (l, &m->topics) {
-        subscribe(m, LIST_ITEM(l, struct topic, link));
+        subscribe_topic(m, LIST_ITEM(l, struct topic, link));
     }
 }
 
@@ -287,8 +287,8 @@ static bool awaits_suback(struct trigger_mqtt *m)
 }
 
 /* Returns the reason why no messages can arrive. A reason given by the broker takes precedence. */
-static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int refusal,
-                           enum fault fault)
+static const char *explain_outage(const struct trigger_mqtt *m, bool is_denied, int refusal,
+                                  enum fault fault)
 {
     static const char *const faults[] = {
         [FAULT_TLS] = "the TLS handshake failed (mqtts://)",
@@ -323,7 +323,7 @@ static const char *why_not(const struct trigger_mqtt *m, bool is_denied, int ref
                                         : "it cannot be reached";
 }
 
-static void say_state(struct trigger_mqtt *m, bool is_connected, const char *why)
+static void report_state(struct trigger_mqtt *m, bool is_connected, const char *why)
 {
     if (!m->said || m->said_connected != is_connected || (!is_connected && m->said_why != why)) {
         m->said = true;
@@ -336,7 +336,7 @@ static void say_state(struct trigger_mqtt *m, bool is_connected, const char *why
 /* Counts short-lived connections. Two clients with the same id keep disconnecting each other. After
  * SHORT_MAX short connections, a new one is reported only once it has lasted, and the reconnect
  * delay keeps growing. */
-static void count_shorts(struct trigger_mqtt *m, bool fresh, bool over)
+static void count_short_connections(struct trigger_mqtt *m, bool fresh, bool over)
 {
     if (fresh) {
         m->again_ms = m->shorts < SHORT_MAX ? AGAIN_MIN_MS : m->again_ms;
@@ -348,7 +348,7 @@ static void count_shorts(struct trigger_mqtt *m, bool fresh, bool over)
     }
 }
 
-static void on_steady(struct loop_timer *t)
+static void on_connection_stable(struct loop_timer *t)
 {
     struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, steady);
 
@@ -357,7 +357,7 @@ static void on_steady(struct loop_timer *t)
     (void)uv_async_send(&m->wake);
 }
 
-static void woken(uv_async_t *h)
+static void on_loop_wakeup(uv_async_t *h)
 {
     struct trigger_mqtt *m = CONTAINER_OF(h, struct trigger_mqtt, wake);
     struct list taken;
@@ -380,7 +380,7 @@ static void woken(uv_async_t *h)
     m->over = false;
     (void)pthread_mutex_unlock(&m->lock);
     if (!m->owner.closing) {
-        count_shorts(m, fresh, over);
+        count_short_connections(m, fresh, over);
         is_connected = is_connected && m->shorts < SHORT_MAX;
     }
     if (over && !m->owner.closing) {
@@ -391,7 +391,7 @@ static void woken(uv_async_t *h)
         subscribe_all(m, session, granted_len);
     }
     if (!m->owner.closing && !(is_connected && awaits_suback(m))) {
-        say_state(m, is_connected, why_not(m, is_denied, refusal, fault));
+        report_state(m, is_connected, explain_outage(m, is_denied, refusal, fault));
     }
     if (is_denied && !m->owner.closing && !loop_timer_active(&m->again)) {
         loop_timer_start(&m->again, AGAIN_MAX_MS, 0);
@@ -407,7 +407,7 @@ static void woken(uv_async_t *h)
     }
 }
 
-static void closed(struct loop_owner *o)
+static void on_client_closed(struct loop_owner *o)
 {
     struct trigger_mqtt *m = CONTAINER_OF(o, struct trigger_mqtt, owner);
     void (*fn)(void *arg) = m->on_closed;
@@ -426,7 +426,7 @@ static void closed(struct loop_owner *o)
     fn(arg);
 }
 
-static void begin(struct trigger_mqtt *m)
+static void begin_connect(struct trigger_mqtt *m)
 {
     MQTTAsync_connectOptions c = MQTTAsync_connectOptions_initializer;
 
@@ -436,8 +436,8 @@ static void begin(struct trigger_mqtt *m)
     c.keepAliveInterval = KEEP_ALIVE_S;
     c.cleansession = 0;
     c.MQTTVersion = MQTTVERSION_3_1_1;
-    c.onSuccess = connected;
-    c.onFailure = failed;
+    c.onSuccess = on_connected;
+    c.onFailure = on_connect_failure;
     c.context = m;
     if (m->opt.username != NULL && m->opt.username[0] != '\0') {
         c.username = m->opt.username;
@@ -449,17 +449,17 @@ static void begin(struct trigger_mqtt *m)
         m->ssl.keyStore = m->opt.cert_file[0] != '\0' ? m->opt.cert_file : NULL;
         m->ssl.privateKey = m->opt.key_file[0] != '\0' ? m->opt.key_file : NULL;
         m->ssl.verify = 1;
-        m->ssl.ssl_error_cb = tls_failed;
+        m->ssl.ssl_error_cb = on_tls_error;
         m->ssl.ssl_error_context = m;
         c.ssl = &m->ssl;
     }
     *(m->tls ? &c.httpsProxy : &c.httpProxy) = m->proxy.len != 0 ? buf_cstr(&m->proxy) : NULL;
     if (MQTTAsync_connect(m->client, &c) != MQTTASYNC_SUCCESS) {
-        state(m, false);
+        set_connection_state(m, false);
     }
 }
 
-static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
+static void on_host_resolved(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
 {
     struct trigger_mqtt *m = CONTAINER_OF(req, struct trigger_mqtt, lookup);
 
@@ -468,16 +468,16 @@ static void looked_up(uv_getaddrinfo_t *req, int status, struct addrinfo *res)
     if (m->owner.closing) {
         /* The connection is closing, so the result is not needed. */
     } else if (status != 0) {
-        state(m, false);
+        set_connection_state(m, false);
     } else {
-        begin(m);
+        begin_connect(m);
     }
     loop_drop(&m->owner);
 }
 
 /* Resolves the host name before paho is asked to connect. paho resolves names under a lock that all
  * its calls take, so an unresponsive name server would block the loop. */
-static void look_up(struct loop_timer *t)
+static void resolve_host(struct loop_timer *t)
 {
     struct trigger_mqtt *m = CONTAINER_OF(t, struct trigger_mqtt, again);
 
@@ -493,8 +493,8 @@ static void look_up(struct loop_timer *t)
         return;
     }
     if (m->is_proxy_unusable ||
-        uv_getaddrinfo(m->owner.loop->uv, &m->lookup, looked_up, m->host, NULL, NULL) != 0) {
-        state(m, false);
+        uv_getaddrinfo(m->owner.loop->uv, &m->lookup, on_host_resolved, m->host, NULL, NULL) != 0) {
+        set_connection_state(m, false);
         return;
     }
     m->looking = true;
@@ -502,7 +502,7 @@ static void look_up(struct loop_timer *t)
 }
 
 /* Converts the URL to paho's form: tcp:// or ssl://, with the default port if none is given. */
-static int broker_url(const char *url, char dst[URL_CAP], struct err *e)
+static int convert_broker_url(const char *url, char dst[URL_CAP], struct err *e)
 {
     bool tls = strncmp(url, "mqtts://", 8) == 0;
     const char *at = tls ? url + 8 : strncmp(url, "mqtt://", 7) == 0 ? url + 7 : NULL;
@@ -524,7 +524,7 @@ int trigger_mqtt_check(const char *url, struct err *e)
 {
     char text[URL_CAP];
 
-    return broker_url(url, text, e);
+    return convert_broker_url(url, text, e);
 }
 
 /* Sets m->proxy and m->host if a proxy applies. paho expects "USER:PASSWORD@HOST:PORT", and
@@ -557,7 +557,7 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
 {
     char url[URL_CAP];
     struct trigger_mqtt *m;
-    int rc = broker_url(opt->url, url, e);
+    int rc = convert_broker_url(opt->url, url, e);
 
     if (rc != 0) {
         return rc;
@@ -579,7 +579,7 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
     choose_proxy(m, url);
     rc = MQTTAsync_create(&m->client, url, opt->client_id, MQTTCLIENT_PERSISTENCE_NONE, NULL);
     if (rc == MQTTASYNC_SUCCESS) {
-        rc = MQTTAsync_setCallbacks(m->client, m, lost, arrived, NULL);
+        rc = MQTTAsync_setCallbacks(m->client, m, on_connection_lost, on_message_arrived, NULL);
     }
     if (rc != MQTTASYNC_SUCCESS || m->host == NULL || buf_error(&m->proxy) != 0) {
         MQTTAsync_destroy(&m->client);
@@ -592,12 +592,12 @@ int trigger_mqtt_start(const struct trigger_mqtt_options *opt, struct trigger_mq
                        "(error %d of the MQTT library)",
                        opt->url, rc);
     }
-    loop_owner_init(&m->owner, opt->loop, closed);
-    INSIST(uv_async_init(opt->loop->uv, &m->wake, woken) == 0);
+    loop_owner_init(&m->owner, opt->loop, on_client_closed);
+    INSIST(uv_async_init(opt->loop->uv, &m->wake, on_loop_wakeup) == 0);
     loop_hold(&m->owner);
-    loop_timer_init(&m->again, &m->owner, look_up);
+    loop_timer_init(&m->again, &m->owner, resolve_host);
     loop_timer_start(&m->again, 0, 0);
-    loop_timer_init(&m->steady, &m->owner, on_steady);
+    loop_timer_init(&m->steady, &m->owner, on_connection_stable);
     *ret = m;
     return 0;
 }
@@ -655,7 +655,7 @@ int trigger_mqtt_subscribe(struct trigger_mqtt *m, const char *filter, unsigned 
     }
     t->qos = qos;
     m->renewed = false;
-    subscribe(m, t);
+    subscribe_topic(m, t);
     return 0;
 }
 

@@ -78,7 +78,8 @@ static void note_loss(struct filter *f, const char *why)
 }
 
 /* Logs, rate-limited, that something is ignored because this node has reached a limit. */
-static void over_cap(struct triggers_sensors *s, const char *what, const char *name, size_t max)
+static void log_limit_reached(struct triggers_sensors *s, const char *what, const char *name,
+                              size_t max)
 {
     unsigned hidden = 0;
 
@@ -89,8 +90,8 @@ static void over_cap(struct triggers_sensors *s, const char *what, const char *n
 
 /* ---- firing ---- */
 
-static const struct trigger_sensor_def *def_of(const struct triggers_sensors *s, const char *job,
-                                               const char *sensor)
+static const struct trigger_sensor_def *find_sensor_definition(const struct triggers_sensors *s,
+                                                               const char *job, const char *sensor)
 {
     const struct trigger_set *set = triggers_find(s->node, str_of(job));
 
@@ -99,8 +100,8 @@ static const struct trigger_sensor_def *def_of(const struct triggers_sensors *s,
 
 /* Begins a sensor's firing. Its row is stored together with the row of the sensor's state, so a
  * crash neither loses the firing nor repeats it. */
-static void go_off(struct triggers_sensors *s, struct trigger_stream *x,
-                   const struct trigger_sensor_def *def, struct str payload)
+static void fire_sensor(struct triggers_sensors *s, struct trigger_stream *x,
+                        const struct trigger_sensor_def *def, struct str payload)
 {
     const struct trigger_sensor_message m = {
         str_of(x->job), str_of(x->sensor),      def->mqtt[0] != '\0' ? x->place : STR(""),
@@ -133,7 +134,8 @@ struct passing {
     bool old;                         /* a retained message from before this node subscribed */
 };
 
-static void reading(struct str job, const struct trigger_sensor_def *def, const struct passing *p)
+static void apply_reading(struct str job, const struct trigger_sensor_def *def,
+                          const struct passing *p)
 {
     struct triggers_sensors *s = p->s;
     struct trigger_stream *x =
@@ -155,7 +157,7 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
         trigger_sensor_learn(&x->state, &def->rule, holds, rearm, missing);
     } else if (trigger_sensor_reading(&x->state, &def->rule, trigger_streams_now_ms(&s->streams),
                                       holds, rearm, missing)) {
-        go_off(s, x, def, p->payload);
+        fire_sensor(s, x, def, p->payload);
     }
     count_limited(s, x, def);
     if (x->state.state != TRIGGER_SENSOR_PENDING) {
@@ -175,8 +177,8 @@ static void reading(struct str job, const struct trigger_sensor_def *def, const 
 }
 
 /* Does this node evaluate the sensor for this place (a topic or a node)? */
-static bool is_ours(const struct triggers_sensors *s, const struct trigger_sensor_def *def,
-                    struct str place)
+static bool owns_stream(const struct triggers_sensors *s, const struct trigger_sensor_def *def,
+                        struct str place)
 {
     return def->mqtt[0] != '\0' ? map_get(&s->mine, str_of(def->mqtt)) != NULL
                                 : str_eqs(place, s->node->settings.node.name);
@@ -188,21 +190,21 @@ static bool is_ours(const struct triggers_sensors *s, const struct trigger_senso
  * removed. */
 static bool check_stream(struct triggers_sensors *s, struct trigger_stream *x)
 {
-    const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
+    const struct trigger_sensor_def *def = find_sensor_definition(s, x->job, x->sensor);
     uint64_t now = trigger_streams_now_ms(&s->streams);
     bool reported = false;
 
     if (def != NULL) {
         trigger_stream_reset_stale(x, &def->common);
     }
-    if (def != NULL && !is_ours(s, def, x->place)) {
+    if (def != NULL && !owns_stream(s, def, x->place)) {
         trigger_stream_free(&s->streams, x);
     } else if (def == NULL || trigger_sensor_is_new(&x->state, &def->rule, now)) {
         reported = trigger_stream_publish(&s->streams, x, NULL);
         trigger_stream_free(&s->streams, x);
     } else {
         if (!def->common.paused && trigger_sensor_tick(&x->state, &def->rule, now)) {
-            go_off(s, x, def, buf_str(&x->last));
+            fire_sensor(s, x, def, buf_str(&x->last));
             buf_release(&x->last);
         }
         count_limited(s, x, def);
@@ -227,18 +229,19 @@ static void check_streams(struct triggers_sensors *s)
 
 /* ---- states published by other processes ---- */
 
-static void learn(struct triggers_sensors *s, struct str key, const struct table_row_view *row)
+static void load_published_state(struct triggers_sensors *s, struct str key,
+                                 const struct table_row_view *row)
 {
     struct trigger_stream_name name;
     struct trigger_stream *x;
 
-    if (!trigger_stream_name(key, &name)) {
+    if (!trigger_stream_parse_key(key, &name)) {
         return;
     }
     const struct trigger_set *set = triggers_find(s->node, name.job);
     const struct trigger_sensor_def *def =
         (const struct trigger_sensor_def *)trigger_find_id(set, TRIGGER_SENSORS, name.sensor);
-    if (def == NULL || !is_ours(s, def, name.place)) {
+    if (def == NULL || !owns_stream(s, def, name.place)) {
         return;
     }
     x = trigger_stream_get(&s->streams, name.job, name.sensor, name.place);
@@ -247,13 +250,14 @@ static void learn(struct triggers_sensors *s, struct str key, const struct table
     }
     trigger_stream_reset_stale(x, &def->common);
     if (!x->heard) {
-        trigger_stream_learn(&s->streams, x, row);
+        trigger_stream_load_row(&s->streams, x, row);
     }
 }
 
 /* Takes over a sensor state that another node has published: a topic filter's previous owner may
  * publish its last changes after this node has taken the filter over. */
-static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_state_row(void *arg, const struct table_row_view *row,
+                         const struct table_row_view *old)
 {
     struct node *n = arg;
     struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
@@ -261,13 +265,13 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
 
     /* A removal does not say who made it. */
     if (any != NULL && (row == NULL || !str_eqs(row->writer, n->settings.node.name))) {
-        learn(s, any->key, row);
+        load_published_state(s, any->key, row);
     }
 }
 
 /* Loads the published states of all sensors that this node now owns. Also removes rows of deleted
  * sensors that are older than OLD_DAYS. */
-static void learn_all(struct triggers_sensors *s)
+static void load_published_states(struct triggers_sensors *s)
 {
     struct table_shell *table = s->node->table;
     AUTO_BUF struct buf old = BUF_INIT(OLD_BYTES);
@@ -279,8 +283,8 @@ static void learn_all(struct triggers_sensors *s)
 
     s->newly = false;
     while (table_next(table_core(table), &walk, &row)) {
-        learn(s, row.key, &row);
-        if (row.written_ms < old_ms && trigger_stream_name(row.key, &name) &&
+        load_published_state(s, row.key, &row);
+        if (row.written_ms < old_ms && trigger_stream_parse_key(row.key, &name) &&
             trigger_find_id(triggers_find(s->node, name.job), TRIGGER_SENSORS, name.sensor) ==
                 NULL) {
             (void)buf_addstr(&old, row.key);
@@ -294,21 +298,21 @@ static void learn_all(struct triggers_sensors *s)
 
 /* ---- messages ---- */
 
-static struct json text_value(struct str s)
+static struct json make_json_string(struct str s)
 {
     return (struct json){ .type = JSON_STRING, .u.s = s };
 }
 
-static void pass(const struct trigger_group *g, const struct passing *p)
+static void pass_message_to_sensor(const struct trigger_group *g, const struct passing *p)
 {
     LIST_EACH (l, &g->refs) {
         const struct trigger_ref *r = LIST_ITEM(l, struct trigger_ref, link);
         const struct trigger_sensor_def *def = &r->entry->set->sensors[r->i];
         if (!def->common.paused) {
-            reading(str_of(r->entry->name), def, p);
+            apply_reading(str_of(r->entry->name), def, p);
             if (def->mqtt[0] != '\0') {
-                triggers_unparsable_heard(&p->s->unparsable, p->s->node, r->entry->name, def,
-                                          p->place, p->values);
+                triggers_unparsable_check_message(&p->s->unparsable, p->s->node, r->entry->name,
+                                                  def, p->place, p->values);
             }
         }
     }
@@ -323,13 +327,14 @@ struct heard {
 
 /* Builds the condition's variables. The payload is parsed as JSON, or else used as a string. The
  * caller frees h->doc with json_free(). */
-static void heard_make(struct heard *h, const struct node *n, struct str topic, struct str payload)
+static void build_message_variables(struct heard *h, const struct node *n, struct str topic,
+                                    struct str payload)
 {
     static const struct json_limits limits = { .big_numbers = true, .keep_numbers = true };
 
-    *h = (struct heard){ .text = text_value(payload),
-                         .topic = text_value(topic),
-                         .node = text_value(str_of(n->settings.node.name)) };
+    *h = (struct heard){ .text = make_json_string(payload),
+                         .topic = make_json_string(topic),
+                         .node = make_json_string(str_of(n->settings.node.name)) };
     if (json_parse(payload.p, payload.n, &limits, &h->doc, NULL) == 0) {
         h->values[0] = h->values[1] = json_root(h->doc);
     } else if (str_is_utf8(payload)) {
@@ -343,20 +348,20 @@ static void on_message(void *arg, struct str topic, struct str payload, bool old
 {
     struct filter *f = arg;
     struct node *n = f->s->node;
-    const struct trigger_group *g = triggers_group(n, TRIGGER_SENSORS, true, f->text);
+    const struct trigger_group *g = triggers_find_group(n, TRIGGER_SENSORS, true, f->text);
     struct heard h;
 
     if (g != NULL) {
-        heard_make(&h, n, topic, payload);
+        build_message_variables(&h, n, topic, payload);
         const struct passing p = {
             .s = f->s, .place = topic, .payload = payload, .values = h.values, .old = old
         };
-        pass(g, &p);
+        pass_message_to_sensor(g, &p);
         json_free(h.doc);
     }
 }
 
-static void on_state(void *arg, bool connected, const char *why)
+static void on_broker_state(void *arg, bool connected, const char *why)
 {
     struct filter *f = arg;
     const char *url = f->s->node->settings.mqtt.url;
@@ -371,7 +376,7 @@ static void on_state(void *arg, bool connected, const char *why)
 
 /* ---- ownership of topic filters ---- */
 
-static void filter_closed(void *arg)
+static void on_filter_closed(void *arg)
 {
     struct filter *f = arg;
     struct node *n = f->s->node;
@@ -392,10 +397,10 @@ static void filter_close(struct filter *f)
     f->s->past.dropped += c.dropped;
     f->s->past.refused += c.refused;
     f->mqtt = NULL;
-    trigger_mqtt_close(mqtt, filter_closed, f);
+    trigger_mqtt_close(mqtt, on_filter_closed, f);
 }
 
-static bool ours(const char *filter, const struct node *n, const uint32_t *ids, size_t len)
+static bool owns_filter(const char *filter, const struct node *n, const uint32_t *ids, size_t len)
 {
     uint32_t first = 0;
 
@@ -411,7 +416,7 @@ static void filter_open(struct triggers_sensors *s, const char *text, unsigned q
     struct err e = { 0 };
 
     if (f == NULL) {
-        over_cap(s, "topic filter", text, s->filters_len);
+        log_limit_reached(s, "topic filter", text, s->filters_len);
         return; /* tried again at the next tick */
     }
     (void)snprintf(client_id, sizeof client_id, "%s-%016llx", m->session,
@@ -428,7 +433,7 @@ static void filter_open(struct triggers_sensors *s, const char *text, unsigned q
                                         .key_file = m->key_file,
                                         .outbound = &s->node->settings.outbound,
                                         .on_message = on_message,
-                                        .on_state = on_state,
+                                        .on_state = on_broker_state,
                                         .arg = f };
     int rc = trigger_mqtt_start(&opt, &f->mqtt, &e);
     if (rc != 0) {
@@ -450,7 +455,7 @@ static void filter_open(struct triggers_sensors *s, const char *text, unsigned q
     log_info("subscribed to '%s'", text);
 }
 
-bool triggers_sensors_deaf(const struct node *n)
+bool triggers_sensors_have_outage(const struct node *n)
 {
     const struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
 
@@ -463,7 +468,7 @@ bool triggers_sensors_deaf(const struct node *n)
     return false;
 }
 
-bool triggers_sensors_heard(const struct node *n)
+bool triggers_sensors_have_broker(const struct node *n)
 {
     bool heard = n->settings.mqtt.url[0] != '\0';
 
@@ -476,7 +481,7 @@ bool triggers_sensors_heard(const struct node *n)
 
 /* Removes the members without an MQTT broker from ids, because they could be given a topic filter
  * but would receive nothing. Returns the new length. */
-static size_t with_broker(const struct node *n, uint32_t *ids, size_t len)
+static size_t keep_members_with_broker(const struct node *n, uint32_t *ids, size_t len)
 {
     size_t kept = 0;
 
@@ -513,10 +518,10 @@ static bool is_returning(const struct triggers_sensors *s)
 
 /* Decides whether this node owns the group's topic filter, and if so subscribes to it. ids: the
  * members that could own it. */
-static void look_at(struct triggers_sensors *s, const struct trigger_group *g, const uint32_t *ids,
-                    size_t len)
+static void subscribe_if_owner(struct triggers_sensors *s, const struct trigger_group *g,
+                               const uint32_t *ids, size_t len)
 {
-    bool own = ours(g->text, s->node, ids, len);
+    bool own = owns_filter(g->text, s->node, ids, len);
     struct filter *f = map_get(&s->mine, str_of(g->text));
     unsigned qos = 0; /* the highest QoS that any sensor of the group asks for */
 
@@ -535,19 +540,20 @@ static void look_at(struct triggers_sensors *s, const struct trigger_group *g, c
     }
 }
 
-static void subscriptions(struct triggers_sensors *s)
+static void update_subscriptions(struct triggers_sensors *s)
 {
     uint32_t ids[MEMBERS_MAX];
 
     if (fitness_of_node(s->node) == FITNESS_CATCHING_UP) {
         return;
     }
-    const size_t len = with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX));
+    const size_t len =
+        keep_members_with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX));
     LIST_EACH (l, &s->filters) {
         LIST_ITEM(l, struct filter, link)->used = false;
     }
     LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][true].all) {
-        look_at(s, LIST_ITEM(l, struct trigger_group, link), ids, len);
+        subscribe_if_owner(s, LIST_ITEM(l, struct trigger_group, link), ids, len);
     }
     LIST_EACH_SAFE (l, &s->filters) {
         struct filter *f = LIST_ITEM(l, struct filter, link);
@@ -584,8 +590,8 @@ static bool has_session(const struct triggers_sensors *s, const char *text)
 
 /* Subscribes to new filters at once, because a user may publish right after applying the job. Other
  * changes wait for the next tick. */
-static void changed(struct node *n, const struct trigger_entry *before,
-                    const struct trigger_entry *now)
+static void on_job_changed(struct node *n, const struct trigger_entry *before,
+                           const struct trigger_entry *now)
 {
     struct triggers_sensors *s = n->triggers->own[TRIGGER_SENSORS];
     uint32_t ids[MEMBERS_MAX];
@@ -597,15 +603,15 @@ static void changed(struct node *n, const struct trigger_entry *before,
         !fitness_is_active(n) || n->settings.mqtt.url[0] == '\0') {
         return;
     }
-    size_t len = with_broker(n, ids, member_ids(n, ids, MEMBERS_MAX));
+    size_t len = keep_members_with_broker(n, ids, member_ids(n, ids, MEMBERS_MAX));
     for (size_t i = 0; i < now->set->sensors_len; i++) {
         const char *filter = now->set->sensors[i].mqtt;
         if (filter[0] != '\0' && !has_session(s, filter)) {
-            look_at(s, triggers_group(n, TRIGGER_SENSORS, true, filter), ids, len);
+            subscribe_if_owner(s, triggers_find_group(n, TRIGGER_SENSORS, true, filter), ids, len);
         }
     }
     if (s->newly) {
-        learn_all(s);
+        load_published_states(s);
     }
 }
 
@@ -613,7 +619,7 @@ static void changed(struct node *n, const struct trigger_entry *before,
 
 /* Takes one of this node's measurements, such as "runs.queued". Returns false if there is none of
  * that name. */
-static bool own_reading(struct node *n, const char *name, double *ret)
+static bool take_node_reading(struct node *n, const char *name, double *ret)
 {
     struct job_counts counts;
 
@@ -622,30 +628,30 @@ static bool own_reading(struct node *n, const char *name, double *ret)
         *ret = (double)(strcmp(name, "runs.queued") == 0 ? counts.queued : counts.running);
         return true;
     }
-    return trigger_reading(name, ret);
+    return trigger_take_reading(name, ret);
 }
 
-bool triggers_sensors_reads(struct node *n, const char *name)
+bool triggers_sensors_have_reading(struct node *n, const char *name)
 {
     double value;
 
-    return own_reading(n, name, &value);
+    return take_node_reading(n, name, &value);
 }
 
 /* Takes one of this node's readings, and passes it to the group of sensors that watch it. */
-static void own_look(struct triggers_sensors *s, const struct trigger_group *g)
+static void poll_node_reading(struct triggers_sensors *s, const struct trigger_group *g)
 {
     const char *name = g->text;
     AUTO_BUF struct buf text = BUF_INIT(1024);
     struct json_w w;
     double value = 0;
 
-    if (!fitness_is_active(s->node) || !own_reading(s->node, name, &value)) {
+    if (!fitness_is_active(s->node) || !take_node_reading(s->node, name, &value)) {
         return;
     }
     struct json number = { .type = JSON_REAL, .u.d = value };
     struct str node = str_of(s->node->settings.node.name);
-    struct json place = text_value(node);
+    struct json place = make_json_string(node);
     const struct json *values[] = { &number, &number, NULL, &place };
     json_w_init(&w, &text, false);
     json_w_obj(&w);
@@ -654,10 +660,10 @@ static void own_look(struct triggers_sensors *s, const struct trigger_group *g)
     json_kv_real(&w, "value", value, 6);
     json_w_end(&w);
     const struct passing p = { .s = s, .place = node, .payload = buf_str(&text), .values = values };
-    pass(g, &p);
+    pass_message_to_sensor(g, &p);
 }
 
-static void on_look(void *arg)
+static void on_poll_timer(void *arg)
 {
     struct triggers_sensors *s = arg;
 
@@ -665,7 +671,7 @@ static void on_look(void *arg)
         return;
     }
     LIST_EACH (l, &s->node->triggers->texts[TRIGGER_SENSORS][false].all) {
-        own_look(s, LIST_ITEM(l, struct trigger_group, link));
+        poll_node_reading(s, LIST_ITEM(l, struct trigger_group, link));
     }
     if (fitness_is_active(s->node)) {
         check_streams(s);
@@ -675,10 +681,10 @@ static void on_look(void *arg)
     s->duty_ticks = member_takes_duties(s->node, NULL) ? s->duty_ticks + 1 : 0;
     trigger_sensor_firings_store(&s->firings, false);
     if (s->node->settings.mqtt.url[0] != '\0') {
-        subscriptions(s);
+        update_subscriptions(s);
     }
     if (s->newly) {
-        learn_all(s);
+        load_published_states(s);
     }
 }
 
@@ -733,7 +739,7 @@ static int mqtt_read(struct triggers_sensors *s, struct err *e)
     return rc == 0 ? trigger_mqtt_check(m->url, e) : rc;
 }
 
-static int start(struct node *n, void *own, struct err *e)
+static int start_sensors(struct node *n, void *own, struct err *e)
 {
     struct triggers_sensors *s = own;
     uint64_t k0 = sys_random_u64();
@@ -748,20 +754,20 @@ static int start(struct node *n, void *own, struct err *e)
     list_init(&s->filters);
     int rc = mqtt_read(s, e);
     if (rc == 0) {
-        scope_timer_start(&n->scope, &s->timer, TICK_MS, TICK_MS, on_look, s);
+        scope_timer_start(&n->scope, &s->timer, TICK_MS, TICK_MS, on_poll_timer, s);
     }
     return rc;
 }
 
-static void loaded(struct node *n)
+static void on_jobs_loaded(struct node *n)
 {
-    if (table_watch(n->table, &n->scope, TABLE_SENSOR, on_row, n) != 0) {
+    if (table_watch(n->table, &n->scope, TABLE_SENSOR, on_state_row, n) != 0) {
         base_out_of_memory("a watch of the table");
     }
-    learn_all(n->triggers->own[TRIGGER_SENSORS]);
+    load_published_states(n->triggers->own[TRIGGER_SENSORS]);
 }
 
-void triggers_sensors_metrics(struct node *n, struct buf *out)
+void triggers_write_sensor_metrics(struct node *n, struct buf *out)
 {
     struct trigger_mqtt_counters c;
 
@@ -803,8 +809,8 @@ static void close_sessions(void *own)
     trigger_sensor_firings_store(&s->firings, true);
     LIST_EACH (l, &s->streams.all) {
         struct trigger_stream *x = LIST_ITEM(l, struct trigger_stream, link);
-        const struct trigger_sensor_def *def = def_of(s, x->job, x->sensor);
-        if (def != NULL && is_ours(s, def, x->place)) {
+        const struct trigger_sensor_def *def = find_sensor_definition(s, x->job, x->sensor);
+        if (def != NULL && owns_stream(s, def, x->place)) {
             (void)trigger_stream_publish(&s->streams, x, &def->rule);
         }
     }
@@ -817,7 +823,7 @@ static void close_sessions(void *own)
     }
 }
 
-static void release(void *own)
+static void release_sensors(void *own)
 {
     struct triggers_sensors *s = own;
 
@@ -830,7 +836,7 @@ static void release(void *own)
 
 /* ---- documents, and the API ---- */
 
-static const char *text(const void *item, size_t k, bool *ret_pattern)
+static const char *get_index_text(const void *item, size_t k, bool *ret_pattern)
 {
     const struct trigger_sensor_def *def = item;
 
@@ -844,11 +850,12 @@ static bool lacks_session(const struct triggers_sensors *s, const char *filter)
     uint32_t ids[MEMBERS_MAX];
 
     return s->filters_len >= SESSIONS_MAX &&
-           ours(filter, s->node, ids,
-                with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX)));
+           owns_filter(
+               filter, s->node, ids,
+               keep_members_with_broker(s->node, ids, member_ids(s->node, ids, MEMBERS_MAX)));
 }
 
-static void list(const struct triggers_one *t, struct json_w *w)
+static void describe_sensor(const struct triggers_one *t, struct json_w *w)
 {
     const struct triggers_sensors *s = t->node->triggers->own[TRIGGER_SENSORS];
     const struct trigger_sensor_def *def = t->item;
@@ -870,7 +877,8 @@ static void list(const struct triggers_one *t, struct json_w *w)
     }
 }
 
-static void test(const struct triggers_one *t, const struct triggers_input *in, struct json_w *w)
+static void test_sensor(const struct triggers_one *t, const struct triggers_input *in,
+                        struct json_w *w)
 {
     const struct trigger_sensor_def *def = t->item;
     struct heard h;
@@ -879,19 +887,19 @@ static void test(const struct triggers_one *t, const struct triggers_input *in, 
 
     if (def->mqtt[0] != '\0' && in->topic.n != 0 &&
         !trigger_topic_matches(str_of(def->mqtt), in->topic)) {
-        triggers_verdict(w, t, false, "its topic filter does not match");
+        triggers_write_verdict(w, t, false, "its topic filter does not match");
         return;
     }
-    heard_make(&h, t->node, in->topic, in->body);
+    build_message_variables(&h, t->node, in->topic, in->body);
     bool holds = trigger_when_holds(def->when, h.values, &missing);
-    triggers_verdict(w, t, holds,
-                     missing ? "its condition uses a value that the input lacks"
-                     : holds ? "its condition holds (for, rearm and every were not checked)"
-                             : "its condition does not hold");
+    triggers_write_verdict(w, t, holds,
+                           missing ? "its condition uses a value that the input lacks"
+                           : holds ? "its condition holds (for, rearm and every were not checked)"
+                                   : "its condition does not hold");
     json_kv_bool(w, "rearms",
                  def->rearm != NULL ? trigger_when_holds(def->rearm, h.values, &unused)
                                     : !holds && !missing);
-    triggers_parts(w, def->when, h.values, NULL);
+    triggers_write_condition_parts(w, def->when, h.values, NULL);
     json_free(h.doc);
 }
 
@@ -903,12 +911,12 @@ const struct trigger_kind triggers_kind_sensors = {
     .read = trigger_read_sensor,
     .forget = trigger_forget_sensor,
     .own_size = sizeof(struct triggers_sensors),
-    .start = start,
+    .start = start_sensors,
     .close = close_sessions,
-    .release = release,
-    .loaded = loaded,
-    .changed = changed,
-    .text = text,
-    .list = list,
-    .test = test,
+    .release = release_sensors,
+    .loaded = on_jobs_loaded,
+    .changed = on_job_changed,
+    .text = get_index_text,
+    .list = describe_sensor,
+    .test = test_sensor,
 };

@@ -52,7 +52,8 @@ void trigger_stream_free(struct trigger_streams *ss, struct trigger_stream *x)
 }
 
 /* Logs, rate-limited, that a stream or its row did not fit. */
-static void no_room(struct trigger_streams *ss, const char *what, const char *key, const char *why)
+static void log_stream_overflow(struct trigger_streams *ss, const char *what, const char *key,
+                                const char *why)
 {
     unsigned hidden = 0;
 
@@ -82,7 +83,8 @@ struct trigger_stream *trigger_stream_get(struct trigger_streams *ss, struct str
     (void)str_copy(x->job, sizeof x->job, job);
     (void)str_copy(x->sensor, sizeof x->sensor, sensor);
     if (map_add(&ss->map, str_of(x->key), x) != 0) {
-        no_room(ss, "the sensor's topic", x->key, "tracked: this node has too many of them");
+        log_stream_overflow(ss, "the sensor's topic", x->key,
+                            "tracked: this node has too many of them");
         mem_free(x->key);
         return mem_free(x);
     }
@@ -102,13 +104,13 @@ void trigger_stream_reset_stale(struct trigger_stream *x, const struct trigger *
 
 /* ---- rows ---- */
 
-static int64_t wall_of(const struct trigger_streams *ss, uint64_t ms)
+static int64_t stream_time_to_wall(const struct trigger_streams *ss, uint64_t ms)
 {
     return sys_wall_us() - (int64_t)(trigger_streams_now_ms(ss) - ms) * 1000;
 }
 
 /* Converts a wall-clock time to the streams' clock. A time in the future becomes now. */
-static uint64_t time_of(const struct trigger_streams *ss, int64_t wall_us)
+static uint64_t wall_to_stream_time(const struct trigger_streams *ss, int64_t wall_us)
 {
     int64_t ago_ms = (sys_wall_us() - wall_us) / 1000;
 
@@ -126,10 +128,10 @@ static void row_write(const struct trigger_streams *ss, const struct trigger_str
     json_kv_cstr(&w, "state", states[x->state.state]);
     json_kv_int(&w, "created_us", x->created_us);
     if (rule->every_ms != 0 && x->state.fired) {
-        json_kv_int(&w, "fired_us", wall_of(ss, x->state.fired_ms));
+        json_kv_int(&w, "fired_us", stream_time_to_wall(ss, x->state.fired_ms));
     }
     if (x->state.state == TRIGGER_SENSOR_PENDING) {
-        json_kv_int(&w, "since_us", wall_of(ss, x->state.pending_ms));
+        json_kv_int(&w, "since_us", stream_time_to_wall(ss, x->state.pending_ms));
         json_kv_u64(&w, "crossing", x->crossing);
         if (x->last.len <= PAYLOAD_MAX && str_is_utf8(buf_str(&x->last))) {
             json_kv_str(&w, "payload", buf_str(&x->last));
@@ -170,13 +172,13 @@ bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x
         buf_error(&value) == 0 && triggers_write_row(ss->node, TABLE_SENSOR, str_of(x->key),
                                                      buf_str(&value), NULL, NULL, &e) == 0;
     if (!x->has_row) {
-        no_room(ss, "the state of sensor", x->key,
-                "kept for the next start: the table or its tenant's share is full");
+        log_stream_overflow(ss, "the state of sensor", x->key,
+                            "kept for the next start: the table or its tenant's share is full");
     }
     return true;
 }
 
-bool trigger_stream_name(struct str key, struct trigger_stream_name *ret)
+bool trigger_stream_parse_key(struct str key, struct trigger_stream_name *ret)
 {
     bool ok = str_split(&key, '/', &ret->job) && str_split(&key, '/', &ret->sensor);
 
@@ -184,8 +186,8 @@ bool trigger_stream_name(struct str key, struct trigger_stream_name *ret)
     return ok;
 }
 
-void trigger_stream_learn(struct trigger_streams *ss, struct trigger_stream *x,
-                          const struct table_row_view *row)
+void trigger_stream_load_row(struct trigger_streams *ss, struct trigger_stream *x,
+                             const struct table_row_view *row)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct trigger_sensor *s = &x->state;
@@ -202,11 +204,11 @@ void trigger_stream_learn(struct trigger_streams *ss, struct trigger_stream *x,
         for (size_t i = 0; i < ARRAY_LEN(states); i++) {
             s->state = str_eqs(text, states[i]) ? (enum trigger_sensor_state)i : s->state;
         }
-        s->pending_ms = json_int(json_get(root, "since_us"), &us) ? time_of(ss, us) : 0;
+        s->pending_ms = json_int(json_get(root, "since_us"), &us) ? wall_to_stream_time(ss, us) : 0;
         (void)json_int(json_get(root, "created_us"), &x->created_us); /* 0.4.0 writes none */
         x->crossing = json_count(root, "crossing");
         s->fired = json_int(json_get(root, "fired_us"), &us);
-        s->fired_ms = s->fired ? time_of(ss, us) : 0;
+        s->fired_ms = s->fired ? wall_to_stream_time(ss, us) : 0;
         if (json_str(json_get(root, "payload"), &text) && buf_addstr(&x->last, text) != 0) {
             base_out_of_memory("a sensor's reading");
         }

@@ -61,14 +61,15 @@ void trigger_stream_free(struct trigger_streams *ss, struct trigger_stream *x);
 bool trigger_stream_publish(struct trigger_streams *ss, struct trigger_stream *x,
                             const struct trigger_sensor_rule *rule);
 
-/* The parts of a row's key. trigger_stream_name() returns false if the key has another form. */
+/* The parts of a row's key. trigger_stream_parse_key() returns false if the key has another form.
+ */
 struct trigger_stream_name {
     struct str job, sensor, place;
 };
-bool trigger_stream_name(struct str key, struct trigger_stream_name *ret);
+bool trigger_stream_parse_key(struct str key, struct trigger_stream_name *ret);
 /* Sets the stream's state from a row that another process published. With row NULL it resets the
  * state. */
-void trigger_stream_learn(struct trigger_streams *ss, struct trigger_stream *x,
-                          const struct table_row_view *row);
+void trigger_stream_load_row(struct trigger_streams *ss, struct trigger_stream *x,
+                             const struct table_row_view *row);
 
 #endif

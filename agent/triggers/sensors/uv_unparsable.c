@@ -21,13 +21,13 @@ struct unparsable {
     char key[KEY_CAP];
 };
 
-static struct str key_of(char dst[KEY_CAP], const char *job, const char *sensor)
+static struct str format_row_key(char dst[KEY_CAP], const char *job, const char *sensor)
 {
     (void)snprintf(dst, KEY_CAP, "%s/sensor:%s", job, sensor);
     return str_of(dst);
 }
 
-static bool row_of(const struct node *n, struct str key, struct table_row_view *row)
+static bool get_row(const struct node *n, struct str key, struct table_row_view *row)
 {
     return table_get(table_core(n->table), TABLE_SCHEDULE, STR(""), key, row);
 }
@@ -36,12 +36,12 @@ static void row_drop(struct node *n, struct str key)
 {
     struct table_row_view row;
 
-    if (row_of(n, key, &row)) {
+    if (get_row(n, key, &row)) {
         (void)table_remove(n->table, TABLE_SCHEDULE, key, NULL, NULL, NULL);
     }
 }
 
-static struct unparsable *get(struct map *known, struct str key)
+static struct unparsable *find_or_add_entry(struct map *known, struct str key)
 {
     struct unparsable *x = map_get(known, key);
 
@@ -67,14 +67,14 @@ void triggers_unparsable_release(struct map *known)
     map_release(known);
 }
 
-void triggers_unparsable_heard(struct map *known, struct node *n, const char *job,
-                               const struct trigger_sensor_def *def, struct str topic,
-                               const struct json *const *values)
+void triggers_unparsable_check_message(struct map *known, struct node *n, const char *job,
+                                       const struct trigger_sensor_def *def, struct str topic,
+                                       const struct json *const *values)
 {
     char key[KEY_CAP];
     char text[TRIGGER_WHEN_FOUND_MAX + 2 * TOPIC_SHOWN_MAX];
     struct trigger_when_part part;
-    struct unparsable *x = get(known, key_of(key, job, def->name));
+    struct unparsable *x = find_or_add_entry(known, format_row_key(key, job, def->name));
 
     if (x == NULL || x->judged) {
         return;
@@ -96,7 +96,7 @@ void triggers_unparsable_forget(struct map *known, struct node *n, const struct 
 {
     for (size_t i = 0; i < job->set->sensors_len; i++) {
         char key[KEY_CAP];
-        (void)key_of(key, job->name, job->set->sensors[i].name);
+        (void)format_row_key(key, job->name, job->set->sensors[i].name);
         mem_free(map_remove(known, str_of(key)));
         row_drop(n, str_of(key));
     }
@@ -106,7 +106,7 @@ bool triggers_unparsable_list(const struct triggers_one *t, struct json_w *w)
 {
     struct table_row_view row;
     char key[KEY_CAP];
-    bool is = row_of(t->node, key_of(key, t->job->name, t->common->name), &row);
+    bool is = get_row(t->node, format_row_key(key, t->job->name, t->common->name), &row);
 
     if (is) {
         json_kv_str(w, "problem", row.value);
