@@ -349,7 +349,7 @@ static void warnings_write(struct json_w *w, const struct api_part *parts, size_
     json_w_end(w);
 }
 
-static void cluster_write(struct json_w *w, const struct api_part *parts, size_t n)
+static void cluster_write_row(struct json_w *w, const struct api_part *parts, size_t n)
 {
     const struct json *own = json_get(parts[0].root, "cluster");
     size_t alive = 0;
@@ -373,7 +373,7 @@ static void status_write(struct json_w *w, const struct api_part *parts, size_t 
 {
     struct str last;
 
-    cluster_write(w, parts, n);
+    cluster_write_row(w, parts, n);
     all_write(w, "nodes", parts, n, true);
     object_write(w, "runs", parts, n);
     jobs_write(w, parts, n);

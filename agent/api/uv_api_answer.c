@@ -31,7 +31,7 @@ void api_headers(struct api_call *c)
 
     api_headers_cached(c, "no-store");
     if (c->route != NULL && c->route->is_write && !c->failed &&
-        roster_unconfirmed(c->api->node, names)[0] != '\0') {
+        roster_list_unconfirmed_nodes(c->api->node, names)[0] != '\0') {
         http_res_header(c->req, "Agent-Missing", names);
     }
 }

@@ -114,15 +114,15 @@ static void part_ask(struct part *p)
     char target[HTTP1_TARGET_MAX + 1];
     struct http_target to;
     char token[1024];
-    if (!peer_target(c->api->node, str_of(p->node), &to) ||
+    if (!peer_find_target(c->api->node, str_of(p->node), &to) ||
         str_copy(target, sizeof(target), s->target != NULL ? str_of(s->target) : c->head->target) !=
             0 ||
         target[0] != '/') {
         return;
     }
     struct http_call *up =
-        http_call_new(peer_streams(c->api->node), &to, s->target != NULL ? "GET" : c->route->method,
-                      target, PART_MAX, &events);
+        http_call_new(peer_get_stream_client(c->api->node), &to,
+                      s->target != NULL ? "GET" : c->route->method, target, PART_MAX, &events);
     if (up == NULL) {
         return;
     }
@@ -131,7 +131,7 @@ static void part_ask(struct part *p)
         http_call_header(up, "Authorization", token);
     }
     http_call_header(up, "Agent-Hop", "1");
-    peer_identify(c->api->node, up);
+    peer_add_node_header(c->api->node, up);
     bool counts = false;
     (void)api_query_flag(c->head->query, "counts", &counts, NULL);
     const bool slow = counts || strcmp(c->route->method, "GET") != 0;

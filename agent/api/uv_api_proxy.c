@@ -174,7 +174,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     events.scope = c->scope;
     (void)text_of(c->head->method, text, sizeof(text));
     if (str_copy(target, sizeof(target), c->head->target) != 0 || target[0] != '/' ||
-        (p->up = http_call_new(peer_streams(c->api->node), to, text, target, UINT64_MAX,
+        (p->up = http_call_new(peer_get_stream_client(c->api->node), to, text, target, UINT64_MAX,
                                &events)) == NULL) {
         /* Pool: no tenant can use up the outgoing calls, because each request has at most one, and
          * open requests are limited per token prefix. */
@@ -203,7 +203,7 @@ static void send_up(struct proxy *p, const struct http_target *to, const char *c
     }
     http_call_header(p->up, "X-Request-Id", c->request_id);
     http_call_header(p->up, "Agent-Hop", api_is_hop(c) ? "2" : "1");
-    peer_identify(c->api->node, p->up);
+    peer_add_node_header(c->api->node, p->up);
     if (body) {
         http_call_body_stream(p->up, c->head->has_length ? c->head->length : UINT64_MAX);
     }
@@ -223,7 +223,7 @@ void api_proxy(struct api_call *c, const char *node)
 void api_proxy_instead(struct api_call *c, const char *node, const char *const *headers)
 {
     struct http_target to;
-    if (!peer_target(c->api->node, str_of(node), &to)) {
+    if (!peer_find_target(c->api->node, str_of(node), &to)) {
         api_fail(c, 502, "node_unreachable", "node '%s' is not reachable now", node);
         return;
     }
@@ -241,7 +241,7 @@ bool api_proxy_node(struct api_call *c)
 {
     struct http_target to;
     if (base_is_self(c->api->node, str_of(c->param)) || api_is_hop(c) ||
-        !peer_target(c->api->node, str_of(c->param), &to)) {
+        !peer_find_target(c->api->node, str_of(c->param), &to)) {
         return false;
     }
     api_proxy(c, c->param);
@@ -293,8 +293,9 @@ void api_proxy_reply(struct api_call *c, struct str node, const char *target,
                                              .arg = p,
                                              .scope = c->scope };
     struct http_target to;
-    if (p == NULL || !peer_target(n, node, &to) ||
-        (p->up = http_call_new(peer_streams(n), &to, "GET", target, UINT64_MAX, &events)) == NULL) {
+    if (p == NULL || !peer_find_target(n, node, &to) ||
+        (p->up = http_call_new(peer_get_stream_client(n), &to, "GET", target, UINT64_MAX,
+                               &events)) == NULL) {
         on_refused(c);
         return;
     }
@@ -303,6 +304,6 @@ void api_proxy_reply(struct api_call *c, struct str node, const char *target,
     (void)str_copy(p->node, sizeof(p->node), node);
     http_call_wait_limit(p->up, UINT16_MAX);
     http_call_header(p->up, "X-Request-Id", c->request_id);
-    peer_identify(n, p->up);
+    peer_add_node_header(n, p->up);
     http_call_send(p->up);
 }

@@ -15,14 +15,14 @@ static const struct {
     { "cpu-cpuid.AVX2", ROUTE_HAS_AVX2 },      { "cpu-cpuid.SVE", ROUTE_HAS_AVX2 },
 };
 
-static uint64_t number_of(struct str value, uint64_t max)
+static uint64_t parse_bounded_number(struct str value, uint64_t max)
 {
     uint64_t v;
 
     return str_u64(value, &v) == 0 && v <= max ? v : 0;
 }
 
-void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class *ret)
+void facts_read_class(const struct route_fact *facts, size_t n, struct facts_class *ret)
 {
     struct facts_class c = { .isa = 0 };
 
@@ -33,17 +33,17 @@ void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class
         } else if (str_eqs(f->name, "kubernetes.io/arch")) {
             c.arch = f->value;
         } else if (str_eqs(f->name, FACT_LEVEL)) {
-            c.isa = (uint8_t)number_of(f->value, 4);
+            c.isa = (uint8_t)parse_bounded_number(f->value, 4);
         } else if (str_eqs(f->name, FACT_LLC)) {
-            c.features.llc_mib = (float)number_of(f->value, 1 << 20);
+            c.features.llc_mib = (float)parse_bounded_number(f->value, 1 << 20);
         } else if (str_eqs(f->name, FACT_MHZ)) {
-            c.features.ghz = (float)number_of(f->value, 100000) / 1000;
+            c.features.ghz = (float)parse_bounded_number(f->value, 100000) / 1000;
         } else if (str_eqs(f->name, ROUTE_FACT_DISK)) {
-            c.disk_bytes = number_of(f->value, INT64_MAX);
+            c.disk_bytes = parse_bounded_number(f->value, INT64_MAX);
         } else if (str_eqs(f->name, ROUTE_FACT_DISK_SPEED)) {
-            c.disk_mib_per_s = (uint32_t)number_of(f->value, UINT32_MAX);
+            c.disk_mib_per_s = (uint32_t)parse_bounded_number(f->value, UINT32_MAX);
         } else if (str_starts(f->name, ROUTE_FACT_DEVICE)) {
-            c.has_devices = c.has_devices || number_of(f->value, UINT32_MAX) != 0;
+            c.has_devices = c.has_devices || parse_bounded_number(f->value, UINT32_MAX) != 0;
         } else {
             for (size_t k = 0; k < ARRAY_LEN(feature_facts); k++) {
                 if (str_eqs(f->name, feature_facts[k].fact) && !str_eqs(f->value, "false")) {
@@ -66,7 +66,7 @@ void facts_class_publish(const struct facts_class *from, struct route_candidate 
     to->has_devices = from->has_devices;
 }
 
-unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli)
+unsigned facts_count_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli)
 {
     const uint32_t room = size->cpu_room_milli;
     const uint64_t fit =
@@ -77,7 +77,7 @@ unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_
 
 /* ---- this node's facts ---- */
 
-static void add(struct facts *f, struct str name, struct str value)
+static void add_fact(struct facts *f, struct str name, struct str value)
 {
     if (f->len < FACTS_MAX) {
         f->v[f->len++] = (struct route_fact){ .name = name, .value = value };
@@ -92,7 +92,7 @@ static void add_labels(struct facts *f)
     while (str_split(&rest, ',', &piece)) {
         ptrdiff_t eq = str_find(piece, '=');
         if (eq > 0) {
-            add(f, str_slice(piece, 0, (size_t)eq), str_slice(piece, (size_t)eq + 1, piece.n));
+            add_fact(f, str_slice(piece, 0, (size_t)eq), str_slice(piece, (size_t)eq + 1, piece.n));
         }
     }
 }
@@ -107,22 +107,22 @@ void facts_make(const struct settings *s, const struct hardware_facts *machine,
                    (unsigned long long)(hardware_llc_bytes(machine) >> 20));
     (void)snprintf(ret->mhz, sizeof ret->mhz, "%u", machine->base_mhz);
     (void)snprintf(ret->level, sizeof ret->level, "%u", machine->microarch_level);
-    add(ret, STR("node.name"), str_of(s->node.name));
-    add(ret, STR("node.class"), str_of(class_id));
-    add(ret, STR("node.cpus"), str_of(ret->cpus));
-    add(ret, STR(FACT_MQTT), s->mqtt.url[0] != '\0' ? STR("true") : STR("false"));
-    add(ret, STR("kubernetes.io/arch"),
-        machine->arch == HARDWARE_ARCH_ARM64 ? STR("arm64") : STR("amd64"));
-    add(ret, STR("cpu-model.vendor_id"), str_of(machine->vendor));
-    add(ret, STR(FACT_LLC), str_of(ret->llc));
-    add(ret, STR(FACT_MHZ), str_of(ret->mhz));
+    add_fact(ret, STR("node.name"), str_of(s->node.name));
+    add_fact(ret, STR("node.class"), str_of(class_id));
+    add_fact(ret, STR("node.cpus"), str_of(ret->cpus));
+    add_fact(ret, STR(FACT_MQTT), s->mqtt.url[0] != '\0' ? STR("true") : STR("false"));
+    add_fact(ret, STR("kubernetes.io/arch"),
+             machine->arch == HARDWARE_ARCH_ARM64 ? STR("arm64") : STR("amd64"));
+    add_fact(ret, STR("cpu-model.vendor_id"), str_of(machine->vendor));
+    add_fact(ret, STR(FACT_LLC), str_of(ret->llc));
+    add_fact(ret, STR(FACT_MHZ), str_of(ret->mhz));
     if (machine->microarch_level != 0) {
-        add(ret, STR(FACT_LEVEL), str_of(ret->level));
+        add_fact(ret, STR(FACT_LEVEL), str_of(ret->level));
     }
     for (int c = 0; c < HARDWARE_CAP_COUNT; c++) {
         const char *name = hardware_cap_name((enum hardware_cap)c);
         if (name != NULL && hardware_caps_has(&machine->usable, (enum hardware_cap)c)) {
-            add(ret, str_of(name), STR("true"));
+            add_fact(ret, str_of(name), STR("true"));
         }
     }
     add_labels(ret);

@@ -29,7 +29,7 @@ struct facts_size {
 /* Returns the slot count that is shown to users. It is the `used` slots, whose runs reserve
  * cpu_held_milli together, plus one slot for each whole processor that is still unreserved, and at
  * most size->slots. */
-unsigned facts_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli);
+unsigned facts_count_slots(const struct facts_size *size, unsigned used, uint32_t cpu_held_milli);
 
 /* How much of a node's processor capacity is reserved, as its load row and its responses report. */
 struct facts_cpu {
@@ -62,7 +62,7 @@ struct facts_class {
     uint32_t disk_mib_per_s;
     bool has_devices;
 };
-void facts_class_of(const struct route_fact *facts, size_t n, struct facts_class *ret);
+void facts_read_class(const struct route_fact *facts, size_t n, struct facts_class *ret);
 /* Copies a node's class, disk and device figures into `to`, which describes that node to the code
  * that chooses a node for a run. */
 void facts_class_publish(const struct facts_class *from, struct route_candidate *to);

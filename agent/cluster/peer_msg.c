@@ -41,7 +41,7 @@ static int open_object(struct str text, struct json_doc **ret, struct err *e)
     return rc == -E2BIG ? -EINVAL : rc;
 }
 
-static int run_of(const struct json *root, struct run *ret, struct err *e)
+static int parse_run(const struct json *root, struct run *ret, struct err *e)
 {
     const struct json *v = json_get(root, "run");
 
@@ -57,8 +57,8 @@ static int run_of(const struct json *root, struct run *ret, struct err *e)
 }
 
 /* Decodes the base64 field `key`. If the field is absent, *ret stays unchanged. */
-static int bytes_of(const struct json *obj, const char *key, size_t max, struct bytes *ret,
-                    struct err *e)
+static int decode_base64_field(const struct json *obj, const char *key, size_t max,
+                               struct bytes *ret, struct err *e)
 {
     const struct json *v = json_get(obj, key);
     struct str s;
@@ -84,7 +84,7 @@ static void bytes_write(struct json_w *w, const char *key, const void *p, size_t
 
 /* ---- responses ---- */
 
-static bool tells_room(const void *s)
+static bool has_capacity_fields(const void *s)
 {
     return ((const struct peer_answer *)s)->says <= PEER_SAYS_DRAINING;
 }
@@ -106,7 +106,7 @@ static int workers_read(struct fields_reader *r, const struct json *v, void *s)
 }
 
 #define ANSWER(...) FIELD(peer_answer, __VA_ARGS__)
-#define WITH_ROOM .flags = FIELDS_OMIT, .has = tells_room
+#define WITH_ROOM .flags = FIELDS_OMIT, .has = has_capacity_fields
 
 static const struct fields_row answer_fields[] = {
     ANSWER(says, "answer", ENUM, FIELDS_NAMES(peer_says_name, PEER_SAYS_COUNT),
@@ -189,7 +189,7 @@ void peer_offer_write_linked(struct buf *out, const struct run *run, const struc
 }
 
 /* Like job_parse_stored(), but also checks that the document can be serialized again. */
-static int document_of(struct str text, struct job **ret, struct err *e)
+static int parse_document(struct str text, struct job **ret, struct err *e)
 {
     AUTO_BUF struct buf again = BUF_INIT(JOB_TEXT_MAX);
     int rc = job_parse_stored(text, ret, e);
@@ -210,7 +210,7 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
     uint64_t revision = 0;
     int rc = open_object(text, &doc, e);
 
-    if (rc != 0 || (rc = run_of(json_root(doc), &o.run, e)) != 0) {
+    if (rc != 0 || (rc = parse_run(json_root(doc), &o.run, e)) != 0) {
         return rc;
     }
     if (o.run.state != RUN_QUEUED) {
@@ -222,11 +222,11 @@ int peer_offer_parse(struct str text, struct peer_offer *ret, struct err *e)
     if (!json_str(json_get(json_root(doc), "document"), &document)) {
         return err_say(e, -EINVAL, "the offer has no document");
     }
-    rc = document_of(document, &o.job, e);
+    rc = parse_document(document, &o.job, e);
     if (rc == 0) {
         (void)json_uint(json_get(json_root(doc), "revision"), UINT32_MAX, &revision);
         o.job->revision = (uint32_t)revision;
-        rc = bytes_of(json_root(doc), "payload", PEER_MSG_PAYLOAD_MAX, &payload, e);
+        rc = decode_base64_field(json_root(doc), "payload", PEER_MSG_PAYLOAD_MAX, &payload, e);
     }
     if (rc == 0 && payload.p != NULL && payload.n != o.run.payload_bytes) {
         rc = err_say(e, -EINVAL, "the payload has %zu bytes, not %llu", payload.n,
@@ -273,7 +273,7 @@ void peer_report_write(struct buf *out, const struct peer_report *r)
     json_w_end(&w);
 }
 
-static int samples_of(const struct json *root, struct bytes *ret, struct err *e)
+static int parse_samples(const struct json *root, struct bytes *ret, struct err *e)
 {
     const struct json *v = json_get(root, "samples");
     AUTO_JSON struct json_doc *doc = NULL;
@@ -301,7 +301,7 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
     struct peer_report r = { .uncharged = false };
     int rc = open_object(text, &doc, e);
 
-    if (rc != 0 || (rc = run_of(json_root(doc), &r.run, e)) != 0) {
+    if (rc != 0 || (rc = parse_run(json_root(doc), &r.run, e)) != 0) {
         return rc;
     }
     if (r.run.state != RUN_RUNNING && !run_is_ended(&r.run)) {
@@ -309,9 +309,9 @@ int peer_report_parse(struct str text, struct peer_report *ret, struct err *e)
     }
     const struct json *root = json_root(doc);
     r.uncharged = json_flag(root, "innocent");
-    rc = samples_of(root, &r.samples, e);
+    rc = parse_samples(root, &r.samples, e);
     for (size_t i = 0; rc == 0 && i < OUTPUT_INSIDE; i++) {
-        rc = bytes_of(root, files_output_names[i], FILES_GATHER_MAX, &r.files[i], e);
+        rc = decode_base64_field(root, files_output_names[i], FILES_GATHER_MAX, &r.files[i], e);
     }
     if (rc != 0) {
         peer_report_release(&r);

@@ -181,7 +181,8 @@ void peer_replica_answer_write(struct buf *out, const struct job_replica *v, siz
     json_w_end(&w);
 }
 
-static int answer_one(const struct json *item, struct peer_replica_answer *ret, struct err *e)
+static int parse_answer_entry(const struct json *item, struct peer_replica_answer *ret,
+                              struct err *e)
 {
     struct str id;
     struct str said;
@@ -224,7 +225,7 @@ int peer_replica_answer_parse(struct str text, size_t max, struct peer_replica_a
         return err_set(e, -ENOMEM, "an answer about records");
     }
     JSON_EACH (item, others) {
-        rc = rc == 0 && v != NULL ? answer_one(item, &v[n], e) : rc;
+        rc = rc == 0 && v != NULL ? parse_answer_entry(item, &v[n], e) : rc;
         n++;
     }
     if (rc != 0) {

@@ -79,7 +79,7 @@ struct rank {
     uint32_t id;
 };
 
-static bool comes_before(const struct rank *a, const struct rank *b)
+static bool is_ranked_before(const struct rank *a, const struct rank *b)
 {
     if (a->copies != b->copies) {
         return a->copies < b->copies;
@@ -87,8 +87,8 @@ static bool comes_before(const struct rank *a, const struct rank *b)
     return a->weight != b->weight ? a->weight > b->weight : a->id < b->id;
 }
 
-size_t roster_order(const struct roster_nodes *nodes, uint64_t key, uint32_t owner,
-                    size_t owner_zone, uint32_t *ret, size_t want)
+size_t roster_rank_nodes(const struct roster_nodes *nodes, uint64_t key, uint32_t owner,
+                         size_t owner_zone, uint32_t *ret, size_t want)
 {
     uint16_t copies[ROSTER_NODES_MAX];
     bool taken[ROSTER_NODES_MAX];
@@ -106,7 +106,7 @@ size_t roster_order(const struct roster_nodes *nodes, uint64_t key, uint32_t own
             const struct rank r = { .copies = nodes->zones != NULL ? copies[nodes->zones[i]] : 0,
                                     .weight = rendezvous_weight(key, nodes->ids[i]),
                                     .id = nodes->ids[i] };
-            if (!taken[i] && (at == SIZE_MAX || comes_before(&r, &best))) {
+            if (!taken[i] && (at == SIZE_MAX || is_ranked_before(&r, &best))) {
                 best = r;
                 at = i;
             }

@@ -68,7 +68,7 @@ struct roster_nodes {
  * `ret` and returns how many it chose. Each next node is taken from the zones with the fewest
  * replicas so far, and among those it has the highest rendezvous-hash weight. The zone owner_zone
  * starts with one replica; pass SIZE_MAX if the owner has no zone. */
-size_t roster_order(const struct roster_nodes *nodes, uint64_t key, uint32_t owner,
-                    size_t owner_zone, uint32_t *ret, size_t want);
+size_t roster_rank_nodes(const struct roster_nodes *nodes, uint64_t key, uint32_t owner,
+                         size_t owner_zone, uint32_t *ret, size_t want);
 
 #endif

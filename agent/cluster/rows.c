@@ -14,7 +14,7 @@
 
 /* Rounds down to two significant digits. An unchanged row is not sent again, so small changes of
  * the learned figures cause no traffic. */
-static uint32_t two_digits(uint32_t v)
+static uint32_t round_to_two_digits(uint32_t v)
 {
     uint32_t unit = 1;
 
@@ -24,7 +24,7 @@ static uint32_t two_digits(uint32_t v)
     return v / unit * unit;
 }
 
-static bool has_cold(const void *s)
+static bool has_cold_start(const void *s)
 {
     return ((const struct row_load *)s)->cold.runs != 0;
 }
@@ -82,7 +82,7 @@ static int workers_read(struct fields_reader *r, const struct json *v, void *s)
 }
 
 #define LOAD(...) FIELD(row_load, __VA_ARGS__)
-#define WITH_COLD .flags = FIELDS_OMIT, .has = has_cold
+#define WITH_COLD .flags = FIELDS_OMIT, .has = has_cold_start
 
 static const struct fields_row load_fields[] = {
     LOAD(slots_free, "free", UINT, .max = SANDBOX_SLOTS_MAX, .flags = FIELDS_REQUIRED),
@@ -110,8 +110,9 @@ void row_load_write(struct buf *out, const struct row_load *l)
     struct row_load sent = *l;
 
     sent.slots_free -= l->cpu.light_slots;
-    sent.cold = (struct route_cold_line){ two_digits(l->cold.base_us), two_digits(l->cold.mib_us),
-                                          two_digits(l->cold.runs) };
+    sent.cold = (struct route_cold_line){ round_to_two_digits(l->cold.base_us),
+                                          round_to_two_digits(l->cold.mib_us),
+                                          round_to_two_digits(l->cold.runs) };
     fields_format(out, load_fields, &sent);
 }
 
@@ -447,7 +448,7 @@ void row_failures_show(struct json_w *w, struct str text)
 
 static void slots_write(struct json_w *w, const struct fields_row *f, const void *s)
 {
-    json_kv_u64(w, f->name.p, facts_slots(&((const struct row_capability *)s)->size, 0, 0));
+    json_kv_u64(w, f->name.p, facts_count_slots(&((const struct row_capability *)s)->size, 0, 0));
 }
 
 static bool has_cpu_room(const void *s)
@@ -526,7 +527,7 @@ void row_capability_release(struct row_capability *c)
 
 /* ---- images ---- */
 
-static int by_hash(const void *a, const void *b)
+static int compare_hashes(const void *a, const void *b)
 {
     uint64_t x = *(const uint64_t *)a;
     uint64_t y = *(const uint64_t *)b;
@@ -536,7 +537,7 @@ static int by_hash(const void *a, const void *b)
 
 void row_ready_write(struct buf *out, uint64_t *images, size_t n, size_t max)
 {
-    qsort(images, n, sizeof(*images), by_hash);
+    qsort(images, n, sizeof(*images), compare_hashes);
     for (size_t i = 0; i < n && (i + 1) * 16 <= max; i++) {
         (void)buf_addf(out, "%016llx", (unsigned long long)images[i]);
     }

@@ -37,7 +37,7 @@ struct fitness_awaited {
     struct file_write *write; /* NULL while a pool thread has it */
 };
 
-static struct fitness_awaited *get_set(const struct node *n)
+static struct fitness_awaited *get_awaited_set(const struct node *n)
 {
     return n->cluster->fitness->awaited;
 }
@@ -73,10 +73,10 @@ static void write_file(void *arg)
     w->rc = sys_write_file_atomic(AT_FDCWD, w->path, buf_cstr(&w->text), w->text.len, 0600, NULL);
 }
 
-static void on_written(void *arg)
+static void on_set_written(void *arg)
 {
     const struct node *n = arg;
-    struct fitness_awaited *a = get_set(n);
+    struct fitness_awaited *a = get_awaited_set(n);
 
     if (a->write->rc != 0) {
         a->is_stored = false;
@@ -86,7 +86,7 @@ static void on_written(void *arg)
 
 static void store_set(struct node *n)
 {
-    struct fitness_awaited *a = get_set(n);
+    struct fitness_awaited *a = get_awaited_set(n);
     const struct awaited_node *node;
 
     if (a->is_stored || a->write == NULL || loop_now_ms(n->loop) < a->write_ms) {
@@ -98,7 +98,7 @@ static void store_set(struct node *n)
     }
     if (buf_error(&a->write->text) == 0) {
         a->is_stored = true;
-        SCOPE_WORK(&a->write, write_file, on_written, n);
+        SCOPE_WORK(&a->write, write_file, on_set_written, n);
     }
 }
 
@@ -162,7 +162,7 @@ static bool has_nothing_new(const struct node *n, struct awaited_node *node)
 
 void fitness_awaited_update(struct node *n)
 {
-    struct fitness_awaited *a = get_set(n);
+    struct fitness_awaited *a = get_awaited_set(n);
     const struct roster *r = n->cluster->roster;
     struct awaited_node *node;
 
@@ -185,7 +185,7 @@ void fitness_awaited_limit_to_live(struct node *n)
 {
     struct awaited_node *node;
 
-    for (size_t pos = 0; (node = map_next(&get_set(n)->nodes, &pos)) != NULL;) {
+    for (size_t pos = 0; (node = map_next(&get_awaited_set(n)->nodes, &pos)) != NULL;) {
         const struct member *m = member_find(n, str_of(node->name));
         node->is_excused = m == NULL || !m->alive;
     }
@@ -196,14 +196,14 @@ const char *fitness_awaited_next(const struct node *n, size_t *pos)
     const struct awaited_node *node;
 
     do {
-        node = map_next(&get_set(n)->nodes, pos);
+        node = map_next(&get_awaited_set(n)->nodes, pos);
     } while (node != NULL && node->is_excused);
     return node != NULL ? node->name : NULL;
 }
 
 bool fitness_awaited_has(const struct node *n, uint32_t id)
 {
-    const struct awaited_node *node = map_get(&get_set(n)->nodes, make_key(&id));
+    const struct awaited_node *node = map_get(&get_awaited_set(n)->nodes, make_key(&id));
 
     return node != NULL && !node->is_excused;
 }

@@ -30,17 +30,17 @@ size_t member_count(const struct node *n)
     return n->cluster->names.len;
 }
 
-static struct member *find(const struct node *n, struct str name)
+static struct member *find_member_by_name(const struct node *n, struct str name)
 {
     return map_get(&n->cluster->names, name);
 }
 
 const struct member *member_find(const struct node *n, struct str name)
 {
-    return find(n, name);
+    return find_member_by_name(n, name);
 }
 
-static const struct member *with_id(const struct node *n, uint32_t id)
+static const struct member *find_member_by_id(const struct node *n, uint32_t id)
 {
     LIST_EACH (pos, &n->cluster->members) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -53,14 +53,14 @@ static const struct member *with_id(const struct node *n, uint32_t id)
 
 const struct member *member_by_id(const struct node *n, uint32_t id)
 {
-    const struct member *m = with_id(n, id);
+    const struct member *m = find_member_by_id(n, id);
 
     return m != NULL && m->alive && !m->hidden ? m : NULL;
 }
 
 const char *member_name(const struct node *n, uint32_t id)
 {
-    const struct member *m = with_id(n, id);
+    const struct member *m = find_member_by_id(n, id);
 
     return m != NULL ? m->name : NULL;
 }
@@ -108,36 +108,36 @@ size_t member_ids(const struct node *n, uint32_t *ids, size_t cap)
 
 /* ---- changes ---- */
 
-static bool is_there(const struct member *m)
+static bool is_member_present(const struct member *m)
 {
     return m->alive && !m->hidden;
 }
 
-static bool is_older(const struct member *m)
+static bool has_older_release(const struct member *m)
 {
-    return m != NULL && is_there(m) && m->level < PROTOCOL_0_5;
+    return m != NULL && is_member_present(m) && m->level < PROTOCOL_0_5;
 }
 
-static void report(struct node *n, const struct member *m, const struct member *was)
+static void report_member_change(struct node *n, const struct member *m, const struct member *was)
 {
-    bool before = was != NULL && is_there(was);
+    bool before = was != NULL && is_member_present(was);
     /* A restart counts as an arrival, however short it was: the member may have lost its disk. */
     const struct member_news news = {
         .member = m,
-        .came = is_there(m) && (!before || was->boot != m->boot),
-        .went = before && !is_there(m),
+        .came = is_member_present(m) && (!before || was->boot != m->boot),
+        .went = before && !is_member_present(m),
         .died = was != NULL && was->alive && !m->alive && m->state != GOSSIP_LEFT,
     };
 
-    n->cluster->older_members += is_older(m);
-    n->cluster->older_members -= is_older(was);
+    n->cluster->older_members += has_older_release(m);
+    n->cluster->older_members -= has_older_release(was);
     if (m->alive != (was != NULL && was->alive)) {
         feed_member(n, m->alive ? "joined" : m->state == GOSSIP_LEFT ? "left" : "failed", m->name);
     }
     BASE_NOTIFY(n, member, n, &news);
 }
 
-static void forget(struct node *n, struct member *m)
+static void remove_member(struct node *n, struct member *m)
 {
     struct member was = *m;
 
@@ -146,14 +146,14 @@ static void forget(struct node *n, struct member *m)
     if (m->alive) {
         m->alive = false;
         m->state = GOSSIP_DEAD;
-        report(n, m, &was);
+        report_member_change(n, m, &was);
     }
     mem_free(m);
 }
 
 /* Adds a member. Gossip may know more than MEMBERS_MAX, so in a full list a live member replaces
  * the one that has been dead longest. Returns NULL if the member cannot be added. */
-static struct member *add(struct node *n, const struct member *from)
+static struct member *add_member(struct node *n, const struct member *from)
 {
     struct cluster *c = n->cluster;
     struct member *oldest = NULL;
@@ -172,7 +172,7 @@ static struct member *add(struct node *n, const struct member *from)
         return NULL;
     }
     if (c->names.len >= MEMBERS_MAX) {
-        forget(n, oldest);
+        remove_member(n, oldest);
     }
     struct member *m = base_new(sizeof *m, "a member");
     (void)str_copy(m->name, sizeof m->name, str_of(from->name));
@@ -186,10 +186,10 @@ static struct member *add(struct node *n, const struct member *from)
 
 void member_set(struct node *n, const struct member *from)
 {
-    struct member *m = find(n, str_of(from->name));
+    struct member *m = find_member_by_name(n, str_of(from->name));
     bool is_new = m == NULL;
 
-    if (is_new && (m = add(n, from)) == NULL) {
+    if (is_new && (m = add_member(n, from)) == NULL) {
         return;
     }
     const struct member was = *m;
@@ -205,17 +205,17 @@ void member_set(struct node *n, const struct member *from)
     if (fitness_is_unfit(m->fitness)) {
         m->unfit_ms = was.unfit_ms != 0 ? was.unfit_ms : loop_now_ms(n->loop);
     }
-    report(n, m, is_new ? NULL : &was);
+    report_member_change(n, m, is_new ? NULL : &was);
 }
 
 /* Hides a member after a TLS certificate was refused, so that runs and requests to claim a run's
  * key do not wait for it. Certificates get renewed, so the member is probed every REFUSED_MS.
  * The member's restart or death ends the hiding too. */
-void member_refused(struct node *n, struct str name, const char *why)
+void member_note_tls_refusal(struct node *n, struct str name, const char *why)
 {
-    struct member *m = find(n, name);
+    struct member *m = find_member_by_name(n, name);
 
-    if (m == NULL || !is_there(m)) {
+    if (m == NULL || !is_member_present(m)) {
         return;
     }
     const struct member was = *m;
@@ -223,12 +223,12 @@ void member_refused(struct node *n, struct str name, const char *why)
     m->refused_ms = loop_now_ms(n->loop) + REFUSED_MS;
     log_warn("member '%s' gets no runs, replicas or requests until a handshake succeeds: %s",
              m->name, why);
-    report(n, m, &was);
+    report_member_change(n, m, &was);
 }
 
 void member_update_refusal(struct node *n, struct str name, bool is_refused)
 {
-    struct member *m = find(n, name);
+    struct member *m = find_member_by_name(n, name);
 
     if (m == NULL || m->refused_ms == 0) {
         return;
@@ -240,17 +240,17 @@ void member_update_refusal(struct node *n, struct str name, bool is_refused)
     const struct member was = *m;
     m->refused_ms = 0;
     m->hidden = false; /* the refused certificate was the only reason to hide it */
-    report(n, m, &was);
+    report_member_change(n, m, &was);
 }
 
-static void tick(struct node *n)
+static void tick_cluster(struct node *n)
 {
     uint64_t now = loop_now_ms(n->loop);
 
     LIST_EACH (pos, &n->cluster->members) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->refused_ms != 0 && now >= m->refused_ms) {
-            cluster_doubt_reach(n, m->name);
+            cluster_suspect_unreachable(n, m->name);
         }
     }
     cluster_mismatch_tick(n);
@@ -317,7 +317,7 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
                                                 : TABLE_MEMBER_DOWN,
                         v->ours && !m.outdated && !m.foreign);
     }
-    struct member *known = find(n, v->name);
+    struct member *known = find_member_by_name(n, v->name);
     if (m.outdated && m.alive && (known == NULL || !known->alive || !known->outdated)) {
         log_warn(MEMBER_OUTDATED_FORMAT, m.name);
     }
@@ -329,7 +329,7 @@ void cluster_on_member(struct node *n, enum gossip_change change, const struct g
         m.draining = known != NULL && known->alive && known->draining;
         member_set(n, &m);
     } else if (known != NULL) {
-        forget(n, known);
+        remove_member(n, known);
     }
 }
 
@@ -383,7 +383,7 @@ const char *cluster_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX
     return gossip_addr_format(&self.addr, dst);
 }
 
-bool cluster_has_twin(const struct node *n)
+bool cluster_has_duplicate_name(const struct node *n)
 {
     return n->cluster->gossip != NULL && gossip_has_twin(n->cluster->gossip);
 }
@@ -401,10 +401,11 @@ bool cluster_has_outdated(const struct node *n)
 
 /* ---- the table ---- */
 
-static void load_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_load_row(void *arg, const struct table_row_view *row,
+                        const struct table_row_view *old)
 {
     struct node *n = arg;
-    struct member *m = row != NULL ? find(n, row->owner) : NULL;
+    struct member *m = row != NULL ? find_member_by_name(n, row->owner) : NULL;
     struct row_load l;
 
     if (m == NULL || row_load_parse(row->value, &l, NULL) != 0) {
@@ -416,7 +417,7 @@ static void load_came(void *arg, const struct table_row_view *row, const struct 
     m->draining = l.draining;
 }
 
-void cluster_write(struct node *n, unsigned type, struct str key, struct str value)
+void cluster_write_row(struct node *n, unsigned type, struct str key, struct str value)
 {
     struct err e = { .code = 0 };
 
@@ -427,7 +428,7 @@ void cluster_write(struct node *n, unsigned type, struct str key, struct str val
 
 /* ---- start and end ---- */
 
-static int start(struct node *n, struct err *e)
+static int start_cluster(struct node *n, struct err *e)
 {
     char dir[SETTINGS_PATH_MAX + 16];
     const struct table_options opt = {
@@ -444,14 +445,14 @@ static int start(struct node *n, struct err *e)
     map_init(&n->cluster->names, MEMBERS_MAX, sys_random_u64(), sys_random_u64());
     (void)snprintf(dir, sizeof dir, "%s/db", n->settings.node.data_dir);
     int rc = table_start(&opt, &n->table, e);
-    rc = rc == 0 ? table_watch(n->table, &n->scope, TABLE_LOAD, load_came, n) : rc;
+    rc = rc == 0 ? table_watch(n->table, &n->scope, TABLE_LOAD, on_load_row, n) : rc;
     rc = rc == 0 ? cluster_tokens_start(n) : rc;
     rc = rc == 0 ? cluster_secrets_start(n, e) : rc;
     rc = rc == 0 ? cluster_mismatch_start(n) : rc;
     return rc == 0 ? peer_calls_start(n, e) : rc;
 }
 
-static void reload(struct node *n)
+static void reload_settings(struct node *n)
 {
     table_reload(n->table, n->settings.table.tombstone_ms, n->settings.table.bytes_per_s);
 }
@@ -466,7 +467,7 @@ static void forget_caller(struct node *n, const void *arg)
 /* The steps of closing, in reverse order: close_calls() closes the HTTP client for short requests,
  * then the client for long requests closes, then the table. Each step calls the next when it has
  * nothing pending. */
-static void table_closed(void *arg)
+static void on_table_closed(void *arg)
 {
     struct base_closing *x = arg;
 
@@ -474,28 +475,28 @@ static void table_closed(void *arg)
     base_closed(x);
 }
 
-static void streams_closed(void *arg)
+static void on_streams_closed(void *arg)
 {
     struct base_closing *x = arg;
 
     x->node->cluster->streams = NULL;
-    table_close(x->node->table, table_closed, x);
+    table_close(x->node->table, on_table_closed, x);
 }
 
-static void calls_closed(void *arg)
+static void on_calls_closed(void *arg)
 {
     struct base_closing *x = arg;
 
     x->node->cluster->http = NULL;
-    http_client_close(x->node->cluster->streams, streams_closed, x);
+    http_client_close(x->node->cluster->streams, on_streams_closed, x);
 }
 
 static void close_calls(struct node *n, void (*done)(struct node *n))
 {
-    http_client_close(n->cluster->http, calls_closed, base_closing_new(n, done));
+    http_client_close(n->cluster->http, on_calls_closed, base_closing_new(n, done));
 }
 
-static void release(struct node *n)
+static void release_cluster(struct node *n)
 {
     struct cluster *c = n->cluster;
 
@@ -511,10 +512,10 @@ static void release(struct node *n)
 }
 
 const struct node_part cluster_part = {
-    .start = start,
-    .tick = tick,
-    .reload = reload,
+    .start = start_cluster,
+    .tick = tick_cluster,
+    .reload = reload_settings,
     .forget = forget_caller,
     .close = close_calls,
-    .release = release,
+    .release = release_cluster,
 };

@@ -93,7 +93,7 @@ struct gossip_fitness cluster_set_announcer(struct node *n, cluster_announce_fn 
  * that gossip advertises. */
 const char *cluster_own_address(const struct node *n, char dst[SETTINGS_TEXT_MAX]);
 /* Does another node have the same name as this node? */
-bool cluster_has_twin(const struct node *n);
+bool cluster_has_duplicate_name(const struct node *n);
 /* Is a live member refused because its release is too old? */
 bool cluster_has_outdated(const struct node *n);
 /* The message for a member whose release is too old. Its argument is the member's name. */
@@ -101,7 +101,7 @@ bool cluster_has_outdated(const struct node *n);
     "node '%s' is refused: it runs a release before 0.4.0; upgrade that node"
 
 /* Publishes a row of this node in the shared table. A failure is only logged. */
-void cluster_write(struct node *n, unsigned type, struct str key, struct str value);
+void cluster_write_row(struct node *n, unsigned type, struct str key, struct str value);
 
 /* ---- uv_mismatch.c: settings with which nodes refuse each other ---- */
 
@@ -117,11 +117,11 @@ void cluster_mismatch_members_write(const struct node *n, struct json_w *w);
 
 /* Finds a member's address, and returns false if it is unknown. ret->host stays valid until the
  * next event. */
-bool peer_target(const struct node *n, struct str name, struct http_target *ret);
+bool peer_find_target(const struct node *n, struct str name, struct http_target *ret);
 /* Adds the header that names this node, which every request to a member carries. */
-void peer_identify(const struct node *n, struct http_call *call);
+void peer_add_node_header(const struct node *n, struct http_call *call);
 /* Returns the HTTP client for requests that may take long. */
-struct http_client *peer_streams(struct node *n);
+struct http_client *peer_get_stream_client(struct node *n);
 
 /* A POST request to a member. Its call-back fn (may be NULL) is called once, from the loop and
  * never from inside peer_post(), unless the scope ends first. */
@@ -200,21 +200,22 @@ void cluster_secret_list(struct node *n, answer_text_fn *fn, void *arg);
 int cluster_secret_get(struct node *n, struct str name, struct buf *out, struct err *e);
 /* Like cluster_secret_get(), for a secret that is used as text: ASCII that an editor saved with a
  * byte-order mark, or as UTF-16, is converted to plain ASCII. */
-int cluster_secret_text(struct node *n, struct str name, struct buf *out, struct err *e);
+int cluster_get_secret_text(struct node *n, struct str name, struct buf *out, struct err *e);
 /* Can `sealed`, the encrypted value of the secret `name`, be decrypted with one of this node's
  * keys? */
-bool cluster_secret_opens(const struct node *n, struct str name, struct str sealed);
+bool cluster_can_decrypt_secret(const struct node *n, struct str name, struct str sealed);
 /* Encodes the job's secrets as sandbox_client_run() takes them; writes nothing if there are none.
  * The caller must wipe *out. `more` holds additional files, for which the job must have left space.
  * Returns the same errors as cluster_secret_get(). */
 struct sandbox_secret;
-int cluster_secrets_of(struct node *n, const struct job *job, const struct sandbox_secret *more,
-                       size_t more_len, struct buf *out, struct err *e);
+int cluster_collect_job_secrets(struct node *n, const struct job *job,
+                                const struct sandbox_secret *more, size_t more_len, struct buf *out,
+                                struct err *e);
 /* Derives 32 bytes for `purpose` that cannot be computed without the cluster's encryption key.
  * Returns 0 or -ENOMEM. */
 int cluster_secret_derive(const struct node *n, struct str purpose, uint8_t ret[HMAC_BYTES_MAX]);
 /* Returns a number that changes whenever one of the job's secrets is set again, and that stays the
  * same across restarts of the agent. */
-uint64_t cluster_secrets_stamp(struct node *n, const struct job *job);
+uint64_t cluster_hash_job_secrets(struct node *n, const struct job *job);
 
 #endif

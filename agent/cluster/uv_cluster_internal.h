@@ -36,15 +36,15 @@ struct cluster {
 };
 
 /* Hides a member after TLS with it has failed because of its certificate or ours. */
-void member_refused(struct node *n, struct str name, const char *why);
-/* After a probe of a member that member_refused() has hidden: schedules the next probe if a
- * certificate is still refused, and otherwise lets the member get requests again. */
+void member_note_tls_refusal(struct node *n, struct str name, const char *why);
+/* After a probe of a member that member_note_tls_refusal() has hidden: schedules the next probe if
+ * a certificate is still refused, and otherwise lets the member get requests again. */
 void member_update_refusal(struct node *n, struct str name, bool is_refused);
 
 void cluster_announce_fitness(struct node *n, const struct gossip_fitness *state);
 /* uv_reach.c: a request to the member may fail; a request as large as a probe has succeeded. */
 enum { CLUSTER_PROBE_BYTES = 2048 };
-void cluster_doubt_reach(struct node *n, const char *name);
+void cluster_suspect_unreachable(struct node *n, const char *name);
 void cluster_confirm_reach(struct node *n, const char *name);
 
 int peer_calls_start(struct node *n, struct err *e);
@@ -56,7 +56,7 @@ int cluster_secrets_start(struct node *n, struct err *e);
 void cluster_secrets_set_keys(struct node *n, const struct seal_keys *keys,
                               const struct seal_keys *derive);
 /* Returns the index in secrets_keys of the key that decrypts the secret, or -Exxx. */
-int cluster_secret_key_of(const struct node *n, struct str name, struct str sealed);
+int cluster_find_secret_key(const struct node *n, struct str name, struct str sealed);
 size_t cluster_secrets_count_old(const struct node *n);
 /* Re-encrypts a limited number of the secrets that still use an old key with the current (first)
  * key. Only one member at a time should call this. */

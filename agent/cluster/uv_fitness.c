@@ -22,7 +22,7 @@ enum {
     MINUTE_MS = 60000,
 };
 
-static struct fitness_shell *get_shell(const struct node *n)
+static struct fitness_shell *get_fitness_state(const struct node *n)
 {
     return n->cluster->fitness;
 }
@@ -36,13 +36,13 @@ static int64_t read_clock_base(void)
 
 static bool is_step_overdue(const struct node *n)
 {
-    return loop_now_ms(n->loop) - get_shell(n)->stepped_ms >= FITNESS_STALL_MS;
+    return loop_now_ms(n->loop) - get_fitness_state(n)->stepped_ms >= FITNESS_STALL_MS;
 }
 
 /* A machine that was suspended sees only a jump of its wall clock. */
 static bool has_clock_jumped(const struct node *n)
 {
-    return llabs(read_clock_base() - get_shell(n)->clock_base_ms) >= FITNESS_STALL_MS;
+    return llabs(read_clock_base() - get_fitness_state(n)->clock_base_ms) >= FITNESS_STALL_MS;
 }
 
 static uint64_t read_own_death(const struct node *n)
@@ -50,9 +50,9 @@ static uint64_t read_own_death(const struct node *n)
     return n->cluster->gossip != NULL ? gossip_read_own_death(n->cluster->gossip) : 0;
 }
 
-static bool was_away(const struct node *n)
+static bool was_node_absent(const struct node *n)
 {
-    const struct fitness_shell *f = get_shell(n);
+    const struct fitness_shell *f = get_fitness_state(n);
 
     return f->has_joined || read_own_death(n) > f->death ||
            (f->has_members && (is_step_overdue(n) || has_clock_jumped(n)));
@@ -60,7 +60,7 @@ static bool was_away(const struct node *n)
 
 bool fitness_has_stalled(const struct node *n)
 {
-    const uint64_t stalled_ms = get_shell(n)->stalled_ms;
+    const uint64_t stalled_ms = get_fitness_state(n)->stalled_ms;
 
     return is_step_overdue(n) ||
            (stalled_ms != 0 && loop_now_ms(n->loop) - stalled_ms < BACKLOG_MS);
@@ -68,7 +68,7 @@ bool fitness_has_stalled(const struct node *n)
 
 static void note_time(struct node *n)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
 
     if (is_step_overdue(n)) {
         f->stalled_ms = loop_now_ms(n->loop);
@@ -86,14 +86,14 @@ static void note_time(struct node *n)
 
 enum fitness fitness_of_node(const struct node *n)
 {
-    const enum fitness state = get_shell(n)->core.state;
+    const enum fitness state = get_fitness_state(n)->core.state;
 
-    return state == FITNESS_ACTIVE && was_away(n) ? FITNESS_CATCHING_UP : state;
+    return state == FITNESS_ACTIVE && was_node_absent(n) ? FITNESS_CATCHING_UP : state;
 }
 
 enum fitness fitness_fault_of_node(const struct node *n)
 {
-    return get_shell(n)->core.fault;
+    return get_fitness_state(n)->core.fault;
 }
 
 bool fitness_may_work(const struct node *n)
@@ -101,12 +101,13 @@ bool fitness_may_work(const struct node *n)
     const enum fitness state = fitness_of_node(n);
 
     return state == FITNESS_ACTIVE ||
-           (state == FITNESS_DISK && get_shell(n)->is_disk_full && n->settings.store.replicas == 1);
+           (state == FITNESS_DISK && get_fitness_state(n)->is_disk_full &&
+            n->settings.store.replicas == 1);
 }
 
 uint64_t fitness_since_ms(const struct node *n)
 {
-    return get_shell(n)->core.state_ms;
+    return get_fitness_state(n)->core.state_ms;
 }
 
 int64_t fitness_wall_us(const struct node *n)
@@ -125,7 +126,7 @@ bool fitness_is_cut_off(const struct node *n)
 
 static uint64_t get_longest_wait_ms(const struct node *n)
 {
-    const struct fitness_shell *f = get_shell(n);
+    const struct fitness_shell *f = get_fitness_state(n);
 
     if (f->are_waits_ended) {
         return 0;
@@ -136,7 +137,7 @@ static uint64_t get_longest_wait_ms(const struct node *n)
 
 bool fitness_awaits_node(const struct node *n, uint32_t id)
 {
-    return loop_now_ms(n->loop) - get_shell(n)->began_ms < get_longest_wait_ms(n) &&
+    return loop_now_ms(n->loop) - get_fitness_state(n)->began_ms < get_longest_wait_ms(n) &&
            fitness_awaited_has(n, id);
 }
 
@@ -144,7 +145,7 @@ uint64_t fitness_waited_ms(const struct node *n)
 {
     const uint64_t now = loop_now_ms(n->loop);
 
-    return now - fitness_since_ms(n) < MINUTE_MS ? now - get_shell(n)->began_ms : 0;
+    return now - fitness_since_ms(n) < MINUTE_MS ? now - get_fitness_state(n)->began_ms : 0;
 }
 
 static struct table_comparison read_comparison(const struct node *n, const char *name)
@@ -152,9 +153,9 @@ static struct table_comparison read_comparison(const struct node *n, const char 
     return table_read_comparison(table_core(n->table), str_of(name));
 }
 
-static bool is_compared(const struct node *n, const char *name)
+static bool is_member_compared(const struct node *n, const char *name)
 {
-    return read_comparison(n, name).covered_ms >= get_shell(n)->core.away_ms;
+    return read_comparison(n, name).covered_ms >= get_fitness_state(n)->core.away_ms;
 }
 
 /* ---- in words ---- */
@@ -168,7 +169,7 @@ static void explain_wait(const struct node *n, struct buf *out)
     size_t len = 0;
 
     for (size_t pos = 0; (name = fitness_awaited_next(n, &pos)) != NULL;) {
-        if (!is_compared(n, name) && len++ < NAMED_MAX) {
+        if (!is_member_compared(n, name) && len++ < NAMED_MAX) {
             (void)buf_addf(out, "%s'%s'", len == 1 ? "it waits for " : ", ", name);
         }
     }
@@ -188,7 +189,7 @@ static void explain_wait(const struct node *n, struct buf *out)
 
 static void explain_fault(const struct node *n, struct buf *out)
 {
-    const struct fitness_shell *f = get_shell(n);
+    const struct fitness_shell *f = get_fitness_state(n);
     char text[FITNESS_TEXT_CAP];
 
     switch (f->core.fault) {
@@ -246,7 +247,7 @@ static bool is_any_clock_skewed(const struct node *n)
  * then measured by round trips, for as long as they differ. */
 static bool is_clock_wrong(struct node *n)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
     struct fitness_clock v[CLOCKS_MAX];
     size_t len = 1;
     size_t asked = 1;
@@ -285,7 +286,7 @@ static bool is_clock_wrong(struct node *n)
 
 static enum fitness find_fault(struct node *n)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
     const enum disk_fault disk = disk_find_fault(n);
 
     if (cluster_keyring_is_refused(n) && !f->ignores_refusal) {
@@ -306,9 +307,9 @@ static enum fitness find_fault(struct node *n)
     return disk == DISK_FULL ? FITNESS_DISK : FITNESS_ACTIVE;
 }
 
-static void look_at_members(struct node *n, struct fitness_input *in)
+static void inspect_members(struct node *n, struct fitness_input *in)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
 
     f->has_members = f->has_joined = false;
     LIST_EACH (pos, member_list(n)) {
@@ -343,21 +344,22 @@ static void count_comparisons(struct node *n, struct fitness_input *in)
     }
     for (size_t pos = 0; (name = fitness_awaited_next(n, &pos)) != NULL;) {
         in->awaited++;
-        if (is_compared(n, name)) {
+        if (is_member_compared(n, name)) {
             in->compared++;
             in->compared_active |= read_comparison(n, name).was_current;
         }
     }
     in->are_runs_compared = in->compared != 0 && are_parts_compared(n);
     in->may_find_members =
-        !get_shell(n)->is_returning && (roster_size(n) > 1 || roster_doubt(n) == ROSTER_NOT_JOINED);
+        !get_fitness_state(n)->is_returning &&
+        (roster_size(n) > 1 || roster_find_identity_problem(n) == ROSTER_NOT_JOINED);
 }
 
 /* Asks a few members, from a random position on, for the versions of their tables. A member that
  * was compared while it was catching up is asked again when it is active. */
 static void ask_members(struct node *n)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
     const struct roster *r = n->cluster->roster;
     const size_t first = (size_t)(sys_random_u64() % r->len);
     const uint64_t now = loop_now_ms(n->loop);
@@ -369,7 +371,7 @@ static void ask_members(struct node *n)
     for (size_t i = 0; i < r->len && asked < ASKED_MAX; i++) {
         const struct member *m = member_find(n, str_of(r->nodes[(first + i) % r->len]->name));
         if (m != NULL && m->alive &&
-            (!is_compared(n, m->name) ||
+            (!is_member_compared(n, m->name) ||
              (m->fitness == FITNESS_ACTIVE && !read_comparison(n, m->name).was_current))) {
             table_catch_up(n->table, str_of(m->name));
             f->asked_ms = now;
@@ -382,7 +384,7 @@ static void ask_members(struct node *n)
 
 static void announce_state(struct node *n)
 {
-    const struct fitness_shell *f = get_shell(n);
+    const struct fitness_shell *f = get_fitness_state(n);
     const enum fitness state = f->core.state;
     const bool is_brief = state == FITNESS_CATCHING_UP &&
                           n->cluster->announced.state == FITNESS_ACTIVE &&
@@ -402,7 +404,7 @@ static void announce_state(struct node *n)
 
 static void enter_state(struct node *n, const struct fitness_core *before)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
     const uint64_t now = loop_now_ms(n->loop);
     char text[FITNESS_TEXT_CAP];
 
@@ -423,20 +425,20 @@ static void enter_state(struct node *n, const struct fitness_core *before)
     f->has_been_active |= f->core.state == FITNESS_ACTIVE;
 }
 
-static void on_time(void *n)
+static void on_update_due(void *n)
 {
     fitness_update(n);
 }
 
 void fitness_update(struct node *n)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
     const struct fitness_core before = f->core;
-    struct fitness_input in = { .now_ms = loop_now_ms(n->loop), .was_away = was_away(n) };
+    struct fitness_input in = { .now_ms = loop_now_ms(n->loop), .was_away = was_node_absent(n) };
 
     fitness_awaited_update(n);
     note_time(n);
-    look_at_members(n, &in);
+    inspect_members(n, &in);
     in.fault = find_fault(n);
     if (before.state == FITNESS_CATCHING_UP) {
         count_comparisons(n, &in);
@@ -459,22 +461,22 @@ void fitness_update(struct node *n)
         ask_members(n);
     }
     if (f->core.state == FITNESS_CATCHING_UP || !n->ready) {
-        scope_timer_start(&n->scope, &f->timer, STEP_MS, 0, on_time, n);
+        scope_timer_start(&n->scope, &f->timer, STEP_MS, 0, on_update_due, n);
     }
 }
 
-static void update_soon(struct node *n)
+static void schedule_update(struct node *n)
 {
-    scope_defer_post(&n->scope, &get_shell(n)->soon, on_time, n);
+    scope_defer_post(&n->scope, &get_fitness_state(n)->soon, on_update_due, n);
 }
 
 void fitness_end_waits(struct node *n)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
 
     f->are_waits_ended = true;
     f->ignores_refusal |= f->core.state == FITNESS_REFUSED;
-    update_soon(n);
+    schedule_update(n);
 }
 
 void cluster_on_message(struct node *n, struct str from, struct str bytes)
@@ -483,23 +485,23 @@ void cluster_on_message(struct node *n, struct str from, struct str bytes)
         return;
     }
     const enum fitness state = fitness_of_node(n);
-    fitness_reach_hear(n, from);
+    fitness_reach_handle_message(n, from);
     table_on_message(n->table, from, bytes, state == FITNESS_ACTIVE);
     if (state == FITNESS_CATCHING_UP) {
-        update_soon(n);
+        schedule_update(n);
     }
 }
 
-static void on_member(struct node *n, const struct member_news *news)
+static void on_member_changed(struct node *n, const struct member_news *news)
 {
-    struct fitness_shell *f = get_shell(n);
+    struct fitness_shell *f = get_fitness_state(n);
 
     if (news->came) {
         /* A node that is new to its cluster has missed every write until now. */
         f->has_joined |= !f->has_members && table_count(table_core(n->table), TABLE_JOB) == 0;
-        cluster_doubt_reach(n, news->member->name);
+        cluster_suspect_unreachable(n, news->member->name);
     }
-    update_soon(n);
+    schedule_update(n);
 }
 
 /* ---- start and end ---- */
@@ -517,7 +519,7 @@ static int start_part(struct node *n, struct err *e)
     fitness_reach_start(n);
     n->cluster->announced =
         (struct gossip_fitness){ .state = FITNESS_CATCHING_UP, .clock_set_ms = f->clock_set_ms };
-    update_soon(n);
+    schedule_update(n);
     return 0;
 }
 
@@ -530,6 +532,6 @@ const struct node_part fitness_part = {
     .start = start_part,
     .ready = fitness_update,
     .tick = fitness_update,
-    .member = on_member,
+    .member = on_member_changed,
     .release = release_part,
 };

@@ -41,7 +41,8 @@ bool fitness_awaited_has(const struct node *n, uint32_t id);
 /* ---- uv_reach.c: members that gossip, but do not respond to requests ---- */
 
 void fitness_reach_start(struct node *n);
-void fitness_reach_hear(struct node *n, struct str name); /* that member has sent a message */
+void fitness_reach_handle_message(struct node *n,
+                                  struct str name); /* that member has sent a message */
 /* Sends the probes that are due, and fills in ret->unreached. */
 void fitness_reach_probe(struct node *n, struct gossip_fitness *ret);
 bool fitness_reach_blames_node(const struct node *n);

@@ -62,7 +62,7 @@ uint32_t roster_cluster_hash(const struct node *n)
     return id[0] != '\0' ? cluster_id_of(str_of(id)) | 1 : 0;
 }
 
-static bool is_misplaced(const struct node *n)
+static bool is_data_of_other_cluster(const struct node *n)
 {
     const char *wanted = n->settings.cluster.id;
 
@@ -96,17 +96,17 @@ static bool is_renamed(const struct roster *r)
     return r->identity.former_name[0] != '\0' && r->self->row.address[0] == '\0';
 }
 
-static bool has_twin(const struct node *n)
+static bool has_duplicate_node(const struct node *n)
 {
     const struct roster *r = n->cluster->roster;
     const struct member *former = member_find(n, str_of(r->identity.former_name));
 
-    return cluster_has_twin(n) || (is_renamed(r) && former != NULL && former->alive);
+    return cluster_has_duplicate_name(n) || (is_renamed(r) && former != NULL && former->alive);
 }
 
 /* A node with a new address or name may be a clone: it may run on a copy of another node's data
  * directory. So it first looks for the original node. */
-static bool is_found(const struct node *n, const char *address)
+static bool is_cluster_found(const struct node *n, const char *address)
 {
     const struct roster *r = n->cluster->roster;
     const bool is_first_start = r->self->row.address[0] == '\0' && !is_renamed(r);
@@ -125,7 +125,7 @@ static bool is_found(const struct node *n, const char *address)
         return true;
     }
     const bool is_alone = r->len <= (is_renamed(r) ? 2U : 1U) && n->settings.gossip.join[0] == '\0';
-    return !has_twin(n) && (is_alone || sizes.has_matched || fitness_has_searched(n));
+    return !has_duplicate_node(n) && (is_alone || sizes.has_matched || fitness_has_searched(n));
 }
 
 void roster_identity_tick(struct node *n)
@@ -134,13 +134,13 @@ void roster_identity_tick(struct node *n)
     char address[GOSSIP_ADDR_TEXT_CAP];
     struct gossip_view self = { .self = true };
 
-    if (r->found || is_misplaced(n)) {
+    if (r->found || is_data_of_other_cluster(n)) {
         return;
     }
     if (n->cluster->gossip != NULL) {
         (void)gossip_find(n->cluster->gossip, str_of(n->settings.node.name), &self);
     }
-    r->found = is_found(n, gossip_addr_format(&self.addr, address));
+    r->found = is_cluster_found(n, gossip_addr_format(&self.addr, address));
     if (r->found && is_renamed(r)) {
         (void)roster_remove_rows(n, r->identity.former_name, NULL, NULL, NULL);
     }
@@ -149,9 +149,9 @@ void roster_identity_tick(struct node *n)
     }
 }
 
-enum roster_doubt roster_doubt(const struct node *n)
+enum roster_doubt roster_find_identity_problem(const struct node *n)
 {
-    if (is_misplaced(n)) {
+    if (is_data_of_other_cluster(n)) {
         return ROSTER_DISK_OF_OTHER_CLUSTER;
     }
     if (joins_only_others(n) && sees_only_foreign_nodes(n)) {
@@ -160,10 +160,10 @@ enum roster_doubt roster_doubt(const struct node *n)
     if (n->cluster->roster->found) {
         return ROSTER_NO_DOUBT;
     }
-    return has_twin(n) ? ROSTER_TWIN : ROSTER_NOT_JOINED;
+    return has_duplicate_node(n) ? ROSTER_TWIN : ROSTER_NOT_JOINED;
 }
 
-const char *roster_doubt_text(enum roster_doubt doubt)
+const char *roster_describe_identity_problem(enum roster_doubt doubt)
 {
     static const char *const texts[] = {
         [ROSTER_NO_DOUBT] = "",
@@ -187,5 +187,6 @@ bool roster_may_resume(struct node *n)
     const struct roster *r = n->cluster->roster;
 
     roster_identity_tick(n);
-    return !is_misplaced(n) && (r->found || (r->self->row.address[0] == '\0' && !is_renamed(r)));
+    return !is_data_of_other_cluster(n) &&
+           (r->found || (r->self->row.address[0] == '\0' && !is_renamed(r)));
 }

@@ -41,7 +41,7 @@ struct cluster_keyring {
     struct keyring_file file; /* as on disk */
     char stamp[KEYRING_STAMP_CAP];
     uint64_t changed_ms, seek_ms, peers_ms;
-    size_t turn; /* index of the next address to try (place_at()) */
+    size_t turn; /* index of the next address to try (get_fetch_address()) */
     unsigned fetches;
     void (*on_change)(void *arg);
     void *change_arg;
@@ -53,13 +53,13 @@ static void file_wipe(struct keyring_file *f)
 }
 #define AUTO_FILE __attribute__((cleanup(file_wipe)))
 
-static bool is_live(const struct member *m)
+static bool is_node_live(const struct member *m)
 {
     return m->alive && !m->hidden;
 }
 
 /* Writes the keyring to disk. Its stamp is published to the members only once it is durable. */
-static int store(struct cluster_keyring *k, const struct keyring_file *next, struct err *e)
+static int store_keyring(struct cluster_keyring *k, const struct keyring_file *next, struct err *e)
 {
     struct node *n = k->node;
     char stamp[KEYRING_STAMP_CAP];
@@ -76,7 +76,7 @@ static int store(struct cluster_keyring *k, const struct keyring_file *next, str
         if (k->on_change != NULL) {
             k->on_change(k->change_arg);
         }
-        cluster_write(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
+        cluster_write_row(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
         log_info("audit: the cluster's keys are at version %llu (%s)",
                  (unsigned long long)next->ring.version, keyring_step_name(next->ring.step));
     }
@@ -87,7 +87,7 @@ static void store_or_warn(struct cluster_keyring *k, const struct keyring_file *
 {
     struct err e = { .code = 0 };
 
-    if (store(k, next, &e) != 0 && base_may_warn(k->node)) {
+    if (store_keyring(k, next, &e) != 0 && base_may_warn(k->node)) {
         log_warn("cannot update the cluster's keys on this node: %s", err_text(&e));
     }
 }
@@ -141,7 +141,8 @@ static void peers_add_members(const struct node *n, struct keyring_file *f)
             const struct member *m = LIST_ITEM(pos, struct member, link);
             const bool is_missing =
                 !m->alive && m->state != GOSSIP_LEFT && roster_name(n, m->id) != NULL;
-            if (wants_live != 0 ? is_live(m) : is_missing && f->peers_len < KEYRING_PEERS_MAX / 2) {
+            if (wants_live != 0 ? is_node_live(m)
+                                : is_missing && f->peers_len < KEYRING_PEERS_MAX / 2) {
                 AUTO_BUF struct buf http = BUF_INIT(KEYRING_ADDRESS_CAP);
                 outbound_address_write(&http, m->host, m->port);
                 peer_add_named(n, f, m->name, buf_cstr(&http));
@@ -150,10 +151,10 @@ static void peers_add_members(const struct node *n, struct keyring_file *f)
     }
 }
 
-static bool is_alone(const struct node *n)
+static bool is_only_member(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
-        if (is_live(LIST_ITEM(pos, struct member, link))) {
+        if (is_node_live(LIST_ITEM(pos, struct member, link))) {
             return false;
         }
     }
@@ -186,7 +187,7 @@ static void fetch_wipe(void *p)
     mem_wipe(p, sizeof(struct fetch));
 }
 
-static void on_data(void *arg, struct http_call *call, struct str data)
+static void on_fetch_data(void *arg, struct http_call *call, struct str data)
 {
     struct fetch *f = arg;
 
@@ -208,12 +209,12 @@ static void check_refusal(struct cluster_keyring *k, const char *why)
         AUTO_FILE struct keyring_file next = k->file;
         store_or_warn(k, &next);
         log_error(REFUSED_TEXT);
-    } else if (is_alone(n) && base_may_warn(n)) {
+    } else if (is_only_member(n) && base_may_warn(n)) {
         log_warn("%s; if the cluster's authority was rotated meanwhile, " JOIN_ADVICE, why);
     }
 }
 
-static void on_done(void *arg, struct http_call *call, int rc, int status, const char *why)
+static void on_fetch_done(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct fetch *f = arg;
     struct cluster_keyring *k = f->keyring;
@@ -231,13 +232,13 @@ static void on_done(void *arg, struct http_call *call, int rc, int status, const
     (void)scope_end(scope_of(f));
 }
 
-static void fetch(struct cluster_keyring *k, const char *host, uint16_t port)
+static void fetch_keyring(struct cluster_keyring *k, const char *host, uint16_t port)
 {
     struct node *n = k->node;
     struct fetch *f = base_open(&n->scope, sizeof *f, fetch_wipe);
     const struct http_target to = { host, port, n->tls, KEYRING_TLS_NAME };
     const struct http_call_events events = {
-        .on_data = on_data, .on_done = on_done, .arg = f, .scope = scope_of(f)
+        .on_data = on_fetch_data, .on_done = on_fetch_done, .arg = f, .scope = scope_of(f)
     };
     struct http_call *call =
         http_call_new(n->cluster->http, &to, "GET", "/v1/peer/keyring", sizeof f->text, &events);
@@ -251,11 +252,11 @@ static void fetch(struct cluster_keyring *k, const char *host, uint16_t port)
     http_call_send(call);
 }
 
-static bool is_live_at(const struct node *n, const char *host, uint16_t port)
+static bool has_live_member_at(const struct node *n, const char *host, uint16_t port)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (is_live(m) && m->port == port && strcmp(m->host, host) == 0) {
+        if (is_node_live(m) && m->port == port && strcmp(m->host, host) == 0) {
             return true;
         }
     }
@@ -265,7 +266,7 @@ static bool is_live_at(const struct node *n, const char *host, uint16_t port)
 /* Returns the address with index `at` among those from which a keyring can be fetched: first the
  * remembered members, then, if this node sees no live member, the addresses of cluster.join.
  * Returns an empty string past the end. */
-static struct str place_at(const struct cluster_keyring *k, size_t at)
+static struct str get_fetch_address(const struct cluster_keyring *k, size_t at)
 {
     struct str rest = str_of(k->node->settings.cluster.join);
     struct str place = STR("");
@@ -273,7 +274,7 @@ static struct str place_at(const struct cluster_keyring *k, size_t at)
     if (at < k->file.peers_len) {
         return str_of(k->file.peers[at].http);
     }
-    for (size_t i = k->file.peers_len; i <= at && is_alone(k->node); i++) {
+    for (size_t i = k->file.peers_len; i <= at && is_only_member(k->node); i++) {
         if (!str_split(&rest, ',', &place)) {
             return STR("");
         }
@@ -282,19 +283,19 @@ static struct str place_at(const struct cluster_keyring *k, size_t at)
 }
 
 /* Requests the keyring from the next addresses at which gossip sees no live member. */
-static void seek(struct cluster_keyring *k)
+static void fetch_from_next_addresses(struct cluster_keyring *k)
 {
     char host[SETTINGS_TEXT_MAX];
     uint16_t port = 0;
     struct str place;
 
-    while (k->fetches < FETCHES_MAX && (place = place_at(k, k->turn++)).n != 0) {
+    while (k->fetches < FETCHES_MAX && (place = get_fetch_address(k, k->turn++)).n != 0) {
         if (outbound_host_parse(place, SETTINGS_HTTP_PORT, host, sizeof host, &port) == 0 &&
-            !is_live_at(k->node, host, port)) {
-            fetch(k, host, port);
+            !has_live_member_at(k->node, host, port)) {
+            fetch_keyring(k, host, port);
         }
     }
-    k->turn = place_at(k, k->turn).n != 0 ? k->turn : 0;
+    k->turn = get_fetch_address(k, k->turn).n != 0 ? k->turn : 0;
 }
 
 /* ---- rotation ---- */
@@ -302,7 +303,7 @@ static void seek(struct cluster_keyring *k)
 /* Counts the nodes that the key rotation's next step waits for, because their keyring's version
  * differs from ours, and writes their names if w is not NULL. A rotation of the certificate
  * authority also waits for missing nodes, which could not catch up later. */
-static size_t awaited(const struct cluster_keyring *k, struct json_w *w)
+static size_t count_awaited_nodes(const struct cluster_keyring *k, struct json_w *w)
 {
     const struct node *n = k->node;
     struct roster_absent absent;
@@ -340,7 +341,7 @@ int cluster_keyring_rotate(struct node *n, bool with_authority, struct err *e)
     }
     keyring_rotate(&next.ring, fresh.ring.gossip.v[0], fresh.ring.secrets.v[0],
                    with_authority ? &fresh.ring.authorities[0] : NULL);
-    return store(k, &next, e);
+    return store_keyring(k, &next, e);
 }
 
 /* Join tokens that were made while the new authority was staged name the old authority, so they
@@ -373,7 +374,7 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
     json_kv_str(w, "authorities", buf_str(&trusted));
     json_kv_u64(w, "secrets_to_seal", cluster_secrets_count_old(n));
     json_kv_arr(w, "waits_for");
-    (void)awaited(k, w);
+    (void)count_awaited_nodes(k, w);
     json_w_end(w);
 }
 
@@ -381,12 +382,12 @@ void cluster_keyring_status_write(const struct node *n, struct json_w *w)
 
 bool cluster_keyring_is_refused(const struct node *n)
 {
-    const struct keyring_file *f = cluster_keyring(n);
+    const struct keyring_file *f = cluster_get_keyring(n);
 
     return f != NULL && strcmp(f->refused, f->ring.authorities[0].pin) == 0;
 }
 
-const struct keyring_file *cluster_keyring(const struct node *n)
+const struct keyring_file *cluster_get_keyring(const struct node *n)
 {
     return n->cluster->keyring != NULL ? &n->cluster->keyring->file : NULL;
 }
@@ -397,7 +398,7 @@ void cluster_keyring_watch(struct node *n, void (*on_change)(void *arg), void *a
     n->cluster->keyring->change_arg = arg;
 }
 
-int cluster_keyring_hand_out(const struct node *n, struct buf *out)
+int cluster_keyring_export(const struct node *n, struct buf *out)
 {
     AUTO_FILE struct keyring_file f = { .ring = n->cluster->keyring->file.ring };
     char address[SETTINGS_TEXT_MAX];
@@ -442,54 +443,54 @@ static int tokens_store(struct cluster_keyring *k, struct err *e)
 /* Re-encrypts secrets that still use an old key with the current key, if this node is the live
  * member with the lowest id. It does so also in a cluster that has key files instead of a keyring.
  */
-static void reseal_in_turn(struct node *n)
+static void reseal_secrets_if_responsible(struct node *n)
 {
     const struct cluster_keyring *k = n->cluster->keyring;
 
     if (!n->cluster->has_old_secret || !fitness_is_active(n) ||
-        (k != NULL && (k->file.ring.step != KEYRING_STEADY || awaited(k, NULL) != 0))) {
+        (k != NULL && (k->file.ring.step != KEYRING_STEADY || count_awaited_nodes(k, NULL) != 0))) {
         return;
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (is_live(m) && m->id < n->id32) {
+        if (is_node_live(m) && m->id < n->id32) {
             return;
         }
     }
     cluster_secrets_reseal(n);
 }
 
-static void tick(struct node *n)
+static void tick_keyring(struct node *n)
 {
     struct cluster_keyring *k = n->cluster->keyring;
     const uint64_t now = loop_now_ms(n->loop);
 
-    reseal_in_turn(n);
-    if (k == NULL || disk_is_stalled(n)) { /* most of what follows ends in store() */
+    reseal_secrets_if_responsible(n);
+    if (k == NULL || disk_is_stalled(n)) { /* most of what follows ends in store_keyring() */
         return;
     }
-    cluster_write(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
+    cluster_write_row(n, TABLE_RUNS, STR(ROW_KEY), str_of(k->stamp));
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (k->fetches == 0 && is_live(m) && compare_stamp(k, m) > 0) {
-            fetch(k, m->host, m->port);
+        if (k->fetches == 0 && is_node_live(m) && compare_stamp(k, m) > 0) {
+            fetch_keyring(k, m->host, m->port);
         }
     }
     if (now >= k->seek_ms) {
-        k->seek_ms = now + (is_alone(n) ? SEEK_ALONE_MS : SEEK_MS);
-        seek(k);
+        k->seek_ms = now + (is_only_member(n) ? SEEK_ALONE_MS : SEEK_MS);
+        fetch_from_next_addresses(k);
     }
-    if (now >= k->peers_ms && !is_alone(n)) {
+    if (now >= k->peers_ms && !is_only_member(n)) {
         k->peers_ms = now + PEERS_MS;
         peers_remember(k);
     }
     if (k->file.ring.step != KEYRING_STEADY && now >= k->changed_ms + STEP_MS &&
-        fitness_is_active(n) && awaited(k, NULL) == 0) {
+        fitness_is_active(n) && count_awaited_nodes(k, NULL) == 0) {
         advance_rotation(k);
     }
 }
 
-static int start(struct node *n, struct err *e)
+static int start_keyring(struct node *n, struct err *e)
 {
     if (!n->settings.cluster.managed) {
         return 0;
@@ -509,7 +510,7 @@ static int start(struct node *n, struct err *e)
     return tokens_store(k, e);
 }
 
-static void release(struct node *n)
+static void release_keyring(struct node *n)
 {
     if (n->cluster->keyring != NULL) {
         mem_wipe(n->cluster->keyring, sizeof *n->cluster->keyring);
@@ -517,4 +518,6 @@ static void release(struct node *n)
     }
 }
 
-const struct node_part cluster_keyring_part = { .start = start, .tick = tick, .release = release };
+const struct node_part cluster_keyring_part = { .start = start_keyring,
+                                                .tick = tick_keyring,
+                                                .release = release_keyring };

@@ -12,12 +12,12 @@ extern const struct node_part cluster_keyring_part;
 bool cluster_keyring_is_refused(const struct node *n);
 /* Returns the keyring, valid until the next event. Returns NULL if cluster.managed is off; then
  * none of the functions below may be called. */
-const struct keyring_file *cluster_keyring(const struct node *n);
+const struct keyring_file *cluster_get_keyring(const struct node *n);
 /* Calls on_change(arg) for each new version of the keyring, before the version is published to the
  * members. There is only one watcher. */
 void cluster_keyring_watch(struct node *n, void (*on_change)(void *arg), void *arg);
 /* Appends what a node needs to become a member: all keys, and the addresses of members. */
-int cluster_keyring_hand_out(const struct node *n, struct buf *out);
+int cluster_keyring_export(const struct node *n, struct buf *out);
 /* Begins a key rotation, which the members finish by themselves. A new authority revokes the
  * cluster's join tokens. Returns 0, -EBUSY if a rotation is under way, or another -Exxx. */
 int cluster_keyring_rotate(struct node *n, bool with_authority, struct err *e);

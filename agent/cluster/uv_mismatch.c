@@ -14,7 +14,7 @@ enum {
 
 /* ---- gossip ---- */
 
-static bool is_recent(const struct node *n, const struct cluster_refusals *r)
+static bool is_mismatch_recent(const struct node *n, const struct cluster_refusals *r)
 {
     return loop_now_ms(n->loop) - r->last_ms < REFUSALS_MS;
 }
@@ -25,13 +25,14 @@ void cluster_on_mismatch(struct node *n, enum gossip_mismatch why)
         return;
     }
     struct cluster_refusals *r = &n->cluster->refusals[why];
-    r->count = is_recent(n, r) ? r->count + 1 : 1;
+    r->count = is_mismatch_recent(n, r) ? r->count + 1 : 1;
     r->last_ms = loop_now_ms(n->loop);
 }
 
 /* ---- secrets ---- */
 
-static void on_secret(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_secret_row(void *arg, const struct table_row_view *row,
+                          const struct table_row_view *old)
 {
     struct node *n = arg;
 
@@ -40,7 +41,7 @@ static void on_secret(void *arg, const struct table_row_view *row, const struct 
 
 int cluster_mismatch_start(struct node *n)
 {
-    return table_watch(n->table, &n->scope, TABLE_SECRET, on_secret, n);
+    return table_watch(n->table, &n->scope, TABLE_SECRET, on_secret_row, n);
 }
 
 void cluster_mismatch_tick(struct node *n)
@@ -55,7 +56,7 @@ void cluster_mismatch_tick(struct node *n)
     c->secrets_checked = true;
     c->has_foreign_secret = c->has_old_secret = false;
     while (table_next(table_core(n->table), &walk, &row)) {
-        const int key = cluster_secret_key_of(n, row.key, row.value);
+        const int key = cluster_find_secret_key(n, row.key, row.value);
         c->has_foreign_secret = c->has_foreign_secret || key < 0;
         c->has_old_secret = c->has_old_secret || key > 0;
     }
@@ -77,13 +78,13 @@ unsigned cluster_mismatch_warnings(const struct node *n)
         /* One version mismatch is enough: only a real member gets as far as the version check, and
          * the gossip core reports that rarely. */
         const uint64_t least = i == GOSSIP_MISMATCH_VSN ? 1 : REFUSALS_MIN;
-        bits |= r->count >= least && is_recent(n, r) ? gossip_bits[i] : 0;
+        bits |= r->count >= least && is_mismatch_recent(n, r) ? gossip_bits[i] : 0;
     }
     return bits | (n->cluster->has_foreign_secret ? ROW_WARN_SECRETS_KEY : 0);
 }
 
 /* Returns why this node cannot work with the member, or NULL if no setting prevents it. */
-static const char *mismatch_of(const struct node *n, const struct member *m)
+static const char *explain_mismatch(const struct node *n, const struct member *m)
 {
     if (!m->alive || m->port == 0 || m->outdated) {
         return NULL;
@@ -107,7 +108,7 @@ void cluster_mismatch_members_write(const struct node *n, struct json_w *w)
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        const char *why = mismatch_of(n, m);
+        const char *why = explain_mismatch(n, m);
         if (why != NULL && ++found <= MEMBERS_NAMED) {
             (void)snprintf(text, sizeof text, "node '%s' gets no runs or replicas: %s", m->name,
                            why);

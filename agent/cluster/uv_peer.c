@@ -15,7 +15,7 @@ enum {
     ANSWER_MAX = 256 * 1024,
 };
 
-bool peer_target(const struct node *n, struct str name, struct http_target *ret)
+bool peer_find_target(const struct node *n, struct str name, struct http_target *ret)
 {
     const struct member *m = member_find(n, name);
 
@@ -29,12 +29,12 @@ bool peer_target(const struct node *n, struct str name, struct http_target *ret)
     return true;
 }
 
-void peer_identify(const struct node *n, struct http_call *call)
+void peer_add_node_header(const struct node *n, struct http_call *call)
 {
     http_call_header(call, "Agent-Node", n->settings.node.name);
 }
 
-struct http_client *peer_streams(struct node *n)
+struct http_client *peer_get_stream_client(struct node *n)
 {
     return n->cluster->streams;
 }
@@ -56,7 +56,7 @@ static void call_release(void *p)
     buf_release(&((struct peer_call *)p)->answer);
 }
 
-static void call_over(struct peer_call *c, const struct peer_call_end *end)
+static void finish_call(struct peer_call *c, const struct peer_call_end *end)
 {
     (void)scope_end(scope_of(c));
     if (c->fn != NULL) {
@@ -64,7 +64,7 @@ static void call_over(struct peer_call *c, const struct peer_call_end *end)
     }
 }
 
-static void call_data(void *arg, struct http_call *call, struct str data)
+static void on_call_data(void *arg, struct http_call *call, struct str data)
 {
     struct peer_call *c = arg;
 
@@ -72,13 +72,13 @@ static void call_data(void *arg, struct http_call *call, struct str data)
 }
 
 /* Does this error prove that the peer has read no byte of the request? */
-static bool never_came(int rc)
+static bool is_request_undelivered(int rc)
 {
     return rc == -ECONNREFUSED || rc == -EHOSTUNREACH || rc == -ENETUNREACH || rc == -EAGAIN ||
            rc == -EACCES || rc == -ENOTCONN;
 }
 
-static void call_done(void *arg, struct http_call *call, int rc, int status, const char *why)
+static void on_call_done(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct peer_call *c = arg;
     char refusal[256];
@@ -92,23 +92,23 @@ static void call_done(void *arg, struct http_call *call, int rc, int status, con
                        buf_cstr(&c->answer));
         end.why = refusal;
     } else if (rc != 0) {
-        end.never = never_came(rc);
+        end.never = is_request_undelivered(rc);
     }
     if (rc == -EACCES) {
-        member_refused(c->node, str_of(c->peer), end.why);
+        member_note_tls_refusal(c->node, str_of(c->peer), end.why);
     } else if (rc != 0) {
-        cluster_doubt_reach(c->node, c->peer);
+        cluster_suspect_unreachable(c->node, c->peer);
     } else if (c->is_large) {
         cluster_confirm_reach(c->node, c->peer);
     }
-    call_over(c, &end);
+    finish_call(c, &end);
 }
 
-static void call_unreachable(void *c)
+static void fail_unreachable_call(void *c)
 {
     struct peer_call_end end = { .rc = -ENOTCONN, .never = true, .why = "no address is known" };
 
-    call_over(c, &end);
+    finish_call(c, &end);
 }
 
 struct peer_call *peer_post(struct node *n, struct scope *scope, const char *peer,
@@ -117,7 +117,7 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
 {
     struct peer_call *c = base_open(scope, sizeof(*c), call_release);
     const struct http_call_events events = {
-        .on_data = call_data, .on_done = call_done, .arg = c, .scope = scope_of(c)
+        .on_data = on_call_data, .on_done = on_call_done, .arg = c, .scope = scope_of(c)
     };
     struct http_target to;
 
@@ -129,8 +129,8 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
     };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
     buf_init(&c->answer, ANSWER_MAX);
-    if (scope_ended(scope) || !peer_target(n, str_of(peer), &to)) {
-        scope_defer_post(scope_of(c), &c->unreachable, call_unreachable, c);
+    if (scope_ended(scope) || !peer_find_target(n, str_of(peer), &to)) {
+        scope_defer_post(scope_of(c), &c->unreachable, fail_unreachable_call, c);
         return c;
     }
     struct http_call *http =
@@ -138,7 +138,7 @@ struct peer_call *peer_post(struct node *n, struct scope *scope, const char *pee
     if (http == NULL) {
         base_out_of_memory("a message to a peer");
     }
-    peer_identify(n, http);
+    peer_add_node_header(n, http);
     http_call_header(http, "Content-Type", "application/json");
     http_call_body(http, body->data, body->len);
     http_call_deadline(http, deadline_ms);
@@ -173,13 +173,13 @@ struct peer_fetch {
     void *arg;
 };
 
-static void fetch_over(struct peer_fetch *f, int rc, const char *why)
+static void finish_fetch(struct peer_fetch *f, int rc, const char *why)
 {
     (void)scope_end(scope_of(f));
     f->fn(f->arg, rc, why);
 }
 
-static void fetch_written(void *arg, const struct receiver_result *result)
+static void on_fetch_written(void *arg, const struct receiver_result *result)
 {
     struct peer_fetch *f = arg;
     char why[256] = "";
@@ -192,7 +192,7 @@ static void fetch_written(void *arg, const struct receiver_result *result)
     if (rc != 0) {
         (void)snprintf(why, sizeof(why), "writing the payload: %s", err_name(rc));
     }
-    fetch_over(f, rc, why);
+    finish_fetch(f, rc, why);
 }
 
 static void fetch_resume(void *arg)
@@ -202,7 +202,7 @@ static void fetch_resume(void *arg)
     http_call_resume(f->http);
 }
 
-static void fetch_data(void *arg, struct http_call *call, struct str data)
+static void on_fetch_data(void *arg, struct http_call *call, struct str data)
 {
     struct peer_fetch *f = arg;
 
@@ -212,7 +212,7 @@ static void fetch_data(void *arg, struct http_call *call, struct str data)
     }
 }
 
-static void fetch_done(void *arg, struct http_call *call, int rc, int status, const char *why)
+static void on_fetch_done(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct peer_fetch *f = arg;
     char text[256];
@@ -222,15 +222,15 @@ static void fetch_done(void *arg, struct http_call *call, int rc, int status, co
         (void)snprintf(text, sizeof(text), "%s (status %d)",
                        why != NULL ? why : "the download is incomplete", status);
         rc = status == 404 ? -ENOENT : rc;
-        fetch_over(f, rc != 0 ? rc : -EPROTO, text);
+        finish_fetch(f, rc != 0 ? rc : -EPROTO, text);
     } else {
         receiver_finish(f->receiver);
     }
 }
 
-static void fetch_unreachable(void *f)
+static void fail_unreachable_fetch(void *f)
 {
-    fetch_over(f, -ENOTCONN, err_name(-ENOTCONN));
+    finish_fetch(f, -ENOTCONN, err_name(-ENOTCONN));
 }
 
 /* Each download has a temporary name of its own: a pool thread may still be removing the file of a
@@ -243,7 +243,7 @@ static void start_receiver(struct node *n, struct peer_fetch *f)
                                         .name = temporary,
                                         .syncs = true,
                                         .on_drain = fetch_resume,
-                                        .on_done = fetch_written,
+                                        .on_done = on_fetch_written,
                                         .arg = f };
 
     (void)snprintf(temporary, sizeof(temporary), "fetch-%llu", (unsigned long long)c->fetches++);
@@ -260,14 +260,14 @@ struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const c
 {
     struct peer_fetch *f = base_open(scope, sizeof(*f), NULL);
     const struct http_call_events events = {
-        .on_data = fetch_data, .on_done = fetch_done, .arg = f, .scope = scope_of(f)
+        .on_data = on_fetch_data, .on_done = on_fetch_done, .arg = f, .scope = scope_of(f)
     };
     struct http_target to;
 
     *f = (struct peer_fetch){ .left = bytes, .dirfd = dirfd, .fn = fn, .arg = arg };
     REQUIRE(bytes != 0 && str_copy(f->name, sizeof(f->name), str_of(name)) == 0);
-    if (scope_ended(scope) || !peer_target(n, str_of(peer), &to)) {
-        scope_defer_post(scope_of(f), &f->unreachable, fetch_unreachable, f);
+    if (scope_ended(scope) || !peer_find_target(n, str_of(peer), &to)) {
+        scope_defer_post(scope_of(f), &f->unreachable, fail_unreachable_fetch, f);
         return f;
     }
     start_receiver(n, f);
@@ -275,7 +275,7 @@ struct peer_fetch *peer_fetch_start(struct node *n, struct scope *scope, const c
     if (f->http == NULL) {
         base_out_of_memory("a payload");
     }
-    peer_identify(n, f->http);
+    peer_add_node_header(n, f->http);
     http_call_send(f->http);
     return f;
 }
@@ -294,7 +294,7 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
     enum { PUT_ANSWER_MAX = 64 * 1024 };
     struct http_target to;
 
-    if (!peer_target(n, str_of(peer), &to)) {
+    if (!peer_find_target(n, str_of(peer), &to)) {
         (void)fd_close(fd);
         return NULL;
     }
@@ -303,7 +303,7 @@ struct http_call *peer_put_file(struct node *n, const char *peer, const char *ta
     if (call == NULL) {
         base_out_of_memory("a run's file");
     }
-    peer_identify(n, call);
+    peer_add_node_header(n, call);
     http_call_header(call, "Content-Type", "application/octet-stream");
     http_call_body_file(call, fd, 0, bytes);
     http_call_send(call);

@@ -72,7 +72,7 @@ static struct probe *find_spare_probe(const struct node *n)
     return spare;
 }
 
-void cluster_doubt_reach(struct node *n, const char *name)
+void cluster_suspect_unreachable(struct node *n, const char *name)
 {
     const struct member *m = member_find(n, str_of(name));
 
@@ -103,7 +103,7 @@ void cluster_confirm_reach(struct node *n, const char *name)
     }
 }
 
-void fitness_reach_hear(struct node *n, struct str name)
+void fitness_reach_handle_message(struct node *n, struct str name)
 {
     const struct member *m = member_find(n, name);
     struct probe *p = m != NULL ? find_probe(n, m->name) : NULL;
@@ -111,24 +111,25 @@ void fitness_reach_hear(struct node *n, struct str name)
     if (p != NULL) {
         p->is_heard = true;
     } else if (m != NULL && is_gossip_port_closed(n, m->name)) {
-        cluster_doubt_reach(n, m->name);
+        cluster_suspect_unreachable(n, m->name);
     }
 }
 
-static void probe_controls(struct node *n)
+static void probe_control_members(struct node *n)
 {
     unsigned left = CONTROLS;
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (left != 0 && m->alive && !m->hidden && find_probe(n, m->name) == NULL) {
-            cluster_doubt_reach(n, m->name);
+            cluster_suspect_unreachable(n, m->name);
             left--;
         }
     }
 }
 
-static void on_probed(void *arg, struct http_call *call, int rc, int status, const char *why)
+static void on_probe_response(void *arg, struct http_call *call, int rc, int status,
+                              const char *why)
 {
     struct probe *p = arg;
     struct node *n = p->node;
@@ -154,7 +155,7 @@ static void on_probed(void *arg, struct http_call *call, int rc, int status, con
         return;
     }
     if (++p->failures == 1) {
-        probe_controls(n);
+        probe_control_members(n);
     } else if (p->failures == FAILURES_MIN) {
         log_warn("member '%s' gossips, but does not respond to requests: %s", p->name,
                  rc == 0 ? "its gossip port takes no TCP connections" : err_name(rc));
@@ -165,10 +166,12 @@ static void on_probed(void *arg, struct http_call *call, int rc, int status, con
 static void send_probe(struct probe *p, const struct http_target *to)
 {
     struct node *n = p->node;
-    const struct http_call_events events = { .on_done = on_probed, .arg = p, .scope = &n->scope };
+    const struct http_call_events events = { .on_done = on_probe_response,
+                                             .arg = p,
+                                             .scope = &n->scope };
     char body[CLUSTER_PROBE_BYTES + 1];
     struct http_call *call =
-        http_call_new(peer_streams(n), to, "POST", "/v1/peer/probe", UINT16_MAX, &events);
+        http_call_new(peer_get_stream_client(n), to, "POST", "/v1/peer/probe", UINT16_MAX, &events);
 
     if (call == NULL) {
         base_out_of_memory("a probe");
@@ -176,7 +179,7 @@ static void send_probe(struct probe *p, const struct http_target *to)
     p->is_sent = true;
     p->sent_ms = loop_now_ms(n->loop);
     (void)snprintf(body, sizeof body, "%*s", CLUSTER_PROBE_BYTES, "{}");
-    peer_identify(n, call);
+    peer_add_node_header(n, call);
     http_call_header(call, "Content-Type", "application/json");
     http_call_body(call, body, CLUSTER_PROBE_BYTES);
     http_call_deadline(call, PROBE_MS);
@@ -202,7 +205,7 @@ void fitness_reach_probe(struct node *n, struct gossip_fitness *ret)
             p->failures = 0;
         }
         if (m->alive && !p->is_sent && loop_now_ms(n->loop) - p->sent_ms >= PROBE_MS &&
-            peer_target(n, str_of(p->name), &to)) {
+            peer_find_target(n, str_of(p->name), &to)) {
             send_probe(p, &to);
         }
         if (p->failures == FAILURES_MIN && named < GOSSIP_UNREACHED_MAX) {
@@ -211,8 +214,9 @@ void fitness_reach_probe(struct node *n, struct gossip_fitness *ret)
     }
 }
 
-static size_t add_breaks(const struct node *n, uint32_t from, const struct gossip_fitness *said,
-                         struct fitness_break *v, size_t len)
+static size_t add_broken_links(const struct node *n, uint32_t from,
+                               const struct gossip_fitness *said, struct fitness_break *v,
+                               size_t len)
 {
     for (size_t i = 0; i < GOSSIP_UNREACHED_MAX && said->unreached[i] != 0; i++) {
         const struct roster_node *to = roster_find(n, said->unreached[i]);
@@ -228,12 +232,12 @@ static size_t add_breaks(const struct node *n, uint32_t from, const struct gossi
 bool fitness_reach_blames_node(const struct node *n)
 {
     struct fitness_break v[BREAKS_MAX];
-    size_t len = add_breaks(n, n->id32, &n->cluster->announced, v, 0);
+    size_t len = add_broken_links(n, n->id32, &n->cluster->announced, v, 0);
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive) {
-            len = add_breaks(n, m->id, &m->announced, v, len);
+            len = add_broken_links(n, m->id, &m->announced, v, len);
         }
     }
     return len != 0 && fitness_is_unreachable(n->id32, v, len);

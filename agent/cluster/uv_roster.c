@@ -8,13 +8,13 @@
 #include "common/mem.h"
 #include "common/rendezvous.h"
 
-static struct roster *roster_of(const struct node *n)
+static struct roster *get_roster(const struct node *n)
 {
     return n->cluster->roster;
 }
 
 /* Returns the index of the node with this id, or the index at which to insert it. */
-static size_t position(const struct roster *r, uint32_t id)
+static size_t find_node_index(const struct roster *r, uint32_t id)
 {
     size_t low = 0;
 
@@ -31,15 +31,15 @@ static size_t position(const struct roster *r, uint32_t id)
 
 struct roster_node *roster_find(const struct node *n, uint32_t id)
 {
-    const struct roster *r = roster_of(n);
-    const size_t at = position(r, id);
+    const struct roster *r = get_roster(n);
+    const size_t at = find_node_index(r, id);
 
     return at < r->len && r->nodes[at]->id == id ? r->nodes[at] : NULL;
 }
 
 /* ---- queries ---- */
 
-enum roster_state roster_state_of(const struct node *n, uint32_t id)
+enum roster_state roster_get_state(const struct node *n, uint32_t id)
 {
     const struct roster_node *node = roster_find(n, id);
 
@@ -51,21 +51,21 @@ enum roster_state roster_state_of(const struct node *n, uint32_t id)
     return draining ? ROSTER_DRAINING : ROSTER_SERVING;
 }
 
-bool roster_counts(const struct node *n, uint32_t id)
+bool roster_counts_replicas_on(const struct node *n, uint32_t id)
 {
     const struct roster_node *node = roster_find(n, id);
 
     return node != NULL && node->counts;
 }
 
-const char *roster_zone(const struct node *n, uint32_t id)
+const char *roster_get_zone(const struct node *n, uint32_t id)
 {
     const struct roster_node *node = roster_find(n, id);
 
     return node != NULL ? node->row.zone : "";
 }
 
-uint64_t roster_disk(const struct node *n, uint32_t id)
+uint64_t roster_get_disk_id(const struct node *n, uint32_t id)
 {
     const struct roster_node *node = roster_find(n, id);
 
@@ -81,12 +81,12 @@ const char *roster_name(const struct node *n, uint32_t id)
 
 uint64_t roster_version(const struct node *n)
 {
-    return roster_of(n)->version;
+    return get_roster(n)->version;
 }
 
 uint64_t roster_fingerprint(const struct node *n)
 {
-    const struct roster *r = roster_of(n);
+    const struct roster *r = get_roster(n);
     uint64_t sum = 0;
 
     for (size_t i = 0; i < r->len; i++) {
@@ -101,12 +101,13 @@ uint64_t roster_fingerprint(const struct node *n)
 
 size_t roster_size(const struct node *n)
 {
-    return roster_of(n)->counted.len;
+    return get_roster(n)->counted.len;
 }
 
 /* Returns a zone's number: the position of the zone's first node among the nodes whose replicas
- * count (roster_counts()). Returns SIZE_MAX for "" and for a zone without such a node. */
-static size_t zone_number(const struct roster *r, const char *zone)
+ * count (roster_counts_replicas_on()). Returns SIZE_MAX for "" and for a zone without such a node.
+ */
+static size_t get_zone_number(const struct roster *r, const char *zone)
 {
     size_t at = 0;
 
@@ -119,17 +120,18 @@ static size_t zone_number(const struct roster *r, const char *zone)
     return SIZE_MAX;
 }
 
-size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint32_t *ret,
-                       size_t want)
+size_t roster_choose_replica_nodes(const struct node *n, uint64_t key, uint32_t owner,
+                                   uint32_t *ret, size_t want)
 {
-    const struct roster *r = roster_of(n);
+    const struct roster *r = get_roster(n);
 
-    return roster_order(&r->counted, key, owner, zone_number(r, roster_zone(n, owner)), ret, want);
+    return roster_rank_nodes(&r->counted, key, owner, get_zone_number(r, roster_get_zone(n, owner)),
+                             ret, want);
 }
 
 bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent *ret)
 {
-    const struct roster *r = roster_of(n);
+    const struct roster *r = get_roster(n);
 
     while (*pos < r->len) {
         const struct roster_node *node = r->nodes[(*pos)++];
@@ -144,9 +146,9 @@ bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent 
     return false;
 }
 
-const char *roster_unconfirmed(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP])
+const char *roster_list_unconfirmed_nodes(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP])
 {
-    const struct roster *r = roster_of(n);
+    const struct roster *r = get_roster(n);
     size_t len = 0;
 
     dst[0] = '\0';
@@ -168,36 +170,36 @@ const char *roster_unconfirmed(const struct node *n, char dst[ROSTER_UNCONFIRMED
 
 bool roster_keeps_drain(const struct node *n)
 {
-    return roster_of(n)->self->state == ROSTER_DRAINING;
+    return get_roster(n)->self->state == ROSTER_DRAINING;
 }
 
 void roster_report(struct node *n, enum roster_item kind, uint64_t version, uint64_t lacking)
 {
-    roster_of(n)->reports[kind].version = version;
-    roster_of(n)->reports[kind].lacking = lacking;
+    get_roster(n)->reports[kind].version = version;
+    get_roster(n)->reports[kind].lacking = lacking;
 }
 
-uint64_t roster_lacking(const struct node *n, enum roster_item kind)
+uint64_t roster_get_missing_replicas(const struct node *n, enum roster_item kind)
 {
-    const struct roster *r = roster_of(n);
+    const struct roster *r = get_roster(n);
 
     return r->reports[kind].version == r->version ? r->reports[kind].lacking : UINT64_MAX;
 }
 
-void roster_lacking_here(const struct node *n, uint64_t ret[ROSTER_ITEMS])
+void roster_count_missing_here(const struct node *n, uint64_t ret[ROSTER_ITEMS])
 {
     for (size_t kind = 0; kind < ROSTER_ITEMS; kind++) {
-        const uint64_t lacking = roster_of(n)->reports[kind].lacking;
+        const uint64_t lacking = get_roster(n)->reports[kind].lacking;
         ret[kind] = lacking != UINT64_MAX ? lacking : 0;
     }
 }
 
-void roster_lacking_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS])
+void roster_count_missing_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS])
 {
     struct table_row_view row;
     struct row_published reported;
 
-    roster_lacking_here(n, ret);
+    roster_count_missing_here(n, ret);
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive &&
@@ -211,7 +213,7 @@ void roster_lacking_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS])
 
 /* ---- changes ---- */
 
-static void next_version(struct roster *r)
+static void advance_version(struct roster *r)
 {
     r->version++;
     r->counted = (struct roster_nodes){ .ids = r->ids };
@@ -219,7 +221,7 @@ static void next_version(struct roster *r)
         if (!r->nodes[i]->counts) {
             continue;
         }
-        const size_t zone = zone_number(r, r->nodes[i]->row.zone);
+        const size_t zone = get_zone_number(r, r->nodes[i]->row.zone);
         r->counted.zones = zone != SIZE_MAX ? r->zones : r->counted.zones;
         r->zones[r->counted.len] = (uint16_t)(zone != SIZE_MAX ? zone : r->counted.len);
         r->ids[r->counted.len++] = r->nodes[i]->id;
@@ -242,15 +244,15 @@ void roster_update(struct node *n, struct roster_node *node)
     if (state != node->state || counts != node->counts) {
         node->state = state;
         node->counts = counts;
-        next_version(roster_of(n));
+        advance_version(get_roster(n));
     }
 }
 
 /* Returns the roster's node with this name, adding it if necessary. Returns NULL if the roster is
  * full, or the name is empty or too long. */
-static struct roster_node *find_or_add(struct node *n, struct str name)
+static struct roster_node *find_or_add_node(struct node *n, struct str name)
 {
-    struct roster *r = roster_of(n);
+    struct roster *r = get_roster(n);
     const uint32_t id = cluster_id_of(name);
     struct roster_node *node = roster_find(n, id);
 
@@ -265,7 +267,7 @@ static struct roster_node *find_or_add(struct node *n, struct str name)
         }
         return NULL;
     }
-    const size_t at = position(r, id);
+    const size_t at = find_node_index(r, id);
     const struct member *m = member_find(n, name);
     node = base_new(sizeof *node, "a node of the roster");
     node->id = id;
@@ -278,17 +280,18 @@ static struct roster_node *find_or_add(struct node *n, struct str name)
     return node;
 }
 
-static void forget(struct roster *r, struct roster_node *node)
+static void remove_node(struct roster *r, struct roster_node *node)
 {
-    for (size_t i = position(r, node->id) + 1; i < r->len; i++) {
+    for (size_t i = find_node_index(r, node->id) + 1; i < r->len; i++) {
         r->nodes[i - 1] = r->nodes[i];
     }
     r->len--;
     mem_free(node);
-    next_version(r);
+    advance_version(r);
 }
 
-static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_roster_row(void *arg, const struct table_row_view *row,
+                          const struct table_row_view *old)
 {
     struct node *n = arg;
     const struct str key = row != NULL ? row->key : old->key;
@@ -296,17 +299,17 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
     struct roster_row said = { .state = ROSTER_SERVING };
 
     /* Ignore the table's version of this node's own row: roster_write_tick() overwrites it. */
-    if (!str_starts(key, ROSTER_KEY_NODE) || str_eqs(name, roster_of(n)->self->name) ||
+    if (!str_starts(key, ROSTER_KEY_NODE) || str_eqs(name, get_roster(n)->self->name) ||
         (row != NULL && roster_row_parse(row->value, &said, NULL) != 0)) {
         return;
     }
     struct roster_node *node =
-        row != NULL ? find_or_add(n, name) : roster_find(n, cluster_id_of(name));
-    if (node == NULL || node == roster_of(n)->self) {
+        row != NULL ? find_or_add_node(n, name) : roster_find(n, cluster_id_of(name));
+    if (node == NULL || node == get_roster(n)->self) {
         return;
     }
     if (row == NULL && !node->alive) {
-        forget(roster_of(n), node);
+        remove_node(get_roster(n), node);
         return;
     }
     const bool moved = said.disk != node->row.disk || strcmp(said.zone, node->row.zone) != 0;
@@ -314,18 +317,18 @@ static void on_row(void *arg, const struct table_row_view *row, const struct tab
     node->has_row = row != NULL;
     roster_update(n, node);
     if (moved) {
-        next_version(roster_of(n));
+        advance_version(get_roster(n));
     }
 }
 
-static void on_member(struct node *n, const struct member_news *news)
+static void on_member_changed(struct node *n, const struct member_news *news)
 {
     const struct member *m = news->member;
     struct roster_node *node = m->alive && (!m->hidden || m->is_cut_off)
-                                   ? find_or_add(n, str_of(m->name))
+                                   ? find_or_add_node(n, str_of(m->name))
                                    : roster_find(n, m->id);
 
-    if (node == NULL || node == roster_of(n)->self) {
+    if (node == NULL || node == get_roster(n)->self) {
         return;
     }
     node->alive = m->alive;
@@ -335,9 +338,9 @@ static void on_member(struct node *n, const struct member_news *news)
     roster_update(n, node);
 }
 
-static void tick(struct node *n)
+static void tick_roster(struct node *n)
 {
-    struct roster *r = roster_of(n);
+    struct roster *r = get_roster(n);
     const uint64_t now = loop_now_ms(n->loop);
     const uint64_t passed = now - r->looked_ms < FITNESS_STALL_MS ? now - r->looked_ms : 0;
 
@@ -350,7 +353,7 @@ static void tick(struct node *n)
         node->missing_ms += passed;
         roster_update(n, node);
         if (!node->has_row && member_find(n, str_of(node->name)) == NULL) {
-            forget(r, node);
+            remove_node(r, node);
         }
     }
     roster_identity_tick(n);
@@ -363,12 +366,12 @@ static void tick(struct node *n)
  * the state ROSTER_DRAINING are restored from the row, but ROSTER_LEAVING is not. */
 static void add_self(struct node *n)
 {
-    struct roster *r = roster_of(n);
+    struct roster *r = get_roster(n);
     AUTO_BUF struct buf key = BUF_INIT(TABLE_KEY_MAX + 1);
     struct table_row_view stored;
     struct roster_row row = { .disk = 0 };
 
-    r->self = find_or_add(n, str_slice(str_of(n->settings.node.name), 0, RUN_NODE_CAP - 1));
+    r->self = find_or_add_node(n, str_slice(str_of(n->settings.node.name), 0, RUN_NODE_CAP - 1));
     INSIST(r->self != NULL);
     r->self->id = n->id32;
     r->self->alive = r->self->has_row = true;
@@ -383,7 +386,7 @@ static void add_self(struct node *n)
     roster_update(n, r->self);
 }
 
-static int start(struct node *n, struct err *e)
+static int start_roster(struct node *n, struct err *e)
 {
     struct roster *r = base_new(sizeof *r, "the roster");
     struct table_walk walk = { .type = TABLE_ROSTER };
@@ -396,14 +399,14 @@ static int start(struct node *n, struct err *e)
     }
     add_self(n);
     while (table_next(table_core(n->table), &walk, &row)) {
-        on_row(n, &row, &row);
+        on_roster_row(n, &row, &row);
     }
-    return table_watch(n->table, &n->scope, TABLE_ROSTER, on_row, n);
+    return table_watch(n->table, &n->scope, TABLE_ROSTER, on_roster_row, n);
 }
 
-static void release(struct node *n)
+static void release_roster(struct node *n)
 {
-    struct roster *r = roster_of(n);
+    struct roster *r = get_roster(n);
 
     for (size_t i = 0; i < r->len; i++) {
         mem_free(r->nodes[i]);
@@ -412,8 +415,8 @@ static void release(struct node *n)
 }
 
 const struct node_part roster_part = {
-    .start = start,
-    .tick = tick,
-    .member = on_member,
-    .release = release,
+    .start = start_roster,
+    .tick = tick_roster,
+    .member = on_member_changed,
+    .release = release_roster,
 };

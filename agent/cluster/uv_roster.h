@@ -15,7 +15,7 @@
 extern const struct node_part roster_part;
 
 /* Returns the state of a member or of this node. An unknown id gives ROSTER_REMOVED. */
-enum roster_state roster_state_of(const struct node *n, uint32_t id);
+enum roster_state roster_get_state(const struct node *n, uint32_t id);
 /* Sets this node's state and sends it to the live members at once. A restart clears ROSTER_LEAVING,
  * but not ROSTER_DRAINING. The members turn LEAVING into REMOVED when the node announces in gossip
  * that it stops. */
@@ -23,16 +23,16 @@ void roster_set_state(struct node *n, enum roster_state s);
 
 /* Does a replica on that node count? Yes, unless the node is leaving, removed, unknown, or has been
  * missing for longer than cluster.repair_after. */
-bool roster_counts(const struct node *n, uint32_t id);
+bool roster_counts_replicas_on(const struct node *n, uint32_t id);
 /* Chooses up to `want` replica nodes for the hash `key`, and returns how many it chose. They are
- * taken by rendezvous hashing from the nodes whose replicas count (roster_counts()), preferring
- * distinct values of the label `zone`. `owner` (0: none) is left out, and its zone is treated as
- * already used. */
-size_t roster_replicas(const struct node *n, uint64_t key, uint32_t owner, uint32_t *ret,
-                       size_t want);
-/* Returns the number of nodes whose replicas count (roster_counts()). */
+ * taken by rendezvous hashing from the nodes whose replicas count (roster_counts_replicas_on()),
+ * preferring distinct values of the label `zone`. `owner` (0: none) is left out, and its zone is
+ * treated as already used. */
+size_t roster_choose_replica_nodes(const struct node *n, uint64_t key, uint32_t owner,
+                                   uint32_t *ret, size_t want);
+/* Returns the number of nodes whose replicas count (roster_counts_replicas_on()). */
 size_t roster_size(const struct node *n);
-const char *roster_zone(const struct node *n, uint32_t id); /* "" for none */
+const char *roster_get_zone(const struct node *n, uint32_t id); /* "" for none */
 /* Returns a number above 0 that changes whenever the results of the functions above may change, and
  * when a member has a new disk. */
 uint64_t roster_version(const struct node *n);
@@ -40,7 +40,7 @@ uint64_t roster_version(const struct node *n);
  * that agree on all of these get the same hash. */
 uint64_t roster_fingerprint(const struct node *n);
 /* The id of that node's data directory; 0: not known. */
-uint64_t roster_disk(const struct node *n, uint32_t id);
+uint64_t roster_get_disk_id(const struct node *n, uint32_t id);
 /* Returns a node's name, even if gossip has forgotten the node. Returns NULL for an unknown id. */
 const char *roster_name(const struct node *n, uint32_t id);
 
@@ -49,10 +49,10 @@ const char *roster_name(const struct node *n, uint32_t id);
 void roster_report(struct node *n, enum roster_item kind, uint64_t version, uint64_t lacking);
 /* Returns how many of this node's items lack replicas, or UINT64_MAX if they have not been counted
  * under the current version of the roster. */
-uint64_t roster_lacking(const struct node *n, enum roster_item kind);
+uint64_t roster_get_missing_replicas(const struct node *n, enum roster_item kind);
 /* The last figures from roster_report(): those of this node, and their sums over all live nodes. */
-void roster_lacking_here(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
-void roster_lacking_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
+void roster_count_missing_here(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
+void roster_count_missing_in_cluster(const struct node *n, uint64_t ret[ROSTER_ITEMS]);
 
 /* ---- nodes that are unreachable ---- */
 
@@ -64,14 +64,15 @@ struct roster_absent {
 };
 /* Iterates over the unreachable nodes that have a row. Start with *pos = 0. */
 bool roster_next_absent(const struct node *n, size_t *pos, struct roster_absent *ret);
-/* roster_unconfirmed() lists, as "a, b", the nodes that may lack a write which the shared table has
- * just confirmed: missing nodes whose replicas still count, and live nodes that were too slow to
- * confirm. The list ends with "..." if more do not fit, and is "" if there are none. */
+/* roster_list_unconfirmed_nodes() lists, as "a, b", the nodes that may lack a write which the
+ * shared table has just confirmed: missing nodes whose replicas still count, and live nodes that
+ * were too slow to confirm. The list ends with "..." if more do not fit, and is "" if there are
+ * none. */
 enum { ROSTER_UNCONFIRMED_CAP = 1024 };
-const char *roster_unconfirmed(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP]);
+const char *roster_list_unconfirmed_nodes(const struct node *n, char dst[ROSTER_UNCONFIRMED_CAP]);
 /* Returns the node's last capability row (rows.h), valid until the next event; empty if there is
  * none. */
-struct str roster_offer(const struct node *n, const char *name);
+struct str roster_get_capabilities(const struct node *n, const char *name);
 /* Deletes the row of an unreachable node. Responds with {} when the deletion is durable. */
 void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *arg);
 /* Has roster_set_state() set this node to ROSTER_DRAINING, a drain that outlasts restarts? */
@@ -87,8 +88,9 @@ enum roster_doubt {
     ROSTER_JOINS_OTHER_CLUSTER,
     ROSTER_DISK_OF_OTHER_CLUSTER,
 };
-enum roster_doubt roster_doubt(const struct node *n);
-const char *roster_doubt_text(enum roster_doubt doubt); /* a sentence that says what to do */
+enum roster_doubt roster_find_identity_problem(const struct node *n);
+const char *roster_describe_identity_problem(
+    enum roster_doubt doubt); /* a sentence that says what to do */
 /* May this node resume the runs in its store? False while they may belong to another node. That is
  * so when this node has a new name or address and may be a clone of another node (its twin), when
  * it has found such a twin, or when its data directory is from another cluster. */

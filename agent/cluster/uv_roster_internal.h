@@ -28,7 +28,7 @@ struct roster {
     struct roster_node *nodes[ROSTER_NODES_MAX]; /* ordered by id; this node is among them */
     size_t len;
     uint64_t version;
-    /* The nodes whose replicas count (roster_counts()). */
+    /* The nodes whose replicas count (roster_counts_replicas_on()). */
     uint32_t ids[ROSTER_NODES_MAX];
     uint16_t zones[ROSTER_NODES_MAX];
     struct roster_nodes counted;

@@ -20,13 +20,14 @@ enum {
     KEY_CAP = sizeof ROSTER_KEY_OFFER + RUN_NODE_CAP,
 };
 
-static struct str key_of(const char *prefix, const char *name, char dst[KEY_CAP])
+static struct str format_row_key(const char *prefix, const char *name, char dst[KEY_CAP])
 {
     (void)snprintf(dst, KEY_CAP, "%s%s", prefix, name);
     return str_of(dst);
 }
 
-static void put(struct node *n, struct str key, struct str value, table_done_fn *done)
+static void write_row_if_changed(struct node *n, struct str key, struct str value,
+                                 table_done_fn *done)
 {
     struct table_row_view row;
     struct err e = { .code = 0 };
@@ -48,13 +49,13 @@ static void put_row(struct node *n, const char *name, const struct roster_row *r
 
     roster_row_write(&out, row);
     if (buf_error(&out) == 0) {
-        put(n, key_of(ROSTER_KEY_NODE, name, key), buf_str(&out), done);
+        write_row_if_changed(n, format_row_key(ROSTER_KEY_NODE, name, key), buf_str(&out), done);
     }
 }
 
 /* Copies the capability row of the node `name` into the roster's "offer:" row, because the
  * capability row itself disappears together with its node. */
-static void put_offer(struct node *n, const char *name)
+static void write_capabilities(struct node *n, const char *name)
 {
     AUTO_BUF struct buf copy = BUF_INIT(table_type_info(TABLE_CAPABILITY)->value_max + 1);
     struct table_row_view row;
@@ -62,17 +63,17 @@ static void put_offer(struct node *n, const char *name)
 
     if (table_get(table_core(n->table), TABLE_CAPABILITY, str_of(name), STR(""), &row) &&
         buf_add(&copy, row.value.p, row.value.n) == 0) {
-        put(n, key_of(ROSTER_KEY_OFFER, name, key), buf_str(&copy), NULL);
+        write_row_if_changed(n, format_row_key(ROSTER_KEY_OFFER, name, key), buf_str(&copy), NULL);
     }
 }
 
-struct str roster_offer(const struct node *n, const char *name)
+struct str roster_get_capabilities(const struct node *n, const char *name)
 {
     struct table_row_view row = { .value = STR("") };
     char key[KEY_CAP];
 
     (void)table_get(table_core(n->table), TABLE_ROSTER, STR(""),
-                    key_of(ROSTER_KEY_OFFER, name, key), &row);
+                    format_row_key(ROSTER_KEY_OFFER, name, key), &row);
     return row.value;
 }
 
@@ -109,7 +110,7 @@ void roster_set_state(struct node *n, enum roster_state s)
 
 /* ---- the rows of other nodes ---- */
 
-static bool writes_for_others(const struct node *n)
+static bool should_write_for_absent_nodes(const struct node *n)
 {
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
@@ -127,9 +128,9 @@ int roster_remove_rows(struct node *n, const char *name, table_done_fn *done, vo
     char node[KEY_CAP];
 
     /* build this key first: removing the node's row frees `name` */
-    (void)key_of(ROSTER_KEY_NODE, name, node);
-    (void)table_remove(n->table, TABLE_ROSTER, key_of(ROSTER_KEY_OFFER, name, offer), NULL, NULL,
-                       NULL);
+    (void)format_row_key(ROSTER_KEY_NODE, name, node);
+    (void)table_remove(n->table, TABLE_ROSTER, format_row_key(ROSTER_KEY_OFFER, name, offer), NULL,
+                       NULL, NULL);
     return table_remove(n->table, TABLE_ROSTER, str_of(node), done, arg, e);
 }
 
@@ -156,11 +157,11 @@ void roster_remove(struct node *n, struct str name, answer_text_fn *fn, void *ar
     }
 }
 
-static bool nothing_lacks(const struct node *n)
+static bool are_replicas_complete(const struct node *n)
 {
     uint64_t lacking[ROSTER_ITEMS];
 
-    roster_lacking_in_cluster(n, lacking);
+    roster_count_missing_in_cluster(n, lacking);
     return lacking[ROSTER_RUNS] == 0 && lacking[ROSTER_IMAGES] == 0;
 }
 
@@ -188,7 +189,7 @@ static void write_for_absent(struct node *n, const struct roster_node *node)
     if (row.dropped_us == 0) {
         row.dropped_us = now_us;
     } else if (row.repaired_us == 0 && (now_us - row.dropped_us) / 1000 > COUNT_MS &&
-               nothing_lacks(n)) {
+               are_replicas_complete(n)) {
         row.repaired_us = now_us;
     }
     put_row(n, node->name, &row, NULL);
@@ -203,9 +204,9 @@ void roster_write_tick(struct node *n)
         return;
     }
     r->written_ms = now;
-    put_offer(n, r->self->name);
+    write_capabilities(n, r->self->name);
     put_row(n, r->self->name, &r->self->row, NULL);
-    if (!writes_for_others(n)) {
+    if (!should_write_for_absent_nodes(n)) {
         return;
     }
     for (size_t i = r->len; i-- > 0;) { /* backwards, because a removal shifts the later nodes */

@@ -94,7 +94,7 @@ static bool is_ascii_text(struct str s)
 /* Gets a secret, and converts it to plain text if it has a byte-order mark or is UTF-16. The
  * converted text is used only if it is ASCII, because a binary key may happen to begin like a
  * byte-order mark. */
-int cluster_secret_text(struct node *n, struct str name, struct buf *out, struct err *e)
+int cluster_get_secret_text(struct node *n, struct str name, struct buf *out, struct err *e)
 {
     AUTO_WIPED struct buf text = BUF_INIT(2 * CLUSTER_SECRET_MAX);
     const size_t from = out->len;
@@ -110,7 +110,7 @@ int cluster_secret_text(struct node *n, struct str name, struct buf *out, struct
     return rc;
 }
 
-int cluster_secret_key_of(const struct node *n, struct str name, struct str sealed)
+int cluster_find_secret_key(const struct node *n, struct str name, struct str sealed)
 {
     AUTO_BUF struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
     const int key = seal_keys_open(&n->cluster->secrets_keys, name, sealed, &plain);
@@ -119,12 +119,12 @@ int cluster_secret_key_of(const struct node *n, struct str name, struct str seal
     return key;
 }
 
-bool cluster_secret_opens(const struct node *n, struct str name, struct str sealed)
+bool cluster_can_decrypt_secret(const struct node *n, struct str name, struct str sealed)
 {
-    return cluster_secret_key_of(n, name, sealed) >= 0;
+    return cluster_find_secret_key(n, name, sealed) >= 0;
 }
 
-static int seal(const struct node *n, struct str name, struct str value, struct buf *out)
+static int seal_secret(const struct node *n, struct str name, struct str value, struct buf *out)
 {
     uint8_t nonce[SEAL_NONCE_BYTES];
 
@@ -139,19 +139,19 @@ size_t cluster_secrets_count_old(const struct node *n)
     size_t len = 0;
 
     while (table_next(table_core(n->table), &walk, &row)) {
-        len += cluster_secret_key_of(n, row.key, row.value) > 0 ? 1 : 0;
+        len += cluster_find_secret_key(n, row.key, row.value) > 0 ? 1 : 0;
     }
     return len;
 }
 
-static void reseal(struct node *n, struct str name)
+static void reseal_secret(struct node *n, struct str name)
 {
     AUTO_BUF struct buf plain = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
     AUTO_BUF struct buf sealed = BUF_INIT(CLUSTER_SECRET_MAX + SEAL_OVERHEAD);
     struct err e = { .code = 0 };
 
     if (cluster_secret_get(n, name, &plain, &e) == 0 &&
-        seal(n, name, buf_str(&plain), &sealed) == 0 &&
+        seal_secret(n, name, buf_str(&plain), &sealed) == 0 &&
         table_rewrite(n->table, TABLE_SECRET, name, buf_str(&sealed), &e) != 0 &&
         base_may_warn(n)) {
         log_warn("secret '%.*s' stays sealed with an old key: %s", STR_ARG(name), err_text(&e));
@@ -166,17 +166,17 @@ void cluster_secrets_reseal(struct node *n)
     struct table_row_view row;
 
     for (size_t len = 0; len < RESEAL_MAX && table_next(table_core(n->table), &walk, &row);) {
-        if (cluster_secret_key_of(n, row.key, row.value) > 0) {
+        if (cluster_find_secret_key(n, row.key, row.value) > 0) {
             (void)buf_addf(&names, "%s%.*s", len++ != 0 ? "\n" : "", STR_ARG(row.key));
         }
     }
     for (struct str rest = buf_str(&names), name; rest.n != 0 && str_split(&rest, '\n', &name);) {
-        reseal(n, name);
+        reseal_secret(n, name);
     }
 }
 
 /* Returns an upper bound for the total size of the job's secrets after decryption. */
-static size_t sealed_size(struct node *n, const struct job *job)
+static size_t sum_sealed_sizes(struct node *n, const struct job *job)
 {
     size_t sum = 1;
 
@@ -191,7 +191,7 @@ static size_t sealed_size(struct node *n, const struct job *job)
     return sum;
 }
 
-uint64_t cluster_secrets_stamp(struct node *n, const struct job *job)
+uint64_t cluster_hash_job_secrets(struct node *n, const struct job *job)
 {
     uint64_t stamp = 0;
 
@@ -225,8 +225,9 @@ static int make_variable(struct str name, struct str *bytes, struct buf *texts, 
                          STR_ARG(name));
 }
 
-int cluster_secrets_of(struct node *n, const struct job *job, const struct sandbox_secret *more,
-                       size_t more_len, struct buf *out, struct err *e)
+int cluster_collect_job_secrets(struct node *n, const struct job *job,
+                                const struct sandbox_secret *more, size_t more_len, struct buf *out,
+                                struct err *e)
 {
     AUTO_BUF struct buf plain =
         BUF_INIT(3 * JOB_SECRETS_MAX * (CLUSTER_SECRET_MAX + SEAL_OVERHEAD));
@@ -246,7 +247,7 @@ int cluster_secrets_of(struct node *n, const struct job *job, const struct sandb
     }
     /* Reserve the final size now: a buffer that grows leaves unwiped copies of the secrets behind.
      */
-    size_t room = sealed_size(n, job);
+    size_t room = sum_sealed_sizes(n, job);
     /* converting UTF-16 to UTF-8 grows a text by at most half */
     const size_t recoded = room * 3 / 2;
     if (buf_reserve(&plain, room + recoded) == NULL ||
@@ -294,7 +295,7 @@ struct secret_write {
     bool ours_only;
 };
 
-static void on_secret(void *arg, int status)
+static void on_secret_written(void *arg, int status)
 {
     struct secret_write *x = arg;
     struct query *q = x->query;
@@ -323,9 +324,9 @@ void cluster_secret_put(struct node *n, struct str name, struct str value, answe
     x->query = q;
     x->ours_only = n->settings.secrets.key_file[0] == '\0' && !n->settings.cluster.managed &&
                    !list_empty(&n->cluster->members);
-    int rc = seal(n, name, value, &sealed);
+    int rc = seal_secret(n, name, value, &sealed);
     if (rc == 0) {
-        rc = table_write(n->table, TABLE_SECRET, name, buf_str(&sealed), on_secret, x, &e);
+        rc = table_write(n->table, TABLE_SECRET, name, buf_str(&sealed), on_secret_written, x, &e);
     }
     if (rc != 0) {
         mem_free(x);
@@ -345,7 +346,7 @@ void cluster_secret_delete(struct node *n, struct str name, answer_text_fn *fn, 
     struct err e = { 0 };
 
     x->query = q;
-    int rc = table_remove(n->table, TABLE_SECRET, name, on_secret, x, &e);
+    int rc = table_remove(n->table, TABLE_SECRET, name, on_secret_written, x, &e);
     if (rc != 0) {
         mem_free(x);
         if (rc == -ENOENT) {

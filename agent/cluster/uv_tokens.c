@@ -5,7 +5,8 @@
 #include "common/log.h"
 #include "common/token.h"
 
-static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_token_row(void *arg, const struct table_row_view *row,
+                         const struct table_row_view *old)
 {
     struct node *n = arg;
     const char *what = row == NULL ? "is revoked" : old == NULL ? "is known here" : "has changed";
@@ -91,5 +92,5 @@ void cluster_token_watch(struct node *n, void (*changed)(void *arg), void *arg)
 
 int cluster_tokens_start(struct node *n)
 {
-    return table_watch(n->table, &n->scope, TABLE_TOKEN, row_came, n);
+    return table_watch(n->table, &n->scope, TABLE_TOKEN, on_token_row, n);
 }

@@ -319,7 +319,7 @@ static int secrets_issue(struct daemon *d, struct daemon_secrets *ret, struct er
         (void)gossip_addr_format(&self.addr, address);
     }
     int rc = d->node == NULL ? sys_keyring_read(d->settings.node.data_dir, &stored, e) : 0;
-    const struct keyring_file *keys = d->node != NULL ? cluster_keyring(d->node) : &stored;
+    const struct keyring_file *keys = d->node != NULL ? cluster_get_keyring(d->node) : &stored;
     rc = rc == 0 ? daemon_secrets_issue(&keys->ring, &d->settings, address, ret, e) : rc;
     d->issued_us = rc == 0 ? sys_wall_us() : d->issued_us;
     mem_wipe(&stored, sizeof(stored));
@@ -614,7 +614,7 @@ static void to_member(void *arg, struct str peer, struct str bytes, bool reliabl
  * of the members recorded in it are added to those to join. */
 static void gossip_settings(const struct daemon *d, struct settings_gossip *ret)
 {
-    const struct keyring_file *keys = cluster_keyring(d->node);
+    const struct keyring_file *keys = cluster_get_keyring(d->node);
 
     *ret = d->settings.gossip;
     for (size_t i = 0; keys != NULL && i < keys->peers_len; i++) {

@@ -48,7 +48,7 @@ void capacity_set(struct capacity *r, const struct facts_size *size, const struc
     if (r->facts_len != 0) {
         memcpy(r->facts, facts, r->facts_len * sizeof r->facts[0]);
     }
-    facts_class_of(r->facts, r->facts_len, &r->class_of);
+    facts_read_class(r->facts, r->facts_len, &r->class_of);
 }
 
 uint64_t capacity_reserve_of(const struct run_limits *l)
@@ -304,7 +304,7 @@ void capacity_load_of(const struct capacity *r, uint64_t now_ms, struct capacity
 {
     const struct route_candidate self = capacity_candidate_for(r, NULL, NULL);
     const unsigned used = self.slots - self.slots_free;
-    const unsigned slots = facts_slots(&r->size, used, self.cpu_held_milli);
+    const unsigned slots = facts_count_slots(&r->size, used, self.cpu_held_milli);
     const bool wanted = is_wanted(r, now_ms);
     const unsigned slots_free = wanted ? 0 : self.slots_free;
     const unsigned with_cpu = wanted ? 0 : slots - used;
@@ -329,7 +329,7 @@ const struct facts_size *capacity_size_of(const struct capacity *r)
 
 unsigned capacity_slots(const struct capacity *r)
 {
-    return facts_slots(&r->size, r->slots_used, capacity_cpu_held(r));
+    return facts_count_slots(&r->size, r->slots_used, capacity_cpu_held(r));
 }
 
 uint32_t capacity_cpu_held(const struct capacity *r)

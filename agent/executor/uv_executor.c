@@ -133,7 +133,7 @@ static void publish_capabilities(struct node *n, const struct facts_size *size)
     row_capability_write(&out, c);
     mem_free(c);
     if (buf_error(&out) == 0) {
-        cluster_write(n, TABLE_CAPABILITY, STR(""), buf_str(&out));
+        cluster_write_row(n, TABLE_CAPABILITY, STR(""), buf_str(&out));
     }
 }
 

@@ -303,8 +303,8 @@ void executor_progress_tick(struct node *n);
 
 /* -- uv_tasks.c -- */
 
-/* Appends the job's secrets to out, as cluster_secrets_of() does, plus an IronWorker task's config
- * and decrypted payload. */
+/* Appends the job's secrets to out, as cluster_collect_job_secrets() does, plus an IronWorker
+ * task's config and decrypted payload. */
 int attempt_secrets(struct attempt *a, struct buf *out, struct err *e);
 
 /* -- uv_sockets.c -- */

@@ -71,7 +71,7 @@ void learn_savings(const struct node *n, struct route_savings *ret)
         const struct member *m = member_find(n, row.owner);
         bool lives = m != NULL ? m->alive : str_eqs(row.owner, n->settings.node.name);
         if (lives && row_capability_parse(row.value, c, NULL) == 0) {
-            route_fleet_add(&fleet, c->class_id, facts_slots(&c->size, 0, 0));
+            route_fleet_add(&fleet, c->class_id, facts_count_slots(&c->size, 0, 0));
             row_capability_release(c);
         }
     }

@@ -21,7 +21,7 @@ static int decrypt(struct attempt *a, const char *prefix, struct buf *plain, str
     AUTO_BODY struct body payload = { .form = BODY_NONE };
 
     (void)snprintf(name, sizeof name, "%s" KEY_SECRET, prefix);
-    int rc = cluster_secret_text(n, str_of(name), &key, e);
+    int rc = cluster_get_secret_text(n, str_of(name), &key, e);
     if (rc != 0) {
         return rc == -ENOENT ? 0 : rc;
     }
@@ -62,5 +62,5 @@ int attempt_secrets(struct attempt *a, struct buf *out, struct err *e)
     if (a->decrypted) {
         more[len++] = (struct sandbox_secret){ STR(JOB_IRON_PAYLOAD_FILE), buf_str(&plain), 0 };
     }
-    return rc != 0 ? rc : cluster_secrets_of(a->node, job, more, len, out, e);
+    return rc != 0 ? rc : cluster_collect_job_secrets(a->node, job, more, len, out, e);
 }

@@ -198,7 +198,7 @@ static bool pass_progress(struct iron_call *c, struct str node)
     char target[IRON_TARGET_MAX];
     struct http_target to;
 
-    if ((hop.p != NULL && !str_eqs(hop, "1")) || !peer_target(c->node, node, &to) ||
+    if ((hop.p != NULL && !str_eqs(hop, "1")) || !peer_find_target(c->node, node, &to) ||
         str_copy(target, sizeof target, c->head->path) != 0) {
         return false;
     }
@@ -208,7 +208,7 @@ static bool pass_progress(struct iron_call *c, struct str node)
     json_w_end(&c->w);
     buf_reset(&c->text);
     c->then = progress_passed;
-    c->up = http_call_new(peer_streams(c->node), &to, "POST", target, 64 * 1024, &events);
+    c->up = http_call_new(peer_get_stream_client(c->node), &to, "POST", target, 64 * 1024, &events);
     if (c->up == NULL) {
         return false;
     }

@@ -257,7 +257,7 @@ static int secret_restore(const struct restoring *x, struct err *e)
         return err_say(e, -EINVAL, "value: must be a sealed secret in base64");
     }
     const struct str sealed = { bytes, len };
-    if (!cluster_secret_opens(x->query->node, x->name, sealed)) {
+    if (!cluster_can_decrypt_secret(x->query->node, x->name, sealed)) {
         return err_say(e, -EINVAL,
                        "value: was sealed with another key than this cluster's; name the old "
                        "key's file (agent restore --secrets-key FILE)");
@@ -460,9 +460,9 @@ void node_backup_page(struct node *n, const struct node_backup_kind *kind, const
     }
     /* A node that has not joined its cluster refuses: its backup would look complete, but be empty.
      */
-    if (roster_doubt(n) >= ROSTER_NOT_JOINED) {
+    if (roster_find_identity_problem(n) >= ROSTER_NOT_JOINED) {
         query_refuse(q, ANSWER_STARTING, "ask another node: %s",
-                     roster_doubt_text(roster_doubt(n)));
+                     roster_describe_identity_problem(roster_find_identity_problem(n)));
         return;
     }
     names_find(n, kind, &names);

@@ -160,7 +160,7 @@ static void begin(void *arg)
     struct job_lock *x = arg;
     uint32_t order[ORDER_MAX];
     const size_t len =
-        roster_replicas(x->node, rendezvous_key(str_of(x->job)), 0, order, ORDER_MAX);
+        roster_choose_replica_nodes(x->node, rendezvous_key(str_of(x->job)), 0, order, ORDER_MAX);
 
     for (size_t i = 0; i < len && x->candidates_len < CANDIDATES_MAX; i++) {
         if (can_grant(x->node, order[i])) {

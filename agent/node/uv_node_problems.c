@@ -116,13 +116,13 @@ static void report_doubt(struct node *n, const struct problem_sink *sink)
         [ROSTER_JOINS_OTHER_CLUSTER] = PROBLEM_NODE_OTHER_CLUSTER,
         [ROSTER_DISK_OF_OTHER_CLUSTER] = PROBLEM_NODE_OTHER_CLUSTER,
     };
-    const enum roster_doubt doubt = roster_doubt(n);
+    const enum roster_doubt doubt = roster_find_identity_problem(n);
     const char *name = n->settings.node.name;
     const int64_t started_us = convert_loop_time(n, n->started_ms);
 
     if (doubt != ROSTER_NO_DOUBT) {
         problem_report(sink, make_node_problem(codes[doubt], name, started_us), "%s: %s", name,
-                       roster_doubt_text(doubt));
+                       roster_describe_identity_problem(doubt));
     } else if (!n->ready || n->loading) {
         const struct problem p = { PROBLEM_LIST_INCOMPLETE, .part = STR("starting"),
                                    .at_us = started_us };
@@ -241,7 +241,7 @@ static void report_published_warnings(struct node *n, const struct problem_sink 
 /* This node's row "keyring" is written at each step of a rotation, and at each start. */
 static void report_rotation(struct node *n, const struct problem_sink *sink)
 {
-    const struct keyring_file *keys = cluster_keyring(n);
+    const struct keyring_file *keys = cluster_get_keyring(n);
     struct table_row_view row;
     struct str first = STR("secrets to be sealed again");
 

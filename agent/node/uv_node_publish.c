@@ -94,7 +94,7 @@ static void on_failures(void *arg, int status, struct job_store_found *found)
     }
     row_failures_write(&out, found->runs, found->n);
     if (buf_error(&out) == 0) {
-        cluster_write(n, TABLE_RUNS, STR(ROW_FAILURES), buf_str(&out));
+        cluster_write_row(n, TABLE_RUNS, STR(ROW_FAILURES), buf_str(&out));
     }
 }
 
@@ -165,7 +165,7 @@ static size_t report_jobs(struct node *n, const struct job_store_job_stats *jobs
     jobs_forget(n, jobs, reported); /* remove old rows first, to free their space */
     for (size_t i = 0; i < reported; i++) {
         job_row(&jobs[i], key, &value);
-        cluster_write(n, TABLE_RUNS, str_of(key), buf_str(&value));
+        cluster_write_row(n, TABLE_RUNS, str_of(key), buf_str(&value));
     }
     return reported;
 }
@@ -208,12 +208,12 @@ static void on_stats(void *arg, int status, const struct job_store_stats *stats,
     t->lacks_nat = n->status->lacks_nat;
     node_published_set_store(t, stats);
     node_published_set_images(t, n);
-    roster_lacking_here(n, t->lacking);
+    roster_count_missing_here(n, t->lacking);
     load_read(t->load_centi);
     t->jobs_left_out = (unsigned)(jobs_len - report_jobs(n, jobs, jobs_len));
     row_published_write(&out, t);
     if (buf_error(&out) == 0) {
-        cluster_write(n, TABLE_RUNS, STR(""), buf_str(&out));
+        cluster_write_row(n, TABLE_RUNS, STR(""), buf_str(&out));
     }
     report_failures(n, stats);
 }
@@ -239,7 +239,7 @@ void node_published_tick(struct node *n)
         n->status->lacks_nat = node_lacks_nat(n);
     }
     job_store_counters(n->store, &store);
-    roster_lacking_here(n, lacking);
+    roster_count_missing_here(n, lacking);
     if (memcmp(lacking, n->status->row.lacking, sizeof lacking) == 0 &&
         n->status->commits == store.commits && n->status->images_stamp == supply_stamp(n) &&
         n->status->row.warnings == node_warnings(n) &&
@@ -426,8 +426,8 @@ static void show(struct node *n, struct json_w *w, const struct member *p, const
         json_kv_u64(w, "memory_bytes", m->is->size.memory_bytes);
         const bool loaded = m->has_load && p->alive;
         json_kv_u64(w, "slots",
-                    facts_slots(&m->is->size, loaded ? m->load.active : 0,
-                                loaded ? m->load.cpu.held_milli : 0));
+                    facts_count_slots(&m->is->size, loaded ? m->load.active : 0,
+                                      loaded ? m->load.cpu.held_milli : 0));
         json_kv_u64(w, "slots_max", m->is->size.slots);
     }
     if (m->has_load && p->alive) {
@@ -523,7 +523,7 @@ void node_absent_status(struct node *n, const struct roster_absent *absent, stru
     struct json_w w;
 
     (void)str_copy(p.name, sizeof p.name, str_of(absent->name));
-    if (row_capability_parse(roster_offer(n, absent->name), m.is, NULL) != 0) {
+    if (row_capability_parse(roster_get_capabilities(n, absent->name), m.is, NULL) != 0) {
         m.is = mem_free(m.is);
     }
     json_w_begin(&w, out);

@@ -120,7 +120,7 @@ unsigned node_warnings(const struct node *n)
                                                            : 0;
 
     bits |= n->settings.auth.insecure ? ROW_WARN_INSECURE : 0;
-    bits |= cluster_has_twin(n) ? ROW_WARN_NAME : 0;
+    bits |= cluster_has_duplicate_name(n) ? ROW_WARN_NAME : 0;
     bits |= executor_hello(n)->shared_ids ? ROW_WARN_SHARED_IDS : 0;
     bits |= triggers_sensors_have_outage(n) ? ROW_WARN_BROKER : 0;
     bits |= cluster_has_outdated(n) ? ROW_WARN_OUTDATED : 0;
@@ -132,14 +132,14 @@ unsigned node_warnings(const struct node *n)
 
 static void warnings_write(struct node *n, struct json_w *w)
 {
-    const enum roster_doubt doubt = roster_doubt(n);
+    const enum roster_doubt doubt = roster_find_identity_problem(n);
     const bool is_early = loop_now_ms(n->loop) - n->started_ms < JOIN_WAIT_LIMIT_MS;
 
     json_kv_arr(w, "warnings");
     row_warnings_write(w, node_warnings(n));
     cluster_mismatch_members_write(n, w);
     if (doubt != ROSTER_NO_DOUBT && !(doubt == ROSTER_NOT_JOINED && is_early)) {
-        json_w_cstr(w, roster_doubt_text(doubt));
+        json_w_cstr(w, roster_describe_identity_problem(doubt));
     }
     json_w_end(w);
 }

@@ -164,7 +164,7 @@ static void facts_take(struct runs_core_peer *to, const struct runs_peer *from)
     to->facts_text = text;
     to->p.size = from->size;
     to->p.id = from->id;
-    facts_class_of(facts, n, &to->class_of);
+    facts_read_class(facts, n, &to->class_of);
 }
 
 static int hash_order(const void *a, const void *b)

@@ -191,7 +191,7 @@ void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct
 
 size_t runs_claim_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
 {
-    return roster_replicas(n, rendezvous_key(key), 0, ret, RUNS_ARBITERS);
+    return roster_choose_replica_nodes(n, rendezvous_key(key), 0, ret, RUNS_ARBITERS);
 }
 
 static bool answers(const struct node *n, uint32_t id)
@@ -208,7 +208,7 @@ static size_t voters_of(const struct node *n, struct str key, uint32_t ret[RUNS_
 
     for (size_t seen = 0, want = RUNS_ARBITERS; len < RUNS_QUORUM && seen < roster_size(n);
          want *= 4) {
-        const size_t have = roster_replicas(n, rendezvous_key(key), 0, order, want);
+        const size_t have = roster_choose_replica_nodes(n, rendezvous_key(key), 0, order, want);
         for (; seen < have && (seen < RUNS_ARBITERS || len < RUNS_QUORUM); seen++) {
             if (answers(n, order[seen])) {
                 CODE_PROBE_IF(claim_at_stand_in, seen >= RUNS_ARBITERS);
@@ -240,7 +240,7 @@ static bool awaits_members(struct node *n, struct str key)
     bool agrees = false;
 
     if (fitness_has_searched(n) || (is_alone(n) && !roster_next_absent(n, &pos, &absent) &&
-                                    roster_doubt(n) == ROSTER_NO_DOUBT)) {
+                                    roster_find_identity_problem(n) == ROSTER_NO_DOUBT)) {
         return false;
     }
     LIST_EACH (l, member_list(n)) {

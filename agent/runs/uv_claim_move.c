@@ -321,8 +321,8 @@ void runs_claims_tick(struct node *n)
         c->walk->node = n;
         read_page(c->walk, STR(""));
     }
-    cluster_write(n, TABLE_RUNS, STR(ROW_KEY),
-                  runs_claims_are_placed(n) ? fingerprint_text(c, text) : STR("moving"));
+    cluster_write_row(n, TABLE_RUNS, STR(ROW_KEY),
+                      runs_claims_are_placed(n) ? fingerprint_text(c, text) : STR("moving"));
 }
 
 void runs_claims_member_came(struct node *n)

@@ -229,12 +229,12 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
     struct sys_space space;
     struct answer_error e = { .code = ANSWER_OK };
     const size_t waiting = job_core_queue_len(queue_of(n));
-    const enum roster_doubt doubt = roster_doubt(n);
+    const enum roster_doubt doubt = roster_find_identity_problem(n);
 
     if (doubt > ROSTER_NOT_JOINED) {
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_DRAIN_S;
-        (void)snprintf(e.detail, sizeof e.detail, "%s", roster_doubt_text(doubt));
+        (void)snprintf(e.detail, sizeof e.detail, "%s", roster_describe_identity_problem(doubt));
     } else if (!n->ready) {
         e.code = ANSWER_STARTING;
         e.retry_after_s = RETRY_AFTER_S;

@@ -43,7 +43,7 @@ const struct member *runs_holders_next(const struct node *n, struct runs_holders
         if (m != NULL) {
             return m;
         }
-        if (node != n->id32 && roster_state_of(n, node) != ROSTER_REMOVED) {
+        if (node != n->id32 && roster_get_state(n, node) != ROSTER_REMOVED) {
             h->awaited = h->missing++ == 0 ? node : 0;
         }
     }

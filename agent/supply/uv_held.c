@@ -179,7 +179,7 @@ void supply_held_publish(struct node *n, uint64_t *hashes, size_t len)
         if (buf_error(&value) != 0) {
             base_out_of_memory("the list of images");
         }
-        cluster_write(n, TABLE_HELD, row_key(key, row), buf_str(&value));
+        cluster_write_row(n, TABLE_HELD, row_key(key, row), buf_str(&value));
     }
 }
 

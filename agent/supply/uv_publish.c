@@ -50,7 +50,7 @@ static void publish_ready(struct node *n)
         }
     }
     row_ready_write(&out, images, len, READY_MAX);
-    cluster_write(n, TABLE_IMAGE, STR(""), buf_str(&out));
+    cluster_write_row(n, TABLE_IMAGE, STR(""), buf_str(&out));
 }
 
 /* Builds the row key "repository:tag" for an image in the store's list. Returns false if the image
@@ -143,7 +143,7 @@ static void row_write(struct node *n, const struct published_tag *x,
         t.programs = *programs;
     }
     row_tag_write(&out, &t);
-    cluster_write(n, TABLE_IMAGE, str_of(x->tag.key), buf_str(&out));
+    cluster_write_row(n, TABLE_IMAGE, str_of(x->tag.key), buf_str(&out));
 }
 
 static void unread_drop(struct supply_published *reported, struct published_tag *x)

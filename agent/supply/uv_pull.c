@@ -12,7 +12,8 @@
 
 int supply_pull_start(struct node *n, struct err *e)
 {
-    return image_fetcher_new(n->loop, n->images, peer_streams(n), NULL, &n->supply->fetcher, e);
+    return image_fetcher_new(n->loop, n->images, peer_get_stream_client(n), NULL,
+                             &n->supply->fetcher, e);
 }
 
 /* Does the member `owner` report in the shared table that it has the image d? */
@@ -66,7 +67,7 @@ static void source_add(const struct node *n, struct sources *s, const struct mem
     struct http_target to;
 
     if (s->n < IMAGE_SOURCES_MAX && p->alive && !p->hidden &&
-        peer_target(n, str_of(p->name), &to)) {
+        peer_find_target(n, str_of(p->name), &to)) {
         s->v[s->n++] =
             (struct image_source){ .target = to, .headers = &s->identity, .headers_len = 1 };
     }

@@ -59,8 +59,8 @@ struct walk {
 
 /* ---- collecting the images that need replicas ---- */
 
-/* Hashes an image's digest to the number from which roster_replicas() picks the nodes that store
- * the image. */
+/* Hashes an image's digest to the number from which roster_choose_replica_nodes() picks the nodes
+ * that store the image. */
 static uint64_t place_of(const struct digest *d)
 {
     return rendezvous_key((struct str){ (const char *)d->b, 16 });
@@ -132,7 +132,7 @@ struct replica_nodes {
 
 static struct replica_nodes holders_find(const struct node *n, const struct item *x)
 {
-    const bool self = x->here && roster_counts(n, n->id32);
+    const bool self = x->here && roster_counts_replicas_on(n, n->id32);
     struct replica_nodes h = { .live = self, .first = self ? n->id32 : 0 };
 
     LIST_EACH (pos, member_list(n)) {
@@ -142,8 +142,8 @@ static struct replica_nodes holders_find(const struct node *n, const struct item
             continue;
         }
         h.source = live ? m : h.source;
-        h.at_leaving = h.at_leaving || (live && !roster_counts(n, m->id));
-        if (roster_counts(n, m->id)) {
+        h.at_leaving = h.at_leaving || (live && !roster_counts_replicas_on(n, m->id));
+        if (roster_counts_replicas_on(n, m->id)) {
             h.live += live;
             h.first = live && (h.first == 0 || m->id < h.first) ? m->id : h.first;
         }
@@ -162,8 +162,8 @@ static struct verdict judge(const struct node *n, const struct item *x,
 {
     const size_t wanted = n->settings.store.replicas;
     uint32_t ids[REPLICAS_MAX];
-    const size_t len =
-        roster_replicas(n, x->id.place, 0, ids, wanted < REPLICAS_MAX ? wanted : REPLICAS_MAX);
+    const size_t len = roster_choose_replica_nodes(n, x->id.place, 0, ids,
+                                                   wanted < REPLICAS_MAX ? wanted : REPLICAS_MAX);
     struct verdict v = { .lacks = h->live == 0 };
     bool live_before = false;
 
@@ -196,7 +196,7 @@ static bool counts_here(const struct node *n, const struct item *x, const struct
     if (!x->here) {
         return v->is_first && h->source == NULL && x->ref.tag[0] != '\0' && !x->can_be_pulled;
     }
-    if (!roster_counts(n, n->id32)) {
+    if (!roster_counts_replicas_on(n, n->id32)) {
         return x->can_be_pulled ? h->live == 0 : v->lacks;
     }
     return v->lacks && h->first == n->id32 && !x->can_be_pulled;
@@ -326,7 +326,8 @@ void supply_replicas_tick(struct node *n)
     }
     /* Report how many images lack replicas. A leaving node reports version 0 while that count may
      * predate the last push, so that it does not finish leaving too early. */
-    const bool outdated = (!current || n->supply->replicas_due) && !roster_counts(n, n->id32);
+    const bool outdated =
+        (!current || n->supply->replicas_due) && !roster_counts_replicas_on(n, n->id32);
     roster_report(n, ROSTER_IMAGES, outdated ? 0 : r->version, r->lacking);
     supply_repair_tick(n);
 }

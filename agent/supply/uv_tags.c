@@ -269,7 +269,7 @@ static void on_confirmed(void *arg, int status)
     const struct confirming *x = arg;
     char missing[ROSTER_UNCONFIRMED_CAP];
 
-    x->done(x->arg, roster_unconfirmed(x->node, missing));
+    x->done(x->arg, roster_list_unconfirmed_nodes(x->node, missing));
 }
 
 static void on_not_confirmed(void *arg)

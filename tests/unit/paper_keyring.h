@@ -4,12 +4,12 @@
 
 #include "agent/cluster/uv_keyring.h"
 
-const struct keyring_file *cluster_keyring(const struct node *n)
+const struct keyring_file *cluster_get_keyring(const struct node *n)
 {
     return NULL;
 }
 
-int cluster_keyring_hand_out(const struct node *n, struct buf *out)
+int cluster_keyring_export(const struct node *n, struct buf *out)
 {
     fail();
     return -EINVAL;

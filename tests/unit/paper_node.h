@@ -891,20 +891,20 @@ bool runs_entry_node(struct node *node, struct ulid id, char dst[RUN_NODE_CAP])
     return n->foreign;
 }
 
-bool peer_target(const struct node *node, struct str name, struct http_target *ret)
+bool peer_find_target(const struct node *node, struct str name, struct http_target *ret)
 {
     struct paper *n = paper_of(node);
     *ret = (struct http_target){ .host = "127.0.0.1", .port = n->peer_port };
     return str_eqs(name, "other") && n->peer_port != 0;
 }
 
-struct http_client *peer_streams(struct node *node)
+struct http_client *peer_get_stream_client(struct node *node)
 {
     struct paper *n = paper_of(node);
     return n->http;
 }
 
-void peer_identify(const struct node *node, struct http_call *call)
+void peer_add_node_header(const struct node *node, struct http_call *call)
 {
     http_call_header(call, "Agent-Node", "other");
 }

@@ -6,7 +6,7 @@
 
 static enum roster_state paper_roster_state;
 
-enum roster_state roster_state_of(const struct node *node, uint32_t id)
+enum roster_state roster_get_state(const struct node *node, uint32_t id)
 {
     return paper_roster_state;
 }
@@ -21,12 +21,12 @@ bool roster_keeps_drain(const struct node *node)
     return paper_roster_state == ROSTER_DRAINING;
 }
 
-enum roster_doubt roster_doubt(const struct node *node)
+enum roster_doubt roster_find_identity_problem(const struct node *node)
 {
     return ROSTER_NO_DOUBT;
 }
 
-const char *roster_doubt_text(enum roster_doubt doubt)
+const char *roster_describe_identity_problem(enum roster_doubt doubt)
 {
     return "";
 }
@@ -36,7 +36,7 @@ bool roster_next_absent(const struct node *node, size_t *pos, struct roster_abse
     return false;
 }
 
-const char *roster_unconfirmed(const struct node *node, char dst[ROSTER_UNCONFIRMED_CAP])
+const char *roster_list_unconfirmed_nodes(const struct node *node, char dst[ROSTER_UNCONFIRMED_CAP])
 {
     dst[0] = '\0';
     return dst;

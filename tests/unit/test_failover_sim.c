@@ -410,8 +410,8 @@ SCENARIO(a_real_end_replaces_the_false_loss_that_its_owner_has_on_a_new_disk)
     SCRIPT_AWAIT(script_record(0, id).state == RUN_LOST);
     script_power_off(1);
     virtual_hosts[0].group = 0;
-    SCRIPT_AWAIT(roster_disk(virtual_hosts[2].node, virtual_hosts[0].node->id32) ==
-                 roster_disk(virtual_hosts[0].node, virtual_hosts[0].node->id32));
+    SCRIPT_AWAIT(roster_get_disk_id(virtual_hosts[2].node, virtual_hosts[0].node->id32) ==
+                 roster_get_disk_id(virtual_hosts[0].node, virtual_hosts[0].node->id32));
 
     await_leave(2);
     assert_true(script_owns_run(0, id));

@@ -81,7 +81,7 @@ SCENARIO(dead_members_that_gossip_has_not_suspected_yet_make_no_node_unreachable
     for (size_t host = 1; host < SCRIPT_HOSTS; host++) {
         script_power_off(host);
         struct virtual_host *was = virtual_be(&virtual_hosts[0]);
-        cluster_doubt_reach(virtual_hosts[0].node, virtual_hosts[host].name);
+        cluster_suspect_unreachable(virtual_hosts[0].node, virtual_hosts[host].name);
         (void)virtual_be(was);
     }
     for (unsigned second = 0; second < 40; second++) {
@@ -173,12 +173,12 @@ SCENARIO(a_refused_member_returns_although_dead_members_had_all_probes)
         struct member m = { .alive = true, .hidden = true, .is_cut_off = true };
         (void)snprintf(m.name, sizeof m.name, "dead%u", i);
         member_set(n, &m);
-        cluster_doubt_reach(n, m.name);
+        cluster_suspect_unreachable(n, m.name);
         m.state = GOSSIP_DEAD;
         m.alive = m.is_cut_off = false;
         member_set(n, &m);
     }
-    member_refused(n, STR("n2"), "its certificate has ended");
+    member_note_tls_refusal(n, STR("n2"), "its certificate has ended");
     (void)virtual_be(was);
     SCRIPT_AWAIT(!member_find(n, STR("n2"))->hidden);
     virtual_cluster_stop();
@@ -191,7 +191,7 @@ static void break_requests(size_t from, size_t to)
     struct virtual_host *was = virtual_be(&virtual_hosts[from]);
 
     script_intercept(from, to, NULL, VIRTUAL_RESET);
-    cluster_doubt_reach(virtual_hosts[from].node, virtual_hosts[to].name);
+    cluster_suspect_unreachable(virtual_hosts[from].node, virtual_hosts[to].name);
     (void)virtual_be(was);
 }
 

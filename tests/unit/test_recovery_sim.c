@@ -380,7 +380,7 @@ TEST(outputs_return_with_their_node_and_stay_until_retention)
     pass_seconds(30);
     assert_int_equal(count_outputs(0), RUNS);
     assert_int_equal(count_adopted_outputs(), RUNS);
-    assert_int_equal(roster_lacking(virtual_hosts[0].node, ROSTER_RUNS), 0);
+    assert_int_equal(roster_get_missing_replicas(virtual_hosts[0].node, ROSTER_RUNS), 0);
     cut_power("012");
     pass_days(8);
     start_nodes("012");

@@ -15,9 +15,9 @@ TEST(without_zones_the_order_is_the_rendezvous_order)
 
     for (uint64_t key = 0; key < 200; key++) {
         assert_int_equal(rendezvous_pick(key, ids, 6, plain, 6), 6);
-        assert_int_equal(roster_order(&nodes, key, 0, SIZE_MAX, got, 8), 6);
+        assert_int_equal(roster_rank_nodes(&nodes, key, 0, SIZE_MAX, got, 8), 6);
         assert_memory_equal(got, plain, sizeof plain);
-        assert_int_equal(roster_order(&nodes, key, plain[0], SIZE_MAX, got, 8), 5);
+        assert_int_equal(roster_rank_nodes(&nodes, key, plain[0], SIZE_MAX, got, 8), 5);
         assert_memory_equal(got, plain + 1, 5 * sizeof plain[0]);
     }
 }
@@ -30,7 +30,7 @@ TEST(replicas_go_to_other_zones_first)
     uint32_t got[4];
 
     for (uint64_t key = 0; key < 300; key++) {
-        assert_int_equal(roster_order(&nodes, key, 11, 0, got, 4), 4);
+        assert_int_equal(roster_rank_nodes(&nodes, key, 11, 0, got, 4), 4);
         assert_true(got[0] > 33);
         assert_true((got[1] > 33) != (got[2] > 33));
         first[got[0] / 11 - 1]++;

@@ -56,7 +56,7 @@ static uint32_t id_of(size_t host)
 TEST(a_missing_node_keeps_its_place_while_the_observer_is_off)
 {
     begin(2);
-    const uint64_t disk = roster_disk(virtual_hosts[0].node, id_of(1));
+    const uint64_t disk = roster_get_disk_id(virtual_hosts[0].node, id_of(1));
     assert_int_not_equal(disk, 0);
     virtual_node_kill(&virtual_hosts[0], true);
     virtual_node_kill(&virtual_hosts[1], true);
@@ -67,20 +67,20 @@ TEST(a_missing_node_keeps_its_place_while_the_observer_is_off)
     const uint64_t version = roster_version(n);
     virtual_hosts[0].hung_until_us = virtual_now_us() + (uint64_t)100 * SECOND_US;
     pass_seconds(101);
-    assert_true(roster_counts(n, id_of(1)));
+    assert_true(roster_counts_replicas_on(n, id_of(1)));
     assert_int_equal(roster_version(n), version);
     fitness_end_waits(virtual_hosts[0].node);
     pass_seconds(1);
-    assert_true(roster_counts(n, id_of(1)));
+    assert_true(roster_counts_replicas_on(n, id_of(1)));
     pass_seconds(REPAIR_S);
-    assert_false(roster_counts(n, id_of(1)));
+    assert_false(roster_counts_replicas_on(n, id_of(1)));
     assert_int_not_equal(roster_version(n), version);
 
     virtual_node_lose_disk(&virtual_hosts[1]);
     start_nodes(1, 2);
     pass_seconds(8);
-    assert_true(roster_counts(n, id_of(1)));
-    assert_true(roster_disk(n, id_of(1)) != disk && roster_disk(n, id_of(1)) != 0);
+    assert_true(roster_counts_replicas_on(n, id_of(1)));
+    assert_true(roster_get_disk_id(n, id_of(1)) != disk && roster_get_disk_id(n, id_of(1)) != 0);
     virtual_cluster_stop();
 }
 
@@ -92,7 +92,7 @@ TEST(a_missing_node_is_forgotten_a_day_after_the_repair)
     pass_seconds(150);
     h->wall_off_us += (int64_t)23 * 3600 * SECOND_US;
     pass_seconds(3);
-    assert_int_equal(roster_state_of(h->node, id_of(1)), ROSTER_SERVING);
+    assert_int_equal(roster_get_state(h->node, id_of(1)), ROSTER_SERVING);
     h->wall_off_us += (int64_t)2 * 3600 * SECOND_US;
     pass_seconds(3);
     assert_null(roster_name(h->node, id_of(1)));

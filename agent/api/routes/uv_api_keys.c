@@ -12,7 +12,7 @@ enum { JOIN_BURST = 20, JOIN_EVERY_MS = 1000, BODY_MAX = 1024 };
 
 static bool is_managed(struct api_call *c)
 {
-    if (cluster_keyring(c->api->node) == NULL) {
+    if (cluster_get_keyring(c->api->node) == NULL) {
         api_fail(
             c, 409, "not_managed",
             "this node does not manage its cluster's keys: it was not set up with 'agent init' or 'agent join'");
@@ -44,7 +44,7 @@ void api_keyring_send(struct api_call *c)
     struct buf text = BUF_INIT(KEYRING_TEXT_MAX);
 
     if (is_managed(c)) {
-        (void)cluster_keyring_hand_out(c->api->node, &text);
+        (void)cluster_keyring_export(c->api->node, &text);
         api_send_json(c, 200, &text);
     }
 }
@@ -95,7 +95,7 @@ bool api_join_may(struct api_call *c)
 {
     const struct node *n = c->api->node;
 
-    if (cluster_keyring(n) == NULL) {
+    if (cluster_get_keyring(n) == NULL) {
         return true;
     }
     if (!is_within_rate(c)) {
@@ -108,9 +108,9 @@ bool api_join_may(struct api_call *c)
     }
     /* A node that is not in sync with its cluster may not have received the join token yet. Send a
      * 503, because a 401 would stop the joining node's retries. */
-    if (roster_doubt(n) != ROSTER_NO_DOUBT ||
+    if (roster_find_identity_problem(n) != ROSTER_NO_DOUBT ||
         (fitness_of_node(n) == FITNESS_CATCHING_UP && !has_fresh_token(c)) ||
-        (cluster_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
+        (cluster_get_keyring(n)->peers_len != 0 && token_table_len(c->api->tokens) == 0)) {
         http_res_header(c->req, "Retry-After", "1");
         api_fail(c, 503, "starting",
                  "this node has not synchronized with its cluster yet; try again later");

@@ -66,17 +66,17 @@ void api_health(struct api_call *c)
 
 void api_ready(struct api_call *c)
 {
-    const enum roster_doubt doubt = roster_doubt(c->api->node);
+    const enum roster_doubt doubt = roster_find_identity_problem(c->api->node);
     const enum fitness state = fitness_of_node(c->api->node);
     char why[FITNESS_TEXT_CAP];
 
     if (doubt > ROSTER_NOT_JOINED) {
         api_fail(c, 503, doubt == ROSTER_TWIN ? "twin" : "other_cluster", "%s",
-                 roster_doubt_text(doubt));
+                 roster_describe_identity_problem(doubt));
     } else if (!c->api->node->ready || c->api->node->loading) {
         api_fail(c, 503, "not_ready", "still starting: the store or the launcher is not ready yet");
     } else if (doubt == ROSTER_NOT_JOINED) {
-        api_fail(c, 503, "not_joined", "%s", roster_doubt_text(doubt));
+        api_fail(c, 503, "not_joined", "%s", roster_describe_identity_problem(doubt));
     } else if (c->api->node->draining) {
         api_fail(c, 503, "draining", "this node takes no new runs");
     } else if (fitness_is_unfit(state) || fitness_fault_of_node(c->api->node) == FITNESS_DISK) {
@@ -288,12 +288,12 @@ static void drain_body(void *arg, struct http_req *req, int status, struct str b
         }
     }
     struct node *n = c->api->node;
-    if (!draining && roster_state_of(n, n->id32) == ROSTER_LEAVING) {
+    if (!draining && roster_get_state(n, n->id32) == ROSTER_LEAVING) {
         api_fail(c, 409, "conflict",
                  "this node is leaving the cluster; restart it to cancel the leave");
         return;
     }
-    if (keep ? roster_state_of(n, n->id32) < ROSTER_LEAVING : !draining && roster_keeps_drain(n)) {
+    if (keep ? roster_get_state(n, n->id32) < ROSTER_LEAVING : !draining && roster_keeps_drain(n)) {
         roster_set_state(n, keep ? ROSTER_DRAINING : ROSTER_SERVING);
     }
     runs_set_draining(n, draining);

@@ -439,7 +439,7 @@ static bool peer_ask(struct follow *f)
     struct http_target to;
     AUTO_BUF struct buf target = BUF_INIT(1024);
     if (f->remote_attempt || !runs_is_elsewhere(c->api->node, f->sel.id, f->sel.attempt, peer) ||
-        !peer_target(c->api->node, str_of(peer), &to)) {
+        !peer_find_target(c->api->node, str_of(peer), &to)) {
         return false;
     }
     ulid_format(f->sel.id, id);
@@ -458,12 +458,12 @@ static bool peer_ask(struct follow *f)
             (void)buf_addf(&target, "&tail=%llu", (unsigned long long)f->sel.tail);
         }
     }
-    f->up = http_call_new(peer_streams(c->api->node), &to, "GET", buf_cstr(&target), UINT64_MAX,
-                          &events);
+    f->up = http_call_new(peer_get_stream_client(c->api->node), &to, "GET", buf_cstr(&target),
+                          UINT64_MAX, &events);
     if (f->up == NULL) {
         return false;
     }
-    peer_identify(c->api->node, f->up);
+    peer_add_node_header(c->api->node, f->up);
     http_call_header(f->up, "Agent-Hop", "guest");
     http_call_send(f->up);
     return true;

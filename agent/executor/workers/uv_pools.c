@@ -150,7 +150,7 @@ static struct executor_pool *pool_for(const struct attempt *a)
 {
     struct node *n = a->node;
 
-    return executor_pool_of(n, &a->run, a->doc, cluster_secrets_stamp(n, a->doc->job),
+    return executor_pool_of(n, &a->run, a->doc, cluster_hash_job_secrets(n, a->doc->job),
                             str_of(capacity_devices_of(n->executor->capacity, a->run.id)));
 }
 
@@ -240,7 +240,7 @@ void executor_start_worker_ahead(struct node *n, const struct run *run, struct d
     }
     like.trigger = RUN_TRIGGER_API; /* the pool follows a schedule only after a run of it here */
     struct executor_pool *p =
-        executor_pool_of(n, &like, doc, cluster_secrets_stamp(n, job), STR(""));
+        executor_pool_of(n, &like, doc, cluster_hash_job_secrets(n, job), STR(""));
     if (!worker_pool_serves(&p->rules) && p->rules.waiting == 0 &&
         p->rules.paused_until_us <= sys_mono_us()) {
         p->rules.spare = p->on_trial = true;

@@ -371,7 +371,7 @@ static void on_image(void *arg, int rc, const char *why)
         refused(w, rc, why);
         return;
     }
-    rc = cluster_secrets_of(w->pool->node, w->pool->doc->job, NULL, 0, &secrets, &e) != 0
+    rc = cluster_collect_job_secrets(w->pool->node, w->pool->doc->job, NULL, 0, &secrets, &e) != 0
              ? -ENOKEY
              : ask_launcher(w, buf_str(&secrets), &e);
     buf_wipe(&secrets);

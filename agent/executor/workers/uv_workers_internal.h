@@ -26,7 +26,7 @@ struct executor_pool {
     struct worker_pool rules;
     struct node *node;
     struct digest key; /* hash of all that its runs must have in common: spec_worker_key() */
-    uint64_t secrets;  /* changes when the job's secrets do: cluster_secrets_stamp() */
+    uint64_t secrets;  /* changes when the job's secrets do: cluster_hash_job_secrets() */
     char *devices;     /* the devices that its runs reserve; NULL: none */
     struct doc *doc;
     struct run run; /* the last run that joined this pool; new workers get its limits */

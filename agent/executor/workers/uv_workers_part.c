@@ -20,7 +20,7 @@ static void pool_tick(struct executor_pool *p)
     struct node *n = p->node;
     int64_t at_us = INT64_MAX;
 
-    if (!p->rules.stale && cluster_secrets_stamp(n, p->doc->job) != p->secrets) {
+    if (!p->rules.stale && cluster_hash_job_secrets(n, p->doc->job) != p->secrets) {
         worker_pool_outdate(&p->rules);
     }
     if (p->scheduled && !p->rules.stale) {

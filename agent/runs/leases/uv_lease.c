@@ -337,7 +337,7 @@ static struct lease_member member_of(struct node *n, const struct member *m)
         .present = is_silent ? !n->runs->leases->has_failed_over(n, m) : !m->hidden,
         .draining = !member_takes_duties(n, m),
         .said_goodbye = m->state == GOSSIP_LEFT || m->level < PROTOCOL_OLDEST ||
-                        roster_state_of(n, m->id) == ROSTER_REMOVED,
+                        roster_get_state(n, m->id) == ROSTER_REMOVED,
     };
 }
 

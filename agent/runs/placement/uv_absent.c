@@ -16,7 +16,7 @@ static bool fits(const struct route_request *request, const char *name,
                                          .facts_len = offer->facts_len };
     struct facts_class class_of;
 
-    facts_class_of(offer->facts, offer->facts_len, &class_of);
+    facts_read_class(offer->facts, offer->facts_len, &class_of);
     facts_class_publish(&class_of, &candidate);
     return route_could_take(request, &candidate);
 }
@@ -25,7 +25,7 @@ static bool offer_fits(const struct node *n, const struct route_request *request
 {
     AUTO_MEM struct row_capability *offer = base_new(sizeof *offer, "a node's capabilities");
 
-    if (row_capability_parse(roster_offer(n, name), offer, NULL) != 0) {
+    if (row_capability_parse(roster_get_capabilities(n, name), offer, NULL) != 0) {
         return false;
     }
     const bool found = fits(request, name, offer);

@@ -166,7 +166,7 @@ void runs_rows_tick(struct node *n)
     const bool has_row = table_get(table_core(n->table), TABLE_LOAD, str_of(n->settings.node.name),
                                    STR(""), &before);
     row_load_write_after(&out, &l, has_row ? before.value : STR(""));
-    cluster_write(n, TABLE_LOAD, STR(""), buf_str(&out));
+    cluster_write_row(n, TABLE_LOAD, STR(""), buf_str(&out));
 }
 
 int runs_rows_start(struct node *n)

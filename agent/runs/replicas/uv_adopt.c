@@ -126,7 +126,8 @@ static void check_with_all(struct adopting *a)
 /* Returns the live replica node that should adopt an ended run instead of this node, or 0. That
  * applies if the run's record no longer lists this node: the replica here may then lack the run's
  * output, and may show sent call-backs as unsent. A leaving node gets 0 and adopts the run itself,
- * because the other node would first wait until roster_counts() is false for the absent owner. */
+ * because the other node would first wait until roster_counts_replicas_on() is false for the absent
+ * owner. */
 static uint32_t better_replica_node(const struct node *n, const struct run *run)
 {
     if (!run_is_ended(run) || runs_is_leaving(n) ||

@@ -225,7 +225,8 @@ static void take_ended(const struct node *n, struct run *run)
     run->replica_nodes_len = 0;
     memset(run->replica_nodes, 0, sizeof run->replica_nodes);
     for (size_t i = 0; i < before.replica_nodes_len; i++) {
-        if (before.replica_nodes[i] != n->id32 && roster_counts(n, before.replica_nodes[i])) {
+        if (before.replica_nodes[i] != n->id32 &&
+            roster_counts_replicas_on(n, before.replica_nodes[i])) {
             run->replica_nodes[run->replica_nodes_len++] = before.replica_nodes[i];
         }
     }
@@ -522,7 +523,7 @@ static bool has_just_died(struct node *n, uint32_t owner)
 {
     const struct runs_owner *o = owner_of(n, owner);
 
-    return roster_counts(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
+    return roster_counts_replicas_on(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
 }
 
 /* Handles one chunk of the replicas that a scan has read. The runs of an owner that has just died
@@ -636,7 +637,7 @@ bool runs_failover_has_failed_over(struct node *n, const struct member *m)
     const bool is_done = !seems_back(n, m->id) && o->scanned_ms >= failover_ms(m) &&
                          !(is_scanning(n) && n->runs->failovers->owner == m->id);
 
-    if (is_done || roster_state_of(n, m->id) == ROSTER_REMOVED ||
+    if (is_done || roster_get_state(n, m->id) == ROSTER_REMOVED ||
         loop_now_ms(n->loop) >= failover_ms(m) + FAILOVER_MS) {
         o->failed_over_ms = get_lost_ms(m); /* later scans do not undo it */
     }

@@ -195,7 +195,7 @@ static void ask_members(struct runs_leave *l)
     l->unconfirmed = false;
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && roster_counts(n, m->id)) {
+        if (m->alive && !m->hidden && roster_counts_replicas_on(n, m->id)) {
             l->calls++;
             peer_post(n, &n->scope, m->name, "/v1/peer/lacking", &body, ASK_MS, on_lacking, l);
         }
@@ -209,7 +209,7 @@ void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, str
     const uint64_t lacking = runs_repair_lacking(n);
     struct json_w w;
 
-    if (lacking == UINT64_MAX || roster_counts(n, cluster_id_of(from))) {
+    if (lacking == UINT64_MAX || roster_counts_replicas_on(n, cluster_id_of(from))) {
         query_refuse(q, ANSWER_STARTING, "the replicas are being counted");
         return;
     }
@@ -230,12 +230,12 @@ static size_t unfinished(const struct node *n)
     return counts.live;
 }
 
-/* Is there a missing node that the roster has not given up yet (roster_counts()), and that could
- * take everything over when it returns? */
+/* Is there a missing node that the roster has not given up yet (roster_counts_replicas_on()), and
+ * that could take everything over when it returns? */
 static bool awaits_member(const struct node *n)
 {
     uint32_t ids[MEMBER_IDS_MAX];
-    const size_t len = roster_replicas(n, 0, n->id32, ids, MEMBER_IDS_MAX);
+    const size_t len = roster_choose_replica_nodes(n, 0, n->id32, ids, MEMBER_IDS_MAX);
 
     for (size_t i = 0; i < len; i++) {
         if (member_by_id(n, ids[i]) == NULL) {
@@ -248,7 +248,7 @@ static bool awaits_member(const struct node *n)
 void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret)
 {
     const struct runs_leave *l = n->runs->leave;
-    const uint64_t images = roster_lacking(n, ROSTER_IMAGES);
+    const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
 
     *ret = (struct runs_leave_progress){ .leaving = l != NULL };
     if (l != NULL) {
@@ -309,7 +309,7 @@ void runs_leave_tick(struct node *n)
     }
     const size_t count = runs_replicas_successors(n, successors);
     const uint64_t ended = runs_repair_lacking(n);
-    const uint64_t images = roster_lacking(n, ROSTER_IMAGES);
+    const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
     const bool is_empty = l->drained && unfinished(n) == 0 && ended == 0 && images == 0 &&
                           runs_failover_is_clear(n) && runs_claims_are_placed(n);
 

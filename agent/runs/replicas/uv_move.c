@@ -75,7 +75,8 @@ static void drop_surplus(struct node *n, const struct item *x)
     for (size_t i = 0; i < x->run.replica_nodes_len; i++) {
         const uint32_t id = x->run.replica_nodes[i];
         const struct member *m = member_by_id(n, id);
-        const bool may_return = roster_counts(n, id) && !runs_is_mine(n, run_batch(&now));
+        const bool may_return =
+            roster_counts_replicas_on(n, id) && !runs_is_mine(n, run_batch(&now));
         if ((m == NULL && !may_return) ||
             runs_ids_have(now.replica_nodes, now.replica_nodes_len, id)) {
             continue;

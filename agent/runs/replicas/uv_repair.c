@@ -92,7 +92,7 @@ static void repair_unfinished(struct node *n)
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && m->draining && roster_counts(n, m->id) &&
+        if (m->alive && !m->hidden && m->draining && roster_counts_replicas_on(n, m->id) &&
             !runs_ids_have(good, takers, m->id)) {
             good[good_len++] = m->id;
         }
@@ -145,9 +145,9 @@ static void view_make(struct node *n, struct view *v)
 }
 
 /* Returns true if an ended run of this node should get the replica nodes in *ret. A current replica
- * node stays eligible while roster_counts() is true for it, even if it is missing or draining. A
- * run with enough replicas moves only when all its nodes are reachable: a missing node could not be
- * notified, and may have adopted the run. */
+ * node stays eligible while roster_counts_replicas_on() is true for it, even if it is missing or
+ * draining. A run with enough replicas moves only when all its nodes are reachable: a missing node
+ * could not be notified, and may have adopted the run. */
 static bool judge_own(struct walk *w, struct view *v, const struct job_placement *p,
                       struct runs_move *ret)
 {
@@ -159,7 +159,7 @@ static bool judge_own(struct walk *w, struct view *v, const struct job_placement
 
     for (size_t i = 0; i < p->replica_nodes_len; i++) {
         const uint32_t id = p->replica_nodes[i];
-        const bool counts = id != n->id32 && roster_counts(n, id);
+        const bool counts = id != n->id32 && roster_counts_replicas_on(n, id);
         have += counts ? 1 : 0;
         all_answer = all_answer && (!counts || member_by_id(n, id) != NULL);
         if (counts && !runs_ids_have(v->ids, len, id)) {
@@ -185,7 +185,7 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
 {
     for (size_t i = 0; i < p->replica_nodes_len; i++) {
         const uint32_t id = p->replica_nodes[i];
-        if (id == n->id32 || (member_by_id(n, id) != NULL && roster_counts(n, id))) {
+        if (id == n->id32 || (member_by_id(n, id) != NULL && roster_counts_replicas_on(n, id))) {
             return id == n->id32;
         }
     }
@@ -193,16 +193,17 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
 }
 
 /* Returns true if this node should adopt the ended run of this replica. A missing owner keeps its
- * ended runs while roster_counts() is true for it, except runs that still have call-backs or
- * `after` jobs to deliver, steps of such runs, and runs whose unfinished batch has failed over to
- * this node. */
+ * ended runs while roster_counts_replicas_on() is true for it, except runs that still have
+ * call-backs or `after` jobs to deliver, steps of such runs, and runs whose unfinished batch has
+ * failed over to this node. */
 static bool judge_replica(struct walk *w, const struct view *v, const struct job_placement *p)
 {
     struct node *n = w->node;
     const struct runs_repair *r = n->runs->repair;
     const bool is_away = !runs_failover_is_alive(n, p->owner);
     const bool has_batch = is_away && !ulid_eq(p->id, p->batch) && runs_is_mine(n, p->batch);
-    const bool is_gone = has_batch || (is_away && (v->leaving || !roster_counts(n, p->owner)));
+    const bool is_gone =
+        has_batch || (is_away && (v->leaving || !roster_counts_replicas_on(n, p->owner)));
 
     if (!is_gone && !p->owner_lost_disk && !(is_away && (p->open_outbox || p->open_root))) {
         return false;
@@ -406,8 +407,11 @@ static void walk_begin(struct node *n)
     n->runs->copies.changed = false;
     LIST_EACH (pos, member_list(n)) {
         const uint32_t id = LIST_ITEM(pos, struct member, link)->id;
-        disks[len] = (struct job_disk){ .node = id, .disk = roster_disk(n, id) };
-        len += disks[len].disk != 0 && member_by_id(n, id) != NULL && roster_counts(n, id) ? 1 : 0;
+        disks[len] = (struct job_disk){ .node = id, .disk = roster_get_disk_id(n, id) };
+        len +=
+            disks[len].disk != 0 && member_by_id(n, id) != NULL && roster_counts_replicas_on(n, id)
+                ? 1
+                : 0;
     }
     w->disks_len = len;
     if (len == 0) {

@@ -8,7 +8,8 @@
 
 static bool is_usable(const struct node *n, const struct member *m)
 {
-    return m->alive && !m->hidden && !fitness_is_unfit(m->fitness) && roster_counts(n, m->id);
+    return m->alive && !m->hidden && !fitness_is_unfit(m->fitness) &&
+           roster_counts_replicas_on(n, m->id);
 }
 
 size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
@@ -51,11 +52,11 @@ size_t runs_replicas_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MA
 /* Is node `id` in the same zone as the owner (this node), or as a node that was picked before? */
 static bool is_zone_taken(const struct node *n, uint32_t id, const uint32_t *picked, size_t len)
 {
-    const char *zone = roster_zone(n, id);
-    bool taken = !runs_is_leaving(n) && strcmp(zone, roster_zone(n, n->id32)) == 0;
+    const char *zone = roster_get_zone(n, id);
+    bool taken = !runs_is_leaving(n) && strcmp(zone, roster_get_zone(n, n->id32)) == 0;
 
     for (size_t i = 0; i < len && !taken; i++) {
-        taken = strcmp(zone, roster_zone(n, picked[i])) == 0;
+        taken = strcmp(zone, roster_get_zone(n, picked[i])) == 0;
     }
     return taken && zone[0] != '\0';
 }
@@ -66,7 +67,7 @@ size_t runs_replicas_zones(const struct node *n, const uint32_t *ids, size_t len
     size_t have = 0;
 
     for (size_t i = 0; i < len && have + 1 < n->settings.store.replicas; i++) {
-        if (roster_zone(n, ids[i])[0] != '\0' && !is_zone_taken(n, ids[i], firsts, have)) {
+        if (roster_get_zone(n, ids[i])[0] != '\0' && !is_zone_taken(n, ids[i], firsts, have)) {
             firsts[have++] = ids[i];
         }
     }
@@ -84,7 +85,7 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
     if (want == 0) {
         return 0;
     }
-    const size_t first = roster_replicas(n, hash, n->id32, ret, want);
+    const size_t first = roster_choose_replica_nodes(n, hash, n->id32, ret, want);
     while (have < first && runs_ids_have(candidates, len, ret[have])) {
         have++;
     }
@@ -93,7 +94,7 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
     }
     /* One of the roster's first choices is not among the candidates. Fill up with the next nodes in
      * the roster's order, first with those from zones that have no replica yet. */
-    const size_t all = roster_replicas(n, hash, n->id32, order, MEMBER_IDS_MAX);
+    const size_t all = roster_choose_replica_nodes(n, hash, n->id32, order, MEMBER_IDS_MAX);
     for (int any_zone = 0; any_zone <= 1; any_zone++) {
         for (size_t i = 0; i < all && have < want; i++) {
             if (runs_ids_have(candidates, len, order[i]) && !runs_ids_have(ret, have, order[i]) &&

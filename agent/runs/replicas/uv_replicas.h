@@ -58,7 +58,7 @@ static inline bool runs_is_output_taken(const struct node *n, const struct run *
 }
 static inline bool runs_is_leaving(const struct node *n)
 {
-    return roster_state_of(n, n->id32) == ROSTER_LEAVING;
+    return roster_get_state(n, n->id32) == ROSTER_LEAVING;
 }
 
 /* -- uv_repair.c -- */

@@ -482,7 +482,7 @@ static bool lacks_replica_nodes(const struct node *n, const struct run *run)
     size_t have = 0;
 
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
-        if (roster_counts(n, run->replica_nodes[i])) {
+        if (roster_counts_replicas_on(n, run->replica_nodes[i])) {
             good[have++] = run->replica_nodes[i];
         }
     }
@@ -681,7 +681,7 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
     }
     for (size_t i = 0; i < run.replica_nodes_len; i++) {
         const struct member *m = member_by_id(n, run.replica_nodes[i]);
-        if (m != NULL && roster_counts(n, m->id)) {
+        if (m != NULL && roster_counts_replicas_on(n, m->id)) {
             good[len++] = m->id;
         }
     }

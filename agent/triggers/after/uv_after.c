@@ -491,7 +491,7 @@ static void prepare_input(struct following *f, const struct trigger_after *a)
     } else if (!triggers_payload_is_needed(a) || a->common.paused || f->input_error != NULL) {
         read_preceding_run(f);
     } else if (f->awaited != 0 && member_by_id(n, f->awaited) == NULL &&
-               roster_state_of(n, f->awaited) != ROSTER_REMOVED) {
+               roster_get_state(n, f->awaited) != ROSTER_REMOVED) {
         runs_firing_postpone(&f->firing, NULL);
     } else if (runs_firing_check_admission(&f->firing)) {
         make_payload(f, a);

@@ -103,7 +103,7 @@ static void ask_members(struct reading *x)
             memcpy(a->name, m->name, sizeof a->name);
             x->pending++;
             ask_member(a, 0);
-        } else if (m->hidden && roster_counts(x->node, m->id)) {
+        } else if (m->hidden && roster_counts_replicas_on(x->node, m->id)) {
             x->view.is_exhaustive = false;
         }
     }
