@@ -119,7 +119,7 @@ bool api_proxy_run(struct api_call *c)
     } else if (hop.p == NULL && runs_entry_node(n, id, owner)) {
         api_proxy(c, owner);
     } else {
-        runs_where(n, id, true, located, c);
+        runs_find_node_of_run(n, id, true, located, c);
     }
     return true;
 }

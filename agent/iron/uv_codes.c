@@ -231,12 +231,12 @@ static void resumed(struct iron_call *c)
 
 void iron_code_pause(struct iron_call *c)
 {
-    c->done = runs_paused(c->node, c->job->name) ? 1 : 0;
+    c->done = runs_is_job_paused(c->node, c->job->name) ? 1 : 0;
     iron_ask(c, IRON_AS_CALLER, "POST", paused, "/v1/jobs/%s/pause", c->job->name);
 }
 
 void iron_code_resume(struct iron_call *c)
 {
-    c->done = runs_paused(c->node, c->job->name) ? 0 : 1;
+    c->done = runs_is_job_paused(c->node, c->job->name) ? 0 : 1;
     iron_ask(c, IRON_AS_CALLER, "POST", resumed, "/v1/jobs/%s/resume", c->job->name);
 }

@@ -115,9 +115,9 @@ static void submit_due(struct triggers_due *due, const struct trigger_schedule *
 
     if (job == NULL) {
         runs_firing_postpone(&due->firing, "there is no such code package");
-    } else if (runs_paused(x->node, job->name) && due->times.missed != 0) {
+    } else if (runs_is_job_paused(x->node, job->name) && due->times.missed != 0) {
         triggers_due_end(due, TRIGGER_PAUSED);
-    } else if (runs_paused(x->node, job->name)) {
+    } else if (runs_is_job_paused(x->node, job->name)) {
         runs_firing_postpone(&due->firing, "");
     } else {
         iron_options_spec(&s->options, job, s->id, &spec);

@@ -45,8 +45,8 @@ bool iron_options_ok(struct iron_call *c, const struct iron_options *options)
     iron_options_spec(options, c->job, NULL, &spec);
     struct job *job =
         runs_job_parse(c->node, buf_str(&spec), JOB_OVERRIDE, STR(""), c->job, problems, &error);
-    const bool placed =
-        job == NULL || options->cluster[0] == '\0' || runs_job_possible(c->node, job, error.detail);
+    const bool placed = job == NULL || options->cluster[0] == '\0' ||
+                        runs_can_place_job(c->node, job, error.detail);
     const bool ok = job != NULL && placed;
 
     job_free(job);

@@ -182,7 +182,7 @@ static void check_nodes(struct query *q, const struct job *job)
 {
     char why[ERR_TEXT_MAX];
 
-    if (!runs_job_possible(q->node, job, why)) {
+    if (!runs_can_place_job(q->node, job, why)) {
         lack(q, "%s", why);
     }
 }

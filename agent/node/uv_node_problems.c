@@ -158,7 +158,7 @@ static void report_paused_queues(struct node *n, const struct problem_sink *sink
     struct job_job_counts c;
 
     for (const void *pos = NULL; job_core_each(runs_queue(n), &pos, &c);) {
-        if (c.queued != 0 && runs_paused(n, c.job)) {
+        if (c.queued != 0 && runs_is_job_paused(n, c.job)) {
             const struct problem p = { PROBLEM_QUEUE_PAUSED, .subject = str_of(c.job) };
             problem_report(sink, p, "%s is paused, and runs wait in its queue", c.job);
         }

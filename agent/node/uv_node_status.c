@@ -526,8 +526,8 @@ void node_metrics(struct node *n, struct buf *out)
             store.requests);
     counter(out, "agent_store_lazy_failed_total", "Writes nobody waited for that failed.",
             store.lazy_failed);
-    runs_demand_metrics(n, out);
-    runs_claims_metrics(n, out);
+    runs_write_demand_metrics(n, out);
+    runs_write_claim_metrics(n, out);
     callbacks_write_metrics(n, out);
     triggers_write_sensor_metrics(n, out);
     triggers_write_schedule_metrics(n, out);

@@ -49,20 +49,22 @@ struct runs_core *runs_core_free(struct runs_core *c)
 }
 
 /* Handles the end of an attempt on a peer: its capacity there is assumed to be free again. */
-static void elsewhere_over(struct runs_core *c, const struct job_event *ev, struct runs_effects *fx)
+static void release_peer_capacity(struct runs_core *c, const struct job_event *ev,
+                                  struct runs_effects *fx)
 {
     struct runs_core_peer *p = runs_core_peer_find(c, str_of(ev->node));
     struct run run;
 
     if (p != NULL && job_core_run(c->jobs, ev->id, &run) && run.attempt == ev->attempt) {
-        runs_core_peer_give(p, capacity_reserve_of(&run.limits), capacity_cores_of(&run.limits));
-        runs_core_heard(c, &run, p, ev->result);
+        runs_core_peer_unreserve(p, capacity_reserve_of(&run.limits),
+                                 capacity_cores_of(&run.limits));
+        runs_core_learn_from_peer(c, &run, p, ev->result);
         p->blocked_ms = 0; /* the peer has a free slot now, even if it refused earlier */
         p->inventory_stale =
             p->inventory_stale || run.limits.on_disk || ev->result->usage.devices[0] != '\0';
         if (!ulid_is_zero(ev->result->usage.worker.id) && ev->result->reason == RUN_REASON_EXIT &&
             ev->result->exit_code == 0) {
-            runs_core_peer_idle(c, p, str_of(run.job));
+            runs_core_peer_set_idle_workers(c, p, str_of(run.job));
         }
         fx->capacity_freed = true;
     }
@@ -71,7 +73,7 @@ static void elsewhere_over(struct runs_core *c, const struct job_event *ev, stru
 /* Returns the memory for an immediate retry of a run that was killed for exceeding a learned memory
  * limit, or 0 for no such retry. The new limit fits this node if possible, and otherwise the
  * largest node. */
-static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev)
+static uint64_t choose_retry_memory(const struct runs_core *c, const struct job_event *ev)
 {
     struct run run;
 
@@ -94,21 +96,22 @@ static uint64_t grow_after(const struct runs_core *c, const struct job_event *ev
         return killed;
     }
     const uint64_t here = route_size_grow(killed, capacity_size_of(c->capacity)->memory_bytes);
-    uint64_t more = here != 0 ? here : route_size_grow(killed, runs_core_largest(c));
+    uint64_t more = here != 0 ? here : route_size_grow(killed, runs_core_get_largest_capacity(c));
     if (ev->memory_max_bytes != 0 && more > ev->memory_max_bytes) {
         more = killed < ev->memory_max_bytes ? ev->memory_max_bytes : 0;
     }
     return more;
 }
 
-static void job_event(struct runs_core *c, const struct job_event *ev, struct runs_effects *fx)
+static void handle_job_event(struct runs_core *c, const struct job_event *ev,
+                             struct runs_effects *fx)
 {
     struct job_event grown = *ev;
     struct job_result result;
-    uint64_t grow = grow_after(c, ev);
+    uint64_t grow = choose_retry_memory(c, ev);
 
     if (ev->type == JOB_EV_ENDED && ev->elsewhere) {
-        elsewhere_over(c, ev, fx);
+        release_peer_capacity(c, ev, fx);
     }
     if (grow != 0) {
         result = *ev->result;
@@ -130,8 +133,9 @@ static uint64_t count_bytes_to_send(const struct run *run, const struct runs_cor
 }
 
 /* Computes a placement decision. `run` is NULL for a decision that is about no particular run. */
-static void decide(struct runs_core *c, const struct run *run, const struct route_request *request,
-                   const struct runs_image *image, struct route_decision *ret, size_t *ret_len)
+static void decide_placement(struct runs_core *c, const struct run *run,
+                             const struct route_request *request, const struct runs_image *image,
+                             struct route_decision *ret, size_t *ret_len)
 {
     struct route_candidate *self = &c->candidates[0];
     struct route_request req = *request;
@@ -150,7 +154,7 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     if (self->slots_free == 0 || route_lacks_cpu(self, route_cores_of(&req))) {
         self->wait_us = load.wait_us;
     }
-    *ret_len = runs_core_candidates(c, image->hash, request->image_bytes);
+    *ret_len = runs_core_list_candidates(c, image->hash, request->image_bytes);
     for (size_t i = 1; i < *ret_len; i++) {
         struct route_candidate *peer = &c->candidates[i];
         peer->forward_us =
@@ -165,7 +169,7 @@ static void decide(struct runs_core *c, const struct run *run, const struct rout
     if (run != NULL) {
         runs_core_claim_show(c, run->id, *ret_len);
     }
-    runs_core_learned(c, run, &req, *ret_len);
+    runs_core_predict_costs(c, run, &req, *ret_len);
     if (run != NULL && req.batch_waiting != 0) {
         runs_core_batched_count(c, run, *ret_len);
     }
@@ -177,7 +181,7 @@ void runs_core_what_if(struct runs_core *c, const struct run *run, struct route_
 {
     struct rng before = c->rng;
 
-    decide(c, run, request, image, &ret->decision, &ret->candidates_len);
+    decide_placement(c, run, request, image, &ret->decision, &ret->candidates_len);
     c->rng = before; /* a trial decision must not change the random draws of later ones */
     request->policy = c->policy;
     ret->decided = true;
@@ -194,7 +198,7 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
     size_t at[RUNS_PROBES_MAX];
     size_t len;
 
-    decide(c, run, &req, &place->image, &d, &len);
+    decide_placement(c, run, &req, &place->image, &d, &len);
     c->rng = before; /* the real decision has to use the same random draws */
     if (req.has_worker && d.hold > 0 && !d.waits_for_batch && !c->candidates[d.hold].probed &&
         max != 0) {
@@ -222,7 +226,7 @@ bool runs_core_possible(struct runs_core *c, const struct route_request *request
     struct route_decision decision;
     size_t n;
 
-    decide(c, NULL, request, &anywhere, &decision, &n);
+    decide_placement(c, NULL, request, &anywhere, &decision, &n);
     *verdict = c->verdicts[0];
     if (verdict->kind == ROUTE_DRAINING) {
         return true; /* a draining node's resources are not checked, so it might fit */
@@ -238,8 +242,8 @@ bool runs_core_possible(struct runs_core *c, const struct route_request *request
     return decision.possible;
 }
 
-static const char *why_not(const struct route_verdict *v, const struct route_request *req,
-                           struct err *e)
+static const char *explain_no_node(const struct route_verdict *v, const struct route_request *req,
+                                   struct err *e)
 {
     char lack[ROUTE_LACK_CAP];
     struct str r;
@@ -293,15 +297,16 @@ static const char *why_not(const struct route_verdict *v, const struct route_req
     return err_text(e);
 }
 
-void runs_core_why_not(const struct route_verdict *v, const struct route_request *req, char *dst)
+void runs_core_explain_no_node(const struct route_verdict *v, const struct route_request *req,
+                               char *dst)
 {
     struct err e = { .code = 0 };
 
-    (void)snprintf(dst, ERR_TEXT_MAX, "%s", why_not(v, req, &e));
+    (void)snprintf(dst, ERR_TEXT_MAX, "%s", explain_no_node(v, req, &e));
 }
 
 /* Is any candidate draining? Such a node might take the run later. */
-static bool somebody_drains(const struct runs_core *c, size_t n)
+static bool is_any_node_draining(const struct runs_core *c, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
         if (c->verdicts[i].kind == ROUTE_DRAINING) {
@@ -313,7 +318,7 @@ static bool somebody_drains(const struct runs_core *c, size_t n)
 
 /* Is the attempt still placed? False if the run was cancelled meanwhile: it has then ended or is
  * queued again, and does not need the capacity that was reserved for it. */
-static bool still_placed(const struct runs_core *c, const struct job_event *ev)
+static bool is_still_placed(const struct runs_core *c, const struct job_event *ev)
 {
     struct run run;
 
@@ -345,7 +350,7 @@ static void record_choice(struct runs_core *c, const struct run *run,
 {
     const ptrdiff_t ahead = fx->decision.start_ahead;
 
-    runs_core_chosen(c, run, (size_t)fx->decision.chosen, fx->candidates_len);
+    runs_core_note_choice(c, run, (size_t)fx->decision.chosen, fx->candidates_len);
     if (req->batch_waiting != 0) {
         runs_core_batched_add(c, run, (size_t)fx->decision.chosen);
     }
@@ -354,7 +359,7 @@ static void record_choice(struct runs_core *c, const struct run *run,
     }
 }
 
-static void place(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
+static void place_run(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
 {
     struct job_event answer = ev->job;
     struct job_result refusal = { .reason = RUN_REASON_NO_MATCH, .exit_code = -1 };
@@ -362,9 +367,11 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
     struct run run;
     bool known = job_core_run(c->jobs, ev->job.id, &run);
 
-    decide(c, known ? &run : NULL, &ev->request, &ev->image, &fx->decision, &fx->candidates_len);
+    decide_placement(c, known ? &run : NULL, &ev->request, &ev->image, &fx->decision,
+                     &fx->candidates_len);
     const bool no_match = !fx->decision.possible && c->now_ms >= c->settled_ms &&
-                          !somebody_drains(c, fx->candidates_len) && ev->absent != RUNS_ABSENT_FITS;
+                          !is_any_node_draining(c, fx->candidates_len) &&
+                          ev->absent != RUNS_ABSENT_FITS;
     if (no_match && ev->absent == RUNS_ABSENT_UNKNOWN) {
         fx->ask_absent = true;
         return;
@@ -380,7 +387,7 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
     }
     if (fx->decision.chosen > 0) {
         struct runs_core_peer *p = c->peers[fx->decision.chosen - 1];
-        runs_core_peer_take(p, ev->request.memory_bytes, route_cores_of(&ev->request));
+        runs_core_peer_reserve(p, ev->request.memory_bytes, route_cores_of(&ev->request));
         fx->offer = p->name;
         return;
     }
@@ -401,19 +408,20 @@ static void place(struct runs_core *c, const struct runs_event *ev, struct runs_
         answer.node = c->candidates[0].node.p;
     } else if (no_match) {
         answer.type = JOB_EV_REFUSED;
-        refusal.detail = why_not(&fx->verdicts[0], &ev->request, &why);
+        refusal.detail = explain_no_node(&fx->verdicts[0], &ev->request, &why);
         answer.result = &refusal;
     }
     job_step(c->jobs, &answer, &fx->jobs);
     if (answer.type == JOB_EV_NO_ROOM && known) {
-        runs_core_claim_missed(c, &run, &ev->request, fx);
+        runs_core_claim_after_miss(c, &run, &ev->request, fx);
     }
-    if (answer.type == JOB_EV_PLACED && !still_placed(c, &answer)) {
+    if (answer.type == JOB_EV_PLACED && !is_still_placed(c, &answer)) {
         fx->capacity_freed = capacity_release(c->capacity, answer.id, answer.attempt);
     }
 }
 
-static void offered(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
+static void handle_offer_response(struct runs_core *c, const struct runs_event *ev,
+                                  struct runs_effects *fx)
 {
     struct runs_core_peer *p = runs_core_peer_find(c, str_of(ev->peer.name));
     struct job_event answer = ev->job;
@@ -423,20 +431,20 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
         answer.node = ev->peer.name;
         answer.elsewhere = true;
         job_step(c->jobs, &answer, &fx->jobs);
-        fx->recall = !still_placed(c, &answer);
+        fx->recall = !is_still_placed(c, &answer);
         if (fx->recall && p != NULL) {
-            runs_core_peer_give(p, ev->request.memory_bytes, route_cores_of(&ev->request));
+            runs_core_peer_unreserve(p, ev->request.memory_bytes, route_cores_of(&ev->request));
         }
         return;
     }
-    runs_core_claim_answered(c, ev->job.id, ev->peer.name, false);
+    runs_core_on_claim_answer(c, ev->job.id, ev->peer.name, false);
     if (p == NULL) {
         return;
     }
     /* The peer has not taken the run. Undo the reservation, and send the peer no offers for a
      * while. Do not mark it as full: it publishes its load only on a change, so capacity that is
      * free again soon would go unnoticed. */
-    runs_core_peer_give(p, ev->request.memory_bytes, route_cores_of(&ev->request));
+    runs_core_peer_unreserve(p, ev->request.memory_bytes, route_cores_of(&ev->request));
     if (ev->offered == RUNS_OFFER_REFUSED) {
         uint64_t wait_ms = ev->peer.wait_us / 1000;
         wait_ms = wait_ms < RUNS_REFUSED_MIN_MS ? RUNS_REFUSED_MIN_MS : wait_ms;
@@ -448,14 +456,14 @@ static void offered(struct runs_core *c, const struct runs_event *ev, struct run
     }
 }
 
-static void handle(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
+static void handle_event(struct runs_core *c, const struct runs_event *ev, struct runs_effects *fx)
 {
     switch (ev->type) {
     case RUNS_EV_JOB:
-        job_event(c, &ev->job, fx);
+        handle_job_event(c, &ev->job, fx);
         return;
     case RUNS_EV_PLACE:
-        place(c, ev, fx);
+        place_run(c, ev, fx);
         return;
     case RUNS_EV_CAPACITY:
         c->settled_ms = c->settled_ms != 0 ? c->settled_ms : c->now_ms + c->settle_ms;
@@ -465,17 +473,17 @@ static void handle(struct runs_core *c, const struct runs_event *ev, struct runs
         fx->capacity_freed = runs_core_peer_set(c, &ev->peer);
         return;
     case RUNS_EV_PROBED:
-        runs_core_peer_probed(c, &ev->peer);
+        runs_core_apply_probe(c, &ev->peer);
         return;
     case RUNS_EV_OFFERED:
-        offered(c, ev, fx);
+        handle_offer_response(c, ev, fx);
         return;
     case RUNS_EV_CLAIM:
         fx->capacity_freed = ev->claim->lease_ms == 0;
         fx->claim_lost = capacity_claim(c->capacity, ev->claim, false, c->now_ms) != 0;
         return;
     case RUNS_EV_CLAIMED:
-        runs_core_claim_answered(c, ev->job.id, ev->peer.name, ev->ready);
+        runs_core_on_claim_answer(c, ev->job.id, ev->peer.name, ev->ready);
         return;
     }
     INSIST(false); /* the switch handles every type */
@@ -484,7 +492,7 @@ static void handle(struct runs_core *c, const struct runs_event *ev, struct runs
 /* Tells the capacity module whether queued runs want this node's capacity, which matters for offers
  * from peers. Runs that only another node can take do not count, or two nodes could wait for each
  * other for ever. */
-static void report_room(const struct runs_core *c)
+static void report_free_capacity(const struct runs_core *c)
 {
     struct job_counts counts;
 
@@ -513,9 +521,9 @@ void runs_core_step(struct runs_core *c, const struct runs_event *ev, struct run
     }
     c->now_us = ev->job.now_us;
     const bool freed = runs_core_claims_tick(c);
-    handle(c, ev, fx);
+    handle_event(c, ev, fx);
     fx->capacity_freed = runs_core_claims_tick(c) || freed || fx->capacity_freed;
-    report_room(c);
+    report_free_capacity(c);
 }
 
 uint64_t runs_core_deadline_ms(const struct runs_core *c)

@@ -161,7 +161,7 @@ uint64_t runs_core_deadline_ms(const struct runs_core *c);
 struct job_core *runs_core_jobs(struct runs_core *c); /* the queue, for read-only use */
 /* Returns the memory size of the largest node, this node included. Draining nodes count, because
  * they may resume. */
-uint64_t runs_core_largest(const struct runs_core *c);
+uint64_t runs_core_get_largest_capacity(const struct runs_core *c);
 /* Gets what the core knows about a peer. Returns false if the peer is unknown. ret->facts and
  * ret->images remain owned by the core. */
 bool runs_core_peer(const struct runs_core *c, struct str name, struct runs_peer *ret);
@@ -183,7 +183,8 @@ size_t runs_core_to_probe(struct runs_core *c, const struct run *run,
                           const struct runs_event *place, size_t max, const char **ret);
 /* Writes a sentence into dst[ERR_TEXT_MAX] that says why no node can take the run, based on this
  * node's verdict. */
-void runs_core_why_not(const struct route_verdict *v, const struct route_request *req, char *dst);
+void runs_core_explain_no_node(const struct route_verdict *v, const struct route_request *req,
+                               char *dst);
 
 /* Gets the next new, renewed or ended claim on capacity that has to be sent to a peer. Returns
  * false if there is none. Call it after a step. */

@@ -21,7 +21,8 @@ enum {
     GRANT_MS = 2 * JOB_NO_ROOM_MS + 500,
     PRIORITY_MAX = 100, /* the highest run_policy.priority */
     MOVES_MAX = 16,     /* times that RUNS_CLAIM_MOVE_MS is doubled */
-    /* A peer is preferred to this node only if its distance() is smaller by this many thousandths.
+    /* A peer is preferred to this node only if its estimate_node_shortfall() is smaller by this
+     * many thousandths.
      */
     PEER_MARGIN = 100,
 };
@@ -35,7 +36,7 @@ struct runs_capacity_claim {
     uint64_t renew_ms, move_ms;
 };
 
-static struct runs_capacity_claim *claim_of(const struct runs_core *c, struct ulid run)
+static struct runs_capacity_claim *find_claim(const struct runs_core *c, struct ulid run)
 {
     for (size_t i = 0; i < c->claims_len; i++) {
         if (ulid_eq(c->claims[i]->capacity.id, run)) {
@@ -46,7 +47,7 @@ static struct runs_capacity_claim *claim_of(const struct runs_core *c, struct ul
 }
 
 /* Withdraws the claim from its node. Returns true if that has freed capacity on this node. */
-static bool leave_node(struct runs_core *c, struct runs_capacity_claim *claim)
+static bool withdraw_claim(struct runs_core *c, struct runs_capacity_claim *claim)
 {
     claim->ready = false;
     if (claim->peer[0] == '\0') {
@@ -61,7 +62,7 @@ static bool leave_node(struct runs_core *c, struct runs_capacity_claim *claim)
 
 static bool claim_end(struct runs_core *c, struct runs_capacity_claim *claim)
 {
-    const bool freed = leave_node(c, claim);
+    const bool freed = withdraw_claim(c, claim);
     size_t i = 0;
 
     while (c->claims[i] != claim) {
@@ -103,7 +104,8 @@ static struct runs_capacity_claim *claim_add(struct runs_core *c, struct ulid ru
 
 /* ---- choosing the node ---- */
 
-static bool is_at(const struct runs_core *c, const struct runs_capacity_claim *claim, size_t i)
+static bool is_claim_on_node(const struct runs_core *c, const struct runs_capacity_claim *claim,
+                             size_t i)
 {
     return i == 0 ? claim->peer[0] == '\0' : strcmp(c->peers[i - 1]->name, claim->peer) == 0;
 }
@@ -119,7 +121,7 @@ static bool may_claim(const struct runs_core *c, size_t i)
 
 /* Of a resource of size `all`, `free` is unused. Returns how many thousandths of the used part have
  * to become free for `wanted` to fit. */
-static uint64_t lack_of(uint64_t wanted, uint64_t free, uint64_t all)
+static uint64_t compute_shortfall(uint64_t wanted, uint64_t free, uint64_t all)
 {
     if (wanted <= free) {
         return 0;
@@ -130,18 +132,21 @@ static uint64_t lack_of(uint64_t wanted, uint64_t free, uint64_t all)
 /* Estimates how far candidate i is from having room for the run, in thousandths of its load that
  * have to end. It is unknown when runs will end, so the node with the smallest such share counts as
  * the one that has room soonest. */
-static uint64_t distance(const struct runs_core *c, const struct route_request *req, size_t i)
+static uint64_t estimate_node_shortfall(const struct runs_core *c, const struct route_request *req,
+                                        size_t i)
 {
     const struct route_candidate *n = &c->candidates[i];
     const uint32_t capacity = n->cpu_room_milli;
     const uint64_t lacks[] = {
-        lack_of(req->memory_bytes, n->memory_free_bytes, n->memory_bytes),
+        compute_shortfall(req->memory_bytes, n->memory_free_bytes, n->memory_bytes),
         capacity == 0
             ? 0
-            : lack_of(route_cores_of(req),
-                      capacity > n->cpu_held_milli ? capacity - n->cpu_held_milli : 0, capacity),
-        lack_of(1, n->slots_free, n->slots),
-        n->stock == NULL ? 0 : lack_of(req->disk_bytes, n->stock->disk_bytes, n->disk_bytes),
+            : compute_shortfall(route_cores_of(req),
+                                capacity > n->cpu_held_milli ? capacity - n->cpu_held_milli : 0,
+                                capacity),
+        compute_shortfall(1, n->slots_free, n->slots),
+        n->stock == NULL ? 0
+                         : compute_shortfall(req->disk_bytes, n->stock->disk_bytes, n->disk_bytes),
         c->verdicts[i].kind == ROUTE_DEVICE_TAKEN ? 1000 : 0,
     };
     uint64_t most = 0;
@@ -153,9 +158,10 @@ static uint64_t distance(const struct runs_core *c, const struct route_request *
 }
 
 /* Returns the index of the best candidate to claim capacity on, other than `except`: the one with
- * the fewest `fails`, then the smallest distance(). Returns `len` if there is none. */
-static size_t soonest(const struct runs_core *c, const struct route_request *req, size_t len,
-                      size_t except)
+ * the fewest `fails`, then the smallest estimate_node_shortfall(). Returns `len` if there is none.
+ */
+static size_t find_best_candidate(const struct runs_core *c, const struct route_request *req,
+                                  size_t len, size_t except)
 {
     size_t best = len;
 
@@ -165,7 +171,7 @@ static size_t soonest(const struct runs_core *c, const struct route_request *req
         }
         if (best == len || c->candidates[i].fails < c->candidates[best].fails ||
             (c->candidates[i].fails == c->candidates[best].fails &&
-             distance(c, req, i) < distance(c, req, best))) {
+             estimate_node_shortfall(c, req, i) < estimate_node_shortfall(c, req, best))) {
             best = i;
         }
     }
@@ -185,21 +191,21 @@ static void claim_fill(struct peer_capacity *capacity, const struct route_reques
 
 /* Returns the candidate that should have the claim from now on. A claim stays on its node until
  * move_ms, because the capacity there is gradually becoming free. */
-static size_t choose(struct runs_core *c, struct runs_capacity_claim *claim,
-                     const struct route_request *req, size_t len)
+static size_t choose_claim_node(struct runs_core *c, struct runs_capacity_claim *claim,
+                                const struct route_request *req, size_t len)
 {
     size_t at = 0;
 
-    while (at < len && !is_at(c, claim, at)) {
+    while (at < len && !is_claim_on_node(c, claim, at)) {
         at++;
     }
     if (at == len || !may_claim(c, at)) {
-        return soonest(c, req, len, len);
+        return find_best_candidate(c, req, len, len);
     }
     if (c->now_ms < claim->move_ms) {
         return at;
     }
-    const size_t other = soonest(c, req, len, at);
+    const size_t other = find_best_candidate(c, req, len, at);
     if (other == len || c->candidates[other].fails > c->candidates[at].fails) {
         return at;
     }
@@ -207,8 +213,8 @@ static size_t choose(struct runs_core *c, struct runs_capacity_claim *claim,
     return other;
 }
 
-void runs_core_claim_missed(struct runs_core *c, const struct run *run,
-                            const struct route_request *req, struct runs_effects *fx)
+void runs_core_claim_after_miss(struct runs_core *c, const struct run *run,
+                                const struct route_request *req, struct runs_effects *fx)
 {
     const uint32_t priority =
         run->policy.priority < PRIORITY_MAX ? run->policy.priority : PRIORITY_MAX;
@@ -216,7 +222,7 @@ void runs_core_claim_missed(struct runs_core *c, const struct run *run,
         RUNS_CLAIM_MS - (uint64_t)RUNS_CLAIM_MS * 9 / 10 * priority / PRIORITY_MAX;
     const uint64_t waited_ms = job_core_missed_ms(c->jobs, run->id, c->now_ms);
     const size_t len = fx->candidates_len;
-    struct runs_capacity_claim *claim = claim_of(c, run->id);
+    struct runs_capacity_claim *claim = find_claim(c, run->id);
     const bool is_new = claim == NULL;
 
     if (waited_ms < due_ms || job_core_waits(c->jobs, run->id) == JOB_WAITS_NOT) {
@@ -226,8 +232,8 @@ void runs_core_claim_missed(struct runs_core *c, const struct run *run,
     const ptrdiff_t hold = fx->decision.hold;
     const size_t at = fx->decision.waits_for_batch ? len /* no other job is overtaking the run */
                       : hold >= 0 ? (may_claim(c, (size_t)hold) ? (size_t)hold : len)
-                      : is_new    ? soonest(c, req, len, len)
-                                  : choose(c, claim, req, len);
+                      : is_new    ? find_best_candidate(c, req, len, len)
+                                  : choose_claim_node(c, claim, req, len);
     if (at == len) {
         fx->capacity_freed = (!is_new && claim_end(c, claim)) || fx->capacity_freed;
         return;
@@ -238,8 +244,8 @@ void runs_core_claim_missed(struct runs_core *c, const struct run *run,
     }
     claim_fill(&claim->capacity, req);
     claim->missed_ms = c->now_ms;
-    if (is_new || !is_at(c, claim, at)) {
-        fx->capacity_freed = (!is_new && leave_node(c, claim)) || fx->capacity_freed;
+    if (is_new || !is_claim_on_node(c, claim, at)) {
+        fx->capacity_freed = (!is_new && withdraw_claim(c, claim)) || fx->capacity_freed;
         run_set_text(claim->peer, sizeof claim->peer, at == 0 ? STR("") : c->candidates[at].node);
         claim->renew_ms = c->now_ms;
         claim->move_ms = c->now_ms + ((uint64_t)RUNS_CLAIM_MOVE_MS << claim->moves);
@@ -250,11 +256,11 @@ void runs_core_claim_missed(struct runs_core *c, const struct run *run,
 
 void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len)
 {
-    const struct runs_capacity_claim *claim = claim_of(c, run);
+    const struct runs_capacity_claim *claim = find_claim(c, run);
 
     for (size_t i = 1; claim != NULL && claim->ready && i < len; i++) {
         struct route_candidate *peer = &c->candidates[i];
-        if (is_at(c, claim, i)) {
+        if (is_claim_on_node(c, claim, i)) {
             const uint32_t cores = claim->capacity.cores_milli;
             const uint32_t most = peer->cpu_room_milli > cores ? peer->cpu_room_milli - cores : 0;
             peer->slots_free = peer->slots_free != 0 ? peer->slots_free : 1;
@@ -271,16 +277,16 @@ void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len)
     }
 }
 
-void runs_core_claim_answered(struct runs_core *c, struct ulid run, const char *peer, bool ready)
+void runs_core_on_claim_answer(struct runs_core *c, struct ulid run, const char *peer, bool ready)
 {
-    struct runs_capacity_claim *claim = claim_of(c, run);
+    struct runs_capacity_claim *claim = find_claim(c, run);
 
     if (claim != NULL && strcmp(claim->peer, peer) == 0) {
         claim->ready = ready;
     }
 }
 
-static bool is_over(const struct runs_core *c, const struct runs_capacity_claim *claim)
+static bool is_claim_obsolete(const struct runs_core *c, const struct runs_capacity_claim *claim)
 {
     const enum job_waits waits = job_core_waits(c->jobs, claim->capacity.id);
 
@@ -296,7 +302,7 @@ bool runs_core_claims_tick(struct runs_core *c)
 
     for (size_t i = c->claims_len; i-- > 0;) {
         struct runs_capacity_claim *claim = c->claims[i];
-        if (is_over(c, claim)) {
+        if (is_claim_obsolete(c, claim)) {
             again = claim_end(c, claim) || again;
         } else if (claim->peer[0] == '\0' && c->now_ms >= claim->renew_ms) {
             (void)capacity_claim(c->capacity, &claim->capacity, true,

@@ -74,19 +74,19 @@ struct runs_core {
 
 /* Fills candidates[1 …] with the peers; the caller fills candidates[0], which is this node. Returns
  * the number of candidates including this node. image_bytes is 0 if the size is unknown. */
-size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_bytes);
+size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t image_bytes);
 /* Fills in the classes and learned times of candidates[0 … len - 1], and the policy of *req. `run`
  * is NULL for a decision that is about no particular job. */
-void runs_core_learned(struct runs_core *c, const struct run *run, struct route_request *req,
-                       size_t len);
+void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct route_request *req,
+                             size_t len);
 /* Makes, moves or ends the run's claim on capacity (core_capacity.c). Call it when the run has
  * found no capacity among the candidates. */
-void runs_core_claim_missed(struct runs_core *c, const struct run *run,
-                            const struct route_request *req, struct runs_effects *fx);
+void runs_core_claim_after_miss(struct runs_core *c, const struct run *run,
+                                const struct route_request *req, struct runs_effects *fx);
 /* Adds the capacity that a peer keeps ready for this run to that peer's candidate. The peer does
  * not publish claimed capacity as free. */
 void runs_core_claim_show(struct runs_core *c, struct ulid run, size_t len);
-void runs_core_claim_answered(struct runs_core *c, struct ulid run, const char *peer, bool ready);
+void runs_core_on_claim_answer(struct runs_core *c, struct ulid run, const char *peer, bool ready);
 /* Ends and renews claims. Returns true if the queue should try to place runs again. */
 bool runs_core_claims_tick(struct runs_core *c);
 uint64_t runs_core_claims_deadline_ms(const struct runs_core *c);
@@ -97,22 +97,24 @@ void runs_core_batched_add(struct runs_core *c, const struct run *run, size_t ca
 void runs_core_batched_count(struct runs_core *c, const struct run *run, size_t len);
 void runs_core_batched_release(struct runs_batched **list);
 /* Records that the last decision, among `len` candidates, sends the run to candidates[chosen]. */
-void runs_core_chosen(struct runs_core *c, const struct run *run, size_t chosen, size_t len);
+void runs_core_note_choice(struct runs_core *c, const struct run *run, size_t chosen, size_t len);
 /* Adds the measurements of an attempt that has ended on a peer to what was learned about its job,
  * without waiting until the peer publishes them in the shared table. */
-void runs_core_heard(struct runs_core *c, const struct run *run, const struct runs_core_peer *peer,
-                     const struct job_result *result);
+void runs_core_learn_from_peer(struct runs_core *c, const struct run *run,
+                               const struct runs_core_peer *peer, const struct job_result *result);
 int runs_core_peers_init(struct runs_core *c); /* -ENOMEM */
 struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str name);
 /* Handles RUNS_EV_PEER. Returns true if the peer may have more free capacity than before. */
 bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p);
-void runs_core_peer_probed(struct runs_core *c, const struct runs_peer *p); /* RUNS_EV_PROBED */
+void runs_core_apply_probe(struct runs_core *c, const struct runs_peer *p); /* RUNS_EV_PROBED */
 /* These two functions adjust this node's view of a peer's load: `take` when a run is offered to the
  * peer, `give` when the run no longer needs its capacity there. */
-void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli);
-void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli);
+void runs_core_peer_reserve(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli);
+void runs_core_peer_unreserve(struct runs_core_peer *p, uint64_t memory_bytes,
+                              uint32_t cores_milli);
 /* Marks the job's worker on the peer as idle, because it has just finished a run. */
-void runs_core_peer_idle(const struct runs_core *c, struct runs_core_peer *p, struct str job);
+void runs_core_peer_set_idle_workers(const struct runs_core *c, struct runs_core_peer *p,
+                                     struct str job);
 void runs_core_peers_release(struct runs_core *c);
 
 #endif

@@ -19,7 +19,7 @@ void runs_core_set_workers(struct runs_core *c, const struct route_workers *work
 }
 
 /* Returns the mean number of bytes that a run of this job reads and writes. */
-static uint64_t io_bytes_of(const struct runs_core *c, const struct route_query *q)
+static uint64_t get_mean_io_bytes(const struct runs_core *c, const struct route_query *q)
 {
     static const double most = 1e15;
     struct route_totals t;
@@ -32,7 +32,7 @@ static uint64_t io_bytes_of(const struct runs_core *c, const struct route_query 
 }
 
 /* Returns the processors that a run of this job keeps busy, in thousandths; 0: not known. */
-static uint32_t recall_cores(const struct runs_core *c, const struct route_query *q)
+static uint32_t get_learned_cores(const struct runs_core *c, const struct route_query *q)
 {
     struct route_totals t;
 
@@ -42,8 +42,8 @@ static uint32_t recall_cores(const struct runs_core *c, const struct route_query
 }
 
 /* Fills in the candidates' node classes and, if there is a run, its predicted cost on each. */
-void runs_core_learned(struct runs_core *c, const struct run *run, struct route_request *req,
-                       size_t len)
+void runs_core_predict_costs(struct runs_core *c, const struct run *run, struct route_request *req,
+                             size_t len)
 {
     char name[ROUTE_JOB_CAP];
 
@@ -68,13 +68,13 @@ void runs_core_learned(struct runs_core *c, const struct run *run, struct route_
                                        .rng = &c->rng };
         route_learn_predict(c->learn, &q, c->candidates, len);
         if (req->batch_waiting != 0 && len > 1 && req->cores_milli == req->cpu_milli) {
-            req->batch_cores_milli = recall_cores(c, &q);
+            req->batch_cores_milli = get_learned_cores(c, &q);
         }
-        req->io_bytes = req->disk_bytes != 0 || req->needs != NULL ? io_bytes_of(c, &q) : 0;
+        req->io_bytes = req->disk_bytes != 0 || req->needs != NULL ? get_mean_io_bytes(c, &q) : 0;
     }
 }
 
-void runs_core_chosen(struct runs_core *c, const struct run *run, size_t chosen, size_t len)
+void runs_core_note_choice(struct runs_core *c, const struct run *run, size_t chosen, size_t len)
 {
     const struct route_candidate *there = &c->candidates[chosen];
     char name[ROUTE_JOB_CAP];
@@ -91,8 +91,8 @@ void runs_core_chosen(struct runs_core *c, const struct run *run, size_t chosen,
     }
 }
 
-void runs_core_heard(struct runs_core *c, const struct run *run, const struct runs_core_peer *peer,
-                     const struct job_result *result)
+void runs_core_learn_from_peer(struct runs_core *c, const struct run *run,
+                               const struct runs_core_peer *peer, const struct job_result *result)
 {
     struct route_candidate at = { .node = str_of(peer->name) };
     struct route_observation o;

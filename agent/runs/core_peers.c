@@ -12,7 +12,7 @@
 enum { PEERS_FIRST = 16 };
 
 /* Returns the index of the peer with this name, or the index at which to insert it. */
-static size_t peer_at(const struct runs_core *c, struct str name, bool *ret_found)
+static size_t find_peer_index(const struct runs_core *c, struct str name, bool *ret_found)
 {
     size_t from = 0;
     size_t to = c->peers_len;
@@ -37,7 +37,7 @@ static size_t peer_at(const struct runs_core *c, struct str name, bool *ret_foun
 struct runs_core_peer *runs_core_peer_find(const struct runs_core *c, struct str name)
 {
     bool found;
-    size_t at = peer_at(c, name, &found);
+    size_t at = find_peer_index(c, name, &found);
 
     return found ? c->peers[at] : NULL;
 }
@@ -129,7 +129,7 @@ static struct runs_core_peer *peer_add(struct runs_core *c, struct str name, siz
 
 /* Copies the peer's facts. If memory is short the old facts stay, until the next event brings them
  * again. */
-static void facts_take(struct runs_core_peer *to, const struct runs_peer *from)
+static void copy_peer_facts(struct runs_core_peer *to, const struct runs_peer *from)
 {
     size_t n = from->facts_len < FACTS_MAX ? from->facts_len : FACTS_MAX;
     size_t bytes = 1;
@@ -167,7 +167,7 @@ static void facts_take(struct runs_core_peer *to, const struct runs_peer *from)
     facts_read_class(facts, n, &to->class_of);
 }
 
-static int hash_order(const void *a, const void *b)
+static int compare_hashes(const void *a, const void *b)
 {
     uint64_t x = *(const uint64_t *)a;
     uint64_t y = *(const uint64_t *)b;
@@ -175,7 +175,7 @@ static int hash_order(const void *a, const void *b)
     return x < y ? -1 : x > y;
 }
 
-static void images_take(struct runs_core_peer *to, const struct runs_peer *from)
+static void copy_peer_images(struct runs_core_peer *to, const struct runs_peer *from)
 {
     size_t n = from->images_len < RUNS_PEER_IMAGES_MAX ? from->images_len : RUNS_PEER_IMAGES_MAX;
     uint64_t *images = mem_calloc(n + 1, sizeof(*images));
@@ -185,7 +185,7 @@ static void images_take(struct runs_core_peer *to, const struct runs_peer *from)
     }
     if (n != 0) {
         memcpy(images, from->images, n * sizeof(*images));
-        qsort(images, n, sizeof(*images), hash_order);
+        qsort(images, n, sizeof(*images), compare_hashes);
     }
     images_free(to);
     to->images = images;
@@ -193,13 +193,13 @@ static void images_take(struct runs_core_peer *to, const struct runs_peer *from)
     to->p.images_len = n;
 }
 
-static void workers_take(struct route_workers *to, const struct runs_peer *from)
+static void copy_peer_workers(struct route_workers *to, const struct runs_peer *from)
 {
     *to = from->workers != NULL ? *from->workers : (struct route_workers){ .len = 0 };
 }
 
-static const struct route_workers *workers_of(const struct runs_core *c,
-                                              const struct runs_core_peer *p)
+static const struct route_workers *get_peer_workers(const struct runs_core *c,
+                                                    const struct runs_core_peer *p)
 {
     const bool fresh = p->fresh_workers_ms != 0 && p->fresh_workers_ms >= p->seen_ms &&
                        c->now_ms - p->fresh_workers_ms <= RUNS_WORKERS_FRESH_MS;
@@ -210,7 +210,7 @@ static const struct route_workers *workers_of(const struct runs_core *c,
 bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
 {
     bool found;
-    size_t at = peer_at(c, str_of(p->name), &found);
+    size_t at = find_peer_index(c, str_of(p->name), &found);
     struct runs_core_peer *peer = found ? c->peers[at] : NULL;
 
     if (p->state == RUNS_PEER_GONE) {
@@ -231,11 +231,11 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
     bool more = peer->p.state != RUNS_PEER_ALIVE && p->state == RUNS_PEER_ALIVE;
     peer->p.state = p->state;
     if ((p->has & RUNS_PEER_HAS_FACTS) != 0) {
-        facts_take(peer, p);
+        copy_peer_facts(peer, p);
         more = true; /* the peer may have gained a volume or a device */
     }
     if ((p->has & RUNS_PEER_HAS_IMAGES) != 0) {
-        images_take(peer, p);
+        copy_peer_images(peer, p);
     }
     if ((p->has & RUNS_PEER_HAS_LOAD) != 0) {
         more = more || p->slots_free > peer->p.slots_free ||
@@ -244,7 +244,7 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
                route_stock_grew(&peer->p.stock, &p->stock);
         peer->p.stock = p->stock;
         peer->inventory_stale = false;
-        workers_take(&peer->workers, p);
+        copy_peer_workers(&peer->workers, p);
         peer->p.slots_free = p->slots_free;
         peer->p.cpu = p->cpu;
         peer->p.queued = p->queued;
@@ -262,7 +262,7 @@ bool runs_core_peer_set(struct runs_core *c, const struct runs_peer *p)
     return more && p->state == RUNS_PEER_ALIVE;
 }
 
-void runs_core_peer_probed(struct runs_core *c, const struct runs_peer *p)
+void runs_core_apply_probe(struct runs_core *c, const struct runs_peer *p)
 {
     struct runs_core_peer *peer = runs_core_peer_find(c, str_of(p->name));
 
@@ -272,14 +272,15 @@ void runs_core_peer_probed(struct runs_core *c, const struct runs_peer *p)
         peer->probe_memory_free = p->memory_free_bytes;
         peer->probe_wait_us = p->wait_us;
         peer->probed_ms = c->now_ms;
-        workers_take(&peer->fresh_workers, p);
+        copy_peer_workers(&peer->fresh_workers, p);
         peer->fresh_workers_ms = peer->fresh_whole_ms = c->now_ms;
     }
 }
 
-void runs_core_peer_idle(const struct runs_core *c, struct runs_core_peer *p, struct str job)
+void runs_core_peer_set_idle_workers(const struct runs_core *c, struct runs_core_peer *p,
+                                     struct str job)
 {
-    if (workers_of(c, p) == &p->workers || p->fresh_whole_ms < p->seen_ms) {
+    if (get_peer_workers(c, p) == &p->workers || p->fresh_whole_ms < p->seen_ms) {
         p->fresh_workers = p->workers;
         p->fresh_whole_ms = p->seen_ms;
     }
@@ -287,16 +288,16 @@ void runs_core_peer_idle(const struct runs_core *c, struct runs_core_peer *p, st
     route_workers_set_idle(&p->fresh_workers, route_kind_hash(job));
 }
 
-static void cpu_take(struct facts_cpu *cpu, uint32_t cores_milli)
+static void reserve_cpu(struct facts_cpu *cpu, uint32_t cores_milli)
 {
     cpu->held_milli =
         cpu->held_milli < UINT32_MAX - cores_milli ? cpu->held_milli + cores_milli : UINT32_MAX;
 }
 
-void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
+void runs_core_peer_reserve(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
 {
-    cpu_take(&p->probe_cpu, cores_milli);
-    cpu_take(&p->p.cpu, cores_milli);
+    reserve_cpu(&p->probe_cpu, cores_milli);
+    reserve_cpu(&p->p.cpu, cores_milli);
     p->probe_slots_free -= p->probe_slots_free > 0 ? 1 : 0;
     p->probe_memory_free -=
         p->probe_memory_free > memory_bytes ? memory_bytes : p->probe_memory_free;
@@ -305,7 +306,7 @@ void runs_core_peer_take(struct runs_core_peer *p, uint64_t memory_bytes, uint32
         p->p.memory_free_bytes > memory_bytes ? memory_bytes : p->p.memory_free_bytes;
 }
 
-void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
+void runs_core_peer_unreserve(struct runs_core_peer *p, uint64_t memory_bytes, uint32_t cores_milli)
 {
     p->p.cpu.held_milli -= p->p.cpu.held_milli > cores_milli ? cores_milli : p->p.cpu.held_milli;
     p->probed_ms = 0; /* the probe's result is out of date now */
@@ -321,15 +322,15 @@ void runs_core_peer_give(struct runs_core_peer *p, uint64_t memory_bytes, uint32
 static bool has_image(const struct runs_core_peer *p, uint64_t image)
 {
     return p->p.images_len != 0 &&
-           bsearch(&image, p->images, p->p.images_len, sizeof(image), hash_order) != NULL;
+           bsearch(&image, p->images, p->p.images_len, sizeof(image), compare_hashes) != NULL;
 }
 
-static uint64_t age_ms(const struct runs_core *c, uint64_t since_ms)
+static uint64_t get_age_ms(const struct runs_core *c, uint64_t since_ms)
 {
     return c->now_ms > since_ms ? c->now_ms - since_ms : 0;
 }
 
-size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_bytes)
+size_t runs_core_list_candidates(struct runs_core *c, uint64_t image, uint64_t image_bytes)
 {
     const struct route_cold_line guess = route_cold_guess(ROUTE_COLD_AWAY);
 
@@ -356,9 +357,9 @@ size_t runs_core_candidates(struct runs_core *c, uint64_t image, uint64_t image_
             .polluters = p->p.polluters,
             .cold_us = route_cold_us(p->p.cold.runs != 0 ? &p->p.cold : &guess, image_bytes),
             .cold_runs = p->p.cold.runs,
-            .age_us = age_ms(c, probed ? p->probed_ms : p->seen_ms) * 1000,
+            .age_us = get_age_ms(c, probed ? p->probed_ms : p->seen_ms) * 1000,
             .stock = p->inventory_stale ? NULL : &p->p.stock,
-            .workers = workers_of(c, p),
+            .workers = get_peer_workers(c, p),
             .facts = p->p.facts,
             .facts_len = p->p.facts_len,
         };
@@ -385,7 +386,7 @@ bool runs_core_peer(const struct runs_core *c, struct str name, struct runs_peer
     return p != NULL;
 }
 
-uint64_t runs_core_largest(const struct runs_core *c)
+uint64_t runs_core_get_largest_capacity(const struct runs_core *c)
 {
     uint64_t most = capacity_size_of(c->capacity)->memory_bytes;
 

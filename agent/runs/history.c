@@ -10,7 +10,7 @@ enum { ROW_VERSION = 1, DAY_TEXT_LEN = 10 };
 #define QUARTER_US ((int64_t)HISTORY_QUARTER_S * 1000000)
 #define FIGURE_MAX (UINT64_C(1) << 40) /* keeps sums of figures from overflowing */
 
-static uint64_t larger(uint64_t a, uint64_t b)
+static uint64_t pick_max(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
 }
@@ -18,7 +18,7 @@ static uint64_t larger(uint64_t a, uint64_t b)
 void history_join(struct history_quarter *to, const struct history_quarter *more)
 {
     for (size_t f = 0; f < HISTORY_FIGURES; f++) {
-        to->v[f] = f < HISTORY_SLOTS ? to->v[f] + more->v[f] : larger(to->v[f], more->v[f]);
+        to->v[f] = f < HISTORY_SLOTS ? to->v[f] + more->v[f] : pick_max(to->v[f], more->v[f]);
     }
 }
 
@@ -200,7 +200,7 @@ double history_sum_peak(const struct history_sum *s, int64_t started_us, int64_t
     for (size_t i = 0; i < s->len; i++) {
         hour_ms += s->quarters[i].v[HISTORY_BUSY_MS];
         hour_ms -= i >= HOUR ? s->quarters[i - HOUR].v[HISTORY_BUSY_MS] : 0;
-        most_ms = larger(most_ms, hour_ms);
+        most_ms = pick_max(most_ms, hour_ms);
     }
     const int64_t quarter = s->first + (int64_t)first;
     const int64_t span_us =
@@ -218,7 +218,7 @@ static void bucket_write(const struct history_sum *s, size_t at, struct json_w *
         history_join(&all, &s->quarters[i]);
         for (size_t k = 0; k < s->classes_len; k++) {
             uses[k].busy_ms += s->classes[k]->quarters[i].busy_ms;
-            uses[k].slots = larger(uses[k].slots, s->classes[k]->quarters[i].slots);
+            uses[k].slots = pick_max(uses[k].slots, s->classes[k]->quarters[i].slots);
         }
     }
     json_w_obj(w);

@@ -25,10 +25,10 @@ struct again {
     struct answer_error error;
 };
 
-static void refuse(struct again *x, enum answer_code code, const char *fmt, ...)
+static void set_refusal(struct again *x, enum answer_code code, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 
-static void refuse(struct again *x, enum answer_code code, const char *fmt, ...)
+static void set_refusal(struct again *x, enum answer_code code, const char *fmt, ...)
 {
     va_list ap;
 
@@ -56,7 +56,7 @@ static int payload_share(struct node *n, struct ulid from, struct body *row, cha
 
 /* Turns the document into that of a debug run. A shell exposes everything that the document gives
  * access to, so the caller must be allowed to apply the document. */
-static void make_debug(struct again *x, struct job *job)
+static void make_debug_document(struct again *x, struct job *job)
 {
     struct node *n = x->query->node;
     const uint64_t most_ms = n->settings.sandbox.timeout_max_ms;
@@ -70,18 +70,19 @@ static void make_debug(struct again *x, struct job *job)
     struct err e = { .code = 0 };
 
     if (!base_caller_could_apply(n, &x->caller, job)) {
-        refuse(x, ANSWER_FORBIDDEN,
-               "the run's document uses settings that this token may not apply");
+        set_refusal(x, ANSWER_FORBIDDEN,
+                    "the run's document uses settings that this token may not apply");
     } else if (run_is_batch(&x->run)) {
-        refuse(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
+        set_refusal(x, ANSWER_CONFLICT, "this is a batch: debug one of its runs");
     } else if (job_make_debug(job, &debug, &e) != 0) {
-        refuse(x, e.code == -ENOMEM ? ANSWER_INTERNAL : ANSWER_INVALID_OPTIONS, "%s", err_text(&e));
+        set_refusal(x, e.code == -ENOMEM ? ANSWER_INTERNAL : ANSWER_INVALID_OPTIONS, "%s",
+                    err_text(&e));
     }
 }
 
 /* Submits the new run, or responds with x->error, and frees the query. Ownership of `job`, which is
  * NULL after an error, passes to this function. */
-static void submit(struct again *x, struct job *job)
+static void submit_new_run(struct again *x, struct job *job)
 {
     struct query *q = x->query;
     const struct run *run = &x->run;
@@ -91,11 +92,11 @@ static void submit(struct again *x, struct job *job)
     int rc = 0;
 
     if (job != NULL && is_debug) {
-        make_debug(x, job);
+        make_debug_document(x, job);
     }
     if (x->error.code == ANSWER_OK && run->payload_bytes != 0 &&
         (rc = payload_share(q->node, run->id, &payload, name)) != 0) {
-        refuse(x, ANSWER_CONFLICT, "the run's payload is not here any more: %s", err_name(rc));
+        set_refusal(x, ANSWER_CONFLICT, "the run's payload is not here any more: %s", err_name(rc));
     }
     if (job == NULL || x->error.code != ANSWER_OK) {
         job_free(job);
@@ -127,17 +128,17 @@ static void submit(struct again *x, struct job *job)
     query_free(q);
 }
 
-static void on_revised(void *arg, const struct answer_error *error, struct job *job)
+static void on_document_revised(void *arg, const struct answer_error *error, struct job *job)
 {
     struct again *x = arg;
 
     if (error != NULL) {
-        refuse(x, error->code, "%s", error->detail);
+        set_refusal(x, error->code, "%s", error->detail);
     }
-    submit(x, job);
+    submit_new_run(x, job);
 }
 
-static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_run_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct again *x = arg;
     struct node *n = x->query->node;
@@ -145,25 +146,25 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
 
     if (status != 0) {
         x->error = answer_of_store(status, ANSWER_UNKNOWN_RUN, "run");
-        submit(x, NULL);
+        submit_new_run(x, NULL);
         return;
     }
     x->run = *run;
     if (spec == NULL) {
-        refuse(x, ANSWER_CONFLICT, "the job's document is not in the store any more");
+        set_refusal(x, ANSWER_CONFLICT, "the job's document is not in the store any more");
     } else if (run->debug != RUN_DEBUG_NONE) {
-        refuse(x, ANSWER_CONFLICT, "this is a debug run: name the run that it was made from");
+        set_refusal(x, ANSWER_CONFLICT, "this is a debug run: name the run that it was made from");
     } else if (run_lacks_input(run, x->error.detail)) {
         x->error.code = ANSWER_CONFLICT;
     } else if (x->current) {
         const struct runs_revise_args args = { &x->caller, run, spec, 0 };
-        runs_revise(n, scope_of(x), &args, on_revised, x);
+        runs_revise(n, scope_of(x), &args, on_document_revised, x);
         return;
     } else if (runs_may_repeat(n, &x->caller, run->job, spec, &x->error) &&
                (job = job_dup(spec)) == NULL) {
         base_out_of_memory("a job document");
     }
-    submit(x, job);
+    submit_new_run(x, job);
 }
 
 static void again_release(void *p)
@@ -185,8 +186,8 @@ static struct json_doc *command_copy(const struct json *command)
     return copy;
 }
 
-void runs_again(struct node *n, struct ulid id, const struct runs_again_args *args,
-                answer_run_fn *fn, void *arg)
+void runs_repeat_run(struct node *n, struct ulid id, const struct runs_again_args *args,
+                     answer_run_fn *fn, void *arg)
 {
     struct query *q = query_new_cancellable(n, NULL, arg);
     struct again *x = base_alloc(scope_of(q), sizeof *x + args->term.n, again_release);
@@ -202,5 +203,5 @@ void runs_again(struct node *n, struct ulid id, const struct runs_again_args *ar
     if (args->term.n != 0) {
         x->term = (struct str){ memcpy(x + 1, args->term.p, args->term.n), args->term.n };
     }
-    base_asked(job_store_get_run(n->store, scope_of(q), id, on_run, x));
+    base_asked(job_store_get_run(n->store, scope_of(q), id, on_run_read, x));
 }

@@ -34,7 +34,7 @@ struct cancelling {
     struct ulid *ids;
 };
 
-static void finish(struct cancelling *x)
+static void answer_with_counts(struct cancelling *x)
 {
     struct query *q = x->query;
     struct json_w w;
@@ -52,21 +52,21 @@ static void finish(struct cancelling *x)
     query_answer(q);
 }
 
-static void go(void *arg);
+static void cancel_next_runs(void *arg);
 
-static void on_confirmed(void *arg, bool in_time)
+static void on_replicas_confirmed(void *arg, bool in_time)
 {
     struct cancelling *x = arg;
 
     x->unconfirmed = x->unconfirmed || !in_time;
     x->chunk_len = 0;
-    scope_defer_post(scope_of(x), &x->go, go, x);
+    scope_defer_post(scope_of(x), &x->go, cancel_next_runs, x);
 }
 
 /* Counts one cancelled run or batch. A conflict is no error here: the run has ended meanwhile, or
  * another request is cancelling it. */
-static void on_cancelled(void *arg, const struct answer_error *error, const struct run *run,
-                         bool replayed)
+static void on_run_cancelled(void *arg, const struct answer_error *error, const struct run *run,
+                             bool replayed)
 {
     struct cancelling *x = arg;
 
@@ -77,13 +77,13 @@ static void on_cancelled(void *arg, const struct answer_error *error, const stru
         x->query->error = *error;
     }
     if (--x->out == 0) {
-        scope_defer_post(scope_of(x), &x->go, go, x);
+        scope_defer_post(scope_of(x), &x->go, cancel_next_runs, x);
     }
 }
 
 /* Returns the round in which to cancel the run, or ROUND_OVER to leave it alone. An active batch
  * cancels its own runs. */
-static enum round round_of(const struct cancelling *x, struct ulid id)
+static enum round choose_cancel_round(const struct cancelling *x, struct ulid id)
 {
     const struct job_core *queue = queue_of(x->query->node);
     struct run run;
@@ -99,10 +99,10 @@ static enum round round_of(const struct cancelling *x, struct ulid id)
                                      : ROUND_AT_WORK;
 }
 
-static void cancel_one(struct cancelling *x, struct ulid id)
+static void cancel_run(struct cancelling *x, struct ulid id)
 {
     struct node *n = x->query->node;
-    struct request *r = request_new(n, REQUEST_CANCEL, on_cancelled, x);
+    struct request *r = request_new(n, REQUEST_CANCEL, on_run_cancelled, x);
     struct job_event ev = { .type = JOB_EV_CANCEL, .id = id, .token = r->token };
 
     r->id = id;
@@ -110,7 +110,7 @@ static void cancel_one(struct cancelling *x, struct ulid id)
     runs_step_job(n, &ev);
 }
 
-static void go(void *arg)
+static void cancel_next_runs(void *arg)
 {
     struct cancelling *x = arg;
 
@@ -119,7 +119,7 @@ static void go(void *arg)
     }
     if (x->chunk_len != 0) {
         runs_await_replicas(x->query->node, scope_of(x), x->piece,
-                            x->unconfirmed ? 0 : x->chunk_len, on_confirmed, x);
+                            x->unconfirmed ? 0 : x->chunk_len, on_replicas_confirmed, x);
         return;
     }
     if (x->at == x->len) {
@@ -128,31 +128,31 @@ static void go(void *arg)
         x->at = x->left = 0;
     }
     if (x->round == ROUND_OVER || x->query->error.code != ANSWER_OK) {
-        finish(x);
+        answer_with_counts(x);
         return;
     }
     for (size_t looks = 0; looks < LOOKS_MAX && x->out + x->chunk_len < CHUNK && x->at < x->len;
          looks++) {
         struct ulid id = x->ids[x->at++];
-        enum round its = round_of(x, id);
+        enum round its = choose_cancel_round(x, id);
         if (its <= x->round) {
-            cancel_one(x, id);
+            cancel_run(x, id);
         } else if (its != ROUND_OVER) {
             x->ids[x->left++] = id;
         }
     }
     if (x->out == 0) {
-        scope_defer_post(scope_of(x), &x->go, go, x);
+        scope_defer_post(scope_of(x), &x->go, cancel_next_runs, x);
     }
 }
 
 /* Sorts the oldest run first: it would start first, and neighbouring ids share database pages. */
-static int by_age(const void *a, const void *b)
+static int compare_by_age(const void *a, const void *b)
 {
     return ulid_cmp(*(const struct ulid *)a, *(const struct ulid *)b);
 }
 
-static void cancel_own(struct cancelling *x)
+static void cancel_own_runs(struct cancelling *x)
 {
     const struct job_core *queue = queue_of(x->query->node);
     struct job_counts counts;
@@ -164,15 +164,15 @@ static void cancel_own(struct cancelling *x)
         return;
     }
     x->len = job_core_ids(queue, x->job, x->ids);
-    qsort(x->ids, x->len, sizeof x->ids[0], by_age);
-    scope_defer_post(scope_of(x), &x->go, go, x);
+    qsort(x->ids, x->len, sizeof x->ids[0], compare_by_age);
+    scope_defer_post(scope_of(x), &x->go, cancel_next_runs, x);
 }
 
 /* ---- runs of absent owners ---- */
 
 static void read_replicas(struct cancelling *x);
 
-static void on_orphans(void *arg, int status, struct runs_cancelled count)
+static void on_orphans_cancelled(void *arg, int status, struct runs_cancelled count)
 {
     struct cancelling *x = arg;
 
@@ -185,11 +185,11 @@ static void on_orphans(void *arg, int status, struct runs_cancelled count)
     } else if (x->more_replicas) {
         read_replicas(x);
     } else {
-        cancel_own(x);
+        cancel_own_runs(x);
     }
 }
 
-static void on_replicas(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_replicas_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct cancelling *x = arg;
     struct node *n = x->query->node;
@@ -206,16 +206,16 @@ static void on_replicas(void *arg, int status, const struct run *runs, size_t le
     }
     x->more_replicas = more;
     if (meant_len != 0) {
-        runs_cancel_orphans(n, scope_of(x), meant, meant_len, false, on_orphans, x);
+        runs_cancel_orphans(n, scope_of(x), meant, meant_len, false, on_orphans_cancelled, x);
     } else {
-        on_orphans(x, status, (struct runs_cancelled){ 0, 0 });
+        on_orphans_cancelled(x, status, (struct runs_cancelled){ 0, 0 });
     }
 }
 
 static void read_replicas(struct cancelling *x)
 {
     base_asked(job_store_all_replicas(x->query->node->store, scope_of(x), x->replica_owner,
-                                      x->replica, REPLICAS_PAGE, on_replicas, x));
+                                      x->replica, REPLICAS_PAGE, on_replicas_read, x));
 }
 
 static bool is_any_absent(const struct node *n)
@@ -251,6 +251,6 @@ void runs_cancel_job(struct node *n, struct str job, bool only_queued, answer_te
     if (is_any_absent(n)) {
         read_replicas(x);
     } else {
-        cancel_own(x);
+        cancel_own_runs(x);
     }
 }

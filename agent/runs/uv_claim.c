@@ -124,7 +124,7 @@ int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err 
 }
 
 /* Converts the store's result into a response, whose run, hash and time are the earlier claim's. */
-static struct job_claim as_answer(const struct job_claim *result)
+static struct job_claim make_claim_answer(const struct job_claim *result)
 {
     struct job_claim c = *result;
 
@@ -134,17 +134,17 @@ static struct job_claim as_answer(const struct job_claim *result)
     return c;
 }
 
-static void store(struct node *n, struct scope *scope, const char *key, const struct job_claim *c,
-                  job_store_claim_fn *fn, void *arg)
+static void store_claim(struct node *n, struct scope *scope, const char *key,
+                        const struct job_claim *c, job_store_claim_fn *fn, void *arg)
 {
     if (c->how == JOB_CLAIM_ASK || c->how == JOB_CLAIM_SET) {
-        runs_claims_stored(n, str_of(key));
+        runs_claims_on_stored(n, str_of(key));
     }
     base_asked(job_store_claim(n->store, scope, str_of(key), c, fn, arg));
 }
 
-static void post(struct node *n, struct scope *scope, uint32_t to, const char *key,
-                 const struct job_claim *c, peer_call_fn *fn, void *arg)
+static void post_claim(struct node *n, struct scope *scope, uint32_t to, const char *key,
+                       const struct job_claim *c, peer_call_fn *fn, void *arg)
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
     const char *name = member_name(n, to);
@@ -156,7 +156,7 @@ static void post(struct node *n, struct scope *scope, uint32_t to, const char *k
               arg);
 }
 
-static void on_asked(void *arg, int status, const struct job_claim *claim)
+static void on_peer_claim_stored(void *arg, int status, const struct job_claim *claim)
 {
     struct query *q = arg;
 
@@ -165,13 +165,13 @@ static void on_asked(void *arg, int status, const struct job_claim *claim)
                      err_name(status));
         return;
     }
-    const struct job_claim answer = as_answer(claim);
+    const struct job_claim answer = make_claim_answer(claim);
     json_w_init(&q->json, &q->text, false);
     runs_claim_write(&q->json, "-", &answer);
     query_text(q);
 }
 
-void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_key_claim(struct node *n, struct query *q, struct str from, struct str body)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct job_store_key k;
@@ -181,7 +181,7 @@ void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct
     if (rc == 0 && json_root(doc)->type == JSON_ARRAY) {
         runs_claims_take(n, q, json_root(doc));
     } else if (rc == 0 && runs_claim_read(json_root(doc), &k, &e) == 0) {
-        store(n, scope_of(q), k.key, &k.claim, on_asked, q);
+        store_claim(n, scope_of(q), k.key, &k.claim, on_peer_claim_stored, q);
     } else {
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
     }
@@ -189,19 +189,19 @@ void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct
 
 /* ---- choosing the nodes ---- */
 
-size_t runs_claim_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
+size_t runs_get_key_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
 {
     return roster_choose_replica_nodes(n, rendezvous_key(key), 0, ret, RUNS_ARBITERS);
 }
 
-static bool answers(const struct node *n, uint32_t id)
+static bool is_node_reachable(const struct node *n, uint32_t id)
 {
     return id == n->id32 || member_by_id(n, id) != NULL;
 }
 
 /* Gets the nodes that are asked to grant the key: its live arbiters and, if they are too few for a
  * quorum, the next live nodes in the roster's order. Returns their number. */
-static size_t voters_of(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
+static size_t choose_voters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS])
 {
     uint32_t order[ROSTER_NODES_MAX];
     size_t len = 0;
@@ -210,7 +210,7 @@ static size_t voters_of(const struct node *n, struct str key, uint32_t ret[RUNS_
          want *= 4) {
         const size_t have = roster_choose_replica_nodes(n, rendezvous_key(key), 0, order, want);
         for (; seen < have && (seen < RUNS_ARBITERS || len < RUNS_QUORUM); seen++) {
-            if (answers(n, order[seen])) {
+            if (is_node_reachable(n, order[seen])) {
                 CODE_PROBE_IF(claim_at_stand_in, seen >= RUNS_ARBITERS);
                 ret[len++] = order[seen];
             }
@@ -219,12 +219,12 @@ static size_t voters_of(const struct node *n, struct str key, uint32_t ret[RUNS_
     return len;
 }
 
-static bool is_slow(const struct node *n, uint32_t id)
+static bool is_node_slow(const struct node *n, uint32_t id)
 {
     return runs_send_quick(n, &id, 1, RUNS_CLAIM_ANSWER_MS - 1) == 0;
 }
 
-static bool is_alone(const struct node *n)
+static bool is_only_member(const struct node *n)
 {
     return list_empty(member_list(n)) && roster_size(n) <= 1;
 }
@@ -239,7 +239,7 @@ static bool awaits_members(struct node *n, struct str key)
     size_t live = 0;
     bool agrees = false;
 
-    if (fitness_has_searched(n) || (is_alone(n) && !roster_next_absent(n, &pos, &absent) &&
+    if (fitness_has_searched(n) || (is_only_member(n) && !roster_next_absent(n, &pos, &absent) &&
                                     roster_find_identity_problem(n) == ROSTER_NO_DOUBT)) {
         return false;
     }
@@ -247,30 +247,30 @@ static bool awaits_members(struct node *n, struct str key)
         const struct member *m = LIST_ITEM(l, struct member, link);
         agrees = agrees || (m->alive && !runs_claims_may_lag(n, m->name));
     }
-    for (size_t i = runs_claim_arbiters(n, key, arbiters); i-- > 0;) {
-        live += answers(n, arbiters[i]);
+    for (size_t i = runs_get_key_arbiters(n, key, arbiters); i-- > 0;) {
+        live += is_node_reachable(n, arbiters[i]);
     }
     return !agrees || live < RUNS_QUORUM;
 }
 
-static bool may_lag(struct node *n, uint32_t id, const char *name)
+static bool may_lack_claims(struct node *n, uint32_t id, const char *name)
 {
-    return runs_claims_may_lag(n, name) && !is_slow(n, id);
+    return runs_claims_may_lag(n, name) && !is_node_slow(n, id);
 }
 
-static void add_looks(struct claiming *x)
+static void add_lookup_nodes(struct claiming *x)
 {
     struct node *n = x->node;
     uint32_t lagging[MEMBER_IDS_MAX];
     uint32_t first[LOOKS_MAX];
     size_t len = 0;
 
-    if (is_alone(n) || may_lag(n, n->id32, n->settings.node.name)) {
+    if (is_only_member(n) || may_lack_claims(n, n->id32, n->settings.node.name)) {
         lagging[len++] = n->id32;
     }
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (m->alive && !m->hidden && may_lag(n, m->id, m->name)) {
+        if (m->alive && !m->hidden && may_lack_claims(n, m->id, m->name)) {
             lagging[len++] = m->id;
         }
     }
@@ -291,32 +291,32 @@ static void add_looks(struct claiming *x)
 static void choose_nodes(struct claiming *x)
 {
     uint32_t voters[RUNS_ARBITERS];
-    const size_t len = is_alone(x->node) ? 0 : voters_of(x->node, str_of(x->key), voters);
+    const size_t len = is_only_member(x->node) ? 0 : choose_voters(x->node, str_of(x->key), voters);
 
     x->len = 0;
     for (int slow = 0; slow <= 1; slow++) {
         for (size_t i = 0; i < len; i++) {
-            if (is_slow(x->node, voters[i]) == slow) {
+            if (is_node_slow(x->node, voters[i]) == slow) {
                 x->questions[x->len++] = (struct question){ .claiming = x, .node = voters[i] };
             }
         }
     }
     x->voters = x->claim.how == JOB_CLAIM_LOOK ? 0 : x->len;
-    add_looks(x);
+    add_lookup_nodes(x);
 }
 
 /* ---- messages whose response is not awaited ---- */
 
-static void reported_self(void *arg, int status, const struct job_claim *claim)
+static void on_outcome_stored(void *arg, int status, const struct job_claim *claim)
 {
 }
 
-static void report(struct node *n, uint32_t to, const char *key, const struct job_claim *c)
+static void report_outcome(struct node *n, uint32_t to, const char *key, const struct job_claim *c)
 {
     if (to == n->id32) {
-        store(n, &n->scope, key, c, reported_self, n);
+        store_claim(n, &n->scope, key, c, on_outcome_stored, n);
     } else {
-        post(n, &n->scope, to, key, c, NULL, NULL);
+        post_claim(n, &n->scope, to, key, c, NULL, NULL);
     }
 }
 
@@ -327,8 +327,8 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run)
     char name[JOB_STORE_KEY_MAX + 1];
 
     if (str_copy(name, sizeof(name), key) == 0) {
-        for (size_t i = voters_of(n, key, voters); i-- > 0;) {
-            report(n, voters[i], name, &c);
+        for (size_t i = choose_voters(n, key, voters); i-- > 0;) {
+            report_outcome(n, voters[i], name, &c);
         }
     }
 }
@@ -336,7 +336,7 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run)
 /* ---- another run has the key ---- */
 
 static void begin_round(void *arg);
-static void find_their_run(void *arg);
+static void find_winning_run(void *arg);
 
 static void claim_end(struct claiming *x, enum answer_code code, const struct run *run)
 {
@@ -344,7 +344,7 @@ static void claim_end(struct claiming *x, enum answer_code code, const struct ru
     x->fn(x->arg, code, run);
 }
 
-static void on_located(void *arg, const char *name, const struct run *run)
+static void on_run_located(void *arg, const char *name, const struct run *run)
 {
     struct claiming *x = arg;
     struct node *n = x->node;
@@ -362,14 +362,14 @@ static void on_located(void *arg, const char *name, const struct run *run)
         x->claim.instead_of = x->theirs.run;
         begin_round(x);
     } else if (waited_ms < WAITS_MS) {
-        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, find_their_run, x);
+        scope_timer_start(scope_of(x), &x->again, WAIT_MS, 0, find_winning_run, x);
     } else {
         CODE_PROBE(claim_wait_ends);
         claim_end(x, ANSWER_KEY_IN_FLIGHT, NULL);
     }
 }
 
-static void find_their_run(void *arg)
+static void find_winning_run(void *arg)
 {
     struct claiming *x = arg;
 
@@ -377,7 +377,7 @@ static void find_their_run(void *arg)
         memcmp(x->theirs.hash, x->claim.hash, sizeof(x->claim.hash)) != 0) {
         claim_end(x, ANSWER_KEY_REUSED, NULL);
     } else {
-        runs_locate_accepted(x->node, scope_of(x), x->theirs.run, on_located, x);
+        runs_locate_accepted(x->node, scope_of(x), x->theirs.run, on_run_located, x);
     }
 }
 
@@ -389,7 +389,7 @@ static void end_round(struct claiming *x)
     x->round = scope_end(x->round);
 }
 
-static size_t votes(const struct claiming *x, enum reply reply)
+static size_t count_votes(const struct claiming *x, enum reply reply)
 {
     size_t count = 0;
 
@@ -401,7 +401,7 @@ static size_t votes(const struct claiming *x, enum reply reply)
 
 /* Reports that the key is ours. Ending the round of requests may cancel one before it was sent, so
  * the arbiters that have not responded get the claim again. */
-static void win(void *arg)
+static void report_claim_won(void *arg)
 {
     struct claiming *x = arg;
 
@@ -416,13 +416,13 @@ static void win(void *arg)
     for (size_t i = 0; i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_PENDING) {
             CODE_PROBE(claim_won_before_last_arbiter);
-            report(x->node, x->questions[i].node, x->key, &x->claim);
+            report_outcome(x->node, x->questions[i].node, x->key, &x->claim);
         }
     }
     claim_end(x, ANSWER_OK, NULL);
 }
 
-static void lose(struct claiming *x)
+static void report_claim_lost(struct claiming *x)
 {
     const struct job_claim drop = { .how = JOB_CLAIM_DROP,
                                     .run = x->claim.run,
@@ -431,18 +431,18 @@ static void lose(struct claiming *x)
     end_round(x);
     for (size_t i = 0; i < x->voters; i++) {
         if (x->questions[i].reply == REPLY_GRANTED || x->questions[i].reply == REPLY_PENDING) {
-            report(x->node, x->questions[i].node, x->key, &drop);
+            report_outcome(x->node, x->questions[i].node, x->key, &drop);
         }
     }
-    find_their_run(x);
+    find_winning_run(x);
 }
 
-static void ask(struct question *q, enum job_claim_how how);
+static void request_vote(struct question *q, enum job_claim_how how);
 
 static bool has_quorum(const struct claiming *x)
 {
     uint32_t arbiters[RUNS_ARBITERS];
-    const size_t len = runs_claim_arbiters(x->node, str_of(x->key), arbiters);
+    const size_t len = runs_get_key_arbiters(x->node, str_of(x->key), arbiters);
     size_t granted = 0;
 
     for (size_t i = 0; i < x->voters; i++) {
@@ -457,9 +457,9 @@ static bool has_quorum(const struct claiming *x)
 /* Continues a round of requests in which no response has named another run so far. The voters are
  * asked to grant the key only after all read-only requests have ended, so that an old claim that is
  * moving to an arbiter does not meet a new claim there. */
-static void go_on(struct claiming *x)
+static void continue_round(struct claiming *x)
 {
-    const size_t granted = votes(x, REPLY_GRANTED);
+    const size_t granted = count_votes(x, REPLY_GRANTED);
     bool waits = false;
 
     for (size_t i = x->voters; i < x->len; i++) {
@@ -469,19 +469,19 @@ static void go_on(struct claiming *x)
     }
     for (size_t i = 0; i < x->voters; i++) {
         struct question *q = &x->questions[i];
-        if (q->reply == REPLY_NOT_ASKED && (granted != 0 || votes(x, REPLY_PENDING) == 0)) {
-            ask(q, JOB_CLAIM_ASK);
+        if (q->reply == REPLY_NOT_ASKED && (granted != 0 || count_votes(x, REPLY_PENDING) == 0)) {
+            request_vote(q, JOB_CLAIM_ASK);
         }
         waits = waits || (q->reply == REPLY_PENDING && (q->is_needed || granted < RUNS_QUORUM));
     }
     if (waits) {
         return;
     }
-    if (votes(x, REPLY_PENDING) != 0) {
-        scope_timer_start(scope_of(x), &x->again, GRACE_MS, 0, win, x);
+    if (count_votes(x, REPLY_PENDING) != 0) {
+        scope_timer_start(scope_of(x), &x->again, GRACE_MS, 0, report_claim_won, x);
     } else if (granted != 0 || x->voters == 0) {
         x->node->runs->claims->short_of_quorum += !has_quorum(x);
-        win(x);
+        report_claim_won(x);
     } else if (x->rounds < ROUNDS_MAX) {
         end_round(x);
         begin_round(x);
@@ -492,7 +492,7 @@ static void go_on(struct claiming *x)
 }
 
 /* Handles a node's response. `answer` is NULL if the request failed. */
-static void heard(struct question *q, const struct job_claim *answer)
+static void handle_vote(struct question *q, const struct job_claim *answer)
 {
     struct claiming *x = q->claiming;
 
@@ -501,30 +501,31 @@ static void heard(struct question *q, const struct job_claim *answer)
     if (answer != NULL && answer->is_known && !ulid_eq(answer->run, x->claim.run) &&
         !ulid_eq(answer->run, x->claim.instead_of)) {
         x->theirs = *answer;
-        lose(x);
+        report_claim_lost(x);
     } else {
-        go_on(x);
+        continue_round(x);
     }
 }
 
-static void on_self(void *arg, int status, const struct job_claim *claim)
+static void on_local_vote(void *arg, int status, const struct job_claim *claim)
 {
-    const struct job_claim answer = status == 0 ? as_answer(claim) : (struct job_claim){ 0 };
+    const struct job_claim answer =
+        status == 0 ? make_claim_answer(claim) : (struct job_claim){ 0 };
 
-    heard(arg, status == 0 ? &answer : NULL);
+    handle_vote(arg, status == 0 ? &answer : NULL);
 }
 
-static void on_peer(void *arg, const struct peer_call_end *end)
+static void on_peer_vote(void *arg, const struct peer_call_end *end)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct job_store_key k;
     const bool good = end->rc == 0 && json_parse(end->text.p, end->text.n, NULL, &doc, NULL) == 0 &&
                       runs_claim_read(json_root(doc), &k, NULL) == 0;
 
-    heard(arg, good ? &k.claim : NULL);
+    handle_vote(arg, good ? &k.claim : NULL);
 }
 
-static void ask(struct question *q, enum job_claim_how how)
+static void request_vote(struct question *q, enum job_claim_how how)
 {
     struct claiming *x = q->claiming;
     struct job_claim c = x->claim;
@@ -533,15 +534,15 @@ static void ask(struct question *q, enum job_claim_how how)
     q->reply = REPLY_PENDING;
     q->asked_ms = loop_now_ms(x->node->loop);
     if (q->node == x->node->id32) {
-        store(x->node, x->round, x->key, &c, on_self, q);
+        store_claim(x->node, x->round, x->key, &c, on_local_vote, q);
     } else {
-        post(x->node, x->round, q->node, x->key, &c, on_peer, q);
+        post_claim(x->node, x->round, q->node, x->key, &c, on_peer_vote, q);
     }
 }
 
 static void on_round_begun(void *x)
 {
-    go_on(x);
+    continue_round(x);
 }
 
 static void begin_round(void *arg)
@@ -557,12 +558,13 @@ static void begin_round(void *arg)
     x->round = base_scope(scope_of(x));
     choose_nodes(x);
     for (size_t i = x->voters; i < x->len; i++) {
-        ask(&x->questions[i], JOB_CLAIM_LOOK);
+        request_vote(&x->questions[i], JOB_CLAIM_LOOK);
     }
-    if (x->len == 0) { /* no node can be asked; fn must not be called from inside runs_claim() */
+    if (x->len ==
+        0) { /* no node can be asked; fn must not be called from inside runs_claim_key() */
         scope_timer_start(scope_of(x), &x->again, 0, 0, on_round_begun, x);
     } else {
-        go_on(x);
+        continue_round(x);
     }
 }
 
@@ -612,10 +614,10 @@ void runs_find_other_key_holder(struct node *n, struct scope *scope, struct str 
     begin_round(x);
 }
 
-bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
-                const uint8_t hash[32], runs_claim_fn *fn, void *arg)
+bool runs_claim_key(struct node *n, struct scope *scope, struct str key, struct ulid run,
+                    const uint8_t hash[32], runs_claim_fn *fn, void *arg)
 {
-    if (is_alone(n) && !n->runs->claims->may_have_claims && runs_claims_are_placed(n) &&
+    if (is_only_member(n) && !n->runs->claims->may_have_claims && runs_claims_are_placed(n) &&
         !awaits_members(n, key)) {
         return false;
     }

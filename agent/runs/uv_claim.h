@@ -28,7 +28,7 @@ struct runs_claims {
 /* -- uv_claim.c -- */
 
 /* Gets the key's arbiters: the first nodes in the roster's order for the key, reachable or not. */
-size_t runs_claim_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS]);
+size_t runs_get_key_arbiters(const struct node *n, struct str key, uint32_t ret[RUNS_ARBITERS]);
 /* These convert a claim to and from a JSON object. Reading returns 0 or -EINVAL. */
 void runs_claim_write(struct json_w *w, const char *key, const struct job_claim *c);
 int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err *e);
@@ -37,7 +37,7 @@ int runs_claim_read(const struct json *v, struct job_store_key *ret, struct err 
 
 /* Notes that a claim of this idempotency or event key is written to this node's store. If this node
  * is not one of the key's arbiters, the claim is sent to them later. */
-void runs_claims_stored(struct node *n, struct str key);
+void runs_claims_on_stored(struct node *n, struct str key);
 /* Might this node or live member have claims that it has not yet sent to their current arbiters? */
 bool runs_claims_may_lag(struct node *n, const char *name);
 /* Stores an array of claims that another node moves here, and responds to the query. */

@@ -49,7 +49,7 @@ static void roster_check(struct node *n)
     }
 }
 
-static struct str fingerprint_text(const struct runs_claims *c, char dst[TEXT_CAP])
+static struct str format_fingerprint(const struct runs_claims *c, char dst[TEXT_CAP])
 {
     (void)snprintf(dst, TEXT_CAP, "%016llx", (unsigned long long)c->fingerprint);
     return str_of(dst);
@@ -73,15 +73,15 @@ bool runs_claims_may_lag(struct node *n, const char *name)
     }
     roster_check(n);
     return !table_get(table_core(n->table), TABLE_RUNS, str_of(name), STR(ROW_KEY), &row) ||
-           !str_eq(row.value, fingerprint_text(n->runs->claims, text));
+           !str_eq(row.value, format_fingerprint(n->runs->claims, text));
 }
 
-void runs_claims_stored(struct node *n, struct str key)
+void runs_claims_on_stored(struct node *n, struct str key)
 {
     uint32_t arbiters[RUNS_ARBITERS];
     bool is_arbiter = false;
 
-    for (size_t i = runs_claim_arbiters(n, key, arbiters); i-- > 0;) {
+    for (size_t i = runs_get_key_arbiters(n, key, arbiters); i-- > 0;) {
         is_arbiter = is_arbiter || arbiters[i] == n->id32;
     }
     n->runs->claims->may_have_claims = true;
@@ -105,7 +105,7 @@ struct taking {
     int status;
 };
 
-static void on_taken(void *arg, int status, const struct job_claim *claim)
+static void on_claims_stored(void *arg, int status, const struct job_claim *claim)
 {
     struct query *q = arg;
     struct taking *t = q->state;
@@ -137,13 +137,14 @@ void runs_claims_take(struct node *n, struct query *q, const struct json *claims
     JSON_EACH (v, claims) {
         uint32_t arbiters[RUNS_ARBITERS];
         (void)runs_claim_read(v, &k, NULL);
-        runs_claims_stored(n, str_of(k.key));
-        const size_t len = runs_claim_arbiters(n, str_of(k.key), arbiters);
+        runs_claims_on_stored(n, str_of(k.key));
+        const size_t len = runs_get_key_arbiters(n, str_of(k.key), arbiters);
         /* If too few of the key's arbiters are alive for a quorum, this node has to pass the claim
          * on when one is back, because the sender may be leaving. */
         n->runs->claims->is_due |=
             len >= RUNS_QUORUM && count_alive(n, arbiters, len) < RUNS_QUORUM;
-        base_asked(job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_taken, q));
+        base_asked(
+            job_store_claim(n->store, scope_of(q), str_of(k.key), &k.claim, on_claims_stored, q));
     }
 }
 
@@ -151,7 +152,7 @@ void runs_claims_take(struct node *n, struct query *q, const struct json *claims
 
 static void read_page(struct runs_claims_walk *w, struct str after);
 
-static bool is_for(const struct runs_claims_walk *w, size_t at, uint32_t arbiter)
+static bool is_claim_for_node(const struct runs_claims_walk *w, size_t at, uint32_t arbiter)
 {
     for (size_t i = 0; i < w->of[at].len; i++) {
         if (w->of[at].arbiters[i] == arbiter) {
@@ -164,11 +165,11 @@ static bool is_for(const struct runs_claims_walk *w, size_t at, uint32_t arbiter
 static void mark_placed(struct runs_claims_walk *w, uint32_t arbiter)
 {
     for (size_t i = 0; i < w->len; i++) {
-        w->of[i].placed += is_for(w, i, arbiter);
+        w->of[i].placed += is_claim_for_node(w, i, arbiter);
     }
 }
 
-static void next_page(void *arg)
+static void read_next_page(void *arg)
 {
     struct runs_claims_walk *w = arg;
 
@@ -176,7 +177,7 @@ static void next_page(void *arg)
 }
 
 /* Returns the pause before the next page. A leaving node sends as fast as it can. */
-static uint64_t pause_ms(const struct runs_claims_walk *w)
+static uint64_t get_page_pause_ms(const struct runs_claims_walk *w)
 {
     const uint64_t per_s = w->node->settings.cluster.repair_bytes_per_s;
 
@@ -194,7 +195,7 @@ static bool is_placed(const struct runs_claims_walk *w, size_t at)
             placed >= count_alive(w->node, w->of[at].arbiters, w->of[at].len));
 }
 
-static void page_done(struct runs_claims_walk *w)
+static void finish_page(struct runs_claims_walk *w)
 {
     struct runs_claims *c = w->node->runs->claims;
 
@@ -202,7 +203,7 @@ static void page_done(struct runs_claims_walk *w)
         w->has_failed |= !is_placed(w, i);
     }
     if (w->len == JOB_STORE_KEYS_PAGE) {
-        scope_timer_start(scope_of(w), &w->pause, pause_ms(w), 0, next_page, w);
+        scope_timer_start(scope_of(w), &w->pause, get_page_pause_ms(w), 0, read_next_page, w);
     } else if (w->which == JOB_STORE_CLAIMS) {
         w->which = JOB_STORE_RUN_KEYS;
         read_page(w, STR(""));
@@ -219,7 +220,7 @@ struct sending {
     uint32_t arbiter;
 };
 
-static void on_sent(void *arg, const struct peer_call_end *end)
+static void on_page_sent(void *arg, const struct peer_call_end *end)
 {
     const struct sending s = *(struct sending *)arg;
 
@@ -230,7 +231,7 @@ static void on_sent(void *arg, const struct peer_call_end *end)
         s.walk->node->runs->claims->is_due = true;
     }
     if (--s.walk->pending == 0) {
-        page_done(s.walk);
+        finish_page(s.walk);
     }
 }
 
@@ -252,7 +253,7 @@ static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
     json_w_init(&json, &body, false);
     json_w_arr(&json);
     for (size_t i = 0; i < w->len; i++) {
-        if (is_for(w, i, arbiter)) {
+        if (is_claim_for_node(w, i, arbiter)) {
             runs_claim_write(&json, w->page[i].key, &w->page[i].claim);
         }
     }
@@ -261,10 +262,10 @@ static void send_page(struct runs_claims_walk *w, uint32_t arbiter)
     *s = (struct sending){ w, arbiter };
     w->pending++;
     w->bytes += body.len;
-    peer_post(n, scope_of(s), m->name, "/v1/peer/claim", &body, SEND_MS, on_sent, s);
+    peer_post(n, scope_of(s), m->name, "/v1/peer/claim", &body, SEND_MS, on_page_sent, s);
 }
 
-static void on_page(void *arg, int status, const struct job_store_key *keys, size_t len)
+static void on_page_read(void *arg, int status, const struct job_store_key *keys, size_t len)
 {
     struct runs_claims_walk *w = arg;
     struct runs_claims *c = w->node->runs->claims;
@@ -278,7 +279,7 @@ static void on_page(void *arg, int status, const struct job_store_key *keys, siz
     for (size_t i = 0; i < len; i++) {
         w->page[i] = keys[i];
         w->of[i].placed = 0;
-        w->of[i].len = runs_claim_arbiters(w->node, str_of(keys[i].key), w->of[i].arbiters);
+        w->of[i].len = runs_get_key_arbiters(w->node, str_of(keys[i].key), w->of[i].arbiters);
     }
     for (size_t i = 0; i < len; i++) {
         for (size_t a = 0; a < w->of[i].len; a++) {
@@ -292,14 +293,14 @@ static void on_page(void *arg, int status, const struct job_store_key *keys, siz
         }
     }
     if (w->pending == 0) {
-        page_done(w);
+        finish_page(w);
     }
 }
 
 static void read_page(struct runs_claims_walk *w, struct str after)
 {
-    base_asked(
-        job_store_keys(w->node->store, scope_of(w), w->which, after, sys_wall_us(), on_page, w));
+    base_asked(job_store_keys(w->node->store, scope_of(w), w->which, after, sys_wall_us(),
+                              on_page_read, w));
 }
 
 /* ---- hooks that uv_runs.c calls ---- */
@@ -312,7 +313,7 @@ void runs_claims_tick(struct node *n)
     roster_check(n);
     if (c->walk != NULL && scope_timer_active(&c->walk->pause) && runs_is_leaving(n)) {
         scope_timer_stop(&c->walk->pause);
-        next_page(c->walk);
+        read_next_page(c->walk);
     }
     if (c->is_due && c->walk == NULL && loop_now_ms(n->loop) >= c->next_ms) {
         c->is_due = c->are_placed = c->has_skipped = false;
@@ -322,10 +323,10 @@ void runs_claims_tick(struct node *n)
         read_page(c->walk, STR(""));
     }
     cluster_write_row(n, TABLE_RUNS, STR(ROW_KEY),
-                      runs_claims_are_placed(n) ? fingerprint_text(c, text) : STR("moving"));
+                      runs_claims_are_placed(n) ? format_fingerprint(c, text) : STR("moving"));
 }
 
-void runs_claims_member_came(struct node *n)
+void runs_claims_on_member_joined(struct node *n)
 {
     n->runs->claims->is_due |= n->runs->claims->has_skipped;
 }
@@ -336,7 +337,7 @@ void runs_claims_init(struct node *n)
     list_init(&n->runs->claims->pending);
 }
 
-void runs_claims_metrics(const struct node *n, struct buf *out)
+void runs_write_claim_metrics(const struct node *n, struct buf *out)
 {
     static const char name[] = "agent_claims_without_quorum_total";
 

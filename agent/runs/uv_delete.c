@@ -54,7 +54,7 @@ static void format_tombstone(const struct run *run, struct buf *out)
     }
 }
 
-static void on_written(void *arg, int status)
+static void on_tombstone_written(void *arg, int status)
 {
     struct deletion *d = arg;
 
@@ -77,7 +77,8 @@ static void write_tombstone(struct deletion *d)
     const struct str key = str_of(d->key);
     int rc = base_rows_admit(n, d->caller.prefix, TABLE_DELETED, key, value.len, &e);
     rc = rc != 0 ? rc
-                 : table_write(n->table, TABLE_DELETED, key, buf_str(&value), on_written, d, &e);
+                 : table_write(n->table, TABLE_DELETED, key, buf_str(&value), on_tombstone_written,
+                               d, &e);
     if (rc == -EDQUOT) {
         query_refuse(
             d->query, ANSWER_CONFLICT,
@@ -87,7 +88,7 @@ static void write_tombstone(struct deletion *d)
     }
 }
 
-static void on_checked(void *arg, int status)
+static void on_closure_checked(void *arg, int status)
 {
     struct deletion *d = arg;
 
@@ -105,7 +106,7 @@ static void on_checked(void *arg, int status)
     }
 }
 
-static void on_root(void *arg, const char *node, const struct run *root)
+static void on_root_located(void *arg, const char *node, const struct run *root)
 {
     struct deletion *d = arg;
     const struct run_outbox_entry *entry = root != NULL ? run_find_pipeline_entry(root) : NULL;
@@ -115,17 +116,17 @@ static void on_root(void *arg, const char *node, const struct run *root)
         query_refuse(d->query, ANSWER_CONFLICT,
                      "the run's pipeline has not ended: wait for it, or cancel it first");
     } else {
-        base_asked(
-            job_store_check_closed(d->query->node->store, scope_of(d), &d->run, on_checked, d));
+        base_asked(job_store_check_closed(d->query->node->store, scope_of(d), &d->run,
+                                          on_closure_checked, d));
     }
 }
 
 static void check_pipeline(struct deletion *d)
 {
-    runs_locate(d->query->node, scope_of(d), run_get_pipeline(&d->run), true, on_root, d);
+    runs_locate(d->query->node, scope_of(d), run_get_pipeline(&d->run), true, on_root_located, d);
 }
 
-static void on_batch(void *arg, const char *node, const struct run *batch)
+static void on_batch_located(void *arg, const char *node, const struct run *batch)
 {
     struct deletion *d = arg;
     char id[ULID_TEXT_CAP];
@@ -139,7 +140,7 @@ static void on_batch(void *arg, const char *node, const struct run *batch)
     }
 }
 
-static void on_record(void *arg, int status, const struct run *run, bool own)
+static void on_record_read(void *arg, int status, const struct run *run, bool own)
 {
     struct deletion *d = arg;
 
@@ -151,7 +152,7 @@ static void on_record(void *arg, int status, const struct run *run, bool own)
     if (!run_is_ended(run)) {
         query_refuse(d->query, ANSWER_CONFLICT, NOT_ENDED);
     } else if (run_is_of_batch(run)) {
-        runs_locate(d->query->node, scope_of(d), run_batch(run), true, on_batch, d);
+        runs_locate(d->query->node, scope_of(d), run_batch(run), true, on_batch_located, d);
     } else {
         check_pipeline(d);
     }
@@ -172,6 +173,6 @@ void runs_delete(struct node *n, const struct caller *caller, struct ulid id, an
     } else if (!n->ready || fitness_of_node(n) == FITNESS_CATCHING_UP) {
         query_refuse(q, ANSWER_STARTING, "the node's record of the run may be outdated: try again");
     } else {
-        base_asked(job_store_get_known(n->store, scope_of(q), id, on_record, d));
+        base_asked(job_store_get_known(n->store, scope_of(q), id, on_record_read, d));
     }
 }

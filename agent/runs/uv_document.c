@@ -8,8 +8,8 @@
 
 /* Normalizes the document's image name. An image that is unchanged from `base` was already checked
  * when `base` was applied. */
-static int name_image(const struct node *n, struct job *job, const struct job *base,
-                      struct job_problems *problems, struct err *e)
+static int normalize_image_name(const struct node *n, struct job *job, const struct job *base,
+                                struct job_problems *problems, struct err *e)
 {
     char image[RUN_IMAGE_CAP];
 
@@ -25,7 +25,8 @@ static int name_image(const struct node *n, struct job *job, const struct job *b
 }
 
 /* Lets each part of the node check the document. */
-static int check(struct node *n, struct job *job, struct job_problems *problems, struct err *e)
+static int check_document(struct node *n, struct job *job, struct job_problems *problems,
+                          struct err *e)
 {
     int rc = 0;
 
@@ -47,10 +48,10 @@ struct job *runs_job_parse(struct node *n, struct str text, enum job_mode mode, 
     if (rc == 0) {
         job_level_raise(&level, job, base);
     }
-    if (rc == 0 &&
-        ((rc = name_image(n, job, base, problems, &e)) != 0 ||
-         (rc = capacity_document_check(job, problems, &e)) != 0 ||
-         (rc = check(n, job, problems, &e)) != 0 || (rc = runs_level_check(n, &level, &e)) != 0)) {
+    if (rc == 0 && ((rc = normalize_image_name(n, job, base, problems, &e)) != 0 ||
+                    (rc = capacity_document_check(job, problems, &e)) != 0 ||
+                    (rc = check_document(n, job, problems, &e)) != 0 ||
+                    (rc = runs_level_check(n, &level, &e)) != 0)) {
         job = job_free(job);
     }
     if (rc != 0) {

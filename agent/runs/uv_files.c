@@ -28,7 +28,7 @@ int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t att
 }
 
 /* Returns the run's entry if its current attempt is on the peer `from`, and otherwise NULL. */
-static struct runs_remote *taken_by(struct node *n, struct str from, struct ulid id)
+static struct runs_remote *find_attempt_on_peer(struct node *n, struct str from, struct ulid id)
 {
     struct runs_remote *r = runs_remote_find(n, id);
 
@@ -38,8 +38,9 @@ static struct runs_remote *taken_by(struct node *n, struct str from, struct ulid
 int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t *ret_bytes)
 {
     AUTO_BODY struct body payload = { .form = BODY_NONE };
-    const int rc =
-        taken_by(n, from, id) != NULL ? bodies_open_payload(&n->dirs, id, &payload) : -ENOENT;
+    const int rc = find_attempt_on_peer(n, from, id) != NULL
+                       ? bodies_open_payload(&n->dirs, id, &payload)
+                       : -ENOENT;
 
     *ret_bytes = body_size(&payload);
     return rc != 0 ? rc : body_open(&payload);
@@ -79,7 +80,7 @@ enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid 
                                    uint32_t attempt, struct str file, uint64_t bytes,
                                    struct answer_error *ret)
 {
-    const struct runs_remote *r = taken_by(n, from, id);
+    const struct runs_remote *r = find_attempt_on_peer(n, from, id);
     const struct settings_sandbox *s = &n->settings.sandbox;
     uint64_t most = s->output_bytes + s->log_bytes + 64 * 1024 * 1024;
     struct answer_error e = { .code = ANSWER_OK };
@@ -106,7 +107,7 @@ enum answer_code runs_peer_may_put(struct node *n, struct str from, struct ulid 
 int runs_peer_put(struct node *n, struct str from, struct ulid id, uint32_t attempt,
                   struct str file, const char *spool_name)
 {
-    const struct runs_remote *r = taken_by(n, from, id);
+    const struct runs_remote *r = find_attempt_on_peer(n, from, id);
     char dir[SANDBOX_DIR_CAP];
     char name[32];
     int rc = -ESTALE;

@@ -93,7 +93,7 @@ void runs_firing_begin(struct runs_firing *f, const struct runs_firing_source *s
 
 /* ---- tries that fail ---- */
 
-static void set_why(struct runs_firing *f, const char *why)
+static void set_wait_reason(struct runs_firing *f, const char *why)
 {
     unsigned hidden = 0;
 
@@ -118,7 +118,7 @@ static void requeue_firing(struct runs_firing *f, struct list *to)
 void runs_firing_postpone(struct runs_firing *f, const char *why)
 {
     if (why != NULL) {
-        set_why(f, why);
+        set_wait_reason(f, why);
     }
     f->failure = RUN_REASON_NONE;
     requeue_firing(f, &get_queue(f)->postponed);

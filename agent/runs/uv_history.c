@@ -22,10 +22,10 @@ struct history {
     /* figures of that quarter of an hour that are not in the row yet */
     struct history_quarter unwritten;
     uint64_t busy_ms;           /* the executor's total busy time at the last count */
-    uint64_t write_ms, tidy_ms; /* when the next write and the next tidy() are due */
+    uint64_t write_ms, tidy_ms; /* when the next write and the next compact_old_days() are due */
 };
 
-static int64_t quarter_of(int64_t us)
+static int64_t get_quarter_hour(int64_t us)
 {
     return us > 0 ? us / 1000000 / HISTORY_QUARTER_S : 0;
 }
@@ -49,7 +49,8 @@ static int day_put(struct node *n, struct str key, const struct history_day *d)
 }
 
 /* Gets this node's row for the day, including the unwritten figures. Returns the row's key. */
-static struct str own_day(const struct node *n, char key[HISTORY_KEY_CAP], struct history_day *ret)
+static struct str get_own_day_row(const struct node *n, char key[HISTORY_KEY_CAP],
+                                  struct history_day *ret)
 {
     const struct history *h = n->history;
 
@@ -82,7 +83,7 @@ static bool forget_oldest(struct node *n)
 
 /* Reduces the rows of old days to coarser steps, and deletes the rows of expired days, for all
  * nodes. Only one member does this: the first in rendezvous order. */
-static void tidy(struct node *n)
+static void compact_old_days(struct node *n)
 {
     const int64_t today = n->history->quarter / HISTORY_QUARTERS;
     struct table_walk walk = { .type = TABLE_HISTORY };
@@ -123,7 +124,7 @@ static void tidy(struct node *n)
 
 /* ---- counting ---- */
 
-static void count(struct node *n)
+static void sample_usage(struct node *n)
 {
     struct history *h = n->history;
     const uint64_t busy_ms = executor_busy_us(n) / 1000;
@@ -140,11 +141,11 @@ static void count(struct node *n)
 }
 
 /* Writes this node's row. The table ignores the write if the row has not changed. */
-static void write_own(struct node *n)
+static void write_own_row(struct node *n)
 {
     char text[HISTORY_KEY_CAP];
     struct history_day d;
-    const struct str key = own_day(n, text, &d);
+    const struct str key = get_own_day_row(n, text, &d);
     int rc = day_put(n, key, &d);
 
     for (size_t i = 0; rc == -EDQUOT && i < TIDY_MAX && forget_oldest(n); i++) {
@@ -156,16 +157,16 @@ static void write_own(struct node *n)
     n->history->unwritten = (struct history_quarter){ { 0 } };
 }
 
-static void tick(struct node *n)
+static void tick_history(struct node *n)
 {
     struct history *h = n->history;
     const uint64_t now = loop_now_ms(n->loop);
-    const int64_t quarter = quarter_of(sys_wall_us());
+    const int64_t quarter = get_quarter_hour(sys_wall_us());
 
-    count(n);
+    sample_usage(n);
     if (now >= h->write_ms || quarter != h->quarter) {
         uint64_t pause = member_count(n) * 1000;
-        write_own(n);
+        write_own_row(n);
         h->quarter = quarter;
         h->write_ms = now + (pause < WRITE_MIN_MS   ? WRITE_MIN_MS
                              : pause < WRITE_MAX_MS ? pause
@@ -173,11 +174,11 @@ static void tick(struct node *n)
     }
     if (now >= h->tidy_ms) {
         h->tidy_ms = now + TIDY_MS;
-        tidy(n);
+        compact_old_days(n);
     }
 }
 
-static void on_ended(struct node *n, const struct run *run)
+static void on_run_ended(struct node *n, const struct run *run)
 {
     if (!run_is_batch(run)) {
         n->history->unwritten.v[HISTORY_SUCCEEDED + run->state - RUN_SUCCEEDED]++;
@@ -194,8 +195,8 @@ static int add_days(struct node *n, struct history_sum *sum)
     char own[HISTORY_KEY_CAP];
     int64_t day;
 
-    count(n);
-    (void)own_day(n, own, &d);
+    sample_usage(n);
+    (void)get_own_day_row(n, own, &d);
     int rc = history_sum_add(sum, n->history->quarter / HISTORY_QUARTERS, &d);
     while (rc == 0 && table_next(table_core(n->table), &walk, &row)) {
         if (!str_eqs(row.key, own) && history_key_day(row.key, &day) == 0 &&
@@ -211,7 +212,7 @@ int runs_history_peak(struct node *n, double *ret)
     enum { WEEK = HISTORY_FINE_DAYS * HISTORY_QUARTERS };
     const int64_t now_us = sys_wall_us();
     const int64_t up_us = (int64_t)(loop_now_ms(n->loop) - n->started_ms) * 1000;
-    const int64_t last = quarter_of(now_us);
+    const int64_t last = get_quarter_hour(now_us);
     struct history_sum *sum = NULL;
 
     int rc = history_sum_new(last > WEEK ? last - WEEK : 0, last, 1, &sum);
@@ -227,8 +228,8 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
                  struct err *e)
 {
     enum { QUARTER_MS = HISTORY_QUARTER_S * 1000, KEPT = HISTORY_DAYS * HISTORY_QUARTERS };
-    const int64_t last = quarter_of(sys_wall_us());
-    const int64_t first = quarter_of(since_us);
+    const int64_t last = get_quarter_hour(sys_wall_us());
+    const int64_t first = get_quarter_hour(since_us);
     struct history_sum *sum = NULL;
 
     if (first > last || last - first > KEPT + 1) {
@@ -256,32 +257,32 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
 
 /* ---- start and end ---- */
 
-static int start(struct node *n, struct err *e)
+static int start_history(struct node *n, struct err *e)
 {
     n->history = base_new(sizeof *n->history, "the history");
-    n->history->quarter = quarter_of(sys_wall_us());
+    n->history->quarter = get_quarter_hour(sys_wall_us());
     /* Delay the first write, so that a node with a new disk receives its old row before adding to
      * it. */
     n->history->write_ms = n->history->tidy_ms = loop_now_ms(n->loop) + WRITE_MIN_MS;
     return 0;
 }
 
-static void close_all(struct node *n, void (*done)(struct node *n))
+static void close_history(struct node *n, void (*done)(struct node *n))
 {
-    count(n);
-    write_own(n);
+    sample_usage(n);
+    write_own_row(n);
     done(n);
 }
 
-static void release(struct node *n)
+static void release_history(struct node *n)
 {
     n->history = mem_free(n->history);
 }
 
 const struct node_part history_part = {
-    .start = start,
-    .tick = tick,
-    .run_ended = on_ended,
-    .close = close_all,
-    .release = release,
+    .start = start_history,
+    .tick = tick_history,
+    .run_ended = on_run_ended,
+    .close = close_history,
+    .release = release_history,
 };

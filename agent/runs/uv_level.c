@@ -7,7 +7,7 @@
 
 /* Is this member below the protocol level? A member that is down counts, because it may come back
  * with its old release; a member that has left does not. */
-static bool is_older(const struct member *p, enum protocol_level level)
+static bool has_older_release(const struct member *p, enum protocol_level level)
 {
     return !p->hidden && p->state != GOSSIP_LEFT && p->level < level;
 }
@@ -15,7 +15,7 @@ static bool is_older(const struct member *p, enum protocol_level level)
 bool runs_level_reached(const struct node *n, enum protocol_level level)
 {
     LIST_EACH (l, member_list(n)) {
-        if (is_older(LIST_ITEM(l, struct member, link), level)) {
+        if (has_older_release(LIST_ITEM(l, struct member, link), level)) {
             return false;
         }
     }
@@ -33,7 +33,7 @@ int runs_level_check(const struct node *n, const struct job_level *needed, struc
     }
     LIST_EACH (l, member_list(n)) {
         const struct member *p = LIST_ITEM(l, struct member, link);
-        if (is_older(p, needed->level) && ++found <= NAMED_MAX) {
+        if (has_older_release(p, needed->level) && ++found <= NAMED_MAX) {
             buf_addf(&names, "%s%s", found > 1 ? ", " : "", p->name);
         }
     }

@@ -17,7 +17,7 @@ struct scan {
 
 static void scan_read(void *arg);
 
-static void on_page(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct scan *x = arg;
 
@@ -52,8 +52,8 @@ static void scan_read(void *arg)
 {
     struct scan *x = arg;
 
-    base_asked(
-        job_store_outboxes(x->node->store, scope_of(x), x->level, x->ended_us, x->id, on_page, x));
+    base_asked(job_store_outboxes(x->node->store, scope_of(x), x->level, x->ended_us, x->id,
+                                  on_page_read, x));
 }
 
 void runs_outbox_scan(struct node *n, enum job_outbox_level level, runs_outbox_each_fn *each,

@@ -14,13 +14,13 @@
 
 enum { KEY_CAP = RUN_JOB_CAP + sizeof(QUEUE) };
 
-static char *row_key(char dst[KEY_CAP], struct str job)
+static char *format_job_key(char dst[KEY_CAP], struct str job)
 {
     (void)snprintf(dst, KEY_CAP, "%.*s" QUEUE, STR_ARG(str_slice(job, 0, RUN_JOB_CAP - 1)));
     return dst;
 }
 
-static bool says_paused(struct str row)
+static bool is_row_paused(struct str row)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     bool paused = false;
@@ -29,54 +29,55 @@ static bool says_paused(struct str row)
            json_bool(json_get(json_root(doc), "paused"), &paused) && paused;
 }
 
-bool runs_paused(const struct node *n, const char *job)
+bool runs_is_job_paused(const struct node *n, const char *job)
 {
     struct table_row_view row;
     char key[KEY_CAP];
 
     return job[0] != '\0' &&
-           table_get(table_core(n->table), TABLE_PAUSE, STR(""), str_of(row_key(key, str_of(job))),
-                     &row) &&
-           says_paused(row.value);
+           table_get(table_core(n->table), TABLE_PAUSE, STR(""),
+                     str_of(format_job_key(key, str_of(job))), &row) &&
+           is_row_paused(row.value);
 }
 
-static struct str batch_key(char dst[KEY_CAP], struct ulid batch)
+static struct str format_batch_key(char dst[KEY_CAP], struct ulid batch)
 {
     dst[0] = '/';
     ulid_format(batch, dst + 1);
     return str_of(dst);
 }
 
-bool runs_batch_paused(const struct node *n, const struct run *run)
+bool runs_is_batch_paused(const struct node *n, const struct run *run)
 {
     char key[KEY_CAP];
 
     return run->batch_len != 0 && table_get(table_core(n->table), TABLE_PAUSE, STR(""),
-                                            batch_key(key, run_batch(run)), NULL);
+                                            format_batch_key(key, run_batch(run)), NULL);
 }
 
-void runs_pause_ended(struct node *n, const struct run *run)
+void runs_drop_batch_pause(struct node *n, const struct run *run)
 {
     char key[KEY_CAP];
 
     if (run_is_batch(run)) {
-        (void)table_remove(n->table, TABLE_PAUSE, batch_key(key, run->id), NULL, NULL, NULL);
+        (void)table_remove(n->table, TABLE_PAUSE, format_batch_key(key, run->id), NULL, NULL, NULL);
     }
 }
 
-void runs_pause_say(const struct node *n, struct run *run)
+void runs_explain_pause(const struct node *n, struct run *run)
 {
     if ((run->state != RUN_QUEUED && !run_is_batch(run)) || run->detail[0] != '\0') {
         return;
     }
-    if (runs_paused(n, run->job)) {
+    if (runs_is_job_paused(n, run->job)) {
         run_set_text(run->detail, sizeof run->detail, STR("the job's queue is paused"));
-    } else if (runs_batch_paused(n, run)) {
+    } else if (runs_is_batch_paused(n, run)) {
         run_set_text(run->detail, sizeof run->detail, STR("the batch is paused"));
     }
 }
 
-static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_pause_row(void *arg, const struct table_row_view *row,
+                         const struct table_row_view *old)
 {
     const struct str key = row != NULL ? row->key : old != NULL ? old->key : STR("");
     struct node *n = arg;
@@ -88,13 +89,13 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
     struct job_event ev = { .type = JOB_EV_PAUSE,
                             .job = job,
-                            .paused = row != NULL && says_paused(row->value) };
+                            .paused = row != NULL && is_row_paused(row->value) };
     runs_step_job(n, &ev);
 }
 
 int runs_pause_start(struct node *n)
 {
-    return table_watch(n->table, &n->scope, TABLE_PAUSE, row_came, n);
+    return table_watch(n->table, &n->scope, TABLE_PAUSE, on_pause_row, n);
 }
 
 void runs_pause_drop(struct node *n, const char *job)
@@ -102,8 +103,8 @@ void runs_pause_drop(struct node *n, const char *job)
     struct table_row_view row;
     char key[KEY_CAP];
 
-    if (table_get(table_core(n->table), TABLE_PAUSE, STR(""), str_of(row_key(key, str_of(job))),
-                  &row)) {
+    if (table_get(table_core(n->table), TABLE_PAUSE, STR(""),
+                  str_of(format_job_key(key, str_of(job))), &row)) {
         (void)table_remove(n->table, TABLE_PAUSE, str_of(key), NULL, NULL, NULL);
     }
 }
@@ -111,7 +112,7 @@ void runs_pause_drop(struct node *n, const char *job)
 /* ---- for the API ---- */
 
 /* Counts the job's waiting runs: those on this node, plus the members' last published counts. */
-static uint64_t queued(const struct node *n, const char *job)
+static uint64_t count_queued_runs(const struct node *n, const char *job)
 {
     struct job_job_counts here;
     struct row_job_published reported;
@@ -137,7 +138,7 @@ static uint64_t queued(const struct node *n, const char *job)
 
 /* Responds to a pause or resume once its row is written. Until now q->text has held the job's name.
  */
-static void on_written(void *arg, int status)
+static void on_pause_written(void *arg, int status)
 {
     struct query *q = arg;
     char job[RUN_JOB_CAP];
@@ -150,8 +151,8 @@ static void on_written(void *arg, int status)
     (void)str_copy(job, sizeof job, buf_str(&q->text));
     buf_reset(&q->text);
     json_w_begin(&w, &q->text);
-    json_kv_bool(&w, "paused", runs_paused(q->node, job));
-    json_kv_u64(&w, "queued", queued(q->node, job));
+    json_kv_bool(&w, "paused", runs_is_job_paused(q->node, job));
+    json_kv_u64(&w, "queued", count_queued_runs(q->node, job));
     json_w_end(&w);
     query_text(q);
 }
@@ -175,11 +176,11 @@ void runs_pause(struct node *n, const struct caller *caller, struct str job, boo
     json_kv_int(&w, "since_us", sys_wall_us());
     json_w_end(&w);
     (void)buf_addstr(&q->text, job);
-    int rc =
-        base_rows_admit(n, caller->prefix, TABLE_PAUSE, str_of(row_key(key, job)), value.len, &e);
-    rc = rc == 0
-             ? table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value), on_written, q, &e)
-             : rc;
+    int rc = base_rows_admit(n, caller->prefix, TABLE_PAUSE, str_of(format_job_key(key, job)),
+                             value.len, &e);
+    rc = rc == 0 ? table_write(n->table, TABLE_PAUSE, str_of(key), buf_str(&value),
+                               on_pause_written, q, &e)
+                 : rc;
     if (rc != 0) {
         query_refuse(q, rc == -EDQUOT || rc == -E2BIG ? ANSWER_QUEUE_FULL : ANSWER_INTERNAL, "%s",
                      err_text(&e));
@@ -237,7 +238,7 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
      * against one common share of the table, that of the prefix "/". */
     const char *share = paused && caller->prefix[0] != '\0' ? "/" : "";
     const struct str value = STR("{\"paused\":true}");
-    int rc = base_rows_admit(n, share, TABLE_PAUSE, batch_key(key, id), value.n, NULL);
+    int rc = base_rows_admit(n, share, TABLE_PAUSE, format_batch_key(key, id), value.n, NULL);
     if (rc == 0) {
         rc = paused
                  ? table_write(n->table, TABLE_PAUSE, str_of(key), value, on_batch_written, q, NULL)

@@ -12,20 +12,20 @@ struct reporting {
     struct scope_timer again;
 };
 
-static void report(void *arg);
+static void write_progress(void *arg);
 
-static void report_later(struct reporting *x)
+static void retry_write_later(struct reporting *x)
 {
-    scope_timer_start(scope_of(x->query), &x->again, AGAIN_MS, 0, report, x);
+    scope_timer_start(scope_of(x->query), &x->again, AGAIN_MS, 0, write_progress, x);
 }
 
-static void on_stored(void *arg, int status)
+static void on_progress_stored(void *arg, int status)
 {
     struct reporting *x = arg;
     struct query *q = x->query;
 
     if (status == -EBUSY) {
-        report_later(x);
+        retry_write_later(x);
         return;
     }
     if (status != 0) {
@@ -36,7 +36,7 @@ static void on_stored(void *arg, int status)
 
 /* Writes the progress to the queue, or to the store if the run is not in the queue. If the run has
  * just ended and is still on its way from the queue to the store, it tries again shortly. */
-static void report(void *arg)
+static void write_progress(void *arg)
 {
     struct reporting *x = arg;
     struct query *q = x->query;
@@ -44,10 +44,10 @@ static void report(void *arg)
     struct run run;
 
     if (!job_core_run(queue_of(n), q->id, &run)) {
-        base_asked(
-            job_store_set_progress(n->store, scope_of(q), q->id, &x->progress, on_stored, x));
+        base_asked(job_store_set_progress(n->store, scope_of(q), q->id, &x->progress,
+                                          on_progress_stored, x));
     } else if (run_is_ended(&run)) {
-        report_later(x);
+        retry_write_later(x);
     } else {
         struct job_event ev = { .type = JOB_EV_PROGRESS, .id = q->id, .run = &run };
         run.progress = x->progress;
@@ -64,5 +64,5 @@ void runs_set_progress(struct node *n, struct ulid id, const struct run_progress
 
     q->id = id;
     *x = (struct reporting){ .query = q, .progress = *progress };
-    report(x);
+    write_progress(x);
 }

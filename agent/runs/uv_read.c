@@ -7,7 +7,7 @@
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
 
-struct doc *runs_doc(struct node *n, struct ulid id)
+struct doc *runs_get_cached_document(struct node *n, struct ulid id)
 {
     char key[ULID_TEXT_CAP];
 
@@ -17,7 +17,7 @@ struct doc *runs_doc(struct node *n, struct ulid id)
 /* ---- runs ---- */
 
 /* Adds what the stored record lacks: what the run waits for, and its current progress. */
-static void say_more(const struct node *n, struct run *run)
+static void add_live_details(const struct node *n, struct run *run)
 {
     const struct runs_remote *remote = runs_remote_find(n, run->id);
     const struct run_progress recorded = run->progress; /* set by runs_set_progress() */
@@ -29,9 +29,9 @@ static void say_more(const struct node *n, struct run *run)
     if (recorded.at_us > run->progress.at_us) {
         run->progress = recorded;
     }
-    runs_pause_say(n, run);
-    runs_batch_say(n, run);
-    runs_waits_say(n, run);
+    runs_explain_pause(n, run);
+    runs_batch_add_progress(n, run);
+    runs_set_wait_detail(n, run);
 }
 
 void runs_refresh_record(struct node *n, struct run *run)
@@ -46,7 +46,7 @@ void runs_refresh_record(struct node *n, struct run *run)
     }
     now.merged = run->merged;
     now.outbox = run->outbox;
-    say_more(n, &now);
+    add_live_details(n, &now);
     *run = now; /* the queue's record is newer: the store gets some changes with a delay */
 }
 
@@ -62,7 +62,8 @@ static void answer_run(struct query *q, int status, const struct run *run)
     query_answer_run(q, NULL, &now, false);
 }
 
-static void on_tombstone(void *arg, int status, const struct run *tombstone, const struct job *spec)
+static void on_tombstone_read(void *arg, int status, const struct run *tombstone,
+                              const struct job *spec)
 {
     static const struct answer_error deleted = { .code = ANSWER_UNKNOWN_RUN,
                                                  .detail = "the run was deleted" };
@@ -79,14 +80,15 @@ static void on_tombstone(void *arg, int status, const struct run *tombstone, con
  * another owner. That attempt's record is more current than a replica, unless the replica shows
  * that the run has ended: an owner that dies after storing the end never confirms it to the
  * executor. */
-static void on_run(void *arg, int status, const struct run *run, bool own)
+static void on_run_read(void *arg, int status, const struct run *run, bool own)
 {
     struct query *q = arg;
     struct run here;
 
     if (status == -ENOENT && !executor_remote_attempt(q->node, q->id, &here) &&
         table_count(table_core(q->node->table), TABLE_DELETED) != 0) {
-        base_asked(job_store_get_tombstone(q->node->store, scope_of(q), q->id, on_tombstone, q));
+        base_asked(
+            job_store_get_tombstone(q->node->store, scope_of(q), q->id, on_tombstone_read, q));
         return;
     }
     if (own || !executor_remote_attempt(q->node, q->id, &here) ||
@@ -107,10 +109,10 @@ void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg)
 
     q->id = id;
     q->fn.run = fn;
-    base_asked(job_store_get_known(n->store, scope_of(q), id, on_run, q));
+    base_asked(job_store_get_known(n->store, scope_of(q), id, on_run_read, q));
 }
 
-static void on_runs(void *arg, int status, const struct run *runs, size_t n, bool more)
+static void on_attempts_read(void *arg, int status, const struct run *runs, size_t n, bool more)
 {
     struct query *q = arg;
     struct answer_error e = { 0 };
@@ -122,21 +124,21 @@ static void on_runs(void *arg, int status, const struct run *runs, size_t n, boo
     query_free(q);
 }
 
-void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg)
+void runs_list_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg)
 {
     struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.runs = fn;
-    base_asked(job_store_attempts(n->store, scope_of(q), id, on_runs, q));
+    base_asked(job_store_attempts(n->store, scope_of(q), id, on_attempts_read, q));
 }
 
-static void on_found(void *arg, int status, struct job_store_found *found)
+static void on_runs_found(void *arg, int status, struct job_store_found *found)
 {
     struct query *q = arg;
 
     for (size_t i = 0; i < found->n; i++) {
         if (!run_is_ended(&found->runs[i])) {
-            say_more(q->node, &found->runs[i]);
+            add_live_details(q->node, &found->runs[i]);
         }
     }
     if (status != 0) {
@@ -161,7 +163,7 @@ void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn 
         }
     }
     q->fn.found = fn;
-    base_asked(job_store_find(n->store, scope_of(q), filter, &members, on_found, q));
+    base_asked(job_store_find(n->store, scope_of(q), filter, &members, on_runs_found, q));
 }
 
 /* ---- where runs are ---- */

@@ -69,8 +69,8 @@ static void remote_free(struct runs_remote *r)
     (void)scope_end(scope_of(r));
 }
 
-static struct runs_remote *match(struct node *n, struct str peer, struct ulid id, uint32_t epoch,
-                                 uint32_t attempt)
+static struct runs_remote *find_matching_attempt(struct node *n, struct str peer, struct ulid id,
+                                                 uint32_t epoch, uint32_t attempt)
 {
     struct runs_remote *r = runs_remote_find(n, id);
 
@@ -98,7 +98,7 @@ struct recall {
     char peer[RUN_NODE_CAP];
 };
 
-static void on_cancelled(void *arg, const struct peer_call_end *end)
+static void on_cancel_response(void *arg, const struct peer_call_end *end)
 {
     struct recall c = *(struct recall *)arg;
     struct peer_answer a;
@@ -109,14 +109,14 @@ static void on_cancelled(void *arg, const struct peer_call_end *end)
         return; /* the peer will report the end, or the cancel is repeated */
     }
     struct runs_remote *r =
-        match(c.node, str_of(c.peer), c.about.id, c.about.epoch, c.about.attempt);
+        find_matching_attempt(c.node, str_of(c.peer), c.about.id, c.about.epoch, c.about.attempt);
     if (r != NULL && r->state == REMOTE_TAKEN && !r->ending) {
         give_up_attempt(r, "the node that ran the attempt has no record of it any more", 0);
     }
 }
 
-static void recall(struct node *n, const char *peer, struct ulid id, uint32_t epoch,
-                   uint32_t attempt)
+static void send_cancel(struct node *n, const char *peer, struct ulid id, uint32_t epoch,
+                        uint32_t attempt)
 {
     AUTO_BUF struct buf body = BUF_INIT(4096);
     struct recall *c = base_open(&n->scope, sizeof(*c), NULL);
@@ -125,7 +125,7 @@ static void recall(struct node *n, const char *peer, struct ulid id, uint32_t ep
     c->about = (struct peer_about){ .id = id, .epoch = epoch, .attempt = attempt };
     (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
     peer_about_write(&body, &c->about, 1);
-    peer_post(n, scope_of(c), peer, "/v1/peer/cancel", &body, CANCEL_MS, on_cancelled, c);
+    peer_post(n, scope_of(c), peer, "/v1/peer/cancel", &body, CANCEL_MS, on_cancel_response, c);
 }
 
 bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt)
@@ -137,7 +137,7 @@ bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt)
     }
     r->stop = true;
     if (r->state == REMOTE_TAKEN && !r->ending && !r->is_adopting) {
-        recall(n, r->peer, r->id, r->epoch, r->attempt);
+        send_cancel(n, r->peer, r->id, r->epoch, r->attempt);
     }
     return true;
 }
@@ -145,7 +145,7 @@ bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt)
 /* ---- ends ---- */
 
 /* Reports the attempt's end to the queue, and frees r. */
-static void remote_over(struct runs_remote *r, const struct job_result *result)
+static void finish_remote_attempt(struct runs_remote *r, const struct job_result *result)
 {
     struct node *n = r->node;
     char peer[RUN_NODE_CAP];
@@ -181,12 +181,12 @@ static void give_up_attempt(struct runs_remote *r, const char *why, uint64_t sil
     }
     (void)snprintf(detail, sizeof(detail), "%s: %s", r->peer, why);
     log_warn("run %s, attempt %u: %s", base_id_text(r->id, id), r->attempt, detail);
-    remote_over(r, &lost);
+    finish_remote_attempt(r, &lost);
 }
 
 /* ---- offers ---- */
 
-static void remote_taken(struct runs_remote *r)
+static void handle_offer_accepted(struct runs_remote *r)
 {
     struct node *n = r->node;
     struct runs_event ev = { .type = RUNS_EV_OFFERED,
@@ -199,14 +199,14 @@ static void remote_taken(struct runs_remote *r)
     r->offer = peer_ignore_answer(r->offer);
     r->state = REMOTE_TAKEN;
     r->heard_ms = loop_now_ms(n->loop);
-    runs_placed(TAKE(r->placing));
+    runs_end_placement(TAKE(r->placing));
     if (runs_step(n, &ev).recall) {
-        recall(n, r->peer, r->id, r->epoch, r->attempt);
+        send_cancel(n, r->peer, r->id, r->epoch, r->attempt);
         remote_free(r);
     }
 }
 
-static void refused(struct runs_remote *r, const struct peer_answer *a)
+static void handle_offer_refused(struct runs_remote *r, const struct peer_answer *a)
 {
     struct node *n = r->node;
     struct runs_placing *p = r->placing;
@@ -229,7 +229,7 @@ static void refused(struct runs_remote *r, const struct peer_answer *a)
 
 /* Handles an offer that got no response. The peer may have accepted it, so this attempt is given
  * up, and the next offer has a new attempt number. */
-static void unanswered(struct runs_remote *r, const char *why)
+static void handle_offer_unanswered(struct runs_remote *r, const char *why)
 {
     struct node *n = r->node;
     struct ulid id = r->id;
@@ -241,8 +241,8 @@ static void unanswered(struct runs_remote *r, const char *why)
                                .offered = RUNS_OFFER_UNREACHED };
 
     (void)str_copy(peer, sizeof(peer), str_of(r->peer));
-    recall(n, peer, r->id, r->epoch, r->attempt);
-    remote_taken(r);
+    send_cancel(n, peer, r->id, r->epoch, r->attempt);
+    handle_offer_accepted(r);
     (void)runs_step(n, &slow); /* prefer other peers for a while */
     r = runs_remote_find(n, id);
     if (r != NULL) {
@@ -250,7 +250,7 @@ static void unanswered(struct runs_remote *r, const char *why)
     }
 }
 
-static void on_offer(void *arg, const struct peer_call_end *end)
+static void on_offer_response(void *arg, const struct peer_call_end *end)
 {
     struct runs_remote *r = arg;
     struct peer_answer a;
@@ -258,15 +258,15 @@ static void on_offer(void *arg, const struct peer_call_end *end)
 
     r->offer = NULL;
     if (end->rc != 0 && end->never) {
-        refused(r, NULL);
+        handle_offer_refused(r, NULL);
     } else if (end->rc != 0) {
-        unanswered(r, end->why);
+        handle_offer_unanswered(r, end->why);
     } else if (peer_answer_parse(end->text, &a, &e) != 0) {
-        unanswered(r, err_text(&e));
+        handle_offer_unanswered(r, err_text(&e));
     } else if (a.says == PEER_SAYS_TAKEN) {
-        remote_taken(r);
+        handle_offer_accepted(r);
     } else {
-        refused(r, &a);
+        handle_offer_refused(r, &a);
     }
 }
 
@@ -288,7 +288,8 @@ void runs_remote_offer(struct node *n, struct runs_placing *p, const struct run 
     struct runs_remote *r = remote_new(n, run, peer);
     r->placing = p;
     r->state = REMOTE_OFFERED;
-    r->offer = peer_post(n, scope_of(r), peer, "/v1/peer/offer", &body, OFFER_MS, on_offer, r);
+    r->offer =
+        peer_post(n, scope_of(r), peer, "/v1/peer/offer", &body, OFFER_MS, on_offer_response, r);
 }
 
 /* ---- what executors report ---- */
@@ -329,13 +330,14 @@ static void answer_unmatched_report(struct query *q, struct str from, const stru
 
 /* Finds the entry for a peer's report. A report on an attempt whose offer is still open means that
  * the peer has accepted it. */
-static struct runs_remote *heard_of(struct node *n, struct str from, const struct run *run)
+static struct runs_remote *find_reported_attempt(struct node *n, struct str from,
+                                                 const struct run *run)
 {
-    struct runs_remote *r = match(n, from, run->id, run->epoch, run->attempt);
+    struct runs_remote *r = find_matching_attempt(n, from, run->id, run->epoch, run->attempt);
 
     if (r != NULL && r->state == REMOTE_OFFERED) {
-        remote_taken(r);
-        r = match(n, from, run->id, run->epoch, run->attempt);
+        handle_offer_accepted(r);
+        r = find_matching_attempt(n, from, run->id, run->epoch, run->attempt);
     }
     if (r != NULL) {
         r->heard_ms = loop_now_ms(n->loop);
@@ -344,7 +346,7 @@ static struct runs_remote *heard_of(struct node *n, struct str from, const struc
     return r;
 }
 
-void runs_said_started(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_start_report(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_report report;
     struct err e = { .code = 0 };
@@ -353,7 +355,7 @@ void runs_said_started(struct node *n, struct query *q, struct str from, struct 
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    struct runs_remote *r = heard_of(n, from, &report.run);
+    struct runs_remote *r = find_reported_attempt(n, from, &report.run);
     struct job_event ev = { .type = JOB_EV_STARTED,
                             .id = report.run.id,
                             .attempt = report.run.attempt,
@@ -397,12 +399,12 @@ struct end_write {
     struct end_job *job;
 };
 
-static void end_release(void *p)
+static void release_end_job(void *p)
 {
     peer_report_release(&((struct end_job *)p)->report);
 }
 
-static void end_work(void *p)
+static void write_output_on_pool(void *p)
 {
     struct end_job *x = p;
 
@@ -416,7 +418,7 @@ static void end_work(void *p)
 /* Hands a small output to the store, which writes it with the run's record. Returns false if the
  * output has to be written as files, for example because some files were uploaded ahead of the
  * report. */
-static bool end_stage(struct node *n, const struct end_job *x)
+static bool stage_output(struct node *n, const struct end_job *x)
 {
     AUTO_BUF struct buf row = BUF_INIT(SANDBOX_ROW_MAX);
     const struct run *run = &x->report.run;
@@ -436,7 +438,7 @@ static bool end_stage(struct node *n, const struct end_job *x)
                           job_store_stage_body(n->store, key, buf_str(&row), false) == 0);
 }
 
-static void on_barrier(void *arg, int status)
+static void on_record_durable(void *arg, int status)
 {
     struct query *q = arg;
 
@@ -476,11 +478,11 @@ static void answer_when_durable(struct node *n, struct query *q, struct ulid id)
     } else {
         /* The run is queued again. That change went to the store earlier, so write the record once
          * more: when this write is durable, the earlier one is too. */
-        base_asked(job_store_put_run(n->store, scope_of(q), &now, NULL, on_barrier, q));
+        base_asked(job_store_put_run(n->store, scope_of(q), &now, NULL, on_record_durable, q));
     }
 }
 
-static void end_waits_answer(struct node *n, struct ulid id, bool kept)
+static void answer_waiting_reports(struct node *n, struct ulid id, bool kept)
 {
     LIST_EACH_SAFE (pos, &n->runs->remotes.end_waits) {
         struct query *q = LIST_ITEM(pos, struct end_wait, link)->query;
@@ -496,18 +498,19 @@ static void end_waits_answer(struct node *n, struct ulid id, bool kept)
     }
 }
 
-void runs_remote_ended(struct node *n, const struct run *run)
+void runs_remote_on_run_ended(struct node *n, const struct run *run)
 {
-    end_waits_answer(n, run->id, true);
+    answer_waiting_reports(n, run->id, true);
 }
 
-static void end_done(void *arg)
+static void on_output_written(void *arg)
 {
     const struct end_write *x = arg;
     struct node *n = x->query->node;
     const struct run *run = &x->job->report.run;
     const int rc = x->job->rc;
-    struct runs_remote *r = match(n, str_of(x->peer), run->id, run->epoch, run->attempt);
+    struct runs_remote *r =
+        find_matching_attempt(n, str_of(x->peer), run->id, run->epoch, run->attempt);
     struct job_result result;
 
     if (r != NULL) {
@@ -531,12 +534,12 @@ static void end_done(void *arg)
             result.reason = RUN_REASON_NODE_LOST;
             result.uncharged = true;
         }
-        remote_over(r, &result);
+        finish_remote_attempt(r, &result);
         answer_when_durable(n, x->query, id);
     }
 }
 
-void runs_said_ended(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_end_report(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_report report;
     struct err e = { .code = 0 };
@@ -545,10 +548,10 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
         query_refuse(q, ANSWER_BAD_JSON, "%s", err_text(&e));
         return;
     }
-    struct end_job *job = base_alloc(scope_of(q), sizeof(*job), end_release);
+    struct end_job *job = base_alloc(scope_of(q), sizeof(*job), release_end_job);
     job->report = report;
     const struct run *run = &job->report.run;
-    struct runs_remote *r = run_is_ended(run) ? heard_of(n, from, run) : NULL;
+    struct runs_remote *r = run_is_ended(run) ? find_reported_attempt(n, from, run) : NULL;
     if (n->runs->leave != NULL && (r != NULL ? r->held : !runs_is_mine(n, run->id))) {
         query_refuse(q, ANSWER_STARTING, "%s", handed_over);
         return;
@@ -573,10 +576,10 @@ void runs_said_ended(struct node *n, struct query *q, struct str from, struct st
     memcpy(x->peer, r->peer, sizeof(x->peer));
     job->dirs = n->dirs;
     sandbox_dir_name(run->id, run->attempt, job->dir);
-    if (end_stage(n, job)) {
-        end_done(x);
+    if (stage_output(n, job)) {
+        on_output_written(x);
     } else {
-        SCOPE_WORK(&x->job, end_work, end_done, x);
+        SCOPE_WORK(&x->job, write_output_on_pool, on_output_written, x);
     }
 }
 
@@ -616,13 +619,13 @@ void runs_remote_drop(struct node *n, struct ulid id)
     struct runs_remote *r = runs_remote_find(n, id);
 
     /* refuse pending end reports: the executor repeats them to the new owner once that asks */
-    end_waits_answer(n, id, false);
+    answer_waiting_reports(n, id, false);
     if (r != NULL) {
         remote_free(r);
     }
 }
 
-void runs_remote_peer_gone(struct node *n, const char *peer)
+void runs_remote_on_peer_gone(struct node *n, const char *peer)
 {
     LIST_EACH_SAFE (pos, &n->runs->remotes.list) {
         struct runs_remote *r = LIST_ITEM(pos, struct runs_remote, link);
@@ -637,7 +640,7 @@ struct check {
     char peer[RUN_NODE_CAP];
 };
 
-static void on_checked(void *arg, const struct peer_call_end *end)
+static void on_check_response(void *arg, const struct peer_call_end *end)
 {
     struct check c = *(struct check *)arg;
     struct node *n = c.node;
@@ -650,7 +653,8 @@ static void on_checked(void *arg, const struct peer_call_end *end)
         len = 0; /* the next check asks again */
     }
     for (size_t i = 0; i < len; i++) {
-        struct runs_remote *r = match(n, str_of(c.peer), v[i].id, v[i].epoch, v[i].attempt);
+        struct runs_remote *r =
+            find_matching_attempt(n, str_of(c.peer), v[i].id, v[i].epoch, v[i].attempt);
         if (r == NULL || r->state != REMOTE_TAKEN || r->ending || r->held) {
             continue;
         }
@@ -660,7 +664,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
         } else if (r->is_adopting) {
             r->is_adopting = false;
             if (r->stop) {
-                recall(n, r->peer, r->id, r->epoch, r->attempt);
+                send_cancel(n, r->peer, r->id, r->epoch, r->attempt);
             }
         }
     }
@@ -668,7 +672,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
 }
 
 /* Asks one peer about those of its attempts that it has not mentioned for CHECK_MS. */
-static void check(struct node *n, const char *peer)
+static void check_silent_attempts(struct node *n, const char *peer)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_about *v = mem_calloc(PEER_MSG_CHECK_MAX, sizeof(*v));
@@ -691,7 +695,8 @@ static void check(struct node *n, const char *peer)
         c->node = n;
         (void)str_copy(c->peer, sizeof(c->peer), str_of(peer));
         peer_about_write(&body, v, len);
-        peer_post(n, scope_of(c), peer, "/v1/peer/check", &body, CHECK_ANSWER_MS, on_checked, c);
+        peer_post(n, scope_of(c), peer, "/v1/peer/check", &body, CHECK_ANSWER_MS, on_check_response,
+                  c);
     }
     mem_free(v);
 }
@@ -713,7 +718,7 @@ void runs_remote_tick(struct node *n)
         if (p != NULL && p->alive && !p->is_cut_off) {
             r->missing_ms = 0;
             if (r->stop && !r->is_adopting) {
-                recall(n, r->peer, r->id, r->epoch, r->attempt);
+                send_cancel(n, r->peer, r->id, r->epoch, r->attempt);
             }
         } else if (r->missing_ms == 0) {
             r->missing_ms = now;
@@ -724,7 +729,7 @@ void runs_remote_tick(struct node *n)
     LIST_EACH (pos, member_list(n)) {
         const struct member *p = LIST_ITEM(pos, struct member, link);
         if (p->alive) {
-            check(n, p->name);
+            check_silent_attempts(n, p->name);
         }
     }
 }

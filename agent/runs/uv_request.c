@@ -11,14 +11,14 @@
 #include "common/share.h"
 #include "common/sys/sys.h"
 
-static struct str token_key(const uint64_t *token)
+static struct str make_token_key(const uint64_t *token)
 {
     return (struct str){ (const char *)token, sizeof *token };
 }
 
 struct request *request_find(const struct node *n, uint64_t token)
 {
-    return map_get(&n->runs->requests.by_token, token_key(&token));
+    return map_get(&n->runs->requests.by_token, make_token_key(&token));
 }
 
 static void payload_remove(struct request *r)
@@ -45,7 +45,7 @@ static void request_unlink(void *arg)
     struct request *r = arg;
 
     r->fn = NULL;
-    (void)map_remove(&r->node->runs->requests.by_token, token_key(&r->token));
+    (void)map_remove(&r->node->runs->requests.by_token, make_token_key(&r->token));
     (void)map_remove(&r->node->runs->requests.submits, ulid_key(&r->id));
     list_remove(&r->link);
     list_remove(&r->gossip_wait);
@@ -72,7 +72,7 @@ struct request *request_new(struct node *n, enum request_op op, answer_run_fn *f
     *r = (struct request){
         .node = n, .op = op, .token = ++n->runs->requests.next_token, .fn = fn, .arg = arg
     };
-    if (map_add(&n->runs->requests.by_token, token_key(&r->token), r) != 0) {
+    if (map_add(&n->runs->requests.by_token, make_token_key(&r->token), r) != 0) {
         base_out_of_memory("the requests");
     }
     list_init(&r->gossip_wait);
@@ -166,7 +166,7 @@ struct refusal {
     struct answer_error error;
 };
 
-static void refuse_now(void *arg)
+static void deliver_refusal(void *arg)
 {
     const struct refusal *x = arg;
 
@@ -179,7 +179,7 @@ void request_refuse(struct request *r, const struct answer_error *error)
 
     x->request = r;
     x->error = *error;
-    scope_defer_post(scope_of(r), &r->later, refuse_now, x);
+    scope_defer_post(scope_of(r), &r->later, deliver_refusal, x);
 }
 
 void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn *fn, void *arg)
@@ -191,7 +191,7 @@ void runs_refuse(struct node *n, const struct answer_error *error, answer_run_fn
 
 /* Returns the prefix of the job's tenant if that tenant has used up its share of store.max_queued,
  * and otherwise NULL. */
-static const char *tenant_at_its_share(const struct node *n, const char *job)
+static const char *find_tenant_over_share(const struct node *n, const char *job)
 {
     const uint64_t most = n->settings.store.max_queued;
     const uint64_t waiting = job_core_queue_len(queue_of(n));
@@ -208,7 +208,7 @@ static const char *tenant_at_its_share(const struct node *n, const char *job)
 
 bool request_may_wait(struct request *r, const char *job)
 {
-    const char *tenant = tenant_at_its_share(r->node, job);
+    const char *tenant = find_tenant_over_share(r->node, job);
     char why[RUN_DETAIL_CAP];
 
     if (tenant != NULL) { /* Pool: the queue is shared between tenants by prefix. */
@@ -261,7 +261,7 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail, "%zu runs wait already (store.max_queued)",
                        waiting);
-    } else if (!runs_replication_enough(n)) {
+    } else if (!runs_has_enough_replica_nodes(n)) {
         e.code = ANSWER_TOO_FEW;
         e.retry_after_s = RETRY_AFTER_S;
         (void)snprintf(e.detail, sizeof e.detail,
@@ -278,7 +278,8 @@ static enum answer_code check_admission(struct node *n, uint64_t payload_bytes, 
     return e.code;
 }
 
-enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret)
+enum answer_code runs_check_admission(struct node *n, uint64_t payload_bytes,
+                                      struct answer_error *ret)
 {
     return check_admission(n, payload_bytes, false, ret);
 }
@@ -301,8 +302,8 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
         struct run reported = *fx->run;
         /* the run keeps its idempotency key, so request_end() must not release it */
         r->claimed = false;
-        runs_pause_say(r->node, &reported);
-        runs_batch_say(r->node, &reported);
+        runs_explain_pause(r->node, &reported);
+        runs_batch_add_progress(r->node, &reported);
         request_succeed(r, &reported);
         return;
     }
@@ -317,7 +318,7 @@ static void answer_submit(struct request *r, const struct job_effect *fx)
     }
 }
 
-static void on_confirmed(void *arg, bool in_time)
+static void on_replicas_confirmed(void *arg, bool in_time)
 {
     struct request *r = arg;
 
@@ -328,7 +329,7 @@ static void answer_change(struct request *r, const struct job_effect *fx)
 {
     if (fx->status == 0 && r->confirm) {
         r->run = *fx->run;
-        runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_confirmed, r);
+        runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_replicas_confirmed, r);
     } else if (fx->status == 0) {
         request_succeed(r, fx->run);
     } else if (r->op == REQUEST_CANCEL && (fx->status == -EALREADY || fx->status == -ENOENT)) {
@@ -348,7 +349,7 @@ static void answer_change(struct request *r, const struct job_effect *fx)
     }
 }
 
-void runs_fx_answer(struct node *n, const struct job_effect *fx)
+void runs_apply_answer_effect(struct node *n, const struct job_effect *fx)
 {
     struct request *r = request_find(n, fx->token);
 
@@ -373,7 +374,7 @@ static void on_orphan_record(void *arg, int status, const struct run *run, bool 
         return;
     }
     r->run = *run;
-    runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_confirmed, r);
+    runs_await_replicas(r->node, scope_of(r), &r->id, 1, on_replicas_confirmed, r);
 }
 
 static void on_orphan_cancelled(void *arg, int status, struct runs_cancelled count)
@@ -453,8 +454,8 @@ void runs_requests_init(struct node *n)
     uint64_t k0 = sys_random_u64();
     uint64_t k1 = sys_random_u64();
 
-    /* by_token is larger than RUNS_REQUESTS_MAX: runs_admits() enforces that limit, but refused
-     * requests are in the map for a moment too. */
+    /* by_token is larger than RUNS_REQUESTS_MAX: runs_check_admission() enforces that limit, but
+     * refused requests are in the map for a moment too. */
     map_init(&r->requests.by_token, RUNS_MAX, k0, k1);
     map_init(&r->requests.submits, RUNS_REQUESTS_MAX, k0, k1);
     map_init(&r->requests.job_asks, RUNS_REQUESTS_MAX, k0, k1);

@@ -119,7 +119,8 @@ void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_a
 
 /* -- uv_rights.c -- */
 
-/* Like runs_admits(). A draining node admits the followers of its runs, and places them elsewhere.
+/* Like runs_check_admission(). A draining node admits the followers of its runs, and places them
+ * elsewhere.
  */
 enum answer_code runs_admits_trigger(struct node *n, enum run_trigger trigger,
                                      struct answer_error *ret);

@@ -254,7 +254,7 @@ static void send_page(void *arg, int status, const struct job_store_batched *v, 
     query_text(q);
 }
 
-void runs_asked_for_results(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_results(struct node *n, struct query *q, struct str from, struct str body)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct ulid after;

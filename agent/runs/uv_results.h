@@ -39,6 +39,6 @@ void runs_list_results(struct node *n, struct scope *scope, const struct run *ba
 /* Serves POST /v1/peer/results, since PROTOCOL_0_5. {"after": ID, "count": N} asks for the N ids
  * that follow ID. The response is {"runs": [[index, attempt, state, output bytes, files bytes]]}.
  */
-void runs_asked_for_results(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_results(struct node *n, struct query *q, struct str from, struct str body);
 
 #endif

@@ -39,7 +39,7 @@ struct outputs_gone {
     struct job_store_gone v[];
 };
 
-static void outputs_work(void *p)
+static void remove_outputs_on_pool(void *p)
 {
     const struct outputs_gone *x = p;
     char name[SANDBOX_DIR_CAP];
@@ -63,7 +63,7 @@ static void outputs_remove(struct node *n, const struct job_store_gone *gone, si
     x->dir = n->dirs.outputs;
     x->n = len;
     memcpy(x->v, gone, len * sizeof(x->v[0]));
-    scope_work_last(x, outputs_work);
+    scope_work_last(x, remove_outputs_on_pool);
 }
 
 /* Removes an attempt's directory if it exists. The check saves the launcher a process for each
@@ -112,7 +112,8 @@ void runs_retention_drop_replica(struct node *n, const struct run *run)
     runs_retention_remove_files(n, &gone, 1);
 }
 
-static void on_gone(void *arg, int status, const struct job_store_gone *gone, size_t len, bool more)
+static void on_runs_deleted(void *arg, int status, const struct job_store_gone *gone, size_t len,
+                            bool more)
 {
     struct node *n = arg;
     struct job_store_counters counters;
@@ -125,10 +126,10 @@ static void on_gone(void *arg, int status, const struct job_store_gone *gone, si
     job_store_counters(n->store, &counters);
     n->runs->retention->commits = counters.commits;
     n->runs->retention->more = more;
-    runs_retention_go_on(n);
+    runs_retention_continue(n);
 }
 
-static void retain_ask(struct node *n)
+static void request_deletions(struct node *n)
 {
     AUTO_BUF struct buf tenants = BUF_INIT((size_t)TOKEN_ENTRIES_MAX * TOKEN_PREFIX_CAP);
     const bool trusts_clock = fitness_of_node(n) != FITNESS_CATCHING_UP &&
@@ -139,15 +140,16 @@ static void retain_ask(struct node *n)
     base_tenants_write(n, &tenants);
     n->runs->retention->asking = true;
     n->runs->retention->more = false;
-    base_asked(job_store_retain(n->store, &n->scope, now_us, buf_str(&tenants), on_gone, n));
+    base_asked(
+        job_store_retain(n->store, &n->scope, now_us, buf_str(&tenants), on_runs_deleted, n));
 }
 
 /* Asks the store to delete the next ended runs, if it has more, but only after the files of the
  * previous ones are removed. So the list of removals stays short, and other work gets its turn. */
-void runs_retention_go_on(struct node *n)
+void runs_retention_continue(struct node *n)
 {
     if (n->runs->retention->more && !n->runs->retention->asking && !executor_is_removing(n)) {
-        retain_ask(n);
+        request_deletions(n);
     }
 }
 
@@ -186,7 +188,7 @@ static bool is_known(const struct image_uses *u, const struct digest *d)
     return false;
 }
 
-static void on_waiting(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_unfinished_page(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct image_uses *u = arg;
 
@@ -200,12 +202,12 @@ static void on_waiting(void *arg, int status, const struct run *runs, size_t len
     }
 }
 
-static void on_all_waiting(void *arg, int status)
+static void on_unfinished_loaded(void *arg, int status)
 {
     (void)scope_end(scope_of(arg));
 }
 
-static void images_use(struct node *n)
+static void keep_needed_images(struct node *n)
 {
     uint64_t now = loop_now_ms(n->loop);
     struct job_counts counts;
@@ -219,7 +221,8 @@ static void images_use(struct node *n)
     }
     n->runs->retention->uses_ms = now;
     u->node = n;
-    base_asked(job_store_load_unfinished(n->store, scope_of(u), on_waiting, on_all_waiting, u));
+    base_asked(job_store_load_unfinished(n->store, scope_of(u), on_unfinished_page,
+                                         on_unfinished_loaded, u));
 }
 
 /* Runs retention once a second. If the store has written nothing for a minute, runs can only expire
@@ -241,14 +244,14 @@ static void on_timer(void *arg)
     }
     if (!x->asking && !executor_is_removing(n) &&
         (minute || x->more || now - x->busy_ms < MINUTE_MS)) {
-        retain_ask(n);
+        request_deletions(n);
     }
     if (minute) {
         x->minute_ms = now;
         if (x->rounds++ % SWEEP_ROUNDS == 0) {
             supply_sweep_layers(n);
         }
-        images_use(n);
+        keep_needed_images(n);
     }
 }
 

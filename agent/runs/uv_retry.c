@@ -11,12 +11,12 @@
 
 #include "agent/runs/uv_request.h"
 
-static void begin(struct request *r);
+static void begin_retry(struct request *r);
 static void reopen_batch(struct request *r, const struct run *run);
 
 /* Gives the retry to the queue. `former` is the record of the ended attempt if `run` has a new
  * document, and otherwise NULL. */
-static void enqueue(struct request *r, const struct run *run, const struct run *former)
+static void enqueue_retry(struct request *r, const struct run *run, const struct run *former)
 {
     struct run next = *run;
     struct job_event ev = {
@@ -61,7 +61,7 @@ static void on_record_again(void *arg, int status, const struct run *run, const 
         now = *run;
         take_document(&now, &r->run);
         docs_put(&n->runs->docs, str_of(base_id_text(id, key)), r->doc);
-        enqueue(r, &now, run);
+        enqueue_retry(r, &now, run);
         if (!job_core_run(queue_of(n), id, &now)) { /* the queue has refused it */
             docs_drop(&n->runs->docs, str_of(key));
         }
@@ -73,7 +73,7 @@ void runs_retry_placeable(struct request *r)
     base_asked(job_store_get_record(r->node->store, scope_of(r), r->id, on_record_again, r));
 }
 
-static void on_revised(void *arg, const struct answer_error *error, struct job *job)
+static void on_document_revised(void *arg, const struct answer_error *error, struct job *job)
 {
     struct request *r = arg;
     struct run made;
@@ -85,7 +85,7 @@ static void on_revised(void *arg, const struct answer_error *error, struct job *
     if (error != NULL) {
         log_warn("a run of a batch of '%s' keeps its revision: %s", r->run.job, error->detail);
         r->follows_batch = r->current = false;
-        begin(r);
+        begin_retry(r);
         return;
     }
     if ((r->doc = doc_new(job)) == NULL) {
@@ -104,18 +104,18 @@ static void on_revised(void *arg, const struct answer_error *error, struct job *
 }
 
 /* Moves the run to another revision. */
-static void revise(struct request *r, const struct run *run, const struct job *spec)
+static void change_revision(struct request *r, const struct run *run, const struct job *spec)
 {
     const struct runs_revise_args args = { &r->caller, run, spec, r->batch_revision };
 
     r->run = *run;
-    runs_revise(r->node, scope_of(r), &args, on_revised, r);
+    runs_revise(r->node, scope_of(r), &args, on_document_revised, r);
 }
 
 /* Refuses the retry of a run that this node does not own: only the owner can change a run. The
  * replica here, if there is one, decides which error is sent. */
-static void on_replica(void *arg, int status, const struct run *run, const struct job *spec,
-                       struct str payload)
+static void on_replica_read(void *arg, int status, const struct run *run, const struct job *spec,
+                            struct str payload)
 {
     struct request *r = arg;
     char id[ULID_TEXT_CAP];
@@ -152,8 +152,8 @@ static bool wants_other_document(const struct request *r, const struct run *run)
                             : r->current || run_read_refusal(run, NULL) != RUN_REASON_NONE;
 }
 
-static void on_restarted(void *arg, const struct answer_error *error, const struct run *run,
-                         bool replayed)
+static void on_step_restarted(void *arg, const struct answer_error *error, const struct run *run,
+                              bool replayed)
 {
     if (error != NULL) {
         request_fail(arg, error->code, 0, NULL, "%s", error->detail);
@@ -162,13 +162,13 @@ static void on_restarted(void *arg, const struct answer_error *error, const stru
     }
 }
 
-static void on_run(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_run_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct request *r = arg;
     struct answer_error refusal;
 
     if (status == -ENOENT) {
-        base_asked(job_store_get_replica(r->node->store, scope_of(r), r->id, on_replica, r));
+        base_asked(job_store_get_replica(r->node->store, scope_of(r), r->id, on_replica_read, r));
     } else if (status != 0) {
         request_fail_store(r, status);
     } else if (spec == NULL) {
@@ -177,21 +177,21 @@ static void on_run(void *arg, int status, const struct run *run, const struct jo
     } else if (run->debug != RUN_DEBUG_NONE) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "a debug run cannot be retried");
     } else if (run_lacks_input(run, refusal.detail) && run_is_step(run) && run_is_ended(run)) {
-        r->node->runs->above->restart_step(r->node, run, on_restarted, r);
+        r->node->runs->above->restart_step(r->node, run, on_step_restarted, r);
     } else if (run_lacks_input(run, refusal.detail)) {
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "%s", refusal.detail);
     } else if (wants_other_document(r, run)) {
-        revise(r, run, spec);
+        change_revision(r, run, spec);
     } else if (!runs_may_repeat(r->node, &r->caller, run->job, spec, &refusal)) {
         request_fail(r, refusal.code, 0, NULL, "%s", refusal.detail);
     } else if (!run_is_ended(run) || request_may_wait(r, run->job)) {
-        enqueue(r, run, NULL);
+        enqueue_retry(r, run, NULL);
     }
 }
 
 /* Refuses the retry of the batch r->run if a run that succeeded has no record any more. The batch
  * could not tell that run from a run that it never created, and would execute it again. */
-static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t len)
+static void on_batch_runs_read(void *arg, int status, const struct job_store_batched *v, size_t len)
 {
     struct request *r = arg;
     uint32_t gone = (uint32_t)run_batch_sum(&r->run, BIT(RUN_SUCCEEDED));
@@ -208,7 +208,7 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
             "the store no longer has %u of the batch's runs that succeeded (store.retention), and a retry would execute them again: retry the failed runs by their own ids, or submit the batch again",
             gone);
     } else {
-        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run, r));
+        base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run_read, r));
     }
 }
 
@@ -217,19 +217,19 @@ static void on_run_or_batch(void *arg, int status, const struct run *run, const 
     struct request *r = arg;
 
     if (status != 0 || !run_is_batch(run) || !run_is_ended(run) || run->state == RUN_SUCCEEDED) {
-        on_run(r, status, run, spec);
+        on_run_read(r, status, run, spec);
         return;
     }
     r->run = *run;
-    base_asked(
-        job_store_batched(r->node->store, scope_of(r), r->id, run->batch_len, on_batched, r));
+    base_asked(job_store_batched(r->node->store, scope_of(r), r->id, run->batch_len,
+                                 on_batch_runs_read, r));
 }
 
-static void begin(struct request *r)
+static void begin_retry(struct request *r)
 {
     struct answer_error error;
 
-    if (runs_admits(r->node, 0, &error) != ANSWER_OK) {
+    if (runs_check_admission(r->node, 0, &error) != ANSWER_OK) {
         request_refuse(r, &error);
     } else {
         base_asked(job_store_get_run(r->node->store, scope_of(r), r->id, on_run_or_batch, r));
@@ -245,7 +245,7 @@ void runs_retry(struct node *n, const struct caller *caller, struct ulid id, boo
     r->caller = *caller;
     r->current = current;
     r->before_response = reopen_batch;
-    begin(r);
+    begin_retry(r);
 }
 
 void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index, answer_run_fn *fn,
@@ -257,7 +257,7 @@ void runs_retry_batched(struct node *n, const struct run *batch, uint32_t index,
     r->follows_batch = true;
     r->batch_revision = batch->revision;
     r->batch_image = batch->image_digest;
-    begin(r);
+    begin_retry(r);
 }
 
 /* ---- reopening the batch of a retried run ---- */
@@ -273,8 +273,8 @@ struct reopening {
 static void read_batch(void *arg);
 
 /* The run's retry stands even if its batch's is refused, as it is after retention. */
-static void on_reopened(void *arg, const struct answer_error *error, const struct run *batch,
-                        bool replayed)
+static void on_batch_reopened(void *arg, const struct answer_error *error, const struct run *batch,
+                              bool replayed)
 {
     struct request *r = ((struct reopening *)arg)->request;
 
@@ -291,15 +291,15 @@ static void on_batch_read(void *arg, int status, const struct run *batch, const 
     struct node *n = x->request->node;
 
     if (status == 0 && batch->state == RUN_FAILED) {
-        struct request *r = request_new(n, REQUEST_RETRY, on_reopened, x);
+        struct request *r = request_new(n, REQUEST_RETRY, on_batch_reopened, x);
         r->id = batch->id;
         r->is_reopening = true;
-        begin(r);
+        begin_retry(r);
     } else if (status == 0 && batch->state == RUN_RUNNING && x->tries++ < REOPEN_TRIES &&
                !job_core_is_active(queue_of(n), batch->id)) { /* its end is being stored */
         scope_timer_start(scope_of(x), &x->again, REOPEN_AGAIN_MS, 0, read_batch, x);
     } else {
-        on_reopened(x, NULL, NULL, false);
+        on_batch_reopened(x, NULL, NULL, false);
     }
 }
 

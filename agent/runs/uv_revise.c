@@ -38,7 +38,7 @@ static void revising_release(void *p)
     job_free(x->old);
 }
 
-static struct job *copy_of(const struct job *job)
+static struct job *copy_job(const struct job *job)
 {
     struct job *copy = job_dup(job);
 
@@ -49,8 +49,8 @@ static struct job *copy_of(const struct job *job)
 }
 
 /* Returns `base` with the options applied, or NULL with the reason in x->error. */
-static struct job *with_options(struct revising *x, const struct job *base,
-                                const struct buf *options)
+static struct job *apply_options(struct revising *x, const struct job *base,
+                                 const struct buf *options)
 {
     if (buf_error(options) != 0) {
         base_out_of_memory("the options of a run");
@@ -59,12 +59,12 @@ static struct job *with_options(struct revising *x, const struct job *base,
                           &x->error);
 }
 
-static struct job *with_trigger(struct revising *x, const struct job *job)
+static struct job *apply_trigger_options(struct revising *x, const struct job *job)
 {
     AUTO_BUF struct buf options = BUF_INIT(JOB_TEXT_MAX);
 
     job_options_of_trigger(job, &x->run, &options);
-    return with_options(x, job, &options);
+    return apply_options(x, job, &options);
 }
 
 static bool caller_may_keep(struct revising *x, const struct job *old_base, const struct job *job)
@@ -82,16 +82,16 @@ static bool caller_may_keep(struct revising *x, const struct job *old_base, cons
     return false;
 }
 
-static struct job *revise(struct revising *x, const struct job *job)
+static struct job *build_revised_document(struct revising *x, const struct job *job)
 {
     AUTO_BUF struct buf options = BUF_INIT(JOB_TEXT_MAX);
-    struct job *old_base = x->lacks_old ? copy_of(x->old) : with_trigger(x, x->old);
-    struct job *base = old_base != NULL ? with_trigger(x, job) : NULL;
+    struct job *old_base = x->lacks_old ? copy_job(x->old) : apply_trigger_options(x, x->old);
+    struct job *base = old_base != NULL ? apply_trigger_options(x, job) : NULL;
     struct job *revised = NULL;
 
     if (base != NULL && caller_may_keep(x, old_base, job)) {
         job_options_between(old_base, x->document, true, &options);
-        revised = with_options(x, base, &options);
+        revised = apply_options(x, base, &options);
     }
     if (revised != NULL && job_options_copy_rest(x->old, x->document, revised) != 0) {
         base_out_of_memory("a job document");
@@ -101,7 +101,7 @@ static struct job *revise(struct revising *x, const struct job *job)
     return revised;
 }
 
-static void finish(struct revising *x, struct job *revised)
+static void finish_revision(struct revising *x, struct job *revised)
 {
     (void)scope_end(scope_of(x));
     x->fn(x->arg, revised == NULL ? &x->error : NULL, revised);
@@ -111,57 +111,60 @@ static void keep_document(void *arg)
 {
     struct revising *x = arg;
 
-    finish(x, TAKE(x->document));
+    finish_revision(x, TAKE(x->document));
 }
 
-static void refuse(struct revising *x, int status, const char *what)
+static void refuse_revision(struct revising *x, int status, const char *what)
 {
     x->error = answer_of_store(status, ANSWER_CONFLICT, "job");
     if (status == -ENOENT) {
         (void)snprintf(x->error.detail, sizeof x->error.detail, "job '%s' %s", x->run.job, what);
     }
-    finish(x, NULL);
+    finish_revision(x, NULL);
 }
 
 /* Derives x->old from the run's document. Fails if a called run has other call-backs than the job
  * has now, because one of them may be the caller's. */
-static int derive_old(struct revising *x, const struct job *job)
+static int derive_old_revision(struct revising *x, const struct job *job)
 {
     if (x->run.trigger == RUN_TRIGGER_API && x->document->callbacks != NULL &&
         !str_eqs(str_of(job->callbacks), x->document->callbacks)) {
         return -ENOENT;
     }
     x->lacks_old = true;
-    x->old = copy_of(x->document);
+    x->old = copy_job(x->document);
     return job_remove_given(x->old, &x->run);
 }
 
-static void on_new(void *arg, int status, const struct job *job, bool created, bool changed)
+static void on_new_revision_read(void *arg, int status, const struct job *job, bool created,
+                                 bool changed)
 {
     struct revising *x = arg;
 
     if (status != 0) {
-        refuse(x, status, "is deleted");
+        refuse_revision(x, status, "is deleted");
     } else if (job->revision == x->run.revision) {
         keep_document(x);
-    } else if (x->old == NULL && (status = derive_old(x, job)) != 0) {
-        refuse(x, status, "has no record of the run's revision on this node: submit the job again");
+    } else if (x->old == NULL && (status = derive_old_revision(x, job)) != 0) {
+        refuse_revision(x, status,
+                        "has no record of the run's revision on this node: submit the job again");
     } else {
-        finish(x, revise(x, job));
+        finish_revision(x, build_revised_document(x, job));
     }
 }
 
-static void on_old(void *arg, int status, const struct job *job, bool created, bool changed)
+static void on_old_revision_read(void *arg, int status, const struct job *job, bool created,
+                                 bool changed)
 {
     struct revising *x = arg;
 
     if (status != 0 && status != -ENOENT) {
-        refuse(x, status, "cannot be read");
+        refuse_revision(x, status, "cannot be read");
         return;
     }
-    x->old = status == 0 ? copy_of(job) : NULL;
-    base_asked(
-        job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision, on_new, x));
+    x->old = status == 0 ? copy_job(job) : NULL;
+    base_asked(job_store_get_job(x->node->store, scope_of(x), str_of(x->run.job), x->revision,
+                                 on_new_revision_read, x));
 }
 
 void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_args *a,
@@ -173,14 +176,14 @@ void runs_revise(struct node *n, struct scope *scope, const struct runs_revise_a
     x->caller = *a->caller;
     x->run = *a->run;
     x->revision = a->revision;
-    x->document = copy_of(a->document);
+    x->document = copy_job(a->document);
     x->fn = fn;
     x->arg = arg;
     if (x->run.job[0] == '\0') {
         scope_defer_post(scope_of(x), &x->later, keep_document, x);
     } else {
         base_asked(job_store_get_job(n->store, scope_of(x), str_of(x->run.job), x->run.revision,
-                                     on_old, x));
+                                     on_old_revision_read, x));
     }
 }
 

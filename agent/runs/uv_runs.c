@@ -22,14 +22,14 @@ struct job_core *runs_queue(const struct node *n)
     return queue_of(n);
 }
 
-void runs_set_above(struct node *n, const struct runs_above *above)
+void runs_set_trigger_hooks(struct node *n, const struct runs_above *above)
 {
     n->runs->above = above;
 }
 
 /* ---- recovering the stored runs after a restart ---- */
 
-static void on_unconfirmed(void *arg, int status)
+static void on_unconfirmed_deleted(void *arg, int status)
 {
     if (status != 0) {
         log_error("a run that was not accepted is still in the store: %s", err_name(status));
@@ -51,11 +51,11 @@ static bool forget_unconfirmed(struct node *n, const struct run *run)
         return false;
     }
     log_warn("run %s is dropped: this node was stopped before it had accepted the run", id);
-    base_asked(job_store_forget(n->store, &n->scope, run->id, on_unconfirmed, n));
+    base_asked(job_store_forget(n->store, &n->scope, run->id, on_unconfirmed_deleted, n));
     return true;
 }
 
-static void on_loaded_some(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_page_loaded(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct node *n = arg;
 
@@ -70,12 +70,12 @@ static void on_loaded_some(void *arg, int status, const struct run *runs, size_t
         } else {
             runs_remote_recover(n, &runs[i]);
         }
-        runs_replication_recovered(n, &runs[i]);
+        runs_replication_on_recovered(n, &runs[i]);
         BASE_NOTIFY(n, run_recovered, n, &runs[i]);
     }
 }
 
-static void on_loaded(void *arg, int status)
+static void on_runs_loaded(void *arg, int status)
 {
     struct node *n = arg;
 
@@ -92,15 +92,16 @@ static void on_loaded(void *arg, int status)
 
 /* Loads the stored runs once the roster allows it. On a cloned data directory they would be the
  * original node's runs. */
-static void resume(void *arg)
+static void load_stored_runs(void *arg)
 {
     enum { AGAIN_MS = 100 };
     struct node *n = arg;
 
     if (roster_may_resume(n)) {
-        base_asked(job_store_load_unfinished(n->store, &n->scope, on_loaded_some, on_loaded, n));
+        base_asked(
+            job_store_load_unfinished(n->store, &n->scope, on_page_loaded, on_runs_loaded, n));
     } else {
-        scope_timer_start(&n->scope, &n->runs->resume, AGAIN_MS, 0, resume, n);
+        scope_timer_start(&n->scope, &n->runs->resume, AGAIN_MS, 0, load_stored_runs, n);
     }
 }
 
@@ -111,22 +112,23 @@ static void suspend_queue(struct node *n)
     runs_step_job(n, &ev);
 }
 
-static void exec_hello(struct node *n)
+static void on_executor_ready(struct node *n)
 {
     struct runs_event ev = { .type = RUNS_EV_CAPACITY };
 
     (void)runs_step(n, &ev);
     suspend_queue(n);
-    learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
+    learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1,
+                      runs_core_get_largest_capacity(n->runs->core));
     if (roster_keeps_drain(n) && !n->draining) {
         log_info("this node is still drained: 'agent drain %s --resume' ends that",
                  n->settings.node.name);
         runs_set_draining(n, true);
     }
-    resume(n);
+    load_stored_runs(n);
 }
 
-static void exec_adopted(struct node *n)
+static void on_attempts_adopted(struct node *n)
 {
     struct job_event ev = { .type = JOB_EV_RECOVERED };
 
@@ -142,8 +144,8 @@ static void exec_adopted(struct node *n)
     }
 }
 
-static void exec_started(struct node *n, struct ulid run, uint32_t attempt, enum run_start how,
-                         int64_t at_us)
+static void on_attempt_started(struct node *n, struct ulid run, uint32_t attempt,
+                               enum run_start how, int64_t at_us)
 {
     struct job_event ev = { .type = JOB_EV_STARTED,
                             .id = run,
@@ -155,8 +157,8 @@ static void exec_started(struct node *n, struct ulid run, uint32_t attempt, enum
     runs_step_job(n, &ev);
 }
 
-static void exec_ended(struct node *n, struct ulid run, uint32_t attempt,
-                       const struct job_result *result)
+static void on_attempt_ended(struct node *n, struct ulid run, uint32_t attempt,
+                             const struct job_result *result)
 {
     struct job_event ev = { .type = JOB_EV_ENDED,
                             .id = run,
@@ -167,7 +169,7 @@ static void exec_ended(struct node *n, struct ulid run, uint32_t attempt,
     runs_step_job(n, &ev);
 }
 
-static void exec_returned(struct node *n, struct ulid run, uint32_t attempt)
+static void on_attempt_returned(struct node *n, struct ulid run, uint32_t attempt)
 {
     struct job_event ev = { .type = JOB_EV_NO_ROOM,
                             .id = run,
@@ -177,16 +179,16 @@ static void exec_returned(struct node *n, struct ulid run, uint32_t attempt)
     runs_step_job(n, &ev);
 }
 
-static bool exec_knows(struct node *n, struct ulid run, struct run *ret)
+static bool find_queued_run(struct node *n, struct ulid run, struct run *ret)
 {
     return job_core_run(queue_of(n), run, ret);
 }
 
-static bool exec_has(struct node *n, struct ulid run)
+static bool has_run_for_executor(struct node *n, struct ulid run)
 {
     struct run now;
 
-    return job_core_run(queue_of(n), run, &now) || runs_failover_takes(n, run);
+    return job_core_run(queue_of(n), run, &now) || runs_failover_is_adopting(n, run);
 }
 
 /* A successor counts a start for a replica that says `preparing`. */
@@ -201,15 +203,15 @@ static void announce_start(struct node *n, struct scope *scope, const struct run
 }
 
 static const struct executor_owner as_owner = {
-    .hello = exec_hello,
-    .adopted = exec_adopted,
-    .started = exec_started,
-    .ended = exec_ended,
-    .returned = exec_returned,
+    .hello = on_executor_ready,
+    .adopted = on_attempts_adopted,
+    .started = on_attempt_started,
+    .ended = on_attempt_ended,
+    .returned = on_attempt_returned,
     .capacity = runs_capacity_freed,
-    .removed = runs_retention_go_on,
-    .knows = exec_knows,
-    .has = exec_has,
+    .removed = runs_retention_continue,
+    .knows = find_queued_run,
+    .has = has_run_for_executor,
     .permits = runs_lease_permits,
     .announce_start = announce_start,
     .remote_attempt_taken = runs_lease_detach_start,
@@ -249,7 +251,7 @@ void runs_drain(struct node *n, uint64_t grace_ms, void (*fn)(void *arg), void *
 
 /* ---- start and end ---- */
 
-static int start(struct node *n, struct err *e)
+static int start_runs(struct node *n, struct err *e)
 {
     enum { DOCS_MAX = 4096 };
     struct runs *r = base_new(sizeof *r, "the runs");
@@ -275,10 +277,10 @@ static int start(struct node *n, struct err *e)
     list_init(&r->remotes.end_waits);
     list_init(&r->copies.list);
     r->copies.on_event = runs_step_job;
-    r->copies.on_refused = runs_failover_refused;
+    r->copies.on_refused = runs_failover_on_record_refused;
     r->copies.on_missing = runs_duplicate_check;
     r->copies.take_over = runs_failover_take_id;
-    r->copies.is_taking_over = runs_failover_takes;
+    r->copies.is_taking_over = runs_failover_is_adopting;
     r->report_claims = runs_capacity_publish;
     runs_place_init(n);
     runs_requests_init(n);
@@ -310,7 +312,7 @@ static int start(struct node *n, struct err *e)
     return rc == 0 ? runs_rows_start(n) : rc;
 }
 
-static void tick(struct node *n)
+static void tick_runs(struct node *n)
 {
     runs_tombstones_tick(n);
     runs_failover_tick(n);
@@ -334,13 +336,13 @@ static void tick(struct node *n)
     }
 }
 
-static void reload(struct node *n)
+static void reload_settings(struct node *n)
 {
     runs_core_set_policy(n->runs->core, (enum route_policy)n->settings.routing.policy);
     job_core_set_max_queued(queue_of(n), n->settings.store.max_queued);
 }
 
-static void on_member(struct node *n, const struct member_news *news)
+static void on_member_changed(struct node *n, const struct member_news *news)
 {
     const struct member *m = news->member;
     struct runs_event ev = { .type = RUNS_EV_PEER,
@@ -348,20 +350,20 @@ static void on_member(struct node *n, const struct member_news *news)
 
     (void)runs_step(n, &ev);
     if (!m->alive) {
-        runs_remote_peer_gone(n, m->name);
+        runs_remote_on_peer_gone(n, m->name);
     }
     if (news->went) {
-        runs_replication_member(n, m->id, false);
+        runs_replication_on_member(n, m->id, false);
     }
     n->runs->copies.changed =
         n->runs->copies.changed || news->came || news->went || m->unfit_ms != 0;
     if (news->died) {
-        runs_failover_gone(n, m->id);
+        runs_failover_on_member_gone(n, m->id);
     }
     if (news->came) {
         runs_rows_replay(n, str_of(m->name));
-        runs_claims_member_came(n);
-        runs_replication_member(n, m->id, true);
+        runs_claims_on_member_joined(n);
+        runs_replication_on_member(n, m->id, true);
         runs_replica_node_check(n, m);
     }
     if (n->ready) {
@@ -370,7 +372,7 @@ static void on_member(struct node *n, const struct member_news *news)
     }
 }
 
-static void on_fitness(struct node *n)
+static void on_fitness_changed(struct node *n)
 {
     if ((int64_t)n->runs->ids.last_ms > sys_wall_us() / 1000 + FITNESS_SKEW_MS) {
         n->runs->ids.last_ms = 0; /* new ids do not follow those of a wrong clock */
@@ -392,7 +394,7 @@ static bool is_compared(struct node *n)
     return runs_tombstones_are_applied(n) && runs_compare_is_done(n);
 }
 
-static void on_job(struct node *n, const struct job_news *news)
+static void on_job_changed(struct node *n, const struct job_news *news)
 {
     runs_job_changed(n, str_of(news->job->name));
 }
@@ -403,7 +405,7 @@ static void on_job_gone(struct node *n, const char *name)
     runs_job_changed(n, str_of(name));
 }
 
-static void release(struct node *n)
+static void release_runs(struct node *n)
 {
     struct runs *r = n->runs;
 
@@ -421,16 +423,16 @@ static void release(struct node *n)
 }
 
 const struct node_part runs_part = {
-    .start = start,
-    .tick = tick,
-    .reload = reload,
-    .fitness = on_fitness,
+    .start = start_runs,
+    .tick = tick_runs,
+    .reload = reload_settings,
+    .fitness = on_fitness_changed,
     .ready = runs_tombstones_tick,
     .is_compared = is_compared,
-    .member = on_member,
-    .job = on_job,
+    .member = on_member_changed,
+    .job = on_job_changed,
     .job_gone = on_job_gone,
-    .run_ended = runs_pause_ended,
+    .run_ended = runs_drop_batch_pause,
     .forget = runs_requests_forget,
-    .release = release,
+    .release = release_runs,
 };

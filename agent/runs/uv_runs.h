@@ -34,7 +34,7 @@ struct runs_above {
     /* For `overlap: replace`: cancels the run's pipeline, if its schedule asks for that. */
     bool (*replace_pipeline)(struct node *n, struct ulid run);
 };
-void runs_set_above(struct node *n, const struct runs_above *above);
+void runs_set_trigger_hooks(struct node *n, const struct runs_above *above);
 /* Sends the record that job_store_change_outbox() has just written to the run's replica nodes. Set
  * with_output if they may still lack the run's end and its files. */
 void runs_outbox_changed(struct node *n, const struct run *run, bool with_output);
@@ -112,8 +112,8 @@ struct ulid runs_new_id(struct node *n, int64_t now_us);
 void runs_cancel(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 /* Starts a new attempt of a run that ended without success. With `current` it uses the job's
  * current revision and the image that its tag names now. Without `current`, this function and
- * runs_again() respond with ANSWER_CONFLICT if the run had a right that has been withdrawn since
- * and that the caller could not grant. */
+ * runs_repeat_run() respond with ANSWER_CONFLICT if the run had a right that has been withdrawn
+ * since and that the caller could not grant. */
 void runs_retry(struct node *n, const struct caller *caller, struct ulid id, bool current,
                 answer_run_fn *fn, void *arg);
 struct runs_again_args {
@@ -126,14 +126,15 @@ struct runs_again_args {
     struct str term;
 };
 /* Submits a new run with the payload and the document of run `id`, which may be in any state. */
-void runs_again(struct node *n, struct ulid id, const struct runs_again_args *args,
-                answer_run_fn *fn, void *arg);
+void runs_repeat_run(struct node *n, struct ulid id, const struct runs_again_args *args,
+                     answer_run_fn *fn, void *arg);
 /* Would a new submit get another revision or another image than this run has? `why` says which. */
 bool runs_is_outdated(struct node *n, const struct run *run, char why[ERR_TEXT_MAX]);
 /* Would this node accept a run with a payload of this size (disk, queue, draining)? Called before a
  * request's body is read. Returns ANSWER_OK, or an error code with details in *ret (may be NULL).
  */
-enum answer_code runs_admits(struct node *n, uint64_t payload_bytes, struct answer_error *ret);
+enum answer_code runs_check_admission(struct node *n, uint64_t payload_bytes,
+                                      struct answer_error *ret);
 
 /* Parses a document like job_parse(), and has all parts of the node check it. Returns NULL on an
  * error, which *ret describes; ret->problems may point to `problems`. */
@@ -169,7 +170,7 @@ void runs_get(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 /* Adds to a stored record what only the queue knows, if the run is unfinished and this node's. */
 void runs_refresh_record(struct node *n, struct run *run);
 /* Responds with the run's earlier attempts, oldest first, as far as this node's store has them. */
-void runs_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg);
+void runs_list_attempts(struct node *n, struct ulid id, answer_runs_fn *fn, void *arg);
 /* Searches this node's runs, and the ended runs of absent nodes for which this node is the first
  * live replica node. */
 void runs_find(struct node *n, const struct run_filter *filter, answer_found_fn *fn, void *arg);
@@ -180,7 +181,7 @@ int runs_results_open(const struct node_dirs *from, struct ulid id, uint32_t att
                       uint64_t bytes);
 /* Returns a new reference to the run's document, or NULL if the document is not cached in memory.
  */
-struct doc *runs_doc(struct node *n, struct ulid id);
+struct doc *runs_get_cached_document(struct node *n, struct ulid id);
 
 /* ---- uv_batch.c ---- */
 
@@ -200,14 +201,14 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *submit,
 /* Pauses or resumes the job's queue on every node. Responds with {"paused": true, "queued": 12}. */
 void runs_pause(struct node *n, const struct caller *caller, struct str job, bool paused,
                 answer_text_fn *fn, void *arg);
-bool runs_paused(const struct node *n, const char *job);
+bool runs_is_job_paused(const struct node *n, const char *job);
 /* Pauses or resumes one batch that this node owns. Responds with the batch. */
 void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid id, bool paused,
                       answer_run_fn *fn, void *arg);
 /* Does this node execute the batch, and has yet to create the run with that index? */
-bool runs_batch_awaits(const struct node *n, struct ulid id, uint32_t index);
+bool runs_batch_awaits_run(const struct node *n, struct ulid id, uint32_t index);
 /* Is this batch, or the batch that this run belongs to, paused? */
-bool runs_batch_paused(const struct node *n, const struct run *run);
+bool runs_is_batch_paused(const struct node *n, const struct run *run);
 
 /* ---- uv_quota.c ---- */
 
@@ -250,19 +251,19 @@ void runs_overlap_release(struct node *n, struct ulid run, const struct run *end
 
 /* Responds with JSON that explains where an attempt was placed, or what the run waits for. Attempt
  * 0 means the last attempt. */
-void runs_placement(struct node *n, struct ulid id, uint32_t attempt, answer_text_fn *fn,
-                    void *arg);
+void runs_explain_placement(struct node *n, struct ulid id, uint32_t attempt, answer_text_fn *fn,
+                            void *arg);
 /* Responds with the placement that a run of this job would get now. */
-void runs_job_placement(struct node *n, struct str name, answer_text_fn *fn, void *arg);
+void runs_explain_job_placement(struct node *n, struct str name, answer_text_fn *fn, void *arg);
 /* Is there a node that could ever take a run of this job? If not, why[ERR_TEXT_MAX] says what is
  * missing. The processor features that the job's image needs are not checked. */
-bool runs_job_possible(struct node *n, const struct job *job, char *why);
+bool runs_can_place_job(struct node *n, const struct job *job, char *why);
 
 /* ---- where runs are ---- */
 
 /* Returns a fact that a member has published (agent/cluster/facts.h), or an empty string. The
  * result is valid until the next event. */
-struct str runs_member_fact(const struct node *n, const char *member, const char *fact);
+struct str runs_get_member_fact(const struct node *n, const char *member, const char *fact);
 
 /* Returns true if the run's attempt is on another node, and copies that node's name into dst. */
 bool runs_is_elsewhere(struct node *n, struct ulid id, uint32_t attempt, char dst[RUN_NODE_CAP]);
@@ -274,25 +275,25 @@ bool runs_is_mine(struct node *n, struct ulid id);
 /* Finds the node to ask about a run whose entry node is gone or no longer owns it. The response is
  * that node's name; it is empty for this node, or if no node has the run. With `far`, all members
  * are asked if this node has no record of the run. */
-void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg);
+void runs_find_node_of_run(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg);
 
 /* The record of a run, from whichever node has one. */
 void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *arg);
 
 /* ---- handlers for requests of other nodes (agent/cluster/peer_msg.h has the bodies) ---- */
 
-void runs_said_started(struct node *n, struct query *q, struct str from, struct str body);
-void runs_said_ended(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_for_capacity(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_to_link(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_where(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_to_adopt(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_for_key(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_start_report(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_end_report(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_capacity_claim(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_load(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_replicate(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_link(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_run_states(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_location(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_missing_replicas(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_recheck(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_key_claim(struct node *n, struct query *q, struct str from, struct str body);
 void runs_asked_for_permits(struct node *n, struct query *q, struct str from, struct str body);
 /* Opens the payload of a run that this node has given to the member `from`, and gets its length.
  * Returns a descriptor that the caller must close, or -ENOENT if that member has no such run. */
@@ -320,8 +321,8 @@ struct job_core *runs_queue(const struct node *n); /* for read-only use */
  * nodes, and running ones continue. */
 void runs_set_draining(struct node *n, bool draining);
 /* These append metrics: the demand gauges for autoscalers, and the counter for claims of keys. */
-void runs_demand_metrics(struct node *n, struct buf *out);
-void runs_claims_metrics(const struct node *n, struct buf *out);
+void runs_write_demand_metrics(struct node *n, struct buf *out);
+void runs_write_claim_metrics(const struct node *n, struct buf *out);
 /* Drains the node before it stops: no new attempt starts, and running attempts are stopped after
  * grace_ms. fn is called when nothing runs here any more. Queued runs stay in the store for the
  * next start. */

@@ -142,16 +142,17 @@ void runs_capacity_freed(struct node *n);
 
 /* -- uv_absent.c -- */
 /* Returns the name of a missing or departed node that could take such a run, or NULL. */
-const char *runs_absent_fit(const struct node *n, const struct route_request *request);
+const char *runs_find_fitting_absent_node(const struct node *n,
+                                          const struct route_request *request);
 
 /* -- uv_capacity.c -- */
 void runs_capacity_publish(struct node *n);
 
 /* -- uv_pause.c -- */
 int runs_pause_start(struct node *n);
-void runs_pause_ended(struct node *n, const struct run *run);
+void runs_drop_batch_pause(struct node *n, const struct run *run);
 /* If the run's job or batch is paused, says so in run->detail. */
-void runs_pause_say(const struct node *n, struct run *run);
+void runs_explain_pause(const struct node *n, struct run *run);
 /* Removes the pause of a job that was deleted. */
 void runs_pause_drop(struct node *n, const char *job);
 
@@ -167,13 +168,14 @@ uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run);
 void runs_batch_recover(struct node *n, const struct run *run);
 /* Cancels an active batch and its runs. Returns false if there is no such batch. */
 bool runs_batch_stop(struct node *n, struct ulid id);
-void runs_batch_let_go(struct node *n, struct ulid id);
+void runs_batch_forget(struct node *n, struct ulid id);
 /* The two functions below add to the demand for autoscalers (uv_demand.c): the batch lines that are
  * not runs yet, and the runs that are being placed. */
 struct job_demand;
-void runs_batches_demand(struct node *n, struct job_demand *d);
-void runs_place_demand(const struct node *n, struct job_demand *d);
-void runs_batch_say(const struct node *n, struct run *run); /* adds the batch's progress to *run */
+void runs_batches_add_demand(struct node *n, struct job_demand *d);
+void runs_add_placement_demand(const struct node *n, struct job_demand *d);
+void runs_batch_add_progress(const struct node *n,
+                             struct run *run); /* adds the batch's progress to *run */
 
 /* -- uv_place.c -- */
 /* Handles JOB_FX_PLACE. */
@@ -182,18 +184,18 @@ void runs_place(struct node *n, const struct run *run);
 void runs_place_launch(struct node *n, const struct run *run);
 void runs_place_init(struct node *n);
 /* Abandons the placement of a run that another node owns now. */
-void runs_place_let_go(struct node *n, struct ulid id);
+void runs_cancel_placement(struct node *n, struct ulid id);
 /* Places the run again after an offer has failed. */
 struct runs_placing;
 void runs_place_again(struct runs_placing *p);
-void runs_placed(struct runs_placing *p); /* a peer has accepted the run; frees p */
+void runs_end_placement(struct runs_placing *p); /* a peer has accepted the run; frees p */
 
 /* -- uv_submit.c -- */
 void runs_requests_init(struct node *n);
 void runs_requests_free(struct node *n);
 void runs_requests_forget(struct node *n, const void *arg);
-void runs_fx_accept(struct node *n, const struct job_effect *fx);
-void runs_fx_answer(struct node *n, const struct job_effect *fx);
+void runs_apply_accept_effect(struct node *n, const struct job_effect *fx);
+void runs_apply_answer_effect(struct node *n, const struct job_effect *fx);
 void runs_submits_tick(struct node *n); /* retries the submits that wait for gossip */
 /* Drops the cached document of a job that has a new revision or was deleted. */
 void runs_job_changed(struct node *n, struct str name);
@@ -232,8 +234,8 @@ bool runs_remote_stop(struct node *n, struct ulid id, uint32_t attempt);
  * on a peer. */
 void runs_remote_recover(struct node *n, const struct run *run);
 /* Handles JOB_FX_ENDED: tells the executors that wait for it that the run's end is durable. */
-void runs_remote_ended(struct node *n, const struct run *run);
-void runs_remote_peer_gone(struct node *n, const char *peer);
+void runs_remote_on_run_ended(struct node *n, const struct run *run);
+void runs_remote_on_peer_gone(struct node *n, const char *peer);
 void runs_remote_tick(struct node *n);
 /* After a failover: tracks the attempt on run->node, and sends that node the new epoch at the next
  * tick. */
@@ -270,8 +272,8 @@ bool runs_await_nodes(struct node *n);
 typedef void runs_claim_fn(void *arg, enum answer_code code, const struct run *run);
 /* Claims an idempotency or event key for `run` in the whole cluster. Returns false, and does not
  * call fn, if this node is alone: then its own store knows all keys. */
-bool runs_claim(struct node *n, struct scope *scope, struct str key, struct ulid run,
-                const uint8_t hash[32], runs_claim_fn *fn, void *arg);
+bool runs_claim_key(struct node *n, struct scope *scope, struct str key, struct ulid run,
+                    const uint8_t hash[32], runs_claim_fn *fn, void *arg);
 void runs_claim_drop(struct node *n, struct str key, struct ulid run);
 
 /* -- uv_claim_move.c -- */
@@ -279,17 +281,17 @@ void runs_claim_drop(struct node *n, struct str key, struct ulid run);
 bool runs_claim_is_pending(const struct node *n, struct ulid run);
 void runs_claims_init(struct node *n);
 void runs_claims_tick(struct node *n);
-void runs_claims_member_came(struct node *n);
+void runs_claims_on_member_joined(struct node *n);
 /* Has every claimed key that this node knows reached its arbiters, the nodes that the current
  * roster names to record that key? */
 bool runs_claims_are_placed(struct node *n);
 
 /* -- uv_waits.c -- */
 /* Returns what a queued run waits for. If that is a limit, dst gets a sentence; otherwise "". */
-enum run_waits runs_waits_why(const struct node *n, const struct run *run,
-                              char dst[RUN_DETAIL_CAP]);
+enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
+                                 char dst[RUN_DETAIL_CAP]);
 /* Fills in a queued run's waits_for and detail, before its record is sent to a client. */
-void runs_waits_say(const struct node *n, struct run *run);
+void runs_set_wait_detail(const struct node *n, struct run *run);
 
 /* -- uv_quota.c: limits that all jobs with a prefix share -- */
 /* Returns the limits of the job's quota on active runs, memory and disk; QUOTA_NONE: no limit. */
@@ -308,7 +310,7 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
 
 /* -- uv_retain.c: ended runs beyond retention, and their files -- */
 void runs_retention_init(struct node *n);
-void runs_retention_go_on(struct node *n);
+void runs_retention_continue(struct node *n);
 void runs_retention_remove_files(struct node *n, const struct job_store_gone *gone, size_t len);
 /* Removes the files of a replica that the store has dropped. */
 void runs_retention_drop_replica(struct node *n, const struct run *run);

@@ -34,7 +34,7 @@ struct writing {
     struct run *run;
 };
 
-static void on_written(void *arg, int status)
+static void on_record_written(void *arg, int status)
 {
     struct writing *w = arg;
     struct job_event ev = { .type = JOB_EV_STORED, .id = w->id, .seq = w->seq, .status = status };
@@ -42,7 +42,7 @@ static void on_written(void *arg, int status)
     if (status != 0) {
         log_error("a run's record could not be written: %s", err_name(status));
     } else if (w->run != NULL) {
-        runs_replication_stored(w->node, w->run);
+        runs_replication_on_stored(w->node, w->run);
     }
     (void)scope_end(scope_of(w));
     runs_step_job(w->node, &ev);
@@ -55,7 +55,7 @@ static void on_end_written(void *arg, int status, const struct run *run, const s
     if (status == 0) {
         w->run->outbox = run->outbox;
     }
-    on_written(w, status);
+    on_record_written(w, status);
 }
 
 /* Sends an ended run's record, whose outbox has changed, to its replica nodes. If the run was
@@ -63,11 +63,11 @@ static void on_end_written(void *arg, int status, const struct run *run, const s
 void runs_outbox_changed(struct node *n, const struct run *run, bool with_output)
 {
     if (run_is_ended(run)) {
-        (with_output ? runs_replication_stored : runs_replication_marked)(n, run);
+        (with_output ? runs_replication_on_stored : runs_replication_send_outbox)(n, run);
     }
 }
 
-static void sync_work(void *p)
+static void sync_output_on_pool(void *p)
 {
     const struct sync_job *job = p;
     char dir[SANDBOX_DIR_CAP];
@@ -93,7 +93,7 @@ static void store_end(void *arg)
 /* Has the run ended with output files on this node that still need a sync? They must be durable
  * before the record that mentions them. An output in the database is committed with the end, and
  * files from a peer were synced when they arrived. */
-static bool wrote_files(const struct node *n, const struct run *run)
+static bool has_unsynced_files(const struct node *n, const struct run *run)
 {
     const struct job_body_key row = { run->id, JOB_BODY_OUTPUT, run->attempt };
 
@@ -106,28 +106,28 @@ static bool wrote_files(const struct node *n, const struct run *run)
  * new document, which uv_retry.c has just put into the cache. */
 static void store_revised(struct writing *w, const struct job_effect *fx)
 {
-    struct doc *doc = runs_doc(w->node, w->id);
+    struct doc *doc = runs_get_cached_document(w->node, w->id);
 
     if (doc == NULL) {
         base_out_of_memory("a job document");
     }
     base_asked(job_store_revise_run(w->node->store, scope_of(w), fx->run, fx->former, doc->job,
-                                    on_written, w));
+                                    on_record_written, w));
     doc_unref(doc);
 }
 
-static void store(struct node *n, const struct job_effect *fx)
+static void store_run(struct node *n, const struct job_effect *fx)
 {
     /* A replica node never undoes a record that ends the run or begins a new epoch. So such records
      * are replicated only after they are durable on this node. */
     bool is_final = fx->seq != 0 && (run_is_ended(fx->run) || fx->former != NULL);
 
     if (fx->accept) {
-        runs_fx_accept(n, fx);
+        runs_apply_accept_effect(n, fx);
         return;
     }
     if (!is_final) {
-        runs_replication_stored(n, fx->run);
+        runs_replication_on_stored(n, fx->run);
     }
     if (fx->seq == 0) {
         base_asked(job_store_put_run(n->store, NULL, fx->run, fx->former, NULL, NULL));
@@ -139,26 +139,27 @@ static void store(struct node *n, const struct job_effect *fx)
         w->run = base_alloc(scope_of(w), sizeof *w->run, NULL);
         *w->run = *fx->run;
     }
-    if (wrote_files(n, fx->run)) {
+    if (has_unsynced_files(n, fx->run)) {
         w->sync = base_alloc(scope_of(w), sizeof *w->sync, NULL);
         *w->sync = (struct sync_job){ n->dirs, w->id, fx->run->attempt };
-        SCOPE_WORK(&w->sync, sync_work, store_end, w);
+        SCOPE_WORK(&w->sync, sync_output_on_pool, store_end, w);
     } else if (run_is_ended(fx->run)) {
         store_end(w);
     } else if (fx->former != NULL && fx->former->revision != fx->run->revision) {
         store_revised(w, fx);
     } else {
-        base_asked(job_store_put_run(n->store, scope_of(w), fx->run, fx->former, on_written, w));
+        base_asked(
+            job_store_put_run(n->store, scope_of(w), fx->run, fx->former, on_record_written, w));
     }
 }
 
 /* ---- effects ---- */
 
-static void ended(struct node *n, const struct run *run)
+static void announce_run_end(struct node *n, const struct run *run)
 {
     char id[ULID_TEXT_CAP];
 
-    runs_remote_ended(n, run);
+    runs_remote_on_run_ended(n, run);
     if (run->debug == RUN_DEBUG_NONE) {
         BASE_NOTIFY(n, run_ended, n, run);
     }
@@ -167,16 +168,16 @@ static void ended(struct node *n, const struct run *run)
               run_reason_name((enum run_reason)run->reason));
 }
 
-static void carry_out(struct node *n, const struct job_effect *fx)
+static void apply_effect(struct node *n, const struct job_effect *fx)
 {
     char id[ULID_TEXT_CAP];
 
     switch (fx->type) {
     case JOB_FX_STORE:
-        store(n, fx);
+        store_run(n, fx);
         return;
     case JOB_FX_ANSWER:
-        runs_fx_answer(n, fx);
+        runs_apply_answer_effect(n, fx);
         return;
     case JOB_FX_PLACE:
         runs_place(n, fx->run);
@@ -193,7 +194,7 @@ static void carry_out(struct node *n, const struct job_effect *fx)
         watch_notify(n, fx->run);
         return;
     case JOB_FX_ENDED:
-        ended(n, fx->run);
+        announce_run_end(n, fx->run);
         return;
     case JOB_FX_DROP:
         docs_drop(&n->runs->docs, str_of(base_id_text(fx->id, id)));
@@ -217,7 +218,7 @@ static void on_tick(void *n)
     runs_step_job(n, &ev);
 }
 
-static void tick_at(struct runs *r)
+static void schedule_tick(struct runs *r)
 {
     uint64_t deadline = runs_core_deadline_ms(r->core);
     uint64_t now = loop_now_ms(r->node->loop);
@@ -256,7 +257,7 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
     said.recall = fx.recall;
     said.ask_absent = fx.ask_absent;
     for (size_t i = 0; i < fx.jobs.n; i++) {
-        carry_out(n, &fx.jobs.v[i]);
+        apply_effect(n, &fx.jobs.v[i]);
     }
     r->stepping = false;
     if (fx.capacity_freed) {
@@ -266,7 +267,7 @@ struct runs_outcome runs_step(struct node *n, struct runs_event *ev)
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("room_claims"), 1);
     }
     r->report_claims(n);
-    tick_at(r);
+    schedule_tick(r);
     return said;
 }
 
@@ -276,7 +277,7 @@ void runs_step_job(struct node *n, struct job_event *ev)
     struct lease_job limits;
 
     if (ev->run != NULL) {
-        event.job.paused = runs_paused(n, ev->run->job);
+        event.job.paused = runs_is_job_paused(n, ev->run->job);
         event.job.limits = runs_limits_of(n, ev->run->job, ev->run, &limits);
     }
     if (ev->type == JOB_EV_ENDED && ev->result->reason == RUN_REASON_OOM) {
@@ -313,7 +314,7 @@ static bool confirm_last_rows(struct node *n)
     return r->are_rows_confirmed || now - r->confirm_ms > 2 * (uint64_t)TABLE_CONFIRM_MS;
 }
 
-static void settle(void *arg)
+static void check_capacity_and_drain(void *arg)
 {
     struct node *n = arg;
     struct runs *r = n->runs;
@@ -331,7 +332,7 @@ static void settle(void *arg)
 
 void runs_settle_later(struct node *n)
 {
-    scope_defer_post(&n->scope, &n->runs->settle, settle, n);
+    scope_defer_post(&n->scope, &n->runs->settle, check_capacity_and_drain, n);
 }
 
 void runs_capacity_freed(struct node *n)

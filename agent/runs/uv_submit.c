@@ -10,7 +10,8 @@
  *   claim           claims the idempotency key in the whole cluster
  *   keep_payload    makes a large payload durable; a small one is stored with the record
  *   enqueue         gives the run to the queue, which emits STORE
- *   runs_fx_accept  writes the run to the store and the replica nodes; the response follows
+ *   runs_apply_accept_effect  writes the run to the store and the replica nodes; the response
+ * follows
  */
 #include <errno.h>
 #include <stdio.h>
@@ -31,7 +32,7 @@ static const struct digest no_image = { .algo = DIGEST_SHA256 };
 
 /* ---- the steps of a submit ---- */
 
-static void enqueue(struct request *r)
+static void enqueue_run(struct request *r)
 {
     struct node *n = r->node;
     struct job_event ev = { .type = JOB_EV_SUBMIT, .run = &r->run, .token = r->token };
@@ -82,7 +83,7 @@ static int copy_from_batch(const struct payload_job *job)
     return fd < 0 ? fd : files_copy_range(job->spool, fd, job->offset, job->len, job->from);
 }
 
-static void payload_work(void *p)
+static void store_payload_on_pool(void *p)
 {
     struct payload_job *job = p;
     AUTO_BUF struct buf bytes = BUF_INIT(JOB_BODY_MAX);
@@ -100,7 +101,7 @@ static void payload_work(void *p)
     files_remove(job->spool, job->from);
 }
 
-static void payload_done(void *arg)
+static void on_payload_stored(void *arg)
 {
     struct request *r = arg;
 
@@ -115,7 +116,7 @@ static void payload_done(void *arg)
         r->keeping->id[0] = '\0';
         ulid_format(r->id, r->spool_name);
     }
-    enqueue(r);
+    enqueue_run(r);
 }
 
 static void keep_payload(struct request *r)
@@ -123,7 +124,7 @@ static void keep_payload(struct request *r)
     const bool is_small = r->run.payload_bytes <= JOB_BODY_MAX;
 
     if (r->run.payload_bytes == 0 || (is_small && r->inline_payload != NULL)) {
-        enqueue(r);
+        enqueue_run(r);
         return;
     }
     r->keeping = base_alloc(scope_of(r), sizeof *r->keeping, payload_release);
@@ -143,10 +144,10 @@ static void keep_payload(struct request *r)
         (void)snprintf(r->keeping->from, sizeof r->keeping->from, "item-%llu",
                        (unsigned long long)r->token);
     }
-    SCOPE_WORK(&r->keeping, payload_work, payload_done, r);
+    SCOPE_WORK(&r->keeping, store_payload_on_pool, on_payload_stored, r);
 }
 
-static void on_claimed(void *arg, enum answer_code code, const struct run *run)
+static void on_key_claimed(void *arg, enum answer_code code, const struct run *run)
 {
     struct request *r = arg;
 
@@ -171,14 +172,14 @@ static void on_claimed(void *arg, enum answer_code code, const struct run *run)
 }
 
 /* The run is acceptable, so claim its idempotency key, if it has one. */
-static void claim(struct request *r)
+static void claim_idempotency_key(struct request *r)
 {
     if (run_read_refusal(&r->run, NULL) != RUN_REASON_NONE) {
         r->run.policy.retries_max = r->run.policy.retries_asked_max = 0;
         r->run.image_digest = no_image;
     }
-    if (r->key[0] == '\0' || !runs_claim(r->node, scope_of(r), str_of(r->key), r->id,
-                                         r->run.request_hash, on_claimed, r)) {
+    if (r->key[0] == '\0' || !runs_claim_key(r->node, scope_of(r), str_of(r->key), r->id,
+                                             r->run.request_hash, on_key_claimed, r)) {
         keep_payload(r);
     }
 }
@@ -225,9 +226,9 @@ void runs_submits_tick(struct node *n)
     }
 }
 
-static void placeable(struct request *r);
+static void await_image_inspection(struct request *r);
 
-static bool possible(struct request *r)
+static bool check_run_can_be_placed(struct request *r)
 {
     struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request req;
@@ -247,52 +248,53 @@ static bool possible(struct request *r)
     capacity_request_of(&r->run, r->doc->job, texts, &req);
     supply_programs_request(r->node, &r->run, r->doc->job, &req);
     if (r->doc->job->wait_for_node || runs_core_possible(r->node->runs->core, &req, &verdict) ||
-        runs_absent_fit(r->node, &req) != NULL) {
+        runs_find_fitting_absent_node(r->node, &req) != NULL) {
         return true;
     }
     if (runs_await_nodes(r->node)) {
-        if (!await_gossip(r, placeable, NODE_TRIES)) {
+        if (!await_gossip(r, await_image_inspection, NODE_TRIES)) {
             request_fail(r, ANSWER_STARTING, RETRY_AFTER_S, NULL,
                          "no node that is known now can run this; another one may be starting");
         }
         return false;
     }
-    runs_core_why_not(&verdict, &req, why);
+    runs_core_explain_no_node(&verdict, &req, why);
     request_fail(r, ANSWER_NO_MATCH, 0, NULL, "%s", why);
     return false;
 }
 
-static void on_programs(struct supply_wait *w)
+static void on_image_inspected(struct supply_wait *w)
 {
     w->fn = NULL;
-    placeable(CONTAINER_OF(w, struct request, programs));
+    await_image_inspection(CONTAINER_OF(w, struct request, programs));
 }
 
 /* Waits for the inspection of the image's programs, then checks that some node could take the run.
  */
-static void placeable(struct request *r)
+static void await_image_inspection(struct request *r)
 {
     if (supply_programs_pending(r->node, &r->run.image_digest, SUPPLY_PROGRAMS_WAIT_MS,
                                 &r->programs_until_ms)) {
-        r->programs.fn = on_programs;
+        r->programs.fn = on_image_inspected;
         supply_programs_wait(r->node, &r->programs);
-    } else if (possible(r)) {
-        (r->op == REQUEST_RETRY ? runs_retry_placeable : claim)(r);
+    } else if (check_run_can_be_placed(r)) {
+        (r->op == REQUEST_RETRY ? runs_retry_placeable : claim_idempotency_key)(r);
     }
 }
 
 /* Continues a submit whose image digest is known. The run's learned limits are set only now,
  * because they are learned per variant of the job, and the variant depends on that digest. */
-static void image_found(struct request *r)
+static void continue_with_image(struct request *r)
 {
     learn_size(r->node, &r->run);
     runs_quota_size(r->node, &r->run);
-    placeable(r);
+    await_image_inspection(r);
 }
 
 static void find_image(struct request *r);
 
-static void on_image(void *arg, int status, struct image_resolved *image, const struct err *e)
+static void on_image_resolved(void *arg, int status, struct image_resolved *image,
+                              const struct err *e)
 {
     struct request *r = arg;
     struct image_ref ref;
@@ -307,7 +309,7 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     if (status == -ENOENT && image_ref_parse(str_of(r->run.image), &ref, NULL) == 0 &&
         supply_in_cluster(r->node, &ref, &newest)) {
         r->run.image_digest = newest;
-        image_found(r);
+        continue_with_image(r);
         return;
     }
     /* The image may have been pushed to another node just now. */
@@ -334,7 +336,7 @@ static void on_image(void *arg, int status, struct image_resolved *image, const 
     }
     r->run.image_digest = image->digest;
     image_resolved_free(image);
-    image_found(r);
+    continue_with_image(r);
 }
 
 static void find_image(struct request *r)
@@ -342,7 +344,7 @@ static void find_image(struct request *r)
     struct image_ref ref;
     int rc = image_ref_parse(str_of(r->run.image), &ref, NULL);
 
-    rc = rc == 0 ? supply_lookup(r->node, scope_of(r), &ref, on_image, r) : rc;
+    rc = rc == 0 ? supply_lookup(r->node, scope_of(r), &ref, on_image_resolved, r) : rc;
     if (rc != 0) {
         request_fail_store(r, rc);
     }
@@ -359,10 +361,10 @@ void request_find_image(struct request *r)
         return;
     }
     if (supply_known(n, &ref, &r->run.image_digest)) {
-        image_found(r);
+        continue_with_image(r);
         return;
     }
-    int rc = supply_resolve(n, scope_of(r), &ref, on_image, r);
+    int rc = supply_resolve(n, scope_of(r), &ref, on_image_resolved, r);
     if (rc != 0) {
         request_fail_store(r, rc);
     }
@@ -454,7 +456,7 @@ struct ulid runs_new_id(struct node *n, int64_t now_us)
 
 /* Delays the run until the time that its `at` or `delay` option asks for. Returns false after it
  * has sent an error response. */
-static bool put_off(struct request *r, int64_t now_us)
+static bool apply_start_delay(struct request *r, int64_t now_us)
 {
     const struct job *job = r->doc->job;
     int64_t at_us = job->at_us != 0 ? job->at_us : now_us + (int64_t)job->delay_ms * 1000;
@@ -473,7 +475,7 @@ static bool put_off(struct request *r, int64_t now_us)
 
 /* Turns the record into a batch's. The document's retries, timeout and concurrency apply to the
  * batch's runs, not to the batch itself. */
-static void as_batch(struct run *run, const struct runs_submit_args *s)
+static void convert_to_batch(struct run *run, const struct runs_submit_args *s)
 {
     run->batch_len = s->batch_len;
     run->is_empty_batch = s->batch_len == 0;
@@ -500,7 +502,7 @@ static bool check_secrets(struct request *r)
 }
 
 /* Builds the run's record from its final document, then resolves its image. */
-static void with_document(struct request *r, const struct runs_submit_args *s)
+static void build_run_record(struct request *r, const struct runs_submit_args *s)
 {
     struct node *n = r->node;
     int64_t now_us = sys_wall_us();
@@ -508,7 +510,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     r->id = ulid_block(&n->runs->ids, (uint64_t)(now_us / 1000), sys_random_u64(), s->batch_len);
     job_make_run(r->doc->job, r->id, now_us, &r->run);
     if (s->is_batch) {
-        as_batch(&r->run, s);
+        convert_to_batch(&r->run, s);
     }
     r->run.ends_stand = true;
     run_set_text(r->run.entry_node, sizeof r->run.entry_node, str_of(n->settings.node.name));
@@ -516,7 +518,7 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     memcpy(r->run.cause, r->cause, sizeof r->run.cause);
     runs_replication_choose(n, &r->run);
     r->run.scheduled_us = s->scheduled_us;
-    if (!put_off(r, now_us)) {
+    if (!apply_start_delay(r, now_us)) {
         return;
     }
     r->run.payload_bytes = s->payload_bytes;
@@ -547,13 +549,13 @@ static void with_document(struct request *r, const struct runs_submit_args *s)
     r->run.debug = (uint8_t)s->debug;
     r->run.image_digest = s->image;
     if (!s->must_be_startable && run_read_refusal(&r->run, NULL) != RUN_REASON_NONE) {
-        claim(r);
+        claim_idempotency_key(r);
     } else if (s->checks_secrets && !check_secrets(r)) {
         return;
     } else if (s->image.algo == DIGEST_NONE || digest_eq(&s->image, &no_image)) {
         request_find_image(r);
     } else {
-        image_found(r);
+        continue_with_image(r);
     }
 }
 
@@ -587,7 +589,8 @@ struct waiting_submit {
     const struct runs_submit_args *submit;
 };
 
-static struct waiting_submit *waiting_new(struct request *r, const struct runs_submit_args *s)
+static struct waiting_submit *create_waiting_submit(struct request *r,
+                                                    const struct runs_submit_args *s)
 {
     struct waiting_submit *h = base_alloc(scope_of(r), sizeof *h, NULL);
     struct runs_submit_args rest = *s;
@@ -603,7 +606,7 @@ static struct waiting_submit *waiting_new(struct request *r, const struct runs_s
 
 /* Continues once the job's document is loaded: applies the submit's options to get the run's
  * document. */
-static void with_job(struct request *r, const struct runs_submit_args *s)
+static void apply_submit_options(struct request *r, const struct runs_submit_args *s)
 {
     const struct job *job = r->doc->job;
     struct err e = { 0 };
@@ -616,19 +619,19 @@ static void with_job(struct request *r, const struct runs_submit_args *s)
         return;
     }
     if (str_trim(s->document).n == 0 || parse_document(r, s->document, JOB_OVERRIDE, job)) {
-        with_document(r, s);
+        build_run_record(r, s);
     }
 }
 
 /* Continues a submit that has waited for its job's document, or fails it. `doc` is NULL if the job
  * could not be read; `status` then says why. */
-static void go_on_with(struct waiting_submit *h, int status, struct doc *doc)
+static void resume_waiting_submit(struct waiting_submit *h, int status, struct doc *doc)
 {
     struct request *r = h->request;
 
     if (doc != NULL) {
         r->doc = doc_ref(doc);
-        with_job(r, h->submit);
+        apply_submit_options(r, h->submit);
     } else if (status == -ENOENT) {
         request_fail(r, ANSWER_UNKNOWN_JOB, 0, NULL, "there is no job '%s'", h->submit->job.p);
     } else {
@@ -636,7 +639,7 @@ static void go_on_with(struct waiting_submit *h, int status, struct doc *doc)
     }
 }
 
-static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
+static void on_job_read(void *arg, int status, const struct job *job, bool created, bool changed)
 {
     struct waiting_submit *h = arg;
     struct node *n = h->request->node;
@@ -650,9 +653,9 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
             docs_put(&n->runs->requests.jobs, h->submit->job, doc);
         }
     }
-    go_on_with(h, status, doc);
+    resume_waiting_submit(h, status, doc);
     LIST_EACH (l, &h->others) {
-        go_on_with(LIST_ITEM(l, struct waiting_submit, link), status, doc);
+        resume_waiting_submit(LIST_ITEM(l, struct waiting_submit, link), status, doc);
     }
     doc_unref(doc);
 }
@@ -667,9 +670,9 @@ void runs_job_changed(struct node *n, struct str name)
 
 /* Reads a job's document that is not cached. Concurrent submits of the job share one read, and each
  * keeps a copy of its arguments. */
-static void ask_job(struct request *r, const struct runs_submit_args *s)
+static void load_job(struct request *r, const struct runs_submit_args *s)
 {
-    struct waiting_submit *h = waiting_new(r, s);
+    struct waiting_submit *h = create_waiting_submit(r, s);
     struct waiting_submit *first = map_get(&r->node->runs->requests.job_asks, s->job);
 
     if (first != NULL) {
@@ -678,28 +681,28 @@ static void ask_job(struct request *r, const struct runs_submit_args *s)
     }
     /* If this fails for lack of memory, the next submit starts its own read. */
     (void)map_add(&r->node->runs->requests.job_asks, h->submit->job, h);
-    base_asked(job_store_get_job(r->node->store, scope_of(r), s->job, 0, on_job, h));
+    base_asked(job_store_get_job(r->node->store, scope_of(r), s->job, 0, on_job_read, h));
 }
 
-static void go_on(void *arg)
+static void continue_submit(void *arg)
 {
     const struct waiting_submit *h = arg;
 
     if (h->request->doc != NULL) {
-        with_job(h->request, h->submit);
+        apply_submit_options(h->request, h->submit);
     } else if (h->submit->is_install
                    ? request_make_install(h->request, h->submit)
                    : parse_document(h->request, h->submit->document, JOB_ONE_OFF, NULL)) {
-        with_document(h->request, h->submit);
+        build_run_record(h->request, h->submit);
     }
 }
 
 /* Continues the submit in the next round of the loop. Ownership of `doc`, which is NULL for a
  * one-off, passes to the request. */
-static void soon(struct request *r, const struct runs_submit_args *s, struct doc *doc)
+static void defer_submit(struct request *r, const struct runs_submit_args *s, struct doc *doc)
 {
     r->doc = doc;
-    scope_defer_post(scope_of(r), &r->later, go_on, waiting_new(r, s));
+    scope_defer_post(scope_of(r), &r->later, continue_submit, create_waiting_submit(r, s));
 }
 
 static void payload_copy(struct request *r, struct str payload)
@@ -748,7 +751,7 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
         return;
     }
     if (s->job.n == 0) {
-        soon(r, s, NULL);
+        defer_submit(r, s, NULL);
         return;
     }
     if (!job_name_ok(s->job)) {
@@ -759,9 +762,9 @@ void runs_submit(struct node *n, const struct runs_submit_args *s, answer_run_fn
     }
     struct doc *doc = s->is_install ? NULL : docs_get(&n->runs->requests.jobs, s->job);
     if (doc != NULL || s->is_install) {
-        soon(r, s, doc);
+        defer_submit(r, s, doc);
     } else {
-        ask_job(r, s);
+        load_job(r, s);
     }
 }
 
@@ -784,8 +787,8 @@ void runs_submit_document(struct node *n, struct job *job, const struct run *ear
         cause_write(r, s);
     }
     payload_copy(r, s->payload);
-    if (runs_admits(n, s->payload_bytes, &error) == ANSWER_OK) {
-        soon(r, s, doc);
+    if (runs_check_admission(n, s->payload_bytes, &error) == ANSWER_OK) {
+        defer_submit(r, s, doc);
     } else {
         doc_unref(doc);
         request_refuse(r, &error);
@@ -828,7 +831,7 @@ void runs_submit_batched(struct node *n, const struct run *batch, uint32_t index
     choose_profile(r);
     learn_size(n, &r->run);
     runs_quota_size(n, &r->run);
-    if (put_off(r, now_us)) {
+    if (apply_start_delay(r, now_us)) {
         keep_payload(r);
     }
 }
@@ -841,7 +844,7 @@ struct accepting {
     struct ulid id;
 };
 
-static void on_accepted(void *arg, int status, bool replayed, const struct run *known)
+static void on_run_accepted(void *arg, int status, bool replayed, const struct run *known)
 {
     struct accepting a = *(struct accepting *)arg;
     struct request *r = request_find(a.node, a.token);
@@ -860,7 +863,7 @@ static void on_accepted(void *arg, int status, bool replayed, const struct run *
     runs_replication_accepted(a.node, a.id, replayed ? -EEXIST : status);
 }
 
-void runs_fx_accept(struct node *n, const struct job_effect *fx)
+void runs_apply_accept_effect(struct node *n, const struct job_effect *fx)
 {
     struct request *r = map_remove(&n->runs->requests.submits, ulid_key(&fx->run->id));
     struct accepting *a = base_open(&n->scope, sizeof *a, NULL);
@@ -878,6 +881,6 @@ void runs_fx_accept(struct node *n, const struct job_effect *fx)
     }
     runs_replication_accept(n, fx->run, fx->seq, &r->linked);
     base_asked(job_store_accept_run(n->store, scope_of(a), fx->run,
-                                    r->has_spec ? r->doc->job : NULL, str_of(r->key), on_accepted,
-                                    a));
+                                    r->has_spec ? r->doc->job : NULL, str_of(r->key),
+                                    on_run_accepted, a));
 }

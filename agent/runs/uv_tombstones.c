@@ -33,7 +33,7 @@ struct purge {
     char key[RUNS_TOMBSTONE_KEY_CAP];
 };
 
-static void begin_waiting(struct node *n);
+static void begin_waiting_purges(struct node *n);
 static void delete_chunk(struct purge *p);
 
 static void end_purge(struct purge *p)
@@ -59,7 +59,7 @@ static void release_run(struct node *n, const struct run *tombstone, struct ulid
     } else {
         v.stands = v.run;
     }
-    runs_failover_fenced(n, &v);
+    runs_failover_yield_run(n, &v);
     docs_drop(&n->runs->docs, str_of(base_id_text(id, text)));
 }
 
@@ -76,8 +76,8 @@ static void retry_purge(struct purge *p, int status)
     list_push_back(&p->node->runs->tombstones->waiting, &p->link);
 }
 
-static void on_deleted(void *arg, int status, const struct job_store_gone *gone, size_t len,
-                       bool more)
+static void on_chunk_deleted(void *arg, int status, const struct job_store_gone *gone, size_t len,
+                             bool more)
 {
     struct purge *p = arg;
     struct node *n = p->node;
@@ -97,7 +97,7 @@ static void on_deleted(void *arg, int status, const struct job_store_gone *gone,
         delete_chunk(p);
     } else {
         end_purge(p);
-        begin_waiting(n);
+        begin_waiting_purges(n);
     }
 }
 
@@ -107,8 +107,8 @@ static void delete_chunk(struct purge *p)
 
     n->runs->tombstones->active++;
     table_apply_begin(n->table);
-    base_asked(
-        job_store_delete_runs(n->store, scope_of(p), p->tombstone, p->deleted_us, on_deleted, p));
+    base_asked(job_store_delete_runs(n->store, scope_of(p), p->tombstone, p->deleted_us,
+                                     on_chunk_deleted, p));
 }
 
 static void begin_purge(struct purge *p)
@@ -135,7 +135,7 @@ static void begin_purge(struct purge *p)
     delete_chunk(p);
 }
 
-static void begin_waiting(struct node *n)
+static void begin_waiting_purges(struct node *n)
 {
     struct runs_tombstones *all = n->runs->tombstones;
 
@@ -154,7 +154,7 @@ void runs_tombstones_apply(struct node *n, struct str key, struct query *q)
     p->query = q;
     (void)str_copy(p->key, sizeof p->key, key);
     list_push_back(&n->runs->tombstones->waiting, &p->link);
-    begin_waiting(n);
+    begin_waiting_purges(n);
 }
 
 bool runs_tombstones_are_applied(const struct node *n)
@@ -162,7 +162,8 @@ bool runs_tombstones_are_applied(const struct node *n)
     return n->runs->tombstones->active == 0 && list_empty(&n->runs->tombstones->waiting);
 }
 
-static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_tombstone_row(void *arg, const struct table_row_view *row,
+                             const struct table_row_view *old)
 {
     if (row != NULL) {
         runs_tombstones_apply(arg, row->key, NULL);
@@ -196,7 +197,7 @@ void runs_tombstones_tick(struct node *n)
 {
     struct runs_tombstones *all = n->runs->tombstones;
 
-    begin_waiting(n);
+    begin_waiting_purges(n);
     if (loop_now_ms(n->loop) >= all->expire_ms && fitness_is_active(n) && !expire_tombstones(n)) {
         all->expire_ms = loop_now_ms(n->loop) + EXPIRE_EVERY_MS;
     }
@@ -215,5 +216,5 @@ int runs_tombstones_start(struct node *n)
         runs_tombstones_apply(n, row.key, NULL);
     }
     all->expire_ms = list_empty(&all->waiting) ? loop_now_ms(n->loop) + EXPIRE_EVERY_MS : 0;
-    return table_watch(n->table, &n->scope, TABLE_DELETED, on_row, n);
+    return table_watch(n->table, &n->scope, TABLE_DELETED, on_tombstone_row, n);
 }

@@ -8,7 +8,7 @@
 enum { TIME_CAP = 32, LACK_CAP = 128 };
 
 /* Formats a duration, for example "0.3 s", "5.4 s" or "59m 58s". */
-static const char *time_text(uint64_t ms, char dst[TIME_CAP])
+static const char *format_duration(uint64_t ms, char dst[TIME_CAP])
 {
     if (ms < 60000) {
         (void)snprintf(dst, TIME_CAP, "%u.%u s", (unsigned)((ms + 99) / 1000),
@@ -18,7 +18,7 @@ static const char *time_text(uint64_t ms, char dst[TIME_CAP])
     return str_fmt_duration(dst, TIME_CAP, ms * 1000);
 }
 
-static const char *node_name(const struct node *n, uint32_t id)
+static const char *get_node_name(const struct node *n, uint32_t id)
 {
     const char *name = roster_name(n, id);
 
@@ -36,27 +36,28 @@ static void add_silent_node(const struct node *n, struct buf *out)
     for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
         if (absent.is_missing && absent.away_ms < lease_ms) {
             (void)buf_addf(out, "; attempts on node '%s', which is missing, count for %s more",
-                           absent.name, time_text(lease_ms - absent.away_ms, time));
+                           absent.name, format_duration(lease_ms - absent.away_ms, time));
             return;
         }
     }
 }
 
-static void say_coordinator(const struct node *n, const struct lease_why *why, struct buf *out)
+static void explain_coordinator_wait(const struct node *n, const struct lease_why *why,
+                                     struct buf *out)
 {
     if (why->verdict == LEASE_UNCONFIRMED) {
         (void)buf_addf(out, "waits for a permit: node '%s' has not reported its attempts yet",
-                       node_name(n, why->node));
+                       get_node_name(n, why->node));
     } else if (why->verdict == LEASE_PENDING && why->node != 0) {
         (void)buf_addf(out,
                        "waits for a permit: node '%s', its job's coordinator, has not answered",
-                       node_name(n, why->node));
+                       get_node_name(n, why->node));
     } else {
         (void)buf_adds(out, "waits for a permit from its job's coordinator");
     }
 }
 
-static void say_lease(const struct node *n, const struct lease_why *why, struct buf *out)
+static void explain_lease_wait(const struct node *n, const struct lease_why *why, struct buf *out)
 {
     const uint64_t now = loop_now_ms(n->loop);
     char time[TIME_CAP];
@@ -64,26 +65,27 @@ static void say_lease(const struct node *n, const struct lease_why *why, struct 
     if (why->verdict == LEASE_EARLIER_COORDINATOR) {
         (void)buf_addf(
             out, "waits %s for the lease of node '%s', which is missing and may still run its job",
-            time_text(why->until_ms > now ? why->until_ms - now : 0, time),
-            node_name(n, why->node));
+            format_duration(why->until_ms > now ? why->until_ms - now : 0, time),
+            get_node_name(n, why->node));
     } else {
         (void)buf_adds(out, "waits for its earlier attempt, which may still be running");
         add_silent_node(n, out);
     }
 }
 
-static void say_rate(const struct node *n, const struct lease_why *why, struct buf *out)
+static void explain_rate_wait(const struct node *n, const struct lease_why *why, struct buf *out)
 {
     const uint64_t now = loop_now_ms(n->loop);
     char time[TIME_CAP];
 
     (void)buf_adds(out, "waits for its rate");
     if ((why->verdict == LEASE_RATE || why->verdict == LEASE_KEY_RATE) && why->until_ms > now) {
-        (void)buf_addf(out, ", %s until the next start", time_text(why->until_ms - now, time));
+        (void)buf_addf(out, ", %s until the next start",
+                       format_duration(why->until_ms - now, time));
     }
 }
 
-static void say_quota(const struct node *n, const struct run *run, struct buf *out)
+static void explain_quota_wait(const struct node *n, const struct run *run, struct buf *out)
 {
     char lack[LACK_CAP] = "other runs are ahead of it";
     struct quota most;
@@ -97,7 +99,7 @@ static void say_quota(const struct node *n, const struct run *run, struct buf *o
 }
 
 /* Returns true, with a sentence, if the run waits because its owner's data may be outdated. */
-static bool say_fitness(const struct node *n, const struct run *run, struct buf *out)
+static bool explain_fitness_wait(const struct node *n, const struct run *run, struct buf *out)
 {
     const uint32_t awaited = runs_find_awaited_replica(n, run->id);
     char text[FITNESS_TEXT_CAP];
@@ -110,12 +112,13 @@ static bool say_fitness(const struct node *n, const struct run *run, struct buf 
         (void)buf_addf(out,
                        "waits for node '%s', which may have taken it over: 'agent nodes "
                        "activate %s' ends the wait",
-                       node_name(n, awaited), n->settings.node.name);
+                       get_node_name(n, awaited), n->settings.node.name);
     }
     return out->len != 0;
 }
 
-enum run_waits runs_waits_why(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP])
+enum run_waits runs_explain_wait(const struct node *n, const struct run *run,
+                                 char dst[RUN_DETAIL_CAP])
 {
     enum run_waits waits = job_core_waits_for(queue_of(n), run->id);
     const struct lease_why why =
@@ -124,15 +127,16 @@ enum run_waits runs_waits_why(const struct node *n, const struct run *run, char 
     struct lease_job job;
 
     (void)runs_limits_of(n, run->job, run, &job);
-    if (waits != RUN_WAITS_NOTHING && waits != RUN_WAITS_DELAY && say_fitness(n, run, &out)) {
+    if (waits != RUN_WAITS_NOTHING && waits != RUN_WAITS_DELAY &&
+        explain_fitness_wait(n, run, &out)) {
         waits = RUN_WAITS_NODE;
     }
     switch (waits) {
     case RUN_WAITS_COORDINATOR:
-        say_coordinator(n, &why, &out);
+        explain_coordinator_wait(n, &why, &out);
         break;
     case RUN_WAITS_LEASE:
-        say_lease(n, &why, &out);
+        explain_lease_wait(n, &why, &out);
         break;
     case RUN_WAITS_OVERLAP:
         (void)buf_addf(&out, "waits for the end of an earlier run of its schedule '%s'",
@@ -151,10 +155,10 @@ enum run_waits runs_waits_why(const struct node *n, const struct run *run, char 
         break;
     case RUN_WAITS_KEY_RATE:
     case RUN_WAITS_RATE:
-        say_rate(n, &why, &out);
+        explain_rate_wait(n, &why, &out);
         break;
     case RUN_WAITS_QUOTA:
-        say_quota(n, run, &out);
+        explain_quota_wait(n, run, &out);
         break;
     case RUN_WAITS_NOTHING:
     case RUN_WAITS_DELAY:
@@ -168,14 +172,14 @@ enum run_waits runs_waits_why(const struct node *n, const struct run *run, char 
     return waits;
 }
 
-void runs_waits_say(const struct node *n, struct run *run)
+void runs_set_wait_detail(const struct node *n, struct run *run)
 {
     char text[RUN_DETAIL_CAP];
 
     if (run->state != RUN_QUEUED || run_is_batch(run)) {
         return;
     }
-    run->waits_for = (uint8_t)runs_waits_why(n, run, text);
+    run->waits_for = (uint8_t)runs_explain_wait(n, run, text);
     if (run->detail[0] == '\0') {
         run_set_text(run->detail, sizeof run->detail, str_of(text));
     }

@@ -101,7 +101,7 @@ static int start_triggers(struct node *n, struct err *e)
 {
     int rc = triggers_new(n, sys_random_u64(), sys_random_u64(), e);
 
-    runs_set_above(n, &above);
+    runs_set_trigger_hooks(n, &above);
     return rc;
 }
 

@@ -232,8 +232,8 @@ void runs_retry(struct node *node, const struct caller *caller, struct ulid id, 
     runs_get(node, id, fn, arg);
 }
 
-void runs_again(struct node *node, struct ulid id, const struct runs_again_args *args,
-                answer_run_fn *fn, void *arg)
+void runs_repeat_run(struct node *node, struct ulid id, const struct runs_again_args *args,
+                     answer_run_fn *fn, void *arg)
 {
     runs_get(node, id, fn, arg);
 }
@@ -243,7 +243,7 @@ void runs_get_anywhere(struct node *node, struct ulid id, answer_run_fn *fn, voi
     runs_get(node, id, fn, arg);
 }
 
-void runs_attempts(struct node *node, struct ulid id, answer_runs_fn *fn, void *arg)
+void runs_list_attempts(struct node *node, struct ulid id, answer_runs_fn *fn, void *arg)
 {
     fn(arg, NULL, NULL, 0, false);
 }
@@ -276,17 +276,17 @@ void runs_pause_batch(struct node *n, const struct caller *caller, struct ulid i
     runs_get(n, id, fn, arg);
 }
 
-bool runs_batch_awaits(const struct node *n, struct ulid id, uint32_t index)
+bool runs_batch_awaits_run(const struct node *n, struct ulid id, uint32_t index)
 {
     return false;
 }
 
-bool runs_batch_paused(const struct node *n, const struct run *run)
+bool runs_is_batch_paused(const struct node *n, const struct run *run)
 {
     return false;
 }
 
-bool runs_paused(const struct node *n, const char *job)
+bool runs_is_job_paused(const struct node *n, const char *job)
 {
     return false;
 }
@@ -371,14 +371,14 @@ int runs_history(struct node *n, int64_t since_us, uint64_t step_ms, struct json
     return err_say(e, -EINVAL, "this node has no history");
 }
 
-void runs_placement(struct node *node, struct ulid id, uint32_t attempt, answer_text_fn *fn,
-                    void *arg)
+void runs_explain_placement(struct node *node, struct ulid id, uint32_t attempt, answer_text_fn *fn,
+                            void *arg)
 {
     struct paper *n = paper_of(node);
     text_pend(n, "{\"basis\":\"local\"}", fn, arg);
 }
 
-void runs_job_placement(struct node *node, struct str name, answer_text_fn *fn, void *arg)
+void runs_explain_job_placement(struct node *node, struct str name, answer_text_fn *fn, void *arg)
 {
     struct paper *n = paper_of(node);
     keep(n->name, sizeof(n->name), name);
@@ -463,7 +463,8 @@ void runs_set_draining(struct node *node, bool draining)
     node->draining = draining;
 }
 
-enum answer_code runs_admits(struct node *node, uint64_t payload_bytes, struct answer_error *ret)
+enum answer_code runs_check_admission(struct node *node, uint64_t payload_bytes,
+                                      struct answer_error *ret)
 {
     struct paper *n = paper_of(node);
     n->payload_bytes = payload_bytes;
@@ -879,7 +880,8 @@ bool runs_is_mine(struct node *node, struct ulid id)
     return !n->foreign;
 }
 
-void runs_where(struct node *node, struct ulid id, bool far, answer_text_fn *fn, void *arg)
+void runs_find_node_of_run(struct node *node, struct ulid id, bool far, answer_text_fn *fn,
+                           void *arg)
 {
     fn(arg, NULL, STR(""));
 }

@@ -35,7 +35,7 @@ static void paper_hold_reader(void)
     }
 }
 
-struct doc *runs_doc(struct node *n, struct ulid id)
+struct doc *runs_get_cached_document(struct node *n, struct ulid id)
 {
     return NULL;
 }

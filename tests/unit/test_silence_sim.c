@@ -376,10 +376,10 @@ TEST(an_ended_run_lacks_replicas_until_a_holder_has_adopted_it)
     virtual_node_start(first);
     for (unsigned s = 0; s < 55; s++) {
         pass_seconds(1);
-        has_lacked = has_lacked || runs_repair_lacking(second->node) == 1;
+        has_lacked = has_lacked || runs_count_under_replicated(second->node) == 1;
     }
     assert_true(has_lacked);
-    assert_int_equal(runs_repair_lacking(second->node), 0);
+    assert_int_equal(runs_count_under_replicated(second->node), 0);
     virtual_cluster_stop();
 }
 

@@ -58,7 +58,7 @@ void api_run_again(struct api_call *c)
         api_fail(c, 400, "bad_request", "%s", e.text);
     } else if (api_param_run(c, &id)) {
         args.delay_ms = delay_s * 1000;
-        runs_again(c->api->node, id, &args, run_came, c);
+        runs_repeat_run(c->api->node, id, &args, run_came, c);
     }
 }
 
@@ -103,7 +103,7 @@ static void debug_came(void *arg, struct http_req *req, int status, struct str b
         debug_read(json_root(doc), &args, &e) != 0) {
         api_fail(c, 400, "bad_request", "%s", err_text(&e));
     } else {
-        runs_again(c->api->node, id, &args, run_came, c);
+        runs_repeat_run(c->api->node, id, &args, run_came, c);
     }
 }
 

@@ -50,7 +50,7 @@ static void batch_write(const struct node *n, struct json_w *w, const struct run
     ulid_format(ulid_plus(r->id, 1), id);
     json_kv_cstr(w, "first_run", id);
     json_kv_cstr(w, "owner", r->node[0] != '\0' ? r->node : r->entry_node);
-    json_kv_bool(w, "paused", runs_paused(n, r->job) || runs_batch_paused(n, r));
+    json_kv_bool(w, "paused", runs_is_job_paused(n, r->job) || runs_is_batch_paused(n, r));
     counts_write(w, r);
     json_kv_time(w, "created_at", r->created_us);
     json_kv_time(w, "started_at", r->started_us);

@@ -55,7 +55,7 @@ void api_callback_retry(struct api_call *c)
 
     if (!api_is_hop(c) && !callbacks_is_here(c->api->node, str_of(c->param)) &&
         ulid_parse(str_slice(str_of(c->param), 0, ULID_TEXT_LEN), &run) == 0) {
-        runs_where(c->api->node, run, true, owner_found, c);
+        runs_find_node_of_run(c->api->node, run, true, owner_found, c);
     } else {
         retry_here(c);
     }

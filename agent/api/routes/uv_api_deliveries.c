@@ -47,7 +47,7 @@ static void found(void *arg, const struct answer_error *error, struct str text)
 
     if (error != NULL && error->code == ANSWER_UNKNOWN_DELIVERY && !api_is_hop(c) &&
         ulid_parse(str_of(c->param), &id) == 0) {
-        runs_where(c->api->node, id, true, owner_found, c);
+        runs_find_node_of_run(c->api->node, id, true, owner_found, c);
     } else if (error == NULL && c->caller.tenant &&
                (json_parse(text.p, text.n, NULL, &doc, NULL) != 0 ||
                 !api_tenant_sees(c, json_text(json_root(doc), "job")))) {

@@ -123,7 +123,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         api_fail(c, 404, "not_found", "no such attempt: the run has %lu attempts",
                  (unsigned long)run->attempt);
     } else if (r->attempt != 0 && r->attempt < run->attempt) {
-        runs_attempts(c->api->node, r->id, attempts_came, c);
+        runs_list_attempts(c->api->node, r->id, attempts_came, c);
     } else if (!run_is_ended(run) && !run_is_batch(run)) {
         api_fail(c, 409, "not_ended", "the run has not ended yet: its files are kept at its end");
     } else {

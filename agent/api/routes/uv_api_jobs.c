@@ -32,7 +32,7 @@ static void job_write(const struct api_call *c, struct json_w *w, const struct j
 {
     json_w_obj(w);
     api_job_write_members(w, job);
-    if (runs_paused(c->api->node, job->name)) {
+    if (runs_is_job_paused(c->api->node, job->name)) {
         json_kv_bool(w, "queue_paused", true);
     }
     json_w_end(w);

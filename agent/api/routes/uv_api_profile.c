@@ -50,5 +50,5 @@ void api_advice(struct api_call *c)
 
 void api_job_placement(struct api_call *c)
 {
-    runs_job_placement(c->api->node, str_of(c->param), api_answer_text, c);
+    runs_explain_job_placement(c->api->node, str_of(c->param), api_answer_text, c);
 }

@@ -298,7 +298,7 @@ void api_result(struct api_call *c, const struct run *run, uint64_t wait_ms, con
         send_record(r);
         return;
     }
-    struct doc *doc = run->job[0] != '\0' ? runs_doc(c->api->node, run->id) : NULL;
+    struct doc *doc = run->job[0] != '\0' ? runs_get_cached_document(c->api->node, run->id) : NULL;
     if (doc != NULL || run->job[0] == '\0') {
         begin(r, doc != NULL ? doc->job : NULL);
     } else {

@@ -153,7 +153,7 @@ static void run_came(void *arg, const struct answer_error *error, const struct r
         api_answer_run(c, error, run, replayed);
     } else if (api_state_new(c, sizeof *run, NULL) != NULL) {
         memcpy(c->state, run, sizeof *run);
-        runs_attempts(c->api->node, run->id, attempts_came, c);
+        runs_list_attempts(c->api->node, run->id, attempts_came, c);
     }
 }
 
@@ -203,7 +203,7 @@ void api_run_placement(struct api_call *c)
     struct ulid id;
     uint32_t attempt;
     if (api_param_attempt(c, &id, &attempt)) {
-        runs_placement(c->api->node, id, attempt, api_answer_text, c);
+        runs_explain_placement(c->api->node, id, attempt, api_answer_text, c);
     }
 }
 

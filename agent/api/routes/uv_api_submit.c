@@ -296,7 +296,7 @@ static struct submit *submit_new(struct api_call *c)
         (void)api_body_ok(c, -EFBIG, http->max_body_bytes);
         return NULL;
     }
-    if (runs_admits(n, c->head->has_length ? c->head->length : 0, &error) != ANSWER_OK) {
+    if (runs_check_admission(n, c->head->has_length ? c->head->length : 0, &error) != ANSWER_OK) {
         api_fail_node(c, &error);
         return NULL;
     }

@@ -43,7 +43,7 @@ uint32_t progress_live(const struct progress *p)
     return n;
 }
 
-uint32_t progress_failed(const struct progress *p)
+uint32_t progress_count_failed(const struct progress *p)
 {
     return p->counts[RUN_FAILED] + p->counts[RUN_TIMED_OUT] + p->counts[RUN_LOST];
 }
@@ -85,7 +85,7 @@ bool progress_is_enough(const struct progress *p)
 {
     const struct batch_rules *r = &p->rules;
 
-    return (r->stop_failed != 0 && progress_failed(p) >= r->stop_failed) ||
+    return (r->stop_failed != 0 && progress_count_failed(p) >= r->stop_failed) ||
            (r->stop_succeeded != 0 && p->counts[RUN_SUCCEEDED] >= r->stop_succeeded);
 }
 

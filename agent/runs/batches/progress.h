@@ -33,7 +33,7 @@ uint32_t progress_ahead(const struct progress *p);
 /* Returns the index of the next run to begin, or p->len if none is left. */
 uint32_t progress_next(struct progress *p);
 uint32_t progress_live(const struct progress *p); /* runs that have begun and not ended */
-uint32_t progress_failed(const struct progress *p);
+uint32_t progress_count_failed(const struct progress *p);
 /* Have enough runs failed or succeeded for the rule stop_after to stop the batch? */
 bool progress_is_enough(const struct progress *p);
 bool progress_is_over(const struct progress *p);

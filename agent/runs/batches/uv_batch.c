@@ -88,7 +88,7 @@ struct runs_batch {
     struct reading *reading;
 };
 
-static struct runs_batch *find(const struct node *n, struct ulid id)
+static struct runs_batch *find_batch(const struct node *n, struct ulid id)
 {
     return map_get(n->runs->batches.by_id, ulid_key(&id));
 }
@@ -133,16 +133,16 @@ static void batch_unlink(void *arg)
     }
 }
 
-static void go(void *arg);
+static void advance_batch(void *arg);
 
-static void soon(struct runs_batch *b)
+static void schedule_advance(struct runs_batch *b)
 {
-    scope_defer_post(scope_of(b), &b->go, go, b);
+    scope_defer_post(scope_of(b), &b->go, advance_batch, b);
 }
 
 /* ---- ending the batch ---- */
 
-static void report(struct runs_batch *b, enum run_reason why, const char *detail)
+static void report_batch_end(struct runs_batch *b, enum run_reason why, const char *detail)
 {
     struct node *n = b->node;
     struct run reported = b->run;
@@ -164,21 +164,21 @@ static void report(struct runs_batch *b, enum run_reason why, const char *detail
     runs_step_job(n, &ev);
 }
 
-static void finish(struct runs_batch *b)
+static void finish_batch(struct runs_batch *b)
 {
     char detail[ERR_TEXT_MAX] = "";
     const struct progress *p = &b->progress;
 
     if (b->lacks_then) {
         (void)snprintf(detail, sizeof detail, "then: there is no job '%s'", b->rules.then);
-        report(b, RUN_REASON_SANDBOX, detail);
+        report_batch_end(b, RUN_REASON_SANDBOX, detail);
         return;
     }
     if (!progress_is_good(p)) {
         (void)snprintf(detail, sizeof detail, "%u of %u runs did not succeed",
                        p->len - p->counts[RUN_SUCCEEDED], p->len);
     }
-    report(b, b->cancelled ? RUN_REASON_CANCELLED : RUN_REASON_EXIT, detail);
+    report_batch_end(b, b->cancelled ? RUN_REASON_CANCELLED : RUN_REASON_EXIT, detail);
 }
 
 /* The start of the job in the rule `then`. The unfinished batch keeps it durable. */
@@ -187,24 +187,24 @@ struct then_firing {
     struct runs_batch *batch;
 };
 
-static void finish_then(struct runs_firing *firing, const struct run *run)
+static void finish_then_job(struct runs_firing *firing, const struct run *run)
 {
     struct runs_batch *b = ((struct then_firing *)firing)->batch;
 
     (void)scope_end(scope_of(firing));
     b->followed = true;
     b->lacks_then = run == NULL && !b->cancelled;
-    soon(b);
+    schedule_advance(b);
 }
 
-static void prepare_then(struct runs_firing *firing)
+static void prepare_then_job(struct runs_firing *firing)
 {
     const struct runs_batch *b = ((struct then_firing *)firing)->batch;
     char id[ULID_TEXT_CAP];
     char key[JOB_STORE_KEY_MAX + 1];
 
     if (b->cancelled) {
-        finish_then(firing, NULL);
+        finish_then_job(firing, NULL);
         return;
     }
     (void)snprintf(key, sizeof key, "then:%s:%u", base_id_text(b->run.id, id),
@@ -222,14 +222,14 @@ static void prepare_then(struct runs_firing *firing)
     runs_firing_submit(firing, &s);
 }
 
-static void over(struct runs_batch *b)
+static void on_all_runs_ended(struct runs_batch *b)
 {
-    static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_then, finish_then,
-                                                      NULL };
+    static const struct runs_firing_source source = { RUN_TRIGGER_AFTER, prepare_then_job,
+                                                      finish_then_job, NULL };
 
     b->ended = true;
     if (b->rules.then[0] == '\0' || b->cancelled || !progress_is_good(&b->progress)) {
-        finish(b);
+        finish_batch(b);
         return;
     }
     struct then_firing *f = base_open(scope_of(b), sizeof *f, NULL);
@@ -350,7 +350,7 @@ static void lines_read(void *p)
     sys_lines_close(&r->lines);
 }
 
-static void on_lines(void *arg)
+static void on_lines_read(void *arg)
 {
     struct runs_batch *b = arg;
     struct reading *r = b->reading;
@@ -372,15 +372,15 @@ static void on_lines(void *arg)
     } else if (b->len == 0) {
         (void)snprintf(detail, sizeof detail, "line %u cannot be read: %.300s", r->wanted + 1,
                        r->status == -ENODATA ? "it is missing" : err_text(&r->why));
-        report(b, RUN_REASON_SANDBOX, detail);
+        report_batch_end(b, RUN_REASON_SANDBOX, detail);
         return;
     }
     end_reading(b);
-    soon(b);
+    schedule_advance(b);
 }
 
 /* Returns the parsed line, or NULL while it is being read. */
-static const struct runs_line *line_of(struct runs_batch *b, uint32_t index)
+static const struct runs_line *get_parsed_line(struct runs_batch *b, uint32_t index)
 {
     if (b->rules.count != 0 && b->len != 0) {
         return &b->v[0];
@@ -390,7 +390,7 @@ static const struct runs_line *line_of(struct runs_batch *b, uint32_t index)
     }
     if (!b->is_reading) {
         lines_forget(b);
-        start_reading(b, index, lines_read, on_lines);
+        start_reading(b, index, lines_read, on_lines_read);
     }
     return NULL;
 }
@@ -404,13 +404,13 @@ struct asked {
     uint8_t otherwise; /* the run's state to restore if the request is refused */
 };
 
-static void cancel(struct runs_batch *b, uint32_t index)
+static void cancel_line_run(struct runs_batch *b, uint32_t index)
 {
     runs_cancel(b->node, ulid_plus(b->run.id, (int64_t)index + 1), NULL, NULL);
 }
 
-static void on_made(void *arg, const struct answer_error *error, const struct run *run,
-                    bool replayed)
+static void on_run_submitted(void *arg, const struct answer_error *error, const struct run *run,
+                             bool replayed)
 {
     struct asked a = *(struct asked *)arg;
     struct runs_batch *b = a.batch;
@@ -427,34 +427,34 @@ static void on_made(void *arg, const struct answer_error *error, const struct ru
         progress_set(&b->progress, a.index, a.otherwise);
         b->pause_ms = loop_now_ms(b->node->loop) + REFUSED_MS;
     } else if (b->swept) {
-        cancel(b, a.index);
+        cancel_line_run(b, a.index);
     }
-    soon(b);
+    schedule_advance(b);
 }
 
-static void asked_forget(void *arg)
+static void forget_submit_request(void *arg)
 {
     runs_requests_forget(((struct asked *)arg)->batch->node, arg);
 }
 
-static void make(struct runs_batch *b, uint32_t index, const struct runs_line *line)
+static void submit_line_run(struct runs_batch *b, uint32_t index, const struct runs_line *line)
 {
     struct asked *a = base_alloc(scope_of(b), sizeof *a, NULL);
 
     *a = (struct asked){ .batch = b, .index = index, .otherwise = b->progress.states[index] };
     progress_set(&b->progress, index, RUN_QUEUED);
     b->making++;
-    scope_hook_add(scope_of(b), &a->forget, asked_forget, a);
+    scope_hook_add(scope_of(b), &a->forget, forget_submit_request, a);
     if (a->otherwise == PROGRESS_AGAIN) {
-        runs_retry_batched(b->node, &b->run, index, on_made, a);
+        runs_retry_batched(b->node, &b->run, index, on_run_submitted, a);
     } else {
         INSIST(line != NULL);
         uint32_t attempt = index < b->anew && b->tried < RUN_ATTEMPT_MAX ? b->tried + 1 : 1;
-        runs_submit_batched(b->node, &b->run, index, attempt, line, on_made, a);
+        runs_submit_batched(b->node, &b->run, index, attempt, line, on_run_submitted, a);
     }
 }
 
-static bool is_live(const struct runs_batch *b, uint32_t index)
+static bool is_run_live(const struct runs_batch *b, uint32_t index)
 {
     const uint8_t state = b->progress.states[index];
 
@@ -466,17 +466,17 @@ static bool lacks_cancel(const struct runs_batch *b, uint32_t index)
 {
     struct run now;
 
-    return is_live(b, index) &&
+    return is_run_live(b, index) &&
            !(job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now) &&
              now.cancel_asked);
 }
 
-static void sweep(struct runs_batch *b)
+static void cancel_remaining_runs(struct runs_batch *b)
 {
     b->swept = true;
     for (uint32_t i = 0; i < b->progress.len; i++) {
         if (lacks_cancel(b, i)) {
-            cancel(b, i);
+            cancel_line_run(b, i);
         }
     }
 }
@@ -484,32 +484,33 @@ static void sweep(struct runs_batch *b)
 /* Must the batch wait before it submits more runs? It waits for a moment after a run was refused,
  * and until refused runs are deleted: a refused line is submitted again under the same id, so its
  * old payload must be removed before the new one is written. */
-static bool is_paused(const struct runs_batch *b)
+static bool is_batch_paused(const struct runs_batch *b)
 {
     return loop_now_ms(b->node->loop) < b->pause_ms || b->node->runs->batches.forgetting != 0;
 }
 
-static void feed(struct runs_batch *b)
+static void submit_next_runs(struct runs_batch *b)
 {
     struct progress *p = &b->progress;
     bool enough = progress_is_enough(p);
 
     p->stopped = p->stopped || enough || b->cancelled;
     if (!b->swept && (b->cancelled || (enough && p->rules.stop_now))) {
-        sweep(b);
+        cancel_remaining_runs(b);
     }
-    for (uint32_t capacity = progress_room(p); capacity > 0 && !is_paused(b); capacity--) {
+    for (uint32_t capacity = progress_room(p); capacity > 0 && !is_batch_paused(b); capacity--) {
         uint32_t i = progress_next(p);
         const struct runs_line *line = NULL;
-        if (i == p->len || (p->states[i] == PROGRESS_MISSING && (line = line_of(b, i)) == NULL)) {
+        if (i == p->len ||
+            (p->states[i] == PROGRESS_MISSING && (line = get_parsed_line(b, i)) == NULL)) {
             break;
         }
-        make(b, i, line);
+        submit_line_run(b, i, line);
     }
     if (b->followed) {
-        finish(b);
+        finish_batch(b);
     } else if (progress_is_over(p) && !b->ended) {
-        over(b);
+        on_all_runs_ended(b);
     }
 }
 
@@ -519,10 +520,10 @@ static void note_state(struct runs_batch *b, uint32_t index, uint8_t state, int6
     b->last_end_us = ended_us > b->last_end_us ? ended_us : b->last_end_us;
 }
 
-static void on_changed(void *arg, const struct run *run)
+static void on_run_changed(void *arg, const struct run *run)
 {
     struct node *n = arg;
-    struct runs_batch *b = run_is_of_batch(run) ? find(n, run_batch(run)) : NULL;
+    struct runs_batch *b = run_is_of_batch(run) ? find_batch(n, run_batch(run)) : NULL;
     struct run attempt;
 
     if (b == NULL || (run_owner(run) != n->id32 && executor_remote_attempt(n, run->id, &attempt))) {
@@ -530,7 +531,7 @@ static void on_changed(void *arg, const struct run *run)
     }
     if (b->ready && run->batch_index <= b->progress.len) {
         note_state(b, run->batch_index - 1, run->state, run->ended_us);
-        soon(b);
+        schedule_advance(b);
     }
 }
 
@@ -540,29 +541,29 @@ static void on_changed(void *arg, const struct run *run)
  * the store was being read, or on another node that took it over first. Always false while a submit
  * or retry is in flight: that run is not in the queue yet, and the store may still have the end of
  * its previous attempt. */
-static bool is_lost(const struct runs_batch *b, uint32_t index)
+static bool is_run_lost(const struct runs_batch *b, uint32_t index)
 {
     struct run now;
 
-    return b->making == 0 && is_live(b, index) &&
+    return b->making == 0 && is_run_live(b, index) &&
            !job_core_run(queue_of(b->node), ulid_plus(b->run.id, (int64_t)index + 1), &now);
 }
 
-static void on_checked(void *arg, int status, const struct job_store_batched *v, size_t len)
+static void on_states_checked(void *arg, int status, const struct job_store_batched *v, size_t len)
 {
     struct runs_batch *b = arg;
 
     b->checking = false;
     b->swept = false; /* cancel again: the first cancel misses a run that is still failing over */
     for (size_t i = 0; status == 0 && i < len; i++) {
-        if ((BIT(v[i].state) & RUN_STATES_ENDED) != 0 && is_lost(b, v[i].index)) {
+        if ((BIT(v[i].state) & RUN_STATES_ENDED) != 0 && is_run_lost(b, v[i].index)) {
             note_state(b, v[i].index, (uint8_t)v[i].state, v[i].ended_us);
         }
     }
-    soon(b);
+    schedule_advance(b);
 }
 
-static void check(struct runs_batch *b)
+static void check_run_states(struct runs_batch *b)
 {
     uint64_t now = loop_now_ms(b->node->loop);
 
@@ -571,17 +572,17 @@ static void check(struct runs_batch *b)
     }
     b->check_ms = now + CHECK_MS;
     for (uint32_t i = 0; i < b->progress.len && !b->checking; i++) {
-        b->checking = is_lost(b, i) || (b->swept && lacks_cancel(b, i));
+        b->checking = is_run_lost(b, i) || (b->swept && lacks_cancel(b, i));
     }
     if (b->checking) {
         base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
-                                     on_checked, b));
+                                     on_states_checked, b));
     }
 }
 
 /* ---- loading the document, the rules and the existing runs ---- */
 
-static void on_batched(void *arg, int status, const struct job_store_batched *v, size_t len)
+static void on_batch_runs_read(void *arg, int status, const struct job_store_batched *v, size_t len)
 {
     struct runs_batch *b = arg;
 
@@ -606,7 +607,7 @@ static void on_batched(void *arg, int status, const struct job_store_batched *v,
         note_state(b, v[i].index, state, v[i].ended_us);
     }
     b->ready = true;
-    soon(b);
+    schedule_advance(b);
 }
 
 static void rules_read(void *p)
@@ -623,21 +624,21 @@ static void rules_read(void *p)
     sys_lines_close(&r->lines);
 }
 
-static void on_rules(void *arg)
+static void on_rules_read(void *arg)
 {
     struct runs_batch *b = arg;
 
     if (b->reading->status != 0) {
-        report(b, RUN_REASON_SANDBOX, err_text(&b->reading->why));
+        report_batch_end(b, RUN_REASON_SANDBOX, err_text(&b->reading->why));
         return;
     }
     b->rules = b->reading->rules;
     end_reading(b);
-    base_asked(
-        job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len, on_batched, b));
+    base_asked(job_store_batched(b->node->store, scope_of(b), b->run.id, b->run.batch_len,
+                                 on_batch_runs_read, b));
 }
 
-static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
+static void on_job_read(void *arg, int status, const struct job *job, bool created, bool changed)
 {
     AUTO_BUF struct buf own = BUF_INIT(JOB_TEXT_MAX);
     AUTO_BUF struct buf jobs = BUF_INIT(JOB_TEXT_MAX);
@@ -648,15 +649,15 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
         job_to_text(job, &jobs);
     }
     b->differs = !str_eq(buf_str(&own), buf_str(&jobs));
-    start_reading(b, 0, rules_read, on_rules);
+    start_reading(b, 0, rules_read, on_rules_read);
 }
 
-static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct runs_batch *b = arg;
 
     if (status != 0 || spec == NULL) {
-        report(b, RUN_REASON_SANDBOX, "the job's document is not in the store any more");
+        report_batch_end(b, RUN_REASON_SANDBOX, "the job's document is not in the store any more");
         return;
     }
     struct job *copy = job_dup(spec);
@@ -665,13 +666,13 @@ static void on_document(void *arg, int status, const struct run *run, const stru
     if (b->doc == NULL) {
         base_out_of_memory("a job document");
     }
-    base_asked(
-        job_store_get_job(b->node->store, scope_of(b), str_of(run->job), run->revision, on_job, b));
+    base_asked(job_store_get_job(b->node->store, scope_of(b), str_of(run->job), run->revision,
+                                 on_job_read, b));
 }
 
 /* Marks the batch as running, and returns false if the queue no longer lets it run. A batch needs
  * no slot, so the queue treats it like a run on another node. */
-static bool place(struct runs_batch *b)
+static bool mark_batch_running(struct runs_batch *b)
 {
     struct node *n = b->node;
     struct job_event ev = { .type = JOB_EV_PLACED,
@@ -688,26 +689,26 @@ static bool place(struct runs_batch *b)
     return b->placed;
 }
 
-static void go(void *arg)
+static void advance_batch(void *arg)
 {
     struct runs_batch *b = arg;
 
     if (!b->node->ready) {
         return;
     }
-    if (!b->placed && !place(b)) {
+    if (!b->placed && !mark_batch_running(b)) {
         (void)scope_end(scope_of(b)); /* the batch was cancelled */
     } else if (b->ready) {
-        feed(b);
+        submit_next_runs(b);
     } else if (!b->asked) {
         b->asked = true;
-        base_asked(job_store_get_run(b->node->store, scope_of(b), b->run.id, on_document, b));
+        base_asked(job_store_get_run(b->node->store, scope_of(b), b->run.id, on_document_read, b));
     }
 }
 
 static struct runs_batch *batch_new(struct node *n, const struct run *run)
 {
-    runs_batch_let_go(n, run->id); /* an earlier attempt that was cancelled before it began */
+    runs_batch_forget(n, run->id); /* an earlier attempt that was cancelled before it began */
     struct runs_batch *b = base_open(&n->scope, sizeof *b, batch_release);
 
     b->node = n;
@@ -717,7 +718,7 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
     scope_hook_add(scope_of(b), &b->unlink, batch_unlink, b);
     list_push_back(&n->runs->batches.list, &b->link);
     if (n->runs->batches.watch == NULL) {
-        n->runs->batches.watch = watch_run(n, NULL, on_changed, n);
+        n->runs->batches.watch = watch_run(n, NULL, on_run_changed, n);
     }
     if (n->runs->batches.watch == NULL ||
         map_add(n->runs->batches.by_id, ulid_key(&b->run.id), b) != 0) {
@@ -730,20 +731,20 @@ static struct runs_batch *batch_new(struct node *n, const struct run *run)
 
 void runs_batch_place(struct node *n, const struct run *run)
 {
-    soon(batch_new(n, run));
+    schedule_advance(batch_new(n, run));
 }
 
 uint32_t runs_batch_count_waiting(const struct node *n, const struct run *run)
 {
-    const struct runs_batch *b = run_is_of_batch(run) ? find(n, run_batch(run)) : NULL;
+    const struct runs_batch *b = run_is_of_batch(run) ? find_batch(n, run_batch(run)) : NULL;
 
     return b != NULL && b->ready ? b->progress.counts[RUN_QUEUED] + progress_ahead(&b->progress)
                                  : 0;
 }
 
-bool runs_batch_awaits(const struct node *n, struct ulid id, uint32_t index)
+bool runs_batch_awaits_run(const struct node *n, struct ulid id, uint32_t index)
 {
-    const struct runs_batch *b = find(n, id);
+    const struct runs_batch *b = find_batch(n, id);
 
     return b != NULL && b->ready && index < b->progress.len &&
            b->progress.states[index] == PROGRESS_MISSING;
@@ -754,7 +755,7 @@ void runs_batch_recover(struct node *n, const struct run *run)
     struct job_event ev = { .type = JOB_EV_HELD, .id = run->id, .attempt = run->attempt };
 
     if (!run_is_batch(run) || (run->state != RUN_PREPARING && run->state != RUN_RUNNING) ||
-        find(n, run->id) != NULL) {
+        find_batch(n, run->id) != NULL) {
         return;
     }
     if (!n->ready) {
@@ -762,32 +763,32 @@ void runs_batch_recover(struct node *n, const struct run *run)
     }
     struct runs_batch *b = batch_new(n, run);
     b->placed = run->state == RUN_RUNNING;
-    soon(b);
+    schedule_advance(b);
 }
 
 bool runs_batch_stop(struct node *n, struct ulid id)
 {
-    struct runs_batch *b = find(n, id);
+    struct runs_batch *b = find_batch(n, id);
 
     if (b != NULL) {
         b->cancelled = true;
-        soon(b);
+        schedule_advance(b);
     }
     return b != NULL;
 }
 
-void runs_batch_let_go(struct node *n, struct ulid id)
+void runs_batch_forget(struct node *n, struct ulid id)
 {
-    struct runs_batch *b = find(n, id);
+    struct runs_batch *b = find_batch(n, id);
 
     if (b != NULL) {
         (void)scope_end(scope_of(b));
     }
 }
 
-void runs_batch_say(const struct node *n, struct run *run)
+void runs_batch_add_progress(const struct node *n, struct run *run)
 {
-    const struct runs_batch *b = run_is_batch(run) ? find(n, run->id) : NULL;
+    const struct runs_batch *b = run_is_batch(run) ? find_batch(n, run->id) : NULL;
 
     if (b != NULL && b->ready) {
         progress_report(&b->progress, run);
@@ -836,11 +837,11 @@ static void demand_subtract_runs(const struct runs_batch *b, struct job_demand *
     }
 }
 
-void runs_batches_demand(struct node *n, struct job_demand *d)
+void runs_batches_add_demand(struct node *n, struct job_demand *d)
 {
     LIST_EACH (l, &n->runs->batches.list) {
         struct runs_batch *b = LIST_ITEM(l, struct runs_batch, link);
-        if (b->ready && runs_batch_paused(n, &b->run)) {
+        if (b->ready && runs_is_batch_paused(n, &b->run)) {
             demand_subtract_runs(b, d);
         } else if (b->ready) {
             demand_add_lines(b, d);
@@ -866,7 +867,7 @@ void runs_batches_init(struct node *n)
 void runs_batches_tick(struct node *n)
 {
     LIST_EACH (l, &n->runs->batches.list) {
-        check(LIST_ITEM(l, struct runs_batch, link));
-        soon(LIST_ITEM(l, struct runs_batch, link));
+        check_run_states(LIST_ITEM(l, struct runs_batch, link));
+        schedule_advance(LIST_ITEM(l, struct runs_batch, link));
     }
 }

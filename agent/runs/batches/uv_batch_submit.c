@@ -47,7 +47,7 @@ struct batch_submit {
     struct taking *taking;
 };
 
-static void taking_release(void *p)
+static void release_parse_job(void *p)
 {
     struct taking *t = p;
 
@@ -60,8 +60,8 @@ static void taking_release(void *p)
     buf_release(&t->out);
 }
 
-static void on_submitted(void *arg, const struct answer_error *error, const struct run *run,
-                         bool replayed)
+static void on_batch_submitted(void *arg, const struct answer_error *error, const struct run *run,
+                               bool replayed)
 {
     struct batch_submit *b = arg;
     struct query *q = b->query;
@@ -80,17 +80,17 @@ static void on_submitted(void *arg, const struct answer_error *error, const stru
     query_answer_run(q, error, run, replayed);
 }
 
-static void refuse(struct batch_submit *b, enum answer_code code)
+static void refuse_batch(struct batch_submit *b, enum answer_code code)
 {
     struct answer_error e = { .code = code };
 
     (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&b->taking->why));
-    on_submitted(b, &e, NULL, false);
+    on_batch_submitted(b, &e, NULL, false);
 }
 
 /* ---- on a pool thread ---- */
 
-static int flush(struct taking *t, size_t keep)
+static int flush_lines(struct taking *t, size_t keep)
 {
     int rc = buf_error(&t->out);
 
@@ -122,7 +122,7 @@ static int add_run(struct taking *t, struct str line)
             return err_say(&t->why, -E2BIG, "it is over %d bytes", JOB_PAYLOAD_MAX);
         }
         batch_text_line(line, &t->out);
-        return flush(t, BUFFERED);
+        return flush_lines(t, BUFFERED);
     }
     if (t->is_caller) {
         rc = job_callers_check(t->job, line, &t->why);
@@ -133,7 +133,7 @@ static int add_run(struct taking *t, struct str line)
         job_free(job);
         (void)buf_addstr(&t->out, line);
         (void)buf_addc(&t->out, '\n');
-        rc = flush(t, BUFFERED);
+        rc = flush_lines(t, BUFFERED);
     }
     return rc;
 }
@@ -181,7 +181,7 @@ static int locate_error(struct err *e, size_t number, struct str line)
                    (size_t)column + (size_t)(str_trim(line).p - line.p), STR_ARG(rest));
 }
 
-static int take_lines(struct taking *t, struct sys_lines *in)
+static int parse_lines(struct taking *t, struct sys_lines *in)
 {
     struct str line = STR("");
     int rc;
@@ -199,7 +199,7 @@ static int take_lines(struct taking *t, struct sys_lines *in)
     return rc == 0 || rc == -EFBIG ? rc : locate_error(&t->why, in->line, line);
 }
 
-static int take_one(struct taking *t)
+static int parse_count_request(struct taking *t)
 {
     AUTO_BUF struct buf body = BUF_INIT(BATCH_LINE_MAX);
     AUTO_BUF struct buf line = BUF_INIT(2 * BATCH_LINE_MAX);
@@ -217,7 +217,7 @@ static int take_one(struct taking *t)
     return rc;
 }
 
-static void take_work(void *p)
+static void parse_input_on_pool(void *p)
 {
     struct taking *t = p;
     struct sys_lines in = { .fd = -1 };
@@ -230,10 +230,10 @@ static void take_work(void *p)
         return;
     }
     if (t->form == RUNS_BATCH_ONE) {
-        t->status = take_one(t);
+        t->status = parse_count_request(t);
     } else {
         sys_lines_open(&in, fd_take(&body), BATCH_LINE_MAX);
-        t->status = take_lines(t, &in);
+        t->status = parse_lines(t, &in);
         sys_lines_close(&in);
     }
     if (t->status == 0 && t->runs == 0 && t->has_rules) {
@@ -242,7 +242,7 @@ static void take_work(void *p)
     } else if (t->status == 0 && t->runs == 0) {
         t->status = err_say(&t->why, -EINVAL, "a batch needs at least one run");
     }
-    t->status = t->status == 0 ? flush(t, 0) : t->status;
+    t->status = t->status == 0 ? flush_lines(t, 0) : t->status;
     t->fd = fd_close(t->fd);
 }
 
@@ -266,7 +266,7 @@ static void add_labels(const struct taking *t, struct str said, struct buf *text
     json_w_end(&w);
 }
 
-static void on_taken(void *arg)
+static void on_input_parsed(void *arg)
 {
     AUTO_BUF struct buf document = BUF_INIT(JOB_TEXT_MAX);
     struct batch_submit *b = arg;
@@ -290,13 +290,13 @@ static void on_taken(void *arg)
         struct err why = t->why;
         (void)err_say(&t->why, t->status, "%.400s%s", err_text(&why),
                       large || ours ? "" : "; no run was accepted");
-        refuse(b, large                   ? ANSWER_TOO_LARGE
-                  : t->status == -EPERM   ? ANSWER_FORBIDDEN
-                  : t->status == -EBUSY   ? ANSWER_CONFLICT
-                  : t->status == -ENOSPC  ? ANSWER_DISK_FULL
-                  : t->status == -ENOTSUP ? ANSWER_INVALID_DOCUMENT
-                  : ours                  ? ANSWER_INTERNAL
-                                          : ANSWER_INVALID_OPTIONS);
+        refuse_batch(b, large                   ? ANSWER_TOO_LARGE
+                        : t->status == -EPERM   ? ANSWER_FORBIDDEN
+                        : t->status == -EBUSY   ? ANSWER_CONFLICT
+                        : t->status == -ENOSPC  ? ANSWER_DISK_FULL
+                        : t->status == -ENOTSUP ? ANSWER_INVALID_DOCUMENT
+                        : ours                  ? ANSWER_INTERNAL
+                                                : ANSWER_INVALID_OPTIONS);
         return;
     }
     if (t->rules.labels[0] != '\0') {
@@ -308,11 +308,11 @@ static void on_taken(void *arg)
     s->is_batch = true;
     s->batch_len = t->runs;
     s->batch_concurrency = t->rules.concurrency;
-    runs_submit(b->query->node, s, on_submitted, b);
+    runs_submit(b->query->node, s, on_batch_submitted, b);
     t->kept[0] = '\0'; /* runs_submit() owns the file now */
 }
 
-static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
+static void on_job_read(void *arg, int status, const struct job *job, bool created, bool changed)
 {
     struct batch_submit *b = arg;
     struct taking *t = b->taking;
@@ -333,14 +333,14 @@ static void on_job(void *arg, int status, const struct job *job, bool created, b
                                  STR(""), t->job, problems, &e);
     }
     if (e.code != ANSWER_OK) {
-        on_submitted(b, &e, NULL, false);
+        on_batch_submitted(b, &e, NULL, false);
     } else {
-        SCOPE_WORK(&b->taking, take_work, on_taken, b);
+        SCOPE_WORK(&b->taking, parse_input_on_pool, on_input_parsed, b);
     }
     mem_free(problems);
 }
 
-static int check(struct taking *t, struct str rules)
+static int check_batch_rules(struct taking *t, struct str rules)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     int rc = 0;
@@ -358,7 +358,7 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
 {
     struct query *q = query_new(n, NULL, arg);
     struct batch_submit *b = base_alloc(scope_of(q), sizeof *b, NULL);
-    struct taking *t = base_alloc(scope_of(q), sizeof *t, taking_release);
+    struct taking *t = base_alloc(scope_of(q), sizeof *t, release_parse_job);
     struct answer_error e = { 0 };
 
     q->fn.run = fn;
@@ -372,14 +372,14 @@ void runs_submit_batch(struct node *n, const struct runs_submit_args *s, enum ru
     buf_init(&t->out, BUFFERED + 4 * BATCH_LINE_MAX);
     REQUIRE(str_copy(t->body, sizeof t->body, s->spool_name) == 0);
     (void)snprintf(t->kept, sizeof t->kept, "batch-%.50s", t->body);
-    int rc = check(t, rules);
+    int rc = check_batch_rules(t, rules);
     if (rc != 0) {
         e.code = rc == -EBUSY ? ANSWER_CONFLICT : ANSWER_INVALID_OPTIONS;
         (void)snprintf(e.detail, sizeof e.detail, "%s", err_text(&t->why));
-        runs_refuse(n, &e, on_submitted, b);
-    } else if (runs_admits(n, s->payload_bytes, &e) != ANSWER_OK) {
-        runs_refuse(n, &e, on_submitted, b);
+        runs_refuse(n, &e, on_batch_submitted, b);
+    } else if (runs_check_admission(n, s->payload_bytes, &e) != ANSWER_OK) {
+        runs_refuse(n, &e, on_batch_submitted, b);
     } else {
-        base_asked(job_store_get_job(n->store, scope_of(q), s->job, 0, on_job, b));
+        base_asked(job_store_get_job(n->store, scope_of(q), s->job, 0, on_job_read, b));
     }
 }

@@ -5,8 +5,8 @@
 #include "agent/runs/uv_runs_internal.h"
 #include "common/mem.h"
 
-static bool fits(const struct route_request *request, const char *name,
-                 const struct row_capability *offer)
+static bool could_node_take_run(const struct route_request *request, const char *name,
+                                const struct row_capability *offer)
 {
     struct route_candidate candidate = { .node = str_of(name),
                                          .memory_bytes = offer->size.memory_bytes,
@@ -21,24 +21,25 @@ static bool fits(const struct route_request *request, const char *name,
     return route_could_take(request, &candidate);
 }
 
-static bool offer_fits(const struct node *n, const struct route_request *request, const char *name)
+static bool do_saved_capabilities_fit(const struct node *n, const struct route_request *request,
+                                      const char *name)
 {
     AUTO_MEM struct row_capability *offer = base_new(sizeof *offer, "a node's capabilities");
 
     if (row_capability_parse(roster_get_capabilities(n, name), offer, NULL) != 0) {
         return false;
     }
-    const bool found = fits(request, name, offer);
+    const bool found = could_node_take_run(request, name, offer);
     row_capability_release(offer);
     return found;
 }
 
-const char *runs_absent_fit(const struct node *n, const struct route_request *request)
+const char *runs_find_fitting_absent_node(const struct node *n, const struct route_request *request)
 {
     struct roster_absent absent;
 
     for (size_t pos = 0; roster_next_absent(n, &pos, &absent);) {
-        if (offer_fits(n, request, absent.name)) {
+        if (do_saved_capabilities_fit(n, request, absent.name)) {
             return absent.name;
         }
     }
@@ -49,7 +50,7 @@ const char *runs_absent_fit(const struct node *n, const struct route_request *re
         struct runs_peer peer = { .facts_len = 0 };
         (void)runs_core_peer(n->runs->core, str_of(m->name), &peer);
         if (m->alive && (peer.facts_len == 0 || m->fitness != FITNESS_ACTIVE) &&
-            offer_fits(n, request, m->name)) {
+            do_saved_capabilities_fit(n, request, m->name)) {
             return m->name;
         }
     }

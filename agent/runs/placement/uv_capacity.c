@@ -8,7 +8,7 @@ struct asked {
     char peer[RUN_NODE_CAP];
 };
 
-static void on_answer(void *arg, const struct peer_call_end *end)
+static void on_claim_response(void *arg, const struct peer_call_end *end)
 {
     struct asked *x = arg;
     struct peer_answer a;
@@ -33,12 +33,12 @@ void runs_capacity_publish(struct node *n)
         next.run = claim.id;
         *x = next;
         peer_capacity_write(&body, &claim);
-        peer_post(n, scope_of(x), x->peer, "/v1/peer/room", &body, RUNS_CLAIM_LEASE_MS, on_answer,
-                  x);
+        peer_post(n, scope_of(x), x->peer, "/v1/peer/room", &body, RUNS_CLAIM_LEASE_MS,
+                  on_claim_response, x);
     }
 }
 
-void runs_asked_for_capacity(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_capacity_claim(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_capacity claim;
     struct err e = { .code = 0 };

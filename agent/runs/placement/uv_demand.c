@@ -29,13 +29,13 @@ static void sample_write(struct buf *out, enum figure f, const char *requirement
     }
 }
 
-void runs_demand_metrics(struct node *n, struct buf *out)
+void runs_write_demand_metrics(struct node *n, struct buf *out)
 {
     AUTO_MEM struct job_demand *d = base_new(sizeof *d, "the demand");
 
     job_core_demand(queue_of(n), d);
-    runs_place_demand(n, d);
-    runs_batches_demand(n, d);
+    runs_add_placement_demand(n, d);
+    runs_batches_add_demand(n, d);
     for (enum figure f = RUNS; f < FIGURES; f++) {
         telemetry_prom_family(out, gauges[f].name, TELEMETRY_GAUGE, gauges[f].help);
         sample_write(out, f, "", &d->plain);

@@ -44,8 +44,8 @@ static void image_find(struct node *n, struct run *run)
     }
 }
 
-static void what_if(struct node *n, const struct run *run, const struct job *job,
-                    bool size_is_usual, struct buf *out)
+static void preview_placement(struct node *n, const struct run *run, const struct job *job,
+                              bool size_is_usual, struct buf *out)
 {
     struct str texts[CAPACITY_TEXTS_MAX];
     struct runs_effects fx = { .decided = false };
@@ -109,7 +109,7 @@ void runs_decision_keep(struct node *n, const struct runs_event *ev, const struc
                             .text = text };
 }
 
-static const char *placement_of(const struct node *n, struct ulid id, uint32_t attempt)
+static const char *find_decision(const struct node *n, struct ulid id, uint32_t attempt)
 {
     for (size_t i = 1; i <= DECISIONS_MAX; i++) {
         size_t at = (n->runs->decisions->next + DECISIONS_MAX - i) % DECISIONS_MAX;
@@ -121,7 +121,7 @@ static const char *placement_of(const struct node *n, struct ulid id, uint32_t a
     return NULL;
 }
 
-static bool waits_here(const struct node *n, struct ulid id, struct run *ret)
+static bool is_queued_here(const struct node *n, struct ulid id, struct run *ret)
 {
     return job_core_run(queue_of(n), id, ret) && ret->state == RUN_QUEUED;
 }
@@ -141,8 +141,8 @@ static void waits_write(struct buf *out, const char *basis, const char *detail)
     json_w_end(&w);
 }
 
-static bool absent_why(struct node *n, const struct run *run, const struct job *job,
-                       char why[RUN_DETAIL_CAP])
+static bool explain_wait_for_node(struct node *n, const struct run *run, const struct job *job,
+                                  char why[RUN_DETAIL_CAP])
 {
     struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request request;
@@ -153,13 +153,13 @@ static bool absent_why(struct node *n, const struct run *run, const struct job *
     if (runs_core_possible(n->runs->core, &request, &verdict)) {
         return false;
     }
-    const char *name = runs_absent_fit(n, &request);
+    const char *name = runs_find_fitting_absent_node(n, &request);
     if (name != NULL) {
         (void)snprintf(why, RUN_DETAIL_CAP,
                        "waits for node '%s' or one like it: no other node can take it", name);
     } else if (job->wait_for_node) {
         char lack[ERR_TEXT_MAX];
-        runs_core_why_not(&verdict, &request, lack);
+        runs_core_explain_no_node(&verdict, &request, lack);
         (void)snprintf(why, RUN_DETAIL_CAP, "waits for a new node (wait_for_node): %.200s", lack);
     }
     return name != NULL || job->wait_for_node;
@@ -172,23 +172,23 @@ static void waiting_write(struct node *n, const struct run *run, const struct jo
 {
     char why[RUN_DETAIL_CAP];
     char when[TIME_TEXT_CAP];
-    const enum run_waits waits = runs_waits_why(n, run, why);
+    const enum run_waits waits = runs_explain_wait(n, run, why);
 
     if (why[0] != '\0') {
         waits_write(out, run_waits_name(waits == RUN_WAITS_KEY_RATE ? RUN_WAITS_RATE : waits), why);
     } else if (waits == RUN_WAITS_PAUSE) {
         waits_write(out, "paused",
-                    runs_paused(n, run->job) ? "waits until its job is resumed"
-                                             : "waits until its batch is resumed");
+                    runs_is_job_paused(n, run->job) ? "waits until its job is resumed"
+                                                    : "waits until its batch is resumed");
     } else if (waits == RUN_WAITS_DELAY) {
         (void)snprintf(why, sizeof why, "%s %s",
                        run_is_put_off(run) ? "is put off until" : "is tried again at",
                        time_format(run->retry_at_us, when));
         waits_write(out, "delay", why);
-    } else if (spec != NULL && absent_why(n, run, spec, why)) {
+    } else if (spec != NULL && explain_wait_for_node(n, run, spec, why)) {
         waits_write(out, "absent", why);
     } else if (spec != NULL) {
-        what_if(n, run, spec, false, out); /* shows which capacity the run lacks */
+        preview_placement(n, run, spec, false, out); /* shows which capacity the run lacks */
     } else {
         waits_write(out, "none", "is not placed yet");
     }
@@ -197,7 +197,7 @@ static void waiting_write(struct node *n, const struct run *run, const struct jo
 static void on_placement_run(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct query *q = arg;
-    const char *text = status == 0 ? placement_of(q->node, q->id, q->attempt) : NULL;
+    const char *text = status == 0 ? find_decision(q->node, q->id, q->attempt) : NULL;
     struct json_w w;
     struct run now;
 
@@ -207,7 +207,7 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
         (void)buf_adds(&q->text, text != NULL
                                      ? text
                                      : "{\"basis\":\"forgotten\",\"node\":null,\"candidates\":[]}");
-    } else if (waits_here(q->node, q->id, &now)) {
+    } else if (is_queued_here(q->node, q->id, &now)) {
         waiting_write(q->node, &now, spec, &q->text);
     } else if (text != NULL) {
         (void)buf_adds(&q->text, text);
@@ -227,14 +227,15 @@ static void on_placement_run(void *arg, int status, const struct run *run, const
     query_answer(q);
 }
 
-void runs_placement(struct node *n, struct ulid id, uint32_t attempt, answer_text_fn *fn, void *arg)
+void runs_explain_placement(struct node *n, struct ulid id, uint32_t attempt, answer_text_fn *fn,
+                            void *arg)
 {
     struct query *q = query_new(n, fn, arg);
     struct run now;
 
     q->id = id;
     q->attempt = attempt;
-    base_asked(waits_here(n, id, &now)
+    base_asked(is_queued_here(n, id, &now)
                    ? job_store_get_run(n->store, scope_of(q), id, on_placement_run, q)
                    : job_store_get_record(n->store, scope_of(q), id, on_placement_run, q));
 }
@@ -273,7 +274,7 @@ static bool set_usual_size(struct node *n, struct run *run)
 }
 
 /* Explains where a run of the job's newest document would go. */
-static void what_if_job(struct query *q, const struct job *job)
+static void preview_job_placement(struct query *q, const struct job *job)
 {
     struct node *n = q->node;
     struct ulid id = { { 0 } };
@@ -283,30 +284,30 @@ static void what_if_job(struct query *q, const struct job *job)
     image_find(n, run);
     const bool size_is_usual = set_usual_size(n, run);
     learn_size(n, run);
-    what_if(n, run, job, size_is_usual, &q->text);
+    preview_placement(n, run, job, size_is_usual, &q->text);
     mem_free(run);
 }
 
-static void on_job(void *arg, int status, const struct job *job, bool created, bool changed)
+static void on_job_read(void *arg, int status, const struct job *job, bool created, bool changed)
 {
     struct query *q = arg;
 
     if (status == 0) {
-        what_if_job(q, job);
+        preview_job_placement(q, job);
     } else {
         q->error = answer_of_store(status, ANSWER_UNKNOWN_JOB, "job");
     }
     query_answer(q);
 }
 
-void runs_job_placement(struct node *n, struct str name, answer_text_fn *fn, void *arg)
+void runs_explain_job_placement(struct node *n, struct str name, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new(n, fn, arg);
 
-    base_asked(job_store_get_job(n->store, scope_of(q), name, 0, on_job, q));
+    base_asked(job_store_get_job(n->store, scope_of(q), name, 0, on_job_read, q));
 }
 
-bool runs_job_possible(struct node *n, const struct job *job, char *why)
+bool runs_can_place_job(struct node *n, const struct job *job, char *why)
 {
     struct str texts[CAPACITY_TEXTS_MAX];
     struct route_request request;
@@ -321,7 +322,7 @@ bool runs_job_possible(struct node *n, const struct job *job, char *why)
                      verdict.kind != ROUTE_NO_VOLUME && verdict.kind != ROUTE_NO_DEVICE) ||
                     job->wait_for_node || runs_await_nodes(n);
     if (!possible) {
-        runs_core_why_not(&verdict, &request, why);
+        runs_core_explain_no_node(&verdict, &request, why);
     }
     mem_free(run);
     return possible;

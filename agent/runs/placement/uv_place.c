@@ -48,7 +48,7 @@ struct runs_placing {
     struct scope_timer probes_late; /* active while the run waits for responses to probes */
 };
 
-static struct runs_placing *find(const struct node *n, struct ulid id)
+static struct runs_placing *find_placement(const struct node *n, struct ulid id)
 {
     LIST_EACH (pos, &n->runs->placing) {
         struct runs_placing *p = LIST_ITEM(pos, struct runs_placing, link);
@@ -59,7 +59,7 @@ static struct runs_placing *find(const struct node *n, struct ulid id)
     return NULL;
 }
 
-static struct str payload_of(const struct runs_placing *p)
+static struct str get_payload(const struct runs_placing *p)
 {
     struct str bytes = { NULL, 0 };
 
@@ -69,10 +69,10 @@ static struct str payload_of(const struct runs_placing *p)
 
 void runs_place_launch(struct node *n, const struct run *run)
 {
-    const struct runs_placing *p = find(n, run->id);
+    const struct runs_placing *p = find_placement(n, run->id);
 
     INSIST(p != NULL && p->doc != NULL);
-    executor_begin(n, run, p->doc, payload_of(p));
+    executor_begin(n, run, p->doc, get_payload(p));
 }
 
 static void placing_release(void *arg)
@@ -83,7 +83,7 @@ static void placing_release(void *arg)
     body_release(&p->payload);
 }
 
-static void reading_over(struct runs_placing *p)
+static void end_document_read(struct runs_placing *p)
 {
     p->node->runs->placings_reading -= p->is_reading ? 1 : 0;
     p->is_reading = false;
@@ -93,15 +93,15 @@ static void placing_unlink(void *arg)
 {
     struct runs_placing *p = arg;
 
-    reading_over(p);
+    end_document_read(p);
     if (p->programs.fn != NULL) {
         list_remove(&p->programs.link);
     }
     list_remove(&p->link);
 }
 
-static void give_up_for(struct runs_placing *p, enum job_event_type type, enum run_reason reason,
-                        const char *why)
+static void end_placement_with_event(struct runs_placing *p, enum job_event_type type,
+                                     enum run_reason reason, const char *why)
 {
     struct node *n = p->node;
     const struct job_result result = { .reason = reason, .exit_code = -1, .detail = why };
@@ -117,13 +117,13 @@ static void give_up_for(struct runs_placing *p, enum job_event_type type, enum r
 
 /* Ends the placement because no node takes the run now (JOB_EV_NO_ROOM) or ever (JOB_EV_REFUSED).
  */
-static void give_up(struct runs_placing *p, enum job_event_type type, const char *why)
+static void abandon_placement(struct runs_placing *p, enum job_event_type type, const char *why)
 {
-    give_up_for(p, type, RUN_REASON_SANDBOX, why);
+    end_placement_with_event(p, type, RUN_REASON_SANDBOX, why);
 }
 
 /* Returns the run to the queue, for the reason that is set in `ev`. */
-static void give_back(struct runs_placing *p, struct job_event ev)
+static void requeue_run(struct runs_placing *p, struct job_event ev)
 {
     struct node *n = p->node;
 
@@ -155,21 +155,21 @@ static bool may_wait(const struct runs_placing *p)
     return others < JOB_PLACING_MAX / 2;
 }
 
-static void place(struct runs_placing *p);
+static void place_run(struct runs_placing *p);
 
-static void on_programs(struct supply_wait *w)
+static void on_image_inspected(struct supply_wait *w)
 {
     struct runs_placing *p = CONTAINER_OF(w, struct runs_placing, programs);
     struct node *n = p->node;
 
     w->fn = NULL;
-    place(p);
+    place_run(p);
     runs_capacity_freed(n); /* wakes the other runs of this image, which wait in the queue */
 }
 
 /* Should the run wait for its image's inspection? Once one run's wait has timed out, no other run
  * waits for that image. */
-static bool programs_pending(struct runs_placing *p)
+static bool awaits_image_inspection(struct runs_placing *p)
 {
     struct node *n = p->node;
     const struct digest *image = &p->run.image_digest;
@@ -198,17 +198,17 @@ struct probe {
     char peer[RUN_NODE_CAP];
 };
 
-static void place_now(void *arg);
+static void try_placement(void *arg);
 
-static void probes_over(void *arg)
+static void end_probing(void *arg)
 {
     struct runs_placing *p = arg;
 
     scope_timer_stop(&p->probes_late);
-    scope_defer_post(scope_of(p), &p->later, place_now, p);
+    scope_defer_post(scope_of(p), &p->later, try_placement, p);
 }
 
-static void on_probed(void *arg, const struct peer_call_end *end)
+static void on_probe_response(void *arg, const struct peer_call_end *end)
 {
     struct probe *x = arg;
     struct node *n = x->node;
@@ -224,10 +224,10 @@ static void on_probed(void *arg, const struct peer_call_end *end)
                                            .workers = &a.workers } };
         (void)runs_step(n, &ev);
     }
-    struct runs_placing *p = find(n, x->run);
+    struct runs_placing *p = find_placement(n, x->run);
     if (p != NULL && p->number == x->number && p->probe_rounds == x->round &&
         scope_timer_active(&p->probes_late) && --p->probes_out == 0) {
-        probes_over(p);
+        end_probing(p);
     }
     (void)scope_end(scope_of(x));
 }
@@ -240,7 +240,8 @@ static void send_probe(const struct runs_placing *p, const char *peer, unsigned 
 
     *x = (struct probe){ .node = p->node, .run = p->run.id, .number = p->number, .round = round };
     (void)str_copy(x->peer, sizeof x->peer, str_of(peer));
-    peer_post(p->node, scope_of(x), peer, "/v1/peer/probe", body, PROBE_ANSWER_MS, on_probed, x);
+    peer_post(p->node, scope_of(x), peer, "/v1/peer/probe", body, PROBE_ANSWER_MS,
+              on_probe_response, x);
 }
 
 /* The probe's body describes the worker, in the form of an offer. The response tells whether the
@@ -261,7 +262,7 @@ static void start_worker_ahead(const struct runs_placing *p, const char *node)
 
 /* Sends probes if any are needed, and then returns true. Placement continues when the peers have
  * responded or PROBE_WAIT_MS has passed. */
-static bool probes_pending(struct runs_placing *p, const struct runs_event *ev)
+static bool send_needed_probes(struct runs_placing *p, const struct runs_event *ev)
 {
     struct runs *r = p->node->runs;
     const char *peers[RUNS_PROBES_MAX];
@@ -275,7 +276,7 @@ static bool probes_pending(struct runs_placing *p, const struct runs_event *ev)
     }
     p->probe_rounds++;
     p->probes_out = (unsigned)len;
-    scope_timer_start(scope_of(p), &p->probes_late, PROBE_WAIT_MS, 0, probes_over, p);
+    scope_timer_start(scope_of(p), &p->probes_late, PROBE_WAIT_MS, 0, end_probing, p);
     for (size_t i = 0; i < len; i++) {
         AUTO_BUF struct buf body = BUF_INIT(16);
         (void)buf_adds(&body, "{}");
@@ -286,7 +287,7 @@ static bool probes_pending(struct runs_placing *p, const struct runs_event *ev)
 
 /* ---- deciding ---- */
 
-static void decide(struct runs_placing *p)
+static void decide_placement(struct runs_placing *p)
 {
     struct node *n = p->node;
     const struct digest *image = &p->run.image_digest;
@@ -306,44 +307,45 @@ static void decide(struct runs_placing *p)
     ev.image.warm = supply_is_warm(n, image);
     ev.image.here = ev.image.warm || supply_has(n, image);
     ev.image.cold = supply_cold(n, ev.image.here ? ROUTE_COLD_HERE : ROUTE_COLD_AWAY);
-    if (probes_pending(p, &ev)) {
+    if (send_needed_probes(p, &ev)) {
         return;
     }
     struct runs_outcome said = runs_step(n, &ev);
     if (said.ask_absent) {
-        ev.absent = runs_absent_fit(n, &ev.request) != NULL ? RUNS_ABSENT_FITS : RUNS_ABSENT_NONE;
+        ev.absent = runs_find_fitting_absent_node(n, &ev.request) != NULL ? RUNS_ABSENT_FITS
+                                                                          : RUNS_ABSENT_NONE;
         said = runs_step(n, &ev);
     }
     if (said.start_ahead[0] != '\0') {
         start_worker_ahead(p, said.start_ahead);
     }
     if (said.offer[0] != '\0') {
-        runs_remote_offer(n, p, &p->run, p->doc->job, payload_of(p), said.offer);
+        runs_remote_offer(n, p, &p->run, p->doc->job, get_payload(p), said.offer);
     } else {
         (void)scope_end(scope_of(p)); /* the run was launched, is queued again, or has ended */
     }
 }
 
-static void place(struct runs_placing *p)
+static void place_run(struct runs_placing *p)
 {
     bool has_waited = p->tries != 0 || p->programs_until_ms != 0 || p->probe_rounds != 0;
     struct run now;
 
     if (has_waited && job_core_run(queue_of(p->node), p->run.id, &now) && now.cancel_asked) {
-        give_up(p, JOB_EV_NO_ROOM, ""); /* the queue then ends the run as cancelled */
+        abandon_placement(p, JOB_EV_NO_ROOM, ""); /* the queue then ends the run as cancelled */
     } else if (runs_lease_has_lapsed(p->node, p->run.id, p->run.attempt)) {
-        give_back(p, (struct job_event){ .lapsed = true });
-    } else if (!programs_pending(p)) {
-        decide(p);
+        requeue_run(p, (struct job_event){ .lapsed = true });
+    } else if (!awaits_image_inspection(p)) {
+        decide_placement(p);
     } else if (may_wait(p)) {
-        p->programs.fn = on_programs;
+        p->programs.fn = on_image_inspected;
         supply_programs_wait(p->node, &p->programs);
     } else {
-        give_up(p, JOB_EV_NO_ROOM, "");
+        abandon_placement(p, JOB_EV_NO_ROOM, "");
     }
 }
 
-static void place_now(void *arg)
+static void try_placement(void *arg)
 {
     struct runs_placing *p = arg;
     struct node *n = p->node;
@@ -351,64 +353,64 @@ static void place_now(void *arg)
 
     if (!fitness_may_work(n)) {
         fitness_update(n); /* suspends the queue, which would else release the run again */
-        give_back(p, (struct job_event){ .lapsed = true });
+        requeue_run(p, (struct job_event){ .lapsed = true });
     } else if (run_is_put_off(&p->run) && p->run.retry_at_us > sys_wall_us()) {
-        give_back(p, (struct job_event){ .lapsed = true }); /* it was due by a wrong clock */
+        requeue_run(p, (struct job_event){ .lapsed = true }); /* it was due by a wrong clock */
     } else if (runs_find_awaited_replica(n, p->run.id) != 0) {
-        give_back(p, (struct job_event){ .paused = true });
+        requeue_run(p, (struct job_event){ .paused = true });
     } else if (p->run.replica_nodes_len != 0 && job_store_is_stuck(n->store)) {
-        give_up(p, JOB_EV_NO_ROOM, "");
+        abandon_placement(p, JOB_EV_NO_ROOM, "");
     } else if (run_read_refusal(&p->run, NULL) != RUN_REASON_NONE) {
-        give_up_for(p, JOB_EV_REFUSED, run_read_refusal(&p->run, why), why);
+        end_placement_with_event(p, JOB_EV_REFUSED, run_read_refusal(&p->run, why), why);
     } else if (runs_quota_exceeded(n, &p->run, why)) {
-        give_up_for(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
-    } else if (runs_batch_paused(n, &p->run)) {
-        give_back(p, (struct job_event){ .paused = true });
+        end_placement_with_event(p, JOB_EV_REFUSED, RUN_REASON_QUOTA, why);
+    } else if (runs_is_batch_paused(n, &p->run)) {
+        requeue_run(p, (struct job_event){ .paused = true });
     } else {
-        place(p);
+        place_run(p);
     }
 }
 
 void runs_place_again(struct runs_placing *p)
 {
     p->tries++;
-    scope_defer_post(scope_of(p), &p->later, place_now, p);
+    scope_defer_post(scope_of(p), &p->later, try_placement, p);
 }
 
-void runs_placed(struct runs_placing *p)
+void runs_end_placement(struct runs_placing *p)
 {
     (void)scope_end(scope_of(p));
 }
 
 /* ---- the document, and a small payload ---- */
 
-static void on_document(void *arg, int status, const struct run *run, const struct job *spec,
-                        struct str payload)
+static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec,
+                             struct str payload)
 {
     struct runs_placing *p = arg;
     char id[ULID_TEXT_CAP];
 
-    reading_over(p);
+    end_document_read(p);
     if (status == 0 && (spec != NULL || p->doc != NULL)) {
         struct job *copy = p->doc == NULL ? job_dup(spec) : NULL;
         p->doc = copy != NULL ? doc_new(copy) : p->doc;
         if (p->doc == NULL || (payload.n != 0 && body_of_bytes(payload, &p->payload) != 0)) {
             base_out_of_memory("a job document");
         }
-        place_now(p);
+        try_placement(p);
     } else if (status == 0 || status == -ENOENT) {
-        give_up(p, JOB_EV_REFUSED, "the job's document is not in the store any more");
+        abandon_placement(p, JOB_EV_REFUSED, "the job's document is not in the store any more");
     } else {
         /* A newer release may have written the document. */
         if (base_may_warn(p->node)) {
             log_warn("run %s waits, its document cannot be read: %s", base_id_text(p->run.id, id),
                      err_name(status));
         }
-        give_up(p, JOB_EV_NO_ROOM, "");
+        abandon_placement(p, JOB_EV_NO_ROOM, "");
     }
 }
 
-static bool payload_is_at_hand(struct runs_placing *p)
+static bool is_payload_loaded(struct runs_placing *p)
 {
     const struct job_body_key key = { p->run.id, JOB_BODY_PAYLOAD, 0 };
 
@@ -429,23 +431,23 @@ void runs_place(struct node *n, const struct run *run)
     p->number = ++n->runs->placings;
     scope_hook_add(scope_of(p), &p->unlink, placing_unlink, p);
     list_push_back(&n->runs->placing, &p->link);
-    p->doc = runs_doc(n, run->id);
+    p->doc = runs_get_cached_document(n, run->id);
     /* Skip the store if the document and the payload are in memory, but only while no other run
      * waits for the store. The store responds in order, so this keeps the queue's order. */
-    if (p->doc != NULL && n->runs->placings_reading == 0 && payload_is_at_hand(p)) {
-        scope_defer_post(scope_of(p), &p->later, place_now, p);
+    if (p->doc != NULL && n->runs->placings_reading == 0 && is_payload_loaded(p)) {
+        scope_defer_post(scope_of(p), &p->later, try_placement, p);
         return;
     }
     p->is_reading = true;
     n->runs->placings_reading++;
-    base_asked(job_store_get_whole(n->store, scope_of(p), run->id, on_document, p));
+    base_asked(job_store_get_whole(n->store, scope_of(p), run->id, on_document_read, p));
 }
 
-void runs_place_demand(const struct node *n, struct job_demand *d)
+void runs_add_placement_demand(const struct node *n, struct job_demand *d)
 {
     LIST_EACH (pos, &n->runs->placing) {
         const struct run *run = &LIST_ITEM(pos, struct runs_placing, link)->run;
-        if (!runs_paused(n, run->job) && !runs_batch_paused(n, run)) {
+        if (!runs_is_job_paused(n, run->job) && !runs_is_batch_paused(n, run)) {
             job_demand_add(d, run, 1);
         }
     }
@@ -458,9 +460,9 @@ void runs_place_init(struct node *n)
     list_init(&n->runs->placing);
 }
 
-void runs_place_let_go(struct node *n, struct ulid id)
+void runs_cancel_placement(struct node *n, struct ulid id)
 {
-    struct runs_placing *p = find(n, id);
+    struct runs_placing *p = find_placement(n, id);
 
     if (p != NULL) {
         (void)scope_end(scope_of(p));

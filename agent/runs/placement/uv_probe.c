@@ -20,7 +20,7 @@ static void start_asked_worker(struct node *n, struct str body)
     peer_offer_release(&o);
 }
 
-void runs_asked_for_load(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_load(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct capacity_load load;
 

@@ -7,7 +7,7 @@
 
 enum { READY_MAX = 256, AGE_MAX_MS = 600 * 1000 };
 
-static uint64_t age_of(const struct table_row_view *row)
+static uint64_t get_row_age(const struct table_row_view *row)
 {
     int64_t age = sys_wall_us() / 1000 - row->written_ms;
 
@@ -24,7 +24,7 @@ enum runs_peer_state runs_find_peer_state(const struct member *m)
 
 /* Prepares a RUNS_EV_PEER event for a row's owner. Returns false if that is not a live, visible
  * member. */
-static bool peer_of(const struct node *n, struct str owner, struct runs_event *ev)
+static bool prepare_peer_event(const struct node *n, struct str owner, struct runs_event *ev)
 {
     const struct member *p = member_find(n, owner);
 
@@ -38,12 +38,12 @@ static bool peer_of(const struct node *n, struct str owner, struct runs_event *e
     return true;
 }
 
-static void load_came(struct node *n, const struct table_row_view *row)
+static void on_load_row(struct node *n, const struct table_row_view *row)
 {
     struct runs_event ev;
     struct row_load l;
 
-    if (peer_of(n, row->owner, &ev) && row_load_parse(row->value, &l, NULL) == 0) {
+    if (prepare_peer_event(n, row->owner, &ev) && row_load_parse(row->value, &l, NULL) == 0) {
         ev.peer.has = RUNS_PEER_HAS_LOAD;
         ev.peer.slots_free = l.slots_free;
         ev.peer.cpu = l.cpu;
@@ -54,17 +54,17 @@ static void load_came(struct node *n, const struct table_row_view *row)
         ev.peer.cold = l.cold;
         ev.peer.stock = l.stock;
         ev.peer.workers = &l.workers;
-        ev.peer.age_ms = age_of(row);
+        ev.peer.age_ms = get_row_age(row);
         (void)runs_step(n, &ev);
     }
 }
 
-static void capability_came(struct node *n, const struct table_row_view *row)
+static void on_capability_row(struct node *n, const struct table_row_view *row)
 {
     struct row_capability *c = base_new(sizeof(*c), "a member's capabilities");
     struct runs_event ev;
 
-    if (peer_of(n, row->owner, &ev) && row_capability_parse(row->value, c, NULL) == 0) {
+    if (prepare_peer_event(n, row->owner, &ev) && row_capability_parse(row->value, c, NULL) == 0) {
         ev.peer.has = RUNS_PEER_HAS_FACTS;
         ev.peer.size = c->size;
         ev.peer.facts = c->facts;
@@ -75,12 +75,12 @@ static void capability_came(struct node *n, const struct table_row_view *row)
     mem_free(c);
 }
 
-static void images_came(struct node *n, const struct table_row_view *row)
+static void on_images_row(struct node *n, const struct table_row_view *row)
 {
     uint64_t images[READY_MAX];
     struct runs_event ev;
 
-    if (row->key.n == 0 && peer_of(n, row->owner, &ev)) {
+    if (row->key.n == 0 && prepare_peer_event(n, row->owner, &ev)) {
         ev.peer.has = RUNS_PEER_HAS_IMAGES;
         ev.peer.images = images;
         ev.peer.images_len = row_ready_parse(row->value, images, ARRAY_LEN(images));
@@ -88,7 +88,8 @@ static void images_came(struct node *n, const struct table_row_view *row)
     }
 }
 
-static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_member_row(void *arg, const struct table_row_view *row,
+                          const struct table_row_view *old)
 {
     struct node *n = arg;
 
@@ -97,13 +98,13 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
     switch (row->type) {
     case TABLE_CAPABILITY:
-        capability_came(n, row);
+        on_capability_row(n, row);
         return;
     case TABLE_LOAD:
-        load_came(n, row);
+        on_load_row(n, row);
         return;
     case TABLE_IMAGE:
-        images_came(n, row);
+        on_images_row(n, row);
         return;
     default:
         return;
@@ -121,12 +122,12 @@ void runs_rows_replay(struct node *n, struct str name)
 
     for (size_t i = 0; i < ARRAY_LEN(reported); i++) {
         if (table_get(table_core(n->table), reported[i], name, STR(""), &row)) {
-            row_came(n, &row, NULL);
+            on_member_row(n, &row, NULL);
         }
     }
 }
 
-struct str runs_member_fact(const struct node *n, const char *member, const char *fact)
+struct str runs_get_member_fact(const struct node *n, const char *member, const char *fact)
 {
     struct runs_peer peer = { .facts_len = 0 };
 
@@ -161,7 +162,8 @@ void runs_rows_tick(struct node *n)
         .stock = *inventory_free_now(capacity_inventory(executor_capacity(n))),
         .draining = load.draining,
     };
-    learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1, runs_core_largest(n->runs->core));
+    learn_set_cluster(n, runs_core_peers_len(n->runs->core) + 1,
+                      runs_core_get_largest_capacity(n->runs->core));
     executor_workers_publish(n, &l.workers);
     const bool has_row = table_get(table_core(n->table), TABLE_LOAD, str_of(n->settings.node.name),
                                    STR(""), &before);
@@ -174,7 +176,7 @@ int runs_rows_start(struct node *n)
     int rc = 0;
 
     for (size_t i = 0; rc == 0 && i < ARRAY_LEN(reported); i++) {
-        rc = table_watch(n->table, &n->scope, reported[i], row_came, n);
+        rc = table_watch(n->table, &n->scope, reported[i], on_member_row, n);
     }
     return rc;
 }

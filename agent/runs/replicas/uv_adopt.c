@@ -25,7 +25,7 @@ struct adopting {
     struct peer_about v[PEER_MSG_CHECK_MAX];
     uint32_t owners[PEER_MSG_CHECK_MAX];
     bool ended[PEER_MSG_CHECK_MAX];
-    /* The member that better_replica_node() names for each run; 0: none. */
+    /* The member that find_better_adopter() names for each run; 0: none. */
     uint32_t defers_to[PEER_MSG_CHECK_MAX];
 };
 
@@ -40,7 +40,7 @@ static struct adopting *adopting_new(struct node *n, runs_adopted_fn *fn, void *
     return a;
 }
 
-static void one_adopted(void *arg, bool adopted)
+static void count_adoption(void *arg, bool adopted)
 {
     struct adopting *a = arg;
     runs_adopted_fn *fn = a->fn;
@@ -64,16 +64,16 @@ static void adopt_unknown(struct adopting *a)
     for (size_t i = 0; i < a->len; i++) {
         const uint32_t released = a->owner_asked ? a->v[i].attempt : 0;
         if (!a->v[i].known && !(a->unanswered && a->ended[i]) &&
-            runs_failover_adopt(a->node, a->v[i].id, a->owners[i], released, one_adopted, a)) {
+            runs_failover_adopt(a->node, a->v[i].id, a->owners[i], released, count_adoption, a)) {
             a->pending++;
         }
     }
-    one_adopted(a, false);
+    count_adoption(a, false);
 }
 
 /* ---- runs of an absent owner ---- */
 
-static void on_checked(void *arg, const struct peer_call_end *end)
+static void on_check_response(void *arg, const struct peer_call_end *end)
 {
     struct adopting *a = arg;
     struct peer_about said[PEER_MSG_CHECK_MAX];
@@ -95,7 +95,7 @@ static void on_checked(void *arg, const struct peer_call_end *end)
 /* Asks member m whether it has later records of the runs. It reports a run as known if its record
  * has at least the epoch in the request, so the request has epoch + 1. Only the run's owner and the
  * member in defers_to are asked with the same epoch: their record wins even if it is not later. */
-static void check_with(struct adopting *a, const struct member *m)
+static void ask_member_about_runs(struct adopting *a, const struct member *m)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_about asked[PEER_MSG_CHECK_MAX];
@@ -107,15 +107,16 @@ static void check_with(struct adopting *a, const struct member *m)
     }
     peer_about_write(&body, asked, a->len);
     a->pending++;
-    peer_post(a->node, scope_of(a), m->name, "/v1/peer/copies", &body, CHECK_MS, on_checked, a);
+    peer_post(a->node, scope_of(a), m->name, "/v1/peer/copies", &body, CHECK_MS, on_check_response,
+              a);
 }
 
-static void check_with_all(struct adopting *a)
+static void ask_members_about_runs(struct adopting *a)
 {
     LIST_EACH (pos, member_list(a->node)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive && !m->hidden) {
-            check_with(a, m);
+            ask_member_about_runs(a, m);
         }
     }
     if (--a->pending == 0) {
@@ -128,7 +129,7 @@ static void check_with_all(struct adopting *a)
  * output, and may show sent call-backs as unsent. A leaving node gets 0 and adopts the run itself,
  * because the other node would first wait until roster_counts_replicas_on() is false for the absent
  * owner. */
-static uint32_t better_replica_node(const struct node *n, const struct run *run)
+static uint32_t find_better_adopter(const struct node *n, const struct run *run)
 {
     if (!run_is_ended(run) || runs_is_leaving(n) ||
         runs_ids_have(run->replica_nodes, run->replica_nodes_len, n->id32)) {
@@ -158,9 +159,9 @@ void runs_adopt_unless_known(struct node *n, const struct run *runs, size_t len,
             failover_from_surplus_replica_in_leave,
             runs_is_leaving(n) && a->ended[i] &&
                 !runs_ids_have(runs[i].replica_nodes, runs[i].replica_nodes_len, n->id32));
-        a->defers_to[i] = better_replica_node(n, &runs[i]);
+        a->defers_to[i] = find_better_adopter(n, &runs[i]);
     }
-    check_with_all(a);
+    ask_members_about_runs(a);
 }
 
 void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t len)
@@ -170,7 +171,7 @@ void runs_adopt_disowned(struct node *n, const struct peer_about *runs, size_t l
     REQUIRE(len >= 1 && len <= PEER_MSG_CHECK_MAX);
     a->len = len;
     memcpy(a->v, runs, len * sizeof *runs);
-    check_with_all(a);
+    ask_members_about_runs(a);
 }
 
 /* ---- runs of a leaving owner ---- */
@@ -193,7 +194,7 @@ static void answer_adopted(void *arg, size_t adopted)
     query_text(q);
 }
 
-void runs_asked_to_adopt(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_about asked[PEER_MSG_CHECK_MAX];
     struct err e = { .code = 0 };

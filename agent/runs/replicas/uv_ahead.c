@@ -31,7 +31,7 @@ struct ahead {
     uint64_t since_ms;
 };
 
-static struct ahead *find(const struct node *n, struct ulid id)
+static struct ahead *find_early_payload(const struct node *n, struct ulid id)
 {
     LIST_EACH (pos, &n->runs->ahead.list) {
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
@@ -42,9 +42,9 @@ static struct ahead *find(const struct node *n, struct ulid id)
     return NULL;
 }
 
-static struct ahead *now_of(struct node *n, struct ulid id)
+static struct ahead *touch_early_payload(struct node *n, struct ulid id)
 {
-    struct ahead *a = find(n, id);
+    struct ahead *a = find_early_payload(n, id);
 
     if (a == NULL) {
         a = base_open(&n->scope, sizeof(*a), NULL);
@@ -58,7 +58,7 @@ static struct ahead *now_of(struct node *n, struct ulid id)
     return a;
 }
 
-static void take_out(struct ahead *a)
+static void unlist_early_payload(struct ahead *a)
 {
     list_remove(&a->link);
     a->node->runs->ahead.len--;
@@ -68,13 +68,14 @@ static void take_out(struct ahead *a)
 
 /* Removes a payload whose record has not come, after the store was asked for the run. If the store
  * knows the run, the file in db/copies belongs to the run's replica and stays. */
-static void looked_up(void *arg, int status, const struct run *run, bool own)
+static void on_run_looked_up(void *arg, int status, const struct run *run, bool own)
 {
     struct ahead *a = arg;
     struct node *n = a->node;
     char id[ULID_TEXT_CAP];
 
-    if (find(n, a->id) == NULL) { /* otherwise the payload has arrived again meanwhile */
+    if (find_early_payload(n, a->id) ==
+        NULL) { /* otherwise the payload has arrived again meanwhile */
         files_remove(n->dirs.ahead, base_id_text(a->id, id));
         if (status == -ENOENT) {
             files_remove(n->dirs.copies, id);
@@ -94,8 +95,8 @@ void runs_ahead_tick(struct node *n)
     LIST_EACH_SAFE (pos, &n->runs->ahead.list) {
         struct ahead *a = LIST_ITEM(pos, struct ahead, link);
         if (is_due(n, a)) {
-            take_out(a);
-            base_asked(job_store_get_known(n->store, scope_of(a), a->id, looked_up, a));
+            unlist_early_payload(a);
+            base_asked(job_store_get_known(n->store, scope_of(a), a->id, on_run_looked_up, a));
         }
     }
 }
@@ -106,14 +107,14 @@ int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name)
 {
     char name[ULID_TEXT_CAP];
 
-    (void)now_of(n, id);
+    (void)touch_early_payload(n, id);
     return renameat(n->dirs.spool, spool_name, n->dirs.ahead, base_id_text(id, name)) == 0 ? 0
                                                                                            : -errno;
 }
 
-void runs_ahead_storing(struct node *n, struct ulid id)
+void runs_ahead_begin_store(struct node *n, struct ulid id)
 {
-    now_of(n, id)->storing++;
+    touch_early_payload(n, id)->storing++;
 }
 
 bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t bytes)
@@ -134,34 +135,34 @@ bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t byte
     return true;
 }
 
-void runs_ahead_stored(struct node *n, struct ulid id, bool good)
+void runs_ahead_end_store(struct node *n, struct ulid id, bool good)
 {
-    struct ahead *a = find(n, id);
+    struct ahead *a = find_early_payload(n, id);
     char name[ULID_TEXT_CAP];
 
     if (a == NULL || --a->storing != 0 || !good) {
         return; /* keep the payload: the record may be sent again */
     }
     files_remove(n->dirs.ahead, base_id_text(id, name));
-    take_out(a);
+    unlist_early_payload(a);
     (void)scope_end(scope_of(a));
 }
 
 /* ---- start and end ---- */
 
-static void left_over(void *arg, const char *name)
+static void track_leftover_file(void *arg, const char *name)
 {
     struct ulid id;
 
     if (ulid_parse(str_of(name), &id) == 0) {
-        now_of(arg, id)->since_ms = 0; /* due at the first tick */
+        touch_early_payload(arg, id)->since_ms = 0; /* due at the first tick */
     }
 }
 
 void runs_ahead_init(struct node *n)
 {
     list_init(&n->runs->ahead.list);
-    files_names(n->dirs.ahead, left_over, n);
+    files_names(n->dirs.ahead, track_leftover_file, n);
 }
 
 int runs_peer_replica_put(struct node *n, struct ulid id, uint32_t attempt, struct str file,

@@ -43,7 +43,7 @@ static bool check_confirmed(const struct node *n, struct ulid id)
     return !awaited;
 }
 
-static void confirm(void *arg)
+static void poll_confirmations(void *arg)
 {
     struct confirming *x = arg;
 
@@ -51,7 +51,7 @@ static void confirm(void *arg)
         x->len--;
     }
     if (x->len != 0 && loop_now_ms(x->node->loop) < x->until_ms) {
-        scope_timer_start(scope_of(x), &x->timer, x->wait_ms, 0, confirm, x);
+        scope_timer_start(scope_of(x), &x->timer, x->wait_ms, 0, poll_confirmations, x);
         x->wait_ms = x->wait_ms < TICK_MAX_MS ? 2 * x->wait_ms : x->wait_ms;
         return;
     }
@@ -71,7 +71,7 @@ void runs_await_replicas(struct node *n, struct scope *scope, const struct ulid 
                               .until_ms = loop_now_ms(n->loop) + CONFIRM_MS,
                               .len = len };
     memcpy(x->ids, ids, len * sizeof ids[0]);
-    confirm(x);
+    poll_confirmations(x);
 }
 
 /* ---- the owner is absent ---- */
@@ -128,7 +128,7 @@ static void await_failovers(void *arg)
     x->fn(x->arg, 0, count);
 }
 
-static void on_noted(void *arg, int status)
+static void on_cancels_stored(void *arg, int status)
 {
     struct orphans *x = arg;
     struct node *n = x->node;
@@ -180,5 +180,5 @@ void runs_cancel_orphans(struct node *n, struct scope *scope, const struct run *
         x->v[i].record.p = at;
         at += x->v[i].record.n;
     }
-    base_asked(job_store_replicate(n->store, scope_of(x), x->v, len, on_noted, x));
+    base_asked(job_store_replicate(n->store, scope_of(x), x->v, len, on_cancels_stored, x));
 }

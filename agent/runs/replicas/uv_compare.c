@@ -10,7 +10,7 @@
 static bool compare_outbox(struct node *n, const struct run *run)
 {
     if (run_is_ended(run)) {
-        runs_replication_marked(n, run);
+        runs_replication_send_outbox(n, run);
         runs_replication_compare(runs_replication_find(n, run->id));
     }
     return true;

@@ -42,8 +42,8 @@ static void end_check(void *arg, enum answer_code code, const struct run *other)
                  base_id_text(x.id, ids[0]), base_id_text(other->id, ids[1]));
         runs_replication_delete(c, &run);
         runs_step_job(x.node, &fenced);
-        runs_place_let_go(x.node, x.id);
-        runs_batch_let_go(x.node, x.id);
+        runs_cancel_placement(x.node, x.id);
+        runs_batch_forget(x.node, x.id);
         BASE_NOTIFY(x.node, run_let_go, x.node, x.id);
     }
 }

@@ -101,7 +101,7 @@ struct runs_failovers {
     struct runs_executor_searches *searches;
 };
 
-static void scan_next(struct node *n);
+static void continue_scan(struct node *n);
 static void read_replica(struct successor *x);
 
 static void failover_release(void *p)
@@ -109,7 +109,7 @@ static void failover_release(void *p)
     doc_unref(((struct successor *)p)->doc);
 }
 
-static void failover_over(struct successor *x)
+static void finish_failover(struct successor *x)
 {
     struct node *n = x->node;
 
@@ -120,13 +120,13 @@ static void failover_over(struct successor *x)
     }
     (void)scope_end(scope_of(x));
     if (n->runs->failovers->len == 0) {
-        scan_next(n);
+        continue_scan(n);
     }
 }
 
 /* ---- taking over a run ---- */
 
-static void on_adopted(void *arg, int status)
+static void on_run_adopted(void *arg, int status)
 {
     struct successor *x = arg;
     struct node *n = x->node;
@@ -140,16 +140,16 @@ static void on_adopted(void *arg, int status)
             log_error("run %s could not be taken over: %s", base_id_text(x->run.id, id),
                       err_name(status));
         }
-        failover_over(x);
+        finish_failover(x);
         return;
     }
     x->adopted = true;
     if (run_is_ended(&x->run)) {
         CODE_PROBE(failover_of_ended_run);
         log_debug("ended run %s is adopted (epoch %u)", base_id_text(x->run.id, id), x->run.epoch);
-        runs_replication_adopted(n, &x->run, &x->before);
+        runs_replication_on_adopted(n, &x->run, &x->before);
         BASE_NOTIFY(n, adopted, n, &x->run);
-        failover_over(x);
+        finish_failover(x);
         return;
     }
     telemetry_count(n->metrics, TELEMETRY_RUNS_TAKEN_OVER_TOTAL, TELEMETRY_NO_LABELS, 1);
@@ -160,7 +160,7 @@ static void on_adopted(void *arg, int status)
         docs_put(&n->runs->docs, str_of(id), x->doc);
     }
     runs_replication_own(n, &x->run);
-    runs_replication_adopted(n, &x->run, &x->before);
+    runs_replication_on_adopted(n, &x->run, &x->before);
     const struct member *there = member_find(n, str_of(x->run.node));
     if (run_is_batch(&x->run)) {
         /* a batch just continues; it needs no slot, so the queue treats it as running elsewhere */
@@ -183,10 +183,10 @@ static void on_adopted(void *arg, int status)
     runs_step_job(n, &ev);
     runs_batch_recover(n, &x->run);
     BASE_NOTIFY(n, adopted, n, &x->run);
-    failover_over(x);
+    finish_failover(x);
 }
 
-static void payload_work(void *p)
+static void link_payload_on_pool(void *p)
 {
     struct payload_job *x = p;
     /* the payload is already in spool/ if this node owned the run before */
@@ -196,27 +196,27 @@ static void payload_work(void *p)
     x->rc = x->rc == 0 ? sys_fsync_dir(x->dirs.spool) : x->rc;
 }
 
-static void adopt(struct successor *x)
+static void adopt_run(struct successor *x)
 {
-    base_asked(job_store_adopt(x->node->store, scope_of(x), &x->run, on_adopted, x));
+    base_asked(job_store_adopt(x->node->store, scope_of(x), &x->run, on_run_adopted, x));
 }
 
-static void payload_done(void *arg)
+static void on_payload_linked(void *arg)
 {
     struct successor *x = arg;
 
     if (x->payload->rc != 0 && !(x->payload->rc == -ENOENT && run_is_ended(&x->run))) {
         log_error("cannot take over run %s, because its payload is unavailable: %s", x->payload->id,
                   err_name(x->payload->rc));
-        failover_over(x);
+        finish_failover(x);
         return;
     }
-    adopt(x);
+    adopt_run(x);
 }
 
 /* Makes this node the owner in an ended run's record. The record may list only replica nodes that
  * have confirmed their replica, so none is added here: uv_repair.c does that later. */
-static void take_ended(const struct node *n, struct run *run)
+static void take_over_ended_run(const struct node *n, struct run *run)
 {
     const struct run before = *run;
 
@@ -232,7 +232,7 @@ static void take_ended(const struct node *n, struct run *run)
     }
 }
 
-static void take_unfinished(const struct node *n, struct run *run)
+static void take_over_unfinished_run(const struct node *n, struct run *run)
 {
     struct run chosen = *run;
 
@@ -263,15 +263,15 @@ static void restore_placement(struct run *run, const char *executor)
     job_run_advance(run, RUN_RUNNING, sys_wall_us()); /* stops at `preparing` */
 }
 
-static void on_replica(void *arg, int status, const struct run *run, const struct job *spec,
-                       struct str payload)
+static void on_replica_read(void *arg, int status, const struct run *run, const struct job *spec,
+                            struct str payload)
 {
     struct successor *x = arg;
     struct node *n = x->node;
 
     if (status != 0 || (x->owner != 0 ? run_owner(run) != x->owner : run_is_ended(run)) ||
         (x->has_searched && run->epoch != x->before.epoch)) {
-        failover_over(x);
+        finish_failover(x);
         return;
     }
     const bool may_be_placed =
@@ -287,29 +287,29 @@ static void on_replica(void *arg, int status, const struct run *run, const struc
     }
     x->run = x->before;
     if (run_is_ended(run)) {
-        take_ended(n, &x->run);
+        take_over_ended_run(n, &x->run);
     } else {
         struct job *copy = spec != NULL ? job_dup(spec) : NULL;
         x->doc = copy != NULL ? doc_new(copy) : NULL;
-        take_unfinished(n, &x->run);
+        take_over_unfinished_run(n, &x->run);
     }
     /* no payload, or a small one in the database: no file has to be linked */
     if (run->payload_bytes == payload.n) {
-        adopt(x);
+        adopt_run(x);
         return;
     }
     x->payload = base_alloc(scope_of(x), sizeof(*x->payload), NULL);
     x->payload->dirs = n->dirs;
     ulid_format(run->id, x->payload->id);
-    SCOPE_WORK(&x->payload, payload_work, payload_done, x);
+    SCOPE_WORK(&x->payload, link_payload_on_pool, on_payload_linked, x);
 }
 
 static void read_replica(struct successor *x)
 {
-    base_asked(job_store_get_replica(x->node->store, scope_of(x), x->run.id, on_replica, x));
+    base_asked(job_store_get_replica(x->node->store, scope_of(x), x->run.id, on_replica_read, x));
 }
 
-bool runs_failover_takes(const struct node *n, struct ulid id)
+bool runs_failover_is_adopting(const struct node *n, struct ulid id)
 {
     LIST_EACH (pos, &n->runs->failovers->list) {
         if (ulid_eq(LIST_ITEM(pos, struct successor, link)->run.id, id)) {
@@ -322,7 +322,7 @@ bool runs_failover_takes(const struct node *n, struct ulid id)
 bool runs_failover_adopt(struct node *n, struct ulid id, uint32_t owner, uint32_t released,
                          runs_failover_fn *fn, void *arg)
 {
-    if (runs_failover_takes(n, id)) {
+    if (runs_failover_is_adopting(n, id)) {
         return false;
     }
     struct successor *x = base_open(&n->scope, sizeof(*x), failover_release);
@@ -345,15 +345,15 @@ void runs_failover_take_id(struct node *n, struct ulid id)
 
 /* ---- finding the runs to take over ---- */
 
-static struct str id_key(const uint32_t *id)
+static struct str make_id_key(const uint32_t *id)
 {
     return (struct str){ (const char *)id, sizeof *id };
 }
 
-static struct runs_owner *owner_of(struct node *n, uint32_t id)
+static struct runs_owner *find_or_add_owner(struct node *n, uint32_t id)
 {
     struct runs_failovers *h = n->runs->failovers;
-    struct runs_owner *o = map_get(&h->owners_by_id, id_key(&id));
+    struct runs_owner *o = map_get(&h->owners_by_id, make_id_key(&id));
 
     if (o != NULL) {
         return o;
@@ -362,33 +362,33 @@ static struct runs_owner *owner_of(struct node *n, uint32_t id)
         o = base_new(sizeof *o, "an owner of runs");
     } else {
         o = LIST_ITEM(h->owners.next, struct runs_owner, link);
-        (void)map_remove(&h->owners_by_id, id_key(&o->id));
+        (void)map_remove(&h->owners_by_id, make_id_key(&o->id));
         list_remove(&o->link);
     }
     *o = (struct runs_owner){ .id = id };
     list_push_back(&h->owners, &o->link);
-    if (map_add(&h->owners_by_id, id_key(&o->id), o) != 0) {
+    if (map_add(&h->owners_by_id, make_id_key(&o->id), o) != 0) {
         base_out_of_memory("an owner of runs");
     }
     return o;
 }
 
-void runs_owner_asked(struct node *n, uint32_t id, uint64_t at_ms)
+void runs_note_owner_asked(struct node *n, uint32_t id, uint64_t at_ms)
 {
-    owner_of(n, id)->asked_ms = at_ms;
+    find_or_add_owner(n, id)->asked_ms = at_ms;
 }
 
-void runs_owner_reported(struct node *n, uint32_t id)
+void runs_note_owner_reported(struct node *n, uint32_t id)
 {
-    owner_of(n, id)->reported_ms = loop_now_ms(n->loop);
+    find_or_add_owner(n, id)->reported_ms = loop_now_ms(n->loop);
 }
 
-void runs_owner_heard(struct node *n, uint32_t id)
+void runs_note_owner_contact(struct node *n, uint32_t id)
 {
-    owner_of(n, id)->heard_ms = loop_now_ms(n->loop);
+    find_or_add_owner(n, id)->heard_ms = loop_now_ms(n->loop);
 }
 
-static const struct member *member_of(const struct node *n, uint32_t id)
+static const struct member *find_member_by_id(const struct node *n, uint32_t id)
 {
     const char *name = member_name(n, id);
 
@@ -402,7 +402,7 @@ static uint64_t get_lost_ms(const struct member *m)
 }
 
 /* Returns the time at which the failover of such a member may begin. */
-static uint64_t failover_ms(const struct member *m)
+static uint64_t get_failover_time_ms(const struct member *m)
 {
     if (m->alive) {
         return m->unfit_ms + FITNESS_FAILOVER_MS;
@@ -410,32 +410,32 @@ static uint64_t failover_ms(const struct member *m)
     return m->gone_ms + (m->state == GOSSIP_LEFT ? LEFT_MS : 0);
 }
 
-static bool keeps_runs(const struct node *n, const struct member *m)
+static bool does_member_keep_runs(const struct node *n, const struct member *m)
 {
     return m != NULL && member_is_alive(m) &&
-           (m->unfit_ms == 0 || loop_now_ms(n->loop) < failover_ms(m));
+           (m->unfit_ms == 0 || loop_now_ms(n->loop) < get_failover_time_ms(m));
 }
 
 /* An owner with a wrong clock or a full disk still records the ends of its running attempts. */
 static bool stays_with_owner(const struct node *n, const struct run *run)
 {
-    const struct member *m = member_of(n, run_owner(run));
+    const struct member *m = find_member_by_id(n, run_owner(run));
 
-    return keeps_runs(n, m) ||
+    return does_member_keep_runs(n, m) ||
            (m != NULL && m->alive && !m->hidden && run->state != RUN_QUEUED && !run_is_batch(run));
 }
 
 bool runs_failover_is_alive(const struct node *n, uint32_t owner)
 {
-    return keeps_runs(n, member_of(n, owner));
+    return does_member_keep_runs(n, find_member_by_id(n, owner));
 }
 
 /* Has an owner that gossip calls dead sent records lately? A restarted node accepts runs before
  * gossip has told every member that it is back. */
-static bool seems_back(const struct node *n, uint32_t owner)
+static bool has_owner_returned(const struct node *n, uint32_t owner)
 {
-    const struct runs_owner *o = map_get(&n->runs->failovers->owners_by_id, id_key(&owner));
-    const struct member *m = member_of(n, owner);
+    const struct runs_owner *o = map_get(&n->runs->failovers->owners_by_id, make_id_key(&owner));
+    const struct member *m = find_member_by_id(n, owner);
 
     return o != NULL && (m == NULL || !m->alive) && o->heard_ms > (m != NULL ? m->gone_ms : 0) &&
            loop_now_ms(n->loop) - o->heard_ms < HEARD_MS;
@@ -443,9 +443,9 @@ static bool seems_back(const struct node *n, uint32_t owner)
 
 bool runs_failover_may_restart(const struct node *n, uint32_t owner)
 {
-    const struct member *m = member_of(n, owner);
+    const struct member *m = find_member_by_id(n, owner);
 
-    return seems_back(n, owner) ||
+    return has_owner_returned(n, owner) ||
            (m != NULL && m->state == GOSSIP_LEFT && loop_now_ms(n->loop) < m->gone_ms + LEFT_MS);
 }
 
@@ -459,7 +459,7 @@ bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id)
     uint64_t now = loop_now_ms(n->loop);
     uint64_t keep = n->settings.store.retention_ms;
     int64_t age_ms = sys_wall_us() / 1000 - (int64_t)ulid_ms(id);
-    uint64_t reported_ms = owner_of(n, owner)->reported_ms;
+    uint64_t reported_ms = find_or_add_owner(n, owner)->reported_ms;
 
     return age_ms > (int64_t)keep &&
            (reported_ms == 0 || now - reported_ms > keep + 2 * (uint64_t)RUNS_ASK_MS);
@@ -467,7 +467,7 @@ bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id)
 
 /* Might the run have ended, and its final record have been deleted everywhere? Like
  * runs_failover_is_late(), but a delayed run cannot have ended before its start time. */
-static bool is_late(struct node *n, const struct run *run)
+static bool is_failover_late(struct node *n, const struct run *run)
 {
     int64_t keep_us = (int64_t)n->settings.store.retention_ms * 1000;
 
@@ -477,12 +477,12 @@ static bool is_late(struct node *n, const struct run *run)
 
 /* Returns the id of the node that should take this run over; 0 while its owner is alive, if the run
  * is too old, or if this node is stopping. */
-static uint32_t successor_of(struct node *n, const struct run *run)
+static uint32_t choose_successor(struct node *n, const struct run *run)
 {
     uint32_t live[MEMBER_IDS_MAX];
 
     if (stays_with_owner(n, run) || run_owner(run) == n->id32 ||
-        (n->runs->stopping && !runs_is_leaving(n)) || is_late(n, run)) {
+        (n->runs->stopping && !runs_is_leaving(n)) || is_failover_late(n, run)) {
         return 0;
     }
     size_t len = member_ids(n, live, MEMBER_IDS_MAX);
@@ -501,27 +501,27 @@ static uint32_t successor_of(struct node *n, const struct run *run)
  * run would be shown as unfinished for ever. */
 static bool is_given_up(struct node *n, const struct run *run)
 {
-    const struct member *p = member_of(n, run_owner(run));
+    const struct member *p = find_member_by_id(n, run_owner(run));
     uint64_t since = p != NULL && p->gone_ms != 0 ? p->gone_ms : n->started_ms;
     uint64_t keep = n->settings.store.retention_ms;
 
-    return !member_is_alive(p) && run_owner(run) != n->id32 && is_late(n, run) &&
+    return !member_is_alive(p) && run_owner(run) != n->id32 && is_failover_late(n, run) &&
            loop_now_ms(n->loop) - since > (keep < GIVE_UP_MS ? keep : GIVE_UP_MS);
 }
 
-static void on_checked(void *arg, size_t adopted)
+static void on_owner_checked(void *arg, size_t adopted)
 {
     struct node *n = arg;
 
     n->runs->failovers->checking = false;
-    scan_next(n);
+    continue_scan(n);
 }
 
 /* Has the owner died recently, after it had sent records or responses to this process? Then the
  * replicas here are up to date. */
 static bool has_just_died(struct node *n, uint32_t owner)
 {
-    const struct runs_owner *o = owner_of(n, owner);
+    const struct runs_owner *o = find_or_add_owner(n, owner);
 
     return roster_counts_replicas_on(n, owner) && (o->reported_ms != 0 || o->heard_ms != 0);
 }
@@ -529,7 +529,7 @@ static bool has_just_died(struct node *n, uint32_t owner)
 /* Handles one chunk of the replicas that a scan has read. The runs of an owner that has just died
  * fail over at once. Any other absent owner's runs may have ended or moved without this node's
  * knowledge, so the members are asked first. */
-static void on_some(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_replica_chunk(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct node *n = arg;
     struct runs_failovers *h = n->runs->failovers;
@@ -545,9 +545,9 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
     for (size_t i = 0; i < len; i++) {
         h->after = runs[i].id;
         h->after_owner = run_owner(&runs[i]);
-        failovers[i] = successor_of(n, &runs[i]);
+        failovers[i] = choose_successor(n, &runs[i]);
         h->orphans += failovers[i] != 0 ? 1 : 0;
-        if (seems_back(n, run_owner(&runs[i]))) {
+        if (has_owner_returned(n, run_owner(&runs[i]))) {
             CODE_PROBE(failover_owner_seems_back);
             failovers[i] = 0; /* a later scan decides */
         } else if (failovers[i] == n->id32 && has_just_died(n, run_owner(&runs[i]))) {
@@ -572,9 +572,9 @@ static void on_some(void *arg, int status, const struct run *runs, size_t len, b
     }
     if (doubtful_len != 0) {
         h->checking = true;
-        runs_adopt_unless_known(n, doubtful, doubtful_len, on_checked, n);
+        runs_adopt_unless_known(n, doubtful, doubtful_len, on_owner_checked, n);
     } else if (h->len == 0) {
-        scan_next(n);
+        continue_scan(n);
     }
 }
 
@@ -590,12 +590,12 @@ static void scan_chunk(struct node *n)
     h->scanning = true;
     h->more = false;
     base_asked(h->owner != 0 ? job_store_replicas(n->store, &n->scope, h->owner, h->after,
-                                                  FAILOVERS_MAX, on_some, n)
+                                                  FAILOVERS_MAX, on_replica_chunk, n)
                              : job_store_all_replicas(n->store, &n->scope, h->after_owner, h->after,
-                                                      FAILOVERS_MAX, on_some, n));
+                                                      FAILOVERS_MAX, on_replica_chunk, n));
 }
 
-static void scan(struct node *n, uint32_t owner)
+static void start_replica_scan(struct node *n, uint32_t owner)
 {
     struct runs_failovers *h = n->runs->failovers;
 
@@ -607,7 +607,7 @@ static void scan(struct node *n, uint32_t owner)
     scan_chunk(n);
 }
 
-static void scan_next(struct node *n)
+static void continue_scan(struct node *n)
 {
     if (!n->runs->failovers->scanning && !n->runs->failovers->checking &&
         n->runs->failovers->more) {
@@ -622,23 +622,24 @@ static bool is_scanning(const struct node *n)
     return h->scanning || h->checking || h->more || h->len != 0;
 }
 
-void runs_failover_gone(struct node *n, uint32_t owner)
+void runs_failover_on_member_gone(struct node *n, uint32_t owner)
 {
     n->runs->failovers->clear = n->runs->failovers->scan_version = 0;
     if (fitness_is_active(n) && !is_scanning(n)) {
-        owner_of(n, owner)->scanned_ms = loop_now_ms(n->loop);
-        scan(n, owner);
+        find_or_add_owner(n, owner)->scanned_ms = loop_now_ms(n->loop);
+        start_replica_scan(n, owner);
     }
 }
 
 bool runs_failover_has_failed_over(struct node *n, const struct member *m)
 {
-    struct runs_owner *o = owner_of(n, m->id);
-    const bool is_done = !seems_back(n, m->id) && o->scanned_ms >= failover_ms(m) &&
+    struct runs_owner *o = find_or_add_owner(n, m->id);
+    const bool is_done = !has_owner_returned(n, m->id) &&
+                         o->scanned_ms >= get_failover_time_ms(m) &&
                          !(is_scanning(n) && n->runs->failovers->owner == m->id);
 
     if (is_done || roster_get_state(n, m->id) == ROSTER_REMOVED ||
-        loop_now_ms(n->loop) >= failover_ms(m) + FAILOVER_MS) {
+        loop_now_ms(n->loop) >= get_failover_time_ms(m) + FAILOVER_MS) {
         o->failed_over_ms = get_lost_ms(m); /* later scans do not undo it */
     }
     return o->failed_over_ms == get_lost_ms(m);
@@ -654,7 +655,7 @@ static void ask_owners(struct node *n, uint64_t now)
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        uint64_t asked_ms = owner_of(n, m->id)->asked_ms;
+        uint64_t asked_ms = find_or_add_owner(n, m->id)->asked_ms;
         if (m->alive && !m->hidden && now - asked_ms >= RUNS_ASK_MS && asked_ms < oldest_ms) {
             oldest_ms = asked_ms;
             next = m;
@@ -682,21 +683,21 @@ void runs_failover_tick(struct node *n)
     if ((now >= n->runs->failovers->strangers_ms && runs_failover_knows_members(n)) ||
         (runs_is_leaving(n) && !list_empty(member_list(n)))) {
         n->runs->failovers->strangers_ms = now + STRANGERS_MS;
-        scan(n, 0);
+        start_replica_scan(n, 0);
         return;
     }
     struct runs_owner *next = NULL;
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        struct runs_owner *o = owner_of(n, m->id);
-        if ((m->alive ? m->unfit_ms != 0 : !m->hidden) && now >= failover_ms(m) &&
+        struct runs_owner *o = find_or_add_owner(n, m->id);
+        if ((m->alive ? m->unfit_ms != 0 : !m->hidden) && now >= get_failover_time_ms(m) &&
             (next == NULL || o->scanned_ms < next->scanned_ms)) {
             next = o;
         }
     }
     if (next != NULL) {
         next->scanned_ms = now;
-        scan(n, next->id);
+        start_replica_scan(n, next->id);
     }
 }
 
@@ -721,7 +722,7 @@ static bool is_sending_files(const struct runs_replication *c)
     return false;
 }
 
-void runs_failover_fenced(struct node *n, const struct job_replica *v)
+void runs_failover_yield_run(struct node *n, const struct job_replica *v)
 {
     const struct run *stands = &v->run;
     struct job_event ev = { .type = JOB_EV_FENCED, .id = stands->id };
@@ -758,9 +759,9 @@ void runs_failover_fenced(struct node *n, const struct job_replica *v)
     }
     runs_remote_drop(n, stands->id);
     runs_step_job(n, &ev);
-    runs_place_let_go(n, stands->id);
+    runs_cancel_placement(n, stands->id);
     executor_let_go(n, stands->id);
-    runs_batch_let_go(n, stands->id);
+    runs_batch_forget(n, stands->id);
     BASE_NOTIFY(n, run_let_go, n, stands->id);
     if (v->said == JOB_REPLICA_DEMOTED && !is_same_end) {
         dirs_remove(n, &v->stands);
@@ -798,7 +799,7 @@ static void yielding_release(void *p)
     buf_release(&((struct yielding *)p)->record);
 }
 
-static void on_yielded(void *arg, int status)
+static void on_yield_stored(void *arg, int status)
 {
     struct yielding *y = arg;
     struct node *n = y->node;
@@ -810,7 +811,7 @@ static void on_yielded(void *arg, int status)
                             ? y->v.restored && runs_replication_lacks_end(n, &y->v.run)
                             : y->v.said == JOB_REPLICA_DEMOTED || y->v.said == JOB_REPLICA_KEPT;
     if (status == 0 && !y->v.gone && stands) {
-        runs_failover_fenced(n, &y->v);
+        runs_failover_yield_run(n, &y->v);
     }
     struct runs_replication *c = runs_replication_find(n, y->v.run.id);
     if (c != NULL) {
@@ -820,7 +821,7 @@ static void on_yielded(void *arg, int status)
     (void)scope_end(scope_of(y));
 }
 
-void runs_failover_refused(struct node *n, const struct run *stands)
+void runs_failover_on_record_refused(struct node *n, const struct run *stands)
 {
     struct yielding *y = base_open(&n->scope, sizeof(*y), yielding_release);
     struct json_w w;
@@ -834,7 +835,7 @@ void runs_failover_refused(struct node *n, const struct run *stands)
     json_w_init(&w, &y->record, false);
     run_to_record(&w, stands);
     y->v.record = buf_str(&y->record);
-    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yielded, y));
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yield_stored, y));
 }
 
 void runs_failover_forget(struct node *n, struct ulid id)
@@ -846,12 +847,12 @@ void runs_failover_forget(struct node *n, struct ulid id)
     y->v.run.id = id;
     y->v.gone = true;
     files_remove(n->dirs.copies, base_id_text(id, name));
-    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yielded, y));
+    base_asked(job_store_replicate(n->store, scope_of(y), &y->v, 1, on_yield_stored, y));
 }
 
 /* ---- after a start ---- */
 
-static void on_back(void *n)
+static void on_return_timer(void *n)
 {
     runs_failover_return(n);
 }
@@ -864,7 +865,7 @@ void runs_failover_return(struct node *n)
         fitness_has_searched(n)) {
         executor_adopt(n);
     } else {
-        scope_timer_start(&n->scope, &h->back, RETURN_TICK_MS, 0, on_back, n);
+        scope_timer_start(&n->scope, &h->back, RETURN_TICK_MS, 0, on_return_timer, n);
     }
 }
 

@@ -45,7 +45,7 @@ static void end_round(struct runs_executor_searches *s)
     scope_defer_post(&s->node->scope, &s->next_round, start_round, s);
 }
 
-static void on_answer(void *arg, const struct peer_call_end *end)
+static void on_member_response(void *arg, const struct peer_call_end *end)
 {
     const struct call *c = arg;
     struct runs_executor_searches *s = c->searches;
@@ -93,7 +93,8 @@ static void start_round(void *arg)
             c->searches = s;
             memcpy(c->member, m->name, sizeof c->member);
             s->calls++;
-            peer_post(n, scope_of(c), m->name, "/v1/peer/check", &body, ANSWER_MS, on_answer, c);
+            peer_post(n, scope_of(c), m->name, "/v1/peer/check", &body, ANSWER_MS,
+                      on_member_response, c);
         }
     }
     if (s->calls == 0) {

@@ -67,7 +67,7 @@ static bool has_unfinished_lines(const struct node *n)
 
 /* May this run be handed over now? Not while its attempt is on this node or is being placed. A
  * batch goes only after its runs, or its next owner would create the missing runs again. */
-static bool may_go(struct node *n, const struct run *run, bool batches)
+static bool may_hand_over_run(struct node *n, const struct run *run, bool batches)
 {
     const struct runs_remote *remote = runs_remote_find(n, run->id);
 
@@ -83,16 +83,16 @@ static bool may_go(struct node *n, const struct run *run, bool batches)
 
 /* Chooses the run's next owner, preferring its existing replica nodes. Returns 0 while the chosen
  * node has not confirmed its replica. */
-static uint32_t successor_of(struct node *n, const struct run *run, const uint32_t *successors,
-                             size_t len)
+static uint32_t choose_successor(struct node *n, const struct run *run, const uint32_t *successors,
+                                 size_t len)
 {
     uint32_t id = 0;
 
     for (size_t i = 0; i < run->replica_nodes_len && id == 0; i++) {
         id = runs_ids_have(successors, len, run->replica_nodes[i]) ? run->replica_nodes[i] : 0;
     }
-    if (id == 0 && runs_replicas_of(n, run->id, run_batch(run), run_get_pipeline(run), successors,
-                                    len, &id, 1) == 1) {
+    if (id == 0 && runs_get_replica_nodes(n, run->id, run_batch(run), run_get_pipeline(run),
+                                          successors, len, &id, 1) == 1) {
         runs_replication_add_node(n, run->id, id);
     }
     return id != 0 && runs_replication_is_confirmed(n, run->id, id) ? id : 0;
@@ -122,7 +122,7 @@ static void ask_successors(struct runs_leave *l, const struct peer_about *runs, 
 static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successors, size_t count)
 {
     struct node *n = l->node;
-    const bool batches = runs_repair_lacking(n) == 0 && !has_unfinished_lines(n);
+    const bool batches = runs_count_under_replicated(n) == 0 && !has_unfinished_lines(n);
     struct peer_about runs[HAND_OVERS_MAX];
     uint32_t to[HAND_OVERS_MAX];
     struct run run;
@@ -131,13 +131,13 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
     LIST_EACH (pos, &n->runs->copies.list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         if (len < HAND_OVERS_MAX && !c->ended && c->run == NULL &&
-            job_core_run(queue_of(n), c->id, &run) && may_go(n, &run, batches)) {
+            job_core_run(queue_of(n), c->id, &run) && may_hand_over_run(n, &run, batches)) {
             runs[len++] = (struct peer_about){ run.id, run.epoch, run.attempt, .known = false };
         }
     }
     for (size_t i = 0; i < len; i++) {
         to[i] = job_core_run(queue_of(n), runs[i].id, &run)
-                    ? successor_of(n, &run, successors, count)
+                    ? choose_successor(n, &run, successors, count)
                     : 0;
         struct runs_remote *remote = to[i] != 0 ? runs_remote_find(n, runs[i].id) : NULL;
         if (remote != NULL) {
@@ -151,7 +151,7 @@ static void hand_over_unfinished(struct runs_leave *l, const uint32_t *successor
 
 /* Returns a hash of the shared table's rows that users write (jobs, tags, secrets, tokens and so
  * on). A leaving node compares it with a member's hash, to know that the member has these rows. */
-static int64_t hash_of_writes(const struct node *n)
+static int64_t hash_user_rows(const struct node *n)
 {
     struct table_row_view row;
     uint64_t sum = 0;
@@ -167,7 +167,7 @@ static int64_t hash_of_writes(const struct node *n)
     return (int64_t)(sum >> 12); /* 52 bits, so that a JSON number holds it exactly */
 }
 
-static void on_lacking(void *arg, const struct peer_call_end *end)
+static void on_missing_replicas_report(void *arg, const struct peer_call_end *end)
 {
     struct runs_leave *l = arg;
     AUTO_JSON struct json_doc *doc = NULL;
@@ -180,7 +180,7 @@ static void on_lacking(void *arg, const struct peer_call_end *end)
     }
     l->adding += runs > 0 ? (uint64_t)runs : 0;
     l->unconfirmed = l->unconfirmed || runs != 0;
-    l->has_rows = l->has_rows || (writes >= 0 && writes == hash_of_writes(l->node));
+    l->has_rows = l->has_rows || (writes >= 0 && writes == hash_user_rows(l->node));
     l->elsewhere = --l->calls == 0 ? l->adding : l->elsewhere;
 }
 
@@ -197,16 +197,17 @@ static void ask_members(struct runs_leave *l)
         const struct member *m = LIST_ITEM(pos, struct member, link);
         if (m->alive && !m->hidden && roster_counts_replicas_on(n, m->id)) {
             l->calls++;
-            peer_post(n, &n->scope, m->name, "/v1/peer/lacking", &body, ASK_MS, on_lacking, l);
+            peer_post(n, &n->scope, m->name, "/v1/peer/lacking", &body, ASK_MS,
+                      on_missing_replicas_report, l);
         }
     }
 }
 
 /* Tells a leaving node how many runs lack replicas here. The count is valid only if it was made
  * after this node learned of the leave. */
-void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_missing_replicas(struct node *n, struct query *q, struct str from, struct str body)
 {
-    const uint64_t lacking = runs_repair_lacking(n);
+    const uint64_t lacking = runs_count_under_replicated(n);
     struct json_w w;
 
     if (lacking == UINT64_MAX || roster_counts_replicas_on(n, cluster_id_of(from))) {
@@ -214,15 +215,15 @@ void runs_asked_what_lacks(struct node *n, struct query *q, struct str from, str
         return;
     }
     json_w_begin(&w, &q->text);
-    json_kv_u64(&w, "runs", lacking + runs_replication_unsent(n));
-    json_kv_u64(&w, "writes", (uint64_t)hash_of_writes(n));
+    json_kv_u64(&w, "runs", lacking + runs_replication_count_unsent(n));
+    json_kv_u64(&w, "writes", (uint64_t)hash_user_rows(n));
     json_w_end(&w);
     query_text(q);
 }
 
 /* ---- the progress of a leave ---- */
 
-static size_t unfinished(const struct node *n)
+static size_t count_unfinished_runs(const struct node *n)
 {
     struct job_counts counts;
 
@@ -254,14 +255,14 @@ void runs_leave_progress(const struct node *n, struct runs_leave_progress *ret)
     if (l != NULL) {
         ret->ended = l->ended;
         ret->safe = l->safe;
-        ret->unfinished_runs = unfinished(n);
+        ret->unfinished_runs = count_unfinished_runs(n);
         ret->ended_runs = runs_repair_progress(n);
         ret->replicas = l->elsewhere;
         ret->images = images != UINT64_MAX ? images : 0;
     }
 }
 
-static void say_left(struct runs_leave *l, const char *what)
+static void log_remaining_work(struct runs_leave *l, const char *what)
 {
     struct runs_leave_progress p;
 
@@ -273,19 +274,19 @@ static void say_left(struct runs_leave *l, const char *what)
              (unsigned long long)p.replicas, (unsigned long long)p.images);
 }
 
-static void end(struct runs_leave *l, bool safe)
+static void finish_leave(struct runs_leave *l, bool safe)
 {
     l->ended = true;
     l->safe = safe;
     if (safe) {
         log_info("everything is handed over: nothing depends on this node");
     } else {
-        say_left(l, "no member can take everything over");
+        log_remaining_work(l, "no member can take everything over");
     }
     l->fn(l->arg);
 }
 
-static const char *why_waiting(const struct runs_leave *l, size_t successors)
+static const char *explain_leave_wait(const struct runs_leave *l, size_t successors)
 {
     struct node *n = l->node;
 
@@ -307,18 +308,18 @@ void runs_leave_tick(struct node *n)
     if (l == NULL || l->ended || l->calls != 0) {
         return;
     }
-    const size_t count = runs_replicas_successors(n, successors);
-    const uint64_t ended = runs_repair_lacking(n);
+    const size_t count = runs_count_successors(n, successors);
+    const uint64_t ended = runs_count_under_replicated(n);
     const uint64_t images = roster_get_missing_replicas(n, ROSTER_IMAGES);
-    const bool is_empty = l->drained && unfinished(n) == 0 && ended == 0 && images == 0 &&
-                          runs_failover_is_clear(n) && runs_claims_are_placed(n);
+    const bool is_empty = l->drained && count_unfinished_runs(n) == 0 && ended == 0 &&
+                          images == 0 && runs_failover_is_clear(n) && runs_claims_are_placed(n);
 
     if (loop_now_ms(n->loop) >= l->say_ms) {
-        say_left(l, why_waiting(l, count));
+        log_remaining_work(l, explain_leave_wait(l, count));
     }
     if (count == 0 && !awaits_member(n)) {
         if (l->drained && ended != UINT64_MAX && images != UINT64_MAX) {
-            end(l, false); /* not safe: at least the jobs and secrets exist only here */
+            finish_leave(l, false); /* not safe: at least the jobs and secrets exist only here */
         }
     } else if (!is_empty) {
         l->asked = 0;
@@ -326,7 +327,7 @@ void runs_leave_tick(struct node *n)
     } else if (l->asked != roster_version(n) || l->unconfirmed || !l->has_rows) {
         ask_members(l);
     } else {
-        end(l, true);
+        finish_leave(l, true);
     }
 }
 

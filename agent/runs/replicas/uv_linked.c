@@ -24,7 +24,7 @@ enum {
 };
 
 /* The name has the owner's id, because after a split two owners can use one attempt number. */
-static void name_kept(uint32_t owner, const struct peer_link *link, char dst[NAME_CAP])
+static void format_kept_file_name(uint32_t owner, const struct peer_link *link, char dst[NAME_CAP])
 {
     char id[ULID_TEXT_CAP];
 
@@ -45,19 +45,19 @@ struct kept {
     struct removal *removal;
 };
 
-static void remove_kept(void *p)
+static void remove_kept_file(void *p)
 {
     const struct removal *job = p;
 
     files_remove(job->spool, job->name);
 }
 
-static void expire_kept(void *arg)
+static void expire_kept_files(void *arg)
 {
     struct kept *k = arg;
 
     k->node->runs->ahead.kept_outputs--;
-    scope_work_last(k->removal, remove_kept);
+    scope_work_last(k->removal, remove_kept_file);
 }
 
 static void keep_file(struct node *n, const struct run *run, uint32_t owner, bool files)
@@ -72,8 +72,8 @@ static void keep_file(struct node *n, const struct run *run, uint32_t owner, boo
         return;
     }
     sandbox_dir_name(run->id, run->attempt, dir);
-    name_kept(owner, &link, removal.name);
-    remove_kept(&removal);
+    format_kept_file_name(owner, &link, removal.name);
+    remove_kept_file(&removal);
     if (files_output_link(executor_dir_of(&n->dirs, dir), dir, files, bytes, removal.spool,
                           removal.name) != 0) {
         return;
@@ -83,7 +83,7 @@ static void keep_file(struct node *n, const struct run *run, uint32_t owner, boo
     k->removal = base_alloc(scope_of(k), sizeof removal, NULL);
     *k->removal = removal;
     n->runs->ahead.kept_outputs++;
-    scope_timer_start(scope_of(k), &k->expiry, KEEP_MS, 0, expire_kept, k);
+    scope_timer_start(scope_of(k), &k->expiry, KEEP_MS, 0, expire_kept_files, k);
 }
 
 void runs_linked_keep(struct node *n, const struct run *run, const char *owner)
@@ -97,7 +97,7 @@ void runs_linked_take(struct node *n, const struct peer_offer *offer, const char
     char kept[NAME_CAP];
     char id[ULID_TEXT_CAP];
 
-    name_kept(cluster_id_of(str_of(owner)), &offer->link, kept);
+    format_kept_file_name(cluster_id_of(str_of(owner)), &offer->link, kept);
     if (linkat(n->dirs.spool, kept, n->dirs.spool, base_id_text(offer->run.id, id), 0) == 0) {
         log_debug("the payload of run %s is linked from %s", id, kept);
     }
@@ -159,7 +159,7 @@ static void remove_temporary(void *p)
     files_remove(job->spool, job->temporary);
 }
 
-static void on_linked(void *arg)
+static void on_output_linked(void *arg)
 {
     const struct linking *x = arg;
     const struct peer_link *link = &x->job->link;
@@ -187,10 +187,10 @@ static void on_source_record(void *arg, int status, const struct run *run, bool 
 
     x->job->may_use_replica = !ulid_eq(link->run, link->source) ||
                               (status == 0 && (uint64_t)run->ended_us == link->ended_us);
-    SCOPE_WORK(&x->job, link_output, on_linked, x);
+    SCOPE_WORK(&x->job, link_output, on_output_linked, x);
 }
 
-void runs_asked_to_link(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_link(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct peer_link link;
     struct err e = { .code = 0 };
@@ -204,6 +204,6 @@ void runs_asked_to_link(struct node *n, struct query *q, struct str from, struct
     *x->job = (struct link_job){ .spool = n->dirs.spool, .outputs = n->dirs.outputs, .link = link };
     (void)snprintf(x->job->temporary, NAME_CAP, "linking-%llx",
                    (unsigned long long)sys_random_u64());
-    name_kept(cluster_id_of(from), &link, x->job->kept);
+    format_kept_file_name(cluster_id_of(from), &link, x->job->kept);
     base_asked(job_store_get_known(n->store, scope_of(x), link.source, on_source_record, x));
 }

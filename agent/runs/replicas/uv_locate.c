@@ -26,15 +26,15 @@ struct asked {
     char name[RUN_NODE_CAP];
 };
 
-static void say(struct locating *x, const char *name, const struct run *run)
+static void report_location(struct locating *x, const char *name, const struct run *run)
 {
     (void)scope_end(scope_of(x));
     x->fn(x->arg, name, run);
 }
 
-static void ask_more(struct locating *x);
+static void ask_next_members(struct locating *x);
 
-static void on_where(void *arg, const struct peer_call_end *end)
+static void on_location_response(void *arg, const struct peer_call_end *end)
 {
     struct asked a = *(struct asked *)arg;
     struct locating *x = a.all;
@@ -58,11 +58,11 @@ static void on_where(void *arg, const struct peer_call_end *end)
         }
     }
     x->answered++;
-    ask_more(x);
+    ask_next_members(x);
 }
 
-static void ask_one(struct node *n, struct scope *scope, const char *name, struct ulid id,
-                    peer_call_fn *fn, void *arg)
+static void ask_member(struct node *n, struct scope *scope, const char *name, struct ulid id,
+                       peer_call_fn *fn, void *arg)
 {
     const struct peer_about about = { .id = id };
     AUTO_BUF struct buf body = BUF_INIT(4096);
@@ -71,19 +71,19 @@ static void ask_one(struct node *n, struct scope *scope, const char *name, struc
     peer_post(n, scope, name, "/v1/peer/where", &body, WHERE_MS, fn, arg);
 }
 
-static void ask_more(struct locating *x)
+static void ask_next_members(struct locating *x)
 {
     if (x->answered == x->len) {
-        say(x, x->found ? x->name : NULL, x->found ? &x->run : NULL);
+        report_location(x, x->found ? x->name : NULL, x->found ? &x->run : NULL);
         return;
     }
     while (x->asked < x->len && x->asked - x->answered < AT_ONCE) {
         struct asked *a = &x->members[x->asked++];
-        ask_one(x->node, scope_of(x), a->name, x->id, on_where, a);
+        ask_member(x->node, scope_of(x), a->name, x->id, on_location_response, a);
     }
 }
 
-static void ask_all(struct locating *x)
+static void ask_all_members(struct locating *x)
 {
     x->members = base_alloc(scope_of(x), (member_count(x->node) + 1) * sizeof *x->members, NULL);
     LIST_EACH (pos, member_list(x->node)) {
@@ -94,21 +94,21 @@ static void ask_all(struct locating *x)
             (void)str_copy(a->name, sizeof(a->name), str_of(p->name));
         }
     }
-    ask_more(x);
+    ask_next_members(x);
 }
 
-static void on_known(void *arg, int status, const struct run *run, bool own)
+static void on_local_record(void *arg, int status, const struct run *run, bool own)
 {
     struct locating *x = arg;
     struct node *n = x->node;
 
     if (status == 0) {
         const struct member *p = own ? NULL : member_by_id(n, run_owner(run));
-        say(x, p != NULL ? p->name : "", run);
+        report_location(x, p != NULL ? p->name : "", run);
     } else if (status == -ENOENT && x->far) {
-        ask_all(x);
+        ask_all_members(x);
     } else {
-        say(x, NULL, NULL);
+        report_location(x, NULL, NULL);
     }
 }
 
@@ -118,7 +118,7 @@ void runs_locate(struct node *n, struct scope *scope, struct ulid id, bool far, 
     struct locating *x = base_open(scope, sizeof(*x), NULL);
 
     *x = (struct locating){ .node = n, .id = id, .far = far, .fn = fn, .arg = arg };
-    base_asked(job_store_get_known(n->store, scope_of(x), id, on_known, x));
+    base_asked(job_store_get_known(n->store, scope_of(x), id, on_local_record, x));
 }
 
 /* ---- has the run of a repeated idempotency key been accepted? ---- */
@@ -131,7 +131,7 @@ struct settling {
     void *arg;
 };
 
-static void settled(struct settling *x, bool accepted)
+static void report_acceptance(struct settling *x, bool accepted)
 {
     (void)scope_end(scope_of(x));
     x->fn(x->arg, x->name, accepted ? &x->run : NULL);
@@ -142,19 +142,19 @@ static void settled(struct settling *x, bool accepted)
  * over. An owner that does not respond may have refused it too. In these cases the run is reported
  * as not accepted yet, and the caller asks again, until the owner confirms the run or it has failed
  * over. */
-static void on_owner(void *arg, const struct peer_call_end *end)
+static void on_owner_response(void *arg, const struct peer_call_end *end)
 {
     AUTO_JSON struct json_doc *doc = NULL;
     struct str have;
 
     if (end->rc != 0) {
         CODE_PROBE(claim_owner_does_not_respond);
-        settled(arg, false);
+        report_acceptance(arg, false);
         return;
     }
-    settled(arg, json_parse(end->text.p, end->text.n, NULL, &doc, NULL) != 0 ||
-                     !json_str(json_get(json_root(doc), "have"), &have) ||
-                     (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
+    report_acceptance(arg, json_parse(end->text.p, end->text.n, NULL, &doc, NULL) != 0 ||
+                               !json_str(json_get(json_root(doc), "have"), &have) ||
+                               (!str_eqs(have, "none") && !str_eqs(have, RUNS_ACCEPTING)));
 }
 
 static void report_unstored(struct settling *x, bool is_coming)
@@ -180,14 +180,15 @@ static void ask_entry_node(struct settling *x)
     const struct member *entry = member_by_id(n, ulid_node(x->run.id));
 
     if (entry != NULL) {
-        ask_one(n, scope_of(x), entry->name, x->run.id, on_entry_node, x);
+        ask_member(n, scope_of(x), entry->name, x->run.id, on_entry_node, x);
     } else {
         report_unstored(x, runs_claim_is_pending(n, x->run.id) ||
                                runs_replication_is_accepting(n, x->run.id));
     }
 }
 
-static void on_tombstone(void *arg, int status, const struct run *tombstone, const struct job *spec)
+static void on_tombstone_read(void *arg, int status, const struct run *tombstone,
+                              const struct job *spec)
 {
     struct settling *x = arg;
 
@@ -197,19 +198,19 @@ static void on_tombstone(void *arg, int status, const struct run *tombstone, con
     }
     CODE_PROBE(claim_of_deleted_run);
     x->run = *tombstone;
-    settled(x, true);
+    report_acceptance(x, true);
 }
 
 /* Decides whether the run that was found has been accepted. A run's record and replicas are written
  * before the run is accepted, and are deleted if it is refused, so only the owner knows the
  * outcome. A run that was ever placed has been accepted. */
-static void on_located(void *arg, const char *name, const struct run *run)
+static void on_run_located(void *arg, const char *name, const struct run *run)
 {
     struct settling *x = arg;
     struct node *n = x->node;
 
     if (run == NULL) {
-        base_asked(job_store_get_tombstone(n->store, scope_of(x), x->run.id, on_tombstone, x));
+        base_asked(job_store_get_tombstone(n->store, scope_of(x), x->run.id, on_tombstone_read, x));
         return;
     }
     (void)str_copy(x->name, sizeof(x->name), str_of(name));
@@ -217,15 +218,15 @@ static void on_located(void *arg, const char *name, const struct run *run)
     const struct member *owner = member_by_id(n, run_owner(run));
     bool may_go = run->state == RUN_QUEUED && run->placed_us == 0 && run->epoch == 1;
     if (may_go && owner != NULL) {
-        ask_one(n, scope_of(x), owner->name, run->id, on_owner, x);
+        ask_member(n, scope_of(x), owner->name, run->id, on_owner_response, x);
     } else if (may_go && run_owner(run) == n->id32) {
         /* A non-empty name means that only other nodes have the run: this node has just refused it.
          */
-        settled(x, name[0] == '\0' && !runs_replication_is_accepting(n, run->id));
+        report_acceptance(x, name[0] == '\0' && !runs_replication_is_accepting(n, run->id));
     } else {
         /* An owner that cannot be asked may still refuse the run. Otherwise the run fails over. */
         CODE_PROBE_IF(claim_owner_taken_for_dead, may_go);
-        settled(x, !may_go);
+        report_acceptance(x, !may_go);
     }
 }
 
@@ -235,12 +236,12 @@ void runs_locate_accepted(struct node *n, struct scope *scope, struct ulid id, r
     struct settling *x = base_open(scope, sizeof(*x), NULL);
 
     *x = (struct settling){ .node = n, .run.id = id, .fn = fn, .arg = arg };
-    runs_locate(n, scope_of(x), id, true, on_located, x);
+    runs_locate(n, scope_of(x), id, true, on_run_located, x);
 }
 
 /* ---- for the API ---- */
 
-static void located(void *arg, const char *name, const struct run *run)
+static void answer_with_node_name(void *arg, const char *name, const struct run *run)
 {
     struct query *q = arg;
 
@@ -248,14 +249,14 @@ static void located(void *arg, const char *name, const struct run *run)
     query_text(q);
 }
 
-void runs_where(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg)
+void runs_find_node_of_run(struct node *n, struct ulid id, bool far, answer_text_fn *fn, void *arg)
 {
     struct query *q = query_new_cancellable(n, fn, arg);
 
-    runs_locate(n, scope_of(q), id, far, located, q);
+    runs_locate(n, scope_of(q), id, far, answer_with_node_name, q);
 }
 
-static void located_record(void *arg, const char *name, const struct run *run)
+static void answer_with_record(void *arg, const char *name, const struct run *run)
 {
     const struct answer_error e = answer_of_store(-ENOENT, ANSWER_UNKNOWN_RUN, "run");
 
@@ -267,5 +268,5 @@ void runs_get_anywhere(struct node *n, struct ulid id, answer_run_fn *fn, void *
     struct query *q = query_new_cancellable(n, NULL, arg);
 
     q->fn.run = fn;
-    runs_locate(n, scope_of(q), id, true, located_record, q);
+    runs_locate(n, scope_of(q), id, true, answer_with_record, q);
 }

@@ -43,7 +43,7 @@ struct moving {
     struct item v[];
 };
 
-static void one_answered(void *arg)
+static void count_response(void *arg)
 {
     struct moving *m = arg;
     const struct runs_moved result = m->result;
@@ -56,7 +56,7 @@ static void one_answered(void *arg)
     }
 }
 
-static void with_replica_nodes(const struct item *x, struct run *ret)
+static void copy_run_with_targets(const struct item *x, struct run *ret)
 {
     *ret = x->run;
     run_set_replica_nodes(ret, x->move.to, x->move.to_len);
@@ -67,11 +67,11 @@ static void with_replica_nodes(const struct item *x, struct run *ret)
 /* Tells former replica nodes to drop their replicas. The node that first accepted the run keeps its
  * replica, since clients' requests for the run go there first. A missing node gets the record when
  * it returns, because it may have adopted the run. */
-static void drop_surplus(struct node *n, const struct item *x)
+static void drop_surplus_replicas(struct node *n, const struct item *x)
 {
     struct run now;
 
-    with_replica_nodes(x, &now);
+    copy_run_with_targets(x, &now);
     for (size_t i = 0; i < x->run.replica_nodes_len; i++) {
         const uint32_t id = x->run.replica_nodes[i];
         const struct member *m = member_by_id(n, id);
@@ -100,12 +100,12 @@ static void on_replica_nodes_stored(void *arg, int status)
         if (x->active && x->move.kind == RUNS_MOVE_REPLICATE) {
             runs_replication_move_end(m->node, x->run.id);
             if (status == 0) {
-                drop_surplus(m->node, x);
+                drop_surplus_replicas(m->node, x);
                 m->result.done++;
             }
         }
     }
-    one_answered(m);
+    count_response(m);
 }
 
 static void store_replica_nodes(struct moving *m)
@@ -114,7 +114,7 @@ static void store_replica_nodes(struct moving *m)
 
     for (size_t i = 0; i < m->len; i++) {
         if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_REPLICATE) {
-            with_replica_nodes(&m->v[i], &m->runs[len++]);
+            copy_run_with_targets(&m->v[i], &m->runs[len++]);
         }
     }
     if (len != 0) {
@@ -137,7 +137,7 @@ static void on_files_noted(void *arg, int status)
         runs_replication_move_end(x->all->node, x->run.id);
         x->all->result.done += status == 0 ? 1 : 0;
     }
-    one_answered(x->all);
+    count_response(x->all);
 }
 
 /* Stores which node has confirmed each run's large files, so that they are sent only once. */
@@ -170,11 +170,11 @@ static void on_handed_over(void *arg, const struct peer_call_end *end)
     } else {
         h->all->result.refused = h->successor;
     }
-    one_answered(h->all);
+    count_response(h->all);
 }
 
 /* Asks the successor of item `first` to adopt all runs that are to go to it, in one request. */
-static void hand_over(struct moving *m, size_t first)
+static void hand_over_runs(struct moving *m, size_t first)
 {
     struct peer_about about[RUNS_MOVES_MAX];
     struct hand_over *h = base_alloc(scope_of(m), sizeof *h, NULL);
@@ -198,7 +198,7 @@ static void hand_over(struct moving *m, size_t first)
 /* Returns the first live node among the move's targets that has not confirmed its replica yet, or
  * 0. If a target is missing, the move is abandoned, unless that target already was a replica node
  * of the run. */
-static uint32_t unconfirmed(struct node *n, struct item *x)
+static uint32_t find_unconfirmed_target(struct node *n, struct item *x)
 {
     for (size_t i = 0; i < x->move.to_len; i++) {
         const uint32_t id = x->move.to[i];
@@ -225,7 +225,7 @@ static void poll_confirmations(void *arg)
         if (!x->active) {
             continue;
         }
-        const uint32_t slow = unconfirmed(m->node, x);
+        const uint32_t slow = find_unconfirmed_target(m->node, x);
         if (slow != 0 && is_late) {
             m->result.refused = slow;
             x->active = false;
@@ -243,15 +243,15 @@ static void poll_confirmations(void *arg)
     note_files_sent(m);
     for (size_t i = 0; i < m->len; i++) {
         if (m->v[i].active && m->v[i].move.kind == RUNS_MOVE_HAND_OVER) {
-            hand_over(m, i);
+            hand_over_runs(m, i);
         }
     }
-    one_answered(m);
+    count_response(m);
 }
 
 /* ---- sending ---- */
 
-static uint64_t bytes_of(const struct node *n, const struct item *x)
+static uint64_t count_bytes_to_send(const struct node *n, const struct item *x)
 {
     const struct run *r = &x->run;
     const uint64_t output = r->output_bytes + r->log_bytes + r->files_bytes;
@@ -262,20 +262,20 @@ static uint64_t bytes_of(const struct node *n, const struct item *x)
     return (RECORD_BYTES + r->payload_bytes + (output < most ? output : most)) * x->move.to_len;
 }
 
-static void send_one(struct moving *m, struct item *x)
+static void send_run(struct moving *m, struct item *x)
 {
     x->active =
         runs_replication_move(m->node, &x->run, x->move.to, x->move.to_len, sends_large_files(x));
-    m->result.bytes += x->active ? bytes_of(m->node, x) : 0;
+    m->result.bytes += x->active ? count_bytes_to_send(m->node, x) : 0;
 }
 
-static void on_adopted(void *arg, size_t adopted)
+static void on_runs_adopted(void *arg, size_t adopted)
 {
     ((struct moving *)arg)->result.done += adopted;
-    one_answered(arg);
+    count_response(arg);
 }
 
-static void send_all(struct moving *m)
+static void send_all_runs(struct moving *m)
 {
     struct run *adopt = NULL;
     size_t adopt_len = 0;
@@ -283,7 +283,7 @@ static void send_all(struct moving *m)
     for (size_t i = 0; i < m->len; i++) {
         struct item *x = &m->v[i];
         if (x->active && x->move.kind != RUNS_MOVE_ADOPT) {
-            send_one(m, x);
+            send_run(m, x);
         } else if (x->active) {
             adopt = adopt != NULL ? adopt : base_alloc(scope_of(m), m->len * sizeof *adopt, NULL);
             adopt[adopt_len++] = x->run;
@@ -293,14 +293,14 @@ static void send_all(struct moving *m)
     m->pending = 1;
     if (adopt_len != 0) {
         m->pending++;
-        runs_adopt_unless_known(m->node, adopt, adopt_len, on_adopted, m);
+        runs_adopt_unless_known(m->node, adopt, adopt_len, on_runs_adopted, m);
     }
     m->deadline_ms =
         loop_now_ms(m->node->loop) + WAIT_LIMIT_MS + m->result.bytes / SLOWEST_BYTES_PER_MS;
     scope_timer_start(scope_of(m), &m->poll, POLL_MS, POLL_MS, poll_confirmations, m);
 }
 
-static void on_record(void *arg, int status, const struct run *run, bool own)
+static void on_record_read(void *arg, int status, const struct run *run, bool own)
 {
     struct item *x = arg;
     const bool of_replica = x->move.kind == RUNS_MOVE_ADOPT || x->move.kind == RUNS_MOVE_SEND_FILES;
@@ -310,7 +310,7 @@ static void on_record(void *arg, int status, const struct run *run, bool own)
         x->run = *run;
     }
     if (--x->all->pending == 0) {
-        send_all(x->all);
+        send_all_runs(x->all);
     }
 }
 
@@ -328,6 +328,7 @@ void runs_move(struct node *n, const struct runs_move *moves, size_t len, runs_m
     for (size_t i = 0; i < len; i++) {
         m->v[i].all = m;
         m->v[i].move = moves[i];
-        base_asked(job_store_get_known(n->store, scope_of(m), moves[i].id, on_record, &m->v[i]));
+        base_asked(
+            job_store_get_known(n->store, scope_of(m), moves[i].id, on_record_read, &m->v[i]));
     }
 }

@@ -37,7 +37,7 @@ static bool is_overdue(const struct run *run, int64_t now_us)
     return false;
 }
 
-static void on_page(void *arg, int status, const struct run *runs, size_t len, bool more);
+static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more);
 
 static void read_page(struct check *x)
 {
@@ -46,12 +46,12 @@ static void read_page(struct check *x)
         return;
     }
     base_asked(job_store_open_replicas(x->node->store, scope_of(x), x->owner, x->last,
-                                       PEER_MSG_CHECK_MAX, on_page, x));
+                                       PEER_MSG_CHECK_MAX, on_page_read, x));
 }
 
 /* Handles the owner's response, and deletes the old replicas whose runs the owner does not know: it
  * has then delivered the run's outbox and deleted the run. */
-static void on_answer(void *arg, const struct peer_call_end *end)
+static void on_owner_response(void *arg, const struct peer_call_end *end)
 {
     struct check *x = arg;
     struct peer_about said[PEER_MSG_CHECK_MAX];
@@ -70,7 +70,7 @@ static void on_answer(void *arg, const struct peer_call_end *end)
     read_page(x);
 }
 
-static void on_page(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_page_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct check *x = arg;
@@ -97,7 +97,8 @@ static void on_page(void *arg, int status, const struct run *runs, size_t len, b
         return;
     }
     peer_about_write(&body, x->v, x->len);
-    peer_post(x->node, scope_of(x), owner, "/v1/peer/copies", &body, ANSWER_MS, on_answer, x);
+    peer_post(x->node, scope_of(x), owner, "/v1/peer/copies", &body, ANSWER_MS, on_owner_response,
+              x);
 }
 
 void runs_outbox_check(struct node *n, uint32_t owner)

@@ -59,7 +59,7 @@ struct view {
     bool leaving;
     bool may_adopt;
     size_t len;
-    /* from runs_replicas_takers(), or on a leaving node runs_replicas_successors() */
+    /* from runs_count_replica_candidates(), or on a leaving node runs_count_successors() */
     uint32_t ids[MEMBER_IDS_MAX + RUN_REPLICA_NODES_MAX];
 };
 
@@ -81,7 +81,7 @@ static void repair_unfinished(struct node *n)
 {
     uint32_t good[MEMBER_IDS_MAX];
     struct ulid ids[UNFINISHED_MAX];
-    const size_t takers = runs_replicas_takers(n, good);
+    const size_t takers = runs_count_replica_candidates(n, good);
     const size_t replicas = (size_t)n->settings.store.replicas - 1;
     const size_t want = takers < replicas ? takers : replicas;
     size_t good_len = takers;
@@ -97,7 +97,7 @@ static void repair_unfinished(struct node *n)
             good[good_len++] = m->id;
         }
     }
-    const size_t zones = runs_replicas_zones(n, good, takers);
+    const size_t zones = runs_count_replica_zones(n, good, takers);
     LIST_EACH (pos, &n->runs->copies.list) {
         const struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
         uint32_t replica_nodes[RUN_REPLICA_NODES_MAX];
@@ -116,7 +116,7 @@ static void repair_unfinished(struct node *n)
         n->runs->repair->unfinished += confirmed < want ? 1 : 0;
         if (c->run == NULL && len < UNFINISHED_MAX &&
             (chosen < want ||
-             (zones > 1 && runs_replicas_zones(n, replica_nodes, chosen) < zones))) {
+             (zones > 1 && runs_count_replica_zones(n, replica_nodes, chosen) < zones))) {
             ids[len++] = c->id;
         }
     }
@@ -134,7 +134,8 @@ static void view_make(struct node *n, struct view *v)
 
     v->leaving = runs_is_leaving(n);
     v->may_adopt = runs_failover_knows_members(n);
-    v->len = v->leaving ? runs_replicas_successors(n, v->ids) : runs_replicas_takers(n, v->ids);
+    v->len =
+        v->leaving ? runs_count_successors(n, v->ids) : runs_count_replica_candidates(n, v->ids);
     for (size_t k = 0; k < AVOID_MAX; k++) {
         for (size_t i = 0; i < v->len && v->len > 1 && now < r->avoid[k].until_ms; i++) {
             if (v->ids[i] == r->avoid[k].id) {
@@ -148,8 +149,8 @@ static void view_make(struct node *n, struct view *v)
  * node stays eligible while roster_counts_replicas_on() is true for it, even if it is missing or
  * draining. A run with enough replicas moves only when all its nodes are reachable: a missing node
  * could not be notified, and may have adopted the run. */
-static bool judge_own(struct walk *w, struct view *v, const struct job_placement *p,
-                      struct runs_move *ret)
+static bool plan_own_run_repair(struct walk *w, struct view *v, const struct job_placement *p,
+                                struct runs_move *ret)
 {
     struct node *n = w->node;
     size_t len = v->len;
@@ -167,8 +168,8 @@ static bool judge_own(struct walk *w, struct view *v, const struct job_placement
         }
     }
     ret->kind = RUNS_MOVE_REPLICATE;
-    ret->to_len = (uint8_t)runs_replicas_of(n, p->id, p->batch, p->pipeline, v->ids, len, ret->to,
-                                            (size_t)n->settings.store.replicas - 1);
+    ret->to_len = (uint8_t)runs_get_replica_nodes(n, p->id, p->batch, p->pipeline, v->ids, len,
+                                                  ret->to, (size_t)n->settings.store.replicas - 1);
     /* A batch that has failed over without this run looks it up in its new owner's store. */
     if (runs_ids_have(v->ids, len, p->batch_owner) && ret->to_len < RUN_REPLICA_NODES_MAX &&
         !runs_ids_have(ret->to, ret->to_len, p->batch_owner)) {
@@ -196,7 +197,7 @@ static bool is_first_replica_node(const struct node *n, const struct job_placeme
  * ended runs while roster_counts_replicas_on() is true for it, except runs that still have
  * call-backs or `after` jobs to deliver, steps of such runs, and runs whose unfinished batch has
  * failed over to this node. */
-static bool judge_replica(struct walk *w, const struct view *v, const struct job_placement *p)
+static bool plan_replica_repair(struct walk *w, const struct view *v, const struct job_placement *p)
 {
     struct node *n = w->node;
     const struct runs_repair *r = n->runs->repair;
@@ -223,8 +224,8 @@ static bool judge_replica(struct walk *w, const struct view *v, const struct job
 }
 
 /* Decides what one ended run needs. Returns true if the move in *ret is to be carried out. */
-static bool judge(struct walk *w, struct view *v, const struct job_placement *p,
-                  struct runs_move *ret)
+static bool plan_run_repair(struct walk *w, struct view *v, const struct job_placement *p,
+                            struct runs_move *ret)
 {
     *ret = (struct runs_move){ .id = p->id, .kind = RUNS_MOVE_ADOPT };
     if (p->unsent_files && !p->owner_lost_disk && runs_failover_is_alive(w->node, p->owner)) {
@@ -234,22 +235,22 @@ static bool judge(struct walk *w, struct view *v, const struct job_placement *p,
         return true;
     }
     if (p->owner != 0) {
-        return judge_replica(w, v, p);
+        return plan_replica_repair(w, v, p);
     }
     if (!v->leaving) {
-        return judge_own(w, v, p, ret);
+        return plan_own_run_repair(w, v, p, ret);
     }
     w->lacking++;
     w->waiting = w->waiting || v->len == 0;
     ret->kind = RUNS_MOVE_HAND_OVER;
-    ret->to_len = (uint8_t)runs_replicas_of(w->node, p->id, p->batch, p->pipeline, v->ids, v->len,
-                                            ret->to, 1);
+    ret->to_len = (uint8_t)runs_get_replica_nodes(w->node, p->id, p->batch, p->pipeline, v->ids,
+                                                  v->len, ret->to, 1);
     return ret->to_len != 0;
 }
 
 /* ---- the walk ---- */
 
-static void walk_on(void *arg);
+static void continue_walk(void *arg);
 
 static void walk_end(struct walk *w, uint64_t pause_ms)
 {
@@ -260,7 +261,7 @@ static void walk_end(struct walk *w, uint64_t pause_ms)
     (void)scope_end(scope_of(w));
 }
 
-static void on_page(void *arg, int status)
+static void on_page_read(void *arg, int status)
 {
     struct walk *w = arg;
 
@@ -273,15 +274,15 @@ static void on_page(void *arg, int status)
     }
     w->at = 0;
     w->waiting = w->waiting || w->page.incomplete;
-    walk_on(w);
+    continue_walk(w);
 }
 
 static void read_page(struct walk *w)
 {
-    base_asked(job_store_placements(w->node->store, scope_of(w), &w->page, on_page, w));
+    base_asked(job_store_placements(w->node->store, scope_of(w), &w->page, on_page_read, w));
 }
 
-static void counted(struct walk *w)
+static void finish_counting(struct walk *w)
 {
     struct node *n = w->node;
     struct runs_repair *r = n->runs->repair;
@@ -302,7 +303,7 @@ static void counted(struct walk *w)
     read_page(w);
 }
 
-static void on_moved(void *arg, const struct runs_moved *result)
+static void on_runs_moved(void *arg, const struct runs_moved *result)
 {
     struct walk *w = arg;
     struct node *n = w->node;
@@ -317,7 +318,7 @@ static void on_moved(void *arg, const struct runs_moved *result)
         r->avoid_next = (r->avoid_next + 1) % AVOID_MAX;
     }
     scope_timer_start(scope_of(w), &w->pause, per_s != 0 ? result->bytes * 1000 / per_s : 0, 0,
-                      walk_on, w);
+                      continue_walk, w);
 }
 
 /* Large files go one run at a time, because the payloads of new runs wait behind them. */
@@ -326,7 +327,7 @@ static bool is_chunk_full(const struct runs_move *moves, size_t len)
     return len == RUNS_MOVES_MAX || (len != 0 && moves[len - 1].kind == RUNS_MOVE_SEND_FILES);
 }
 
-static void walk_on(void *arg)
+static void continue_walk(void *arg)
 {
     struct walk *w = arg;
     struct runs_move moves[RUNS_MOVES_MAX];
@@ -335,17 +336,17 @@ static void walk_on(void *arg)
 
     view_make(w->node, &view);
     for (; w->at < w->page.len && !is_chunk_full(moves, len); w->at++) {
-        if (judge(w, &view, &w->page.v[w->at], &moves[len])) {
+        if (plan_run_repair(w, &view, &w->page.v[w->at], &moves[len])) {
             w->todo++;
             len += w->moving ? 1 : 0;
         }
     }
     if (len != 0) {
-        runs_move(w->node, moves, len, on_moved, w);
+        runs_move(w->node, moves, len, on_runs_moved, w);
     } else if (w->page.more) {
         read_page(w);
     } else if (!w->moving) {
-        counted(w);
+        finish_counting(w);
     } else {
         walk_end(w, w->moved != 0 ? 0 : STUCK_MS);
     }
@@ -354,14 +355,14 @@ static void walk_on(void *arg)
 /* Called when the store has saved the id of each member's data directory, by which a replaced disk
  * is recognized. Before the scan of the runs goes on, each returned member whose ended runs this
  * node has adopted is asked to recheck its runs, because it does not know of the adoption yet. */
-static void on_disks(void *arg, int status)
+static void on_disk_ids_stored(void *arg, int status)
 {
     AUTO_BUF struct buf body = BUF_INIT(16);
     struct walk *w = arg;
     struct node *n = w->node;
 
     if (status != 0) {
-        on_page(w, status);
+        on_page_read(w, status);
         return;
     }
     (void)buf_adds(&body, "{}");
@@ -374,7 +375,7 @@ static void on_disks(void *arg, int status)
     read_page(w);
 }
 
-static void on_forgotten(void *arg, int status)
+static void on_confirmations_cleared(void *arg, int status)
 {
     struct query *q = arg;
 
@@ -385,10 +386,10 @@ static void on_forgotten(void *arg, int status)
 /* Handles POST /v1/peer/recheck, from a member that has adopted runs of this node. The store
  * forgets that the member has replicas, so the replica loop sends it those records again, and the
  * member refuses the records of the runs that it has adopted. */
-void runs_asked_to_recheck(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_recheck(struct node *n, struct query *q, struct str from, struct str body)
 {
-    base_asked(
-        job_store_forget_replica_node(n->store, scope_of(q), cluster_id_of(from), on_forgotten, q));
+    base_asked(job_store_forget_replica_node(n->store, scope_of(q), cluster_id_of(from),
+                                             on_confirmations_cleared, q));
 }
 
 static void walk_begin(struct node *n)
@@ -417,13 +418,13 @@ static void walk_begin(struct node *n)
     if (len == 0) {
         read_page(w);
     } else {
-        base_asked(job_store_note_disks(n->store, scope_of(w), disks, len, on_disks, w));
+        base_asked(job_store_note_disks(n->store, scope_of(w), disks, len, on_disk_ids_stored, w));
     }
 }
 
 /* ---- for the other files ---- */
 
-static bool is_current(const struct node *n)
+static bool is_count_current(const struct node *n)
 {
     return n->runs->repair->version == roster_version(n) && !n->runs->copies.changed;
 }
@@ -433,15 +434,15 @@ uint64_t runs_repair_progress(const struct node *n)
     return n->runs->repair->ended + n->runs->repair->unfinished;
 }
 
-uint64_t runs_repair_lacking(const struct node *n)
+uint64_t runs_count_under_replicated(const struct node *n)
 {
-    return n->runs->repair->counted && is_current(n) ? runs_repair_progress(n) : UINT64_MAX;
+    return n->runs->repair->counted && is_count_current(n) ? runs_repair_progress(n) : UINT64_MAX;
 }
 
 void runs_repair_tick(struct node *n)
 {
     struct runs_repair *r = n->runs->repair;
-    const bool is_urgent = runs_is_leaving(n) && !is_current(n);
+    const bool is_urgent = runs_is_leaving(n) && !is_count_current(n);
 
     r->unfinished = 0;
     if (!list_empty(&n->runs->copies.list)) {
@@ -450,7 +451,7 @@ void runs_repair_tick(struct node *n)
     if (r->counted) {
         roster_report(n, ROSTER_RUNS, r->version, runs_repair_progress(n));
     }
-    if (r->walk == NULL && (r->unsettled || !is_current(n)) &&
+    if (r->walk == NULL && (r->unsettled || !is_count_current(n)) &&
         (is_urgent || loop_now_ms(n->loop) >= r->not_before_ms)) {
         walk_begin(n);
     }

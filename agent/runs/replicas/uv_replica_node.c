@@ -68,7 +68,7 @@ static void take_over_cancel(struct node *n, const struct job_replica *v)
  * the run's output; the refusal itself carries only the record. The owner needs the output if its
  * disk is from a backup, or if it took the run over without knowing that it had ended. A sender
  * that is not the owner needs the final record too, or it would keep sending its stale replica. */
-static void give_end_back(struct node *n, const struct job_replica *v, uint32_t sender)
+static void return_end_to_owner(struct node *n, const struct job_replica *v, uint32_t sender)
 {
     const uint32_t owner = run_owner(&v->run);
 
@@ -86,12 +86,12 @@ static void give_end_back(struct node *n, const struct job_replica *v, uint32_t 
 }
 
 /* Is the payload too large for the message, so that it was sent ahead of it? */
-static bool is_ahead(const struct job_replica *v)
+static bool is_payload_sent_ahead(const struct job_replica *v)
 {
     return v->spec.n != 0 && v->run.payload_bytes > v->payload.n && !v->own;
 }
 
-static void on_stored(void *arg, int status)
+static void on_replicas_stored(void *arg, int status)
 {
     struct holding *x = arg;
     struct node *n = x->query->node;
@@ -108,8 +108,8 @@ static void on_stored(void *arg, int status)
     }
     for (size_t i = 0; i < x->job->copies.n; i++) {
         const struct job_replica *v = &x->job->copies.v[i];
-        if (is_ahead(v)) {
-            runs_ahead_stored(n, v->run.id, status == 0 && v->said != JOB_REPLICA_WANTED);
+        if (is_payload_sent_ahead(v)) {
+            runs_ahead_end_store(n, v->run.id, status == 0 && v->said != JOB_REPLICA_WANTED);
         }
     }
     for (size_t i = 0; status == 0 && i < x->job->copies.n; i++) {
@@ -124,10 +124,10 @@ static void on_stored(void *arg, int status)
         }
         if (v->said == JOB_REPLICA_DEMOTED ||
             (v->restored && runs_replication_lacks_end(n, &v->run))) {
-            runs_failover_fenced(n, v);
+            runs_failover_yield_run(n, v);
         } else if (v->said == JOB_REPLICA_REFUSED) {
             take_over_cancel(n, v);
-            give_end_back(n, v, x->from);
+            return_end_to_owner(n, v, x->from);
         } else if (v->own) {
             take_over_cancel(n, v);
         }
@@ -140,13 +140,13 @@ static void on_stored(void *arg, int status)
     }
 }
 
-static void files_work(void *p)
+static void link_files_on_pool(void *p)
 {
     struct replicas_job *x = p;
 
     for (size_t i = 0; i < x->copies.n; i++) {
         struct job_replica *v = &x->copies.v[i];
-        if (is_ahead(v)) {
+        if (is_payload_sent_ahead(v)) {
             /* If the payload is missing, the response asks for both record and payload again. */
             v->full = runs_ahead_link(&x->dirs, v->run.id, v->run.payload_bytes);
         }
@@ -181,14 +181,14 @@ static void store_replicas(void *arg)
     const struct peer_replicas *copies = &x->job->copies;
 
     if (x->job->rc != 0) {
-        on_stored(x, x->job->rc);
+        on_replicas_stored(x, x->job->rc);
         return;
     }
     base_asked(job_store_replicate(x->query->node->store, scope_of(x), copies->v, copies->n,
-                                   on_stored, x));
+                                   on_replicas_stored, x));
 }
 
-void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_replicate(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct holding *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct replicas_job *job = base_alloc(scope_of(q), sizeof(*job), replicas_release);
@@ -212,18 +212,18 @@ void runs_asked_to_keep(struct node *n, struct query *q, struct str from, struct
                      rc != 0 ? err_text(&e) : "the replication request has no valid records");
         return;
     }
-    runs_owner_heard(n, cluster_id_of(from));
+    runs_note_owner_contact(n, cluster_id_of(from));
     for (size_t i = 0; i < job->copies.n; i++) {
         struct job_replica *v = &job->copies.v[i];
         v->own = run_owner(&v->run) == n->id32;
         v->has_large_files = runs_has_large_files(n, &v->run);
-        files = files || is_ahead(v);
-        if (is_ahead(v)) {
-            runs_ahead_storing(n, v->run.id);
+        files = files || is_payload_sent_ahead(v);
+        if (is_payload_sent_ahead(v)) {
+            runs_ahead_begin_store(n, v->run.id);
         }
     }
     if (files) {
-        SCOPE_WORK(&x->job, files_work, store_replicas, x);
+        SCOPE_WORK(&x->job, link_files_on_pool, store_replicas, x);
     } else {
         store_replicas(x);
     }
@@ -243,7 +243,7 @@ struct check_one {
     size_t at;
 };
 
-static void check_answered(struct checking *x)
+static void answer_check(struct checking *x)
 {
     if (--x->pending == 0) {
         peer_about_write(&x->query->text, x->v, x->n);
@@ -258,7 +258,7 @@ static bool has_newer_outbox(const struct run *run, const struct peer_about *ask
            run->attempt == asked->attempt && run->outbox.version > asked->outbox;
 }
 
-static void check_said(void *arg, int status, const struct run *run, bool own)
+static void on_checked_record(void *arg, int status, const struct run *run, bool own)
 {
     struct check_one *one = arg;
     struct checking *x = one->all;
@@ -283,10 +283,10 @@ static void check_said(void *arg, int status, const struct run *run, bool own)
     if (status == 0 && !older) {
         runs_replication_send(x->node, run, x->replica_node);
     }
-    check_answered(x);
+    answer_check(x);
 }
 
-void runs_asked_what_became(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_run_states(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct checking *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct err e = { .code = 0 };
@@ -310,9 +310,9 @@ void runs_asked_what_became(struct node *n, struct query *q, struct str from, st
         struct check_one *one = base_alloc(scope_of(q), sizeof(*one), NULL);
         *one = (struct check_one){ .all = x, .at = i };
         x->pending++;
-        base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, check_said, one));
+        base_asked(job_store_get_known(n->store, scope_of(q), x->v[i].id, on_checked_record, one));
     }
-    check_answered(x);
+    answer_check(x);
 }
 
 struct asked {
@@ -323,16 +323,16 @@ struct asked {
     bool successor; /* the asked node is the runs' successor, not their owner */
 };
 
-static void ask_some(struct node *n, const char *owner, struct ulid after);
+static void check_next_replicas(struct node *n, const char *owner, struct ulid after);
 
-static void reported_all(struct node *n, const struct asked *a)
+static void note_report_complete(struct node *n, const struct asked *a)
 {
     if (!a->successor) {
-        runs_owner_reported(n, cluster_id_of(str_of(a->owner)));
+        runs_note_owner_reported(n, cluster_id_of(str_of(a->owner)));
     }
 }
 
-static void on_checked(void *arg, const struct peer_call_end *end)
+static void on_check_response(void *arg, const struct peer_call_end *end)
 {
     struct asked a = *(struct asked *)arg;
     struct node *n = a.node;
@@ -359,21 +359,21 @@ static void on_checked(void *arg, const struct peer_call_end *end)
             runs_adopt_disowned(n, v, disowned);
         }
         if (a.more) {
-            ask_some(n, a.owner, a.last);
+            check_next_replicas(n, a.owner, a.last);
         } else {
-            reported_all(n, &a);
+            note_report_complete(n, &a);
         }
     } else if (!a.successor) {
-        runs_owner_asked(n, cluster_id_of(str_of(a.owner)),
-                         loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
+        runs_note_owner_asked(n, cluster_id_of(str_of(a.owner)),
+                              loop_now_ms(n->loop) - RUNS_ASK_MS + RUNS_ASK_AGAIN_MS);
     }
     mem_free(v);
 }
 
 /* Asks the node a->owner what became of these runs: of all of them if `failovers` is NULL,
  * otherwise of each runs[i] whose next owner, failovers[i], is `successor`. */
-static void ask_about(struct asked *a, const struct run *runs, size_t len,
-                      const uint32_t *failovers, uint32_t successor)
+static void ask_about_replicas(struct asked *a, const struct run *runs, size_t len,
+                               const uint32_t *failovers, uint32_t successor)
 {
     AUTO_BUF struct buf body = BUF_INIT(PEER_MSG_MAX);
     struct peer_about *v = mem_calloc(len, sizeof(*v));
@@ -390,12 +390,12 @@ static void ask_about(struct asked *a, const struct run *runs, size_t len,
         }
     }
     peer_about_write(&body, v, n);
-    peer_post(a->node, scope_of(a), a->owner, "/v1/peer/copies", &body, ASK_ANSWER_MS, on_checked,
-              a);
+    peer_post(a->node, scope_of(a), a->owner, "/v1/peer/copies", &body, ASK_ANSWER_MS,
+              on_check_response, a);
     mem_free(v);
 }
 
-static struct asked *asked_new(struct node *n, const char *name)
+static struct asked *create_check_request(struct node *n, const char *name)
 {
     struct asked *a = base_open(&n->scope, sizeof(*a), NULL);
 
@@ -404,34 +404,34 @@ static struct asked *asked_new(struct node *n, const char *name)
     return a;
 }
 
-static void on_replicas(void *arg, int status, const struct run *runs, size_t len, bool more)
+static void on_replicas_read(void *arg, int status, const struct run *runs, size_t len, bool more)
 {
     struct asked *a = arg;
 
     if (status != 0 || len == 0) {
         if (status == 0) {
-            reported_all(a->node, a); /* no replicas are left to ask about */
+            note_report_complete(a->node, a); /* no replicas are left to ask about */
         }
         (void)scope_end(scope_of(a));
         return;
     }
     a->last = runs[len - 1].id;
     a->more = more;
-    ask_about(a, runs, len, NULL, 0);
+    ask_about_replicas(a, runs, len, NULL, 0);
 }
 
-static void ask_some(struct node *n, const char *owner, struct ulid after)
+static void check_next_replicas(struct node *n, const char *owner, struct ulid after)
 {
-    struct asked *a = asked_new(n, owner);
+    struct asked *a = create_check_request(n, owner);
 
     base_asked(job_store_replicas(n->store, scope_of(a), cluster_id_of(str_of(owner)), after,
-                                  PEER_MSG_CHECK_MAX, on_replicas, a));
+                                  PEER_MSG_CHECK_MAX, on_replicas_read, a));
 }
 
 void runs_replica_node_check(struct node *n, const struct member *owner)
 {
-    runs_owner_asked(n, owner->id, loop_now_ms(n->loop));
-    ask_some(n, owner->name, (struct ulid){ { 0 } });
+    runs_note_owner_asked(n, owner->id, loop_now_ms(n->loop));
+    check_next_replicas(n, owner->name, (struct ulid){ { 0 } });
     runs_outbox_check(n, owner->id);
 }
 
@@ -445,7 +445,8 @@ void runs_replica_node_ask_successors(struct node *n, const struct run *runs,
             asked = failovers[k] == failovers[i];
         }
         if (!asked) {
-            ask_about(asked_new(n, p->name), runs, len, failovers, failovers[i]);
+            ask_about_replicas(create_check_request(n, p->name), runs, len, failovers,
+                               failovers[i]);
         }
     }
 }
@@ -458,7 +459,7 @@ struct where {
     struct ulid id;
 };
 
-static void where_say(struct where *x, const char *have, const struct run *run)
+static void answer_location(struct where *x, const char *have, const struct run *run)
 {
     struct json_w w;
 
@@ -473,18 +474,18 @@ static void where_say(struct where *x, const char *have, const struct run *run)
     query_text(x->query);
 }
 
-static void where_run(void *arg, int status, const struct run *run, bool own)
+static void on_record_to_locate(void *arg, int status, const struct run *run, bool own)
 {
     struct where *x = arg;
 
     if (runs_replication_is_accepting(x->node, x->id) || runs_claim_is_pending(x->node, x->id)) {
-        where_say(x, RUNS_ACCEPTING, NULL);
+        answer_location(x, RUNS_ACCEPTING, NULL);
     } else {
-        where_say(x, status != 0 ? "none" : own ? "run" : "copy", run);
+        answer_location(x, status != 0 ? "none" : own ? "run" : "copy", run);
     }
 }
 
-void runs_asked_where(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_location(struct node *n, struct query *q, struct str from, struct str body)
 {
     struct where *x = base_alloc(scope_of(q), sizeof(*x), NULL);
     struct peer_about about;
@@ -496,5 +497,5 @@ void runs_asked_where(struct node *n, struct query *q, struct str from, struct s
         return;
     }
     *x = (struct where){ .node = n, .query = q, .id = about.id };
-    base_asked(job_store_get_known(n->store, scope_of(q), x->id, where_run, x));
+    base_asked(job_store_get_known(n->store, scope_of(q), x->id, on_record_to_locate, x));
 }

@@ -6,19 +6,19 @@
 
 #include "common/rendezvous.h"
 
-static bool is_usable(const struct node *n, const struct member *m)
+static bool is_node_usable(const struct node *n, const struct member *m)
 {
     return m->alive && !m->hidden && !fitness_is_unfit(m->fitness) &&
            roster_counts_replicas_on(n, m->id);
 }
 
-size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
+size_t runs_count_replica_candidates(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
 {
     size_t len = 0;
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        if (!m->draining && is_usable(n, m)) {
+        if (!m->draining && is_node_usable(n, m)) {
             ret[len++] = m->id;
         }
     }
@@ -27,21 +27,22 @@ size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
         if (len + 1 >= n->settings.store.replicas) {
             break;
         }
-        if (m->draining && is_usable(n, m)) {
+        if (m->draining && is_node_usable(n, m)) {
             ret[len++] = m->id;
         }
     }
     return len;
 }
 
-size_t runs_replicas_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
+size_t runs_count_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX])
 {
     size_t len = 0;
 
     for (int draining = 0; draining <= 1 && len == 0; draining++) {
         LIST_EACH (pos, member_list(n)) {
             const struct member *m = LIST_ITEM(pos, struct member, link);
-            if (m->draining == (draining != 0) && m->fault != FITNESS_DISK && is_usable(n, m)) {
+            if (m->draining == (draining != 0) && m->fault != FITNESS_DISK &&
+                is_node_usable(n, m)) {
                 ret[len++] = m->id;
             }
         }
@@ -61,7 +62,7 @@ static bool is_zone_taken(const struct node *n, uint32_t id, const uint32_t *pic
     return taken && zone[0] != '\0';
 }
 
-size_t runs_replicas_zones(const struct node *n, const uint32_t *ids, size_t len)
+size_t runs_count_replica_zones(const struct node *n, const uint32_t *ids, size_t len)
 {
     uint32_t firsts[RUN_REPLICA_NODES_MAX];
     size_t have = 0;
@@ -106,9 +107,9 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
     return have;
 }
 
-size_t runs_replicas_of(const struct node *n, struct ulid id, struct ulid batch,
-                        struct ulid pipeline, const uint32_t *candidates, size_t len, uint32_t *ret,
-                        size_t want)
+size_t runs_get_replica_nodes(const struct node *n, struct ulid id, struct ulid batch,
+                              struct ulid pipeline, const uint32_t *candidates, size_t len,
+                              uint32_t *ret, size_t want)
 {
     uint32_t picked[RUN_REPLICA_NODES_MAX];
     struct run run;

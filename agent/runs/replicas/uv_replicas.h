@@ -27,7 +27,7 @@ static inline bool runs_ids_have(const uint32_t *ids, size_t len, uint32_t id)
 
 /* Gets the members that can take a new replica now: those that are alive and not leaving. Draining
  * members are included only if the others are too few for store.replicas. */
-size_t runs_replicas_takers(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
+size_t runs_count_replica_candidates(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
 /* Picks up to `want` replica nodes from `candidates` for the run (or pipeline) of this node whose
  * id is `key`. They are taken in the roster's order for that id, nodes in other zones first.
  * Returns how many it picked. */
@@ -36,14 +36,14 @@ size_t runs_replicas_pick(const struct node *n, struct ulid key, const uint32_t 
 /* Like runs_replicas_pick() with the pipeline's id as the key, so that one node takes over all
  * steps. But the runs of an unfinished batch get the batch's replica nodes: the node that takes the
  * batch over must know which of its runs have ended. */
-size_t runs_replicas_of(const struct node *n, struct ulid id, struct ulid batch,
-                        struct ulid pipeline, const uint32_t *candidates, size_t len, uint32_t *ret,
-                        size_t want);
+size_t runs_get_replica_nodes(const struct node *n, struct ulid id, struct ulid batch,
+                              struct ulid pipeline, const uint32_t *candidates, size_t len,
+                              uint32_t *ret, size_t want);
 /* Returns how many zones this node and the nodes in `ids` cover, up to store.replicas. */
-size_t runs_replicas_zones(const struct node *n, const uint32_t *ids, size_t len);
+size_t runs_count_replica_zones(const struct node *n, const uint32_t *ids, size_t len);
 /* Gets the members that can take over this node's runs when it leaves. Draining members are
  * included only if there is no other. */
-size_t runs_replicas_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
+size_t runs_count_successors(const struct node *n, uint32_t ret[MEMBER_IDS_MAX]);
 /* Has the run ended with more output and results than every replica includes? */
 static inline bool runs_has_large_files(const struct node *n, const struct run *r)
 {
@@ -67,9 +67,9 @@ void runs_repair_init(struct node *n);
 void runs_repair_tick(struct node *n);
 /* Returns how many runs lack replicas or an owner; on a leaving node, all ended runs that it still
  * owns. Returns UINT64_MAX if they have not been counted since the last change. */
-uint64_t runs_repair_lacking(const struct node *n);
-/* Like runs_repair_lacking(), but returns the last count even if it is out of date. It is used to
- * show progress. */
+uint64_t runs_count_under_replicated(const struct node *n);
+/* Like runs_count_under_replicated(), but returns the last count even if it is out of date. It is
+ * used to show progress. */
 uint64_t runs_repair_progress(const struct node *n);
 
 /* -- uv_move.c -- */

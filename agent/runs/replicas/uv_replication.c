@@ -25,8 +25,8 @@ struct runs_replication *runs_replication_find(const struct node *n, struct ulid
     return map_get(&n->runs->copies.by_run, ulid_key(&id));
 }
 
-struct runs_replication_at *runs_replication_at_node(struct runs_replication *c,
-                                                     uint32_t replica_node)
+struct runs_replication_at *runs_replication_find_node(struct runs_replication *c,
+                                                       uint32_t replica_node)
 {
     for (unsigned i = 0; i < c->n; i++) {
         if (c->to[i].id == replica_node) {
@@ -53,11 +53,11 @@ static void add_replica_node(struct runs_replication *c, uint32_t replica_node, 
 
 /* Finds or adds the entry for a replica node. If the array is full, the node replaces an absent
  * node, or else any node that is not in `keep`. Returns NULL if no node can be replaced. */
-static struct runs_replication_at *replica_node_at(struct runs_replication *c,
-                                                   uint32_t replica_node, bool has,
-                                                   const uint32_t *keep, size_t keep_len)
+static struct runs_replication_at *find_or_add_replica_node(struct runs_replication *c,
+                                                            uint32_t replica_node, bool has,
+                                                            const uint32_t *keep, size_t keep_len)
 {
-    struct runs_replication_at *h = runs_replication_at_node(c, replica_node);
+    struct runs_replication_at *h = runs_replication_find_node(c, replica_node);
 
     if (h != NULL && !h->drop) {
         return h;
@@ -87,8 +87,8 @@ static struct runs_replication_at *replica_node_at(struct runs_replication *c,
 static void sync_replica_nodes(struct runs_replication *c, const struct run *run, bool has)
 {
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
-        (void)replica_node_at(c, run->replica_nodes[i], has, run->replica_nodes,
-                              run->replica_nodes_len);
+        (void)find_or_add_replica_node(c, run->replica_nodes[i], has, run->replica_nodes,
+                                       run->replica_nodes_len);
     }
     for (unsigned i = 0; i < c->n; i++) {
         c->to[i].is_listed = runs_ids_have(run->replica_nodes, run->replica_nodes_len, c->to[i].id);
@@ -131,7 +131,7 @@ void runs_replication_free(struct runs_replication *c)
     mem_free(c);
 }
 
-static void render(struct runs_replication *c, const struct run *run)
+static void serialize_record(struct runs_replication *c, const struct run *run)
 {
     struct json_w w;
 
@@ -152,14 +152,14 @@ static void render(struct runs_replication *c, const struct run *run)
     c->are_files_taken = runs_is_output_taken(c->node, run, true);
 }
 
-static void mark_all(struct runs_replication *c, bool soon)
+static void mark_all_for_sending(struct runs_replication *c, bool soon)
 {
     for (unsigned i = 0; i < c->n; i++) {
         runs_send_mark(&c->to[i], soon);
     }
 }
 
-static bool all_reported(const struct runs_replication *c)
+static bool are_all_replicas_current(const struct runs_replication *c)
 {
     for (unsigned i = 0; i < c->n; i++) {
         if (c->to[i].dirty || c->to[i].sending) {
@@ -173,17 +173,18 @@ static bool all_reported(const struct runs_replication *c)
 
 /* Gets up to `want` nodes that could take a replica of the run, in order of preference, with slow
  * nodes last. Returns their number. */
-static size_t order_of(const struct node *n, const struct run *run, uint32_t *ret, size_t want)
+static size_t rank_replica_nodes(const struct node *n, const struct run *run, uint32_t *ret,
+                                 size_t want)
 {
     const struct ulid batch = run_batch(run);
     const struct ulid pipeline = run_get_pipeline(run);
     uint32_t live[MEMBER_IDS_MAX];
-    size_t all = runs_replicas_takers(n, live);
+    size_t all = runs_count_replica_candidates(n, live);
     size_t quick = runs_send_quick(n, live, all, RUNS_SLOW_MS);
-    size_t len = runs_replicas_of(n, run->id, batch, pipeline, live, quick, ret, want);
+    size_t len = runs_get_replica_nodes(n, run->id, batch, pipeline, live, quick, ret, want);
 
-    return len + runs_replicas_of(n, run->id, batch, pipeline, live + quick, all - quick, ret + len,
-                                  want - len);
+    return len + runs_get_replica_nodes(n, run->id, batch, pipeline, live + quick, all - quick,
+                                        ret + len, want - len);
 }
 
 bool runs_replication_is_listed(const struct runs_replication_at *h)
@@ -194,7 +195,7 @@ bool runs_replication_is_listed(const struct runs_replication_at *h)
 
 static bool is_replica_node(struct runs_replication *c, uint32_t id)
 {
-    const struct runs_replication_at *h = runs_replication_at_node(c, id);
+    const struct runs_replication_at *h = runs_replication_find_node(c, id);
 
     return h != NULL && runs_replication_is_listed(h);
 }
@@ -209,7 +210,8 @@ uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed)
     if (c->run == NULL && !job_core_run(queue_of(n), c->id, &queued)) {
         return 0;
     }
-    const size_t have = order_of(n, c->run != NULL ? c->run : &queued, order, ARRAY_LEN(order));
+    const size_t have =
+        rank_replica_nodes(n, c->run != NULL ? c->run : &queued, order, ARRAY_LEN(order));
     for (size_t i = 0; i < have; i++) {
         if (order[i] == failed) {
             next = 0;
@@ -237,7 +239,7 @@ struct forgetting {
 
 /* Removes a refused run's payload once the store has deleted its record. It must be in this order,
  * because a stored run without its payload could never end. */
-static void forgotten(void *arg, int status)
+static void on_refused_run_deleted(void *arg, int status)
 {
     struct forgetting f = *(struct forgetting *)arg;
     char id[ULID_TEXT_CAP];
@@ -251,7 +253,7 @@ static void forgotten(void *arg, int status)
     }
 }
 
-static void forget(struct runs_replication *c)
+static void delete_refused_run(struct runs_replication *c)
 {
     struct node *n = c->node;
     struct forgetting *f = base_open(&n->scope, sizeof(*f), NULL);
@@ -259,20 +261,20 @@ static void forget(struct runs_replication *c)
     *f = (struct forgetting){ .node = n, .id = c->id, .of_batch = c->batch_index != 0 };
     n->runs->batches.forgetting += f->of_batch ? 1 : 0;
     if (c->status == 0) {
-        base_asked(job_store_forget(n->store, scope_of(f), c->id, forgotten, f));
+        base_asked(job_store_forget(n->store, scope_of(f), c->id, on_refused_run_deleted, f));
     } else {
-        forgotten(f, 0); /* the store never had the record */
+        on_refused_run_deleted(f, 0); /* the store never had the record */
     }
 }
 
 void runs_replication_delete(struct runs_replication *c, const struct run *run)
 {
-    render(c, run);
-    forget(c);
+    serialize_record(c, run);
+    delete_refused_run(c);
     c->run = mem_free(c->run);
     c->gone = c->ended = true;
     c->node->runs->copies.pending++;
-    mark_all(c, true);
+    mark_all_for_sending(c, true);
     if (c->n == 0) {
         runs_replication_free(c);
     }
@@ -280,7 +282,7 @@ void runs_replication_delete(struct runs_replication *c, const struct run *run)
 
 /* Refuses a run that is being accepted, and deletes it everywhere. No client was told that it is
  * accepted. */
-static void give_up(struct runs_replication *c, int status)
+static void refuse_run(struct runs_replication *c, int status)
 {
     struct node *n = c->node;
     struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq, .status = status };
@@ -290,7 +292,7 @@ static void give_up(struct runs_replication *c, int status)
 }
 
 /* Accepts or refuses the run once the store and all replica nodes have responded. */
-static void accept_settle(struct runs_replication *c)
+static void decide_acceptance(struct runs_replication *c)
 {
     struct node *n = c->node;
     size_t have = 0;
@@ -305,12 +307,12 @@ static void accept_settle(struct runs_replication *c)
         return;
     }
     if (c->status != 0) {
-        give_up(c, c->status);
+        refuse_run(c, c->status);
         return;
     }
     if (!job_replica_enough(have, n->settings.store.replicas_min)) {
         CODE_PROBE(replicas_too_few_to_accept);
-        give_up(c, -EHOSTUNREACH);
+        refuse_run(c, -EHOSTUNREACH);
         return;
     }
     struct job_event ev = { .type = JOB_EV_STORED, .id = c->id, .seq = c->seq };
@@ -320,7 +322,7 @@ static void accept_settle(struct runs_replication *c)
     write_replica_nodes(c, &run);
     c->run = mem_free(c->run);
     c->moved = false;
-    if (all_reported(c)) {
+    if (are_all_replicas_current(c)) {
         buf_release(&c->record);
     }
     replica_nodes.run = &run;
@@ -356,14 +358,14 @@ void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq
         c->linked->run = run->id;
     }
     if (c->n != 0) {
-        render(c, run);
-        mark_all(c, true);
+        serialize_record(c, run);
+        mark_all_for_sending(c, true);
     }
     /* The replica nodes were chosen before the run's idempotency key was claimed, which takes time.
      * Replace those that have died since, because no further event will report them. */
     for (unsigned i = 0; i < c->n;) {
         if (member_by_id(n, c->to[i].id) == NULL) {
-            runs_replication_failed(&c->to[i]);
+            runs_replication_on_failure(&c->to[i]);
         } else {
             i++;
         }
@@ -377,7 +379,7 @@ void runs_replication_accepted(struct node *n, struct ulid id, int status)
     INSIST(c != NULL && c->run != NULL);
     c->stored = true;
     c->status = status;
-    accept_settle(c);
+    decide_acceptance(c);
 }
 
 bool runs_replication_is_accepting(const struct node *n, struct ulid id)
@@ -387,14 +389,14 @@ bool runs_replication_is_accepting(const struct node *n, struct ulid id)
     return c != NULL && c->run != NULL;
 }
 
-void runs_replication_acked(struct runs_replication_at *h)
+void runs_replication_on_ack(struct runs_replication_at *h)
 {
     struct runs_replication *c = h->copy;
 
     h->has = true;
     if (c->run != NULL) {
-        accept_settle(c);
-    } else if (all_reported(c)) {
+        decide_acceptance(c);
+    } else if (are_all_replicas_current(c)) {
         c->adopted = false;
         if (c->ended) {
             runs_replication_free(c);
@@ -404,7 +406,7 @@ void runs_replication_acked(struct runs_replication_at *h)
     }
 }
 
-void runs_replication_failed(struct runs_replication_at *h)
+void runs_replication_on_failure(struct runs_replication_at *h)
 {
     struct runs_replication *c = h->copy;
 
@@ -437,32 +439,33 @@ void runs_replication_failed(struct runs_replication_at *h)
     }
     c->moved = true;
     write_replica_nodes(c, c->run);
-    render(c, c->run);
+    serialize_record(c, c->run);
     if (next != 0) {
         runs_send_mark(h, true);
     } else {
-        accept_settle(c);
+        decide_acceptance(c);
     }
 }
 
 void runs_replication_choose(const struct node *n, struct run *run)
 {
-    run->replica_nodes_len =
-        (uint8_t)order_of(n, run, run->replica_nodes, (size_t)n->settings.store.replicas - 1);
+    run->replica_nodes_len = (uint8_t)rank_replica_nodes(n, run, run->replica_nodes,
+                                                         (size_t)n->settings.store.replicas - 1);
 }
 
-bool runs_replication_enough(const struct node *n)
+bool runs_has_enough_replica_nodes(const struct node *n)
 {
     uint32_t takers[MEMBER_IDS_MAX];
 
     return n->settings.store.replicas_min <= 1 ||
-           job_replica_enough(runs_replicas_takers(n, takers), n->settings.store.replicas_min);
+           job_replica_enough(runs_count_replica_candidates(n, takers),
+                              n->settings.store.replicas_min);
 }
 
 /* ---- changes ---- */
 
 /* Gets the run's record as other nodes may see it. */
-static bool run_now(const struct node *n, struct ulid id, struct run *ret)
+static bool get_current_record(const struct node *n, struct ulid id, struct run *ret)
 {
     if (!job_core_run(queue_of(n), id, ret)) {
         return false;
@@ -478,7 +481,7 @@ static bool lacks_replica_nodes(const struct node *n, const struct run *run)
 {
     uint32_t takers[MEMBER_IDS_MAX];
     uint32_t good[RUN_REPLICA_NODES_MAX];
-    const size_t len = runs_replicas_takers(n, takers);
+    const size_t len = runs_count_replica_candidates(n, takers);
     size_t have = 0;
 
     for (size_t i = 0; i < run->replica_nodes_len; i++) {
@@ -487,10 +490,10 @@ static bool lacks_replica_nodes(const struct node *n, const struct run *run)
         }
     }
     return (have + 1 < n->settings.store.replicas && have < len) ||
-           runs_replicas_zones(n, good, have) < runs_replicas_zones(n, takers, len);
+           runs_count_replica_zones(n, good, have) < runs_count_replica_zones(n, takers, len);
 }
 
-void runs_replication_stored(struct node *n, const struct run *run)
+void runs_replication_on_stored(struct node *n, const struct run *run)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
     bool ended = run_is_ended(run);
@@ -516,8 +519,8 @@ void runs_replication_stored(struct node *n, const struct run *run)
         c->to[i].whole = c->to[i].whole && ended;
     }
     if (c->n != 0) {
-        render(c, run);
-        mark_all(c, ended);
+        serialize_record(c, run);
+        mark_all_for_sending(c, ended);
     } else if (ended) {
         runs_replication_free(c);
     }
@@ -536,7 +539,7 @@ static struct runs_replication *message_new(struct node *n, const struct run *ru
     return c;
 }
 
-void runs_replication_marked(struct node *n, const struct run *run)
+void runs_replication_send_outbox(struct node *n, const struct run *run)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
 
@@ -553,8 +556,8 @@ void runs_replication_marked(struct node *n, const struct run *run)
             write_replica_nodes(c, &reported);
         }
         sync_replica_nodes(c, run, false);
-        render(c, &reported);
-        mark_all(c, true);
+        serialize_record(c, &reported);
+        mark_all_for_sending(c, true);
     }
 }
 
@@ -567,7 +570,7 @@ bool runs_replication_lacks_end(const struct node *n, const struct run *end)
            now.epoch <= end->epoch;
 }
 
-void runs_replication_recovered(struct node *n, const struct run *run)
+void runs_replication_on_recovered(struct node *n, const struct run *run)
 {
     if (runs_replication_find(n, run->id) == NULL) {
         (void)runs_replication_new(n, run, true);
@@ -581,8 +584,8 @@ void runs_replication_compare(struct runs_replication *c)
     if (c == NULL || c->n == 0 || c->run != NULL) {
         return;
     }
-    if (c->record.len == 0 && run_now(c->node, c->id, &now)) {
-        render(c, &now);
+    if (c->record.len == 0 && get_current_record(c->node, c->id, &now)) {
+        serialize_record(c, &now);
     }
     for (unsigned i = 0; i < c->n && c->record.len != 0; i++) {
         c->is_doubted = true;
@@ -602,8 +605,8 @@ void runs_replication_own(struct node *n, const struct run *run)
     }
     sync_replica_nodes(c, run, false);
     if (c->n != 0) {
-        render(c, run);
-        mark_all(c, true);
+        serialize_record(c, run);
+        mark_all_for_sending(c, true);
     }
 }
 
@@ -613,17 +616,17 @@ void runs_replication_send(struct node *n, const struct run *run, uint32_t repli
 
     c = c != NULL ? c : message_new(n, run);
     if (c->ended && !c->gone) {
-        render(c, run);
+        serialize_record(c, run);
     }
-    struct runs_replication_at *h = runs_replication_at_node(c, replica_node);
+    struct runs_replication_at *h = runs_replication_find_node(c, replica_node);
     if (h == NULL && c->n < RUN_REPLICA_NODES_MAX) {
         add_replica_node(c, replica_node, true);
         h = &c->to[c->n - 1];
     }
     if (h != NULL && c->run == NULL && (c->record.len != 0 || !c->ended)) {
         struct run now;
-        if (!c->ended && run_now(n, c->id, &now)) {
-            render(c, &now);
+        if (!c->ended && get_current_record(n, c->id, &now)) {
+            serialize_record(c, &now);
         }
         if (c->record.len != 0) {
             runs_send_mark(h, true);
@@ -631,7 +634,7 @@ void runs_replication_send(struct node *n, const struct run *run, uint32_t repli
     }
 }
 
-void runs_replication_adopted(struct node *n, const struct run *run, const struct run *before)
+void runs_replication_on_adopted(struct node *n, const struct run *run, const struct run *before)
 {
     for (size_t i = 0; i <= before->replica_nodes_len; i++) {
         const uint32_t id =
@@ -641,7 +644,7 @@ void runs_replication_adopted(struct node *n, const struct run *run, const struc
         }
         runs_replication_send(n, run, id);
         struct runs_replication *c = runs_replication_find(n, run->id);
-        struct runs_replication_at *h = runs_replication_at_node(c, id);
+        struct runs_replication_at *h = runs_replication_find_node(c, id);
         c->adopted = true;
         if (h != NULL && run_is_ended(run)) {
             h->files = ~0U; /* the node already has the files */
@@ -650,7 +653,7 @@ void runs_replication_adopted(struct node *n, const struct run *run, const struc
     n->runs->copies.changed = n->runs->copies.changed || run_is_ended(run) || run_is_batch(run);
 }
 
-size_t runs_replication_unsent(const struct node *n)
+size_t runs_replication_count_unsent(const struct node *n)
 {
     size_t len = 0;
 
@@ -693,7 +696,7 @@ void runs_replication_add_node(struct node *n, struct ulid id, uint32_t replica_
 
 /* Finds or creates the replication state of an ended run. Returns NULL if the run has been retried
  * since this record. */
-static struct runs_replication *entry_of_end(struct node *n, const struct run *run)
+static struct runs_replication *get_ended_run_entry(struct node *n, const struct run *run)
 {
     struct runs_replication *c = runs_replication_find(n, run->id);
     struct run now;
@@ -708,7 +711,7 @@ static struct runs_replication *entry_of_end(struct node *n, const struct run *r
 bool runs_replication_move(struct node *n, const struct run *run, const uint32_t *to, size_t len,
                            bool whole)
 {
-    struct runs_replication *c = entry_of_end(n, run);
+    struct runs_replication *c = get_ended_run_entry(n, run);
     struct run next = *run;
 
     if (c == NULL) {
@@ -717,12 +720,12 @@ bool runs_replication_move(struct node *n, const struct run *run, const uint32_t
     if (!whole) {
         run_set_replica_nodes(&next, to, len);
     }
-    render(c, &next);
+    serialize_record(c, &next);
     c->moving = true;
     for (size_t i = 0; i < len; i++) {
         const bool has = to[i] == run_owner(run) ||
                          runs_ids_have(run->replica_nodes, run->replica_nodes_len, to[i]);
-        struct runs_replication_at *h = replica_node_at(c, to[i], has, to, len);
+        struct runs_replication_at *h = find_or_add_replica_node(c, to[i], has, to, len);
         INSIST(h != NULL);
         h->whole = whole;
         h->files = whole ? h->files & 1 : h->files;
@@ -747,23 +750,23 @@ bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_
 {
     struct runs_replication *c = runs_replication_find(n, id);
     const struct runs_replication_at *h =
-        c != NULL ? runs_replication_at_node(c, replica_node) : NULL;
+        c != NULL ? runs_replication_find_node(c, replica_node) : NULL;
 
     return c == NULL || (h != NULL && h->has && !h->dirty && !h->sending && !h->drop);
 }
 
 void runs_replication_drop(struct node *n, const struct run *run, uint32_t replica_node)
 {
-    struct runs_replication *c = entry_of_end(n, run);
+    struct runs_replication *c = get_ended_run_entry(n, run);
 
     if (c == NULL) {
         return;
     }
     if (c->record.len == 0) {
-        render(c, run);
+        serialize_record(c, run);
     }
     struct runs_replication_at *h =
-        replica_node_at(c, replica_node, true, run->replica_nodes, run->replica_nodes_len);
+        find_or_add_replica_node(c, replica_node, true, run->replica_nodes, run->replica_nodes_len);
     if (h != NULL) {
         h->has = h->drop = true;
         runs_send_mark(h, true);
@@ -787,37 +790,37 @@ void runs_replication_tick(struct node *n)
 }
 
 /* Replaces a replica node that has gone, for the runs that are still being accepted. */
-static void replace_gone(struct node *n, uint32_t id)
+static void replace_lost_replica_node(struct node *n, uint32_t id)
 {
     for (struct list *pos = n->runs->copies.list.prev;
          pos != &n->runs->copies.list;) { /* backwards, because new runs are at the end */
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
-        struct runs_replication_at *h = runs_replication_at_node(c, id);
+        struct runs_replication_at *h = runs_replication_find_node(c, id);
         pos = pos->prev;
         if (h != NULL && c->run != NULL && !h->has) {
-            runs_replication_failed(h);
+            runs_replication_on_failure(h);
             pos = n->runs->copies.list.prev; /* start over: the next entry may have been freed */
         }
     }
 }
 
-void runs_replication_member(struct node *n, uint32_t id, bool came)
+void runs_replication_on_member(struct node *n, uint32_t id, bool came)
 {
     if (!came) {
-        replace_gone(n, id);
+        replace_lost_replica_node(n, id);
         return;
     }
     LIST_EACH (pos, &n->runs->copies.list) {
         struct runs_replication *c = LIST_ITEM(pos, struct runs_replication, link);
-        struct runs_replication_at *h = runs_replication_at_node(c, id);
+        struct runs_replication_at *h = runs_replication_find_node(c, id);
         struct run now;
         /* The node that first accepted the run has to learn that it no longer owns it. */
         bool entry = ulid_node(c->id) == id;
         if (h == NULL && !entry) {
             continue;
         }
-        if (c->record.len == 0 && run_now(n, c->id, &now)) {
-            render(c, &now);
+        if (c->record.len == 0 && get_current_record(n, c->id, &now)) {
+            serialize_record(c, &now);
         }
         if (h == NULL && c->n < RUN_REPLICA_NODES_MAX) {
             add_replica_node(c, id, true);

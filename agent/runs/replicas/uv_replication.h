@@ -93,7 +93,7 @@ bool runs_replication_is_listed(const struct runs_replication_at *h);
 /* Chooses the replica nodes of a new run, and writes them into its record. */
 void runs_replication_choose(const struct node *n, struct run *run);
 /* Are enough members alive to give a new run store.replicas_min replicas? */
-bool runs_replication_enough(const struct node *n);
+bool runs_has_enough_replica_nodes(const struct node *n);
 /* Sends a new run to its replica nodes while the store writes it. JOB_EV_STORED follows when both
  * are done. */
 void runs_replication_accept(struct node *n, const struct run *run, uint64_t seq,
@@ -106,12 +106,12 @@ void runs_replication_accepted(struct node *n, struct ulid id, int status);
 bool runs_replication_is_accepting(const struct node *n, struct ulid id);
 /* Sends the changed record of an accepted run to its replica nodes. Call it for every JOB_FX_STORE
  * after the run's first. */
-void runs_replication_stored(struct node *n, const struct run *run);
+void runs_replication_on_stored(struct node *n, const struct run *run);
 /* Sends an ended run's record to its replica nodes again after its
  * outbox has changed, without the output files. */
-void runs_replication_marked(struct node *n, const struct run *run);
+void runs_replication_send_outbox(struct node *n, const struct run *run);
 /* Starts replication for an unfinished run that was loaded from the store after a restart. */
-void runs_replication_recovered(struct node *n, const struct run *run);
+void runs_replication_on_recovered(struct node *n, const struct run *run);
 /* Sends the record to the replica nodes, whose responses show whether this node still owns the run.
  * c may be NULL. */
 void runs_replication_compare(struct runs_replication *c);
@@ -125,10 +125,10 @@ bool runs_replication_lacks_end(const struct node *n, const struct run *end);
 void runs_replication_send(struct node *n, const struct run *run, uint32_t replica_node);
 /* Notifies the former owner and replica nodes, as `before` names them, that this node has adopted
  * the run. */
-void runs_replication_adopted(struct node *n, const struct run *run, const struct run *before);
+void runs_replication_on_adopted(struct node *n, const struct run *run, const struct run *before);
 /* Counts the runs for which a live node has not yet confirmed its initial copy of the run, or the
  * news that this node has adopted the run. */
-size_t runs_replication_unsent(const struct node *n);
+size_t runs_replication_count_unsent(const struct node *n);
 /* Returns the most preferred node for a replica of the run that does not have one yet, or 0. If the
  * node `failed` is among the preferred nodes, only those after it are considered. */
 uint32_t runs_replication_next_node(struct runs_replication *c, uint32_t failed);
@@ -145,17 +145,17 @@ bool runs_replication_is_confirmed(const struct node *n, struct ulid id, uint32_
 /* Tells a former replica node of an ended run to drop its replica. */
 void runs_replication_drop(struct node *n, const struct run *run, uint32_t replica_node);
 void runs_replication_tick(struct node *n);
-void runs_replication_member(struct node *n, uint32_t id, bool came);
+void runs_replication_on_member(struct node *n, uint32_t id, bool came);
 /* Have all replica nodes confirmed the newest record of every run? */
 bool runs_replication_is_settled(const struct node *n);
 void runs_replications_free(struct node *n);
 struct runs_replication *runs_replication_find(const struct node *n, struct ulid id);
-struct runs_replication_at *runs_replication_at_node(struct runs_replication *c,
-                                                     uint32_t replica_node);
+struct runs_replication_at *runs_replication_find_node(struct runs_replication *c,
+                                                       uint32_t replica_node);
 /* Call when the replica node has confirmed everything that it was sent. */
-void runs_replication_acked(struct runs_replication_at *h);
+void runs_replication_on_ack(struct runs_replication_at *h);
 /* Call when the replica node could not be reached, or has responded with an error. */
-void runs_replication_failed(struct runs_replication_at *h);
+void runs_replication_on_failure(struct runs_replication_at *h);
 /* Deletes a run that has not started from the store and the replica nodes. May free c. */
 void runs_replication_delete(struct runs_replication *c, const struct run *run);
 void runs_replication_free(struct runs_replication *c);
@@ -190,10 +190,10 @@ void runs_ahead_tick(struct node *n);
 int runs_ahead_put(struct node *n, struct ulid id, const char *spool_name);
 /* Call these two functions before and after the store writes a record whose payload was sent ahead
  * of it. `good`: the write succeeded. */
-void runs_ahead_storing(struct node *n, struct ulid id);
-void runs_ahead_stored(struct node *n, struct ulid id, bool good);
+void runs_ahead_begin_store(struct node *n, struct ulid id);
+void runs_ahead_end_store(struct node *n, struct ulid id, bool good);
 /* Links a payload that was sent ahead into db/copies. Call it on a pool thread, between
- * runs_ahead_storing() and runs_ahead_stored(). Returns false if the payload is missing or
+ * runs_ahead_begin_store() and runs_ahead_end_store(). Returns false if the payload is missing or
  * incomplete. */
 bool runs_ahead_link(const struct node_dirs *dirs, struct ulid id, uint64_t bytes);
 
@@ -236,19 +236,19 @@ void runs_failover_tick(struct node *n);
 /* Has this node taken over its share of the runs of a member that is not alive? */
 bool runs_failover_has_failed_over(struct node *n, const struct member *m);
 /* Starts the failover of the runs of an owner that gossip has declared dead. */
-void runs_failover_gone(struct node *n, uint32_t owner);
+void runs_failover_on_member_gone(struct node *n, uint32_t owner);
 /* These record that an owner was asked about its runs that have replicas here, and that it has
  * responded about all of them. */
-void runs_owner_asked(struct node *n, uint32_t id, uint64_t at_ms);
-void runs_owner_reported(struct node *n, uint32_t id);
-void runs_owner_heard(struct node *n, uint32_t id); /* that node has just sent records */
+void runs_note_owner_asked(struct node *n, uint32_t id, uint64_t at_ms);
+void runs_note_owner_reported(struct node *n, uint32_t id);
+void runs_note_owner_contact(struct node *n, uint32_t id); /* that node has just sent records */
 /* Call after a start. Waits until the replica nodes of the unfinished runs have confirmed or
  * refused this node's records, then continues with executor_adopt(). */
 void runs_failover_return(struct node *n);
-/* These give up a run because another node's record of it wins. runs_failover_refused() first
- * stores that record, *stands; for runs_failover_fenced() the store already has it. */
-void runs_failover_refused(struct node *n, const struct run *stands);
-void runs_failover_fenced(struct node *n, const struct job_replica *v);
+/* These give up a run because another node's record of it wins. runs_failover_on_record_refused()
+ * first stores that record, *stands; for runs_failover_yield_run() the store already has it. */
+void runs_failover_on_record_refused(struct node *n, const struct run *stands);
+void runs_failover_yield_run(struct node *n, const struct job_replica *v);
 /* Might the run have ended, and its final record have been deleted everywhere? That is so if the
  * run is older than store.retention, and its owner has not reported to this node for as long. */
 bool runs_failover_is_late(struct node *n, uint32_t owner, struct ulid id);
@@ -270,7 +270,8 @@ bool runs_failover_knows_members(const struct node *n);
 /* May a leaving node stop, as far as failovers go? True if it has no replica of an unfinished run
  * whose owner is absent, and is not taking any run over. */
 bool runs_failover_is_clear(const struct node *n);
-bool runs_failover_takes(const struct node *n, struct ulid id); /* is the run being taken over? */
+bool runs_failover_is_adopting(const struct node *n,
+                               struct ulid id); /* is the run being taken over? */
 void runs_failover_forget(struct node *n, struct ulid id);
 
 #endif

@@ -43,7 +43,7 @@ struct sender {
     struct ulid batch[PEER_REPLICA_BATCH_MAX];
 };
 
-static struct sender *sender_of(struct node *n, uint32_t id)
+static struct sender *find_or_add_sender(struct node *n, uint32_t id)
 {
     LIST_EACH (pos, &n->runs->senders.list) {
         struct sender *s = LIST_ITEM(pos, struct sender, link);
@@ -59,14 +59,14 @@ static struct sender *sender_of(struct node *n, uint32_t id)
     return s;
 }
 
-static void send_soon(void *arg);
+static void schedule_sending(void *arg);
 
 void runs_send_took(struct node *n, uint32_t replica_node, uint64_t since_ms)
 {
     uint64_t now = loop_now_ms(n->loop);
 
     if (now - since_ms > RUNS_SLOW_MS) {
-        struct sender *s = sender_of(n, replica_node);
+        struct sender *s = find_or_add_sender(n, replica_node);
         s->took_ms = now - since_ms;
         s->slow_ms = now + SLOW_FOR_MS;
     }
@@ -96,12 +96,12 @@ void runs_send_mark(struct runs_replication_at *h, bool soon)
 
     h->dirty = true;
     if (!h->sending && list_empty(&h->link)) {
-        list_push_back(&sender_of(n, h->id)->queue, &h->link);
+        list_push_back(&find_or_add_sender(n, h->id)->queue, &h->link);
     }
     if (soon) {
-        send_soon(n);
+        schedule_sending(n);
     } else if (!scope_timer_active(&n->runs->senders.late)) {
-        scope_timer_start(&n->scope, &n->runs->senders.late, LATE_MS, 0, send_soon, n);
+        scope_timer_start(&n->scope, &n->runs->senders.late, LATE_MS, 0, schedule_sending, n);
     }
 }
 
@@ -112,16 +112,16 @@ void runs_send_unmark(struct runs_replication_at *h)
     h->sending = false;
 }
 
-static struct runs_replication_at *held_of(struct sender *s, struct ulid id)
+static struct runs_replication_at *find_replica_state(struct sender *s, struct ulid id)
 {
     struct runs_replication *c = runs_replication_find(s->node, id);
 
-    return c != NULL ? runs_replication_at_node(c, s->id) : NULL;
+    return c != NULL ? runs_replication_find_node(c, s->id) : NULL;
 }
 
 /* ---- large files, ahead of the record ---- */
 
-static uint64_t output_max(const struct runs_replication_at *h)
+static uint64_t get_output_limit(const struct runs_replication_at *h)
 {
     return h->whole || h->copy->is_output_taken
                ? UINT64_MAX
@@ -130,7 +130,7 @@ static uint64_t output_max(const struct runs_replication_at *h)
 
 /* Does the replica node also get the archive of the run's result files? Only if a follower reads
  * it, or if it fits into what the run's output and log leave of the size limit. */
-static bool takes_results(const struct runs_replication_at *h)
+static bool needs_result_files(const struct runs_replication_at *h)
 {
     const struct runs_replication *c = h->copy;
     const uint64_t most = h->whole || c->are_files_taken
@@ -143,7 +143,7 @@ static bool takes_results(const struct runs_replication_at *h)
 
 /* Returns the files that still have to be sent ahead of the record, as bits like those of
  * runs_replication_at.files. */
-static unsigned ahead_of(const struct runs_replication_at *h)
+static unsigned get_unsent_files(const struct runs_replication_at *h)
 {
     const struct runs_replication *c = h->copy;
     uint64_t out = c->output_bytes + c->log_bytes;
@@ -155,17 +155,17 @@ static unsigned ahead_of(const struct runs_replication_at *h)
     if (!h->has && c->payload_bytes > PEER_REPLICA_PAYLOAD_MAX) {
         bits |= 1;
     }
-    if (c->ended && out > JOB_BODY_MAX && out <= output_max(h)) {
+    if (c->ended && out > JOB_BODY_MAX && out <= get_output_limit(h)) {
         bits |= ((1u << OUTPUT_INSIDE) - 1) << 1;
     }
-    if (takes_results(h)) {
+    if (needs_result_files(h)) {
         bits |= 2u << OUTPUT_RESULTS;
     }
     return bits & ~h->files;
 }
 
-static int open_ahead(struct sender *s, const struct runs_replication *c, unsigned bit,
-                      uint64_t *ret)
+static int open_file_to_send(struct sender *s, const struct runs_replication *c, unsigned bit,
+                             uint64_t *ret)
 {
     struct node *n = s->node;
     char dir[SANDBOX_DIR_CAP];
@@ -190,20 +190,20 @@ static int open_ahead(struct sender *s, const struct runs_replication *c, unsign
 }
 
 /* Goes on with this run's files before those of later runs, whose payloads may be links to them. */
-static void queue_first(struct sender *s, struct runs_replication_at *h)
+static void move_to_queue_front(struct sender *s, struct runs_replication_at *h)
 {
     runs_send_mark(h, true);
     list_remove(&h->link);
     list_push_front(&s->queue, &h->link);
 }
 
-static void on_put(void *arg, struct http_call *call, int rc, int status, const char *why)
+static void on_file_sent(void *arg, struct http_call *call, int rc, int status, const char *why)
 {
     struct sender *s = arg;
     struct node *n = s->node;
 
     s->is_putting = false;
-    struct runs_replication_at *h = held_of(s, s->putting);
+    struct runs_replication_at *h = find_replica_state(s, s->putting);
     bool done = rc == 0 && status == 200;
     if (!done) {
         s->not_before_ms = loop_now_ms(n->loop) + AGAIN_MS;
@@ -214,26 +214,26 @@ static void on_put(void *arg, struct http_call *call, int rc, int status, const 
         h->sending = false;
         h->files |= done ? 1u << s->put_bit : 0;
         if (done) {
-            queue_first(s, h);
+            move_to_queue_front(s, h);
         } else {
-            runs_replication_failed(h);
+            runs_replication_on_failure(h);
         }
     }
-    send_soon(n);
+    schedule_sending(n);
 }
 
-static void on_linked(void *arg, const struct peer_call_end *end)
+static void on_link_response(void *arg, const struct peer_call_end *end)
 {
     struct sender *s = arg;
-    struct runs_replication_at *h = held_of(s, s->putting);
+    struct runs_replication_at *h = find_replica_state(s, s->putting);
 
     s->is_putting = false;
     if (h != NULL && h->sending) {
         h->sending = false;
         h->files |= end->rc == 0 ? 1u << s->put_bit : 0;
-        queue_first(s, h);
+        move_to_queue_front(s, h);
     }
-    send_soon(s->node);
+    schedule_sending(s->node);
 }
 
 /* Names the output as which the replica node may have this file. `bytes` is 0 if there is none. */
@@ -271,12 +271,13 @@ static bool ask_to_link(struct sender *s, struct runs_replication_at *h, const s
     s->put_bit = bit;
     s->is_putting = true;
     (void)peer_post(s->node, &s->node->scope, m->name, "/v1/peer/link", &body,
-                    RUNS_REPLICATION_ANSWER_MS + link.bytes / SLOW_DISK_BYTES_PER_MS, on_linked, s);
+                    RUNS_REPLICATION_ANSWER_MS + link.bytes / SLOW_DISK_BYTES_PER_MS,
+                    on_link_response, s);
     return true;
 }
 
-static void put(struct sender *s, struct runs_replication_at *h, const struct member *m,
-                unsigned bits)
+static void send_file(struct sender *s, struct runs_replication_at *h, const struct member *m,
+                      unsigned bits)
 {
     struct node *n = s->node;
     char id[ULID_TEXT_CAP];
@@ -290,16 +291,18 @@ static void put(struct sender *s, struct runs_replication_at *h, const struct me
     if (ask_to_link(s, h, m, bit)) {
         return;
     }
-    AUTO_FD int fd = open_ahead(s, h->copy, bit, &bytes);
+    AUTO_FD int fd = open_file_to_send(s, h->copy, bit, &bytes);
     if (fd < 0 || bytes == 0) {
         h->files |= 1u << bit; /* the file is missing or empty: mark it as sent */
-        queue_first(s, h);
+        move_to_queue_front(s, h);
         return;
     }
     (void)snprintf(target, sizeof(target), "/v1/peer/copy/%s?attempt=%u&file=%s",
                    base_id_text(h->copy->id, id), h->copy->attempt,
                    bit == 0 ? "payload" : files_output_names[bit - 1]);
-    const struct http_call_events events = { .on_done = on_put, .arg = s, .scope = &n->scope };
+    const struct http_call_events events = { .on_done = on_file_sent,
+                                             .arg = s,
+                                             .scope = &n->scope };
     s->putting = h->copy->id;
     s->put_bit = bit;
     h->sending = true;
@@ -316,19 +319,19 @@ struct asking {
 /* Marks the replica nodes that lack the run's document and payload as done, without sending them
  * anything. This is for when this node only forwards another owner's record: those nodes have no
  * replica of the run, and no use for that record. */
-static void skip_strangers(struct node *n, struct ulid id)
+static void skip_nodes_without_run(struct node *n, struct ulid id)
 {
     struct runs_replication *c;
 
     for (unsigned i = 0; (c = runs_replication_find(n, id)) != NULL && i < c->n; i++) {
         if (!c->to[i].has) {
             runs_send_unmark(&c->to[i]);
-            runs_replication_acked(&c->to[i]); /* the last call frees c */
+            runs_replication_on_ack(&c->to[i]); /* the last call frees c */
         }
     }
 }
 
-static void on_document(void *arg, int status, const struct run *run, const struct job *spec)
+static void on_document_read(void *arg, int status, const struct run *run, const struct job *spec)
 {
     struct asking a = *(struct asking *)arg;
     struct node *n = a.node;
@@ -346,7 +349,7 @@ static void on_document(void *arg, int status, const struct run *run, const stru
         docs_put(&n->runs->docs, str_of(base_id_text(a.id, key)), doc);
         doc_unref(doc);
     } else if (status == -ENOENT && c->ended) {
-        skip_strangers(n, a.id);
+        skip_nodes_without_run(n, a.id);
         return;
     } else if (c->run == NULL) {
         log_warn("cannot read a run's document for its replica nodes: %s", err_name(status));
@@ -367,7 +370,7 @@ static void ask_document(struct runs_replication *c)
 
     *a = (struct asking){ .node = c->node, .id = c->id };
     c->asking = true;
-    base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document, a));
+    base_asked(job_store_get_run(c->node->store, scope_of(a), c->id, on_document_read, a));
 }
 
 /* Appends a run's entry to the message in `out`. A small output goes in the same entry as the final
@@ -380,7 +383,7 @@ static void add_entry(struct runs_replication_at *h, unsigned flags, struct str 
     bool sent[OUTPUT_FILES];
     struct sandbox_output *o = NULL;
     uint64_t bytes = c->output_bytes + c->log_bytes;
-    bool inside = c->ended && bytes != 0 && bytes <= JOB_BODY_MAX && bytes <= output_max(h);
+    bool inside = c->ended && bytes != 0 && bytes <= JOB_BODY_MAX && bytes <= get_output_limit(h);
 
     inside = inside && bodies_open_output(&c->node->dirs, c->id, c->attempt, &o, NULL) == 0 &&
              files_output_gather(o, files, sent) == 0;
@@ -393,7 +396,7 @@ static void add_entry(struct runs_replication_at *h, unsigned flags, struct str 
 
 /* Appends a full entry: record, document, payload, output. Returns false if the document has to be
  * read first. */
-static bool add_whole(struct runs_replication_at *h, struct buf *out)
+static bool add_full_entry(struct runs_replication_at *h, struct buf *out)
 {
     struct runs_replication *c = h->copy;
     struct node *n = c->node;
@@ -422,7 +425,7 @@ static bool add_whole(struct runs_replication_at *h, struct buf *out)
 
 /* Appends the entry that this replica node needs. Returns false if the document has to be read
  * first. */
-static bool add(struct runs_replication_at *h, struct buf *out)
+static bool add_needed_entry(struct runs_replication_at *h, struct buf *out)
 {
     struct runs_replication *c = h->copy;
 
@@ -430,7 +433,7 @@ static bool add(struct runs_replication_at *h, struct buf *out)
         peer_replica_add(out, c->id, PEER_REPLICA_GONE, buf_str(&c->record), STR(""), STR(""),
                          NULL);
     } else if (!h->has) {
-        return add_whole(h, out);
+        return add_full_entry(h, out);
     } else {
         add_entry(h, 0, STR(""), STR(""), out);
     }
@@ -439,7 +442,7 @@ static bool add(struct runs_replication_at *h, struct buf *out)
 
 /* ---- sending ---- */
 
-static void go(struct sender *s);
+static void send_pending_records(struct sender *s);
 
 /* A response to an earlier record may date from before this node was away. */
 static void note_comparison(struct runs_replication_at *h, bool is_ours)
@@ -455,8 +458,8 @@ static void note_comparison(struct runs_replication_at *h, bool is_ours)
     }
 }
 
-static void answered(struct sender *s, struct runs_replication_at *h,
-                     const struct peer_replica_answer *a)
+static void handle_replica_answer(struct sender *s, struct runs_replication_at *h,
+                                  const struct peer_replica_answer *a)
 {
     struct node *n = s->node;
     const bool has_lost =
@@ -485,7 +488,7 @@ static void answered(struct sender *s, struct runs_replication_at *h,
         h->has = true;
         h->copy->refused_by = s->id;
         n->runs->copies.on_refused(n, &a->stands);
-        h = held_of(s, a->id); /* the entry may have been freed */
+        h = find_replica_state(s, a->id); /* the entry may have been freed */
         if (h == NULL) {
             return;
         }
@@ -497,10 +500,10 @@ static void answered(struct sender *s, struct runs_replication_at *h,
             return;
         }
     }
-    runs_replication_acked(h);
+    runs_replication_on_ack(h);
 }
 
-static void on_replied(void *arg, const struct peer_call_end *end)
+static void on_records_response(void *arg, const struct peer_call_end *end)
 {
     struct sender *s = arg;
     struct node *n = s->node;
@@ -518,7 +521,7 @@ static void on_replied(void *arg, const struct peer_call_end *end)
                   end->rc != 0 ? end->why : err_text(&e));
     }
     for (size_t i = 0; i < s->batch_len; i++) {
-        struct runs_replication_at *h = held_of(s, s->batch[i]);
+        struct runs_replication_at *h = find_replica_state(s, s->batch[i]);
         const struct peer_replica_answer *a = NULL;
         for (size_t k = 0; k < len && a == NULL; k++) {
             a = ulid_eq(v[k].id, s->batch[i]) ? &v[k] : NULL;
@@ -528,17 +531,17 @@ static void on_replied(void *arg, const struct peer_call_end *end)
         }
         if (rc != 0) {
             h->sending = false;
-            runs_replication_failed(h);
+            runs_replication_on_failure(h);
         } else {
-            answered(s, h, a);
+            handle_replica_answer(s, h, a);
         }
     }
     s->batch_len = 0;
     mem_free(v);
-    go(s);
+    send_pending_records(s);
 }
 
-static void go(struct sender *s)
+static void send_pending_records(struct sender *s)
 {
     struct node *n = s->node;
     const struct member *p = member_by_id(n, s->id);
@@ -551,7 +554,7 @@ static void go(struct sender *s)
     if (now < s->not_before_ms) {
         if (!scope_timer_active(&n->runs->senders.late)) {
             scope_timer_start(&n->scope, &n->runs->senders.late, s->not_before_ms - now, 0,
-                              send_soon, n);
+                              schedule_sending, n);
         }
         return;
     }
@@ -561,13 +564,13 @@ static void go(struct sender *s)
     while (!list_empty(&s->queue) && s->batch_len < PEER_REPLICA_BATCH_MAX &&
            body.len < PEER_REPLICA_BYTES_MAX) {
         struct runs_replication_at *h = LIST_ITEM(s->queue.next, struct runs_replication_at, link);
-        unsigned ahead = ahead_of(h);
+        unsigned ahead = get_unsent_files(h);
         list_remove(&h->link);
         if (ahead != 0 && s->is_putting) {
             list_push_back(&later, &h->link);
         } else if (ahead != 0) {
-            put(s, h, p, ahead);
-        } else if (add(h, &body)) {
+            send_file(s, h, p, ahead);
+        } else if (add_needed_entry(h, &body)) {
             h->dirty = false;
             h->sending = true;
             s->batch[s->batch_len++] = h->copy->id;
@@ -581,24 +584,24 @@ static void go(struct sender *s)
     if (s->batch_len != 0) {
         s->asked_ms = now;
         s->call = peer_post(n, &n->scope, p->name, "/v1/peer/replicate", &body,
-                            RUNS_REPLICATION_ANSWER_MS, on_replied, s);
+                            RUNS_REPLICATION_ANSWER_MS, on_records_response, s);
     }
 }
 
-static void send_all(void *arg)
+static void run_all_senders(void *arg)
 {
     struct node *n = arg;
 
     LIST_EACH (pos, &n->runs->senders.list) {
-        go(LIST_ITEM(pos, struct sender, link));
+        send_pending_records(LIST_ITEM(pos, struct sender, link));
     }
 }
 
-static void send_soon(void *arg)
+static void schedule_sending(void *arg)
 {
     struct node *n = arg;
 
-    scope_defer_post(&n->scope, &n->runs->senders.now, send_all, n);
+    scope_defer_post(&n->scope, &n->runs->senders.now, run_all_senders, n);
 }
 
 void runs_senders_init(struct node *n)
@@ -608,8 +611,8 @@ void runs_senders_init(struct node *n)
 
 void runs_send_kick(struct node *n, uint32_t replica_node)
 {
-    sender_of(n, replica_node)->not_before_ms = 0;
-    send_soon(n);
+    find_or_add_sender(n, replica_node)->not_before_ms = 0;
+    schedule_sending(n);
 }
 
 void runs_senders_tick(struct node *n)

@@ -64,7 +64,7 @@ size_t callbacks_make_entries(struct node *n, const struct run *run,
                               struct run_outbox_entry ret[TRIGGER_CALLBACKS_MAX])
 {
     const struct run_outbox_entry unread = run_outbox_entry_of(run, RUN_OUTBOX_RECEIVERS, 0);
-    struct doc *doc = runs_doc(n, run->id);
+    struct doc *doc = runs_get_cached_document(n, run->id);
     size_t len = 0;
 
     if (doc == NULL) {
@@ -308,7 +308,7 @@ void callbacks_load_outbox(struct node *n, const struct run *run)
     for (size_t i = 0; i < run->outbox.len; i++) {
         wanted = wanted || is_wanted(c, &run->outbox.entries[i]);
     }
-    struct doc *doc = wanted ? runs_doc(n, run->id) : NULL;
+    struct doc *doc = wanted ? runs_get_cached_document(n, run->id) : NULL;
     if (doc != NULL) {
         load_run_deliveries(c, run, doc->job);
     } else if (wanted) {

@@ -474,7 +474,7 @@ bool triggers_sensors_have_broker(const struct node *n)
 
     LIST_EACH (pos, member_list(n)) {
         const struct member *m = LIST_ITEM(pos, struct member, link);
-        heard = heard || str_eqs(runs_member_fact(n, m->name, FACT_MQTT), "true");
+        heard = heard || str_eqs(runs_get_member_fact(n, m->name, FACT_MQTT), "true");
     }
     return heard;
 }
@@ -487,7 +487,7 @@ static size_t keep_members_with_broker(const struct node *n, uint32_t *ids, size
 
     for (size_t i = 0; i < len; i++) {
         const char *name = member_name(n, ids[i]);
-        if (name == NULL || !str_eqs(runs_member_fact(n, name, FACT_MQTT), "false")) {
+        if (name == NULL || !str_eqs(runs_get_member_fact(n, name, FACT_MQTT), "false")) {
             ids[kept++] = ids[i];
         }
     }
