@@ -218,12 +218,12 @@ uint64_t lease_take_dropped(struct lease *l);
 /* ---- messages ---- */
 
 /* Writes a report that is due for the node *ret_to, which may be this node. Returns false if none
- * is due. That node gets no further report until lease_answered() is called for this one. */
+ * is due. That node gets no further report until lease_handle_answer() is called for this one. */
 bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out);
 /* As a coordinator, processes a member's report and writes the response. -EINVAL, -ENOMEM. */
 int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf *answer);
 /* Processes the response to a report. Pass an empty `answer` if no response came. */
-void lease_answered(struct lease *l, uint32_t to, struct str answer);
+void lease_handle_answer(struct lease *l, uint32_t to, struct str answer);
 /* Has everything that this node has to report about its attempts reached the coordinators? */
 bool lease_is_flushed(const struct lease *l);
 

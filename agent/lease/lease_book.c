@@ -47,8 +47,8 @@ void lease_counter_unref(struct lease *l, struct lease_counter *c)
 
 /* Gets a new reference to each counter (of run, schedule, profile_key value, job and quota) in
  * which the reported attempt counts. */
-static int counters_of(struct lease *l, const struct lease_line *line,
-                       struct lease_counter *ret[LEASE_COUNTERS])
+static int acquire_counters(struct lease *l, const struct lease_line *line,
+                            struct lease_counter *ret[LEASE_COUNTERS])
 {
     const struct str job = str_of(line->job.name);
     const struct str none = STR("");
@@ -81,12 +81,12 @@ static int counters_of(struct lease *l, const struct lease_line *line,
 
 /* ---- permits ---- */
 
-static uint64_t greater(uint64_t a, uint64_t b)
+static uint64_t pick_max(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
 }
 
-static void uncount(struct lease *l, struct lease_permit *p)
+static void remove_from_counters(struct lease *l, struct lease_permit *p)
 {
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
         struct lease_counter *c = p->counters[i];
@@ -137,12 +137,12 @@ static void sum_entries(struct lease_permit *p)
         p->unstarted = p->unstarted || may_start(e);
         if (!p->ended &&
             (e->state & (LEASE_LINE_HOLDS | LEASE_LINE_OBSERVED | LEASE_LINE_DOUBTS)) != 0) {
-            p->held.runs = greater(p->held.runs, e->amount.runs);
-            p->held.memory_bytes = greater(p->held.memory_bytes, e->amount.memory_bytes);
-            p->held.disk_bytes = greater(p->held.disk_bytes, e->amount.disk_bytes);
+            p->held.runs = pick_max(p->held.runs, e->amount.runs);
+            p->held.memory_bytes = pick_max(p->held.memory_bytes, e->amount.memory_bytes);
+            p->held.disk_bytes = pick_max(p->held.disk_bytes, e->amount.disk_bytes);
         }
         for (size_t i = 0; i < LEASE_SCOPES; i++) {
-            p->starts[i].node.key = greater(p->starts[i].node.key, e->counts_to_ms[i]);
+            p->starts[i].node.key = pick_max(p->starts[i].node.key, e->counts_to_ms[i]);
         }
     }
     for (size_t i = 0; i < LEASE_SCOPES; i++) {
@@ -155,7 +155,7 @@ void lease_book_count(struct lease *l, struct lease_permit *p)
 {
     const bool had_start = p->unstarted || p->starts[0].node.in || p->starts[1].node.in;
 
-    uncount(l, p);
+    remove_from_counters(l, p);
     sum_entries(p);
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
         struct lease_counter *c = p->counters[i];
@@ -182,7 +182,7 @@ void lease_book_count(struct lease *l, struct lease_permit *p)
 static void permit_free_if_unused(struct lease *l, struct lease_permit *p)
 {
     if (list_empty(&p->entries)) {
-        uncount(l, p);
+        remove_from_counters(l, p);
         for (size_t i = 0; i < LEASE_COUNTERS; i++) {
             lease_counter_unref(l, p->counters[i]);
         }
@@ -209,7 +209,7 @@ static struct lease_permit *permit_new(struct lease *l, const struct lease_id *i
 static int permit_bind(struct lease *l, struct lease_permit *p, const struct lease_line *line)
 {
     struct lease_counter *counters[LEASE_COUNTERS];
-    const int rc = counters_of(l, line, counters);
+    const int rc = acquire_counters(l, line, counters);
 
     if (rc != 0) {
         return rc;
@@ -222,7 +222,7 @@ static int permit_bind(struct lease *l, struct lease_permit *p, const struct lea
         counters[LEASE_BY_SCHEDULE]->refs++;
     }
     if (memcmp(counters, p->counters, sizeof counters) != 0) {
-        uncount(l, p);
+        remove_from_counters(l, p);
     }
     for (size_t i = 0; i < LEASE_COUNTERS; i++) {
         lease_counter_unref(l, p->counters[i]);
@@ -364,7 +364,7 @@ void lease_book_confirmed(struct lease *l, const struct lease_link *link)
 
 /* Returns the mask of LEASE_LINE_… bits that may still be true of the entry, now that the member
  * that reported it is absent. */
-static unsigned may_be_true(const struct lease *l, const struct lease_entry *e)
+static unsigned get_still_valid_bits(const struct lease *l, const struct lease_entry *e)
 {
     const struct lease_link *link = e->link;
     const bool never_heard = e->why.verdict == LEASE_GRANTED && !list_empty(&e->untold);
@@ -382,7 +382,7 @@ void lease_book_sweep(struct lease *l, struct lease_link *link)
     LIST_EACH_SAFE (pos, &link->in.entries) {
         struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_link);
         lease_judge_leave(l, e);
-        e->state &= (uint8_t)may_be_true(l, e);
+        e->state &= (uint8_t)get_still_valid_bits(l, e);
         if (may_start(e)) {
             /* The absent member may have started the attempt. Count it as started now, so that a
              * rate limit need not wait for the lease to expire. */
@@ -390,7 +390,7 @@ void lease_book_sweep(struct lease *l, struct lease_link *link)
             set_start(l, e, 0);
         }
         if ((e->state & LEASE_LINE_ALIVE & ~LEASE_LINE_STARTED) == 0 &&
-            greater(e->counts_to_ms[0], e->counts_to_ms[1]) <= l->now_ms) {
+            pick_max(e->counts_to_ms[0], e->counts_to_ms[1]) <= l->now_ms) {
             lease_book_drop(l, e);
         } else {
             lease_book_count(l, e->permit);

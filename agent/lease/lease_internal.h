@@ -190,8 +190,8 @@ void lease_tickets_resend(struct lease *l, struct lease_link *link);
 /* Writes one report line for each changed ticket in the mask `shards`, at most LEASE_LINES_MAX.
  * Returns their number. */
 uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out);
-void lease_ticket_judged(struct lease *l, const struct lease_link *from,
-                         const struct lease_wire_verdict *v);
+void lease_ticket_apply_verdict(struct lease *l, const struct lease_link *from,
+                                const struct lease_wire_verdict *v);
 void lease_tickets_expire(struct lease *l);
 void lease_tickets_release(struct lease *l);
 

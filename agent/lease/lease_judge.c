@@ -31,7 +31,7 @@ void lease_judge_wake(struct lease *l, struct lease_counter *c)
 
 /* Detaches the entry from the counter at which it waited, and lets the next entry there be judged.
  */
-static void pass_on(struct lease *l, struct lease_entry *e)
+static void wake_next_waiter(struct lease *l, struct lease_entry *e)
 {
     if (e->counter != NULL) {
         lease_judge_wake(l, e->counter);
@@ -46,7 +46,7 @@ void lease_judge_leave(struct lease *l, struct lease_entry *e)
         pq_remove(e->parked ? &e->counter->parked : &l->turns, &e->turn);
         e->parked = false;
         l->waiting--;
-        pass_on(l, e);
+        wake_next_waiter(l, e);
     }
 }
 
@@ -58,7 +58,7 @@ void lease_judge_queue_verdict(struct lease_entry *e)
     }
 }
 
-static void report(struct lease_entry *e, struct lease_why why)
+static void report_verdict(struct lease_entry *e, struct lease_why why)
 {
     if (why.verdict != e->why.verdict || why.verdict == LEASE_REPLACED || why.node != e->why.node ||
         why.until_ms > e->why.until_ms + SAME_TIME_MS) {
@@ -69,7 +69,7 @@ static void report(struct lease_entry *e, struct lease_why why)
 
 /* ---- the limits ---- */
 
-static struct lease_why verdict(enum lease_verdict v)
+static struct lease_why make_verdict(enum lease_verdict v)
 {
     return (struct lease_why){ .verdict = v };
 }
@@ -77,7 +77,7 @@ static struct lease_why verdict(enum lease_verdict v)
 static struct lease_why judge_shard(const struct lease *l, const struct lease_entry *e)
 {
     if ((l->open & lease_bit(e->shard)) != 0) {
-        return verdict(LEASE_GRANTED);
+        return make_verdict(LEASE_GRANTED);
     }
     LIST_EACH (pos, &l->links) {
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
@@ -130,7 +130,7 @@ static struct lease_why judge_fence(const struct lease *l, const struct lease_en
 
     CODE_PROBE_IF(lease_waits_for_silent_coordinator, silent != NULL);
     silent = silent != NULL ? silent : find_unreported(l, e->shard);
-    return silent == NULL ? verdict(LEASE_GRANTED)
+    return silent == NULL ? make_verdict(LEASE_GRANTED)
                           : (struct lease_why){ LEASE_EARLIER_COORDINATOR, silent->member.id,
                                                 silent->absent_ms + l->cfg.lease_ms };
 }
@@ -142,7 +142,7 @@ static struct lease_why judge_scope(const struct lease *l, struct lease_counter 
         return (struct lease_why){ .verdict = LEASE_QUOTA, .until_ms = c->yields_to_ms };
     }
     if (limit->concurrency != 0 && c->held.runs >= limit->concurrency) {
-        return verdict(per_key ? LEASE_KEY_CONCURRENCY : LEASE_CONCURRENCY);
+        return make_verdict(per_key ? LEASE_KEY_CONCURRENCY : LEASE_CONCURRENCY);
     }
     while (c->starts.root != NULL && c->starts.root->key <= l->now_ms) {
         c->starts_len -= CONTAINER_OF(c->starts.root, struct lease_start, node)->times;
@@ -152,38 +152,39 @@ static struct lease_why judge_scope(const struct lease *l, struct lease_counter 
         return (struct lease_why){ .verdict = per_key ? LEASE_KEY_RATE : LEASE_RATE,
                                    .until_ms = c->starts.root != NULL ? c->starts.root->key : 0 };
     }
-    return verdict(LEASE_GRANTED);
+    return make_verdict(LEASE_GRANTED);
 }
 
-static bool fits(const struct lease_amount *held, const struct lease_amount *more,
-                 const struct lease_amount *most)
+static bool fits_limit(const struct lease_amount *held, const struct lease_amount *more,
+                       const struct lease_amount *most)
 {
     return held->runs + more->runs <= most->runs &&
            held->memory_bytes + more->memory_bytes <= most->memory_bytes &&
            held->disk_bytes + more->disk_bytes <= most->disk_bytes;
 }
 
-static struct lease_why judge_at(const struct lease *l, const struct lease_entry *e, size_t which)
+static struct lease_why judge_at_counter(const struct lease *l, const struct lease_entry *e,
+                                         size_t which)
 {
     const struct lease_amount nothing = { 0 };
     struct lease_counter *c = e->permit->counters[which];
 
     if (which == LEASE_BY_RUN) {
-        return verdict(c->held.runs != 0 ? LEASE_EARLIER_ATTEMPT : LEASE_GRANTED);
+        return make_verdict(c->held.runs != 0 ? LEASE_EARLIER_ATTEMPT : LEASE_GRANTED);
     }
     if (which == LEASE_BY_SCHEDULE) {
-        return verdict(c->held.runs != 0 ? LEASE_OVERLAP : LEASE_GRANTED);
+        return make_verdict(c->held.runs != 0 ? LEASE_OVERLAP : LEASE_GRANTED);
     }
     if (which == LEASE_BY_QUOTA) {
         /* A run that needs more than the whole quota is granted, because its owner will end it. */
-        return verdict(fits(&c->held, &e->amount, &e->quota) ||
-                               !fits(&nothing, &e->amount, &e->quota)
-                           ? LEASE_GRANTED
-                           : LEASE_QUOTA);
+        return make_verdict(fits_limit(&c->held, &e->amount, &e->quota) ||
+                                    !fits_limit(&nothing, &e->amount, &e->quota)
+                                ? LEASE_GRANTED
+                                : LEASE_QUOTA);
     }
     if (e->permit->id.attempt == 0) {
         const bool overlaps = c->held.runs != 0 && (e->ask_flags & LEASE_REPLACES) == 0;
-        return verdict(overlaps ? LEASE_KEY_CONCURRENCY : LEASE_GRANTED);
+        return make_verdict(overlaps ? LEASE_KEY_CONCURRENCY : LEASE_GRANTED);
     }
     return judge_scope(l, c, &e->limits[which], which == LEASE_PER_KEY);
 }
@@ -192,8 +193,8 @@ static struct lease_why judge_at(const struct lease *l, const struct lease_entry
 
 /* Makes the entry wait at the counter c, and returns true, if `why` is a refusal or an entry of an
  * earlier rank waits there. Returns false if the entry passes this counter. */
-static bool park(struct lease *l, struct lease_entry *e, struct lease_counter *c,
-                 struct lease_why why)
+static bool wait_at_counter(struct lease *l, struct lease_entry *e, struct lease_counter *c,
+                            struct lease_why why)
 {
     const bool is_behind = c->parked.root != NULL && pq_is_before(c->parked.root, &e->turn);
 
@@ -203,7 +204,7 @@ static bool park(struct lease *l, struct lease_entry *e, struct lease_counter *c
     c->why = why.verdict != LEASE_GRANTED ? why : c->why;
     if (c != e->counter) {
         c->refs++;
-        pass_on(l, e);
+        wake_next_waiter(l, e);
         e->counter = c;
     }
     pq_remove(&l->turns, &e->turn);
@@ -214,11 +215,11 @@ static bool park(struct lease *l, struct lease_entry *e, struct lease_counter *c
         c->timer.key = why.until_ms;
         pq_add(&l->wakeups, &c->timer);
     }
-    report(e, c->why);
+    report_verdict(e, c->why);
     return true;
 }
 
-static void replace_others(const struct lease_permit *own)
+static void replace_other_runs(const struct lease_permit *own)
 {
     const struct lease_counter *schedule = own->counters[LEASE_PER_KEY];
 
@@ -230,35 +231,35 @@ static void replace_others(const struct lease_permit *own)
         LIST_EACH (pos, &p->entries) {
             struct lease_entry *e = LIST_ITEM(pos, struct lease_entry, of_permit);
             if ((e->state & LEASE_LINE_HOLDS) != 0 && e->why.verdict != LEASE_GRANTED) {
-                report(e, verdict(LEASE_REPLACED));
+                report_verdict(e, make_verdict(LEASE_REPLACED));
             }
         }
     }
 }
 
-static void judge(struct lease *l, struct lease_entry *e)
+static void judge_entry(struct lease *l, struct lease_entry *e)
 {
     static const size_t order[] = { LEASE_BY_RUN, LEASE_BY_SCHEDULE, LEASE_PER_KEY, LEASE_PER_JOB,
                                     LEASE_BY_QUOTA };
 
-    if (park(l, e, &l->shards[e->shard].gate, judge_shard(l, e)) ||
-        (needs_lease(e) && park(l, e, &l->shards[e->shard].fence, judge_fence(l, e)))) {
+    if (wait_at_counter(l, e, &l->shards[e->shard].gate, judge_shard(l, e)) ||
+        (needs_lease(e) && wait_at_counter(l, e, &l->shards[e->shard].fence, judge_fence(l, e)))) {
         return;
     }
     for (size_t i = 0; i < ARRAY_LEN(order); i++) {
         struct lease_counter *c = e->permit->counters[order[i]];
-        if (c != NULL && park(l, e, c, judge_at(l, e, order[i]))) {
+        if (c != NULL && wait_at_counter(l, e, c, judge_at_counter(l, e, order[i]))) {
             return;
         }
     }
     if (e->permit->id.attempt == 0 && (e->ask_flags & LEASE_REPLACES) != 0) {
-        replace_others(e->permit);
+        replace_other_runs(e->permit);
     }
     lease_judge_leave(l, e);
     e->state = (uint8_t)((e->state & ~LEASE_LINE_WANTS) | LEASE_LINE_HOLDS);
     e->permit->ended = false;
     lease_book_count(l, e->permit);
-    report(e, verdict(LEASE_GRANTED));
+    report_verdict(e, make_verdict(LEASE_GRANTED));
 }
 
 void lease_judge(struct lease *l)
@@ -269,6 +270,6 @@ void lease_judge(struct lease *l)
         lease_judge_wake(l, c);
     }
     while (l->turns.root != NULL) {
-        judge(l, CONTAINER_OF(l->turns.root, struct lease_entry, turn));
+        judge_entry(l, CONTAINER_OF(l->turns.root, struct lease_entry, turn));
     }
 }

@@ -25,12 +25,12 @@ enum {
     SWEEP_MS = 60000,
 };
 
-static uint64_t earlier(uint64_t a, uint64_t b)
+static uint64_t pick_earlier_time(uint64_t a, uint64_t b)
 {
     return a < b ? a : b;
 }
 
-static uint64_t later(uint64_t a, uint64_t b)
+static uint64_t pick_later_time(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
 }
@@ -96,7 +96,8 @@ static void link_free(struct lease *l, struct lease_link *link)
     mem_free(link);
 }
 
-static struct lease_link *first_for(const struct lease *l, size_t shard, bool or_silent)
+static struct lease_link *pick_shard_coordinator(const struct lease *l, size_t shard,
+                                                 bool or_silent)
 {
     const uint64_t key = rendezvous_weight(shard, 0);
     struct lease_link *best = NULL;
@@ -121,9 +122,9 @@ static void choose_coordinators(struct lease *l)
     uint64_t moved = 0;
 
     for (size_t shard = 0; shard < LEASE_SHARDS; shard++) {
-        struct lease_link *first = first_for(l, shard, true);
+        struct lease_link *first = pick_shard_coordinator(l, shard, true);
         l->shards[shard].silent = first->member.present ? NULL : first;
-        struct lease_link *coordinator = first_for(l, shard, false);
+        struct lease_link *coordinator = pick_shard_coordinator(l, shard, false);
         moved |= coordinator != l->shards[shard].coordinator ? lease_bit(shard) : 0;
         l->shards[shard].coordinator = coordinator;
         lease_judge_wake(l, &l->shards[shard].fence);
@@ -153,7 +154,7 @@ static bool link_set(struct lease *l, struct lease_link *link, const struct leas
         link->in.seq = 0;
     }
     if (is_lost || (!m->present && m->said_goodbye && !link->member.said_goodbye)) {
-        link->sweep_ms = l->now_ms + earlier(KEEP_TURN_MS, l->cfg.lease_ms);
+        link->sweep_ms = l->now_ms + pick_earlier_time(KEEP_TURN_MS, l->cfg.lease_ms);
     }
     /* Keep an absent member's last `draining` flag: it may still coordinate the shards that it had
      * then. */
@@ -231,7 +232,7 @@ uint32_t lease_coordinator(const struct lease *l, const struct lease_job *job)
 /* ---- the member reports ---- */
 
 /* Returns when this node, as a coordinator, should poll the member for a report. */
-static uint64_t poll_ms(const struct lease *l, const struct lease_link *link)
+static uint64_t get_next_poll_ms(const struct lease *l, const struct lease_link *link)
 {
     if (!list_empty(&link->in.untold) || (l->waiting != 0 && link->in.confirmed != l->term)) {
         return link->in.poll_ms;
@@ -242,34 +243,34 @@ static uint64_t poll_ms(const struct lease *l, const struct lease_link *link)
         }
     }
     return l->waiting != 0 && !list_empty(&link->in.entries)
-               ? later(link->in.poll_ms, link->in.heard_ms + HEARTBEAT_MS)
+               ? pick_later_time(link->in.poll_ms, link->in.heard_ms + HEARTBEAT_MS)
                : UINT64_MAX;
 }
 
-static uint64_t report_ms(const struct lease *l, const struct lease_link *link)
+static uint64_t get_next_report_ms(const struct lease *l, const struct lease_link *link)
 {
     const bool hurries = link->out.contended || l->draining || link->member.id == l->cfg.self;
 
     if (!l->ready || !link->member.present || link->out.busy_session != 0) {
         return UINT64_MAX;
     }
-    uint64_t at = poll_ms(l, link);
+    uint64_t at = get_next_poll_ms(l, link);
     if (link->out.due || ((hurries ? l->changed : l->urgent) & link->out.shards) != 0) {
         at = 0;
     } else if ((l->changed & link->out.shards) != 0) {
-        at = earlier(at, l->lazy_ms);
+        at = pick_earlier_time(at, l->lazy_ms);
     }
     if ((l->asking & link->out.shards) != 0) {
-        at = earlier(at, link->out.sent_ms + HEARTBEAT_MS);
+        at = pick_earlier_time(at, link->out.sent_ms + HEARTBEAT_MS);
     }
-    return later(at, link->out.retry_ms);
+    return pick_later_time(at, link->out.retry_ms);
 }
 
-static struct lease_link *link_due(const struct lease *l)
+static struct lease_link *find_due_link(const struct lease *l)
 {
     LIST_EACH (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
-        if (report_ms(l, link) <= l->now_ms) {
+        if (get_next_report_ms(l, link) <= l->now_ms) {
             return link;
         }
     }
@@ -278,7 +279,7 @@ static struct lease_link *link_due(const struct lease *l)
 
 bool lease_wants_observations(const struct lease *l)
 {
-    const struct lease_link *link = link_due(l);
+    const struct lease_link *link = find_due_link(l);
 
     return link != NULL && (link->member.id != l->cfg.self || link->out.echoed != l->term);
 }
@@ -286,7 +287,7 @@ bool lease_wants_observations(const struct lease *l)
 bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
 {
     AUTO_BUF struct buf lines = BUF_INIT(LEASE_MESSAGE_MAX);
-    struct lease_link *link = link_due(l);
+    struct lease_link *link = find_due_link(l);
 
     if (link == NULL) {
         return false;
@@ -302,7 +303,7 @@ bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
     link->out.due = (l->changed & link->out.shards) != 0;
     h.flags |= link->out.due ? LEASE_REPORT_MORE : 0;
     h.flags |= (l->recheck & link->out.shards) != 0 ? LEASE_REPORT_RECHECK : 0;
-    if (poll_ms(l, link) <= l->now_ms) {
+    if (get_next_poll_ms(l, link) <= l->now_ms) {
         h.flags |= LEASE_REPORT_POLL;
         link->in.poll_ms = l->now_ms + RETRY_MS;
     }
@@ -318,7 +319,7 @@ bool lease_next_report(struct lease *l, uint32_t *ret_to, struct buf *out)
     return true;
 }
 
-void lease_answered(struct lease *l, uint32_t to, struct str answer)
+void lease_handle_answer(struct lease *l, uint32_t to, struct str answer)
 {
     struct lease_link *link = link_find(l, to);
     struct lease_answer_head h;
@@ -335,7 +336,7 @@ void lease_answered(struct lease *l, uint32_t to, struct str answer)
     const bool came = lease_answer_head_read(&c, &h);
     bool ok = came && (h.flags & LEASE_ANSWER_REFUSED) == 0;
     for (uint32_t i = 0; ok && i < h.verdicts && (ok = lease_verdict_read(&c, &v)); i++) {
-        lease_ticket_judged(l, link, &v);
+        lease_ticket_apply_verdict(l, link, &v);
     }
     if (!ok) {
         CODE_PROBE(lease_report_failed);
@@ -364,7 +365,8 @@ bool lease_is_flushed(const struct lease *l)
 /* Returns true if the report is the next one in the member's session (its series of reports), or
  * begins a newer session. A new session also begins a new term, so all members must report again.
  */
-static bool follows(struct lease *l, struct lease_link *link, const struct lease_report_head *h)
+static bool is_report_in_sequence(struct lease *l, struct lease_link *link,
+                                  const struct lease_report_head *h)
 {
     const bool same_boot = h->boot == link->in.boot;
 
@@ -405,7 +407,8 @@ static int take_lines(struct lease *l, struct lease_link *link, const struct lea
     return 0;
 }
 
-static void confirm(struct lease *l, struct lease_link *link, const struct lease_report_head *h)
+static void confirm_reported_shards(struct lease *l, struct lease_link *link,
+                                    const struct lease_report_head *h)
 {
     const bool is_whole = (h->flags & LEASE_REPORT_MORE) == 0;
     const bool was_confirmed = link->in.confirmed == l->term;
@@ -447,9 +450,9 @@ static void answer_write(struct lease *l, struct lease_link *link, struct buf *o
     lease_answer_head_write(out, &h);
     for (uint32_t i = 0; i < h.verdicts; i++) {
         struct lease_entry *e = LIST_ITEM(link->in.untold.next, struct lease_entry, untold);
-        const uint64_t wait_ms = later(e->why.until_ms, l->now_ms) - l->now_ms;
+        const uint64_t wait_ms = pick_later_time(e->why.until_ms, l->now_ms) - l->now_ms;
         const struct lease_wire_verdict v = { e->permit->id, e->number, e->why.verdict, e->why.node,
-                                              (uint32_t)earlier(wait_ms, UINT32_MAX) };
+                                              (uint32_t)pick_earlier_time(wait_ms, UINT32_MAX) };
         list_remove(&e->untold);
         lease_verdict_write(out, &v);
     }
@@ -470,7 +473,7 @@ int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf 
         link->out.due = true;
         link->out.retry_ms = 0;
     }
-    if (link == NULL || !link->member.present || !follows(l, link, &h)) {
+    if (link == NULL || !link->member.present || !is_report_in_sequence(l, link, &h)) {
         lease_answer_head_write(answer, &(struct lease_answer_head){ LEASE_ANSWER_REFUSED, 0, 0 });
         return buf_error(answer);
     }
@@ -482,7 +485,7 @@ int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf 
         new_term(l);
         return rc;
     }
-    confirm(l, link, &h);
+    confirm_reported_shards(l, link, &h);
     lease_judge(l);
     answer_write(l, link, answer);
     return buf_error(answer);
@@ -492,7 +495,7 @@ int lease_receive(struct lease *l, uint32_t from, struct str report, struct buf 
 
 /* Starts new sessions with all other members, and a new term, after this process has stalled. That
  * invalidates the responses that were queued in its sockets meanwhile. */
-static void resume(struct lease *l)
+static void resume_after_stall(struct lease *l)
 {
     LIST_EACH (pos, &l->links) {
         struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
@@ -520,7 +523,7 @@ void lease_tick(struct lease *l, uint64_t now_ms)
     const bool has_stalled = l->now_ms != 0 && now_ms - l->now_ms >= STALL_MS;
     l->now_ms = now_ms;
     if (has_stalled) {
-        resume(l);
+        resume_after_stall(l);
     }
     lease_tickets_expire(l);
     LIST_EACH_SAFE (pos, &l->links) {
@@ -544,10 +547,11 @@ uint64_t lease_deadline_ms(const struct lease *l)
 {
     uint64_t at = l->expiries.root != NULL ? l->expiries.root->key : UINT64_MAX;
 
-    at = l->wakeups.root != NULL ? earlier(at, l->wakeups.root->key) : at;
+    at = l->wakeups.root != NULL ? pick_earlier_time(at, l->wakeups.root->key) : at;
     LIST_EACH (pos, &l->links) {
         const struct lease_link *link = LIST_ITEM(pos, struct lease_link, link);
-        at = earlier(at, link->member.present ? report_ms(l, link) : link->sweep_ms);
+        at = pick_earlier_time(at,
+                               link->member.present ? get_next_report_ms(l, link) : link->sweep_ms);
     }
     return at;
 }

@@ -20,7 +20,7 @@ uint8_t lease_shard_of(const struct lease_job *job)
     return (uint8_t)(rendezvous_key(str_of(name)) % LEASE_SHARDS);
 }
 
-static struct ticket *find(const struct lease *l, const struct lease_id *id)
+static struct ticket *find_ticket(const struct lease *l, const struct lease_id *id)
 {
     return map_get(&l->tickets, lease_id_key(id));
 }
@@ -58,9 +58,9 @@ static bool set_schedule(struct ticket *t, const struct lease_use *use)
 }
 
 /* Finds or creates the attempt's ticket. Returns NULL if memory runs out. */
-static struct ticket *get(struct lease *l, const struct lease_use *use)
+static struct ticket *find_or_add_ticket(struct lease *l, const struct lease_use *use)
 {
-    struct ticket *t = find(l, &use->id);
+    struct ticket *t = find_ticket(l, &use->id);
 
     if (t != NULL) {
         return t;
@@ -88,7 +88,7 @@ static struct ticket *get(struct lease *l, const struct lease_use *use)
     return t;
 }
 
-static void unchange(struct lease *l, struct ticket *t)
+static void clear_changed_mark(struct lease *l, struct ticket *t)
 {
     list_remove(&t->changed);
     if (list_empty(&l->shards[t->job->shard].changed)) {
@@ -97,7 +97,7 @@ static void unchange(struct lease *l, struct ticket *t)
     }
 }
 
-static void change(struct lease *l, struct ticket *t)
+static void mark_ticket_changed(struct lease *l, struct ticket *t)
 {
     const uint8_t shard = t->job->shard;
 
@@ -130,7 +130,7 @@ static void ticket_free(struct lease *l, struct ticket *t)
     struct job *job = t->job;
 
     set_state(l, t, 0);
-    unchange(l, t);
+    clear_changed_mark(l, t);
     list_remove(&t->of_job);
     list_remove(&t->of_shard);
     list_remove(&t->news);
@@ -143,7 +143,7 @@ static void ticket_free(struct lease *l, struct ticket *t)
 
 /* Returns until when a start at started_ms counts in any rate of the job; 0 if it counts in none.
  */
-static uint64_t counts_to_ms(const struct lease_job *job, const char *key, int64_t started_ms)
+static uint64_t get_rate_expiry_ms(const struct lease_job *job, const char *key, int64_t started_ms)
 {
     int64_t longest = 0;
 
@@ -156,9 +156,9 @@ static uint64_t counts_to_ms(const struct lease_job *job, const char *key, int64
 
 /* Sets the ticket's LEASE_LINE_… state bits, and marks it for the next report to the coordinator.
  * May free the ticket. */
-static void update(struct lease *l, struct ticket *t, unsigned state)
+static void update_ticket(struct lease *l, struct ticket *t, unsigned state)
 {
-    const uint64_t start_to_ms = counts_to_ms(&t->job->spec, t->key, t->started_ms);
+    const uint64_t start_to_ms = get_rate_expiry_ms(&t->job->spec, t->key, t->started_ms);
 
     if ((state & IN_USE) == 0 && start_to_ms <= l->now_ms) {
         state &= ~(unsigned)(LEASE_LINE_STARTED | LEASE_LINE_HERE);
@@ -176,10 +176,10 @@ static void update(struct lease *l, struct ticket *t, unsigned state)
         t->expiry.key = (state & LEASE_LINE_DOUBTS) != 0 ? t->doubt_to_ms : start_to_ms;
         pq_add(&l->expiries, &t->expiry);
     }
-    change(l, t);
+    mark_ticket_changed(l, t);
 }
 
-static unsigned with(const struct ticket *t, unsigned set, unsigned clear)
+static unsigned combine_state_bits(const struct ticket *t, unsigned set, unsigned clear)
 {
     return (t->state & ~clear) | set;
 }
@@ -189,28 +189,28 @@ static unsigned with(const struct ticket *t, unsigned set, unsigned clear)
 int lease_detach_start(struct lease *l, struct lease_id id)
 {
     const unsigned start_bits = LEASE_LINE_STARTED | LEASE_LINE_HERE;
-    struct ticket *t = find(l, &id);
+    struct ticket *t = find_ticket(l, &id);
 
     if (t == NULL || (t->state & LEASE_LINE_STARTED) == 0) {
         return 0;
     }
     struct lease_use use = { .id = id, .job = &t->job->spec, .key = t->key };
-    while (find(l, &use.id) != NULL) {
+    while (find_ticket(l, &use.id) != NULL) {
         use.id.attempt += DETACHED_STEP;
     }
-    struct ticket *detached = get(l, &use);
+    struct ticket *detached = find_or_add_ticket(l, &use);
     if (detached == NULL) {
         return -ENOMEM;
     }
     detached->started_ms = t->started_ms;
-    update(l, detached, t->state & start_bits);
-    update(l, t, with(t, 0, start_bits | LEASE_LINE_ENDED));
+    update_ticket(l, detached, t->state & start_bits);
+    update_ticket(l, t, combine_state_bits(t, 0, start_bits | LEASE_LINE_ENDED));
     return 0;
 }
 
 int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsigned flags)
 {
-    struct ticket *t = lease_detach_start(l, use->id) == 0 ? get(l, use) : NULL;
+    struct ticket *t = lease_detach_start(l, use->id) == 0 ? find_or_add_ticket(l, use) : NULL;
 
     if (t == NULL) {
         return -ENOMEM;
@@ -222,28 +222,32 @@ int lease_ask(struct lease *l, const struct lease_use *use, uint64_t rank, unsig
     (void)set_schedule(t, use);
     t->why = (struct lease_why){ .verdict = LEASE_PENDING };
     list_remove(&t->news);
-    update(l, t, with(t, LEASE_LINE_WANTS, LEASE_LINE_HOLDS | LEASE_LINE_ENDED));
+    update_ticket(l, t,
+                  combine_state_bits(t, LEASE_LINE_WANTS, LEASE_LINE_HOLDS | LEASE_LINE_ENDED));
     return 0;
 }
 
 int lease_hold(struct lease *l, const struct lease_use *use)
 {
-    struct ticket *t = get(l, use);
+    struct ticket *t = find_or_add_ticket(l, use);
 
     if (t != NULL && (set_schedule(t, use) || (t->state & LEASE_LINE_HOLDS) == 0)) {
-        update(l, t, with(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS | LEASE_LINE_ENDED));
+        update_ticket(l, t,
+                      combine_state_bits(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS | LEASE_LINE_ENDED));
     }
     return t != NULL ? 0 : -ENOMEM;
 }
 
-static int start(struct lease *l, const struct lease_use *use, uint64_t ago_ms, unsigned state)
+static int record_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms,
+                        unsigned state)
 {
     const int64_t started_ms = (int64_t)l->now_ms - (int64_t)ago_ms;
 
-    if (counts_to_ms(use->job, use->key, started_ms) == 0 && find(l, &use->id) == NULL) {
+    if (get_rate_expiry_ms(use->job, use->key, started_ms) == 0 &&
+        find_ticket(l, &use->id) == NULL) {
         return 0;
     }
-    struct ticket *t = get(l, use);
+    struct ticket *t = find_or_add_ticket(l, use);
     if (t == NULL) {
         return -ENOMEM;
     }
@@ -251,27 +255,27 @@ static int start(struct lease *l, const struct lease_use *use, uint64_t ago_ms, 
         const bool is_full = l->starts >= LEASE_STARTS_MAX;
         l->dropped += is_full;
         t->started_ms = is_full ? INT32_MIN : started_ms;
-        update(l, t, with(t, state, 0));
+        update_ticket(l, t, combine_state_bits(t, state, 0));
     }
     return 0;
 }
 
 int lease_started(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
-    return start(l, use, ago_ms, LEASE_LINE_STARTED);
+    return record_start(l, use, ago_ms, LEASE_LINE_STARTED);
 }
 
 int lease_started_here(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
-    return start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
+    return record_start(l, use, ago_ms, LEASE_LINE_STARTED | LEASE_LINE_HERE);
 }
 
 int lease_adopt_start(struct lease *l, const struct lease_use *use, uint64_t ago_ms)
 {
-    struct ticket *t = find(l, &use->id);
+    struct ticket *t = find_ticket(l, &use->id);
 
     if (t != NULL && t->started_ms < (int64_t)l->now_ms - (int64_t)ago_ms) {
-        set_state(l, t, with(t, 0, LEASE_LINE_STARTED));
+        set_state(l, t, combine_state_bits(t, 0, LEASE_LINE_STARTED));
     }
     return lease_started(l, use, ago_ms);
 }
@@ -281,7 +285,7 @@ int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uin
     if (ago_ms >= l->cfg.lease_ms) {
         return 0;
     }
-    struct ticket *t = get(l, use);
+    struct ticket *t = find_or_add_ticket(l, use);
 
     if (t == NULL) {
         return -ENOMEM;
@@ -289,25 +293,25 @@ int lease_doubt(struct lease *l, const struct lease_use *use, uint32_t node, uin
     t->doubted = node;
     t->doubt_to_ms = l->now_ms + l->cfg.lease_ms - ago_ms;
     (void)set_schedule(t, use);
-    update(l, t, with(t, LEASE_LINE_DOUBTS, 0));
+    update_ticket(l, t, combine_state_bits(t, LEASE_LINE_DOUBTS, 0));
     return 0;
 }
 
 void lease_doubt_like(struct lease *l, struct lease_id id, struct lease_id like)
 {
-    struct ticket *t = find(l, &id);
-    const struct ticket *other = find(l, &like);
+    struct ticket *t = find_ticket(l, &id);
+    const struct ticket *other = find_ticket(l, &like);
 
     if (t != NULL && other != NULL && (other->state & LEASE_LINE_DOUBTS) != 0) {
         t->doubted = other->doubted;
         t->doubt_to_ms = other->doubt_to_ms;
-        update(l, t, with(t, LEASE_LINE_DOUBTS, 0));
+        update_ticket(l, t, combine_state_bits(t, LEASE_LINE_DOUBTS, 0));
     }
 }
 
 bool lease_has_lapsed(const struct lease *l, struct lease_id id)
 {
-    const struct ticket *t = find(l, &id);
+    const struct ticket *t = find_ticket(l, &id);
 
     return t != NULL && (t->state & (LEASE_LINE_HOLDS | LEASE_LINE_STARTED)) == LEASE_LINE_HOLDS &&
            t->held_ms < l->resumed_ms;
@@ -316,21 +320,21 @@ bool lease_has_lapsed(const struct lease *l, struct lease_id id)
 void lease_release(struct lease *l, struct lease_id id, bool ended)
 {
     const unsigned owned = LEASE_LINE_WANTS | LEASE_LINE_HOLDS;
-    struct ticket *t = find(l, &id);
+    struct ticket *t = find_ticket(l, &id);
 
     if (t == NULL) {
         return;
     }
     list_remove(&t->news);
-    update(l, t,
-           ended && (t->state & LEASE_LINE_DOUBTS) == 0
-               ? with(t, LEASE_LINE_ENDED, owned | LEASE_LINE_OBSERVED)
-               : with(t, 0, owned));
+    update_ticket(l, t,
+                  ended && (t->state & LEASE_LINE_DOUBTS) == 0
+                      ? combine_state_bits(t, LEASE_LINE_ENDED, owned | LEASE_LINE_OBSERVED)
+                      : combine_state_bits(t, 0, owned));
 }
 
 int lease_observe(struct lease *l, const struct lease_use *use, bool running)
 {
-    struct ticket *t = get(l, use);
+    struct ticket *t = find_or_add_ticket(l, use);
 
     if (t == NULL) {
         return -ENOMEM;
@@ -341,7 +345,7 @@ int lease_observe(struct lease *l, const struct lease_use *use, bool running)
     if (set_schedule(t, use) || (t->state & LEASE_LINE_OBSERVED) == 0 ||
         memcmp(&t->amount, &use->amount, sizeof t->amount) != 0) {
         t->amount = use->amount;
-        update(l, t, with(t, LEASE_LINE_OBSERVED, 0));
+        update_ticket(l, t, combine_state_bits(t, LEASE_LINE_OBSERVED, 0));
     }
     return 0;
 }
@@ -353,7 +357,8 @@ void lease_observed_all(struct lease *l)
         list_remove(&t->observed);
         /* The attempt is no longer on this machine. Report it as ended only if it was running; one
          * that had not started may be placed on another node next. */
-        update(l, t, with(t, t->running ? LEASE_LINE_ENDED : 0, LEASE_LINE_OBSERVED));
+        update_ticket(
+            l, t, combine_state_bits(t, t->running ? LEASE_LINE_ENDED : 0, LEASE_LINE_OBSERVED));
     }
     list_move_all(&l->unobserved, &l->observed);
 }
@@ -362,7 +367,7 @@ void lease_tickets_expire(struct lease *l)
 {
     while (l->expiries.root != NULL && l->expiries.root->key <= l->now_ms) {
         struct ticket *t = CONTAINER_OF(l->expiries.root, struct ticket, expiry);
-        update(l, t, with(t, 0, LEASE_LINE_DOUBTS));
+        update_ticket(l, t, combine_state_bits(t, 0, LEASE_LINE_DOUBTS));
     }
 }
 
@@ -386,7 +391,7 @@ static void move_to_shard(struct lease *l, struct job *job, uint8_t to)
         const uint8_t state = t->state;
         job->shard = from;
         set_state(l, t, 0);
-        unchange(l, t);
+        clear_changed_mark(l, t);
         job->shard = to;
         set_state(l, t, state);
         list_remove(&t->of_shard);
@@ -411,12 +416,13 @@ void lease_job_changed(struct lease *l, const struct lease_job *spec, bool reche
     if (job->shard != shard) {
         move_to_shard(l, job, shard);
     }
-    /* The last update() may free the job, so check for the end of its list before each call. */
+    /* The last update_ticket() may free the job, so check for the end of its list before each call.
+     */
     for (struct list *pos = job->tickets.next; pos != NULL;) {
         struct ticket *t = LIST_ITEM(pos, struct ticket, of_job);
         pos = pos->next != &job->tickets ? pos->next : NULL;
         t->number = (t->state & LEASE_LINE_WANTS) != 0 ? ++l->serial : t->number;
-        update(l, t, t->state);
+        update_ticket(l, t, t->state);
     }
 }
 
@@ -436,7 +442,7 @@ void lease_job_drop(struct lease *l, const char *name)
         pos = pos->next != &job->tickets ? pos->next : NULL;
         if (t->id.attempt != 0) {
             list_remove(&t->news);
-            update(l, t, 0);
+            update_ticket(l, t, 0);
         }
     }
 }
@@ -457,7 +463,7 @@ void lease_tickets_resend(struct lease *l, struct lease_link *link)
             if ((t->state & LEASE_LINE_WANTS) != 0) {
                 t->why = (struct lease_why){ .verdict = LEASE_PENDING };
             }
-            change(l, t);
+            mark_ticket_changed(l, t);
         }
     }
 }
@@ -490,7 +496,7 @@ uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out)
         const struct lease_shard *shard = &l->shards[__builtin_ctzll(l->changed & shards)];
         struct ticket *t = LIST_ITEM(shard->changed.next, struct ticket, changed);
         ticket_write(l, t, out);
-        unchange(l, t);
+        clear_changed_mark(l, t);
         t->reported = true;
         if ((t->state & LEASE_LINE_ALIVE) == 0) {
             ticket_free(l, t);
@@ -499,10 +505,10 @@ uint32_t lease_tickets_write(struct lease *l, uint64_t shards, struct buf *out)
     return lines;
 }
 
-void lease_ticket_judged(struct lease *l, const struct lease_link *from,
-                         const struct lease_wire_verdict *v)
+void lease_ticket_apply_verdict(struct lease *l, const struct lease_link *from,
+                                const struct lease_wire_verdict *v)
 {
-    struct ticket *t = find(l, &v->id);
+    struct ticket *t = find_ticket(l, &v->id);
     const unsigned needs = v->verdict == LEASE_REPLACED ? LEASE_LINE_HOLDS : LEASE_LINE_WANTS;
 
     if (t == NULL || t->number != v->number || (t->state & needs) == 0 ||
@@ -516,7 +522,7 @@ void lease_ticket_judged(struct lease *l, const struct lease_link *from,
         (struct lease_why){ v->verdict, v->node, v->wait_ms != 0 ? l->now_ms + v->wait_ms : 0 };
     if (v->verdict == LEASE_GRANTED) {
         /* no report is needed: the coordinator knows this already */
-        set_state(l, t, with(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS));
+        set_state(l, t, combine_state_bits(t, LEASE_LINE_HOLDS, LEASE_LINE_WANTS));
     } else if (v->verdict == LEASE_UNCONFIRMED || v->verdict == LEASE_RATE ||
                v->verdict == LEASE_EARLIER_COORDINATOR) {
         t->job->why = t->why;
@@ -537,7 +543,7 @@ bool lease_next_news(struct lease *l, struct lease_id *ret_id, enum lease_verdic
 
 struct lease_why lease_why(const struct lease *l, struct lease_id id, const char *name)
 {
-    const struct ticket *t = find(l, &id);
+    const struct ticket *t = find_ticket(l, &id);
     const struct job *job = map_get(&l->jobs, str_of(name));
 
     if (job == NULL) {

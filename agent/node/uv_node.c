@@ -154,7 +154,7 @@ static const struct {
     [NODE_ASK_JOB_LOCK] = { node_asked_for_job_lock, true },
     [NODE_ASK_RECHECK] = { runs_serve_recheck, true },
     [NODE_ASK_CLAIM] = { runs_serve_key_claim, true },
-    [NODE_ASK_LEASE] = { runs_asked_for_permits, false },
+    [NODE_ASK_LEASE] = { runs_serve_permits, false },
     [NODE_ASK_PROBLEMS] = { node_asked_for_problems, false },
     [NODE_ASK_STEPS] = { pipelines_serve_steps, false },
     [NODE_ASK_PIPELINE] = { pipelines_serve_command, false },

@@ -32,7 +32,7 @@ void quota_row_write(struct buf *out, const struct quota *q);
 int quota_row_parse(struct str text, uint64_t absent, struct quota *ret);
 /* Returns true if adding `want` to `used` would exceed a limit, and describes that limit in dst: "2
  * of 2 runs are at work". */
-bool quota_lack(const struct quota *q, struct job_amount used, struct job_amount want, char *dst,
-                size_t cap);
+bool quota_explain_shortage(const struct quota *q, struct job_amount used, struct job_amount want,
+                            char *dst, size_t cap);
 
 #endif

@@ -218,7 +218,7 @@ static const struct executor_owner as_owner = {
     .remote_attempt_began = runs_lease_started,
     .remote_attempt_ended = runs_linked_keep,
     .link_payload = runs_linked_take,
-    .quota = runs_quota_most,
+    .quota = runs_quota_get_limits,
 };
 
 /* ---- draining ---- */
@@ -293,7 +293,7 @@ static int start_runs(struct node *n, struct err *e)
     runs_lease_init(n);
     r->leases->on_event = runs_step_job;
     r->leases->has_failed_over = runs_failover_has_failed_over;
-    r->leases->overlap_news = runs_overlap_news;
+    r->leases->overlap_news = runs_overlap_handle_verdict;
     r->leases->read_starts = runs_limits_read_starts;
     runs_replaced_init(n);
     runs_decisions_init(n);

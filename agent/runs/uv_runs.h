@@ -294,7 +294,7 @@ void runs_serve_adopt(struct node *n, struct query *q, struct str from, struct s
 void runs_serve_missing_replicas(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_recheck(struct node *n, struct query *q, struct str from, struct str body);
 void runs_serve_key_claim(struct node *n, struct query *q, struct str from, struct str body);
-void runs_asked_for_permits(struct node *n, struct query *q, struct str from, struct str body);
+void runs_serve_permits(struct node *n, struct query *q, struct str from, struct str body);
 /* Opens the payload of a run that this node has given to the member `from`, and gets its length.
  * Returns a descriptor that the caller must close, or -ENOENT if that member has no such run. */
 int runs_peer_payload(struct node *n, struct str from, struct ulid id, uint64_t *ret_bytes);

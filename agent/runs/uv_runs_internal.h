@@ -295,7 +295,7 @@ void runs_set_wait_detail(const struct node *n, struct run *run);
 
 /* -- uv_quota.c: limits that all jobs with a prefix share -- */
 /* Returns the limits of the job's quota on active runs, memory and disk; QUOTA_NONE: no limit. */
-struct job_amount runs_quota_most(const struct node *n, const char *job);
+struct job_amount runs_quota_get_limits(const struct node *n, const char *job);
 /* Caps a learned memory limit (one that no document set) at the quota and at sandbox.memory_max. */
 void runs_quota_size(const struct node *n, struct run *run);
 /* The first function says whether the run needs more than its whole quota, the second whether the

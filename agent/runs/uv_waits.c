@@ -89,11 +89,11 @@ static void explain_quota_wait(const struct node *n, const struct run *run, stru
 {
     char lack[LACK_CAP] = "other runs are ahead of it";
     struct quota most;
-    const char *prefix = runs_quota_of(n, run->job, &most);
+    const char *prefix = runs_find_quota(n, run->job, &most);
 
     if (prefix != NULL) {
-        (void)quota_lack(&most, runs_quota_used(n, run->job).active, job_amount_of(run), lack,
-                         sizeof lack);
+        (void)quota_explain_shortage(&most, runs_get_quota_usage(n, run->job).active,
+                                     job_amount_of(run), lack, sizeof lack);
         (void)buf_addf(out, "waits for the quota of '%s': %s", prefix, lack);
     }
 }

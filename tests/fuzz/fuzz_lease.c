@@ -33,7 +33,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             if (to == 1 && lease_receive(l, 1, buf_str(&report), &answer) != 0) {
                 abort();
             }
-            lease_answered(l, to, to == 1 ? buf_str(&answer) : message);
+            lease_handle_answer(l, to, to == 1 ? buf_str(&answer) : message);
             buf_reset(&report);
         }
     }

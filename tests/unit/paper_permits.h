@@ -58,7 +58,7 @@ static inline bool permits_next(struct lease *l, uint64_t now_ms, struct job_eve
     lease_tick(l, now_ms);
     for (; lease_next_report(l, &to, &report); buf_reset(&report), buf_reset(&answer)) {
         assert_int_equal(lease_receive(l, to, buf_str(&report), &answer), 0);
-        lease_answered(l, to, buf_str(&answer));
+        lease_handle_answer(l, to, buf_str(&answer));
     }
     if (!lease_next_news(l, &id, &verdict)) {
         return false;

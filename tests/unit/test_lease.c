@@ -142,7 +142,8 @@ static void carry(size_t from, size_t to)
     c->is_lost |= from != to && (is_cut(from, to) || rng_below(&w.rng, 100) < w.loss);
     if (c->is_answer) {
         c->is_on = false;
-        lease_answered(w.nodes[from], (uint32_t)to + 1, c->is_lost ? STR("") : buf_str(&c->bytes));
+        lease_handle_answer(w.nodes[from], (uint32_t)to + 1,
+                            c->is_lost ? STR("") : buf_str(&c->bytes));
         return;
     }
     if (!c->is_lost) {

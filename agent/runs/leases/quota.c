@@ -6,7 +6,7 @@
 
 static const struct json_limits small = { .depth_max = 4, .nodes_max = 64 };
 
-static int take_limit(const struct json *v, struct quota *q, struct err *e)
+static int parse_limit(const struct json *v, struct quota *q, struct err *e)
 {
     const bool is_size = str_among(v->key, "memory disk");
     uint64_t *dst = str_eqs(v->key, "runs")     ? &q->active.runs
@@ -52,7 +52,7 @@ int quota_parse(struct str text, struct quota *ret, struct err *e)
         return err_say(e, -EINVAL, "a quota needs one of runs, queued, memory and disk at least");
     }
     JSON_EACH (v, json_root(doc)) {
-        rc = take_limit(v, &q, e);
+        rc = parse_limit(v, &q, e);
         if (rc != 0) {
             return rc;
         }
@@ -119,8 +119,8 @@ int quota_row_parse(struct str text, uint64_t absent, struct quota *ret)
     return rc;
 }
 
-bool quota_lack(const struct quota *q, struct job_amount used, struct job_amount want, char *dst,
-                size_t cap)
+bool quota_explain_shortage(const struct quota *q, struct job_amount used, struct job_amount want,
+                            char *dst, size_t cap)
 {
     const struct job_amount then = job_amount_plus(used, want);
     const bool memory = then.memory_bytes > q->active.memory_bytes;

@@ -15,14 +15,14 @@ enum {
     RECENT_MS = 5000, /* a start that is more recent than this counts as happening now */
 };
 
-static void pump(void *arg);
+static void send_due_reports(void *arg);
 
 struct lease *runs_lease(struct node *n)
 {
     struct runs_leases *x = n->runs->leases;
 
     lease_tick(x->core, loop_now_ms(n->loop));
-    scope_defer_post(&n->scope, &x->soon, pump, x);
+    scope_defer_post(&n->scope, &x->soon, send_due_reports, x);
     return x->core;
 }
 
@@ -116,7 +116,7 @@ void runs_lease_taken_over(struct node *n, const struct run *replica, bool is_lo
 
 /* Returns the lease core with its clock updated. Unlike runs_lease() it schedules no report, so the
  * caller may only read. */
-static const struct lease *ticked(struct node *n)
+static const struct lease *get_updated_lease(struct node *n)
 {
     lease_tick(n->runs->leases->core, loop_now_ms(n->loop));
     return n->runs->leases->core;
@@ -124,14 +124,15 @@ static const struct lease *ticked(struct node *n)
 
 bool runs_lease_has_lapsed(struct node *n, struct ulid run, uint32_t attempt)
 {
-    return lease_has_lapsed(ticked(n), (struct lease_id){ run, attempt });
+    return lease_has_lapsed(get_updated_lease(n), (struct lease_id){ run, attempt });
 }
 
 bool runs_lease_permits(struct node *n, const struct run *run, uint64_t taken_ms)
 {
     struct lease_job job;
 
-    return taken_ms >= lease_resumed_ms(ticked(n)) || runs_limits_of(n, run->job, run, &job) == 0;
+    return taken_ms >= lease_resumed_ms(get_updated_lease(n)) ||
+           runs_limits_of(n, run->job, run, &job) == 0;
 }
 
 bool runs_lease_coordinates_rate(const struct node *n, const struct run *run)
@@ -169,7 +170,7 @@ void runs_lease_permit(struct node *n, const struct job_effect *fx)
     }
 }
 
-static void observe(struct runs_leases *x)
+static void observe_local_attempts(struct runs_leases *x)
 {
     struct executor_attempt here;
     const void *pos = NULL;
@@ -232,11 +233,11 @@ struct call {
     uint32_t to;
 };
 
-static void on_answer(void *arg, const struct peer_call_end *end)
+static void on_report_response(void *arg, const struct peer_call_end *end)
 {
     const struct call *c = arg;
 
-    lease_answered(runs_lease(c->node), c->to, end->rc == 0 ? end->text : STR(""));
+    lease_handle_answer(runs_lease(c->node), c->to, end->rc == 0 ? end->text : STR(""));
     report_verdicts(c->node->runs->leases);
     (void)scope_end(scope_of(arg));
 }
@@ -250,14 +251,15 @@ static void send_report(struct runs_leases *x, uint32_t to, const struct buf *re
     if (m != NULL) {
         struct call *c = base_open(&n->scope, sizeof *c, NULL);
         *c = (struct call){ n, to };
-        peer_post(n, scope_of(c), m->name, "/v1/peer/lease", report, ANSWER_MS, on_answer, c);
+        peer_post(n, scope_of(c), m->name, "/v1/peer/lease", report, ANSWER_MS, on_report_response,
+                  c);
         return;
     }
     const bool ok = to == n->id32 && lease_receive(x->core, to, buf_str(report), &answer) == 0;
-    lease_answered(x->core, to, ok ? buf_str(&answer) : STR(""));
+    lease_handle_answer(x->core, to, ok ? buf_str(&answer) : STR(""));
 }
 
-void runs_asked_for_permits(struct node *n, struct query *q, struct str from, struct str body)
+void runs_serve_permits(struct node *n, struct query *q, struct str from, struct str body)
 {
     const int rc = lease_receive(runs_refresh_lease(n), cluster_id_of(from), body, &q->text);
 
@@ -284,7 +286,7 @@ static bool is_ready(struct node *n)
            (age_ms >= n->settings.cluster.lease_ms || !executor_has_strays(n));
 }
 
-static void pump(void *arg)
+static void send_due_reports(void *arg)
 {
     struct runs_leases *x = arg;
     struct node *n = x->node;
@@ -296,7 +298,7 @@ static void pump(void *arg)
     lease_set_ready(x->core, is_ready(n));
     for (bool is_fresh = false;; buf_reset(&report)) {
         if (!is_fresh && (x->observe || lease_wants_observations(x->core))) {
-            observe(x);
+            observe_local_attempts(x);
             is_fresh = true;
         }
         if (!lease_next_report(x->core, &to, &report)) {
@@ -309,7 +311,7 @@ static void pump(void *arg)
     if (at == UINT64_MAX) {
         scope_timer_stop(&x->timer);
     } else {
-        scope_timer_start(&n->scope, &x->timer, at > now ? at - now : 0, 0, pump, x);
+        scope_timer_start(&n->scope, &x->timer, at > now ? at - now : 0, 0, send_due_reports, x);
     }
 }
 
@@ -320,7 +322,7 @@ bool runs_lease_may_stop(struct node *n)
 
     if (x->stop_ms == 0) {
         x->stop_ms = now;
-        observe(x);
+        observe_local_attempts(x);
         (void)runs_lease(n);
     }
     return lease_is_flushed(x->core) || list_empty(member_list(n)) || now >= x->stop_ms + STOP_MS;
@@ -328,7 +330,7 @@ bool runs_lease_may_stop(struct node *n)
 
 /* ---- members ---- */
 
-static struct lease_member member_of(struct node *n, const struct member *m)
+static struct lease_member make_lease_member(struct node *n, const struct member *m)
 {
     const bool is_silent = m->is_cut_off || (!m->alive && !m->hidden);
 
@@ -367,7 +369,7 @@ static void notify_members(struct runs_leases *x)
                                       .present = true,
                                       .draining = !member_takes_duties(n, NULL) };
     LIST_EACH (pos, member_list(n)) {
-        v[len++] = member_of(n, LIST_ITEM(pos, struct member, link));
+        v[len++] = make_lease_member(n, LIST_ITEM(pos, struct member, link));
     }
     for (size_t pos = 0; len < ARRAY_LEN(v) && roster_next_absent(n, &pos, &absent);) {
         if (member_find(n, str_of(absent.name)) == NULL) {

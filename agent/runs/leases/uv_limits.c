@@ -32,7 +32,7 @@ struct runs_limits {
     struct scope_timer timer;
 };
 
-static struct limited *find(const struct node *n, struct str name)
+static struct limited *find_limited_job(const struct node *n, struct str name)
 {
     return map_get(&n->runs->limits->jobs, name);
 }
@@ -40,7 +40,7 @@ static struct limited *find(const struct node *n, struct str name)
 unsigned runs_limits_of(const struct node *n, const char *job, const struct run *run,
                         struct lease_job *ret)
 {
-    const struct limited *x = find(n, str_of(job));
+    const struct limited *x = find_limited_job(n, str_of(job));
     struct lease_limit *key = &ret->limits[LEASE_PER_KEY];
     struct lease_limit *whole = &ret->limits[LEASE_PER_JOB];
     struct quota most;
@@ -57,7 +57,7 @@ unsigned runs_limits_of(const struct node *n, const char *job, const struct run 
         whole->concurrency = run->policy.concurrency;
         key->concurrency = run->policy.concurrency_per_key;
     }
-    const char *prefix = runs_quota_of(n, job, &most);
+    const char *prefix = runs_find_quota(n, job, &most);
     if (prefix != NULL) {
         (void)str_copy(ret->quota_prefix, sizeof ret->quota_prefix, str_of(prefix));
         ret->quota = (struct lease_amount){ most.active.runs, most.active.memory_bytes,
@@ -73,7 +73,7 @@ unsigned runs_limits_of(const struct node *n, const char *job, const struct run 
 const char *runs_limits_schedule(const struct node *n, const struct run *run)
 {
     const struct limited *x =
-        run->trigger == RUN_TRIGGER_SCHEDULE ? find(n, str_of(run->job)) : NULL;
+        run->trigger == RUN_TRIGGER_SCHEDULE ? find_limited_job(n, str_of(run->job)) : NULL;
     char id[RUN_JOB_CAP];
 
     if (x == NULL || x->schedules.len == 0) {
@@ -98,11 +98,11 @@ static uint32_t longest_period_ms(const struct limited *x)
     return key > whole ? key : whole;
 }
 
-static void read_next(void *arg);
+static void read_next_starts(void *arg);
 
 /* Counts the attempt starts that were read from the store against their jobs' rate limits. Skips
  * the runs of live members, which report their own starts. */
-static void on_starts(void *arg, int status, const struct job_start *v, size_t len)
+static void on_starts_read(void *arg, int status, const struct job_start *v, size_t len)
 {
     struct runs_limits *all = arg;
     struct node *n = all->node;
@@ -123,12 +123,12 @@ static void on_starts(void *arg, int status, const struct job_start *v, size_t l
         }
     }
     all->reading = false;
-    read_next(all);
+    read_next_starts(all);
 }
 
 /* Reads past attempt starts from the store for the next jobs in `unread`. One pass over the store
  * serves all jobs whose rate limits have the same period. */
-static void read_next(void *arg)
+static void read_next_starts(void *arg)
 {
     struct runs_limits *all = arg;
     struct node *n = all->node;
@@ -136,7 +136,7 @@ static void read_next(void *arg)
     const uint64_t now = loop_now_ms(n->loop);
 
     if (now < all->settled_ms) {
-        scope_timer_start(&n->scope, &all->timer, all->settled_ms - now, 0, read_next, all);
+        scope_timer_start(&n->scope, &all->timer, all->settled_ms - now, 0, read_next_starts, all);
         return;
     }
     if (all->reading || list_empty(&all->unread) || !n->ready) {
@@ -156,10 +156,10 @@ static void read_next(void *arg)
     all->reading = true;
     base_asked(buf_error(&names));
     base_asked(job_store_starts(n->store, &n->scope, buf_str(&names),
-                                sys_wall_us() - (int64_t)period_ms * 1000, on_starts, all));
+                                sys_wall_us() - (int64_t)period_ms * 1000, on_starts_read, all));
 }
 
-static void read_later(struct runs_limits *all, struct limited *x)
+static void schedule_starts_read(struct runs_limits *all, struct limited *x)
 {
     if (longest_period_ms(x) != 0 && list_empty(&x->unread)) {
         list_push_back(&all->unread, &x->unread);
@@ -172,9 +172,9 @@ void runs_limits_read_starts(struct node *n)
     struct limited *x;
 
     for (size_t i = 0; (x = map_next(&all->jobs, &i)) != NULL;) {
-        read_later(all, x);
+        schedule_starts_read(all, x);
     }
-    read_next(all);
+    read_next_starts(all);
 }
 
 bool runs_limits_are_settled(const struct node *n)
@@ -187,7 +187,7 @@ bool runs_limits_are_settled(const struct node *n)
 /* ---- changes ---- */
 
 /* Notifies the queue and the lease core that the job's document or quota has changed. */
-static void changed(struct node *n, const char *job)
+static void notify_limits_changed(struct node *n, const char *job)
 {
     struct runs_limits *all = n->runs->limits;
     struct lease_job spec;
@@ -209,12 +209,12 @@ static void changed(struct node *n, const char *job)
         }
         runs_replaced_recount(n, &spec);
         all->settled_ms = loop_now_ms(n->loop) + SETTLE_MS;
-        read_next(all);
+        read_next_starts(all);
     }
     n->runs->leases->on_event(n, &ev);
 }
 
-static void quota_changed(struct node *n, const char *prefix)
+static void on_quota_changed(struct node *n, const char *prefix)
 {
     AUTO_BUF struct buf names = BUF_INIT(SIZE_MAX / 2);
     struct job_job_counts queued;
@@ -234,14 +234,14 @@ static void quota_changed(struct node *n, const char *prefix)
     base_asked(buf_error(&names));
     for (struct str rest = buf_str(&names), name; str_split(&rest, '\0', &name);) {
         if (str_starts(name, prefix)) {
-            changed(n, name.p);
+            notify_limits_changed(n, name.p);
         }
     }
 }
 
-static struct limited *find_or_add(struct node *n, struct str name)
+static struct limited *find_or_add_job(struct node *n, struct str name)
 {
-    struct limited *x = find(n, name);
+    struct limited *x = find_limited_job(n, name);
 
     if (x == NULL) {
         x = base_new(sizeof *x, "a job's limits");
@@ -254,7 +254,7 @@ static struct limited *find_or_add(struct node *n, struct str name)
     return x;
 }
 
-static void forget(struct node *n, struct limited *x)
+static void forget_limited_job(struct node *n, struct limited *x)
 {
     (void)map_remove(&n->runs->limits->jobs, str_of(x->name));
     list_remove(&x->unread);
@@ -268,7 +268,7 @@ static const struct lease_limit none[LEASE_SCOPES];
 static void forget_if_unlimited(struct node *n, struct limited *x)
 {
     if (x->schedules.len == 0 && memcmp(x->limits, none, sizeof none) == 0) {
-        forget(n, x);
+        forget_limited_job(n, x);
     }
 }
 
@@ -300,7 +300,7 @@ static void write_schedules(const struct job *job, struct buf *out)
 
 /* Takes a job's limits from its row. Returns true if they have changed and may have to count runs
  * that started earlier. */
-static bool take_row(struct node *n, const struct table_row_view *row)
+static bool apply_job_row(struct node *n, const struct table_row_view *row)
 {
     const bool may_have = memmem(row->value.p, row->value.n, "\"concurrency", 12) != NULL ||
                           memmem(row->value.p, row->value.n, "\"rate", 5) != NULL ||
@@ -308,7 +308,7 @@ static bool take_row(struct node *n, const struct table_row_view *row)
     struct buf schedules = BUF_INIT(SIZE_MAX / 2);
     struct job *job = NULL;
 
-    if ((!may_have && find(n, row->key) == NULL) ||
+    if ((!may_have && find_limited_job(n, row->key) == NULL) ||
         row_job_parse(row->key, row->value, &job, NULL) != 0) {
         return false;
     }
@@ -320,7 +320,7 @@ static bool take_row(struct node *n, const struct table_row_view *row)
     };
     const bool has_past =
         job->revision > 1 || !n->ready || job_core_has_job(queue_of(n), job->name);
-    struct limited *x = find_or_add(n, row->key);
+    struct limited *x = find_or_add_job(n, row->key);
     write_schedules(job, &schedules);
     const bool differs = memcmp(x->limits, limits, sizeof limits) != 0 ||
                          !str_eq(buf_str(&x->schedules), buf_str(&schedules));
@@ -331,7 +331,7 @@ static bool take_row(struct node *n, const struct table_row_view *row)
     memcpy(x->limits, limits, sizeof limits);
     list_remove(&x->deleted);
     if (differs && has_past) {
-        read_later(n->runs->limits, x);
+        schedule_starts_read(n->runs->limits, x);
     }
     forget_if_unlimited(n, x);
     /* The job is new, but the lease core may still have records of a deleted job of the same name.
@@ -346,17 +346,18 @@ static bool take_row(struct node *n, const struct table_row_view *row)
     return differs && has_past;
 }
 
-static void on_row(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_job_row(void *arg, const struct table_row_view *row,
+                       const struct table_row_view *old)
 {
     struct node *n = arg;
-    struct limited *x = row == NULL && old != NULL ? find(n, old->key) : NULL;
+    struct limited *x = row == NULL && old != NULL ? find_limited_job(n, old->key) : NULL;
     char name[RUN_JOB_CAP];
 
     if (x != NULL && list_empty(&x->deleted)) {
         list_push_back(&n->runs->limits->deleted, &x->deleted);
     }
-    if (row != NULL && str_copy(name, sizeof name, row->key) == 0 && take_row(n, row)) {
-        changed(n, name);
+    if (row != NULL && str_copy(name, sizeof name, row->key) == 0 && apply_job_row(n, row)) {
+        notify_limits_changed(n, name);
     }
 }
 
@@ -367,11 +368,11 @@ void runs_limits_tick(struct node *n)
     LIST_EACH_SAFE (pos, &all->deleted) {
         struct limited *x = LIST_ITEM(pos, struct limited, deleted);
         if (!job_core_has_job(queue_of(n), x->name)) {
-            forget(n, x);
+            forget_limited_job(n, x);
         }
     }
     if (!list_empty(&all->unread)) {
-        read_next(all);
+        read_next_starts(all);
     }
 }
 
@@ -390,10 +391,10 @@ int runs_limits_start(struct node *n)
     list_init(&all->unread);
     list_init(&all->deleted);
     while (table_next(table_core(n->table), &walk, &row)) {
-        (void)(job_name_ok(row.key) && take_row(n, &row));
+        (void)(job_name_ok(row.key) && apply_job_row(n, &row));
     }
-    const int rc = table_watch(n->table, &n->scope, TABLE_JOB, on_row, n);
-    return rc == 0 ? runs_quota_start(n, quota_changed) : rc;
+    const int rc = table_watch(n->table, &n->scope, TABLE_JOB, on_job_row, n);
+    return rc == 0 ? runs_quota_start(n, on_quota_changed) : rc;
 }
 
 void runs_limits_free(struct node *n)

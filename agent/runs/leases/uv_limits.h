@@ -39,10 +39,10 @@ void runs_quota_free(struct node *n);
 void runs_quota_tick(struct node *n);
 /* Returns the prefix of the job's quota and gets its limits. Returns NULL if the job has no quota.
  */
-const char *runs_quota_of(const struct node *n, const char *job, struct quota *ret_most);
+const char *runs_find_quota(const struct node *n, const char *job, struct quota *ret_most);
 /* Returns how much of the job's quota is in use in the whole cluster, according to the members'
  * rows. */
-struct quota runs_quota_used(const struct node *n, const char *job);
+struct quota runs_get_quota_usage(const struct node *n, const char *job);
 
 /* -- uv_lease.c -- */
 struct runs_leases {
@@ -111,7 +111,7 @@ static inline void runs_lease_asked(int rc)
 }
 
 /* -- uv_overlap.c -- */
-void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict verdict);
+void runs_overlap_handle_verdict(struct node *n, struct lease_id id, enum lease_verdict verdict);
 
 /* -- uv_replaced.c -- */
 void runs_replaced_init(struct node *n);

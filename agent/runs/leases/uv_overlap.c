@@ -25,14 +25,14 @@ struct firing {
     void *arg;
 };
 
-static struct lease_use use_of(const struct node *n, struct ulid run, const char *job,
-                               const char *schedule, struct lease_job *spec)
+static struct lease_use make_lease_use(const struct node *n, struct ulid run, const char *job,
+                                       const char *schedule, struct lease_job *spec)
 {
     (void)runs_limits_of(n, job, NULL, spec);
     return (struct lease_use){ .id = { run, 0 }, .job = spec, .key = schedule, .amount.runs = 1 };
 }
 
-static void on_leave(void *arg)
+static void release_firing_permit(void *arg)
 {
     struct firing *f = arg;
 
@@ -40,16 +40,16 @@ static void on_leave(void *arg)
     lease_release(runs_lease(f->node), f->id, true);
 }
 
-static void answer(struct firing *f, int status)
+static void answer_firing(struct firing *f, int status)
 {
     list_remove(&f->link);
     scope_timer_stop(&f->timer);
     f->fn(f->arg, status);
 }
 
-static void on_late(void *arg)
+static void on_verdict_timeout(void *arg)
 {
-    answer(arg, -ETIMEDOUT);
+    answer_firing(arg, -ETIMEDOUT);
 }
 
 void runs_overlap_ask(struct node *n, struct scope *scope, const char *job, const char *schedule,
@@ -57,19 +57,20 @@ void runs_overlap_ask(struct node *n, struct scope *scope, const char *job, cons
 {
     struct firing *f = base_alloc(scope, sizeof *f, NULL);
     struct lease_job spec;
-    const struct lease_use use = use_of(n, runs_new_id(n, sys_wall_us()), job, schedule, &spec);
+    const struct lease_use use =
+        make_lease_use(n, runs_new_id(n, sys_wall_us()), job, schedule, &spec);
 
     *f = (struct firing){ .node = n, .id = use.id, .fn = fn, .arg = arg };
     list_push_back(&n->runs->leases->firings, &f->link);
-    scope_hook_add(scope, &f->leave, on_leave, f);
-    scope_timer_start(scope, &f->timer, ANSWER_MS, 0, on_late, f);
+    scope_hook_add(scope, &f->leave, release_firing_permit, f);
+    scope_timer_start(scope, &f->timer, ANSWER_MS, 0, on_verdict_timeout, f);
     runs_lease_asked(lease_ask(runs_lease(n), &use, 0, replace ? LEASE_REPLACES : 0));
 }
 
 void runs_overlap_hold(struct node *n, struct ulid run, const char *job, const char *schedule)
 {
     struct lease_job spec;
-    const struct lease_use use = use_of(n, run, job, schedule, &spec);
+    const struct lease_use use = make_lease_use(n, run, job, schedule, &spec);
 
     runs_lease_asked(lease_hold(runs_lease(n), &use));
 }
@@ -84,15 +85,15 @@ void runs_overlap_release(struct node *n, struct ulid run, const struct run *end
     lease_release(runs_lease(n), id, end != NULL);
 }
 
-static void on_cancelled(void *arg, const struct answer_error *error, const struct run *run,
-                         bool replayed)
+static void on_run_cancelled(void *arg, const struct answer_error *error, const struct run *run,
+                             bool replayed)
 {
 }
 
-void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict verdict)
+void runs_overlap_handle_verdict(struct node *n, struct lease_id id, enum lease_verdict verdict)
 {
     if (verdict == LEASE_REPLACED && !n->runs->above->replace_pipeline(n, id.run)) {
-        runs_cancel(n, id.run, on_cancelled, n->runs->leases);
+        runs_cancel(n, id.run, on_run_cancelled, n->runs->leases);
         return;
     }
     if (verdict != LEASE_GRANTED && verdict != LEASE_KEY_CONCURRENCY) {
@@ -101,7 +102,7 @@ void runs_overlap_news(struct node *n, struct lease_id id, enum lease_verdict ve
     LIST_EACH (pos, &n->runs->leases->firings) {
         struct firing *f = LIST_ITEM(pos, struct firing, link);
         if (ulid_eq(f->id.run, id.run)) {
-            answer(f, verdict == LEASE_GRANTED ? 0 : -EBUSY);
+            answer_firing(f, verdict == LEASE_GRANTED ? 0 : -EBUSY);
             return;
         }
     }

@@ -18,7 +18,7 @@ struct runs_quota {
     struct node *node;
     char prefix[RUN_JOB_CAP];
     struct quota most;
-    struct quota here;      /* this node's usage, from quota_gather() */
+    struct quota here;      /* this node's usage, from gather_quota_usage() */
     struct quota elsewhere; /* the other members' usage, from their rows */
     struct quota row;       /* the usage that this node has last published */
     /* since when the runs use more memory than the quota allows; 0: they do not */
@@ -33,7 +33,7 @@ struct runs_quotas {
 
 /* Returns the job's quota, or NULL. If two prefixes match, as when quotas were set on two nodes at
  * once, the shorter prefix wins. */
-static struct runs_quota *quota_of(const struct node *n, const char *job)
+static struct runs_quota *find_job_quota(const struct node *n, const char *job)
 {
     const struct map *all = &n->runs->quotas->by_prefix;
     struct runs_quota *x = NULL;
@@ -44,9 +44,9 @@ static struct runs_quota *quota_of(const struct node *n, const char *job)
     return x;
 }
 
-const char *runs_quota_of(const struct node *n, const char *job, struct quota *ret_most)
+const char *runs_find_quota(const struct node *n, const char *job, struct quota *ret_most)
 {
-    const struct runs_quota *x = quota_of(n, job);
+    const struct runs_quota *x = find_job_quota(n, job);
 
     if (x != NULL) {
         *ret_most = x->most;
@@ -54,29 +54,29 @@ const char *runs_quota_of(const struct node *n, const char *job, struct quota *r
     return x != NULL ? x->prefix : NULL;
 }
 
-struct job_amount runs_quota_most(const struct node *n, const char *job)
+struct job_amount runs_quota_get_limits(const struct node *n, const char *job)
 {
-    const struct runs_quota *x = quota_of(n, job);
+    const struct runs_quota *x = find_job_quota(n, job);
 
     return x != NULL ? x->most.active : (struct job_amount){ QUOTA_NONE, QUOTA_NONE, QUOTA_NONE };
 }
 
 /* Adds to each quota's usage the memory that attempts on this node have got beyond their initial
  * limit. A run's owner counts only the limit that the run started with. */
-static void gather_grown(const struct node *n)
+static void add_grown_memory(const struct node *n)
 {
     struct executor_attempt here;
     const void *pos = NULL;
 
     while (!list_empty(&n->runs->quotas->list) && executor_each_attempt(n, &pos, &here)) {
-        struct runs_quota *x = here.grown_bytes != 0 ? quota_of(n, here.run->job) : NULL;
+        struct runs_quota *x = here.grown_bytes != 0 ? find_job_quota(n, here.run->job) : NULL;
         if (x != NULL) {
             x->here.active.memory_bytes += here.grown_bytes;
         }
     }
 }
 
-static void quota_gather(const struct node *n)
+static void gather_quota_usage(const struct node *n)
 {
     struct job_use job;
     const void *pos = NULL;
@@ -84,9 +84,9 @@ static void quota_gather(const struct node *n)
     LIST_EACH (l, &n->runs->quotas->list) {
         LIST_ITEM(l, struct runs_quota, link)->here = (struct quota){ .queued = 0 };
     }
-    gather_grown(n);
+    add_grown_memory(n);
     while (job_core_each_in_quota(queue_of(n), &pos, &job)) {
-        struct runs_quota *x = quota_of(n, job.job);
+        struct runs_quota *x = find_job_quota(n, job.job);
         if (x != NULL) {
             x->here.queued += job.queued;
             x->here.active = job_amount_plus(x->here.active, job.active);
@@ -94,24 +94,24 @@ static void quota_gather(const struct node *n)
     }
 }
 
-static struct quota used_of(const struct runs_quota *x)
+static struct quota sum_quota_usage(const struct runs_quota *x)
 {
     return (struct quota){ job_amount_plus(x->here.active, x->elsewhere.active),
                            x->here.queued + x->elsewhere.queued };
 }
 
-struct quota runs_quota_used(const struct node *n, const char *job)
+struct quota runs_get_quota_usage(const struct node *n, const char *job)
 {
-    const struct runs_quota *x = quota_of(n, job);
+    const struct runs_quota *x = find_job_quota(n, job);
 
-    return x != NULL ? used_of(x) : (struct quota){ .queued = 0 };
+    return x != NULL ? sum_quota_usage(x) : (struct quota){ .queued = 0 };
 }
 
 /* ---- runs ---- */
 
 bool runs_quota_exceeded(const struct node *n, const struct run *run, char dst[RUN_DETAIL_CAP])
 {
-    const struct runs_quota *x = quota_of(n, run->job);
+    const struct runs_quota *x = find_job_quota(n, run->job);
     const struct job_amount want = job_amount_of(run);
     char sizes[2][24];
 
@@ -141,16 +141,16 @@ void runs_quota_size(const struct node *n, struct run *run)
 
 bool runs_quota_is_full(const struct node *n, const char *job, char dst[RUN_DETAIL_CAP])
 {
-    const struct runs_quota *x = quota_of(n, job);
+    const struct runs_quota *x = find_job_quota(n, job);
 
     if (x == NULL || x->most.queued == QUOTA_NONE) {
         return false;
     }
-    quota_gather(n);
+    gather_quota_usage(n);
     (void)snprintf(dst, RUN_DETAIL_CAP,
                    "the quota of '%s' lets %" PRIu64 " runs wait, and that limit is reached",
                    x->prefix, x->most.queued);
-    return used_of(x).queued >= x->most.queued;
+    return sum_quota_usage(x).queued >= x->most.queued;
 }
 
 /* ---- rows ---- */
@@ -162,7 +162,7 @@ static void quota_free(struct runs_quota *x)
     mem_free(x);
 }
 
-static void quota_take(struct node *n, const struct table_row_view *row)
+static void apply_quota_row(struct node *n, const struct table_row_view *row)
 {
     struct runs_quotas *all = n->runs->quotas;
     struct runs_quota *x = map_get(&all->by_prefix, row->key);
@@ -189,7 +189,8 @@ static void quota_take(struct node *n, const struct table_row_view *row)
     x->most = most;
 }
 
-static void row_came(void *arg, const struct table_row_view *row, const struct table_row_view *old)
+static void on_quota_row(void *arg, const struct table_row_view *row,
+                         const struct table_row_view *old)
 {
     const struct str prefix = row != NULL ? row->key : old != NULL ? old->key : STR("");
     struct node *n = arg;
@@ -197,7 +198,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     char text[RUN_JOB_CAP];
 
     if (row != NULL) {
-        quota_take(n, row);
+        apply_quota_row(n, row);
     } else if (x != NULL) {
         quota_free(x);
         (void)table_remove(n->table, TABLE_QUOTA_USE, prefix, NULL, NULL, NULL);
@@ -207,7 +208,7 @@ static void row_came(void *arg, const struct table_row_view *row, const struct t
     }
 }
 
-static void use_notify(struct node *n, struct runs_quota *x)
+static void publish_usage(struct node *n, struct runs_quota *x)
 {
     AUTO_BUF struct buf out = BUF_INIT(QUOTA_TEXT_MAX);
     const bool has_row = table_get(table_core(n->table), TABLE_QUOTA_USE,
@@ -232,7 +233,7 @@ static void enforce_memory(struct node *n, struct runs_quota *x)
     const uint64_t most = x->most.active.memory_bytes;
     const uint64_t now = loop_now_ms(n->loop);
 
-    if (used_of(x).active.memory_bytes <= most) {
+    if (sum_quota_usage(x).active.memory_bytes <= most) {
         x->over_ms = 0;
         return;
     }
@@ -252,10 +253,10 @@ void runs_quota_tick(struct node *n)
     if (list_empty(&all->list)) {
         return;
     }
-    quota_gather(n);
+    gather_quota_usage(n);
     LIST_EACH (l, &all->list) {
         struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
-        use_notify(n, x);
+        publish_usage(n, x);
         x->elsewhere = (struct quota){ .queued = 0 };
     }
     while (table_next(table_core(n->table), &walk, &row)) {
@@ -273,19 +274,19 @@ void runs_quota_tick(struct node *n)
 
 /* ---- for the API ---- */
 
-static bool overlap(const char *a, const char *b)
+static bool do_prefixes_overlap(const char *a, const char *b)
 {
     return str_starts(str_of(a), b) || str_starts(str_of(b), a);
 }
 
 void runs_quotas_json(const struct node *n, const char *prefix, struct json_w *w)
 {
-    quota_gather(n);
+    gather_quota_usage(n);
     json_w_arr(w);
     LIST_EACH (l, &n->runs->quotas->list) {
         const struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
-        const struct quota used = used_of(x);
-        if (overlap(x->prefix, prefix)) {
+        const struct quota used = sum_quota_usage(x);
+        if (do_prefixes_overlap(x->prefix, prefix)) {
             json_w_obj(w);
             json_kv_cstr(w, "prefix", x->prefix);
             quota_members_write(w, &x->most);
@@ -305,7 +306,7 @@ static int capacity_check(const struct node *n, const char *prefix, struct err *
 
     LIST_EACH (l, &all->list) {
         const struct runs_quota *x = LIST_ITEM(l, struct runs_quota, link);
-        if (overlap(x->prefix, prefix) && strcmp(x->prefix, prefix) != 0) {
+        if (do_prefixes_overlap(x->prefix, prefix) && strcmp(x->prefix, prefix) != 0) {
             return err_say(e, -EBUSY, "'%s' has a quota already, and a job can have only one",
                            x->prefix);
         }
@@ -372,9 +373,9 @@ int runs_quota_start(struct node *n, void (*changed)(struct node *n, const char 
      * that limit. Only the shared table's size bounds the number of quotas. */
     map_init(&all->by_prefix, RUNS_MAX, sys_random_u64(), sys_random_u64());
     while (table_next(table_core(n->table), &walk, &row)) {
-        quota_take(n, &row);
+        apply_quota_row(n, &row);
     }
-    return table_watch(n->table, &n->scope, TABLE_QUOTA, row_came, n);
+    return table_watch(n->table, &n->scope, TABLE_QUOTA, on_quota_row, n);
 }
 
 void runs_quota_free(struct node *n)

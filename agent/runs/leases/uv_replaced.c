@@ -27,7 +27,7 @@ void runs_replaced_init(struct node *n)
     list_init(&n->runs->replaced.list);
 }
 
-static void forget(struct replaced *x)
+static void forget_replaced_attempt(struct replaced *x)
 {
     list_remove(&x->link);
     x->node->runs->replaced.len--;
@@ -40,7 +40,7 @@ void runs_replaced_add(struct node *n, const struct run *run, const char *where,
     if (n->runs->replaced.len == REPLACED_MAX) {
         telemetry_count(n->metrics, TELEMETRY_DROPPED_TOTAL, TELEMETRY_LABELS("replaced_attempts"),
                         1);
-        forget(LIST_ITEM(n->runs->replaced.list.next, struct replaced, link));
+        forget_replaced_attempt(LIST_ITEM(n->runs->replaced.list.next, struct replaced, link));
     }
     struct replaced *x = base_open(&n->scope, sizeof *x, NULL);
     *x =
@@ -77,13 +77,13 @@ void runs_replaced_recount(struct node *n, const struct lease_job *job)
     }
 }
 
-static void on_answer(void *arg, const struct peer_call_end *end)
+static void on_cancel_response(void *arg, const struct peer_call_end *end)
 {
     struct replaced *x = arg;
 
     x->is_reported = false;
     if (end->rc == 0) {
-        forget(x);
+        forget_replaced_attempt(x);
     }
 }
 
@@ -93,12 +93,13 @@ void runs_replaced_tick(struct node *n)
         struct replaced *x = LIST_ITEM(pos, struct replaced, link);
         const struct member *m = member_find(n, str_of(x->where));
         if (loop_now_ms(n->loop) - x->since_ms > KEEP_MS) {
-            forget(x);
+            forget_replaced_attempt(x);
         } else if (m != NULL && m->alive && !m->hidden && !x->is_reported) {
             AUTO_BUF struct buf body = BUF_INIT(4096);
             peer_about_write(&body, &x->about, 1);
             x->is_reported = true;
-            peer_post(n, scope_of(x), x->where, "/v1/peer/cancel", &body, ANSWER_MS, on_answer, x);
+            peer_post(n, scope_of(x), x->where, "/v1/peer/cancel", &body, ANSWER_MS,
+                      on_cancel_response, x);
         }
     }
 }
