@@ -33,7 +33,7 @@ start_in agent.service || fail "agent serve" "$(cat /tmp/agent.log)"
 agent push /root/busybox.tar >/dev/null || fail "push" "exit $?"
 equal "old systemd: nothing below the service" "" \
     "$(find $groups/agent.service -mindepth 1 -type d)"
-equal "old systemd: memory of the service" 314572800 "$(cat $groups/agent-*/memory.max)"
+equal "old systemd: 31/32 of the service's memory" 304742400 "$(cat $groups/agent-*/memory.max)"
 equal "old systemd: processors of the service" "50000 100000" "$(cat $groups/agent-*/cpu.max)"
 
 see='cd /sys/fs/cgroup; echo $(cat memory.max cpu.max) $(cat /proc/self/cgroup)'

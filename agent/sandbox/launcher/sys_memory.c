@@ -66,7 +66,9 @@ void sandbox_memory_start(struct launcher *l)
 
     m->total_bytes = sandbox_launcher_memory(l);
     m->fill_bytes_per_ms = FILL_BYTES_PER_MS * ((sandbox_cgroup_cpus(&l->cg) + 999) / 1000);
-    if (m->total_bytes != 0 && m->total_bytes < l->cg.memory_limit) {
+    /* Also below a container's limit: Kubernetes sets memory.oom.group, so at that limit the kernel
+     * would kill the node and all its runs. */
+    if (m->total_bytes != 0) {
         sandbox_cgroup_limit_all(&l->cg, m->total_bytes - m->total_bytes / 32);
     }
     for (size_t i = 0; i < CG_COUNT; i++) {
