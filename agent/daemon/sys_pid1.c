@@ -4,27 +4,42 @@
  */
 #include <errno.h>
 #include <signal.h>
+#include <stdio.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include "agent/daemon/daemon.h"
 #include "common/insist.h"
 
-/* Passes signals on and reaps orphans. Returns the child's exit code. */
+/* Passes signals on and reaps orphans. Returns the child's exit code.
+ *
+ * A child that exits with 0 without a stop signal has left its cluster. Then this waits for such a
+ * signal, because Kubernetes restarts a container that exits, and the node would rejoin. */
 static int supervise(pid_t child, const sigset_t *signals)
 {
-    for (;;) {
+    bool is_stopping = false;
+    int code = -1; /* -1: the child lives */
+
+    while (code < 0 || (code == 0 && !is_stopping)) {
         const int number = sigwaitinfo(signals, NULL);
         int status = 0;
-        if (number > 0 && number != SIGCHLD) {
+        is_stopping = is_stopping || number == SIGTERM || number == SIGINT || number == SIGQUIT;
+        if (code < 0 && number > 0 && number != SIGCHLD) {
             (void)kill(child, number);
         }
         for (pid_t ended; (ended = waitpid(-1, &status, WNOHANG)) > 0;) {
-            if (ended == child) {
-                return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status);
+            if (code >= 0 || ended != child) {
+                continue;
+            }
+            code = WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status);
+            if (code == 0 && !is_stopping) {
+                (void)fputs("agent serve: this node has left its cluster, and waits until its "
+                            "container is stopped; restart the container to rejoin\n",
+                            stderr);
             }
         }
     }
+    return code;
 }
 
 int daemon_leave_pid1(struct err *e)
