@@ -97,6 +97,23 @@ static int set_list(const struct conf_key *k, struct str value, void *obj)
     return str_copy(text_of(k, obj), k->size, (struct str){ list, n });
 }
 
+/* Only an IPv6 address keeps its brackets. So a template can write "[$ADDRESS]:80" for both
+ * families. */
+static int set_addr(const struct conf_key *k, struct str value, void *obj)
+{
+    if (!addr_ok(value)) {
+        return -EINVAL;
+    }
+    const size_t colon = (size_t)str_find(value, ':');
+    if (value.p[0] != '[' || value.p[colon - 1] != ']') {
+        return str_copy(text_of(k, obj), k->size, value);
+    }
+    const struct str host = str_slice(value, 1, colon - 2);
+    const struct str port = str_slice(value, colon, SIZE_MAX);
+    (void)snprintf(text_of(k, obj), k->size, "%.*s%.*s", STR_ARG(host), STR_ARG(port));
+    return 0;
+}
+
 static int set_text(const struct conf_key *k, struct str value, void *obj)
 {
     bool empty_ok = k->def != NULL && k->def[0] == '\0';
@@ -107,8 +124,11 @@ static int set_text(const struct conf_key *k, struct str value, void *obj)
     if (value.n == 0 || value.n < k->min || value.n > text_max(k)) {
         return -EINVAL;
     }
-    if ((k->type == CONF_PATH && value.p[0] != '/') || (k->type == CONF_ADDR && !addr_ok(value))) {
+    if (k->type == CONF_PATH && value.p[0] != '/') {
         return -EINVAL;
+    }
+    if (k->type == CONF_ADDR) {
+        return set_addr(k, value, obj);
     }
     return k->type == CONF_LIST ? set_list(k, value, obj)
                                 : str_copy(text_of(k, obj), k->size, value);

@@ -348,8 +348,9 @@ int settings_parse_files(const struct settings_file *files, size_t files_len,
     settings_defaults(s);
     int r = take_all(files, files_len, overrides, overrides_len, s, e);
     if (r == 0 && (s->cluster.managed || given(s->cluster.join))) {
+        const bool is_ipv6 = s->gossip.advertise[0] == '[';
         settings_defaults(s);
-        settings_managed_defaults(s);
+        settings_managed_defaults(s, is_ipv6);
         r = take_all(files, files_len, overrides, overrides_len, s, e);
         settings_managed_complete(s);
     }

@@ -95,10 +95,12 @@ int settings_managed_check(const struct settings *s, struct err *e)
     return settings_programs_check("cluster.join", s->cluster.join, e);
 }
 
-void settings_managed_defaults(struct settings *s)
+void settings_managed_defaults(struct settings *s, bool is_ipv6)
 {
-    (void)str_copy(s->http.listen, sizeof s->http.listen, STR("0.0.0.0:7575"));
-    (void)str_copy(s->gossip.listen, sizeof s->gossip.listen, STR("0.0.0.0:7946"));
+    (void)str_copy(s->http.listen, sizeof s->http.listen,
+                   str_of(is_ipv6 ? "[::]:7575" : "0.0.0.0:7575"));
+    (void)str_copy(s->gossip.listen, sizeof s->gossip.listen,
+                   str_of(is_ipv6 ? "[::]:7946" : "0.0.0.0:7946"));
 }
 
 void settings_managed_complete(struct settings *s)

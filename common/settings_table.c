@@ -177,8 +177,10 @@ static const struct conf_key keys[] = {
           "A name for the cluster. Nodes with different ids refuse each other, and a data directory\n"
           "keeps the first id that it was used with. A node without an id works with any node." },
     { AT(cluster, managed), .key = "managed", .type = CONF_BOOL, .def = "no",
-      .help = "The cluster makes and renews its own certificates and keys, and asks for tokens.\n"
-              "'agent init' sets it. http.listen and gossip.listen are then 0.0.0.0 by default." },
+      .help =
+          "The cluster makes and renews its own certificates and keys, and asks for tokens.\n"
+          "'agent init' sets it. http.listen and gossip.listen are then 0.0.0.0 by default, or [::]\n"
+          "if gossip.advertise is an IPv6 address." },
     { AT(cluster, join), .key = "join", .type = CONF_LIST, .def = "",
       .help =
           "Where a managed node gets the cluster's keys: the host, or host:port of http.listen, of\n"
