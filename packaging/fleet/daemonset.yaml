@@ -6,11 +6,24 @@ metadata:
   labels:
     pod-security.kubernetes.io/enforce: privileged
 ---
-# For clients, and for nodes that join: its name has the addresses of all pods.
+# For clients: its name has the addresses of the pods that are ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: agent
+  namespace: agent
+spec:
+  clusterIP: None
+  selector:
+    app.kubernetes.io/name: agent
+  ports:
+    - {name: https, port: 7575}
+---
+# For nodes that join: its name has the addresses of all pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: members
   namespace: agent
 spec:
   clusterIP: None
@@ -47,16 +60,17 @@ spec:
           args:
             - serve
             - --node.name=$(NODE_NAME)
-            - --gossip.advertise=$(POD_IP):7946
+            - --gossip.advertise=[$(POD_IP)]:7946
             - --http.names=agent.agent.svc
             - --sandbox.grace=90s
+            - --sandbox.nat_forwarding=yes  # in the pod's network, not the machine's
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: AGENT_JOIN
-              value: agent.agent.svc
+              value: members.agent.svc
             - name: AGENT_JOIN_TOKEN
               valueFrom: {secretKeyRef: {name: agent-join, key: token}}
           ports:
@@ -70,6 +84,7 @@ spec:
             limits: {cpu: "2", memory: 4Gi}
           readinessProbe:
             httpGet: {path: /readyz, port: https, scheme: HTTPS}
+            timeoutSeconds: 10  # the node shares its processors with its runs
           volumeMounts:
             - {name: data, mountPath: /var/lib/agent}
       volumes:

@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 
 import pytest
+import yaml
 
 from conftest import AGENT, IMAGE, PREFIX, children, wait_until
 
@@ -95,6 +96,9 @@ def test_limits_hold_in_a_privileged_container(podman, image_tar):
     own = [group for top in podman.groups()
            for group in top.glob("libpod-*/**/agent-????????")]
     assert own, "the runs' groups are below the container's, so its limits hold for them"
+    limits = [int(file.read_text()) for group in own
+              for file in (group / "memory.max", group / "memory.limit_in_bytes") if file.exists()]
+    assert limits == [992 * MIB], "the runs reach a limit of their own before the container's"
     doctor = podman.agent("doctor", check=False).stdout.splitlines()
     assert [line.split()[1] for line in doctor if line.startswith(b"cgroups")] == [b"ok"]
 
@@ -118,14 +122,31 @@ def test_a_container_without_writable_cgroups_is_refused(podman):
     assert p.returncode == 1 and b"FAIL" in row
 
 
-def test_the_steps_for_kubernetes_make_a_closed_node(podman):
-    """`init` in one container, and in the next `serve` as in daemonset.yaml."""
+@pytest.mark.parametrize("pod_ip, host", [("127.0.0.1", "127.0.0.1"), ("::1", "[::1]")])
+def test_the_steps_for_kubernetes_make_a_closed_node(podman, pod_ip, host):
+    """`init` in one container, and in the next `serve` with the arguments of daemonset.yaml."""
+    *_, daemonset = yaml.safe_load_all((ROOT / "packaging/fleet/daemonset.yaml").read_text())
+    args = [arg.replace("$(NODE_NAME)", "machine-1").replace("$(POD_IP)", pod_ip)
+            for arg in daemonset["spec"]["template"]["spec"]["containers"][0]["args"]]
     made = json.loads(podman.run("--rm", "localhost/agent:1", "init", "-o", "json",
-                                 "--gossip.advertise=127.0.0.1:7946").stdout)
-    podman.run("-d", "--name", podman.name, "--privileged", "-e", "AGENT_JOIN=localhost",
-               "-e", f"AGENT_JOIN_TOKEN={made['join_token']}", "localhost/agent:1", "serve",
-               "--node.name=machine-1", "--gossip.advertise=127.0.0.1:7946")
+                                 f"--gossip.advertise={host}:7946").stdout)
+    podman.run("-d", "--name", podman.name, "--privileged", "-e", "AGENT_JOIN=members.agent.svc",
+               "--add-host", f"members.agent.svc:{pod_ip}",
+               "-e", f"AGENT_JOIN_TOKEN={made['join_token']}", "localhost/agent:1", *args)
     wait_until("the node takes the admin token", lambda: podman.agent(
-        "login", "127.0.0.1", "--tls-pin", made["pin"], stdin=made["admin_token"].encode(),
+        "login", f"{host}:7575", "--tls-pin", made["pin"], stdin=made["admin_token"].encode(),
         check=False).returncode == 0)
     wait_until("all is well", lambda: b"All is well" in podman.agent("status").stdout)
+
+
+def test_a_node_that_has_left_waits_until_its_container_is_stopped(podman):
+    """If it exited, Kubernetes would start it again, and it would rejoin."""
+    podman.run("-d", "--name", podman.name, "--privileged", "localhost/agent:1")
+    wait_until("the node answers", lambda: podman.agent("status", check=False).returncode == 0)
+    podman.agent("leave")
+    wait_until("process 1 waits",
+               lambda: b"until its container is stopped" in podman("logs", podman.name).stderr)
+    podman("kill", "--signal", "HUP", podman.name)
+    assert b"Connection refused" in podman.agent("status", check=False).stderr
+    podman("stop", "--time", "60", podman.name)
+    assert podman("inspect", "--format", "{{.State.ExitCode}}", podman.name).stdout == b"0\n"
