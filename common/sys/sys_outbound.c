@@ -9,12 +9,11 @@
 #include "common/insist.h"
 #include "common/sys/sys_proc.h"
 
-enum { PLAIN, TLS, FALLBACK, EXCEPTIONS, VARIABLES };
+enum { PLAIN, TLS, EXCEPTIONS, VARIABLES };
 
 static const char *const names[VARIABLES][2] = {
     [PLAIN] = { "http_proxy", "HTTP_PROXY" },
     [TLS] = { "https_proxy", "HTTPS_PROXY" },
-    [FALLBACK] = { "all_proxy", "ALL_PROXY" },
     [EXCEPTIONS] = { "no_proxy", "NO_PROXY" },
 };
 
@@ -32,8 +31,7 @@ static const char *name_in_force(size_t variable)
 
 static void read_proxy(size_t variable, struct outbound_proxy *ret, struct outbound *o)
 {
-    const bool is_set = value_of(name_in_force(variable))[0] != '\0';
-    const char *name = name_in_force(is_set ? variable : FALLBACK);
+    const char *name = name_in_force(variable);
     const char *exceptions = name_in_force(EXCEPTIONS);
     struct err e = { .code = 0 };
 

@@ -4,7 +4,7 @@
 
 #include "common/outbound.h"
 
-/* Reads http_proxy, https_proxy, all_proxy and no_proxy (lower case first), and finds the CA
+/* Reads http_proxy, https_proxy and no_proxy (lower case first), and finds the CA
  * bundle: SSL_CERT_FILE, or the first of the distributions' usual files. */
 void sys_outbound_read(struct outbound *ret);
 /* Takes the proxy variables out of the environment, so that no library and no child process follows

@@ -117,7 +117,7 @@ def site():
 
 
 @pytest.mark.parametrize("variable, value", [
-    ("http_proxy", f"https://joe:{PASSWORD}@127.0.0.1:1"), ("ALL_PROXY", "socks5://127.0.0.1:1"),
+    ("http_proxy", f"https://joe:{PASSWORD}@127.0.0.1:1"), ("HTTP_PROXY", "socks5://127.0.0.1:1"),
     ("no_proxy", "a.test," * 2000)], ids=["https", "socks", "long"])
 def test_an_unusable_proxy_is_a_problem_and_nothing_goes_direct(site, variable, value):
     server = f"{NET}.1:5000"
@@ -126,7 +126,7 @@ def test_an_unusable_proxy_is_a_problem_and_nothing_goes_direct(site, variable, 
                     "tcp dport 5000 counter; }; }")
     m.setup("init")
     unset = {name: "" for name in os.environ if name.lower().endswith("_proxy")}
-    m.start(env={**unset, "ALL_PROXY": "127.0.0.1:1", variable: value})
+    m.start(env={**unset, "HTTP_PROXY": "127.0.0.1:1", variable: value})
     p = m.cli("submit", "hub/lab/busybox:1", "--wait", check=False)
     assert "packets 0 " in m.namespace.run("nft", "list", "table", "ip", "t").stdout
     assert f"{variable} cannot be used" in p.stderr.decode()
