@@ -1,6 +1,7 @@
 /* The list of problems: the table of its sources, and the sources for nodes and for the cluster. */
 #include "agent/node/uv_node_problems.h"
 
+#include "agent/base/uv_disk.h"
 #include "agent/cluster/uv_keyring.h"
 #include "agent/node/uv_node_internal.h"
 #include "agent/node/uv_node_notify.h"
@@ -86,6 +87,9 @@ static void report_fitness(const struct node *n, const struct member *m,
 
 static void report_own_fitness(struct node *n, const struct problem_sink *sink)
 {
+    if (n->ready && disk_find_fault(n) != DISK_OK) {
+        fitness_update(n); /* a request may have met the fault since the last tick */
+    }
     report_fitness(n, NULL, sink);
 }
 

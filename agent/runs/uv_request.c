@@ -145,6 +145,10 @@ void request_fail_store(struct request *r, int status)
         request_fail(r, ANSWER_TOO_FEW, RETRY_AFTER_S, NULL,
                      "fewer nodes could keep the run than store.replicas_min asks for");
         return;
+    case -EBADMSG:
+        request_fail(r, ANSWER_INTERNAL, 0, NULL,
+                     "this node's database is damaged: 'agent status' says what to do");
+        return;
     case -ESTALE:
         request_fail(r, ANSWER_CONFLICT, 0, NULL, "another node owns this run now");
         return;

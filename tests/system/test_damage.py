@@ -25,7 +25,7 @@ def test_a_damaged_database_is_named_and_its_remedy_works(node, name):
     node.start()
 
 
-def test_a_damaged_page_is_named_before_a_request_needs_it(node):
+def restart_with_damaged_page(node):
     node.stop()
     path = node.data / "db/agent.db"
     with contextlib.closing(sqlite3.connect(path)) as db:
@@ -34,7 +34,19 @@ def test_a_damaged_page_is_named_before_a_request_needs_it(node):
         f.seek((page - 1) * 4096)
         f.write(bytes(4096))
     node.start()
+
+
+def test_a_damaged_page_is_named_before_a_request_needs_it(node):
+    restart_with_damaged_page(node)
     wait_until("it is named", lambda: b"agent.db is damaged" in node.cli("status").stdout, 20, 0.5)
+
+
+def test_a_submit_that_meets_a_damaged_page_names_it_and_so_does_the_next_status(node_with_image):
+    node = node_with_image()
+    restart_with_damaged_page(node)
+    p = node.cli("submit", IMAGE, "--", "/bin/busybox", "cat", stdin=b"x", check=False)
+    assert b"agent.db is damaged" in node.cli("status").stdout
+    assert b"damaged" in p.stderr
 
 
 @pytest.fixture
