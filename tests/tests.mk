@@ -22,6 +22,7 @@
 #   make check-fresh [CODENAME=trixie] make demo and make check in a new root of Debian
 #   make check-vm [GUEST=base] [PART=quick|slow]   the virtual machine lab (tests/vm)
 #   make check-arm64                   the same for arm64, and a cluster of both architectures
+#   make check-kubernetes [FAMILY=ipv4|ipv6] [KUBERNETES_BIN=folder]   the DaemonSet in the lab (root)
 #   make check-clients                 the system tests that need clients from npm
 #   make format                        clang-format on every C file
 
@@ -414,6 +415,12 @@ check-all:
 check-vm: $(B)/agent $(PROBES)
 	@$(PYTHON) tests/vm/lab.py --agent $(B)/agent --build $(B)/vm --jobs $(JOBS) \
 		--results $(B)/results/vm.json $(if $(GUEST),--only '$(GUEST)') $(PART:%=--part %)
+
+.PHONY: check-kubernetes
+check-kubernetes: $(B)/agent
+	@$(PYTHON) tests/vm/kubernetes/check.py --agent $(B)/agent --build $(B)/vm \
+		--results $(B)/results/kubernetes.json $(FAMILY:%=--family %) \
+		$(KUBERNETES_BIN:%=--kubernetes-bin %)
 
 .PHONY: check-arm64
 check-arm64: $(B)/agent

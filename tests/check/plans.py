@@ -80,6 +80,7 @@ SLOW = Plan(
         Step("thread", "system SAN=thread WORKERS=4", "system-thread.xml"),
         Step("unit-tsan", "unit-tsan", "tsan.json"),
         Step("vm", "check-vm PART=slow", "vm.json"),
+        Step("kubernetes", "check-kubernetes", "kubernetes.json"),
         Step("arm64", "check-arm64", "arm64.json"),
         Step("fuzz", "fuzz-long", "fuzz-long.json"),
         Step("debian-12", "check-fresh CODENAME=bookworm"),
